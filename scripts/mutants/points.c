@@ -1,7 +1,7 @@
 /*
  * The variables of a generated copy, set from the environment: MOONCLAVE_MUTANT, a number to switch on;
  * MOONCLAVE_MUTANTS_TICKS, how many conditions this process may meet; MOONCLAVE_MUTANTS_MET, a file to which what
- * was met is added at its end: the count of conditions, then numbers.
+ * was met is added at its end: the count of conditions, then NUMBER:TIMES.
  */
 #include "base/mutant_points.h"
 
@@ -10,7 +10,7 @@
 
 unsigned mutant_point;
 uint64_t mutant_ticks, mutant_ticks_most = UINT64_MAX;
-unsigned char mutant_met[MUTANT_POINTS];
+unsigned mutant_met[MUTANT_POINTS];
 
 __attribute__((constructor)) static void begin(void)
 {
@@ -33,7 +33,7 @@ __attribute__((destructor)) static void end(void)
     if (file == NULL) return;
     fprintf(file, "ticks %llu\n", (unsigned long long)mutant_ticks);
     for (unsigned i = 1; i < MUTANT_POINTS; i++) {
-        if (mutant_met[i]) fprintf(file, "%u\n", i);
+        if (mutant_met[i]) fprintf(file, "%u:%u\n", i, mutant_met[i]);
     }
     fclose(file);
 }

@@ -10,21 +10,21 @@
 #include <stdint.h>
 
 extern unsigned mutant_point;      /* the mutant that is on; 0: none. From MOONCLAVE_MUTANT */
-extern unsigned char mutant_met[]; /* by number */
+extern unsigned mutant_met[];      /* by number: how often it would have answered something else */
 extern uint64_t mutant_ticks, mutant_ticks_most; /* conditions met, and to be met at most */
 void mutant_ends(void); /* too many: it goes round in circles */
 
 static inline bool mutant_negate(unsigned number, bool value)
 {
     if (++mutant_ticks > mutant_ticks_most) mutant_ends();
-    mutant_met[number] = 1;
+    mutant_met[number]++;
     return mutant_point == number ? !value : value;
 }
 
 static inline bool mutant_loop(unsigned number, bool value)
 {
     if (++mutant_ticks > mutant_ticks_most) mutant_ends();
-    if (value) mutant_met[number] = 1;
+    if (value) mutant_met[number]++;
     return mutant_point == number ? false : value;
 }
 
@@ -35,13 +35,13 @@ static inline bool mutant_if(unsigned number, bool value)
 
 static inline bool mutant_and(unsigned number, bool value)
 {
-    if (!value) mutant_met[number] = 1;
+    if (!value) mutant_met[number]++;
     return mutant_point == number ? true : mutant_negate(number + 1, value);
 }
 
 static inline bool mutant_or(unsigned number, bool value)
 {
-    if (value) mutant_met[number] = 1;
+    if (value) mutant_met[number]++;
     return mutant_point == number ? false : mutant_negate(number + 1, value);
 }
 
@@ -49,7 +49,7 @@ static inline bool mutant_or(unsigned number, bool value)
     __extension__({                                          \
         __auto_type left_ = (left);                          \
         __auto_type right_ = (right);                        \
-        if (left_ == right_) mutant_met[number] = 1;         \
+        if (left_ == right_) mutant_met[number]++;           \
         mutant_point == (number) ? left_ other right_ : left_ operator right_; \
     })
 #define MUTANT_BELOW(number, left, right) MUTANT_BOUND(number, left, right, <, <=)

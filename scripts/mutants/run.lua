@@ -13,7 +13,8 @@ local here = debug.getinfo(1, "S").source:match "^@(.*/)" or "./"
 
 -- Processor time of the seeds tried, at most: a few, some before the specs, and some after them (all when --deep).
 local CHEAP_S, SOME_S, DEAR_S = 0.05, 0.25, 0.5
-local LONG = 40000000    -- a spec that meets more conditions is left to --deep
+local NEAREST, NEAR = 2, 8 -- specs that are tried first: busted loads all its files before it runs one
+local LONG = 40000000    -- any other spec that meets more conditions is left to --deep
 local SLOWER = 5         -- times as many conditions met as without a mutant: it goes round in circles
 local WANTED = 0.95
 local NAMED_SEEDS, HARM_SEEDS, STORE_SEEDS = 2000, 800, 100
@@ -137,10 +138,12 @@ local function by_seeds(mutant, seeds, ticks, words)
   return ("seed %s %s"):format(seed or "?", last and "assert: " .. last:match "([^:]*)$":gsub("^%s+", "") or "no end")
 end
 
-local function by_specs(mutant, specs)
+local function by_specs(mutant, specs, first, last)
   local files, ticks = {}, 0
-  for _, spec in ipairs(specs) do
-    if spec.ticks < LONG or options.deep then files[#files + 1], ticks = spec.name, ticks + spec.ticks end
+  for i = first, math.min(last, #specs) do
+    if specs[i].ticks < LONG or i <= NEAR or options.deep then
+      files[#files + 1], ticks = specs[i].name, ticks + specs[i].ticks
+    end
   end
   if #files == 0 then return nil end
   local command = "busted --lua=lua5.4 --no-keep-going -o TAP " .. table.concat(files, " ")
@@ -178,7 +181,7 @@ local function profile_of(list, command_of)
     write(name, "")
     local output, ok = lines_of(child(nil, 300, command_of(item), "MOONCLAVE_MUTANTS_MET=" .. quote(name)))
     local met, ticks = {}, 0
-    for word, number in read(name):gmatch "(%a*) ?(%d+)\n" do
+    for word, number in read(name):gmatch "(%a*) ?([%d:]+)\n" do
       if word == "ticks" then ticks = ticks + number else met[#met + 1] = number end
     end
     result[#result + 1] = ("%s %s %d %s"):format(item, ok and (output[#output]:match "^done (.*)" or "0") or "failed",
@@ -198,18 +201,19 @@ local function load_profile()
     local name, cost, ticks, met = line:match "^(%S+) (%S+) (%d+) (%S*)$"
     local seed = math.tointeger(name)
     local met_in = seed and profile.by_seed or profile.by_spec
-    local item = { name = name, seed = seed, cost = tonumber(cost), ticks = math.tointeger(ticks) }
-    for number in met:gmatch "%d+" do
+    local item = { name = name, seed = seed, cost = tonumber(cost), ticks = math.tointeger(ticks), met = {} }
+    for number, times in met:gmatch "(%d+):(%d+)" do
       number = math.tointeger(number)
       met_in[number] = met_in[number] or {}
-      table.insert(met_in[number], item)
+      if not item.met[number] then table.insert(met_in[number], item) end
+      item.met[number] = times / item.ticks
     end
   end
   for _, list in pairs(profile.by_seed) do
     table.sort(list, function(a, b) return a.ticks < b.ticks or (a.ticks == b.ticks and a.seed < b.seed) end)
   end
-  for _, list in pairs(profile.by_spec) do
-    table.sort(list, function(a, b) return a.ticks < b.ticks or (a.ticks == b.ticks and a.name < b.name) end)
+  for n, list in pairs(profile.by_spec) do -- the spec that is most concerned with the condition comes first
+    table.sort(list, function(a, b) return a.met[n] > b.met[n] or (a.met[n] == b.met[n] and a.name < b.name) end)
   end
   return profile
 end
@@ -233,17 +237,17 @@ end
 local function kill_generated(profile, number)
   local portion = portions(profile.by_seed[number])
   local function seeds(i) return by_seeds(number, portion[i], portion[i].ticks) end
-  local function specs() return by_specs(number, profile.by_spec[number] or {}) end
-  if options.deep then return seeds(1) or seeds(2) or seeds(3) or specs() end
-  if options.survivors then return specs() or seeds(1) or seeds(2) or seeds(3) end -- new specs are the news
-  return seeds(1) or seeds(2) or specs() or seeds(3)
+  local function specs(first, last) return by_specs(number, profile.by_spec[number] or {}, first, last) end
+  if options.deep then return seeds(1) or seeds(2) or seeds(3) or specs(1, math.huge) end
+  return seeds(1) or specs(1, NEAREST) or seeds(2) or specs(NEAREST + 1, NEAR) or seeds(3) or specs(NEAR + 1, math.huge)
 end
 
 -- What reads where nothing is, or what has been given back, or gives nothing back, shows under AddressSanitizer.
 local function kill_under_asan(profile, number)
   asan = true
   local seeds = portions(profile.by_seed[number])[1]
-  local how = by_specs(number, profile.by_spec[number] or {}) or by_seeds(number, seeds, seeds.ticks)
+  local how = by_seeds(number, seeds, seeds.ticks) or
+    by_specs(number, profile.by_spec[number] or {}, 1, options.deep and math.huge or NEAREST)
   asan = false
   return how and how:gsub("^(%a+)", "%1 (asan)", 1)
 end
@@ -303,7 +307,6 @@ local function run_tasks(tasks, each)
     local words = { "nice", "lua5.4", arg[0], "--build", options.build, "--worker",
       ("%d/%d:%s"):format(job - 1, options.jobs, path) }
     if options.deep then words[#words + 1] = "--deep" end
-    if options.survivors then words[#words + 1] = "--survivors" end
     for i, word in ipairs(words) do words[i] = quote(word) end
     pipes[job] = assert(io.popen(table.concat(words, " ")))
   end
