@@ -165,7 +165,7 @@ return {
   { "word_dies_with_term", "a voter that hears of a higher term breaks a lease",
     "raft_id_none(&raft->leader) && `!raft->settings.leases`", "(ON || ...)" },
   { "own_promise_counted", "a lease lasts as long as the leader would keep its word, not its voters",
-    "result->round == 0 || `result->promise_us == 0`", "(!ON && ...)",
+    "if (`result->promise_us != 0`) raft_lease_answered", "ON || ...",
     "shortened(raft, `result->promise_us`)", "ON ? raft->settings.election_timeout_us : ..." },
   { "told_too_early", "a server gets the entry that takes its vote before that is committed",
     "if (`index <= raft->commit_index` || raft_configuration_stays_voter(", "ON || ..." },

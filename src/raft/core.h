@@ -274,6 +274,10 @@ static inline bool raft_handing_over(const struct raft *raft)
 {
     return !raft_id_none(&raft->handover.target);
 }
+static inline bool raft_reads_wait(const struct raft *raft)
+{
+    return raft->reads.asked.count > 0 || raft->reads.waiting.count > 0;
+}
 /* A snapshot is about to replace the log: it accepts no entries, and the server does not campaign. So the owner's
  * transaction and the core's memory change the same log in the same way. */
 static inline bool raft_log_stands(const struct raft *raft)

@@ -173,7 +173,7 @@ void raft_advance_commit(struct raft *raft)
         raft->commit_index = index;
         if (raft->commit_push_us == 0)
             raft->commit_push_us = raft->now_us + raft->settings.heartbeat_us / COMMIT_PUSH_FRACTION;
-        raft_advance_reads(raft);
+        if (raft_reads_wait(raft)) raft_advance_reads(raft);
     }
     settle(raft);
 }
@@ -408,7 +408,7 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     notice_loss(raft, peer, result);
     peer->contact_us = raft->now_us;
     peer->round = raft_most(peer->round, result->round);
-    raft_lease_answered(raft, peer, result);
+    if (result->promise_us != 0) raft_lease_answered(raft, peer, result);
     if (result->success) {
         succeeded(raft, peer, result);
         raft_advance_commit(raft);
@@ -416,7 +416,7 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
         refused(raft, peer, result);
     }
     if (peer->next <= raft->log.base.index) peer->paused = false; /* it answers, and needs a snapshot */
-    raft_advance_reads(raft);
+    if (raft_reads_wait(raft)) raft_advance_reads(raft);
     return ERROR_OK;
 }
 

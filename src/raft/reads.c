@@ -120,7 +120,7 @@ static uint64_t shortened(const struct raft *raft, uint64_t promise_us)
 void raft_lease_answered(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result)
 {
     const struct raft_reads *reads = &raft->reads;
-    if (result->round == 0 || result->promise_us == 0) return;
+    if (result->round == 0) return;
     if (reads->round - result->round >= RAFT_ROUNDS_KEPT) return; /* too old to be of use */
     uint64_t sent_us = reads->began_us[result->round % RAFT_ROUNDS_KEPT];
     peer->lease_until_us = raft_most(peer->lease_until_us, sent_us + shortened(raft, result->promise_us));

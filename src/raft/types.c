@@ -1,13 +1,8 @@
-/* The functions of types.h: ids, reference-counted payloads, and the table of messages' fields. */
+/* The functions of types.h: ids, and the table of messages' fields. */
 #include "raft/types.h"
 
 #include <assert.h>
 #include <string.h>
-
-bool raft_id_equal(const struct raft_id *a, const struct raft_id *b)
-{
-    return strcmp(a->text, b->text) == 0;
-}
 
 /* The bytes after the text are zero too, so that ids may be hashed and compared as memory. */
 struct raft_id raft_id_of(const char *text)
@@ -18,11 +13,6 @@ struct raft_id raft_id_of(const char *text)
     return id;
 }
 
-bool raft_id_none(const struct raft_id *id)
-{
-    return id->text[0] == 0;
-}
-
 enum error_code raft_unknown_version(struct error *error, const char *what, const char *field, uint64_t found,
                                      uint64_t known)
 {
@@ -31,16 +21,6 @@ enum error_code raft_unknown_version(struct error *error, const char *what, cons
         "%s: %s %llu; this program (moonclave, format level %d) knows %s %llu: a newer one wrote it, or it "
         "is damaged",
         what, field, (unsigned long long)found, FORMAT_LEVEL, field, (unsigned long long)known);
-}
-
-void raft_entry_take(const struct raft_entry *entry)
-{
-    blob_take(entry->payload.blob);
-}
-
-void raft_entry_drop(const struct raft_entry *entry)
-{
-    blob_drop(entry->payload.blob);
 }
 
 /* ---- messages ---- */

@@ -14,6 +14,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include <string.h>
 
 typedef uint64_t raft_term;
 typedef uint64_t raft_index; /* the first entry has index 1; 0 is before the log */
@@ -22,9 +23,15 @@ struct raft_id {
     char text[ID_MAX + 1]; /* "" : none */
 };
 
-bool raft_id_equal(const struct raft_id *a, const struct raft_id *b);
+static inline bool raft_id_equal(const struct raft_id *a, const struct raft_id *b)
+{
+    return strcmp(a->text, b->text) == 0;
+}
 struct raft_id raft_id_of(const char *text); /* asserts id_valid or "" */
-bool raft_id_none(const struct raft_id *id);
+static inline bool raft_id_none(const struct raft_id *id)
+{
+    return id->text[0] == 0;
+}
 
 /* VERSION: `what` ("entry") has another version, or a higher format level (`field`), than this program knows. */
 enum error_code raft_unknown_version(struct error *error, const char *what, const char *field, uint64_t found,
@@ -68,8 +75,14 @@ struct raft_entry {
     struct raft_payload payload;
 };
 
-void raft_entry_take(const struct raft_entry *entry); /* one more reference to its payload */
-void raft_entry_drop(const struct raft_entry *entry);
+static inline void raft_entry_take(const struct raft_entry *entry) /* one more reference to its payload */
+{
+    blob_take(entry->payload.blob);
+}
+static inline void raft_entry_drop(const struct raft_entry *entry)
+{
+    blob_drop(entry->payload.blob);
+}
 
 /* ---- configurations ---- */
 
