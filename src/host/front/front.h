@@ -57,4 +57,24 @@ uint64_t stats_other_voters(const struct host *host, const struct raft_status *s
 /* ---- stop.c ---- */
 void stop_turn(struct host *host);
 
+/* ---- when this room has work in a turn ---- */
+
+static inline bool expire_due(const struct host *host)
+{
+    const struct waiter *first = waiters_first_due(&host->waiters);
+    return first != NULL && first->wake_us <= host->now_us;
+}
+static inline bool disown_due(const struct host *host)
+{
+    return host->role != RAFT_LEADER && host->waiters.lists[WAITER_PROPOSED].count > 0;
+}
+static inline bool route_due(const struct host *host)
+{
+    return host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0;
+}
+static inline bool reads_due(const struct host *host)
+{
+    return host->front->reads.first != NULL || host->waiters.lists[WAITER_STALE].count > 0;
+}
+
 #endif

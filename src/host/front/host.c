@@ -366,6 +366,8 @@ void host_start(struct host *host, const struct raft_durable *durable)
 }
 
 /*
+ * Each room's header says when its parts are due.
+ *
  * The order is for speed. Writes and messages go out before the time is spent on applying, and durable writes are
  * reported first, so that messages have the newest commit index.
  */
@@ -374,28 +376,28 @@ bool host_turn(struct host *host)
     if (!enter(host)) return false;
     uint64_t now_us = host_now(host);
     uint64_t until_us = host->front->apply_slice_us > 0 ? now_us + host->front->apply_slice_us : 0;
+    bool more = false;
     host->front->arrivals_us = 0;
     core_persisted(host);
     clock_follow(host);
-    if (host->now_us >= host->members_us) members_prepare(host);
-    submit_expire(host);
-    submit_disown(host);
-    submit_route(host);
-    propose_turn(host);
-    if (host->now_us >= host->members_us) members_act(host);
-    reads_ask(host);
-    bool more = apply_run(host, until_us);
-    more = reads_run(host, until_us) || more;
-    more = snapshot_turn(host) || more;
-    more = restore_sweep(host) || more;
-    if (host->now_us >= host->members_us) members_settle(host);
+    if (members_due(host)) members_prepare(host);
+    if (expire_due(host)) submit_expire(host);
+    if (disown_due(host)) submit_disown(host);
+    if (route_due(host)) submit_route(host);
+    if (propose_due(host)) propose_turn(host);
+    if (members_due(host)) members_act(host);
+    if (host->waiters.lists[WAITER_QUERY].first != NULL) reads_ask(host);
+    if (apply_due(host)) more |= apply_run(host, until_us);
+    if (reads_due(host)) more |= reads_run(host, until_us);
+    if (snapshot_due(host)) more |= snapshot_turn(host);
+    if (host->apply->sweeps) more |= restore_sweep(host);
+    if (members_due(host)) members_settle(host);
     if (host->stop.stage != STOP_NONE) stop_turn(host);
-    submit_tell(host);
+    if (host->waiters.lists[WAITER_ANSWERED].first != NULL) submit_tell(host);
     update_ready(host);
     watch_turn(host);
     arm_timer(host);
-    /* Requests that admin_turn routes again have arrived after submit_route. */
-    more = more || host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0;
+    more |= route_due(host); /* requests that admin_turn routes again have arrived after submit_route */
     leave(host);
     return more && !host->dead;
 }

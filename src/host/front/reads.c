@@ -57,8 +57,8 @@ static void ask(struct host *host, enum raft_read_mode mode)
 
 void reads_ask(struct host *host)
 {
-    if (host->waiters.lists[WAITER_QUERY].first != NULL) ask(host, RAFT_READ_LEASE);
-    if (host->waiters.lists[WAITER_QUERY].first != NULL) ask(host, RAFT_READ_ROUND);
+    ask(host, RAFT_READ_LEASE);
+    ask(host, RAFT_READ_ROUND);
 }
 
 void reads_deinit(struct host *host)

@@ -147,7 +147,7 @@ struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct req
 void submit_disown(struct host *host)
 {
     struct waiter_list *proposed = &host->waiters.lists[WAITER_PROPOSED];
-    if (proposed->first == NULL || host->role == RAFT_LEADER || !disk_stands(host)) return;
+    if (!disk_stands(host)) return;
     while (proposed->first != NULL) {
         struct waiter *waiter = proposed->first;
         if (may_ask_again(host, waiter)) {
@@ -215,6 +215,14 @@ static void answer_guest(struct host *host, struct waiter *waiter)
     answer(host, waiter, ERROR_NOT_LEADER, buffer_slice(body));
 }
 
+/* Snapshots, backups and a node's own settings do not go to the leader. false: it is another order. */
+static bool route_own_order(struct host *host, struct waiter *waiter)
+{
+    if (!snapshot_is_asked(waiter)) return settings_ask(host, waiter);
+    snapshot_route(host, waiter);
+    return true;
+}
+
 /* Always moves the waiter out of ARRIVED. */
 static void route(struct host *host, struct waiter *waiter)
 {
@@ -225,9 +233,7 @@ static void route(struct host *host, struct waiter *waiter)
         park(host, waiter, waiter->deadline_us);
     } else if (waiter->kind == REQUEST_QUERY && waiter->consistency == CONSISTENCY_STALE) {
         route_stale(host, waiter);
-    } else if (snapshot_is_asked(waiter)) {
-        snapshot_route(host, waiter);
-    } else if (settings_ask(host, waiter)) {
+    } else if (waiter->kind == REQUEST_ADMIN && route_own_order(host, waiter)) {
         return;
     } else if (host->role == RAFT_LEADER) {
         route_leading(host, waiter);
@@ -285,9 +291,8 @@ static void try_again(struct host *host, struct waiter *waiter)
 /* A waiter that wakes before its deadline is routed again. */
 void submit_expire(struct host *host)
 {
-    for (;;) {
+    while (expire_due(host)) {
         struct waiter *waiter = waiters_first_due(&host->waiters);
-        if (waiter == NULL || waiter->wake_us > host->now_us) return;
         if (waiter->state == WAITER_ANSWERED) {
             tell(host, waiter);
         } else if (waiter->deadline_us <= host->now_us) {

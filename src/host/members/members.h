@@ -8,6 +8,10 @@
 #include "host/replica/replica.h"
 
 /* ---- due.c: its part of a turn, from host->members_us on ---- */
+static inline bool members_due(const struct host *host)
+{
+    return host->now_us >= host->members_us;
+}
 void members_prepare(struct host *host);
 void members_act(struct host *host);
 void members_settle(struct host *host);

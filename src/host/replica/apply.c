@@ -286,7 +286,7 @@ static enum error_code apply_new(struct host *host, const struct raft_entry *ent
     struct apply *apply = host->apply;
     if (entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL) return apply_unknown(host, entry);
     system_advance(host->system, &host->settings, entry->time_ms);
-    restore_expire(host);
+    if (restore_is_staged(host)) restore_expire(host);
     buffer_clear(&apply->reply);
     if (skip_due(host, entry->index)) system_note_skipped(host->system, entry->index);
     return type_rows[entry->type](host, entry);

@@ -217,11 +217,6 @@ enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
     return begin(host, entry, &deploy);
 }
 
-bool deploying(const struct host *host)
-{
-    return host->deploy->index != 0;
-}
-
 enum error_code deploy_step(struct host *host, const struct raft_entry *entry)
 {
     struct error error;

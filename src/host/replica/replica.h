@@ -92,7 +92,10 @@ struct deploy {
 
 void deploy_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 enum error_code apply_deploy(struct host *host, const struct raft_entry *entry);
-bool deploying(const struct host *host); /* the next entry is a DEPLOY that takes many turns */
+static inline bool deploying(const struct host *host) /* the next entry is a DEPLOY that takes many turns */
+{
+    return host->deploy->index != 0;
+}
 enum error_code deploy_step(struct host *host, const struct raft_entry *entry); /* continues it */
 void deploy_abandon(struct host *host); /* goes back to the state before it; harmless without one */
 
@@ -191,7 +194,10 @@ struct restore {
     bool no_app;
 };
 
-bool restoring(const struct host *host); /* meanwhile nothing is applied and no query runs */
+static inline bool restoring(const struct host *host) /* meanwhile nothing is applied and no query runs */
+{
+    return host->restore->stage != RESTORE_NONE;
+}
 void restore_begin(struct host *host, const struct raft_snapshot_meta *meta);
 void restore_read(struct host *host, const struct host_snapshot_report *report);
 void restore_deinit(struct host *host);
@@ -211,11 +217,32 @@ struct staged {
     struct system system;
 };
 
-bool restore_is_staged(const struct host *host); /* a restore is in progress, so no snapshots are taken */
+static inline bool restore_is_staged(const struct host *host) /* a restore is in progress, so no snapshots are taken */
+{
+    return host->staged->id != 0;
+}
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 enum error_code restore_apply(struct host *host, const struct raft_entry *entry);
-void restore_expire(struct host *host);
+void restore_expire(struct host *host); /* while one is staged */
 bool restore_sweep(struct host *host); /* true: more to do */
 void restore_drop(struct host *host); /* deletes an unfinished restore; harmless without one */
+
+/* ---- when this room has work in a turn ---- */
+
+static inline bool propose_due(const struct host *host)
+{
+    return host->waiters.lists[WAITER_COMMAND].count > 0 || host->skips->halted;
+}
+static inline bool apply_due(const struct host *host)
+{
+    return host->apply->reported < host->apply->committed;
+}
+/* A snapshot is under way, or may be wanted: snapshot.c decides. */
+static inline bool snapshot_due(const struct host *host)
+{
+    const struct snapshots *snapshots = host->snapshots;
+    return snapshots->stage != SNAPSHOT_NONE || host->waiters.lists[WAITER_SNAPSHOT].count > 0 ||
+           snapshots->long_deploy > snapshots->index || snapshots->log_bytes >= host->settings.snapshot_log_bytes;
+}
 
 #endif

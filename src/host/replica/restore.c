@@ -15,11 +15,6 @@
 
 #define PIECE_BYTES 131072
 
-bool restoring(const struct host *host)
-{
-    return host->restore->stage != RESTORE_NONE;
-}
-
 static void ask(struct host *host)
 {
     struct restore *restore = host->restore;

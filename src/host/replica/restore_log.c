@@ -39,11 +39,6 @@ struct payload {
     struct slice bytes; /* BEGIN: the meta; CHUNK */
 };
 
-bool restore_is_staged(const struct host *host)
-{
-    return host->staged->id != 0;
-}
-
 /* ---- the request ---- */
 
 /* A hash is a signed 64-bit integer; clients may also send it unsigned. */
@@ -114,8 +109,7 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 /* Frees replaced state in slices, because freeing millions of items takes longer than a leader may be silent. */
 bool restore_sweep(struct host *host)
 {
-    if (host->apply->sweeps) host->apply->sweeps = host->machine.stage_sweep(host->machine.context);
-    return host->apply->sweeps;
+    return host->apply->sweeps = host->machine.stage_sweep(host->machine.context);
 }
 
 void restore_drop(struct host *host)
@@ -329,7 +323,7 @@ void restore_expire(struct host *host)
 {
     struct staged *staged = host->staged;
     uint64_t now_ms = host->system->clock_ms;
-    if (staged->id == 0 || now_ms - staged->active_ms < RESTORE_TIMEOUT_MS) return;
+    if (now_ms - staged->active_ms < RESTORE_TIMEOUT_MS) return;
     host_log(host, LOG_LEVEL_WARN, "ends the restore that began at index %" PRIu64 ": no data has arrived for %d s",
              staged->id, RESTORE_TIMEOUT_MS / 1000);
     restore_drop(host);

@@ -17,11 +17,6 @@ uint64_t host_now(struct host *host)
     return host->now_us;
 }
 
-bool host_runs(const struct host *host)
-{
-    return host->raft != NULL && !host->frozen && !host->dead;
-}
-
 bool is_self(const struct host *host, const char *id)
 {
     return strcmp(id, host->identity.id) == 0;
@@ -35,16 +30,6 @@ bool host_is_leader(const struct host *host)
 bool host_ready(const struct host *host)
 {
     return host->ready && host->stop.stage == STOP_NONE && !host->dead;
-}
-
-uint64_t sooner(uint64_t one_us, uint64_t other_us)
-{
-    return one_us != 0 && (other_us == 0 || one_us < other_us) ? one_us : other_us;
-}
-
-uint64_t timeouts_us(const struct host *host, uint64_t count)
-{
-    return count * host->settings.election_timeout_ms * 1000;
 }
 
 uint64_t retry_at(const struct host *host)

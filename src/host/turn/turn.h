@@ -146,10 +146,19 @@ void host_fatal(struct host *host, const struct error *error);
 /* The same with a formatted text. Returns the code. */
 enum error_code host_fail(struct host *host, enum error_code code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
-bool host_runs(const struct host *host); /* the core takes events */
+static inline bool host_runs(const struct host *host) /* the core takes events */
+{
+    return host->raft != NULL && !host->frozen && !host->dead;
+}
 bool is_self(const struct host *host, const char *id); /* the id of this node */
-uint64_t sooner(uint64_t one_us, uint64_t other_us); /* the earlier time; 0: never */
-uint64_t timeouts_us(const struct host *host, uint64_t count); /* election timeouts */
+static inline uint64_t sooner(uint64_t one_us, uint64_t other_us) /* the earlier time; 0: never */
+{
+    return one_us != 0 && (other_us == 0 || one_us < other_us) ? one_us : other_us;
+}
+static inline uint64_t timeouts_us(const struct host *host, uint64_t count) /* election timeouts */
+{
+    return count * host->settings.election_timeout_ms * 1000;
+}
 uint64_t retry_at(const struct host *host); /* a heartbeat from now */
 /* One event into the core; fills in its time. Only while host_runs. After CORRUPT and VERSION the node has ended
  * already. */

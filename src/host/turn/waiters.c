@@ -53,11 +53,6 @@ static void list_remove(struct waiter *waiter)
 
 /* ---- the heap ---- */
 
-struct waiter *waiters_first_due(const struct waiters *waiters)
-{
-    return waiters->heap_count > 0 ? waiters->heap[0] : NULL;
-}
-
 static bool before(const struct waiter *a, const struct waiter *b)
 {
     return a->wake_us != b->wake_us ? a->wake_us < b->wake_us : a->order < b->order;

@@ -112,6 +112,9 @@ struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_tabl
                                  uint64_t key, enum waiter_state state);
 
 /* The waiter to wake first; null: none. */
-struct waiter *waiters_first_due(const struct waiters *waiters);
+static inline struct waiter *waiters_first_due(const struct waiters *waiters)
+{
+    return waiters->heap_count > 0 ? waiters->heap[0] : NULL;
+}
 
 #endif
