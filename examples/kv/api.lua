@@ -1,18 +1,16 @@
--- The store's HTTP routes. A handler is a coroutine: propose and query look like ordinary calls, and wait for the
--- cluster.
+-- The store's HTTP routes. A handler is a coroutine: relay and query look like ordinary calls, and wait for the
+-- cluster. relay sends a command, and returns its result or its error as the response.
 local cluster = require "moonclave.cluster"
 local page = require "page"
 
 local api = { routes = {} }
 local routes = api.routes
 
--- The HTTP response for what propose and query return. Status 503: certainly not done; 504: may or may not be done.
+-- The HTTP response for what query and admin return. Status 503: certainly not done; 504: may or may not be done.
 local function answer(result, err)
   if err then return cluster.http_status(err), { error = err } end
   return 200, result
 end
-
-local function propose(command, arguments) return answer(cluster.propose(command, arguments)) end
 
 local function failure(code, message) return answer(nil, { code = code, message = message }) end
 
@@ -29,7 +27,7 @@ local function query(request, name, arguments)
 end
 
 routes["PUT /kv/:key"] = function(request)
-  return propose("put", { key = request.params.key, value = request.body })
+  return cluster.relay("put", { key = request.params.key, value = request.body })
 end
 
 routes["GET /kv/:key"] = function(request)
@@ -42,18 +40,18 @@ routes["GET /kv/:key"] = function(request)
 end
 
 routes["DELETE /kv/:key"] = function(request)
-  return propose("delete", { key = request.params.key })
+  return cluster.relay("delete", { key = request.params.key })
 end
 
 routes["POST /kv/:key/append"] = function(request)
-  return propose("append", { key = request.params.key, value = request.body })
+  return cluster.relay("append", { key = request.params.key, value = request.body })
 end
 
 -- The body is {"expected": "a" or null, "value": "b"}. Status 409 comes with the current value.
 routes["POST /kv/:key/cas"] = function(request)
   local change, err = fields(request)
   if not change then return answer(nil, err) end
-  return propose("cas", { key = request.params.key, expected = change.expected, value = change.value })
+  return cluster.relay("cas", { key = request.params.key, expected = change.expected, value = change.value })
 end
 
 -- ?prefix=a&limit=10, and &after=LAST_KEY for the next page.
@@ -82,13 +80,13 @@ end
 routes["POST /store"] = function(request)
   local item, err = fields(request)
   if not item then return answer(nil, err) end
-  return propose("put", { key = item.key, value = item.value })
+  return cluster.relay("put", { key = item.key, value = item.value })
 end
 
 routes["DELETE /delete"] = function(request)
   local item, err = fields(request)
   if not item then return answer(nil, err) end
-  return propose("delete", { key = item.key })
+  return cluster.relay("delete", { key = item.key })
 end
 
 return api

@@ -284,6 +284,30 @@ describe("propose and query", function()
   end)
 end)
 
+describe("relay", function()
+  it("answers with the very bytes of the result, and leaves later calls as they are", function()
+    local node = handling 'local status, body = cluster.relay("put", { 1 }) return status, body, cluster.query "head"'
+    local exchange, bytes = node:request "POST /x", "\x82\xa1b\1\xa1a\2" -- encoding would sort the keys
+    local asked = table.remove(node.waiting)
+    assert.same({ "put", { 1 } }, { asked.name, asked.arguments })
+    node.control:reply(asked.ticket, "ok", bytes)
+    node:reply { etag = "7" }
+    local answer = node.answers[exchange]
+    assert.same({ 200, "value", bytes, "7" }, { answer.status, answer.kind, answer.body, answer.headers.etag })
+  end)
+
+  it("answers an error with its status", function()
+    local node, err = handling 'return cluster.relay "put"', { code = "timeout", message = "late" }
+    for code, status in pairs { timeout = 504, rejected = 409 } do
+      local exchange = node:request "POST /x"
+      node:reply(err, code)
+      assert.same({ status, { error = err } }, { node.answers[exchange].status, node.answers[exchange].value })
+    end
+    local answer = handling 'return cluster.relay("put", nil, { key = "" })':answer "POST /x"
+    assert.same({ 400, "bad_request" }, { answer.status, answer.value.error.code })
+  end)
+end)
+
 describe("a handler that misbehaves", function()
   it("by raising answers 500 without a word about where; the log has the traceback", function()
     local node = serving [[

@@ -270,7 +270,7 @@ void control_reply(struct control *control, uint64_t ticket, const struct reply 
     struct exchange *exchange = exchange_by_ticket(&control->exchanges, ticket);
     if (!exchange) return; /* it was cancelled */
     exchange->ticket = 0;
-    run(control, exchange, cluster_push_reply(exchange->thread.L, reply));
+    run(control, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->relays));
 }
 
 void control_cancel(struct control *control, uint64_t id)

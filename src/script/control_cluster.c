@@ -11,6 +11,7 @@
 
 #include <lauxlib.h>
 #include <math.h>
+#include <string.h>
 
 /* Errors of the cluster, and the app's own (REJECTED): an app's "timeout" does not mean that the command's outcome is
  * unknown. */
@@ -23,10 +24,12 @@ static const struct question {
     const char *name;
     enum request_kind kind;
     const char *options;
+    bool relays; /* returns an HTTP response */
 } questions[] = {
-    {"propose", REQUEST_COMMAND, "timeout, key, session, sequence"},
-    {"query", REQUEST_QUERY, "consistency, timeout"},
-    {"admin", REQUEST_ADMIN, "timeout"},
+    {"propose", REQUEST_COMMAND, "timeout, key, session, sequence", false},
+    {"relay", REQUEST_COMMAND, "timeout, key, session, sequence", true},
+    {"query", REQUEST_QUERY, "consistency, timeout", false},
+    {"admin", REQUEST_ADMIN, "timeout", false},
 };
 
 static void check_waiting(lua_State *L, const char *name)
@@ -113,17 +116,31 @@ static bool read_once(lua_State *L, struct request *request)
 }
 
 /* Passes the request to the host and yields. The values of the reply become the results of the function. */
-static int submit(lua_State *L, struct request *request, const char *name)
+static int submit(lua_State *L, struct request *request, const char *name, bool relays)
 {
     struct control *control = vm_of(L)->control;
     check_waiting(L, name);
+    control->running->relays = relays;
     uint64_t ticket = exchange_wait(&control->exchanges, control->running);
     control->ports.submit(control->ports.context, ticket, request);
     return vm_wait(L);
 }
 
+/* Returns nil and the error on top; or, for relay, its status and {error = it}. */
+static int failed(lua_State *L, bool relays)
+{
+    if (!relays) return 2;
+    lua_pushinteger(L, cluster_error_status(L, lua_gettop(L)));
+    lua_replace(L, -3);
+    lua_createtable(L, 0, 1);
+    lua_insert(L, -2);
+    lua_setfield(L, -2, "error");
+    return 2;
+}
+
 /* propose(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [, {consistency=,
- * timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err. The upvalue is the question. */
+ * timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err. relay, like propose -> status, body.
+ * The upvalue is the question. */
 static int ask(lua_State *L)
 {
     const struct question *question = lua_touserdata(L, lua_upvalueindex(1));
@@ -132,8 +149,8 @@ static int ask(lua_State *L)
     lua_settop(L, 3);
     check_waiting(L, question->name);
     if (!lua_isnil(L, 3)) check_names(L, question);
-    if (!read_options(L, &request)) return 2;
-    if (request.kind == REQUEST_COMMAND && !read_once(L, &request)) return 2;
+    if (!read_options(L, &request) || (request.kind == REQUEST_COMMAND && !read_once(L, &request)))
+        return failed(L, question->relays);
     struct buffer *body = &vm_of(L)->control->scratch;
     buffer_clear(body);
     mp_write_array(body, 2);
@@ -144,13 +161,19 @@ static int ask(lua_State *L)
         value_encode(L, 2, body);
     }
     request.body = buffer_slice(body);
-    return submit(L, &request, question->name);
+    return submit(L, &request, question->name, question->relays);
 }
 
 /* ---- answers ---- */
 
-int cluster_push_reply(lua_State *L, const struct reply *reply)
+int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays)
 {
+    if (relays && reply->code == ERROR_OK) {
+        lua_pushinteger(L, 200);
+        memcpy(lua_newuserdatauv(L, reply->body.size, 0), reply->body.data, reply->body.size);
+        luaL_setmetatable(L, RESULT_METATABLE);
+        return 2;
+    }
     int top = lua_gettop(L);
     struct mp_reader reader = mp_reader_of(reply->body);
     if (reply->code == ERROR_OK && value_push_data(L, &reader)) return 1;
@@ -162,7 +185,7 @@ int cluster_push_reply(lua_State *L, const struct reply *reply)
         lua_settop(L, top + 1);
         cluster_push_error(L, code, NULL);
     }
-    return 2;
+    return failed(L, relays);
 }
 
 static bool has_metatable(lua_State *L, int index, const char *name)
@@ -264,7 +287,7 @@ static int manage(lua_State *L)
     buffer_clear(body);
     session_body_write(body, action, (uint64_t)luaL_checkinteger(L, 3));
     request.body = buffer_slice(body);
-    return submit(L, &request, "session");
+    return submit(L, &request, "session", false);
 }
 
 /* code_of(err) -> the code of one of the cluster's errors, else false: an app's own "timeout" is a known outcome */
@@ -311,6 +334,7 @@ int cluster_open(lua_State *L)
         lua_pushcfunction(L, cluster_error_text);
         lua_setfield(L, -2, "__tostring");
     }
+    luaL_newmetatable(L, RESULT_METATABLE);
     luaL_newlib(L, functions);
     for (size_t i = 0; i < sizeof questions / sizeof *questions; i++) {
         lua_pushlightuserdata(L, (void *)(uintptr_t)&questions[i]);

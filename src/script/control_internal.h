@@ -27,6 +27,7 @@
 #define CONTROL_HEADERS_MAX    64 /* in a response */
 #define IDLE_THREADS_MAX       64
 #define EXCHANGE_BUCKETS       1024
+#define RESULT_METATABLE       "result of cluster.relay" /* a userdata: one msgpack value */
 #define VM_INTERRUPTED         "interrupted: it computed for more than %d ms without waiting"
 
 /*
@@ -90,6 +91,7 @@ struct exchange {
     char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
     size_t key_size;           /* 0: none */
     uint64_t keyed;            /* commands proposed under it so far */
+    bool relays;               /* it waits in cluster.relay */
     uint32_t slot;
     struct exchange *next; /* in its bucket, or in the list of free exchanges */
 };
@@ -173,8 +175,8 @@ void response_read(lua_State *L, const struct buffer *body, struct response_head
 
 /* ---- control_cluster.c ---- */
 int cluster_open(lua_State *L); /* pushes the module */
-/* Pushes the values that propose and query return for this reply; returns how many. */
-int cluster_push_reply(lua_State *L, const struct reply *reply);
+/* Pushes the values that propose, query or relay return for this reply; returns how many. */
+int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);
 void cluster_push_error(lua_State *L, enum error_code code, const char *message);
 int cluster_error_status(lua_State *L, int index); /* the HTTP status for an error */
 int cluster_error_text(lua_State *L); /* tostring of an error table */

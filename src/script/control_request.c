@@ -79,7 +79,10 @@ static int handled(lua_State *L, int status, lua_KContext context)
                           lua_istable(L, 1) ? "a table" : luaL_tolstring(L, 1, NULL));
     }
     buffer_clear(scratch);
-    if (!lua_isnil(L, 2) && lua_type(L, 2) != LUA_TSTRING) value_encode(L, 2, scratch);
+    if (luaL_testudata(L, 2, RESULT_METATABLE) != NULL)
+        buffer_append(scratch, lua_touserdata(L, 2), lua_rawlen(L, 2));
+    else if (!lua_isnil(L, 2) && lua_type(L, 2) != LUA_TSTRING)
+        value_encode(L, 2, scratch);
     flatten_headers(L);
     return 3;
 }

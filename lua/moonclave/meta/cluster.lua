@@ -31,6 +31,16 @@ local cluster = {}
 ---@return moonclave.error? err
 function cluster.propose(command, arguments, options) end
 
+---Like cluster.propose, for a handler that answers with the command's result: `return cluster.relay("put", item)`. The
+---response is that of POST /v1/command/NAME. The result stays bytes on its way: use propose to look into it.
+---@async
+---@param command string
+---@param arguments? any
+---@param options? moonclave.propose_options
+---@return integer status    200, or the status of the error
+---@return userdata|{ error: moonclave.error } body
+function cluster.relay(command, arguments, options) end
+
 ---@class moonclave.session_options
 ---@field attempts? integer  how often a command is sent at most, while its outcome is unknown; default 3
 

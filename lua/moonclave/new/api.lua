@@ -12,13 +12,13 @@ local function answer(result, err)
   return 200, result
 end
 
--- The body is {"count": 3}; the path names the item.
+-- The body is {"count": 3}; the path names the item. relay is propose, with the command's result as the response.
 local function change(command)
   return function(request)
     local body, err = request:json()
     if err then return answer(nil, err) end
     local count = type(body) == "table" and body.count or nil
-    return answer(cluster.propose(command, { name = request.params.name, count = count }))
+    return cluster.relay(command, { name = request.params.name, count = count })
   end
 end
 
