@@ -21,13 +21,16 @@ return {
   access = { wipe = "admin", audit = "operate" }, %s
   routes = {
     ["GET /who"] = function(request) return 200, request.identity end,
+    ["POST /order/:action"] = function(request)
+      return 200, assert(require "moonclave.cluster".admin(request.params.action))
+    end,
     ["POST /who"] = function(request) return 200, request.identity.role .. #request.body end,
   },
 }]]
 
 local FOREVER = 4102444800
 
-local function with_app(fields, body)
+local function with_app(fields, body, nodes)
   cluster.run(function()
     local folder = cluster.folder()
     local file = folder .. "/secret"
@@ -36,7 +39,8 @@ local function with_app(fields, body)
     cluster.write_file(folder .. "/app/api.lua", API:format(fields))
     cluster.write_file(file, secret.make() .. "\n")
     shell.must("chmod 600 '%s'", file)
-    local c <close> = cluster.new { nodes = 1, app = folder .. "/app", flags = { "--secret-file=" .. file } }
+    local c <close> = cluster.new { nodes = nodes or 1, app = folder .. "/app",
+      flags = { "--secret-file=" .. file } }
     local function token(role, name) return assert(secret.token(file, role, name or role, FOREVER)) end
     local function ask(role, method, path, text)
       local headers = { authorization = role and "Bearer " .. token(role) }
@@ -70,6 +74,35 @@ describe("an app", function()
       assert.equal(1, assert(client:query "get").value)
       assert.equal(200, (ask("admin", "POST", "/v1/command/wipe", "{}")))
     end)
+  end)
+
+  it("lends nobody a role by its routes", function()
+    with_app("", function(_, ask)
+      assert.equal(403, (ask("write", "POST", "/order/snapshot")))
+      assert.equal(200, (ask("operate", "POST", "/order/snapshot")))
+      assert.equal(403, (ask("operate", "POST", "/order/deploy")))
+    end)
+  end)
+
+  it("stays closed where its api.lua does not load", function()
+    with_app("start = function() error 'no module' end,", function(_, ask)
+      assert.matches("api.lua does not load", select(2, ask("write", "POST", "/v1/command/wipe", "{}")), 1, true)
+      assert.equal(200, (ask("admin", "POST", "/v1/command/wipe", "{}")))
+    end)
+  end)
+
+  it("stays closed on a node that has not read it yet", function()
+    with_app("", function(c, ask)
+      c:kill("n1", "n2")
+      c:launch "n1"
+      cluster.eventually("a token gets the status", function() return c:status "n1" end)
+      for _, path in ipairs { "/v1/command/wipe", "/v1/query/audit", "/v1/snapshot" } do
+        assert.matches("has not caught up since its start", select(2, ask("operate", "POST", path, "{}")), 1, true)
+      end
+      c:start "n2"
+      cluster.eventually("n1 is ready", function() return c:ready "n1" end)
+      assert.equal(403, (ask("operate", "POST", "/v1/command/wipe", "{}")))
+    end, 2)
   end)
 
   it("shows its handlers who asks, and may serve everybody", function()

@@ -35,7 +35,7 @@ local OPERATIONS = {
   { "read", "status", "GET, HEAD", "/v1/status" },
   { "read", "health", "GET, HEAD", "/v1/health" },
   { "read", "app" },
-  { "read", "log/commands" },
+  { "operate", "log/commands" },
   { "read", "events", "GET", "/v1/events" },
   { "operate", "backup/open", "GET", "/v1/backup" },
   { "operate", "backup/read" },

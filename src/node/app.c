@@ -36,6 +36,7 @@ void app_open(struct node *node)
         .context = node,
         .submit = submit,
         .respond = web_respond,
+        .may_order = web_may_order,
         .tell = operation_tell,
         .json_decode = json_to_data,
         .log = log_line,
@@ -73,8 +74,8 @@ void app_load(struct node *node)
      * is. */
     if (policy_vm_load(node->policy, buffer_slice(&node->bundle), &error) != ERROR_OK)
         log_write(LOG_LEVEL_ERROR, "policy", "%s: the membership stays as it is", error.text);
-    if (control_load(node->control, buffer_slice(&node->bundle), buffer_slice(&node->config),
-                     &error) == ERROR_OK) {
+    node->api_failed = control_load(node->control, buffer_slice(&node->bundle), buffer_slice(&node->config), &error);
+    if (!node->api_failed) {
         log_write(LOG_LEVEL_INFO, "app", "the app is loaded");
     } else {
         log_write(LOG_LEVEL_ERROR, "app", "%s: its routes are not served%s", error.text,

@@ -122,6 +122,16 @@ static void dismiss(struct node *node, bool changed)
     }
 }
 
+/* A new leader is ready before it knows what is committed: that takes an entry of its own term. */
+void guard_catch_up(struct node *node)
+{
+    struct raft_status status;
+    if (!node->loaded || !host_ready(node->host)) return;
+    raft_status(host_raft(node->host), &status);
+    node->caught_up = raft_log_term(host_raft(node->host), status.applied_index) == status.term;
+    if (node->caught_up) dismiss(node, false);
+}
+
 static void look(uv_timer_t *timer)
 {
     struct node *node = timer->data;

@@ -110,6 +110,8 @@ struct node {
     struct buffer bundle, config; /* of the app, noted by ports.loaded */
     bool load_due;                /* ... and not yet given to the control VM */
     bool loaded;                  /* the app is known: requests can be understood */
+    bool api_failed;              /* ... but its api.lua does not load, so the roles that it asks for are not */
+    bool caught_up;               /* once since the start: it knows the revoked names and the app's roles */
     bool stopping, stopped;
     enum exit_status status;
     uint64_t started_ms;
@@ -182,6 +184,7 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
 /* Reads the secret file and the certificate, if there are any, and goes on looking whether they change. */
 enum error_code guard_open(struct node *node, struct error *error);
 void guard_close(struct node *node);
+void guard_catch_up(struct node *node); /* after each turn, until node->caught_up */
 bool guard_asks(const struct node *node); /* false: there is no secret, everybody may do everything */
 /* A page of this origin may ask, and read the answers (--http-origins); null: not said so. */
 const char *guard_origin(const struct node *node, const struct http_request *http);
@@ -255,6 +258,7 @@ void peers_incoming(struct node *node, struct net_stream *stream);
 enum error_code web_open(struct node *node, struct error *error);
 void web_shut(struct node *node);
 void web_reply(void *connection, const struct reply *reply);
+enum error_code web_may_order(void *node, uint64_t exchange, struct slice action, struct error *error);
 void web_respond(void *node, uint64_t exchange, const struct http_response *response);
 
 #endif

@@ -48,7 +48,8 @@ static bool tell_alive(struct node *node, struct buffer *out)
 /* This node can serve requests. */
 static bool tell_ready(struct node *node, struct buffer *out)
 {
-    return tell_flag("ready", node->loaded && !node->stopping && host_ready(node->host), out);
+    bool takes_tokens = node->caught_up || !guard_asks(node);
+    return tell_flag("ready", node->loaded && takes_tokens && !node->stopping && host_ready(node->host), out);
 }
 
 /* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action (host/README.md). */
@@ -73,7 +74,7 @@ static const struct operation operations[] = {
     {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_TELLS, .tell = tell_status},
     {ROLE_READ, "health", "GET, HEAD", "/v1/health", .does = OPERATION_TELLS, .tell = tell_health},
     {ROLE_READ, "app", NULL, NULL, .does = OPERATION_TELLS, .tell = tell_app},
-    {ROLE_READ, "log/commands", NULL, NULL, .does = OPERATION_TELLS, .tell = tell_last_commands},
+    {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_TELLS, .tell = tell_last_commands},
     {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
     {ROLE_OPERATE, "backup/open", "GET", "/v1/backup", .does = OPERATION_BACKUP},
     {ROLE_OPERATE, "backup/read", NULL, NULL, .does = OPERATION_BACKUP_READ},

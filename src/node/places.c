@@ -106,6 +106,10 @@ enum error_code place_admits(struct node *node, struct place *place, const struc
     assert(needed != ROLE_UNSET);
     if (node->places.count <= node->clients_max) place->reserved = false; /* others have left */
     if (check_role(node, &place->access, needed, asked, from, error) != ERROR_OK) return error->code;
+    bool has_secret = place->access.role >= ROLE_ADMIN && place->access.until_s == 0;
+    if (!node->caught_up && !has_secret && (access == ACCESS_CLIENTS || needed > ROLE_READ))
+        return error_set(error, ERROR_UNAVAILABLE, "this node has not caught up since its start, and cannot tell yet "
+                                                   "what a token allows: try again, or use the cluster's secret");
     if (needed >= ROLE_OPERATE && guard_asks(node)) guard_note(node, EVENT_ACTED, place->access.name, asked, from);
     if (place->local) return ERROR_OK;
     if (access == ACCESS_LOCAL)
@@ -126,5 +130,8 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
     if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can ask for more */
     if (!called || !mp_read_array(&reader, &two) || !mp_read_string(&reader, &name)) return ERROR_OK;
+    if (node->api_failed)
+        return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so the roles that it asks for are "
+                                              "not known: see the node's log");
     return check_role(node, access, control_access(node->control, name), name, from, error);
 }

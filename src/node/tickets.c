@@ -85,12 +85,19 @@ static void unlink_slot(struct tickets *tickets, uint32_t at)
     tickets->taken--;
 }
 
-bool tickets_take(struct tickets *tickets, uint64_t number, struct ticket *ticket)
+const struct ticket *tickets_find(const struct tickets *tickets, uint64_t number)
 {
     uint32_t at = (uint32_t)number, uses = (uint32_t)(number >> 32);
-    if (at >= tickets->count || tickets->slots[at].uses != uses || uses % 2 == 0) return false;
-    *ticket = tickets->slots[at].ticket;
-    unlink_slot(tickets, at);
+    if (at >= tickets->count || tickets->slots[at].uses != uses || uses % 2 == 0) return NULL;
+    return &tickets->slots[at].ticket;
+}
+
+bool tickets_take(struct tickets *tickets, uint64_t number, struct ticket *ticket)
+{
+    const struct ticket *found = tickets_find(tickets, number);
+    if (found == NULL) return false;
+    *ticket = *found;
+    unlink_slot(tickets, (uint32_t)number);
     return true;
 }
 

@@ -42,6 +42,8 @@ size_t tickets_count(const struct tickets *tickets);
 
 /* `list` may be null: the ticket has no owner that could cancel it. */
 uint64_t tickets_add(struct tickets *tickets, struct ticket ticket, struct ticket_list *list);
+/* Null: there is no such ticket, or not any more. Valid until the next one is added. */
+const struct ticket *tickets_find(const struct tickets *tickets, uint64_t number);
 /* False: there is no such ticket, or not any more. */
 bool tickets_take(struct tickets *tickets, uint64_t number, struct ticket *ticket);
 /* Takes any ticket of the list; false: it is empty. */

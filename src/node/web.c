@@ -167,6 +167,7 @@ static bool may_go_on(struct web_connection *connection, struct error *error)
     if (head == NULL || control_public(connection->node->control)) return true;
     if (guard_identify(connection->node, &connection->place, head, from, error) != ERROR_OK) return false;
     if (connection->place.access.role > ROLE_ANYBODY) return true;
+    guard_note(connection->node, EVENT_DENIED, "", head->path, from);
     error_set(error, ERROR_UNAUTHORIZED, "this needs a token: `moonclave token` makes one");
     return false;
 }
@@ -388,6 +389,20 @@ void web_respond(void *node, uint64_t exchange, const struct http_response *resp
 {
     struct ticket ticket;
     if (tickets_take(((struct node *)node)->tickets, exchange, &ticket)) web_send(ticket.owner, response);
+}
+
+/* A route of the app must not lend a client more than its token allows. */
+enum error_code web_may_order(void *node, uint64_t exchange, struct slice action, struct error *error)
+{
+    const struct ticket *ticket = tickets_find(((struct node *)node)->tickets, exchange);
+    assert(ticket != NULL); /* the handler ends with its connection */
+    struct web_connection *connection = ticket->owner;
+    char method[64];
+    struct slice rest;
+    snprintf(method, sizeof method, "admin/%.*s", (int)(action.size < 50 ? action.size : 50), action.data);
+    const struct operation *operation = operation_of_method(slice_text(method), &rest);
+    return place_admits(node, &connection->place, operation, operation != NULL ? operation->role : ROLE_OPERATE,
+                        slice_text(method), slice_text(net_stream_name(connection->stream)), error);
 }
 
 /* ---- an answer in pieces ---- */

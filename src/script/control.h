@@ -25,6 +25,8 @@ struct control_ports {
     void (*submit)(void *context, uint64_t ticket, const struct request *request);
     /* The one answer to an exchange that control_serve began; borrowed for the call. */
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
+    /* May the client of this exchange have that action of cluster.admin done? Null: every client may. */
+    enum error_code (*may_order)(void *context, uint64_t exchange, struct slice action, struct error *error);
     void (*tell)(void *context, const char *what, struct buffer *out); /* "status", "members", "config": a value */
     /* From JSON text to one msgpack value. BAD_REQUEST with the position. */
     enum error_code (*json_decode)(struct slice json, struct buffer *out, struct error *error);
@@ -51,12 +53,12 @@ void control_reply(struct control *control, uint64_t ticket, const struct reply 
 /* The client has disconnected: ends the handler without an answer. */
 void control_cancel(struct control *control, uint64_t exchange);
 
-/* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's budget and cannot wait. Its
- * errors are logged. */
 /* The role that the app asks for, for a command or query that a client calls by its name; UNSET: none. */
 enum role control_access(const struct control *control, struct slice name);
 bool control_public(const struct control *control); /* its handlers decide for themselves who may call them */
 
+/* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's budget and cannot wait. Its
+ * errors are logged. */
 bool control_hears_events(const struct control *control);
 void control_event(struct control *control, struct slice event);
 

@@ -115,6 +115,19 @@ static bool read_once(lua_State *L, struct request *request)
     return false;
 }
 
+/* false: nil and an error are pushed. */
+static bool may_order(lua_State *L, struct slice action)
+{
+    const struct control *control = vm_of(L)->control;
+    struct error error;
+    if (control->ports.may_order == NULL ||
+        control->ports.may_order(control->ports.context, control->running->id, action, &error) == ERROR_OK)
+        return true;
+    lua_pushnil(L);
+    cluster_push_error(L, error.code, error.text);
+    return false;
+}
+
 /* Passes the request to the host and yields. The values of the reply become the results of the function. */
 static int submit(lua_State *L, struct request *request, const char *name, bool relays)
 {
@@ -151,6 +164,7 @@ static int ask(lua_State *L)
     if (!lua_isnil(L, 3)) check_names(L, question);
     if (!read_options(L, &request) || (request.kind == REQUEST_COMMAND && !read_once(L, &request)))
         return failed(L, question->relays);
+    if (request.kind == REQUEST_ADMIN && !may_order(L, value_text(L, 1))) return 2;
     struct buffer *body = &vm_of(L)->control->scratch;
     buffer_clear(body);
     mp_write_array(body, 2);
