@@ -128,7 +128,7 @@ static int seal(lua_State *L)
 {
     struct end *end = to_end(L);
     struct buffer sealed = {0};
-    buffer_append_slice(&end->plain, slice_text(luaL_optstring(L, 2, "")));
+    if (!lua_isnoneornil(L, 2)) buffer_append_slice(&end->plain, check_slice(L, 2));
     tls_seal(end->tls, &end->plain, &sealed);
     return push_buffer(L, &sealed);
 }

@@ -30,6 +30,8 @@ local function talk(client, server, asked, answered)
   return heard, said
 end
 
+local function resident() return 1024 * shell.read "/proc/self/status":match "VmRSS:%s*(%d+)" end
+
 local secret, other = secure.make(), secure.make()
 
 describe("two ends with one secret", function()
@@ -101,6 +103,19 @@ describe("what was recorded", function()
     local sealed = client:seal "put"
     local changed = sealed:sub(1, -2) .. string.char(sealed:byte(-1) ~ 1)
     assert.same({ nil, "bad_request" }, { (server:open(changed)), (select(2, server:open "")) })
+  end)
+
+  it("is not kept after the end of the connection, or after its failure", function()
+    local secrets, much = secrets_of(secret), ("x"):rep(1 << 20)
+    for _, ends in ipairs { true, false } do
+      local client, server = secrets:connect "operator", secrets:listen()
+      talk(client, server, "", "")
+      if ends then server:open(client:finish()) end
+      local before = resident()
+      for _ = 1, 200 do server:open(much) end
+      assert.is_true(resident() - before < 100 * #much)
+      assert.is_string(server:seal "an answer")
+    end
   end)
 
   it("that is not TLS at all is refused", function()

@@ -243,17 +243,17 @@ static bool decrypt(struct net_stream *stream, struct slice received)
     struct error error;
     bool first = stream->rest.size == 0;
     struct buffer *plain = first ? &net->plain : &stream->rest;
-    size_t before = plain->size;
-    if (!first) compact_rest(stream);
+    compact_rest(stream);
     buffer_clear(&net->plain);
+    size_t before = plain->size;
     bool opened = tls_open(stream->tls, received, plain, &error) == ERROR_OK;
-    net_stream_output(stream); /* TLS may have something to say, too */
+    if (tls_speaks(stream->tls) || stream->plain.size > 0) net_stream_output(stream);
     if (!opened) {
         refuse(stream, error.text);
         return false;
     }
     if (first && plain->size > 0) stream->fresh = buffer_slice(plain);
-    return first ? plain->size > 0 : plain->size > before;
+    return plain->size > before;
 }
 
 static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *memory)

@@ -3,7 +3,6 @@
 
 #include "base/memory.h"
 
-#include <assert.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <string.h>
@@ -12,13 +11,56 @@
 
 struct tls {
     SSL *ssl;
-    BIO *in, *out; /* the SSL's */
+    struct slice received; /* within tls_open: what OpenSSL has not read yet */
+    struct buffer *sealed; /* where OpenSSL writes: within tls_seal the caller's buffer, else `own` */
+    struct buffer own;     /* handshake messages and alerts */
     struct credential credential; /* ours, or what the other side has named */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
     void *context;
     bool refused; /* the other side's key was not accepted here */
+    bool failed;
 };
+
+/* ---- OpenSSL reads and writes the caller's memory: its own memory BIO would copy and clear every byte ---- */
+
+static int bio_read(BIO *bio, char *bytes, size_t room, size_t *size)
+{
+    struct slice *received = &((struct tls *)BIO_get_data(bio))->received;
+    *size = room < received->size ? room : received->size;
+    if (*size == 0) return 0;
+    memcpy(bytes, received->data, *size);
+    *received = slice_of(received->data + *size, received->size - *size);
+    return 1;
+}
+
+static int bio_write(BIO *bio, const char *bytes, size_t size, size_t *written)
+{
+    buffer_append(((struct tls *)BIO_get_data(bio))->sealed, bytes, size);
+    *written = size;
+    return 1;
+}
+
+static long bio_control(BIO *bio, int command, long number, void *pointer)
+{
+    (void)bio, (void)number, (void)pointer;
+    return command == BIO_CTRL_FLUSH;
+}
+
+static BIO *bio_new(struct tls *tls)
+{
+    static BIO_METHOD *method;
+    if (method == NULL && (method = BIO_meth_new(BIO_TYPE_SOURCE_SINK, "moonclave")) != NULL) {
+        BIO_meth_set_read_ex(method, bio_read);
+        BIO_meth_set_write_ex(method, bio_write);
+        BIO_meth_set_ctrl(method, bio_control);
+    }
+    BIO *bio = method != NULL ? BIO_new(method) : NULL;
+    if (bio == NULL) memory_on_failure(sizeof *tls);
+    BIO_set_data(bio, tls);
+    BIO_set_retry_read(bio); /* a read without bytes never means the end */
+    return bio;
+}
 
 /* ---- pre-shared keys ---- */
 
@@ -119,11 +161,10 @@ static struct tls *tls_new(SSL_CTX *context)
 {
     struct tls *tls = memory_zero(1, sizeof *tls);
     tls->ssl = SSL_new(context);
-    tls->in = BIO_new(BIO_s_mem());
-    tls->out = BIO_new(BIO_s_mem());
-    if (tls->ssl == NULL || tls->in == NULL || tls->out == NULL) memory_on_failure(sizeof *tls);
-    BIO_set_mem_eof_return(tls->in, -1);
-    SSL_set_bio(tls->ssl, tls->in, tls->out);
+    if (tls->ssl == NULL) memory_on_failure(sizeof *tls);
+    BIO *bio = bio_new(tls);
+    SSL_set_bio(tls->ssl, bio, bio);
+    tls->sealed = &tls->own;
     SSL_set_app_data(tls->ssl, tls);
     return tls;
 }
@@ -133,6 +174,8 @@ struct tls *tls_connect(const struct credential *credential)
     struct tls *tls = tls_new(context_of());
     tls->credential = *credential;
     credential_key_name(credential, tls->key_name);
+    /* A server may ignore the key and show a certificate instead. No authority is trusted here, so that fails. */
+    SSL_set_verify(tls->ssl, SSL_VERIFY_PEER, NULL);
     SSL_set_connect_state(tls->ssl);
     SSL_do_handshake(tls->ssl);
     return tls;
@@ -158,13 +201,14 @@ void tls_free(struct tls *tls)
 {
     if (tls == NULL) return;
     SSL_free(tls->ssl);
+    buffer_deinit(&tls->own);
     OPENSSL_cleanse(&tls->credential, sizeof tls->credential);
     memory_free(tls);
 }
 
 bool tls_ready(const struct tls *tls)
 {
-    return SSL_is_init_finished(tls->ssl);
+    return !tls->failed && SSL_is_init_finished(tls->ssl);
 }
 
 bool tls_ended(const struct tls *tls)
@@ -179,13 +223,17 @@ const struct credential *tls_credential(const struct tls *tls)
 
 /* ---- in ---- */
 
-static enum error_code broken(const struct tls *tls, struct error *error)
+static enum error_code broken(struct tls *tls, struct error *error)
 {
     int reason = ERR_GET_REASON(ERR_peek_last_error());
     bool keys = tls->refused || (!tls_ready(tls) && (reason == SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE ||
                                                      reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR));
     const char *why = ERR_reason_error_string(ERR_peek_last_error());
     ERR_clear_error();
+    tls->failed = true;
+    if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED)
+        return error_set(error, ERROR_UNAUTHORIZED, "the server shows a certificate instead of the cluster's secret: "
+                                                    "check that this is the --addr of a node");
     if (!keys) return error_set(error, ERROR_BAD_REQUEST, "TLS: %s", why != NULL ? why : "the connection broke");
     if (tls->find != NULL) return error_set(error, ERROR_UNAUTHORIZED, "it has another secret than this cluster");
     return error_set(error, ERROR_UNAUTHORIZED,
@@ -194,48 +242,51 @@ static enum error_code broken(const struct tls *tls, struct error *error)
 
 enum error_code tls_open(struct tls *tls, struct slice received, struct buffer *plain, struct error *error)
 {
-    if (received.size > 0 && BIO_write(tls->in, received.data, (int)received.size) != (int)received.size) {
-        memory_on_failure(received.size);
-    }
-    ERR_clear_error(); /* SSL_get_error looks there, too: another connection may have left something */
-    for (;;) {
+    if (tls->failed) return error_set(error, ERROR_BAD_REQUEST, "TLS: the connection broke");
+    int outcome = SSL_ERROR_NONE;
+    if (ERR_peek_error() != 0) ERR_clear_error(); /* SSL_get_error looks there, too */
+    tls->received = received;
+    while (tls->received.size > 0 && (outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ)) {
         size_t size;
         buffer_reserve(plain, RECORD_SIZE);
-        if (SSL_read_ex(tls->ssl, plain->data + plain->size, plain->capacity - plain->size, &size) == 1) {
+        if (SSL_read_ex(tls->ssl, plain->data + plain->size, RECORD_SIZE, &size) == 1)
             plain->size += size;
-            continue;
-        }
-        int why = SSL_get_error(tls->ssl, 0);
-        return why == SSL_ERROR_WANT_READ || why == SSL_ERROR_ZERO_RETURN ? ERROR_OK : broken(tls, error);
+        else
+            outcome = SSL_get_error(tls->ssl, 0);
     }
+    tls->received = slice_of(NULL, 0); /* bytes after the end are dropped */
+    bool sound = outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ || outcome == SSL_ERROR_ZERO_RETURN;
+    return sound ? ERROR_OK : broken(tls, error);
 }
 
 /* ---- out ---- */
 
-/* What OpenSSL has written. */
-static void take_sealed(struct tls *tls, struct buffer *sealed)
+static void take_own(struct tls *tls, struct buffer *sealed)
 {
-    char *bytes;
-    long size = BIO_get_mem_data(tls->out, &bytes);
-    if (size <= 0) return;
-    buffer_append(sealed, bytes, (size_t)size);
-    (void)BIO_reset(tls->out);
+    if (tls->own.size == 0) return;
+    buffer_append_slice(sealed, buffer_slice(&tls->own));
+    buffer_deinit(&tls->own);
+}
+
+bool tls_speaks(const struct tls *tls)
+{
+    return tls->own.size > 0;
 }
 
 void tls_seal(struct tls *tls, struct buffer *plain, struct buffer *sealed)
 {
+    take_own(tls, sealed);
     if (plain->size > 0 && tls_ready(tls)) {
         size_t size;
-        int written = SSL_write_ex(tls->ssl, plain->data, plain->size, &size);
-        assert(written == 1 && size == plain->size); /* into memory */
-        (void)written;
+        tls->sealed = sealed;
+        if (SSL_write_ex(tls->ssl, plain->data, plain->size, &size) != 1) broken(tls, NULL);
+        tls->sealed = &tls->own;
         buffer_clear(plain);
     }
-    take_sealed(tls, sealed);
 }
 
 void tls_end(struct tls *tls, struct buffer *sealed)
 {
     if (tls_ready(tls)) SSL_shutdown(tls->ssl);
-    take_sealed(tls, sealed);
+    take_own(tls, sealed);
 }

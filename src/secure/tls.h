@@ -30,6 +30,8 @@ struct tls *tls_serve(const struct tls_certificate *certificate);
 enum error_code tls_open(struct tls *tls, struct slice received, struct buffer *plain, struct error *error);
 /* The other side has said that nothing more comes. */
 bool tls_ended(const struct tls *tls);
+/* TLS has bytes of its own for tls_seal: handshake messages or an alert. */
+bool tls_speaks(const struct tls *tls);
 /* Moves what can be sent from `plain` to `sealed`, encrypted, after whatever the handshake has to say. Until it is done
  * `plain` keeps its bytes. */
 void tls_seal(struct tls *tls, struct buffer *plain, struct buffer *sealed);
