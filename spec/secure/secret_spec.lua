@@ -36,6 +36,8 @@ describe("a secret file", function()
       { refused(secret .. "\n" .. secret:sub(1, -2) .. "\n") })
     assert.same({ "usage", "the secret file FILE can be used by others than its owner (mode 640): chmod 600 FILE" },
       { refused(secret, "640") })
+    local as_root = shell.must "id -u; id -g":find "^0\n0" ~= nil -- as systemd lends a credential
+    assert.equal(as_root, select(2, read(secret, "440")) ~= nil)
     assert.same({ "usage", "FILE: more than 8 secrets: remove those that no node uses any more" },
       { refused((secret .. "\n"):rep(9)) })
     local _, code, why = secure.read "/nowhere/secret"

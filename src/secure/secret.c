@@ -184,7 +184,9 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     int why = errno;
     if (file >= 0) close(file);
     if (size < 0) return error_set(error, ERROR_UNAVAILABLE, "cannot read the secret file %s: %s", path, strerror(why));
-    if ((about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
+    /* systemd's LoadCredential= gives a file of root's with an ACL for the service, which shows as mode 440. */
+    bool lent = about.st_uid == 0 && about.st_gid == 0 && (about.st_mode & 0777) == 0440;
+    if (!lent && (about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
         return error_set(error, ERROR_USAGE,
                          "the secret file %s can be used by others than its owner (mode %03o): chmod 600 %s", path,
                          (unsigned)about.st_mode & 0777, path);
