@@ -168,7 +168,7 @@ for processor time: --json shows how much it used.
       default = 10000 },
     { "http", "use PUT and GET /kv/KEY, at the HTTP addresses (127.0.0.1:9091)" },
     { "json", "print one JSON object per operation" },
-    flags.SECRET,
+    flags.SECRET, flags.CONFIG,
     { "no-header", "print the table without its header" },
   },
   run = function(options)

@@ -27,12 +27,12 @@ history. NO_COLOR is respected.
   flags = {
     { "json", "print each result as a line of JSON, errors too (on standard error)" },
     { "yes", "do not ask for confirmation; same as -y" },
-    flags.SECRET,
+    flags.SECRET, flags.CONFIG,
     { "expressions", hidden = true, short = "e", list = true, value = "EXPR",
       missing = "-e needs an expression: -e 'members()'" },
   },
   run = function(options)
-    options.address = options[1]
+    options.address = options[1] or options.addr
     return nil, nil, require "moonclave.repl.main".main(options)
   end,
 }

@@ -31,7 +31,7 @@ local CONNECTS = {
   { "addr", "addresses of nodes; asks the first that answers (127.0.0.1:5001)", value = "HOST:PORT,...",
     default = "127.0.0.1:5001" },
   { "json", "the answer as JSON" },
-  flags.SECRET,
+  flags.SECRET, flags.CONFIG,
   { "timeout", "how long to wait (60)", value = "SECONDS", least = 1, most = 86400, default = 60 },
 }
 
@@ -39,9 +39,9 @@ local CONNECTS = {
 local function with_common(rows)
   local all, known = {}, {}
   for _, row in ipairs(rows) do known[row[1]] = row end
-  for i, row in ipairs(CONNECTS) do all[i] = known[row[1]] or row end
+  for i, row in ipairs(CONNECTS) do all[i], known[row[1]] = known[row[1]] or row, nil end
   for _, row in ipairs(rows) do
-    if row[1] ~= "addr" and row[1] ~= "json" and row[1] ~= "timeout" then all[#all + 1] = row end
+    if known[row[1]] then all[#all + 1] = row end
   end
   return all
 end

@@ -14,6 +14,7 @@ local NAME_MAX = 64
 
 -- Of every command that talks to nodes (client/proof.lua).
 M.SECRET = { "secret-file", "the cluster's secret (MOONCLAVE_SECRET_FILE)", value = "FILE" }
+M.CONFIG = { "config", "a node's config file: use its secret_file and its address", value = "FILE" }
 
 function M.usage(text, ...) error(errors.new("usage", text:format(...)), 0) end
 
@@ -104,7 +105,6 @@ end
 -- words: everything after the command's name. Returns the options: flags by name, with `_`, and arguments by number.
 function M.parse(name, command, words)
   local options, over = command.settings and { settings = {} } or {}, false
-  for _, row in ipairs(command.flags or {}) do options[row[1]:gsub("-", "_")] = row.default end
   local at, count, arguments = 1, 0, command.arguments or {}
   local most = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge or #arguments
   while at <= #words do
@@ -131,6 +131,17 @@ function M.parse(name, command, words)
       usage('unexpected argument "%s": see `%s help %s`', word, arg[0], name)
     end
     at = at + 1
+  end
+  if options.config and find(command, "config") == M.CONFIG then
+    local file = require "moonclave.shell.config".read(options.config)
+    for key, value in pairs { secret_file = file.secret_file, addr = file.advertise or file.addr } do
+      if type(value) ~= "string" then usage("%s: %s must be a string", options.config, key) end
+      if key ~= "addr" or not options.http then options[key] = options[key] or value end -- bench --http: another port
+    end
+  end
+  for _, row in ipairs(command.flags or {}) do
+    local key = row[1]:gsub("-", "_")
+    if options[key] == nil then options[key] = row.default end
   end
   for i = count + 1, command.needs or 0 do
     usage("%s is missing: %s %s %s", arguments[i]:gsub("%.%.%.$", ""), arg[0], name, command.usage)
