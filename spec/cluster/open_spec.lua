@@ -95,10 +95,27 @@ describe("a node without a secret", function()
     end)
   end)
 
-  it("says in its log and its health that it is open on purpose", function()
+  it("says in its log, its status and its health that it is open on purpose", function()
     cluster.run(function()
       assert.matches("WARN  node   --insecure: whoever reaches this node can do everything", c:log "n1", 1, true)
       assert.matches("was started with --insecure", select(2, curl "/v1/health"), 1, true)
+      local _, text = cluster.execute(cluster.program, { "status", "--addr=127.0.0.1:" .. c.nodes.n1.port })
+      assert.matches("n1 was started with --insecure", text, 1, true)
+    end)
+  end)
+
+  it("warns of a data folder that other users can read", function()
+    cluster.run(function()
+      local data = c.nodes.n1.data
+      local function warns(_, text) return text:find "other users .*can read.*: chmod 700 /" ~= nil end
+      c:stop "n1"
+      assert.is_false(warns(cluster.execute(cluster.program, { "doctor", data })))
+      shell.must("chmod -R go+rX '%s'", data)
+      assert.is_true(warns(cluster.execute(cluster.program, { "doctor", data })))
+      c:launch()
+      cluster.eventually("health warns", function() return warns(curl "/v1/health") end)
+      shell.must("chmod 700 '%s'", data)
+      assert.is_false(warns(curl "/v1/health"))
     end)
   end)
 
@@ -110,6 +127,15 @@ describe("a node without a secret", function()
       cluster.eventually("the log says why", function()
         return c:log "n1":find("this node has no --secret-file", 1, true)
       end)
+    end)
+  end)
+
+  it("cannot pass for a node that has the secret by its certificate", function()
+    cluster.run(function()
+      shell.must("'%s' secret > '%s/secret'", cluster.program, c.folder)
+      local _, text = cluster.execute(cluster.program,
+        { "status", "--addr=127.0.0.1:" .. c.nodes.n1.http_port, "--secret-file=" .. c.folder .. "/secret" })
+      assert.matches("shows a certificate instead of the cluster's secret", text, 1, true)
     end)
   end)
 

@@ -148,7 +148,7 @@ setup(function()
     c.nodes.n2.secret = path "n2.secret"
     local first = secret.make()
     for _, name in ipairs { "n1.secret", "n2.secret", "n3.secret", "secret" } do write_secret(name, first) end
-    cluster.write_file(path "n1.lua", ("return { secret_file = %q }"):format(path "n1.secret"))
+    cluster.write_file(path "n1.lua", ("return { secret_file = %q, addr = %q }"):format(path "n1.secret", address "n1"))
     secrets, stranger = path "secret", write_secret("stranger", secret.make())
     c.headers = bearer(token "read").headers
     c:start()
@@ -253,7 +253,7 @@ local function record(name, act)
   return table.concat(sent)
 end
 
--- The same by TLS with a key of a secret: what is decrypted.
+-- The same by TLS with a key of a secret: what is decrypted. `enough` may also return more to send.
 local function talk_tls(port, file, identity, plain, enough)
   local tls = assert(secure.read(file)):connect(identity)
   local socket, heard, why = uv.new_tcp(), "", nil
@@ -268,8 +268,10 @@ local function talk_tls(port, file, identity, plain, enough)
         if not chunk then return finish() end
         local text, _, problem_text = tls:open(chunk)
         heard, why = heard .. (text or ""), problem_text
-        socket:write(tls:seal(""))
-        if why or enough and enough(heard) then finish() end
+        local done, more
+        if enough then done, more = enough(heard) end
+        socket:write(tls:seal(more))
+        if why or done then finish() end
       end)
       socket:write(tls:seal(plain))
     end)
@@ -302,21 +304,16 @@ describe("somebody without the secret", function()
 
   it("does not join", function()
     cluster.run(function()
-      is_denied("n1", function()
-        c:join("n4", "n1")
-        cluster.eventually("n4 is told", function()
-          return c:log "n4":find("the cluster has a secret: start the node with --secret-file", 1, true), c:log "n4"
+      for _, why in ipairs { "the cluster has a secret: start the node with --secret-file",
+        "does not accept this secret" } do
+        is_denied("n1", function()
+          os.remove(path "n4.log") -- of an attempt that was not noted
+          c:join("n4", "n1")
+          cluster.eventually("n4 is told", function() return c:log "n4":find(why, 1, true), c:log "n4" end)
+          c:kill "n4"
         end)
-        c:kill "n4"
-      end)
-      is_denied("n1", function()
         c.nodes.n4.secret = stranger
-        c:launch "n4"
-        cluster.eventually("n4 is told", function()
-          return c:log "n4":find("does not accept this secret", 1, true), c:log "n4"
-        end)
-        c:kill "n4"
-      end)
+      end
     end)
   end)
 
@@ -400,7 +397,7 @@ describe("somebody without the secret", function()
 end)
 
 describe("with the secret", function()
-  it("commands work, by a flag and by the environment", function()
+  it("commands work, by a flag, by the environment and by a node's config file", function()
     cluster.run(function()
       assert.are.same({ 0, "1\n" }, { cluster.execute(cluster.program, { "repl", c.nodes.n1.data, "-e", "1" }) })
       assert.are.equal("drwx------", shell.must("stat -c %%A '%s'", c.nodes.n1.data):sub(1, 10))
@@ -414,6 +411,10 @@ describe("with the secret", function()
         assert.are.equal(0, code, words[1] .. ": " .. text)
         code, text = cluster.execute("/usr/bin/env",
           { "MOONCLAVE_SECRET_FILE=" .. secrets, cluster.program, table.unpack(words) })
+        assert.are.equal(0, code, words[1] .. ": " .. text)
+        table.remove(words, words[1] == "repl" and 2 or #words) -- the address
+        code, text = cluster.execute(cluster.program,
+          { words[1], "--config=" .. path "n1.lua", table.unpack(words, 2) })
         assert.are.equal(0, code, words[1] .. ": " .. text)
       end
       local by_token = { "MOONCLAVE_TOKEN=" .. token "read", cluster.program, "status", at }
@@ -440,6 +441,18 @@ describe("with the secret", function()
       end
       local _, err = moonclave.connect { addresses = { address "n2" }, secret_file = stranger, timeout = 1 }
       assert.matches("does not accept this secret", err.message)
+    end)
+  end)
+
+  it("a request is answered whose last bytes come in a record of their own", function()
+    cluster.run(function()
+      local request = "\x94\0\1\xa4auth\x91\xa1x"
+      local pieces = { request:sub(-1) .. request:sub(1, -2), request:sub(-1) }
+      local heard = talk_tls(c.nodes.n1.port, secrets, "operator", request .. request:sub(1, -2), function(text)
+        local answers = select(2, text:gsub("is not a token", ""))
+        return answers == 3, pieces[answers]
+      end)
+      assert.are.equal(3, select(2, heard:gsub("is not a token", "")))
     end)
   end)
 
@@ -593,6 +606,7 @@ describe("changing the secret", function()
     for _, name in ipairs { "n1", "n2", "n3" } do
       noticed[name] = select(2, c:log(name):gsub("secret has changed", ""))
       write_secret(name .. ".secret", ...)
+      c:signal(name, "sighup")
     end
     write_secret("secret", ...)
     for name, before in pairs(noticed) do

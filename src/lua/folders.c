@@ -7,7 +7,7 @@
  *                             voted_for; first_entry, last_entry: of the log, nil if it is empty; committed: an index
  *                             that is committed for sure; last_index, last_term: the end of log and snapshot;
  *                             snapshot = { index, term, size }; servers, outgoing, servers_index: the newest
- *                             configuration
+ *                             configuration; exposed: other users can read the data
  *   folder:entries(first, last, take, backwards)
  *                             Calls take(entry) for each entry of the log, until it returns true. An entry has index,
  *                             term, type, time_ms, chain; session and sequence, or key; payload, of a command
@@ -169,6 +169,7 @@ static int about(lua_State *L)
     const struct store_overview *overview = folder->overview;
     lua_createtable(L, 0, 16);
     set_text(L, "folder", overview->folder);
+    set_boolean(L, "exposed", store_is_exposed(overview->folder));
     if (overview->has[STORE_META_IDENTITY]) {
         set_text(L, "id", overview->meta.identity.id);
         set_u64(L, "incarnation", overview->meta.identity.incarnation);

@@ -172,8 +172,9 @@ enum error_code guard_open(struct node *node, struct error *error)
     has_changed(options->tls_key, &guard->key_seen);
     if (options->secret_file != NULL) code = read_secrets(node, error);
     if (code == ERROR_OK && options->tls_cert != NULL) code = read_certificate(node, error);
-    if (options->secret_file != NULL || options->tls_cert != NULL)
-        uv_timer_start(&guard->timer, look, LOOK_MS, LOOK_MS);
+    if (options->secret_file == NULL && options->tls_cert == NULL) return code;
+    uv_timer_start(&guard->timer, look, LOOK_MS, LOOK_MS);
+    signal(SIGHUP, SIG_IGN); /* tools send it after they have renewed a file: the next look finds the change */
     return code;
 }
 

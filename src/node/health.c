@@ -87,6 +87,9 @@ static void add_own_problems(struct node *node, struct verdict *verdict)
     if (node->options->insecure)
         verdict_add_problem(verdict, "insecure", verdict->id, false, false,
                             "was started with --insecure: whoever reaches it can do everything");
+    if (node->exposed && (node->exposed = store_is_exposed(node->options->data)))
+        verdict_add_problem(verdict, "exposed", verdict->id, false, false,
+                            "has a data folder that other users can read: chmod 700 %.80s", node->options->data);
     add_text(verdict, buffer_slice(&status), "app", "error", "the app does not load");
     add_text(verdict, buffer_slice(&status), "policy", "problem", "the membership policy fails");
     buffer_deinit(&status);

@@ -112,6 +112,7 @@ struct node {
     bool loaded;                  /* the app is known: requests can be understood */
     bool api_failed;              /* ... but its api.lua does not load, so the roles that it asks for are not */
     bool caught_up;               /* once since the start: it knows the revoked names and the app's roles */
+    bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
     bool stopping, stopped;
     enum exit_status status;
     uint64_t started_ms;

@@ -388,6 +388,7 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
     struct error error;
     enum error_code code = store_open(&options, &node->store, &error);
     if (code == ERROR_OK) code = read_former(node, &error);
+    node->exposed = store_is_exposed(options.folder);
     enum exit_status status = code == ERROR_OK ? run(node, bundle) : say(&error);
     if (code == ERROR_CORRUPT) say_doctor(node->options->data);
     store_entries_free(&node->former);

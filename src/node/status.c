@@ -43,6 +43,7 @@ bool tell_status(struct node *node, struct buffer *out)
         mp_write_text(out, node->options->http);
     else
         mp_write_nil(out);
+    mp_write_boolean(put_own(&status, "insecure"), node->options->insecure);
     struct mp_map counters = mp_map_begin(put_own(&status, "node_counters"));
     metrics_write_io(node, &counters, NULL);
     struct mp_map process = mp_map_begin(put_own(&status, "process"));

@@ -6,6 +6,7 @@
 #include "base/buffer.h"
 #include "base/memory.h"
 #include "store/copy.h"
+#include "store/store.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -76,6 +77,15 @@ enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, co
         names->snapshots[i] = name_in(names->folder, name);
     }
     return ERROR_OK;
+}
+
+bool store_is_exposed(const char *folder)
+{
+    struct stat outer, inner;
+    const char *database = name_in(folder, "moonclave.db");
+    bool found = stat(folder, &outer) == 0 && stat(database, &inner) == 0;
+    sqlite3_free_filename((char *)(uintptr_t)database);
+    return found && (outer.st_mode & (S_IXGRP | S_IXOTH)) != 0 && (inner.st_mode & (S_IRGRP | S_IROTH)) != 0;
 }
 
 void store_names_deinit(struct store_names *names)

@@ -36,6 +36,8 @@ struct store_options {
 enum error_code store_open(const struct store_options *options, struct store **store, struct error *error);
 /* Null is allowed. Call it on the thread that uses what store_durable returned: blobs are not counted atomically. */
 void store_close(struct store *store);
+/* Can other users of this machine read the database in this folder? Only for the system's own file system. */
+bool store_is_exposed(const char *folder);
 
 /* What was found at open; owned by the store. Valid until the first store_persist. */
 const struct raft_durable *store_durable(const struct store *store);

@@ -210,6 +210,9 @@ local function text_of(case, meaning, steps)
   if not case.findings[1] then
     lines[2] = "sound: every checksum is right, and every entry continues the one before"
   end
+  if case.about.exposed then
+    lines[#lines + 1] = "warning: other users of this machine can read the data: chmod 700 " .. case.about.folder
+  end
   add(case.damaged and "damaged" or "found", case.findings, line_of_finding)
   add("what it means", meaning, function(line) return line end)
   add("the others", case.peers, line_of_peer)
@@ -231,7 +234,7 @@ local function answer_of(case, meaning, steps)
     node = { cluster = about.cluster or "", first_index = about.first_entry or 0, id = about.id or "",
       last_index = about.last_index, last_term = about.last_term, members = members, snapshot_index = snapshot.index,
       snapshot_size = snapshot.size, term = about.term or 0, voted_for = about.voted_for or "" },
-    peers = peers, sound = not case.damaged and not case.lost_from, steps = steps }
+    exposed = about.exposed, peers = peers, sound = not case.damaged and not case.lost_from, steps = steps }
 end
 
 return {
@@ -255,7 +258,7 @@ Exit codes: 0 sound, 70 damaged, 1 the folder could not be checked, 2 wrong usag
     { "peers", "other members to ask (those that the folder knows)", value = "ADDR,..." },
     { "alone", "do not ask other members" },
     { "json", "one JSON object" },
-    flags.SECRET,
+    flags.SECRET, flags.CONFIG,
   },
   run = function(options)
     local opened, result = pcall(folders.open, options[1])

@@ -41,6 +41,7 @@ local function add_warnings(lines, status)
   warn((policy.problem or "") ~= "", ": the membership policy fails, and nothing is changed: %s", policy.problem)
   warn(status.disk_full, " has a full disk: free some space, and it resumes by itself")
   warn(status.wiped, " has lost its data: remove it, then let it join again")
+  warn(status.insecure, " was started with --insecure: every client that reaches it has full control")
   warn(status.stopping, " is stopping")
 end
 
