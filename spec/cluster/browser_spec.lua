@@ -1,0 +1,123 @@
+-- Web pages in a real browser, headless Chromium, against a node without a secret. open_spec.lua sends the headers that
+-- browsers are known to send; this shows that a browser does send them.
+local cluster = require "support.cluster"
+local fsm = require "moonclave.fsm"
+local shell = require "support.shell"
+local uv = require "luv"
+
+-- Five requests that need no preflight, one after another. Then the page reports what it could see of each answer.
+-- The empty icon keeps the browser from making a sixth.
+local PAGE = [[<!doctype html><link rel="icon" href="data:,"><iframe name="sink"></iframe>
+<form method="post" enctype="text/plain" target="sink" action="@node@/v1/command/put">
+<input name='{"key":"form","value":"' value='"}'></form>
+<script type="module">
+const post = (path, mode, body) => fetch("@node@" + path, { method: "POST", mode, body: JSON.stringify(body),
+  headers: { "content-type": "text/plain" } }).then(answer => answer.status || answer.type, () => "error");
+const seen = [
+  await post("/v1/command/put", "cors", { key: "plain", value: "1" }),
+  await post("/v1/command/put", "no-cors", { key: "no-cors", value: "1" }),
+  await new Promise(done => {
+    document.querySelector("iframe").onload = () => done("sent");
+    document.forms[0].submit();
+  }),
+  await new Promise(done => {
+    const stream = new EventSource("@node@/v1/events");
+    stream.onopen = stream.onerror = event => { stream.close(); done(event.type) };
+  }),
+  await post("/v1/admin/deploy", "cors", { bundle: { $bytes: "@bundle@" } }),
+];
+fetch("@site@/seen/" + seen, { mode: "no-cors" });
+</script>]]
+local ASKED = "/v1/command/put /v1/command/put /v1/command/put /v1/events /v1/admin/deploy"
+
+-- Serves the page, and keeps its report in `seen`. Connections that ask for /v1/ are passed to the node byte for byte:
+-- to the browser, the site's name now leads there.
+local function serve(port, page, node_port)
+  local site = setmetatable({}, { __close = function(self) for _, socket in ipairs(self) do socket:close() end end })
+  local function socket()
+    site[#site + 1] = uv.new_tcp()
+    return site[#site]
+  end
+  local server = socket()
+  assert(server:bind("127.0.0.1", port))
+  assert(server:listen(16, function()
+    local browser, head, node = socket(), "", nil
+    local function answer(_, bytes) return bytes and browser:write(bytes) or browser:shutdown() end
+    server:accept(browser)
+    browser:read_start(function(_, bytes)
+      if node or not bytes then return bytes and node:write(bytes) end
+      head = head .. bytes
+      local path = head:match "^%u+ (%S+).-\r\n\r\n"
+      if not path then return end
+      if path:find "^/v1/" then
+        node = socket()
+        node:connect("127.0.0.1", node_port, function(problem) return problem or node:read_start(answer) end)
+        return node:write(head)
+      end
+      site.seen = site.seen or path:match "^/seen/(.*)"
+      browser:write(("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s")
+        :format(#page, page))
+    end)
+  end))
+  return site
+end
+
+-- Chromium with that page open, until the end of the block. It writes only to the folder, and resolves only *.test.
+local function browse(folder, url)
+  local arguments = { "HOME=" .. folder, "XDG_CONFIG_HOME=" .. folder, "XDG_CACHE_HOME=" .. folder,
+    "TMPDIR=.", -- it makes a socket there, whose path must be short
+    "chromium", "--headless", "--disable-gpu", "--no-first-run", "--no-proxy-server", "--password-store=basic",
+    "--disable-background-networking", "--disable-component-update", "--user-data-dir=" .. folder .. "/profile",
+    "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", url }
+  if uv.getuid() == 0 then arguments[#arguments + 1] = "--no-sandbox" end -- it does not start as root otherwise
+  local process = cluster.process("setsid", { "env", table.unpack(arguments) },
+    { cwd = folder, log = folder .. "/chromium.log" })
+  return setmetatable(process, { __close = function()
+    uv.kill(-process.pid, "sigkill") -- with its helpers, which would go on writing to the folder
+    cluster.wait(process)
+  end })
+end
+
+-- Opens the page at `host`, against a new node. Returns what the page saw, and what the node denied and did.
+local function visit(host, rebound)
+  local c <close> = cluster.new { nodes = 1 }
+  local port, node_port = cluster.free_port(c.claims), c.nodes.n1.http_port
+  c.flags = { "--http-origins=http://shop.test:" .. port }
+  c:start()
+  shell.must("cp -R examples/kv '%s/app' && sed -i 's|GET /inspect|GET /taken|' '%s/app/api.lua'", c.folder, c.folder)
+  cluster.write_file(c.folder .. "/bundle", assert(fsm.bundle(c.folder .. "/app")))
+  local page = PAGE:gsub("@(%l+)@", { node = rebound and "" or "http://127.0.0.1:" .. node_port,
+    site = "http://127.0.0.1:" .. port, bundle = shell.must("base64 -w0 '%s/bundle'", c.folder) })
+  local site <close> = serve(port, page, node_port)
+  local browser <close> = browse(c.folder, ("http://%s:%d/"):format(host, port))
+  cluster.eventually("the page reports", function()
+    return site.seen or browser.exited, cluster.read_file(browser.log)
+  end, 180000)
+  assert(site.seen, cluster.read_file(browser.log))
+  local function all(field, text)
+    local list = {}
+    for value in text:gmatch('"' .. field .. '":"(.-)"') do list[#list + 1] = value end
+    return table.concat(list, " ")
+  end
+  local events = shell.must("'%s' events --once --json --type=denied --addr=127.0.0.1:%d", cluster.program,
+    c.nodes.n1.port)
+  return { seen = site.seen, denied = all("asked", events), keys = all("key", c:http("n1", "GET", "/kv").body),
+    deployed = c:http("n1", "GET", "/taken").status == 200 }
+end
+
+describe("a page in Chromium", function()
+  local function case(name, wanted, host, rebound)
+    it(name, function()
+      local code, path = shell.run "command -v chromium"
+      if code ~= 0 or path:find "/snap/" then return pending "there is no chromium, or only a snap" end
+      cluster.run(function() assert.are.same(wanted, visit(host, rebound)) end)
+    end)
+  end
+  local function refused(seen) return { seen = seen, denied = ASKED, keys = "", deployed = false } end
+
+  case("is refused if it is from another site", refused "error,opaque,sent,error,error", "evil.test")
+  case("is refused if it is from another port of this machine", refused "error,opaque,sent,error,error", "127.0.0.1")
+  case("is refused if its own name now leads to the node", refused "403,403,sent,error,403", "evil.test", true)
+  case("writes, listens and deploys if its site is in --http-origins",
+    { seen = "200,opaque,sent,open,200", denied = "", keys = "form no-cors plain", deployed = true }, "shop.test")
+end)
