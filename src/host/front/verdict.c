@@ -152,7 +152,7 @@ void verdict_write(const struct verdict *verdict, struct buffer *out)
 static bool read_boolean(struct slice map, const char *key)
 {
     struct slice value;
-    return mp_map_get(map, key, &value) && value.size == 1 && value.data[0] == 0xc3;
+    return mp_map_get(map, key, &value) && value.data[0] == 0xc3;
 }
 
 static void read_text(struct slice map, const char *key, char *out, size_t size)

@@ -101,7 +101,6 @@ static bool ask_majority(struct host *host)
             reached += other->clock.ahead_us >= ahead_us;
             not_passed += other->clock.ahead_us <= ahead_us;
         }
-        if (!roster->members[i].votes || !roster->members[i].clock.heard) continue;
         if (reached > voters / 2 && ahead_us > clock->least_us) clock->least_us = ahead_us;
         if (not_passed > voters / 2 && ahead_us < clock->most_us) clock->most_us = ahead_us;
     }

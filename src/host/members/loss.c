@@ -47,7 +47,7 @@ void loss_heard(struct host *host, struct member *member, const struct hello *he
     member->committed_term = hello->committed_term;
     member->said_in = hello->term;
     compare(host, member);
-    if (hello->leads_until == 0 || hello->term < host->term || host->raft == NULL) return;
+    if (hello->leads_until == 0 || hello->term < host->term) return;
     raft_status(host->raft, &host->status);
     if (hello->leads_until >= host->status.kept_index) return;
     host_fail(host, ERROR_CORRUPT,

@@ -87,8 +87,7 @@ bool place_is_taken(const struct host *host, const struct member *member)
 {
     if (member->at[0] != 0) return false;
     for (size_t i = 0; i < host->roster->member_count; i++) {
-        const struct member *other = &host->roster->members[i];
-        if (other != member && strcmp(other->at, member->address) == 0) return true;
+        if (strcmp(host->roster->members[i].at, member->address) == 0) return true;
     }
     return false;
 }

@@ -124,8 +124,7 @@ void host_last_commands(const struct host *host, const struct raft_entry *former
     const struct raft_entry *entry;
     uint32_t count = 0;
     size_t bytes = 0;
-    while (first > 1 && count < HOST_LAST_COMMANDS &&
-           (entry = entry_at(host, former, former_count, first - 1)) != NULL) {
+    while (count < HOST_LAST_COMMANDS && (entry = entry_at(host, former, former_count, first - 1)) != NULL) {
         if (entry->type == RAFT_COMMAND && (bytes += entry->payload.bytes.size) > LAST_COMMANDS_BYTES) break;
         count += entry->type == RAFT_COMMAND;
         first--;
