@@ -37,6 +37,34 @@ describe("an app whose bundle says no name", function()
   end)
 end)
 
+describe("revoked tokens", function()
+  it("are known by name on every node, and after a restart from a snapshot", function()
+    local w <close> = world.cluster()
+    assert.is_false(w.n2.host:revoked "ann")
+    for name, code in pairs { ann = "ok", bob = "ok", ["a b"] = "bad_request", [7] = "bad_request" } do
+      local ticket = w.n1:admin("revoke", { name = name })
+      w:settle()
+      assert.equal(code, (w.n1:told(ticket)))
+    end
+    w.n1:admin("config", { session_window = 7 }) -- revokes nothing
+    w:advance(150)
+    w.n2:admin "snapshot"
+    w:settle()
+    w.n2:crash()
+    w.n2:start()
+    w:settle()
+    for name, revoked in pairs { ann = true, bob = true, eve = false, [""] = false } do
+      for _, node in ipairs(w.nodes) do assert.equal(revoked, node.host:revoked(name)) end
+    end
+  end)
+
+  it("are a text in a change of settings, or are left out", function()
+    assert.equal("\x80", formats.settings_encode {})
+    assert.is_nil((formats.settings_decode(base.pack { revoked = 7 })))
+    assert.is_nil((formats.settings_decode "\x82\xA7revoked\xA1a\x01\xA1b"))
+  end)
+end)
+
 -- A change of membership that leaves everybody as they are, as n2 hears of it.
 local function change(w)
   w.changes = (w.changes or 0) + 1

@@ -25,12 +25,30 @@ describe("committed entries that a leader lacks", function()
     assert.same({ 0, 0 }, { w.n1.host:status().lost_index, w.n3.host:status().lost_index })
   end)
 
+  it("are not its last entry, nor entries that a snapshot has replaced", function()
+    local w <close> = world.cluster { settings = { trailing_entries = 0 } }
+    w.n1:admin "snapshot"
+    w:settle()
+    assert.same({ 2, 2, 0 }, { w.n1.host:hello().leads_until, w.n2.host:hello().committed,
+      w.n2.host:hello().leads_until })
+    for index = 1, 2 do assert(w:hello("n2", "n1", { committed = index })) end
+    assert.equal(0, w.n1.host:status().lost_index)
+  end)
+
+  it("are named by a new leader that heard of them as a follower", function()
+    local w <close> = world.cluster()
+    assert(w:hello("n3", "n2", { committed = 900 }))
+    assert.equal(900, w:elect("n2").host:status().lost_index)
+  end)
+
   it("keep a server that was started with them from following", function()
     local w <close> = world.cluster()
     local last = w.n3.host:status().last_index
     w.n3:crash()
     w.n3:start { durable = { committed = last } }
     assert(w:hello("n1", "n3", { leads_until = last }))
+    assert(w:hello("n2", "n3")) -- a follower
+    assert(w:hello("n1", "n3", { leads_until = last - 1, term = 0 })) -- a stale leader
     assert.is_nil(w.n3.fatal)
     w:hello("n1", "n3", { leads_until = last - 1 })
     assert.equal("corrupt", w.n3.fatal.code)

@@ -39,6 +39,16 @@ describe("state_bytes_max of a new cluster", function()
     assert.equal(102 * MIB, setting(w.n3).value)
   end)
 
+  it("goes by the nodes that know their memory, even if one has said hello only while it was blank", function()
+    local w <close> = world.new { nodes = 4 }
+    w.n3.options.memory_bytes = 512 * MIB
+    for _, node in ipairs(w.nodes) do node:start() end
+    w:connect_all()
+    w.n3:crash()
+    w:settle()
+    assert.equal(102 * MIB, setting(w:elect "n1").value)
+  end)
+
   it("is what was asked for, where something was", function()
     local w <close> = cluster({ GIB, GIB, GIB }, { state_bytes_max = 5 * MIB })
     assert.equal(5 * MIB, setting(w.n2).value)
@@ -96,6 +106,30 @@ describe("state_bytes_max", function()
     w.n3:start()
     w:connect_all()
     assert.equal("ok", (set(w, MIB)))
+  end)
+
+  it("is set despite a stranger's older program, but not once that has joined; other settings are", function()
+    local w <close> = cluster { GIB, GIB, GIB }
+    assert(w:hello("n2", "n1", { life = 0 })) -- it tells its memory, so it knows the setting
+    assert(w:hello("n3", "n1", { life = 0, memory_bytes = 0, incarnation = 7, member_until = 99 }))
+    assert.equal("ok", (set(w, MIB)))
+    w:add("n4", { address = "127.0.0.1:5004", join = { w.peers[1] }, older = true }):start().held = true
+    w:connect("n4", "n1")
+    w.hello = function() end -- its first hello must do
+    w:advance(200)
+    assert.equal("version", (set(w, 2 * MIB)))
+    local ticket = w.n1:admin("config", { session_window = 7 })
+    w:settle()
+    assert.equal("ok", (w.n1:told(ticket)))
+  end)
+
+  it("is set once another server has replaced the older one under its id", function()
+    local w <close> = cluster { GIB, GIB, false }
+    w.n1:admin("remove", { id = "n3", force = true })
+    w:settle()
+    w.n1:admin("add", { id = "n3", address = w.peers[3], incarnation = 7, learner = true })
+    w:settle()
+    assert.same({ 3, "ok" }, { #w.n1.host:members(), (set(w, MIB)) })
   end)
 
   it("refuses, and keeps no refusal: the same key is done once there is room", function()

@@ -527,6 +527,44 @@ static int is_leader(lua_State *L)
     return 1;
 }
 
+/* host:clock_off([id]): in ms and in words; nothing: not known */
+static int clock_off(lua_State *L)
+{
+    int64_t off_ms;
+    char text[48];
+    if (!host_clock_off(check_box(L)->host, lua_tostring(L, 2), &off_ms)) return 0;
+    host_clock_text(off_ms, text, sizeof text);
+    lua_pushinteger(L, off_ms);
+    lua_pushstring(L, text);
+    return 2;
+}
+
+/* host:place(id): the member's address, and that of a refused copy */
+static int place(lua_State *L)
+{
+    struct box *box = check_box(L);
+    lua_pushstring(L, host_place(box->host, luaL_checkstring(L, 2)));
+    lua_pushstring(L, host_rival(box->host, luaL_checkstring(L, 2)));
+    return finish(box, 2);
+}
+
+static int revoked(lua_State *L)
+{
+    lua_pushboolean(L, host_revoked(check_box(L)->host, luaL_checkstring(L, 2)));
+    return 1;
+}
+
+/* host:last_commands(former entries): bytes */
+static int last_commands(lua_State *L)
+{
+    struct buffer out = {0};
+    size_t count;
+    struct raft_entry *former = check_entries(L, 2, &count);
+    host_last_commands(check_box(L)->host, count > 0 ? former : NULL, count, &out);
+    drop_entries(former, count);
+    return push_buffer(L, &out);
+}
+
 /* index, chain, state hash */
 static int applied(lua_State *L)
 {
@@ -563,6 +601,8 @@ int luaopen_native_host(lua_State *L)
         {"load", load},           {"timings", timings},
         {"policy_decided", policy_decided},
         {"ready", ready},         {"is_leader", is_leader},
+        {"clock_off", clock_off}, {"place", place},
+        {"revoked", revoked},     {"last_commands", last_commands},
         {"applied", applied},     {"close", close},
         {"__gc", close}, {NULL, NULL},
     };
