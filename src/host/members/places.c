@@ -110,7 +110,7 @@ void place_hear(struct host *host, struct member *member, const struct hello *he
     char place[ADDRESS_MAX + 1];
     write_place(hello->address, place);
     bool news = strcmp(member->at, place) != 0;
-    bool first = !member->met;
+    bool taken = place_is_taken(host, member); /* then the transport does not know this member */
     bool moves = strcmp(member_place(member), place) != 0;
     if (hello->life == member->life) member->answered = true;
     if (hello->life != member->life) member->doubted_us = 0;
@@ -135,7 +135,7 @@ void place_hear(struct host *host, struct member *member, const struct hello *he
     if (moves)
         host_log(host, LOG_LEVEL_INFO, "%s is at %s now; the configuration says %s", member->id.text, member->at,
                  member->address);
-    if (moves || (first && host->roster->hints > 0)) members_tell(host);
+    if (moves || taken || host->roster->hints > 0) members_tell(host);
 }
 
 /* If the member was about to move, it may be at its new address already. */
