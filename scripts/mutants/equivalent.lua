@@ -184,6 +184,26 @@ return {
   ["host/front/status.c host_load bound: now_us > disk_us"] = EQUAL,
   ["host/front/status.c host_load bound: now_us > none_us"] = EQUAL,
 
+  ["host/front/verdict.c verdict_judge bound: verdict->voters_good > majority"] = EQUAL,
+  ["host/front/verdict.c verdict_read remove: mp_skip(&reader, &item)"] = "mp_map_get has skipped the whole list",
+  ["host/front/verdict.c verdict_read remove: mp_skip(&reader, &item) (2)"] = "mp_map_get has skipped the whole list",
+  ["host/members/clocks.c right_us bound: time_us < clock->least_us"] = EQUAL,
+  ["host/members/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
+  ["host/members/clocks.c clock_hear remove: host->role != RAFT_LEADER"] = AFRESH,
+  ['host/members/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] =
+    "a name that was not read is empty, which is not valid",
+  ["host/members/loss.c compare remove: index == 0"] = SPEED,
+  ["host/members/places.c places_turn remove: !roster->places_differ"] = SPEED,
+  ["host/members/room.c room_said remove: raft_id_equal(&candidate->id, &member->id)"] =
+    "two servers would have to draw the same incarnation",
+  ["host/members/room.c room_choose remove: least == 0 (2)"] = "the result is 0, which is the default",
+  ["host/members/room.c room_choose bound: room > ROUND"] = EQUAL,
+  ["host/replica/clock.c passed_us bound: clock->apart_us < 0"] = EQUAL,
+  ["host/replica/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
+  ["host/replica/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
+  ["host/replica/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
+  ["host/replica/deploy.c entry_at remove: index < former->index"] = "the difference wraps around, beyond any count",
+
   -- ---- raft ----
   ["raft/raft.c raft_arena_entries bound: arena->entry_capacity < count"] = MEMORY,
   ["raft/configuration.c raft_quorum_index bound: most > VOTERS_ON_STACK"] = MEMORY,
