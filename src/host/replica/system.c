@@ -216,6 +216,14 @@ void system_deploy(struct system *system, const struct machine_entry *entry, str
     state_commit(system->tree);
 }
 
+static void revoke(struct system *system, struct state_key name, raft_index index)
+{
+    struct state_table *root = state_root(system->tree), *revoked = state_get_table(root, state_key_text("revoked"));
+    if (revoked == NULL) revoked = state_make_table(system->tree, root, state_key_text("revoked"));
+    bool fits = state_put(system->tree, revoked, name, state_integer((int64_t)index));
+    assert(fits); /* two levels deep */
+}
+
 void system_apply_settings(struct system *system, const struct settings_change *change, raft_index index)
 {
     unsigned count;
@@ -231,13 +239,7 @@ void system_apply_settings(struct system *system, const struct settings_change *
         put_setting(system, settings, &change->values, &rows[i]);
         put(system, changed, rows[i].name, state_integer((int64_t)index));
     }
-    if (change->revoked.size > 0) {
-        struct state_table *revoked = state_get_table(root, state_key_text("revoked"));
-        if (revoked == NULL) revoked = state_make_table(system->tree, root, state_key_text("revoked"));
-        bool fits = state_put(system->tree, revoked, state_key_string(change->revoked), state_integer((int64_t)index));
-        assert(fits); /* two levels deep */
-        (void)fits;
-    }
+    if (change->revoked.size > 0) revoke(system, state_key_string(change->revoked), index);
     state_commit(system->tree);
 }
 
@@ -266,6 +268,13 @@ void system_replace(struct system *system, struct system *other, const struct ma
     }
     put(system, root, "app", state_of_table(state_copy(state_get_table(from, state_key_text("app")))));
     put(system, state_get_table(root, state_key_text("app")), "index", state_integer((int64_t)entry->index));
+    const struct state_table *revoked = state_get_table(from, state_key_text("revoked"));
+    if (revoked != NULL) {
+        struct state_cursor cursor;
+        struct state_key name;
+        state_scan(&cursor, revoked, &(struct state_range){0});
+        while (state_scan_next(&cursor, &name, &(struct state_value){0})) revoke(system, name, entry->index);
+    }
     struct state_table *restored = state_make_table(system->tree, root, state_key_text("restored"));
     put(system, restored, "id", state_integer((int64_t)id));
     put(system, restored, "index", state_integer((int64_t)entry->index));

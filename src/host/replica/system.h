@@ -81,7 +81,7 @@ uint64_t system_seal(struct system *system, uint64_t sessions);
 
 /* Takes over the app with its config and the idempotency keys of a backup, and its settings if there are none yet. What
  * belongs to the log and the cluster stays (host/replica/restore_log.c). `other` was filled by system_restored and
- * keeps the rest. `entry`: the stamps of the commit. */
+ * keeps the rest. `entry`: the stamps of the commit. Names that either of them has revoked stay revoked. */
 void system_replace(struct system *system, struct system *other, const struct machine_entry *entry, uint64_t id);
 
 /* What a sealed tree holds beside the fields of `system`. Borrowed from it. */
