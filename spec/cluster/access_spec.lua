@@ -118,8 +118,30 @@ describe("an app", function()
   end)
 end)
 
+describe("OpenSSL's own client", function()
+  it("talks by a token: long and padded records, new keys, an orderly end; not by a wrong one", function()
+    with_app("", function(c, _, token)
+      local identity, key = token "write":match "^mct1%.(.*)%.(%x+)$"
+      local line = ("openssl s_client -connect 127.0.0.1:%d -psk_identity %s"):format(c.nodes.n1.port, identity)
+      assert.matches("alert", select(2, shell.run("%s -psk %s </dev/null", line, ("0"):rep(64))))
+      local log, value = c.folder .. "/client.log", ("x"):rep(40000)
+      local client <close> = assert(io.popen(("%s -psk %s -record_padding 512 -msg -msgfile '%s.tls' >'%s' 2>&1")
+        :format(line, key, log, log), "w"))
+      for _, step in ipairs {
+        { "\x94\0\1\xa3put\x91\x81\xa5value\xda" .. (">s2"):pack(value), "\x94\1\1\xc0\xc3" },
+        { "K\n", "KEYUPDATE" }, { "\x94\0\2\xa3get\x90", value }, { "not msgpack-RPC", "closed" },
+      } do
+        client:write(step[1]):flush()
+        cluster.eventually(step[2]:sub(1, 9), function() return cluster.read_file(log):find(step[2], 1, true) end)
+      end
+      client:close()
+      assert.matches("<<< [^\n]*KeyUpdate.*<<< [^\n]*close_notify", cluster.read_file(log .. ".tls"))
+    end)
+  end)
+end)
+
 describe("a revoked name", function()
-  it("is refused on all connections, also after a restart", function()
+  it("is refused on all connections, also after a restart, and where a backup is restored", function()
     with_app("", function(c, ask, token, file)
       local address = "127.0.0.1:" .. c.nodes.n1.port
       local client <close> = assert(moonclave.connect { addresses = { address }, token = token "write" })
@@ -137,6 +159,15 @@ describe("a revoked name", function()
       c:start()
       assert.equal(401, (ask("write", "GET", "/who")))
       assert.equal(200, (ask("read", "GET", "/who")))
+      local order = ("'%s' %%s '%s/backup' --secret-file '%s' --addr %s"):format(cluster.program, c.folder, file,
+        address)
+      shell.must(order, "backup")
+      c:stop "n1"
+      cluster.remove(c.nodes.n1.data)
+      c:start()
+      assert.equal(200, (ask("write", "GET", "/who")))
+      shell.must(order, "restore --yes")
+      assert.equal(401, (ask("write", "GET", "/who")))
     end)
   end)
 end)

@@ -59,6 +59,18 @@ describe("two ends with one secret", function()
     assert.matches("^x+$", heard)
   end)
 
+  it("change their key after a million records", function()
+    local secrets, longer = secrets_of(secret), {}
+    local client, server = secrets:connect "node", secrets:listen()
+    talk(client, server, "", "")
+    for i = 0, (1 << 20) + 1 do
+      local sealed = client:seal "x"
+      if #sealed ~= 23 then longer[#longer + 1] = i end
+      if server:open(sealed) ~= "x" then error("record " .. i .. " is lost") end
+    end
+    assert.same({ 1 << 20 }, longer)
+  end)
+
   it("may be in the middle of changing it", function()
     local before, between, after = secrets_of(secret), secrets_of(secret, other), secrets_of(other, secret)
     assert.equal("a", (talk(before:connect "node", between:listen(), "a", "")))
@@ -96,13 +108,21 @@ describe("what was recorded", function()
     assert.equal("bad_request", code)
   end)
 
-  it("cannot be changed on its way", function()
+  it("cannot be changed, repeated, left out or sent back on its way", function()
     local secrets = secrets_of(secret)
-    local client, server = secrets:connect "operator", secrets:listen()
-    talk(client, server, "", "")
-    local sealed = client:seal "put"
-    local changed = sealed:sub(1, -2) .. string.char(sealed:byte(-1) ~ 1)
-    assert.same({ nil, "bad_request" }, { (server:open(changed)), (select(2, server:open "")) })
+    local attacks = { function(one) return one .. one end, function(_, two) return two end,
+      function(_, _, own) return own end }
+    for at = 1, 25 do -- every byte of a record
+      attacks[3 + at] = function(one, two)
+        return one:sub(1, at - 1) .. string.char(one:byte(at) ~ 1) .. one:sub(at + 1) .. two
+      end
+    end
+    for _, attack in ipairs(attacks) do
+      local client, server = secrets:connect "operator", secrets:listen()
+      talk(client, server, "", "")
+      local changed = attack(client:seal "put", client:seal(("x"):rep(300)), server:seal "get")
+      assert.same({ nil, "bad_request" }, { (server:open(changed)), (select(2, server:open "")) })
+    end
   end)
 
   it("is not kept after the end of the connection, or after its failure", function()

@@ -2,27 +2,29 @@
 #include "secure/tls.h"
 
 #include "base/memory.h"
+#include "secure/records.h"
 
+#include <assert.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <string.h>
 
-#define RECORD_SIZE 16384 /* the most that a TLS record carries */
-
 struct tls {
-    SSL *ssl;
+    SSL *ssl; /* null: a handshake by a pre-shared key is done, and `records` has taken over */
+    bool failed;
+    bool pre_shared;
+    unsigned secrets; /* of `records`, that OpenSSL has told */
+    struct buffer own; /* what OpenSSL has written */
+    struct records records;
     struct slice received; /* within tls_open: what OpenSSL has not read yet */
-    struct buffer *sealed; /* where OpenSSL writes: within tls_seal the caller's buffer, else `own` */
-    struct buffer own;     /* handshake messages and alerts */
     struct credential credential; /* ours, or what the other side has named */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
     void *context;
     bool refused; /* the other side's key was not accepted here */
-    bool failed;
 };
 
-/* ---- OpenSSL reads and writes the caller's memory: its own memory BIO would copy and clear every byte ---- */
+/* ---- OpenSSL reads the caller's memory, so that it keeps no bytes that it does not use ---- */
 
 static int bio_read(BIO *bio, char *bytes, size_t room, size_t *size)
 {
@@ -36,7 +38,7 @@ static int bio_read(BIO *bio, char *bytes, size_t room, size_t *size)
 
 static int bio_write(BIO *bio, const char *bytes, size_t size, size_t *written)
 {
-    buffer_append(((struct tls *)BIO_get_data(bio))->sealed, bytes, size);
+    buffer_append(&((struct tls *)BIO_get_data(bio))->own, bytes, size);
     *written = size;
     return 1;
 }
@@ -99,6 +101,18 @@ static int find_key(SSL *ssl, const unsigned char *name, size_t size, SSL_SESSIO
     return *session != NULL;
 }
 
+/* OpenSSL tells the secrets of a connection as lines: a label, the client's random number, the secret. */
+static void take_secret(const SSL *ssl, const char *line)
+{
+    struct tls *tls = SSL_get_app_data(ssl);
+    bool of_server = strncmp(line, "SERVER_TRAFFIC_SECRET_0 ", 24) == 0;
+    if (!of_server && strncmp(line, "CLIENT_TRAFFIC_SECRET_0 ", 24) != 0) return;
+    struct traffic *traffic = of_server == (SSL_is_server(ssl) == 1) ? &tls->records.out : &tls->records.in;
+    size_t size = 0;
+    OPENSSL_hexstr2buf_ex(traffic->secret, sizeof traffic->secret, &size, strrchr(line, ' ') + 1, 0);
+    tls->secrets += size == sizeof traffic->secret;
+}
+
 /* One for each process: it has nothing of a connection in it. */
 static SSL_CTX *context_of(void)
 {
@@ -111,8 +125,8 @@ static SSL_CTX *context_of(void)
         fputs("moonclave: OpenSSL cannot do TLS 1.3 with TLS_AES_128_GCM_SHA256 and X25519\n", stderr);
         abort();
     }
-    SSL_CTX_set_num_tickets(context, 0);
-    SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
+    SSL_CTX_set_num_tickets(context, 0); /* also because records.c counts from the end of the handshake */
+    SSL_CTX_set_keylog_callback(context, take_secret);
     SSL_CTX_set_psk_use_session_callback(context, offer_key);
     SSL_CTX_set_psk_find_session_callback(context, find_key);
     return context;
@@ -164,7 +178,6 @@ static struct tls *tls_new(SSL_CTX *context)
     if (tls->ssl == NULL) memory_on_failure(sizeof *tls);
     BIO *bio = bio_new(tls);
     SSL_set_bio(tls->ssl, bio, bio);
-    tls->sealed = &tls->own;
     SSL_set_app_data(tls->ssl, tls);
     return tls;
 }
@@ -172,6 +185,7 @@ static struct tls *tls_new(SSL_CTX *context)
 struct tls *tls_connect(const struct credential *credential)
 {
     struct tls *tls = tls_new(context_of());
+    tls->pre_shared = true;
     tls->credential = *credential;
     credential_key_name(credential, tls->key_name);
     /* A server may ignore the key and show a certificate instead. No authority is trusted here, so that fails. */
@@ -184,6 +198,7 @@ struct tls *tls_connect(const struct credential *credential)
 struct tls *tls_accept(tls_find find, void *context)
 {
     struct tls *tls = tls_new(context_of());
+    tls->pre_shared = true;
     tls->find = find;
     tls->context = context;
     SSL_set_accept_state(tls->ssl);
@@ -202,18 +217,19 @@ void tls_free(struct tls *tls)
     if (tls == NULL) return;
     SSL_free(tls->ssl);
     buffer_deinit(&tls->own);
-    OPENSSL_cleanse(&tls->credential, sizeof tls->credential);
+    buffer_deinit(&tls->records.part);
+    OPENSSL_cleanse(tls, sizeof *tls);
     memory_free(tls);
 }
 
 bool tls_ready(const struct tls *tls)
 {
-    return !tls->failed && SSL_is_init_finished(tls->ssl);
+    return !tls->failed && (tls->ssl == NULL || SSL_is_init_finished(tls->ssl));
 }
 
 bool tls_ended(const struct tls *tls)
 {
-    return (SSL_get_shutdown(tls->ssl) & SSL_RECEIVED_SHUTDOWN) != 0;
+    return tls->ssl == NULL ? tls->records.ended : (SSL_get_shutdown(tls->ssl) & SSL_RECEIVED_SHUTDOWN) != 0;
 }
 
 const struct credential *tls_credential(const struct tls *tls)
@@ -240,23 +256,44 @@ static enum error_code broken(struct tls *tls, struct error *error)
                      "the node does not accept this secret or token: another cluster's, expired or revoked");
 }
 
+/* Lets OpenSSL read what was received: all of it, or up to the end of a handshake by a pre-shared key. */
+static bool read_by_openssl(struct tls *tls, struct buffer *plain)
+{
+    int outcome = SSL_ERROR_NONE;
+    ERR_clear_error(); /* SSL_get_error looks there, too: another connection may have left something */
+    while (tls->received.size > 0 && (outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ)) {
+        size_t size = 0;
+        buffer_reserve(plain, RECORD_SIZE);
+        int result = tls->pre_shared ? SSL_do_handshake(tls->ssl)
+                                     : SSL_read_ex(tls->ssl, plain->data + plain->size, RECORD_SIZE, &size);
+        outcome = SSL_get_error(tls->ssl, result);
+        if (result == 1) plain->size += size;
+        if (result != 1 || !tls->pre_shared) continue;
+        if (SSL_session_reused(tls->ssl) != 1) return false; /* proven by something else than the key */
+        assert(tls->secrets == 2);
+        SSL_free(tls->ssl);
+        tls->ssl = NULL;
+        records_begin(&tls->records);
+        return true;
+    }
+    return outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ || outcome == SSL_ERROR_ZERO_RETURN;
+}
+
 enum error_code tls_open(struct tls *tls, struct slice received, struct buffer *plain, struct error *error)
 {
     if (tls->failed) return error_set(error, ERROR_BAD_REQUEST, "TLS: the connection broke");
-    int outcome = SSL_ERROR_NONE;
-    if (ERR_peek_error() != 0) ERR_clear_error(); /* SSL_get_error looks there, too */
-    tls->received = received;
-    while (tls->received.size > 0 && (outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ)) {
-        size_t size;
-        buffer_reserve(plain, RECORD_SIZE);
-        if (SSL_read_ex(tls->ssl, plain->data + plain->size, RECORD_SIZE, &size) == 1)
-            plain->size += size;
-        else
-            outcome = SSL_get_error(tls->ssl, 0);
+    if (tls->ssl != NULL) {
+        tls->received = received;
+        bool sound = read_by_openssl(tls, plain);
+        received = tls->received;
+        tls->received = slice_of(NULL, 0);
+        if (tls->ssl != NULL) return sound ? ERROR_OK : broken(tls, error); /* bytes after the end are dropped */
     }
-    tls->received = slice_of(NULL, 0); /* bytes after the end are dropped */
-    bool sound = outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ || outcome == SSL_ERROR_ZERO_RETURN;
-    return sound ? ERROR_OK : broken(tls, error);
+    const char *wrong = records_open(&tls->records, received, plain);
+    if (wrong == NULL) return ERROR_OK;
+    tls->failed = true;
+    records_close(&tls->records, true, &tls->own);
+    return error_set(error, ERROR_BAD_REQUEST, "TLS: %s", wrong);
 }
 
 /* ---- out ---- */
@@ -276,17 +313,20 @@ bool tls_speaks(const struct tls *tls)
 void tls_seal(struct tls *tls, struct buffer *plain, struct buffer *sealed)
 {
     take_own(tls, sealed);
-    if (plain->size > 0 && tls_ready(tls)) {
-        size_t size;
-        tls->sealed = sealed;
-        if (SSL_write_ex(tls->ssl, plain->data, plain->size, &size) != 1) broken(tls, NULL);
-        tls->sealed = &tls->own;
-        buffer_clear(plain);
-    }
+    if (plain->size == 0 || !tls_ready(tls)) return;
+    if (tls->ssl == NULL)
+        records_seal(&tls->records, buffer_slice(plain), sealed);
+    else if (SSL_write_ex(tls->ssl, plain->data, plain->size, &(size_t){0}) != 1)
+        broken(tls, NULL);
+    take_own(tls, sealed);
+    buffer_clear(plain);
 }
 
 void tls_end(struct tls *tls, struct buffer *sealed)
 {
-    if (tls_ready(tls)) SSL_shutdown(tls->ssl);
+    if (tls->ssl == NULL)
+        records_close(&tls->records, false, &tls->own);
+    else if (tls_ready(tls))
+        SSL_shutdown(tls->ssl);
     take_own(tls, sealed);
 }
