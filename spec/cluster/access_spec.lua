@@ -1,8 +1,11 @@
--- What an app asks of its clients (api.access, api.generic, api.public), whom its handlers see, and revoked tokens.
+-- What an app asks of its clients (api.access, api.generic, api.public), whom its handlers see, revoked tokens, and
+-- how little a stranger can hold of a node.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local secret = require "moonclave.secret"
+local secure = require "native.secure"
 local shell = require "support.shell"
+local uv = require "luv"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
@@ -118,6 +121,79 @@ describe("an app", function()
   end)
 end)
 
+local function connect(port)
+  local socket = uv.new_tcp()
+  assert.is_nil(cluster.await(function(resume) socket:connect("127.0.0.1", port, resume) end))
+  return socket
+end
+
+-- The first bytes that come back; nil: the connection has ended.
+local function exchange(socket, bytes)
+  socket:write(bytes)
+  local _, chunk = cluster.await(function(resume) socket:read_start(resume) end)
+  socket:read_stop()
+  return chunk
+end
+
+describe("a stranger", function()
+  it("who reads no answers is not read either", function()
+    with_app("", function(c)
+      for port, request in pairs { http_port = "GET /healthz HTTP/1.1\r\n\r\n", port = "\x94\0\1\xa1x\x90" } do
+        local function now(name) return c:status "n1":match('"' .. name .. '":(%d+)') end
+        local socket, before = connect(c.nodes.n1[port]), now "resident_bytes"
+        socket:write(request:rep(80000000 // #request))
+        cluster.eventually("n1 stops reading", function()
+          return math.abs(now "net_read_bytes" - now "net_read_bytes") < 1000
+        end)
+        assert.is_true(socket:get_write_queue_size() > 0, port)
+        assert.is_true(os.getenv "SANITIZE" == "1" or now "resident_bytes" - before < 20000000, port)
+        socket:close()
+      end
+    end)
+  end)
+
+  it("cannot take the descriptors that the store needs", function()
+    with_app("", function(c, ask)
+      local node, sockets = c.nodes.n1, {}
+      assert.equal(200, (ask("admin", "PATCH", "/v1/config", '{"clients_max":200}')))
+      for i = 1, 600 do -- at the door, idle, and being closed
+        sockets[i] = connect(i <= 200 and node.port or node.http_port)
+        if i > 400 then exchange(sockets[i], "GET /healthz HTTP/1.0\r\n\r\n") end
+      end
+      assert.is_true(#shell.lines(shell.must("ls /proc/%d/fd", node.process.pid)) < 200 + 128)
+      assert.equal(200, (ask("admin", "POST", "/v1/snapshot")))
+      assert.matches("admin at [%d.:]+ asks for /v1/snapshot", c:log "n1")
+      for _, socket in ipairs(sockets) do socket:close() end
+    end)
+  end)
+
+  it("learns no names, forges no events, and is told what is missing", function()
+    with_app("", function(c, _, _, file)
+      local socket = connect(c.nodes.n1.port)
+      assert.equal(exchange(socket, "\x94\0\1\xa3\27\nx\x90"), exchange(socket, "\x94\0\1\xa3put\x90"))
+      assert.matches("unauthorized", exchange(socket, "\x94\0\1\xa3put\x91\xda" .. (">s2"):pack(("x"):rep(5000))))
+      socket:close()
+      assert.matches("??x", shell.must("'%s' events --once --secret-file '%s' --addr 127.0.0.1:%d", cluster.program,
+        file, c.nodes.n1.port), 1, true)
+    end)
+  end)
+
+  it("gains nothing by a handshake from before the secret was changed", function()
+    with_app("", function(c, _, _, file)
+      for identity, case in pairs { operator = { "\x94\0\1\xa6status\x90", "this needs a token" },
+        node = { "MCN1" .. ("\0"):rep(16), "the cluster has a secret" } } do
+        local function changes() return select(2, c:log "n1":gsub("secret has changed", "")) end
+        local tls, socket, before = secure.read(file):connect(identity), connect(c.nodes.n1.port), changes()
+        assert(tls:open(exchange(socket, tls:seal())))
+        cluster.write_file(file, secret.make())
+        cluster.eventually("n1 has another secret", function() return changes() > before end)
+        assert.matches(case[2], (tls:open(exchange(socket, tls:seal(case[1])))))
+        socket:close()
+      end
+    end)
+  end)
+end)
+
 describe("OpenSSL's own client", function()
   it("talks by a token: long and padded records, new keys, an orderly end; not by a wrong one", function()
     with_app("", function(c, _, token)
@@ -141,6 +217,26 @@ describe("OpenSSL's own client", function()
 end)
 
 describe("a revoked name", function()
+  it("gets nothing from a follower that was stopped meanwhile, and is far behind", function()
+    with_app("", function(c, ask, token)
+      local admin = { headers = { authorization = "Bearer " .. token "admin" } }
+      local function order(path, body)
+        cluster.eventually(path, function() return c:http("n2", "POST", path, body, admin).status == 200 end)
+      end
+      order("/v1/leader/transfer", '{"id":"n2"}')
+      assert.equal(200, (ask("write", "POST", "/v1/command/put", "{}")))
+      c:stop "n1"
+      for _ = 1, 30 do order("/v1/command/put", ('{"value":"%s"}'):format(("x"):rep(900000))) end
+      order("/v1/admin/revoke", '{"name":"write"}')
+      c:launch "n1"
+      cluster.eventually("n1 refuses the token", function()
+        local reached, status = pcall(ask, "write", "GET", "/who")
+        assert.not_equal(200, status)
+        return reached and status == 401
+      end)
+    end, 3)
+  end)
+
   it("is refused on all connections, also after a restart, and where a backup is restored", function()
     with_app("", function(c, ask, token, file)
       local address = "127.0.0.1:" .. c.nodes.n1.port

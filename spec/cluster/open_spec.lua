@@ -139,6 +139,16 @@ describe("a node without a secret", function()
     end)
   end)
 
+  it("does not start with a key of another kind than its certificate", function()
+    cluster.run(function()
+      shell.must("openssl genpkey -algorithm ed25519 -out '%s/other.key'", c.folder)
+      local other <close> = cluster.new { nodes = 1, flags = { c.flags[1], "--tls-key=" .. c.folder .. "/other.key" } }
+      other:launch()
+      assert.are.equal(2, (cluster.wait(other.nodes.n1.process)))
+      assert.matches("other.key cannot be used for TLS", other:log "n1", 1, true)
+    end)
+  end)
+
   it("takes a new certificate when its files change, whichever is the last", function()
     cluster.run(function()
       local function subject()

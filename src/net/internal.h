@@ -21,6 +21,7 @@ struct net {
     uv_idle_t idle;
     uv_async_t async;
     struct net_stream *dirty, **dirty_end; /* streams with something to flush, in the order they got it */
+    struct net_stream *leaving, **leaving_end; /* streams that finish, in the order they began to */
     struct net_counters counters;
     struct net_pace pace;
     bool again;       /* net_again */
@@ -37,6 +38,7 @@ struct net_stream {
     uv_timer_t *linger; /* only while lingering */
     struct net *net;
     struct net_stream *dirty_next, **dirty_back; /* dirty_back: the pointer that leads here; null: nothing to flush */
+    struct net_stream *leaving_next, **leaving_back;
     const struct net_stream_events *events;
     void *context;
 

@@ -119,6 +119,7 @@ void net_stream_give_up_after(struct net_stream *stream, unsigned ms);
 void net_stream_close(struct net_stream *stream);
 /* No more events; sends what is queued, then closes. */
 void net_stream_finish(struct net_stream *stream);
+void net_shed(struct net *net); /* closes the stream that has been finishing for the longest time, if any */
 
 /* ---- listeners ---- */
 

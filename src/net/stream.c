@@ -104,11 +104,20 @@ void net_stream_close(struct net_stream *stream)
     if (stream == NULL || stream->closing) return;
     stream->closing = true;
     dirty_remove(stream);
+    if (stream->finishing) {
+        struct net_stream *next = *stream->leaving_back = stream->leaving_next;
+        *(next != NULL ? &next->leaving_back : &stream->net->leaving_end) = stream->leaving_back;
+    }
     if (stream->linger != NULL) {
         stream->linger->data = stream->linger;
         uv_close((uv_handle_t *)stream->linger, net_free_data);
     }
     uv_close((uv_handle_t *)&stream->tcp, stream_free);
+}
+
+void net_shed(struct net *net)
+{
+    net_stream_close(net->leaving);
 }
 
 /* A stream that finishes has no owner. */
@@ -130,6 +139,9 @@ void net_stream_finish(struct net_stream *stream)
 {
     if (stream->closing || stream->finishing) return;
     stream->finishing = true;
+    stream->leaving_back = stream->net->leaving_end;
+    *stream->leaving_back = stream;
+    stream->net->leaving_end = &stream->leaving_next;
     net_stream_bind(stream, &finishing_events, stream);
     net_stream_consume(stream, net_stream_input(stream).size);
     net_stream_give_up_after(stream, FINISH_MS_MAX);
@@ -449,9 +461,8 @@ void stream_flush(struct net_stream *stream)
         }
         trim(stream, &stream->output);
     }
-    if (stream->plain.size > 0) return; /* until the other side has proven itself */
     if (stream->finishing)
         all_sent(stream);
-    else
+    else if (stream->plain.size == 0) /* else the other side has yet to prove itself */
         tell_drained(stream);
 }

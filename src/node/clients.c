@@ -25,7 +25,7 @@
 #include "wire/rpc.h"
 
 #define IN_FLIGHT_MAX 8192
-#define STRANGER_BYTES_MAX 4096 /* of a message, where there is a secret and the client has not proven anything */
+#define STRANGER_BYTES_MAX 4096 /* of a message, and of unsent answers, until a client has proven who it is */
 #define NO_ANSWER     UINT64_MAX /* as an id: a notification */
 
 struct client {
@@ -179,9 +179,9 @@ static enum error_code serve(struct client *client, uint64_t id, const struct rp
 {
     struct slice name = message->method, params = message->params;
     const struct operation *operation = operation_of_method(message->method, &name);
-    bool may_write = client->place.access.role >= ROLE_WRITE; /* then it does not matter what the name stands for */
+    bool only_reads = client->place.access.role == ROLE_READ; /* a stranger must not learn which names exist */
     enum role needed = operation != NULL ? operation->role
-                       : !may_write && fsm_has_command(client->node->fsm, name) ? ROLE_WRITE : ROLE_READ;
+                       : only_reads && fsm_has_command(client->node->fsm, name) ? ROLE_WRITE : ROLE_READ;
     enum error_code code = place_admits(client->node, &client->place, operation, needed, message->method,
                                         slice_text(net_stream_name(client->stream)), error);
     if (code != ERROR_OK) return code;
@@ -220,6 +220,11 @@ static void client_finish(struct client *client)
 
 /* ---- bytes in ---- */
 
+static bool is_stranger(const struct client *client)
+{
+    return client->place.access.role <= ROLE_ANYBODY;
+}
+
 /* The message is incomplete and will not be read, but its id has arrived: the client is told why the connection
  * ends. */
 static void answer_too_large(struct client *client, const char *why)
@@ -229,14 +234,14 @@ static void answer_too_large(struct client *client, const char *why)
     uint64_t type, id;
     if (mp_read_array(&reader, &count) && mp_read_u64(&reader, &type) && type == RPC_REQUEST &&
         mp_read_u64(&reader, &id) && id <= UINT32_MAX)
-        client_fail(client, id, ERROR_TOO_LARGE, why);
+        client_fail(client, id, is_stranger(client) ? ERROR_UNAUTHORIZED : ERROR_TOO_LARGE, why);
 }
 
 static bool must_wait(struct client *client)
 {
     if (client->tickets.count >= IN_FLIGHT_MAX) return true; /* the next answer calls pump again */
-    if (net_stream_queued(client->stream) <= client->node->options->settings.client_queue_bytes_max)
-        return false;
+    size_t most = is_stranger(client) ? STRANGER_BYTES_MAX : client->node->options->settings.client_queue_bytes_max;
+    if (net_stream_queued(client->stream) <= most) return false;
     net_stream_want_drained(client->stream);
     return true;
 }
@@ -254,7 +259,7 @@ static void pump(void *context)
         }
         size_t size;
         struct slice input = net_stream_input(client->stream);
-        bool stranger = client->place.access.role <= ROLE_ANYBODY;
+        bool stranger = is_stranger(client);
         struct mp_limits limits =
             rpc_limits(stranger ? STRANGER_BYTES_MAX : client->node->options->settings.frame_bytes_max);
         limits.bytes_note = stranger ? " (before `auth`)" : " (frame_bytes_max)";

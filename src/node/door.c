@@ -12,6 +12,7 @@
 #include <string.h>
 
 #define WAITING_MIN 16 /* whatever clients_max is: other nodes come in here, too */
+#define BEYOND_CLIENTS 64 /* connections besides clients_max: half of the descriptors that node.c keeps spare */
 
 struct knock {
     struct node *node;
@@ -81,7 +82,7 @@ static void received(void *context)
         return;
     }
     knock_free(knock);
-    bool is_node = credential != NULL && strcmp(credential->identity, "node") == 0;
+    bool is_node = credential != NULL && strcmp(credential->identity, "node") == 0 && guard_accepts(node, credential);
     if (language == WIRE_LANGUAGE_NODE && guard_asks(node) && !is_node)
         refuse_node(node, stream);
     else if (language == WIRE_LANGUAGE_NODE)
@@ -101,14 +102,31 @@ static void closed(void *context, const char *why)
 
 static const struct net_stream_events stream_events = {.received = received, .closed = closed};
 
+static void close_longest(struct door *door)
+{
+    net_stream_close(door->longest->stream);
+    knock_free(door->longest);
+}
+
+/* Connections at the door, and those that are being closed, have no place. They must not take the store's
+ * descriptors. */
+void door_shed(struct node *node)
+{
+    if (net_counters(node->net).streams <= node->clients_max + BEYOND_CLIENTS) return;
+    if (node->door->waiting > WAITING_MIN)
+        close_longest(node->door);
+    else
+        net_shed(node->net);
+}
+
 static void accepted(void *context, struct net_stream *stream)
 {
     struct node *node = context;
     struct door *door = node->door;
-    if (door->waiting >= WAITING_MIN && node->places.count + door->waiting >= node->clients_max) {
-        net_stream_close(door->longest->stream);
-        knock_free(door->longest);
-    }
+    if (door->waiting >= WAITING_MIN && node->places.count + door->waiting >= node->clients_max)
+        close_longest(door);
+    else
+        door_shed(node);
     struct knock *knock = memory_zero(1, sizeof *knock);
     knock->node = node;
     knock->stream = stream;
@@ -136,10 +154,7 @@ void door_close(struct node *node)
 {
     struct door *door = node->door;
     door_shut(node);
-    while (door->longest != NULL) {
-        net_stream_close(door->longest->stream);
-        knock_free(door->longest);
-    }
+    while (door->longest != NULL) close_longest(door);
 }
 
 enum error_code door_listen(struct node *node, const char *address, const char *flag,

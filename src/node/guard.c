@@ -122,13 +122,15 @@ static void dismiss(struct node *node, bool changed)
     }
 }
 
-/* A new leader is ready before it knows what is committed: that takes an entry of its own term. */
+/* A node is ready before it knows all that is committed. A new leader needs an entry of its own term for that, and
+ * appends tell a follower only of the entries that it has. */
 void guard_catch_up(struct node *node)
 {
     struct raft_status status;
     if (!node->loaded || !host_ready(node->host)) return;
     raft_status(host_raft(node->host), &status);
-    node->caught_up = raft_log_term(host_raft(node->host), status.applied_index) == status.term;
+    node->caught_up = raft_log_term(host_raft(node->host), status.applied_index) == status.term &&
+                      status.applied_index >= node->leader_commit;
     if (node->caught_up) dismiss(node, false);
 }
 
@@ -271,10 +273,12 @@ enum error_code guard_token(struct node *node, struct place *place, struct slice
 void guard_greet(struct node *node, struct place *place, const struct net_stream *stream)
 {
     const struct credential *credential = net_stream_credential(stream);
+    struct access access;
     place->access = place->local || !guard_asks(node) ? everybody : anybody;
-    if (credential == NULL || credential->identity[0] == 0) return;
+    /* Again: the connection may have waited at the door since its handshake. */
+    if (credential == NULL || check(node, credential, false, &access, NULL) != ERROR_OK) return;
     place->credential = *credential;
-    access_parse(slice_text(credential->identity), &place->access);
+    place->access = access;
 }
 
 /* ---- web pages ---- */
@@ -386,9 +390,15 @@ void guard_note(struct node *node, enum event_type type, const char *identity, s
 {
     struct buffer data = {0};
     if (type == EVENT_DENIED && is_flood(node->guard, net_turn_ms(node->net))) return;
+    char shown[ASKED_MAX + 1] = ""; /* without bytes that could forge a line, or steer a terminal */
+    for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
+        shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';
+    if (type == EVENT_ACTED && !log_as_json) /* a log in JSON has all events */
+        log_write(LOG_LEVEL_INFO, "node", "%s at %.*s asks for %s", *identity != 0 ? identity : "a client",
+                  (int)from.size, from.data, shown);
     struct mp_map map = mp_map_begin(&data);
     mp_write_string(mp_put(&map, "address"), from);
-    mp_write_string(mp_put(&map, "asked"), slice_of(asked.data, asked.size < ASKED_MAX ? asked.size : ASKED_MAX));
+    mp_put_text(&map, "asked", shown);
     mp_put_text(&map, "identity", identity);
     events_note(node, type, buffer_slice(&data));
     buffer_deinit(&data);

@@ -65,6 +65,7 @@ static bool greeted(struct incoming *incoming, const struct hello *hello)
         refuse(incoming, code, error.text);
         return false;
     }
+    if (hello->leads_until != 0) node->leader_commit = hello->committed;
     bool first = !incoming->accepted;
     incoming->from = hello->identity;
     incoming->accepted = true;

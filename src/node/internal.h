@@ -112,6 +112,7 @@ struct node {
     bool loaded;                  /* the app is known: requests can be understood */
     bool api_failed;              /* ... but its api.lua does not load, so the roles that it asks for are not */
     bool caught_up;               /* once since the start: it knows the revoked names and the app's roles */
+    raft_index leader_commit;     /* as in the last hello of a leader */
     bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
     bool stopping, stopped;
     enum exit_status status;
@@ -160,6 +161,7 @@ void deaths_close(struct node *node);
 /* ---- door.c: the node's address, where nodes and RPC clients knock ---- */
 enum error_code door_open(struct node *node, struct error *error);
 void door_shut(struct node *node); /* accepts no more connections */
+void door_shed(struct node *node); /* for each new connection: closes another one if there are too many */
 void door_close(struct node *node);
 /* Listens on "host:port"; the error names the flag it came from. */
 enum error_code door_listen(struct node *node, const char *address, const char *flag,

@@ -110,7 +110,8 @@ enum error_code place_admits(struct node *node, struct place *place, const struc
     if (!node->caught_up && !has_secret && (access == ACCESS_CLIENTS || needed > ROLE_READ))
         return error_set(error, ERROR_UNAVAILABLE, "this node has not caught up since its start, and cannot tell yet "
                                                    "what a token allows: try again, or use the cluster's secret");
-    if (needed >= ROLE_OPERATE && guard_asks(node)) guard_note(node, EVENT_ACTED, place->access.name, asked, from);
+    bool acts = needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
+    if (acts && guard_asks(node)) guard_note(node, EVENT_ACTED, place->access.name, asked, from);
     if (place->local) return ERROR_OK;
     if (access == ACCESS_LOCAL)
         return error_set(error, ERROR_UNAUTHORIZED,

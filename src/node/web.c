@@ -232,7 +232,7 @@ static void pump(void *context)
         memory_free(connection);
         return;
     }
-    if (connection->busy && net_stream_input(connection->stream).size > INPUT_AHEAD)
+    if (net_stream_input(connection->stream).size > INPUT_AHEAD)
         net_stream_pause(connection->stream);
     else
         net_stream_resume(connection->stream);
@@ -266,6 +266,7 @@ static const struct net_stream_events stream_events = {pump, ended, drained, clo
 static void accepted(void *context, struct net_stream *stream)
 {
     struct node *node = context;
+    door_shed(node);
     struct web_connection *connection = memory_zero(1, sizeof *connection);
     connection->place = (struct place){.idle_since_ms = idle_since_ms, .vacate = web_break, .context = connection};
     if (!place_take(node, &connection->place)) {

@@ -147,7 +147,7 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
         wrong = "OpenSSL";
     else if (SSL_CTX_use_certificate_chain_file(context, path) != 1)
         wrong = path;
-    else if (SSL_CTX_use_PrivateKey_file(context, key_path, SSL_FILETYPE_PEM) != 1)
+    else if (SSL_CTX_use_PrivateKey_file(context, key_path, SSL_FILETYPE_PEM) != 1 || !SSL_CTX_check_private_key(context))
         wrong = key_path;
     if (wrong != NULL) {
         const char *why = ERR_reason_error_string(ERR_peek_error());
