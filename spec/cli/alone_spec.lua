@@ -36,46 +36,40 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     return one:start(), "127.0.0.1:" .. one.nodes.n1.port
   end
 
-  it("writes an app, checks it, simulates it and runs a cluster of it", function()
-    cluster.run(function()
-      assert.matches("^created shop:\n", alone("new", "shop"))
-      assert.equal("check: 2 files, 0 findings; 200 entries applied alike by three machines\n",
-        alone("check", "shop", "--entries=200"))
-      assert.matches("sim: 2 seeds, 0 violations", alone("sim", "shop", "--seeds=2"), 1, true)
-      local process = cluster.process(command { "cluster", "shop", "--nodes=1", "--data=nodes",
-        "--port=" .. cluster.free_port(), "--http-port=" .. cluster.free_port() })
-      cluster.eventually("the cluster is ready", function()
-        local text = cluster.read_file(process.log)
-        return process.exited or text:find("The cluster is ready", 1, true), text
-      end)
-      cluster.signal(process, "sigterm")
-      assert.equal(0, cluster.wait(process), cluster.read_file(process.log))
-      os.remove(process.log)
+  cluster.it("writes an app, checks it, simulates it and runs a cluster of it", function()
+    assert.matches("^created shop:\n", alone("new", "shop"))
+    assert.equal("check: 2 files, 0 findings; 200 entries applied alike by three machines\n",
+      alone("check", "shop", "--entries=200"))
+    assert.matches("sim: 2 seeds, 0 violations", alone("sim", "shop", "--seeds=2"), 1, true)
+    local process = cluster.process(command { "cluster", "shop", "--nodes=1", "--data=nodes",
+      "--port=" .. cluster.free_port(), "--http-port=" .. cluster.free_port() })
+    cluster.eventually("the cluster is ready", function()
+      local text = cluster.read_file(process.log)
+      return process.exited or text:find("The cluster is ready", 1, true), text
     end)
+    cluster.signal(process, "sigterm")
+    assert.equal(0, cluster.wait(process), cluster.read_file(process.log))
+    os.remove(process.log)
   end)
 
-  it("starts a node with the key-value example, and has a prompt for it", function()
-    cluster.run(function()
-      local one <close>, address = node()
-      assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
-      assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
-      -- what is compiled in is what the source tree has, each file of it
-      local files = shell.must "cd lua && find moonclave -type f ! -name README.md ! -path '*/meta/*' | sort"
-      local read = { "repl", address, "--json", "-e", ([[
-        local all = {}
-        for file in ('%s'):gmatch '%%S+' do all[#all + 1] = file .. require('moonclave.library').read(file) end
-        return table.concat(all)]]):format(files:gsub("\n", " ")) }
-      local text = alone(table.unpack(read))
-      assert.is_true(#text > 400000, text:sub(1, 1000))
-      assert.is_true(text == select(2, cluster.execute(cluster.program, read)))
-    end)
+  cluster.it("starts a node with the key-value example, and has a prompt for it", function()
+    local one <close>, address = node()
+    assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
+    assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
+    -- what is compiled in is what the source tree has, each file of it
+    local files = shell.must "cd lua && find moonclave -type f ! -name README.md ! -path '*/meta/*' | sort"
+    local read = { "repl", address, "--json", "-e", ([[
+      local all = {}
+      for file in ('%s'):gmatch '%%S+' do all[#all + 1] = file .. require('moonclave.library').read(file) end
+      return table.concat(all)]]):format(files:gsub("\n", " ")) }
+    local text = alone(table.unpack(read))
+    assert.is_true(#text > 400000, text:sub(1, 1000))
+    assert.is_true(text == select(2, cluster.execute(cluster.program, read)))
   end)
 
-  it("says to other Lua programs that they need more", function()
-    cluster.run(function()
-      local code, text = cluster.execute(command { "env" })
-      assert.equal(1, code, text)
-      assert.matches("moonclave.sim is not found: other Lua programs need the library as files", text, 1, true)
-    end)
+  cluster.it("says to other Lua programs that they need more", function()
+    local code, text = cluster.execute(command { "env" })
+    assert.equal(1, code, text)
+    assert.matches("moonclave.sim is not found: other Lua programs need the library as files", text, 1, true)
   end)
 end)

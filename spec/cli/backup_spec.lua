@@ -115,19 +115,17 @@ describe("a backup's bytes", function()
       text)
   end)
 
-  it("are damaged where a byte is another, wherever it is", function()
-    cluster.run(function()
-      with_file(nil, function(path)
-        for at = 1, #GOLDEN, 13 do
-          if at ~= 5 then
-            local byte = string.char(GOLDEN:byte(at) ~ 0x10)
-            cluster.write_file(path, GOLDEN:sub(1, at - 1) .. byte .. GOLDEN:sub(at + 1))
-            local code, text = moonclave("restore", "--verify", path)
-            assert(code == 70, ("byte %d: code %d, %s"):format(at, code, text))
-            assert.matches("damaged: at byte %d+: ", text)
-          end
+  cluster.it("are damaged where a byte is another, wherever it is", function()
+    with_file(nil, function(path)
+      for at = 1, #GOLDEN, 13 do
+        if at ~= 5 then
+          local byte = string.char(GOLDEN:byte(at) ~ 0x10)
+          cluster.write_file(path, GOLDEN:sub(1, at - 1) .. byte .. GOLDEN:sub(at + 1))
+          local code, text = moonclave("restore", "--verify", path)
+          assert(code == 70, ("byte %d: code %d, %s"):format(at, code, text))
+          assert.matches("damaged: at byte %d+: ", text)
         end
-      end)
+      end
     end)
   end)
 
@@ -207,253 +205,242 @@ local function one_state(c)
 end
 
 describe("backup and restore", function()
-  it("of a follower while others write: all that was acknowledged before is in it, and comes back elsewhere", function()
-    cluster.run(function()
-      local c <close> = cluster.new { flags = flags() }
-      c:start()
-      local leader = c:leader()
-      local follower = follower_of(c, leader)
-      local stop, done, begun, acknowledged = false, 0, 0, {}
-      for i = 1, 2 do
-        cluster.spawn(function()
-          while not stop do
-            begun = begun + 1
-            local key = "w" .. begun
-            if put(c, c.names[i], key, "1") then acknowledged[#acknowledged + 1] = key end
-          end
-          done = done + 1
-        end)
-      end
-      cluster.eventually("some writes", function() return #acknowledged >= 20 end)
-      local path = c.folder .. "/kv.backup"
-      local floor = #acknowledged
-      local code, text = moonclave("backup", path, "--addr", address(c, follower))
-      assert(code == 0, text)
-      assert.is_nil(uv.fs_stat(path .. ".partial"))
-      local before = #acknowledged
-      cluster.eventually("writes go on", function() return #acknowledged > before + 5 end)
-      stop = true
-      cluster.eventually("the writers end", function() return done == 2 end)
-      by_the_page(cluster.read_file(path))
-
-      -- Over HTTP the same; of one index every node gives the same bytes.
-      local answer = c:http(follower, "GET", "/v1/backup")
-      assert.equal(200, answer.status)
-      local parts = by_the_page(answer.body)
-      assert.equal(tostring(parts.meta.index), answer.headers["moonclave-index"])
-      assert.matches("^%x+$", answer.headers["moonclave-checksum"])
-      local other = c:http(leader, "GET", "/v1/backup?consistency=stale")
-      assert.equal(answer.body, other.body)
-      assert.equal(400, c:http(leader, "GET", "/v1/backup?consistency=any").status)
-
-      local d <close> = cluster.new { nodes = 1, flags = flags() }
-      d:start()
-      put(d, "n1", "own", "1")
-      code, text = moonclave("restore", path, "--addr", address(d, "n1"))
-      assert.equal(2, code)
-      assert.matches("replaces: cluster %x+ at index %d+", text)
-      assert.matches("not done", text)
-      assert.equal("1", get(d, "n1", "own"))
-      code, text = moonclave("restore", path, "--addr", address(d, "n1"), "--yes")
-      assert(code == 0, text)
-      assert.matches("restored at index %d+: %d+ items", text)
-      assert.is_nil(get(d, "n1", "own"))
-      for i = 1, floor do assert(get(d, "n1", acknowledged[i]), acknowledged[i] .. " was acknowledged before") end
-    end)
-  end)
-
-  it("into the cluster that runs; sessions end, and what is damaged changes nothing", function()
-    cluster.run(function()
-      local c <close> = cluster.new { flags = flags() }
-      c:start()
-      put(c, "n1", "a", "1")
-      local path = c.folder .. "/kv.backup"
-      assert.equal(0, (moonclave("backup", path, "--addr", address(c, "n2"))))
-      put(c, "n1", "a", "2")
-      put(c, "n1", "b", "3")
-      local session = c:http("n1", "POST", "/v1/sessions").body:match '"session":(%d+)'
-
-      local sound = cluster.read_file(path)
-      local damaged = path .. ".damaged"
-      cluster.write_file(damaged, sound:sub(1, 600) .. string.char(sound:byte(601) ~ 1) .. sound:sub(602))
-      local index = field(c, "n1", "last_index")
-      local code, text = moonclave("restore", damaged, "--addr", address(c, "n1"), "--yes")
-      assert.equal(70, code)
-      assert.matches("damaged: at byte %d+: a block of its data is damaged", text)
-      assert.equal(index, field(c, "n1", "last_index"))
-      assert.equal("2", get(c, "n1", "a"))
-
-      code, text = moonclave("restore", path, "--addr", address(c, "n3"), "--yes", "--json")
-      assert(code == 0, text)
-      local at = number(text, "index")
-      assert.is_true(at > tonumber(index))
-      assert.equal("1", get(c, "n1", "a"))
-      assert.is_nil(get(c, "n2", "b"))
-      local answer = c:http("n1", "POST", "/v1/command/put", '{"key":"c","value":1}',
-        { headers = { ["moonclave-session"] = session, ["moonclave-sequence"] = "1" } })
-      assert.equal(409, answer.status)
-      assert.matches("session_expired", answer.body)
-      assert.is_true(put(c, "n2", "b", "4"))
-      one_state(c)
-      c:kill("n1", "n2", "n3")
-      c:start()
-      assert.equal("1", get(c, "n1", "a"))
-      assert.equal("4", get(c, "n3", "b"))
-      one_state(c)
-    end)
-  end)
-
-  it("is all or nothing when the leader is killed in the middle, and goes on with the next one", function()
-    cluster.run(function()
-      local c <close> = cluster.new { flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000") }
-      c:start()
-      for i = 1, 200 do put(c, "n1", "k" .. i, ("x"):rep(1800)) end
-      local path = c.folder .. "/kv.backup"
-      assert.equal(0, (moonclave("backup", path, "--addr", address(c, "n2"))))
-      put(c, "n1", "late", "1")
-      local function begun()
-        return cluster.eventually("a part of it is there", function()
-          local staged = tonumber(field(c, follower_of(c, c:leader()), "staged"))
-          return staged and staged > 20000
-        end)
-      end
-
-      -- Its client dies: nothing has changed, snapshots wait, another one is refused until it is given up.
-      local process = cluster.process(cluster.program, { "restore", path, "--addr", address(c, "n2"), "--yes" })
-      begun()
-      cluster.signal(process, "sigkill")
-      cluster.wait(process)
-      os.remove(process.log)
-      assert.equal("1", get(c, "n1", "late"))
-      local code, text = moonclave("restore", path, "--addr", address(c, "n1"), "--yes")
-      assert.equal(1, code)
-      assert.matches("another restore is under way", text)
-      code, text = moonclave("backup", c.folder .. "/other", "--addr", address(c, "n1"))
-      assert.equal(1, code)
-      assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-      assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
-      code, text = moonclave("snapshot", "--addr", address(c, "n1"))
-      assert.equal(1, code)
-      assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-      code, text = moonclave("restore", "--abort", "--addr", address(c, "n1"))
-      assert.equal(0, code)
-      assert.matches("is cancelled: nothing has changed", text)
-      assert.equal(1, (moonclave("restore", "--abort", "--addr", address(c, "n1"))))
-
-      -- The leader dies: whoever asked does not even notice.
-      local follower = follower_of(c, c:leader())
-      process = cluster.process(cluster.program, { "restore", path, "--addr", address(c, follower), "--yes" })
-      begun()
-      local leader = c:leader()
-      c:kill(leader)
-      assert.equal(0, (cluster.wait(process)), cluster.read_file(process.log))
-      os.remove(process.log)
-      local rest = follower_of(c, leader)
-      assert.is_nil(get(c, rest, "late"))
-      assert.equal(("x"):rep(1800), get(c, rest, "k200"))
-      c:start(leader)
-      one_state(c)
-      cluster.eventually("a snapshot", function() return tonumber(field(c, leader, "taken") or "0") end)
-      assert.equal(("x"):rep(1800), get(c, leader, "k1"))
-    end)
-  end)
-
-  it("keeps a snapshot for as long as somebody reads it, however many newer ones there are", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1, flags = flags("--snapshot-log-bytes=1000", "--trailing-entries=0") }
-      c:start()
-      for i = 1, 14 do assert.is_true(put(c, "n1", "big" .. i, '"' .. ("y"):rep(900000) .. '"')) end
-      local function slow_reader()
-        local made = uv.new_tcp "inet"
-        uv.recv_buffer_size(made, 65536) -- the system is not to take it all
-        cluster.await(function(resume) made:connect("127.0.0.1", c.nodes.n1.http_port, resume) end)
-        made:write "GET /v1/backup HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n"
-        return made
-      end
-      local socket = slow_reader()
-      local chunks, size, ended = {}, 0, false
-      local function read()
-        socket:read_start(function(_, bytes)
-          if not bytes then ended = true return end
-          chunks[#chunks + 1] = bytes
-          size = size + #bytes
-        end)
-      end
-      read()
-      cluster.eventually("it begins", function() return size > 0 end)
-      socket:read_stop()
-      for i = 1, 3 do -- each of these deletes what nobody needs
-        assert.is_true(put(c, "n1", "small", tostring(i)))
-        assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
-      end
-      assert.is_false(ended)
-
-      -- Two are as many as there may be at once; one whose client leaves makes room.
-      local other, code, text = slow_reader(), nil, nil
-      cluster.eventually("a third is refused", function()
-        code, text = moonclave("backup", c.folder .. "/third", "--addr", address(c, "n1"))
-        return code == 1 and text:find "two backups of this node are being made already"
+  cluster.it("of a follower while others write: all that was acknowledged before is in it, and comes back elsewhere",
+      function()
+    local c <close> = cluster.new { flags = flags() }
+    c:start()
+    local leader = c:leader()
+    local follower = follower_of(c, leader)
+    local stop, done, begun, acknowledged = false, 0, 0, {}
+    for i = 1, 2 do
+      cluster.spawn(function()
+        while not stop do
+          begun = begun + 1
+          local key = "w" .. begun
+          if put(c, c.names[i], key, "1") then acknowledged[#acknowledged + 1] = key end
+        end
+        done = done + 1
       end)
-      other:close()
-      cluster.eventually("room for another", function()
-        return moonclave("backup", c.folder .. "/third", "--addr", address(c, "n1")) == 0
+    end
+    cluster.eventually("some writes", function() return #acknowledged >= 20 end)
+    local path = c.folder .. "/kv.backup"
+    local floor = #acknowledged
+    local code, text = moonclave("backup", path, "--addr", address(c, follower))
+    assert(code == 0, text)
+    assert.is_nil(uv.fs_stat(path .. ".partial"))
+    local before = #acknowledged
+    cluster.eventually("writes go on", function() return #acknowledged > before + 5 end)
+    stop = true
+    cluster.eventually("the writers end", function() return done == 2 end)
+    by_the_page(cluster.read_file(path))
+
+    -- Over HTTP the same; of one index every node gives the same bytes.
+    local answer = c:http(follower, "GET", "/v1/backup")
+    assert.equal(200, answer.status)
+    local parts = by_the_page(answer.body)
+    assert.equal(tostring(parts.meta.index), answer.headers["moonclave-index"])
+    assert.matches("^%x+$", answer.headers["moonclave-checksum"])
+    local other = c:http(leader, "GET", "/v1/backup?consistency=stale")
+    assert.equal(answer.body, other.body)
+    assert.equal(400, c:http(leader, "GET", "/v1/backup?consistency=any").status)
+
+    local d <close> = cluster.new { nodes = 1, flags = flags() }
+    d:start()
+    put(d, "n1", "own", "1")
+    code, text = moonclave("restore", path, "--addr", address(d, "n1"))
+    assert.equal(2, code)
+    assert.matches("replaces: cluster %x+ at index %d+", text)
+    assert.matches("not done", text)
+    assert.equal("1", get(d, "n1", "own"))
+    code, text = moonclave("restore", path, "--addr", address(d, "n1"), "--yes")
+    assert(code == 0, text)
+    assert.matches("restored at index %d+: %d+ items", text)
+    assert.is_nil(get(d, "n1", "own"))
+    for i = 1, floor do assert(get(d, "n1", acknowledged[i]), acknowledged[i] .. " was acknowledged before") end
+  end)
+
+  cluster.it("into the cluster that runs; sessions end, and what is damaged changes nothing", function()
+    local c <close> = cluster.new { flags = flags() }
+    c:start()
+    put(c, "n1", "a", "1")
+    local path = c.folder .. "/kv.backup"
+    assert.equal(0, (moonclave("backup", path, "--addr", address(c, "n2"))))
+    put(c, "n1", "a", "2")
+    put(c, "n1", "b", "3")
+    local session = c:http("n1", "POST", "/v1/sessions").body:match '"session":(%d+)'
+
+    local sound = cluster.read_file(path)
+    local damaged = path .. ".damaged"
+    cluster.write_file(damaged, sound:sub(1, 600) .. string.char(sound:byte(601) ~ 1) .. sound:sub(602))
+    local index = field(c, "n1", "last_index")
+    local code, text = moonclave("restore", damaged, "--addr", address(c, "n1"), "--yes")
+    assert.equal(70, code)
+    assert.matches("damaged: at byte %d+: a block of its data is damaged", text)
+    assert.equal(index, field(c, "n1", "last_index"))
+    assert.equal("2", get(c, "n1", "a"))
+
+    code, text = moonclave("restore", path, "--addr", address(c, "n3"), "--yes", "--json")
+    assert(code == 0, text)
+    local at = number(text, "index")
+    assert.is_true(at > tonumber(index))
+    assert.equal("1", get(c, "n1", "a"))
+    assert.is_nil(get(c, "n2", "b"))
+    local answer = c:http("n1", "POST", "/v1/command/put", '{"key":"c","value":1}',
+      { headers = { ["moonclave-session"] = session, ["moonclave-sequence"] = "1" } })
+    assert.equal(409, answer.status)
+    assert.matches("session_expired", answer.body)
+    assert.is_true(put(c, "n2", "b", "4"))
+    one_state(c)
+    c:kill("n1", "n2", "n3")
+    c:start()
+    assert.equal("1", get(c, "n1", "a"))
+    assert.equal("4", get(c, "n3", "b"))
+    one_state(c)
+  end)
+
+  cluster.it("is all or nothing when the leader is killed in the middle, and goes on with the next one", function()
+    local c <close> = cluster.new { flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000") }
+    c:start()
+    for i = 1, 200 do put(c, "n1", "k" .. i, ("x"):rep(1800)) end
+    local path = c.folder .. "/kv.backup"
+    assert.equal(0, (moonclave("backup", path, "--addr", address(c, "n2"))))
+    put(c, "n1", "late", "1")
+    local function begun()
+      return cluster.eventually("a part of it is there", function()
+        local staged = tonumber(field(c, follower_of(c, c:leader()), "staged"))
+        return staged and staged > 20000
       end)
-      read()
-      cluster.eventually("all of it", function() return ended end)
-      socket:close()
-      assert.equal(14, select(2, by_the_page(table.concat(chunks):match "\r\n\r\n(.*)$").data:gsub("big%d+", "")))
+    end
 
-      -- What is read is let go of: five times thirteen megabytes do not stay.
-      local function resident() -- in kB
-        return tonumber(cluster.read_file("/proc/" .. c.nodes.n1.process.pid .. "/status"):match "VmRSS:%s+(%d+)")
-      end
-      chunks = nil
-      local held = resident()
-      for _ = 1, 5 do
-        assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" >/dev/null', cluster.program, "backup", "-",
-          "--addr", address(c, "n1") })))
-      end
-      assert.is_true(resident() < held + 40000, resident() - held)
-    end)
+    -- Its client dies: nothing has changed, snapshots wait, another one is refused until it is given up.
+    local process = cluster.process(cluster.program, { "restore", path, "--addr", address(c, "n2"), "--yes" })
+    begun()
+    cluster.signal(process, "sigkill")
+    cluster.wait(process)
+    os.remove(process.log)
+    assert.equal("1", get(c, "n1", "late"))
+    local code, text = moonclave("restore", path, "--addr", address(c, "n1"), "--yes")
+    assert.equal(1, code)
+    assert.matches("another restore is under way", text)
+    code, text = moonclave("backup", c.folder .. "/other", "--addr", address(c, "n1"))
+    assert.equal(1, code)
+    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+    assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
+    code, text = moonclave("snapshot", "--addr", address(c, "n1"))
+    assert.equal(1, code)
+    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+    code, text = moonclave("restore", "--abort", "--addr", address(c, "n1"))
+    assert.equal(0, code)
+    assert.matches("is cancelled: nothing has changed", text)
+    assert.equal(1, (moonclave("restore", "--abort", "--addr", address(c, "n1"))))
+
+    -- The leader dies: whoever asked does not even notice.
+    local follower = follower_of(c, c:leader())
+    process = cluster.process(cluster.program, { "restore", path, "--addr", address(c, follower), "--yes" })
+    begun()
+    local leader = c:leader()
+    c:kill(leader)
+    assert.equal(0, (cluster.wait(process)), cluster.read_file(process.log))
+    os.remove(process.log)
+    local rest = follower_of(c, leader)
+    assert.is_nil(get(c, rest, "late"))
+    assert.equal(("x"):rep(1800), get(c, rest, "k200"))
+    c:start(leader)
+    one_state(c)
+    cluster.eventually("a snapshot", function() return tonumber(field(c, leader, "taken") or "0") end)
+    assert.equal(("x"):rep(1800), get(c, leader, "k1"))
   end)
 
-  it("refuses a folder as the file, and a consistency that there is not, before it asks anybody", function()
-    cluster.run(function()
-      local folder = cluster.folder()
-      local code, text = moonclave("backup", folder, "--addr", "127.0.0.1:1")
-      local said = ("moonclave: backup: %s is a folder: name a file, as in %s/kv.backup\n"):format(folder, folder)
-      assert.same({ 2, said }, { code, text })
-      code, text = moonclave("backup", folder .. "/kv", "--consistency", "foo", "--addr", "127.0.0.1:1")
-      assert.same({ 2, "moonclave: backup: --consistency foo: must be linearizable or stale\n" }, { code, text })
-      assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
-      cluster.remove(folder)
-    end)
-  end)
+  cluster.it("keeps a snapshot for as long as somebody reads it, however many newer ones there are", function()
+    local c <close> = cluster.new { nodes = 1, flags = flags("--snapshot-log-bytes=1000", "--trailing-entries=0") }
+    c:start()
+    for i = 1, 14 do assert.is_true(put(c, "n1", "big" .. i, '"' .. ("y"):rep(900000) .. '"')) end
+    local function slow_reader()
+      local made = uv.new_tcp "inet"
+      uv.recv_buffer_size(made, 65536) -- the system is not to take it all
+      cluster.await(function(resume) made:connect("127.0.0.1", c.nodes.n1.http_port, resume) end)
+      made:write "GET /v1/backup HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n"
+      return made
+    end
+    local socket = slow_reader()
+    local chunks, size, ended = {}, 0, false
+    local function read()
+      socket:read_start(function(_, bytes)
+        if not bytes then ended = true return end
+        chunks[#chunks + 1] = bytes
+        size = size + #bytes
+      end)
+    end
+    read()
+    cluster.eventually("it begins", function() return size > 0 end)
+    socket:read_stop()
+    for i = 1, 3 do -- each of these deletes what nobody needs
+      assert.is_true(put(c, "n1", "small", tostring(i)))
+      assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
+    end
+    assert.is_false(ended)
 
-  it("leaves no half file where it cannot be written", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1, flags = flags() }
-      c:start()
-      for i = 1, 8 do put(c, "n1", "k" .. i, ("z"):rep(60000)) end
-      local path = c.folder .. "/kv.backup"
-      cluster.write_file(path, "the one of yesterday")
-      local code, text = cluster.execute("/bin/sh", { "-c", 'ulimit -f 100; exec "$0" "$@"', cluster.program, "backup",
-        path, "--addr", address(c, "n1") })
-      assert.equal(1, code)
-      assert.matches("kv.backup.partial cannot be written: .*: the partial file is removed", text)
-      assert.is_nil(uv.fs_stat(path .. ".partial"))
-      assert.equal("the one of yesterday", cluster.read_file(path))
-      code, text = cluster.execute("/bin/sh", { "-c", '"$0" "$@" > /dev/full', cluster.program, "backup", "-",
-        "--addr", address(c, "n1") })
-      assert.equal(1, code)
-      assert.matches("stdout cannot be written: No space left on device", text)
-      code, text = moonclave("backup", c.folder .. "/no/such/folder", "--addr", address(c, "n1"))
-      assert.equal(74, code)
-      assert.matches("No such file or directory", text)
-      assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" > ' .. path, cluster.program, "backup", "-",
+    -- Two are as many as there may be at once; one whose client leaves makes room.
+    local other, code, text = slow_reader(), nil, nil
+    cluster.eventually("a third is refused", function()
+      code, text = moonclave("backup", c.folder .. "/third", "--addr", address(c, "n1"))
+      return code == 1 and text:find "two backups of this node are being made already"
+    end)
+    other:close()
+    cluster.eventually("room for another", function()
+      return moonclave("backup", c.folder .. "/third", "--addr", address(c, "n1")) == 0
+    end)
+    read()
+    cluster.eventually("all of it", function() return ended end)
+    socket:close()
+    assert.equal(14, select(2, by_the_page(table.concat(chunks):match "\r\n\r\n(.*)$").data:gsub("big%d+", "")))
+
+    -- What is read is let go of: five times thirteen megabytes do not stay.
+    local function resident() -- in kB
+      return tonumber(cluster.read_file("/proc/" .. c.nodes.n1.process.pid .. "/status"):match "VmRSS:%s+(%d+)")
+    end
+    chunks = nil
+    local held = resident()
+    for _ = 1, 5 do
+      assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" >/dev/null', cluster.program, "backup", "-",
         "--addr", address(c, "n1") })))
-      assert.equal(0, (moonclave("backup", "--verify", path)))
-    end)
+    end
+    assert.is_true(resident() < held + 40000, resident() - held)
+  end)
+
+  cluster.it("refuses a folder as the file, and a consistency that there is not, before it asks anybody", function()
+    local folder = cluster.folder()
+    local code, text = moonclave("backup", folder, "--addr", "127.0.0.1:1")
+    local said = ("moonclave: backup: %s is a folder: name a file, as in %s/kv.backup\n"):format(folder, folder)
+    assert.same({ 2, said }, { code, text })
+    code, text = moonclave("backup", folder .. "/kv", "--consistency", "foo", "--addr", "127.0.0.1:1")
+    assert.same({ 2, "moonclave: backup: --consistency foo: must be linearizable or stale\n" }, { code, text })
+    assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
+    cluster.remove(folder)
+  end)
+
+  cluster.it("leaves no half file where it cannot be written", function()
+    local c <close> = cluster.new { nodes = 1, flags = flags() }
+    c:start()
+    for i = 1, 8 do put(c, "n1", "k" .. i, ("z"):rep(60000)) end
+    local path = c.folder .. "/kv.backup"
+    cluster.write_file(path, "the one of yesterday")
+    local code, text = cluster.execute("/bin/sh", { "-c", 'ulimit -f 100; exec "$0" "$@"', cluster.program, "backup",
+      path, "--addr", address(c, "n1") })
+    assert.equal(1, code)
+    assert.matches("kv.backup.partial cannot be written: .*: the partial file is removed", text)
+    assert.is_nil(uv.fs_stat(path .. ".partial"))
+    assert.equal("the one of yesterday", cluster.read_file(path))
+    code, text = cluster.execute("/bin/sh", { "-c", '"$0" "$@" > /dev/full', cluster.program, "backup", "-",
+      "--addr", address(c, "n1") })
+    assert.equal(1, code)
+    assert.matches("stdout cannot be written: No space left on device", text)
+    code, text = moonclave("backup", c.folder .. "/no/such/folder", "--addr", address(c, "n1"))
+    assert.equal(74, code)
+    assert.matches("No such file or directory", text)
+    assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" > ' .. path, cluster.program, "backup", "-",
+      "--addr", address(c, "n1") })))
+    assert.equal(0, (moonclave("backup", "--verify", path)))
   end)
 end)
 

@@ -16,30 +16,28 @@ end
 
 describe("moonclave cluster --no-repl", function()
   for _, signal in ipairs { "sigint", "sigterm" } do
-    it("starts nodes that answer, and leaves nothing behind after " .. signal, function()
-      cluster.run(function()
-        local folder = cluster.folder() -- the nodes' data are in a temporary folder within this one
-        local screen <close> = screens.open({ cluster.program, "cluster", "examples/counter.lua", "--no-repl" },
-          { columns = 200, rows = 100, environment = { TMPDIR = folder } })
-        screen:expect("\nCtrl%-C ends it%.", 60000)
+    cluster.it("starts nodes that answer, and leaves nothing behind after " .. signal, function()
+      local folder = cluster.folder() -- the nodes' data are in a temporary folder within this one
+      local screen <close> = screens.open({ cluster.program, "cluster", "examples/counter.lua", "--no-repl" },
+        { columns = 200, rows = 100, environment = { TMPDIR = folder } })
+      screen:expect("\nCtrl%-C ends it%.", 60000)
 
-        local ids, parent, mark = {}, nil, "\0--data=" .. folder .. "/"
-        for pid, line in pairs(processes_with(mark)) do
-          local address = line:match "%-%-addr=([%d.:]+)"
-          local client <close> = assert(moonclave.connect { addresses = { address }, session = false })
-          ids[#ids + 1] = assert(client:status { address = address }).id
-          parent = math.tointeger(tonumber(cluster.read_file("/proc/" .. pid .. "/stat"):match "^%d+ %b() %a (%d+)"))
-        end
-        table.sort(ids)
-        assert.same({ "n1", "n2", "n3" }, ids)
-        assert.is_nil(screen:text():find "#%d+>%s*$") -- no prompt
+      local ids, parent, mark = {}, nil, "\0--data=" .. folder .. "/"
+      for pid, line in pairs(processes_with(mark)) do
+        local address = line:match "%-%-addr=([%d.:]+)"
+        local client <close> = assert(moonclave.connect { addresses = { address }, session = false })
+        ids[#ids + 1] = assert(client:status { address = address }).id
+        parent = math.tointeger(tonumber(cluster.read_file("/proc/" .. pid .. "/stat"):match "^%d+ %b() %a (%d+)"))
+      end
+      table.sort(ids)
+      assert.same({ "n1", "n2", "n3" }, ids)
+      assert.is_nil(screen:text():find "#%d+>%s*$") -- no prompt
 
-        uv.kill(parent, signal)
-        assert.equal(0, screen:ended())
-        assert.same({}, processes_with(mark))
-        assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
-        cluster.remove(folder)
-      end)
+      uv.kill(parent, signal)
+      assert.equal(0, screen:ended())
+      assert.same({}, processes_with(mark))
+      assert.is_nil(uv.fs_scandir_next(uv.fs_scandir(folder)))
+      cluster.remove(folder)
     end)
   end
 end)

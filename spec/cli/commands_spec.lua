@@ -52,41 +52,37 @@ local function fake_node(answer, raw)
 end
 
 describe("the command line", function()
-  it("says what an order about members lacks, and where no node answers", function()
-    cluster.run(function()
-      for name, missing in pairs { add = "ID", remove = "ID", promote = "ID", demote = "ID", priority = "ID",
-        address = "ID" } do
-        local code, text = run(name)
-        assert.are.equal(2, code)
-        assert.is_truthy(text:find(name .. ": " .. missing .. " is missing", 1, true), text)
-      end
-      local code, text = run("members", "sett", "n1")
-      assert.are_not.equal(0, code)
-      assert.is_truthy(text:find("members", 1, true), text)
-      code, text = run("transfer", "n2", "--addr", "127.0.0.1:1")
-      assert.are.equal(1, code)
-      assert.is_truthy(text:find("transfer: ", 1, true), text)
-    end)
+  cluster.it("says what an order about members lacks, and where no node answers", function()
+    for name, missing in pairs { add = "ID", remove = "ID", promote = "ID", demote = "ID", priority = "ID",
+      address = "ID" } do
+      local code, text = run(name)
+      assert.are.equal(2, code)
+      assert.is_truthy(text:find(name .. ": " .. missing .. " is missing", 1, true), text)
+    end
+    local code, text = run("members", "sett", "n1")
+    assert.are_not.equal(0, code)
+    assert.is_truthy(text:find("members", 1, true), text)
+    code, text = run("transfer", "n2", "--addr", "127.0.0.1:1")
+    assert.are.equal(1, code)
+    assert.is_truthy(text:find("transfer: ", 1, true), text)
   end)
 
-  it("explains itself", function()
-    cluster.run(function()
-      local code, text = run "help"
-      assert.are.equal(0, code)
-      for _, name in ipairs {
-        "start", "cluster", "status", "snapshot", "bench", "log", "doctor", "recover", "skip",
-      } do
-        assert.is_truthy(text:find("\n  " .. name .. " ", 1, true), text)
-        local help_code, help = run("help", name)
-        assert.are.equal(0, help_code)
-        assert.is_truthy(help:find("usage: moonclave " .. name, 1, true), help)
-        local flag_code, flag_help = run(name, "--help")
-        assert.are.same({ 0, help }, { flag_code, flag_help })
-      end
-      code, text = run "--version"
-      assert.are.equal(0, code)
-      assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\n$", text)
-    end)
+  cluster.it("explains itself", function()
+    local code, text = run "help"
+    assert.are.equal(0, code)
+    for _, name in ipairs {
+      "start", "cluster", "status", "snapshot", "bench", "log", "doctor", "recover", "skip",
+    } do
+      assert.is_truthy(text:find("\n  " .. name .. " ", 1, true), text)
+      local help_code, help = run("help", name)
+      assert.are.equal(0, help_code)
+      assert.is_truthy(help:find("usage: moonclave " .. name, 1, true), help)
+      local flag_code, flag_help = run(name, "--help")
+      assert.are.same({ 0, help }, { flag_code, flag_help })
+    end
+    code, text = run "--version"
+    assert.are.equal(0, code)
+    assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\n$", text)
   end)
 
   -- what is typed, what is said
@@ -115,14 +111,12 @@ describe("the command line", function()
     { { "cluster", "--heartbeat-ms", "900" }, "a heartbeat may take at most a third" },
   }
   for _, mistake in ipairs(mistakes) do
-    it("answers to: moonclave " .. table.concat(mistake[1], " "), function()
-      cluster.run(function()
-        local code, text = run(table.unpack(mistake[1]))
-        assert.are.equal(2, code, text)
-        local said = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%"))) -- as it was called
-        assert.is_truthy(text:find(said, 1, true), text)
-        if #mistake[1] > 0 then assert.is_truthy(text:match "^moonclave: [^\n]+\n$", text) end
-      end)
+    cluster.it("answers to: moonclave " .. table.concat(mistake[1], " "), function()
+      local code, text = run(table.unpack(mistake[1]))
+      assert.are.equal(2, code, text)
+      local said = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%"))) -- as it was called
+      assert.is_truthy(text:find(said, 1, true), text)
+      if #mistake[1] > 0 then assert.is_truthy(text:match "^moonclave: [^\n]+\n$", text) end
     end)
   end
 end)
@@ -176,34 +170,30 @@ describe("commands of the operator's own", function()
 end)
 
 describe("snapshot", function()
-  it("asks the node for one and says where it is and how large", function()
-    cluster.run(function()
-      local asked
-      local node <close> = fake_node(function(method, params)
-        asked = { method, params }
-        return { index = 1234, size = 56789 }
-      end)
-      local code, text = run("snapshot", "--addr", node.address, "--timeout", "3")
-      assert.are.same({ 0, "snapshot at index 1234, 56789 bytes\n" }, { code, text })
-      assert.are.equal("admin/snapshot", asked[1])
-      assert.are.equal(0, #asked[2][1])
-      assert.is_nil(next(asked[2][1]))
-      assert.is_true(asked[2][2].timeout > 0 and asked[2][2].timeout <= 3)
-      code, text = run("snapshot", "--addr", node.address, "--json")
-      assert.are.same({ 0, '{"index":1234,"size":56789}\n' }, { code, text })
+  cluster.it("asks the node for one and says where it is and how large", function()
+    local asked
+    local node <close> = fake_node(function(method, params)
+      asked = { method, params }
+      return { index = 1234, size = 56789 }
     end)
+    local code, text = run("snapshot", "--addr", node.address, "--timeout", "3")
+    assert.are.same({ 0, "snapshot at index 1234, 56789 bytes\n" }, { code, text })
+    assert.are.equal("admin/snapshot", asked[1])
+    assert.are.equal(0, #asked[2][1])
+    assert.is_nil(next(asked[2][1]))
+    assert.is_true(asked[2][2].timeout > 0 and asked[2][2].timeout <= 3)
+    code, text = run("snapshot", "--addr", node.address, "--json")
+    assert.are.same({ 0, '{"index":1234,"size":56789}\n' }, { code, text })
   end)
 
-  it("says why not, and takes no arguments", function()
-    cluster.run(function()
-      local node <close> = fake_node(function() return nil, 4 end)
-      local code, text = run("snapshot", "--addr", node.address)
-      assert.are.equal(1, code)
-      assert.is_truthy(text:match "^moonclave: snapshot: [^\n]+\n$", text)
-      code, text = run("snapshot", "n2")
-      assert.are.equal(2, code)
-      assert.is_truthy(text:find('unexpected argument "n2"', 1, true), text)
-    end)
+  cluster.it("says why not, and takes no arguments", function()
+    local node <close> = fake_node(function() return nil, 4 end)
+    local code, text = run("snapshot", "--addr", node.address)
+    assert.are.equal(1, code)
+    assert.is_truthy(text:match "^moonclave: snapshot: [^\n]+\n$", text)
+    code, text = run("snapshot", "n2")
+    assert.are.equal(2, code)
+    assert.is_truthy(text:find('unexpected argument "n2"', 1, true), text)
   end)
 end)
 
@@ -234,77 +224,67 @@ describe("a change of voters", function()
     return code, text, asked
   end
 
-  it("says which failures the cluster will survive, counting the servers that answer", function()
-    cluster.run(function()
-      local code, text, asked = order("n5", "remove", "n4", "--yes")
-      assert.are.same({ 0, "removing n4 leaves 4 voters: n5 does not answer, so the cluster will not survive a " ..
-        "failure\nn4 is removed\n" }, { code, text })
-      assert.are.same({ "admin/remove", { id = "n4", force = false } }, asked)
-      code, text = order("", "demote", "n4", "--yes")
-      assert.are.same({ 0, "demoting n4 leaves 4 voters: the cluster will survive one failure\nn4 is a learner\n" },
-        { code, text })
-    end)
+  cluster.it("says which failures the cluster will survive, counting the servers that answer", function()
+    local code, text, asked = order("n5", "remove", "n4", "--yes")
+    assert.are.same({ 0, "removing n4 leaves 4 voters: n5 does not answer, so the cluster will not survive a " ..
+      "failure\nn4 is removed\n" }, { code, text })
+    assert.are.same({ "admin/remove", { id = "n4", force = false } }, asked)
+    code, text = order("", "demote", "n4", "--yes")
+    assert.are.same({ 0, "demoting n4 leaves 4 voters: the cluster will survive one failure\nn4 is a learner\n" },
+      { code, text })
   end)
 
-  it("says whom it waits for", function()
-    cluster.run(function()
-      local code, text, asked = order("", "add", "n9", "127.0.0.1:1", "--learner")
-      assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..
-        " start --join 127.0.0.1:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    (an empty folder)\n" ..
-        "n9 is a learner\n", "admin/add" }, { code, text, asked[1] })
-    end)
+  cluster.it("says whom it waits for", function()
+    local code, text, asked = order("", "add", "n9", "127.0.0.1:1", "--learner")
+    assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..
+      " start --join 127.0.0.1:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    (an empty folder)\n" ..
+      "n9 is a learner\n", "admin/add" }, { code, text, asked[1] })
   end)
 
-  it("is not made where nobody can be asked, without --yes", function()
-    cluster.run(function()
-      for _, words in ipairs { { "remove", "n4" }, { "demote", "n4" }, { "members", "set", "n1", "n2", "n3" },
-        { "remove", "n4", "--json" } } do
-        local code, text, asked = order("n5", table.unpack(words))
-        assert.are.equal(2, code)
-        assert.is_truthy(text:find("; add --yes to confirm\n", 1, true), text)
-        assert.is_nil(asked)
-      end
-    end)
+  cluster.it("is not made where nobody can be asked, without --yes", function()
+    for _, words in ipairs { { "remove", "n4" }, { "demote", "n4" }, { "members", "set", "n1", "n2", "n3" },
+      { "remove", "n4", "--json" } } do
+      local code, text, asked = order("n5", table.unpack(words))
+      assert.are.equal(2, code)
+      assert.is_truthy(text:find("; add --yes to confirm\n", 1, true), text)
+      assert.is_nil(asked)
+    end
   end)
 
-  it("is asked of a member, not of a node that hangs or has not joined yet", function()
-    cluster.run(function()
-      local blank <close> = fake_node(function(method)
-        return method == "members" and {} or { id = "n9", role = "blank", leader = "" }
-      end)
-      local node <close> = fake_node(function(method)
-        if method == "members" then return members "" end
-        return method == "status" and { id = "n1", role = "leader", leader = "n1" } or { index = 43 }
-      end)
-      local hangs <close> = fake_node(nil, "")
-      local addresses = table.concat({ hangs.address, blank.address, node.address }, ",")
-      local code, text = run("remove", "n4", "--yes", "--addr", addresses)
+  cluster.it("is asked of a member, not of a node that hangs or has not joined yet", function()
+    local blank <close> = fake_node(function(method)
+      return method == "members" and {} or { id = "n9", role = "blank", leader = "" }
+    end)
+    local node <close> = fake_node(function(method)
+      if method == "members" then return members "" end
+      return method == "status" and { id = "n1", role = "leader", leader = "n1" } or { index = 43 }
+    end)
+    local hangs <close> = fake_node(nil, "")
+    local addresses = table.concat({ hangs.address, blank.address, node.address }, ",")
+    local code, text = run("remove", "n4", "--yes", "--addr", addresses)
+    assert.are.equal(0, code)
+    assert.is_truthy(text:find("n4 is removed\n", 1, true), text)
+    for _, words in ipairs { { "members" }, { "remove", "n4", "--yes" } } do
+      table.insert(words, "--addr=" .. blank.address .. "," .. blank.address)
+      code, text = run(table.unpack(words))
+      assert.are.same({ 1, "moonclave: " .. words[1] .. ": n9 has not joined a cluster yet: ask a member, with " ..
+        "--addr HOST:PORT\n" }, { code, text })
+    end
+  end)
+
+  cluster.it("that leaves no majority is forced by --force only", function()
+    for _, force in ipairs { false, true } do
+      local code, text, asked = order("n4 n5", "remove", "n3", "--yes", force and "--force" or "--timeout=60")
       assert.are.equal(0, code)
-      assert.is_truthy(text:find("n4 is removed\n", 1, true), text)
-      for _, words in ipairs { { "members" }, { "remove", "n4", "--yes" } } do
-        table.insert(words, "--addr=" .. blank.address .. "," .. blank.address)
-        code, text = run(table.unpack(words))
-        assert.are.same({ 1, "moonclave: " .. words[1] .. ": n9 has not joined a cluster yet: ask a member, with " ..
-          "--addr HOST:PORT\n" }, { code, text })
-      end
-    end)
-  end)
-
-  it("that leaves no majority is forced by --force only", function()
-    cluster.run(function()
-      for _, force in ipairs { false, true } do
-        local code, text, asked = order("n4 n5", "remove", "n3", "--yes", force and "--force" or "--timeout=60")
-        assert.are.equal(0, code)
-        assert.is_truthy(text:find("n4, n5 do not answer, and 3 of them are needed: the cluster will have no " ..
-          "quorum\n", 1, true), text)
-        assert.are.same({ "admin/remove", { id = "n3", force = force } }, asked) -- the leader refuses the one
-      end
-      local code, text, asked = order("n4 n5", "members", "set", "n1", "n4", "--yes")
-      assert.are.equal(0, code)
-      local meaning = "only n1, n4 will vote, 2 voters: n4 does not answer, and 2"
-      assert.is_truthy(text:find(meaning, 1, true), text)
-      assert.are.same({ "admin/set", { force = false, voters = { "n1", "n4" } } }, asked)
-    end)
+      assert.is_truthy(text:find("n4, n5 do not answer, and 3 of them are needed: the cluster will have no " ..
+        "quorum\n", 1, true), text)
+      assert.are.same({ "admin/remove", { id = "n3", force = force } }, asked) -- the leader refuses the one
+    end
+    local code, text, asked = order("n4 n5", "members", "set", "n1", "n4", "--yes")
+    assert.are.equal(0, code)
+    local meaning = "only n1, n4 will vote, 2 voters: n4 does not answer, and 2"
+    assert.is_truthy(text:find(meaning, 1, true), text)
+    assert.are.same({ "admin/set", { force = false, voters = { "n1", "n4" } } }, asked)
   end)
 end)
 
@@ -320,119 +300,105 @@ describe("status", function()
       role = "leader" }
   end
 
-  it("is a line about the cluster and an aligned row for each member", function()
-    cluster.run(function()
-      local node <close> = fake_node(answer)
-      local code, text = run("status", "--addr", node.address)
-      assert.are.equal(0, code)
-      assert.are.equal([[
+  cluster.it("is a line about the cluster and an aligned row for each member", function()
+    local node <close> = fake_node(answer)
+    local code, text = run("status", "--addr", node.address)
+    assert.are.equal(0, code)
+    assert.are.equal([[
 cluster 00ab: leader n1 (127.0.0.1:5001), term 7, commit 42
 id      address          role   state     match  lag  contact
 n1      127.0.0.1:5001   voter  leader       42    0        -
 node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
 ]], text)
-    end)
   end)
 
-  it("says how long commits take, as the leader knows it", function()
-    cluster.run(function()
-      local latency = { count = 9, p50_us = 1234, p99_us = 45678 }
-      local leader <close> = fake_node(function(method)
-        if method == "members" then return {} end
-        local status = answer(method)
-        status.commit_latency = latency
-        return status
-      end)
-      local node <close> = fake_node(function(method)
-        if method == "members" then return {} end
-        return { id = "node-2", leader = "n1", leader_address = leader.address, term = 7, commit_index = 42,
-          commit_latency = { count = 1, p50_us = 1, p99_us = 1 } } -- of when it led itself
-      end)
-      for _, address in ipairs { leader.address, node.address } do
-        local code, text = run("status", "--addr", address)
-        assert.are.equal(0, code)
-        assert.are.equal("commits of the last seconds: p50 1.2 ms, p99 46 ms\n", text:match "\n(.*)$")
-      end
-      latency = nil
-      local _, text = run("status", "--addr", leader.address)
-      assert.is_nil(text:find "commits of")
+  cluster.it("says how long commits take, as the leader knows it", function()
+    local latency = { count = 9, p50_us = 1234, p99_us = 45678 }
+    local leader <close> = fake_node(function(method)
+      if method == "members" then return {} end
+      local status = answer(method)
+      status.commit_latency = latency
+      return status
     end)
-  end)
-
-  it("says what the node would start from, and whether it takes a snapshot", function()
-    cluster.run(function()
-      local snapshot
-      local node <close> = fake_node(function(method)
-        if method == "members" then return {} end
-        local status = answer(method)
-        status.snapshot, status.first_index = snapshot, 31
-        return status
-      end)
-      for _, row in ipairs {
-        { { index = 40, term = 7, size = 1234, taken_ms = 3, taking = false },
-          "n1: snapshot at index 40, 1234 bytes; its log begins at 31\n" },
-        { { index = 40, term = 7, size = 1234, taken_ms = 3, taking = true },
-          "n1: snapshot at index 40, 1234 bytes; its log begins at 31; takes a new snapshot now\n" },
-        { { index = 0, term = 0, size = 0, taken_ms = 0, taking = true }, "n1 takes a snapshot now\n" },
-        { { index = 0, term = 0, size = 0, taken_ms = 0, taking = false }, "" },
-      } do
-        snapshot = row[1]
-        local code, text = run("status", "--addr", node.address)
-        assert.are.equal(0, code)
-        assert.are.equal("cluster 00ab: leader n1 (127.0.0.1:5001), term 7, commit 42\n" .. row[2], text)
-      end
+    local node <close> = fake_node(function(method)
+      if method == "members" then return {} end
+      return { id = "node-2", leader = "n1", leader_address = leader.address, term = 7, commit_index = 42,
+        commit_latency = { count = 1, p50_us = 1, p99_us = 1 } } -- of when it led itself
     end)
-  end)
-
-  it("asks the leader how far the members are, when another node was asked", function()
-    cluster.run(function()
-      local leader <close> = fake_node(answer)
-      local node <close> = fake_node(function(method)
-        if method == "members" then return { { id = "n1", address = "a:1", role = "voter", state = "leader" } } end
-        return { id = "node-2", leader = "n1", leader_address = leader.address, term = 7, commit_index = 42 }
-      end)
-      local code, text = run("status", "--addr=" .. node.address)
+    for _, address in ipairs { leader.address, node.address } do
+      local code, text = run("status", "--addr", address)
       assert.are.equal(0, code)
-      assert.is_truthy(text:find("node-2  127.0.0.1:15002  voter  follower     39    3    12 ms", 1, true), text)
-    end)
+      assert.are.equal("commits of the last seconds: p50 1.2 ms, p99 46 ms\n", text:match "\n(.*)$")
+    end
+    latency = nil
+    local _, text = run("status", "--addr", leader.address)
+    assert.is_nil(text:find "commits of")
   end)
 
-  it("says that there is no leader", function()
-    cluster.run(function()
-      local node <close> = fake_node(function(method)
-        return method == "members" and {}
-          or { id = "n3", leader = "", term = 0, commit_index = 0, cluster = "", role = "blank" }
-      end)
+  cluster.it("says what the node would start from, and whether it takes a snapshot", function()
+    local snapshot
+    local node <close> = fake_node(function(method)
+      if method == "members" then return {} end
+      local status = answer(method)
+      status.snapshot, status.first_index = snapshot, 31
+      return status
+    end)
+    for _, row in ipairs {
+      { { index = 40, term = 7, size = 1234, taken_ms = 3, taking = false },
+        "n1: snapshot at index 40, 1234 bytes; its log begins at 31\n" },
+      { { index = 40, term = 7, size = 1234, taken_ms = 3, taking = true },
+        "n1: snapshot at index 40, 1234 bytes; its log begins at 31; takes a new snapshot now\n" },
+      { { index = 0, term = 0, size = 0, taken_ms = 0, taking = true }, "n1 takes a snapshot now\n" },
+      { { index = 0, term = 0, size = 0, taken_ms = 0, taking = false }, "" },
+    } do
+      snapshot = row[1]
       local code, text = run("status", "--addr", node.address)
       assert.are.equal(0, code)
-      assert.is_truthy(text:find("no leader is known to n3", 1, true), text)
-      assert.is_truthy(text:find("n3 waits until every node of its --peers has answered", 1, true), text)
-    end)
+      assert.are.equal("cluster 00ab: leader n1 (127.0.0.1:5001), term 7, commit 42\n" .. row[2], text)
+    end
   end)
 
-  it("is JSON with --json", function()
-    cluster.run(function()
-      local node <close> = fake_node(answer)
-      local code, text = run("status", "--json", "--addr", node.address)
-      assert.are.equal(0, code)
-      assert.is_truthy(text:match '^{"members":%[{.*"match":42.*"contact_ms":12.*%],"status":{.*"term":7.*}}\n$', text)
+  cluster.it("asks the leader how far the members are, when another node was asked", function()
+    local leader <close> = fake_node(answer)
+    local node <close> = fake_node(function(method)
+      if method == "members" then return { { id = "n1", address = "a:1", role = "voter", state = "leader" } } end
+      return { id = "node-2", leader = "n1", leader_address = leader.address, term = 7, commit_index = 42 }
     end)
+    local code, text = run("status", "--addr=" .. node.address)
+    assert.are.equal(0, code)
+    assert.is_truthy(text:find("node-2  127.0.0.1:15002  voter  follower     39    3    12 ms", 1, true), text)
   end)
 
-  it("fails in one line where no node answers, and where no node does", function()
-    cluster.run(function()
-      local code, text = run("status", "--addr", "127.0.0.1:" .. cluster.free_port())
-      assert.are.equal(1, code)
-      assert.is_truthy(text:find("no node answers (Connection refused)", 1, true), text)
-      local web <close> = fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
-      code, text = run("status", "--addr", web.address)
-      assert.is_true(code ~= 0)
-      assert.is_truthy(text:find("does not speak msgpack-RPC", 1, true), text)
-      local rude <close> = fake_node(function() return "close" end)
-      code, text = run("status", "--addr", rude.address)
-      assert.are.equal(1, code)
-      assert.is_truthy(text:find("no node answers (it closed the connection)", 1, true), text)
+  cluster.it("says that there is no leader", function()
+    local node <close> = fake_node(function(method)
+      return method == "members" and {}
+        or { id = "n3", leader = "", term = 0, commit_index = 0, cluster = "", role = "blank" }
     end)
+    local code, text = run("status", "--addr", node.address)
+    assert.are.equal(0, code)
+    assert.is_truthy(text:find("no leader is known to n3", 1, true), text)
+    assert.is_truthy(text:find("n3 waits until every node of its --peers has answered", 1, true), text)
+  end)
+
+  cluster.it("is JSON with --json", function()
+    local node <close> = fake_node(answer)
+    local code, text = run("status", "--json", "--addr", node.address)
+    assert.are.equal(0, code)
+    assert.is_truthy(text:match '^{"members":%[{.*"match":42.*"contact_ms":12.*%],"status":{.*"term":7.*}}\n$', text)
+  end)
+
+  cluster.it("fails in one line where no node answers, and where no node does", function()
+    local code, text = run("status", "--addr", "127.0.0.1:" .. cluster.free_port())
+    assert.are.equal(1, code)
+    assert.is_truthy(text:find("no node answers (Connection refused)", 1, true), text)
+    local web <close> = fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
+    code, text = run("status", "--addr", web.address)
+    assert.is_true(code ~= 0)
+    assert.is_truthy(text:find("does not speak msgpack-RPC", 1, true), text)
+    local rude <close> = fake_node(function() return "close" end)
+    code, text = run("status", "--addr", rude.address)
+    assert.are.equal(1, code)
+    assert.is_truthy(text:find("no node answers (it closed the connection)", 1, true), text)
   end)
 end)
 
@@ -441,86 +407,76 @@ describe("bench", function()
     return run("bench", "--addr", node.address, "--seconds=1", "--warmup=0", "--clients=4", "--keys=50", ...)
   end
 
-  it("puts values of the size asked for under the number of keys asked for", function()
-    cluster.run(function()
-      local seen, keys, wrong = 0, {}, 0
-      local node <close> = fake_node(function(method, params)
-        if method ~= "put" or #params[1].value ~= 100 then wrong = wrong + 1 end
-        if not keys[params[1].key] then
-          keys[params[1].key] = true
-          seen = seen + 1
-        end
+  cluster.it("puts values of the size asked for under the number of keys asked for", function()
+    local seen, keys, wrong = 0, {}, 0
+    local node <close> = fake_node(function(method, params)
+      if method ~= "put" or #params[1].value ~= 100 then wrong = wrong + 1 end
+      if not keys[params[1].key] then
+        keys[params[1].key] = true
+        seen = seen + 1
+      end
+      return { revision = 1 }
+    end)
+    local code, text = bench(node, "--size=100", "--pipeline", "3")
+    assert.are.equal(0, code, text)
+    assert.are.same({ 0, 50 }, { wrong, seen })
+    local row = text:match "\n(put [^\n]+)\n$"
+    local clients, pipeline, size, throughput, _, _, _, _, errors = row:match("put" .. ("%s+([%d.]+)"):rep(9))
+    assert.are.same({ "4", "3", "100", "0" }, { clients, pipeline, size, errors })
+    assert.is_true(tonumber(throughput) > 10, row)
+    assert.matches("\noperation ", "\n" .. text)
+    code, text = bench(node, "--size=100", "--no-header")
+    assert.are.equal(0, code, text)
+    assert.is_nil(text:find("operation", 1, true), text)
+  end)
+
+  cluster.it("writes every key before it reads any, and tells reads and writes apart", function()
+    local written, early = {}, 0
+    local node <close> = fake_node(function(method, params)
+      local key = params[1].key
+      if method == "put" then
+        written[key] = params[1].value
         return { revision = 1 }
-      end)
-      local code, text = bench(node, "--size=100", "--pipeline", "3")
-      assert.are.equal(0, code, text)
-      assert.are.same({ 0, 50 }, { wrong, seen })
-      local row = text:match "\n(put [^\n]+)\n$"
-      local clients, pipeline, size, throughput, _, _, _, _, errors = row:match("put" .. ("%s+([%d.]+)"):rep(9))
-      assert.are.same({ "4", "3", "100", "0" }, { clients, pipeline, size, errors })
-      assert.is_true(tonumber(throughput) > 10, row)
-      assert.matches("\noperation ", "\n" .. text)
-      code, text = bench(node, "--size=100", "--no-header")
-      assert.are.equal(0, code, text)
-      assert.is_nil(text:find("operation", 1, true), text)
+      end
+      if not written[key] then early = early + 1 end
+      return written[key]
     end)
+    local code, text = bench(node, "--reads=50", "--json")
+    assert.are.equal(0, code, text)
+    assert.are.equal(0, early)
+    assert.is_truthy(text:match '"operation":"put".*\n.*"operation":"get".*\n$', text)
+    assert.is_truthy(text:match '"errors":0', text)
   end)
 
-  it("writes every key before it reads any, and tells reads and writes apart", function()
-    cluster.run(function()
-      local written, early = {}, 0
-      local node <close> = fake_node(function(method, params)
-        local key = params[1].key
-        if method == "put" then
-          written[key] = params[1].value
-          return { revision = 1 }
-        end
-        if not written[key] then early = early + 1 end
-        return written[key]
-      end)
-      local code, text = bench(node, "--reads=50", "--json")
-      assert.are.equal(0, code, text)
-      assert.are.equal(0, early)
-      assert.is_truthy(text:match '"operation":"put".*\n.*"operation":"get".*\n$', text)
-      assert.is_truthy(text:match '"errors":0', text)
+  cluster.it("counts errors by their code and fails", function()
+    local node <close> = fake_node(function(_, _, number)
+      if number % 10 == 0 then return nil, 3 end
+      if number % 35 == 0 then return "close" end
+      return { revision = 1 }
     end)
+    local code, text = bench(node)
+    assert.are.equal(1, code, text)
+    assert.is_truthy(text:match "errors: .*timeout: %d+", text)
+    assert.is_truthy(text:match "connection_lost: %d+", text)
   end)
 
-  it("counts errors by their code and fails", function()
-    cluster.run(function()
-      local node <close> = fake_node(function(_, _, number)
-        if number % 10 == 0 then return nil, 3 end
-        if number % 35 == 0 then return "close" end
-        return { revision = 1 }
-      end)
-      local code, text = bench(node)
-      assert.are.equal(1, code, text)
-      assert.is_truthy(text:match "errors: .*timeout: %d+", text)
-      assert.is_truthy(text:match "connection_lost: %d+", text)
+  cluster.it("takes an absent key for an error: all were written", function()
+    local node <close> = fake_node(function(method)
+      return method == "put" and { revision = 1 } or base.null
     end)
+    local code, text = bench(node, "--reads", "100")
+    assert.are.equal(1, code)
+    assert.is_truthy(text:match "errors: not_found: %d+", text)
+    assert.is_truthy(text:find("no request succeeded", 1, true), text)
   end)
 
-  it("takes an absent key for an error: all were written", function()
-    cluster.run(function()
-      local node <close> = fake_node(function(method)
-        return method == "put" and { revision = 1 } or base.null
-      end)
-      local code, text = bench(node, "--reads", "100")
-      assert.are.equal(1, code)
-      assert.is_truthy(text:match "errors: not_found: %d+", text)
-      assert.is_truthy(text:find("no request succeeded", 1, true), text)
-    end)
-  end)
-
-  it("says when no node answers, or somebody else", function()
-    cluster.run(function()
-      local code, text = bench { address = "127.0.0.1:" .. cluster.free_port() }
-      assert.are.equal(1, code)
-      assert.is_truthy(text:find("no node answers (connection refused)", 1, true), text)
-      local web <close> = fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
-      code, text = bench(web)
-      assert.is_true(code ~= 0)
-      assert.is_truthy(text:find("does not speak msgpack-RPC: HTTP addresses need --http", 1, true), text)
-    end)
+  cluster.it("says when no node answers, or somebody else", function()
+    local code, text = bench { address = "127.0.0.1:" .. cluster.free_port() }
+    assert.are.equal(1, code)
+    assert.is_truthy(text:find("no node answers (connection refused)", 1, true), text)
+    local web <close> = fake_node(nil, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n")
+    code, text = bench(web)
+    assert.is_true(code ~= 0)
+    assert.is_truthy(text:find("does not speak msgpack-RPC: HTTP addresses need --http", 1, true), text)
   end)
 end)

@@ -77,85 +77,84 @@ local function lead(c, id, dead)
 end
 
 describe("moonclave repl at a terminal", function()
-  it("is a session: from the greeting to \\quit, through members that come, lead, die and go", function()
-    cluster.run(function()
-      local c <close> = cluster.new():start()
-      lead(c, "n1")
-      local screen <close> = open(c, { kept = c.folder })
-      local function shows(text) return see(screen, text) end
-      shows [[
+  cluster.it("is a session: from the greeting to \\quit, through members that come, lead, die and go", function()
+    local c <close> = cluster.new():start()
+    lead(c, "n1")
+    local screen <close> = open(c, { kept = c.folder })
+    local function shows(text) return see(screen, text) end
+    shows [[
 moonclave 0.1.0: 3 members, n1 leads. help() explains more, Ctrl-D ends it.
 n1 leader t1 #2>]]
 
-      -- Commands and queries of the app; Tab knows their names, their arguments, and who is a member.
-      screen:type 'put{ key = "a", value = "1" }\n'
-      local text = shows [[
+    -- Commands and queries of the app; Tab knows their names, their arguments, and who is a member.
+    screen:type 'put{ key = "a", value = "1" }\n'
+    local text = shows [[
 n1 leader t1 #2> put{ key = "a", value = "1" }
 { revision = 3 }                                                  -- 2.8 ms
 n1 leader t1 #3>]]
-      local revision, index = text:match "{ revision = (%d+) }.*#(%d+)>$"
-      assert.equal(revision, index) -- the prompt shows it at once
-      screen:type "get{ k"
-      screen:keys "Tab"
-      shows "n1 leader t1 #3> get{ key ="
-      screen:type '"a" }.value\n'
-      shows [[
+    local revision, index = text:match "{ revision = (%d+) }.*#(%d+)>$"
+    assert.equal(revision, index) -- the prompt shows it at once
+    screen:type "get{ k"
+    screen:keys "Tab"
+    shows "n1 leader t1 #3> get{ key ="
+    screen:type '"a" }.value\n'
+    shows [[
 n1 leader t1 #3> get{ key = "a" }.value
 "1"                                                               -- 1.1 ms
 n1 leader t1 #3>]]
-      screen:type "he"
-      screen:keys "Tab"
-      shows [[
+    screen:type "he"
+    screen:keys "Tab"
+    shows [[
 n1 leader t1 #3> he
 health  help
 n1 leader t1 #3> he]]
-      screen:type "l"
-      screen:keys "Tab"
-      screen:type '"put")\n'
-      shows [[
+    screen:type "l"
+    screen:keys "Tab"
+    screen:type '"put")\n'
+    shows [[
 n1 leader t1 #3> help("put")
 put{ key = ..., value = ... }    a command of the app
 n1 leader t1 #3>]]
-      screen:type 'help "watch"\n' -- the backslash may be forgotten
-      shows [[
+    screen:type 'help "watch"\n' -- the backslash may be forgotten
+    shows [[
 n1 leader t1 #3> help "watch"
 \watch [SECONDS] EXPR    repeat an expression until Enter or Ctrl-C
 
   \watch 1 members()
 n1 leader t1 #3>]]
-      screen:type "memers()\n"
-      shows [[
+    screen:type "memers()\n"
+    shows [[
 n1 leader t1 #3> memers()
 error: attempt to call a nil value (global 'memers'): did you mean members?
   1 | memers()
 n1 leader t1 #3>]]
-      screen:type 'delete{ key = "none" }\n'
-      shows [[
+    screen:type 'delete{ key = "none" }\n'
+    shows [[
 n1 leader t1 #3> delete{ key = "none" }
 error: not_found: there is no such key
 n1 leader t1 #4>]]
 
-      -- A fourth server: asked for before it runs, a learner, a voter.
-      local port, http_port = cluster.free_port(c.claims), cluster.free_port(c.claims)
-      screen:type 'add{ id = "n4", addr'
-      screen:keys "Tab"
-      screen:type(('"127.0.0.1:%d", learner = true }\n'):format(port))
-      shows [[
+    -- A fourth server: asked for before it runs, a learner, a voter.
+    local port, http_port = cluster.free_port(c.claims), cluster.free_port(c.claims)
+    screen:type 'add{ id = "n4", addr'
+    screen:keys "Tab"
+    screen:type(('"127.0.0.1:%d", learner = true }\n'):format(port))
+    shows [[
 n1 leader t1 #4> add{ id = "n4", address = "127.0.0.1:5004", learner = true }
 n4 does not answer yet. Waiting for it; start it with
   moonclave start --join 127.0.0.1:5001 --id n4 \
     --addr 127.0.0.1:5004 --data DIR    (an empty folder)]]
-      c.names[4], c.nodes.n4 = "n4", { id = "n4", port = port, http_port = http_port, data = c.folder .. "/n4" }
-      c:join("n4", "n1", "n2", "n3")
-      shows [[
+    c.names[4], c.nodes.n4 = "n4", { id = "n4", port = port, http_port = http_port, data = c.folder .. "/n4" }
+    c:join("n4", "n1", "n2", "n3")
+    shows [[
 { index = 5 }                                                     -- 1.92 s
 n1 leader t1 #5>]]
-      cluster.eventually("n4 has the log", function()
-        local answer = c:http("n1", "GET", "/v1/members")
-        return answer and answer.body:find '"id":"n4"[^}]*"lag":0,', answer and answer.body
-      end)
-      screen:type "members()\n"
-      shows [[
+    cluster.eventually("n4 has the log", function()
+      local answer = c:http("n1", "GET", "/v1/members")
+      return answer and answer.body:find '"id":"n4"[^}]*"lag":0,', answer and answer.body
+    end)
+    screen:type "members()\n"
+    shows [[
 n1 leader t1 #5> members()
 id  address          role     state     match  lag  contact
 n1  127.0.0.1:25001  voter    leader        5    0        -
@@ -164,13 +163,13 @@ n3  127.0.0.1:25003  voter    follower      5    0    84 ms
 n4  127.0.0.1:25004  learner  follower      5    0    40 ms
 -- 5.4 ms
 n1 leader t1 #5>]]
-      screen:type 'promote "n4"\n' -- which waits until it has caught up
-      shows [[
+    screen:type 'promote "n4"\n' -- which waits until it has caught up
+    shows [[
 n1 leader t1 #5> promote "n4"
 { index = 6 }                                                     -- 23.5 ms
 n1 leader t1 #7>]]
-      screen:type "members()\n"
-      shows [[
+    screen:type "members()\n"
+    shows [[
 n1 leader t1 #7> members()
 id  address          role   state     match  lag  contact
 n1  127.0.0.1:25001  voter  leader        7    0        -
@@ -180,33 +179,33 @@ n4  127.0.0.1:25004  voter  follower      7    0    12 ms
 -- 5.4 ms
 n1 leader t1 #7>]]
 
-      -- It takes over, and dies in the middle of a line: the line stays, the prompt before it changes.
-      screen:type 'transfer "n'
-      screen:keys "Tab"
-      shows [[
+    -- It takes over, and dies in the middle of a line: the line stays, the prompt before it changes.
+    screen:type 'transfer "n'
+    screen:keys "Tab"
+    shows [[
 n1 leader t1 #7> transfer "n
 n1  n2  n3  n4
 n1 leader t1 #7> transfer "n]]
-      screen:type "4"
-      screen:keys "Tab"
-      screen:type "\n"
-      shows [[
+    screen:type "4"
+    screen:keys "Tab"
+    screen:type "\n"
+    shows [[
 n1 leader t1 #7> transfer "n4"
 { leader = "n4" }                                                 -- 14.9 ms
 n4 leader t2 #8>]]
-      screen:type 'put{ key = "b", '
-      shows 'n4 leader t2 #8> put{ key = "b",'
-      c:kill "n4"
-      shows 'n2 no leader t2 #8> put{ key = "b",'
-      lead(c, "n2", "n4") -- if another one of the three has taken over
-      shows 'n2 leader t3 #9> put{ key = "b",'
-      screen:type 'value = "2" }\n'
-      shows [[
+    screen:type 'put{ key = "b", '
+    shows 'n4 leader t2 #8> put{ key = "b",'
+    c:kill "n4"
+    shows 'n2 no leader t2 #8> put{ key = "b",'
+    lead(c, "n2", "n4") -- if another one of the three has taken over
+    shows 'n2 leader t3 #9> put{ key = "b",'
+    screen:type 'value = "2" }\n'
+    shows [[
 n2 leader t3 #9> put{ key = "b", value = "2" }
 { revision = 10 }                                                 -- 11.4 ms
 n2 leader t3 #10>]]
-      screen:type "health()\n"
-      shows [[
+    screen:type "health()\n"
+    shows [[
 n2 leader t3 #10> health()
 degraded: 3 of 4 voters, no further failure can be survived: n4 has not answered
 in this term
@@ -219,200 +218,191 @@ n4: Connection refused
 -- 20.3 ms
 n2 leader t3 #10>]]
 
-      -- What is left is said before anything goes.
-      screen:type 'remove "n1"\n'
-      shows [[
+    -- What is left is said before anything goes.
+    screen:type 'remove "n1"\n'
+    shows [[
 n2 leader t3 #10> remove "n1"
 removing n1 leaves 3 voters: n4 does not answer, so the cluster will not survive
 a failure
 go on? [y/N] ]]
-      screen:type "n\n"
-      shows [[
+    screen:type "n\n"
+    shows [[
 go on? [y/N] n
 not done
 n2 leader t3 #10>]]
-      screen:type 'remove "n4"\n'
-      shows [[
+    screen:type 'remove "n4"\n'
+    shows [[
 n2 leader t3 #10> remove "n4"
 removing n4 leaves 3 voters: the cluster will survive one failure
 go on? [y/N] ]]
-      screen:type "y\n"
-      shows [[
+    screen:type "y\n"
+    shows [[
 go on? [y/N] y
 { index = 11 }                                                    -- 353.8 ms
 n2 leader t3 #11>]]
-      screen:type "\\use n1\n"
-      shows [[
+    screen:type "\\use n1\n"
+    shows [[
 n2 leader t3 #11> \use n1
 everything goes to n1
 n1 follower t3 #11>]]
-      screen:type "\\use\n"
-      shows [[
+    screen:type "\\use\n"
+    shows [[
 n1 follower t3 #11> \use
 everything goes to the leader
 n2 leader t3 #11>]]
 
-      -- The same again and again, also where the window becomes another; and the end, which leaves nothing behind.
-      screen:type "\\watch 0.2 members()\n"
-      shows [[
+    -- The same again and again, also where the window becomes another; and the end, which leaves nothing behind.
+    screen:type "\\watch 0.2 members()\n"
+    shows [[
 every 0.2 s (Enter or Ctrl-C ends it): members()
 
 id  address          role   state     match  lag  contact
 n1  127.0.0.1:25001  voter  follower     11    0    17 ms
 n2  127.0.0.1:25002  voter  leader       11    0        -
 n3  127.0.0.1:25003  voter  follower     11    0    17 ms]]
-      screen:resize(48, 24)
-      shows [[
+    screen:resize(48, 24)
+    shows [[
 every 0.2 s (Enter or Ctrl-C ends it): members()
 
 id  address  role   state    match  lag  contact
 n1  127.0..  voter  follo..     11    0    17 ms
 n2  127.0..  voter  leader      11    0        -
 n3  127.0..  voter  follo..     11    0    17 ms]]
-      screen:resize(80, 24)
-      screen:keys "Enter"
-      shows "\nn2 leader t3 #11>"
-      screen:type "\\quit\n"
-      assert.equal(0, screen:ended())
-      screen:expect("\n" .. PROMPT .. " \\quit") -- nothing behind it, but for what tmux says
-      assert.equal(cluster.read_file(c.folder .. "/terminal before"), cluster.read_file(c.folder .. "/terminal after"))
-      assert.is_true(#cluster.read_file(c.folder .. "/terminal after") > 20)
-    end)
+    screen:resize(80, 24)
+    screen:keys "Enter"
+    shows "\nn2 leader t3 #11>"
+    screen:type "\\quit\n"
+    assert.equal(0, screen:ended())
+    screen:expect("\n" .. PROMPT .. " \\quit") -- nothing behind it, but for what tmux says
+    assert.equal(cluster.read_file(c.folder .. "/terminal before"), cluster.read_file(c.folder .. "/terminal after"))
+    assert.is_true(#cluster.read_file(c.folder .. "/terminal after") > 20)
   end)
 
-  it("edits over lines, pastes, paints where that is wanted, searches, keeps its history, and cancels", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }:start()
-      do
-        local screen <close> = open(c)
-        assert.matches("\27%[1mn1\27", screen:text(true))
-        screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
-        screen:expect "> for i = 1, 2 do\n  print%(i %* 11%)\nend\n11\n22\nn1 leader"
-        screen:keys "Up" -- the whole input comes back, and is changed in its middle
-        screen:expect "end\n11\n22\nn1 leader t%d+ #%d+> for i = 1, 2 do\n  print%(i %* 11%)\nend$"
-        screen:keys("Up", "End", "BSpace", "BSpace")
-        screen:type "2)\n"
-        screen:expect "print%(i %* 12%)\nend\n12\n24\nn1 leader t%d+ #%d+>$"
-
-        screen:type '"painted"\n'
-        screen:expect '\n"painted" +%-%- '
-        assert.matches('\27%[32m"painted"\27', screen:text(true))
-
-        screen:paste "function f(x)\n\tlocal y = x\n\n  return y * 3\nend\n"
-        screen:expect "return y %* 3\nend$"
-        screen:type "\nf(14)\n"
-        screen:expect "> f%(14%)\n42 "
-
-        screen:type "5 * 9"
-        screen:resize(60, 24)
-        screen:type "\n"
-        screen:expect "> 5 %* 9\n45 +%-%- %d+%.%d m?s\nn1 leader t%d+ #%d+>$"
-        screen:resize(80, 24)
-
-        cancel(screen, "n1 leader t%d+ #%d+>")
-        screen:type "half a line"
-        screen:keys "C-c"
-        screen:expect "> half a line\nn1 leader t%d+ #%d+>$"
-        screen:keys "C-r"
-        screen:type "f(1"
-        screen:expect "bck:f%(1"
-        screen:keys "Enter"
-        screen:expect "half a line\n[^\n]+> f%(14%)\n42 +%-%- [^\n]+\nn1 leader t%d+ #%d+>$"
-        screen:keys "C-c"
-        screen:expect "#%d+>\nCtrl%-D or exit ends it\nn1 leader t%d+ #%d+>$"
-        screen:keys "C-d"
-        assert.equal(0, screen:ended())
-      end
-      local stat = assert(require "luv".fs_stat(c.folder .. "/history"))
-      assert.equal(384, stat.mode & 511) -- 0600
-      local screen <close> = open(c, { environment = { NO_COLOR = "1", MOONCLAVE_HISTORY = c.folder .. "/history" } })
-      screen:type '"text"\n'
-      screen:expect '\n"text" +%-%- '
-      assert.is_nil(screen:text(true):find "\27%[")
-      screen:type "\\history 3\n"
-      screen:expect "\n +%d+  f%(14%)\n +%d+  \"text\"\n +%d+  \\history 3\n"
-      screen:keys("Up", "Up", "Up")
-      screen:expect "#%d+> f%(14%)$"
-      screen:keys "C-c"
-      screen:type "exit\n"
-      assert.equal(0, screen:ended())
-    end)
-  end)
-
-  it("edits over lines at a terminal that the system cannot describe, too", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }:start()
-      local screen <close> = open(c, { environment = { TERM = "unheard-of", MOONCLAVE_HISTORY = "" } })
-      assert.matches("^moonclave [^\n]+ends it.\nn1 leader", screen:text())
+  cluster.it("edits over lines, pastes, paints where that is wanted, searches, keeps its history, and cancels",
+      function()
+    local c <close> = cluster.new { nodes = 1 }:start()
+    do
+      local screen <close> = open(c)
+      assert.matches("\27%[1mn1\27", screen:text(true))
       screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
-      screen:expect "end\n11\n22\nn1 leader t%d+ #%d+>$"
-      screen:keys("Up", "Up", "End", "BSpace", "BSpace")
+      screen:expect "> for i = 1, 2 do\n  print%(i %* 11%)\nend\n11\n22\nn1 leader"
+      screen:keys "Up" -- the whole input comes back, and is changed in its middle
+      screen:expect "end\n11\n22\nn1 leader t%d+ #%d+> for i = 1, 2 do\n  print%(i %* 11%)\nend$"
+      screen:keys("Up", "End", "BSpace", "BSpace")
       screen:type "2)\n"
-      screen:expect "22\n[^\n]+> for i = 1, 2 do\n  print%(i %* 12%)\nend\n12\n24\nn1 leader t%d+ #%d+>$"
-      screen:type(("#'%s'"):format(("x"):rep(100))) -- longer than the screen is wide
-      screen:keys("Home", "Delete")
-      screen:type "'y' .. "
-      screen:keys("End", "BSpace")
-      screen:type "z'\n"
-      screen:expect "> 'y' .. 'x+\nx+z'\n\"yx+\nx*z\""
-    end)
-  end)
+      screen:expect "print%(i %* 12%)\nend\n12\n24\nn1 leader t%d+ #%d+>$"
 
-  it("takes letters beyond ASCII, and runs state machines between the lines, which must not know its locale", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }:start()
-      local screen <close> = open(c)
-      assert.matches("revision", (ask(screen, 'put{ key = "ä", value = "日ö" }')))
-      assert.matches('\n"日ö"', (ask(screen, 'get{ key = "ä" }.value')))
-      assert.matches("dry run: nothing was sent", (ask(screen, 'deploy("examples/counter", { dry_run = true })')))
-    end)
-  end)
+      screen:type '"painted"\n'
+      screen:expect '\n"painted" +%-%- '
+      assert.matches('\27%[32m"painted"\27', screen:text(true))
 
-  it("goes within a node, and says when none answers", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }:start()
-      local screen <close> = open(c)
-      ask(screen, 'put{ key = "deep", value = "1" }')
-      screen:type(("\\attach %s\n"):format(c.nodes.n1.data))
-      screen:expect "\nn1 inside leader t%d+ #%d+>$"
-      screen:type "state.items.de"
-      cluster.eventually("Tab completes", function() -- which asks the node, and waits half a second at most
-        screen:keys "Tab"
-        local text = screen:text()
-        return text:find "> state.items.deep$" ~= nil, text
-      end)
-      screen:type ".value\n"
-      screen:expect '> state.items.deep.value\n"1" '
-      cancel(screen, "n1 inside leader t%d+ #%d+>")
-      screen:type "\\detach\n"
-      screen:expect "\nn1 leader t%d+ #%d+>$"
-      screen:type 'get{ key = "deep" }.value\n'
-      screen:expect '> get{ key = "deep" }.value\n"1" '
-      c:kill "n1"
-      screen:expect "\nno node answers>$"
-      c:start "n1"
-      screen:expect "\nn1 leader t%d+ #%d+>$"
-    end)
-  end)
+      screen:paste "function f(x)\n\tlocal y = x\n\n  return y * 3\nend\n"
+      screen:expect "return y %* 3\nend$"
+      screen:type "\nf(14)\n"
+      screen:expect "> f%(14%)\n42 "
 
-  it("is where `moonclave cluster` ends, which goes with it", function()
-    cluster.run(function()
-      local folder = cluster.folder()
-      local port, http = cluster.free_port(), cluster.free_port()
-      local screen <close> = screens.open({ cluster.program, "cluster", "examples/counter.lua", "--nodes", "1",
-        "--port", tostring(port), "--http-port", tostring(http), "--data", folder .. "/data" },
-        { columns = 100, environment = { MOONCLAVE_HISTORY = "" } })
-      local text = screen:expect "\nn1 leader t%d+ #%d+>$"
-      assert.is_truthy(text:find("The nodes' logs continue in\n  " .. folder .. "/data/cluster.log\n", 1, true), text)
-      screen:type 'add{ name = "x", by = 3 }\n' -- the app's, and the cluster's: the cluster's has the short name
-      screen:expect "\nerror: usage: add takes a server, as in [^;]+; the app's own%s+is command.add{ %.%.%. }\n"
-      screen:type 'command.add{ name = "x", by = 3 }\n'
-      screen:expect "\n3 +%-%- "
-      cancel(screen, "n1 leader t%d+ #%d+>") -- Ctrl-C is the REPL's alone
+      screen:type "5 * 9"
+      screen:resize(60, 24)
+      screen:type "\n"
+      screen:expect "> 5 %* 9\n45 +%-%- %d+%.%d m?s\nn1 leader t%d+ #%d+>$"
+      screen:resize(80, 24)
+
+      cancel(screen, "n1 leader t%d+ #%d+>")
+      screen:type "half a line"
+      screen:keys "C-c"
+      screen:expect "> half a line\nn1 leader t%d+ #%d+>$"
+      screen:keys "C-r"
+      screen:type "f(1"
+      screen:expect "bck:f%(1"
+      screen:keys "Enter"
+      screen:expect "half a line\n[^\n]+> f%(14%)\n42 +%-%- [^\n]+\nn1 leader t%d+ #%d+>$"
+      screen:keys "C-c"
+      screen:expect "#%d+>\nCtrl%-D or exit ends it\nn1 leader t%d+ #%d+>$"
       screen:keys "C-d"
       assert.equal(0, screen:ended())
-      assert.is_truthy(cluster.read_file(folder .. "/data/cluster.log"):find("n1 | .*stopped"))
-      cluster.remove(folder)
+    end
+    local stat = assert(require "luv".fs_stat(c.folder .. "/history"))
+    assert.equal(384, stat.mode & 511) -- 0600
+    local screen <close> = open(c, { environment = { NO_COLOR = "1", MOONCLAVE_HISTORY = c.folder .. "/history" } })
+    screen:type '"text"\n'
+    screen:expect '\n"text" +%-%- '
+    assert.is_nil(screen:text(true):find "\27%[")
+    screen:type "\\history 3\n"
+    screen:expect "\n +%d+  f%(14%)\n +%d+  \"text\"\n +%d+  \\history 3\n"
+    screen:keys("Up", "Up", "Up")
+    screen:expect "#%d+> f%(14%)$"
+    screen:keys "C-c"
+    screen:type "exit\n"
+    assert.equal(0, screen:ended())
+  end)
+
+  cluster.it("edits over lines at a terminal that the system cannot describe, too", function()
+    local c <close> = cluster.new { nodes = 1 }:start()
+    local screen <close> = open(c, { environment = { TERM = "unheard-of", MOONCLAVE_HISTORY = "" } })
+    assert.matches("^moonclave [^\n]+ends it.\nn1 leader", screen:text())
+    screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
+    screen:expect "end\n11\n22\nn1 leader t%d+ #%d+>$"
+    screen:keys("Up", "Up", "End", "BSpace", "BSpace")
+    screen:type "2)\n"
+    screen:expect "22\n[^\n]+> for i = 1, 2 do\n  print%(i %* 12%)\nend\n12\n24\nn1 leader t%d+ #%d+>$"
+    screen:type(("#'%s'"):format(("x"):rep(100))) -- longer than the screen is wide
+    screen:keys("Home", "Delete")
+    screen:type "'y' .. "
+    screen:keys("End", "BSpace")
+    screen:type "z'\n"
+    screen:expect "> 'y' .. 'x+\nx+z'\n\"yx+\nx*z\""
+  end)
+
+  cluster.it("takes letters beyond ASCII, and runs state machines between the lines, which must not know its locale",
+      function()
+    local c <close> = cluster.new { nodes = 1 }:start()
+    local screen <close> = open(c)
+    assert.matches("revision", (ask(screen, 'put{ key = "ä", value = "日ö" }')))
+    assert.matches('\n"日ö"', (ask(screen, 'get{ key = "ä" }.value')))
+    assert.matches("dry run: nothing was sent", (ask(screen, 'deploy("examples/counter", { dry_run = true })')))
+  end)
+
+  cluster.it("goes within a node, and says when none answers", function()
+    local c <close> = cluster.new { nodes = 1 }:start()
+    local screen <close> = open(c)
+    ask(screen, 'put{ key = "deep", value = "1" }')
+    screen:type(("\\attach %s\n"):format(c.nodes.n1.data))
+    screen:expect "\nn1 inside leader t%d+ #%d+>$"
+    screen:type "state.items.de"
+    cluster.eventually("Tab completes", function() -- which asks the node, and waits half a second at most
+      screen:keys "Tab"
+      local text = screen:text()
+      return text:find "> state.items.deep$" ~= nil, text
     end)
+    screen:type ".value\n"
+    screen:expect '> state.items.deep.value\n"1" '
+    cancel(screen, "n1 inside leader t%d+ #%d+>")
+    screen:type "\\detach\n"
+    screen:expect "\nn1 leader t%d+ #%d+>$"
+    screen:type 'get{ key = "deep" }.value\n'
+    screen:expect '> get{ key = "deep" }.value\n"1" '
+    c:kill "n1"
+    screen:expect "\nno node answers>$"
+    c:start "n1"
+    screen:expect "\nn1 leader t%d+ #%d+>$"
+  end)
+
+  cluster.it("is where `moonclave cluster` ends, which goes with it", function()
+    local folder = cluster.folder()
+    local port, http = cluster.free_port(), cluster.free_port()
+    local screen <close> = screens.open({ cluster.program, "cluster", "examples/counter.lua", "--nodes", "1",
+      "--port", tostring(port), "--http-port", tostring(http), "--data", folder .. "/data" },
+      { columns = 100, environment = { MOONCLAVE_HISTORY = "" } })
+    local text = screen:expect "\nn1 leader t%d+ #%d+>$"
+    assert.is_truthy(text:find("The nodes' logs continue in\n  " .. folder .. "/data/cluster.log\n", 1, true), text)
+    screen:type 'add{ name = "x", by = 3 }\n' -- the app's, and the cluster's: the cluster's has the short name
+    screen:expect "\nerror: usage: add takes a server, as in [^;]+; the app's own%s+is command.add{ %.%.%. }\n"
+    screen:type 'command.add{ name = "x", by = 3 }\n'
+    screen:expect "\n3 +%-%- "
+    cancel(screen, "n1 leader t%d+ #%d+>") -- Ctrl-C is the REPL's alone
+    screen:keys "C-d"
+    assert.equal(0, screen:ended())
+    assert.is_truthy(cluster.read_file(folder .. "/data/cluster.log"):find("n1 | .*stopped"))
+    cluster.remove(folder)
   end)
 end)

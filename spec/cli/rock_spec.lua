@@ -144,16 +144,14 @@ describe("the rock", function()
     assert.matches("sim: 3 seeds, 0 violations", shell.must(clean .. "moonclave sim shop --seeds 3"), 1, true)
   end)
 
-  it("finds the key-value example where no app is named", function()
-    cluster.run(function()
-      local one <close> = cluster.new { nodes = 1, app = false }
-      local spec_program = cluster.program
-      cluster.program = tree .. "/bin/moonclave"
-      local fine, problem = pcall(one.start, one)
-      cluster.program = spec_program
-      assert(fine, problem)
-      assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
-    end)
+  cluster.it("finds the key-value example where no app is named", function()
+    local one <close> = cluster.new { nodes = 1, app = false }
+    local spec_program = cluster.program
+    cluster.program = tree .. "/bin/moonclave"
+    local fine, problem = pcall(one.start, one)
+    cluster.program = spec_program
+    assert(fine, problem)
+    assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
   end)
 end)
 

@@ -54,55 +54,53 @@ local function synced_at(calls, text)
 end
 
 describe("a node's ack", function()
-  it("leaves after the fdatasync that makes the entry durable, on every node", function()
-    cluster.run(function()
-      local c <close> = cluster.new {
-        wrap = function(self, name, program, arguments)
-          local traced = { "-D", "-f", "-ttt", "-xx", "-s", "1000000", "-y", "-e", "signal=none", "-e",
-            "trace=write,writev,sendto,sendmsg,pwrite64,pwritev,fdatasync,fsync",
-            "-o", self.folder .. "/" .. name .. ".strace", program }
-          for _, argument in ipairs(arguments) do traced[#traced + 1] = argument end
-          return "/usr/bin/strace", traced
-        end,
-      }
-      c:start()
-      local leader = c:leader()
-      local acknowledged = {}
-      for i = 1, 15 do
-        local text = ("durable-value-%04d-%s"):format(i, ("x"):rep(i))
-        local answer = assert(c:http(leader, "PUT", "/kv/d" .. i, text))
-        assert.are.equal(200, answer.status, answer.body)
-        acknowledged[#acknowledged + 1] = { text = text, index = tonumber(answer.body:match '"revision":(%d+)') }
-      end
-      c:stop(table.unpack(c.names))
+  cluster.it("leaves after the fdatasync that makes the entry durable, on every node", function()
+    local c <close> = cluster.new {
+      wrap = function(self, name, program, arguments)
+        local traced = { "-D", "-f", "-ttt", "-xx", "-s", "1000000", "-y", "-e", "signal=none", "-e",
+          "trace=write,writev,sendto,sendmsg,pwrite64,pwritev,fdatasync,fsync",
+          "-o", self.folder .. "/" .. name .. ".strace", program }
+        for _, argument in ipairs(arguments) do traced[#traced + 1] = argument end
+        return "/usr/bin/strace", traced
+      end,
+    }
+    c:start()
+    local leader = c:leader()
+    local acknowledged = {}
+    for i = 1, 15 do
+      local text = ("durable-value-%04d-%s"):format(i, ("x"):rep(i))
+      local answer = assert(c:http(leader, "PUT", "/kv/d" .. i, text))
+      assert.are.equal(200, answer.status, answer.body)
+      acknowledged[#acknowledged + 1] = { text = text, index = tonumber(answer.body:match '"revision":(%d+)') }
+    end
+    c:stop(table.unpack(c.names))
 
-      local acks, durable = 0, {}
-      for _, name in ipairs(c.names) do
-        local path = c.folder .. "/" .. name .. ".strace"
-        cluster.eventually("the record is complete", function()
-          return cluster.read_file(path):find("+++ exited with", 1, true)
-        end)
-        local calls = strace.read(path)
-        local frames = frames_of(calls)
-        for _, value in ipairs(acknowledged) do
-          local synced = synced_at(calls, value.text)
-          durable[value] = durable[value] or 0
-          if synced then durable[value] = durable[value] + 1 end
-          for _, frame in ipairs(frames) do
-            if frame.type == "append_result" and frame.success and frame.match >= value.index then
-              acks = acks + 1
-              assert.is_truthy(synced, name .. " vouched for " .. value.index .. " without syncing it")
-              assert.is_true(synced <= frame.time, ("%s vouched for %d %.6f s before it was durable")
-                :format(name, value.index, synced - frame.time))
-              break
-            end
+    local acks, durable = 0, {}
+    for _, name in ipairs(c.names) do
+      local path = c.folder .. "/" .. name .. ".strace"
+      cluster.eventually("the record is complete", function()
+        return cluster.read_file(path):find("+++ exited with", 1, true)
+      end)
+      local calls = strace.read(path)
+      local frames = frames_of(calls)
+      for _, value in ipairs(acknowledged) do
+        local synced = synced_at(calls, value.text)
+        durable[value] = durable[value] or 0
+        if synced then durable[value] = durable[value] + 1 end
+        for _, frame in ipairs(frames) do
+          if frame.type == "append_result" and frame.success and frame.match >= value.index then
+            acks = acks + 1
+            assert.is_truthy(synced, name .. " vouched for " .. value.index .. " without syncing it")
+            assert.is_true(synced <= frame.time, ("%s vouched for %d %.6f s before it was durable")
+              :format(name, value.index, synced - frame.time))
+            break
           end
         end
       end
-      assert.is_true(acks >= 15, "only " .. acks .. " acks were seen")
-      for _, value in ipairs(acknowledged) do
-        assert.is_true(durable[value] >= 2, value.index .. " was acknowledged with too few copies synced")
-      end
-    end)
+    end
+    assert.is_true(acks >= 15, "only " .. acks .. " acks were seen")
+    for _, value in ipairs(acknowledged) do
+      assert.is_true(durable[value] >= 2, value.index .. " was acknowledged with too few copies synced")
+    end
   end)
 end)

@@ -15,84 +15,79 @@ end
 local function copy(from, to) assert(os.execute(("rm -rf '%s' && cp -a '%s' '%s'"):format(to, from, to))) end
 
 describe("a data folder", function()
-  it("whose WAL is cut after a graceful stop has everything", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }
-      c:start()
-      put(c, "n1", 1, 60)
-      c:stop("n1")
-      local wal = c.nodes.n1.data .. "/moonclave.db-wal"
-      local bytes = cluster.read_file(wal)
-      cluster.write_file(wal, bytes:sub(1, #bytes // 10))
-      c:start()
-      has(c, "n1", 1, 60)
-    end)
+  cluster.it("whose WAL is cut after a graceful stop has everything", function()
+    local c <close> = cluster.new { nodes = 1 }
+    c:start()
+    put(c, "n1", 1, 60)
+    c:stop("n1")
+    local wal = c.nodes.n1.data .. "/moonclave.db-wal"
+    local bytes = cluster.read_file(wal)
+    cluster.write_file(wal, bytes:sub(1, #bytes // 10))
+    c:start()
+    has(c, "n1", 1, 60)
   end)
 
-  it("that has what a majority lost with older copies is not cut: the node stops, and it is brought back", function()
-    cluster.run(function()
-      local c <close> = cluster.new()
-      c:start()
-      put(c, "n1", 1, 5)
-      c:stop("n2", "n3")
-      for _, name in ipairs { "n2", "n3" } do copy(c.nodes[name].data, c.nodes[name].data .. ".old") end
-      c:start("n2", "n3")
-      put(c, "n2", 6, 30)
-      cluster.eventually("n1 has all of it", function()
-        return tonumber(c:status("n1"):match '"applied_index":(%d+)') >= 32
-      end)
-      c:kill("n1", "n2", "n3")
-      for _, name in ipairs { "n2", "n3" } do copy(c.nodes[name].data .. ".old", c.nodes[name].data) end
-      c:start("n2", "n3")
-      local leader = c:leader()
-      assert.are.equal(404, assert(c:http(leader, "GET", "/kv/k30")).status)
-
-      -- The one that has them will not give them up, however often it is started, and says where to go on.
-      c:launch "n1"
-      assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
-      local data = c.nodes.n1.data
-      assert.is_truthy(c:log("n1"):find("has lost committed entries", 1, true), c:log "n1")
-      assert.is_truthy(c:log("n1"):find("`moonclave doctor " .. data .. "`", 1, true), c:log "n1")
-      -- Who leads without them says so, too.
-      local log = c:log(leader)
-      assert.is_truthy(log:find("acknowledged entries are lost on this leader: n1 holds", 1, true), log)
-      local _, health = run("health", "--addr", "127.0.0.1:" .. c.nodes[leader].port)
-      assert.is_truthy(health:find("leads without acknowledged entries that n1 holds", 1, true), health)
-
-      local code, text = run("doctor", data)
-      assert.are.equal(70, code, text)
-      assert.is_truthy(text:find("are committed here, and " .. leader .. " leads without them", 1, true), text)
-      local recover = assert(text:match "stop the other nodes, then `([^`]+)`", text)
-      c:kill("n2", "n3")
-      local words = {}
-      for word in (recover .. " --yes"):gmatch "%S+" do words[#words + 1] = word end
-      assert.are.equal(cluster.program, table.remove(words, 1))
-      code, text = run(table.unpack(words))
-      assert.are.equal(0, code, text)
-      c:start "n1"
-      has(c, "n1", 1, 30)
+  cluster.it("that has what a majority lost with older copies is not cut: the node stops, and it is brought back",
+      function()
+    local c <close> = cluster.new()
+    c:start()
+    put(c, "n1", 1, 5)
+    c:stop("n2", "n3")
+    for _, name in ipairs { "n2", "n3" } do copy(c.nodes[name].data, c.nodes[name].data .. ".old") end
+    c:start("n2", "n3")
+    put(c, "n2", 6, 30)
+    cluster.eventually("n1 has all of it", function()
+      return tonumber(c:status("n1"):match '"applied_index":(%d+)') >= 32
     end)
+    c:kill("n1", "n2", "n3")
+    for _, name in ipairs { "n2", "n3" } do copy(c.nodes[name].data .. ".old", c.nodes[name].data) end
+    c:start("n2", "n3")
+    local leader = c:leader()
+    assert.are.equal(404, assert(c:http(leader, "GET", "/kv/k30")).status)
+
+    -- The one that has them will not give them up, however often it is started, and says where to go on.
+    c:launch "n1"
+    assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
+    local data = c.nodes.n1.data
+    assert.is_truthy(c:log("n1"):find("has lost committed entries", 1, true), c:log "n1")
+    assert.is_truthy(c:log("n1"):find("`moonclave doctor " .. data .. "`", 1, true), c:log "n1")
+    -- Who leads without them says so, too.
+    local log = c:log(leader)
+    assert.is_truthy(log:find("acknowledged entries are lost on this leader: n1 holds", 1, true), log)
+    local _, health = run("health", "--addr", "127.0.0.1:" .. c.nodes[leader].port)
+    assert.is_truthy(health:find("leads without acknowledged entries that n1 holds", 1, true), health)
+
+    local code, text = run("doctor", data)
+    assert.are.equal(70, code, text)
+    assert.is_truthy(text:find("are committed here, and " .. leader .. " leads without them", 1, true), text)
+    local recover = assert(text:match "stop the other nodes, then `([^`]+)`", text)
+    c:kill("n2", "n3")
+    local words = {}
+    for word in (recover .. " --yes"):gmatch "%S+" do words[#words + 1] = word end
+    assert.are.equal(cluster.program, table.remove(words, 1))
+    code, text = run(table.unpack(words))
+    assert.are.equal(0, code, text)
+    c:start "n1"
+    has(c, "n1", 1, 30)
   end)
 
-  it("that is deleted, renamed or replaced under a running node stops it", function()
-    cluster.run(function()
-      local c <close> = cluster.new()
-      c:start()
-      put(c, "n1", 1, 3)
-      local data = { c.nodes.n1.data, c.nodes.n2.data, c.nodes.n3.data }
-      copy(data[3], data[3] .. ".copy")
-      assert(os.execute("rm -rf '" .. data[1] .. "'"))
-      assert(os.rename(data[2], data[2] .. ".moved"))
-      assert(os.rename(data[3], data[3] .. ".moved") and os.rename(data[3] .. ".copy", data[3]))
-      for i, why in ipairs { "it was deleted", "it was deleted, or its folder was moved",
-        "another file has taken its place" } do
-        local name = "n" .. i
-        assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))
-        assert.is_truthy(c:log(name):find("moonclave.db: " .. why, 1, true), c:log(name))
-      end
-      -- What was moved is whole.
-      assert(os.rename(data[2] .. ".moved", data[2]))
-      assert.are.equal(0, (run("doctor", data[2], "--alone")))
-    end)
+  cluster.it("that is deleted, renamed or replaced under a running node stops it", function()
+    local c <close> = cluster.new()
+    c:start()
+    put(c, "n1", 1, 3)
+    local data = { c.nodes.n1.data, c.nodes.n2.data, c.nodes.n3.data }
+    copy(data[3], data[3] .. ".copy")
+    assert(os.execute("rm -rf '" .. data[1] .. "'"))
+    assert(os.rename(data[2], data[2] .. ".moved"))
+    assert(os.rename(data[3], data[3] .. ".moved") and os.rename(data[3] .. ".copy", data[3]))
+    for i, why in ipairs { "it was deleted", "it was deleted, or its folder was moved",
+      "another file has taken its place" } do
+      local name = "n" .. i
+      assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))
+      assert.is_truthy(c:log(name):find("moonclave.db: " .. why, 1, true), c:log(name))
+    end
+    -- What was moved is whole.
+    assert(os.rename(data[2] .. ".moved", data[2]))
+    assert.are.equal(0, (run("doctor", data[2], "--alone")))
   end)
 end)

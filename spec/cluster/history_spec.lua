@@ -77,48 +77,46 @@ end
 
 describe("what clients saw while nodes were killed and stopped", function()
   for _, seed in ipairs { 1, 2 } do
-    it("is linearizable (seed " .. seed .. ")", function()
-      cluster.run(function()
-        local c <close> = cluster.new { flags = { "--election-timeout-ms=400", "--heartbeat-ms=60",
-          "--request-timeout-ms=2000", "--log-level=warn" } }
-        c:start()
-        local history, over = {}, false
-        local bodies = {}
-        for i = 1, 5 do
-          bodies[i] = function()
-            client(c, "c" .. i, seed * 1000 + i, history, function() return not over end)
-          end
+    cluster.it("is linearizable (seed " .. seed .. ")", function()
+      local c <close> = cluster.new { flags = { "--election-timeout-ms=400", "--heartbeat-ms=60",
+        "--request-timeout-ms=2000", "--log-level=warn" } }
+      c:start()
+      local history, over = {}, false
+      local bodies = {}
+      for i = 1, 5 do
+        bodies[i] = function()
+          client(c, "c" .. i, seed * 1000 + i, history, function() return not over end)
         end
-        bodies[#bodies + 1] = function()
-          local function acknowledged()
-            local n = 0
-            for _, op in ipairs(history) do if op.outcome == "ok" then n = n + 1 end end
-            return n
-          end
-          local ok, problem = xpcall(faults, debug.traceback, c, generator(seed * 7919), 5, function()
-            local from = acknowledged()
-            cluster.eventually("clients are answered", function() return acknowledged() >= from + 40 end)
-          end)
-          over = true
-          if not ok then error(problem, 0) end
+      end
+      bodies[#bodies + 1] = function()
+        local function acknowledged()
+          local n = 0
+          for _, op in ipairs(history) do if op.outcome == "ok" then n = n + 1 end end
+          return n
         end
-        cluster.all(bodies)
+        local ok, problem = xpcall(faults, debug.traceback, c, generator(seed * 7919), 5, function()
+          local from = acknowledged()
+          cluster.eventually("clients are answered", function() return acknowledged() >= from + 40 end)
+        end)
+        over = true
+        if not ok then error(problem, 0) end
+      end
+      cluster.all(bodies)
 
-        local counts = { ok = 0, failed = 0, unknown = 0 }
-        for _, op in ipairs(history) do counts[op.outcome] = counts[op.outcome] + 1 end
-        assert.is_true(counts.ok >= 400, "only " .. counts.ok .. " operations succeeded")
-        local verdict, explanation = linearizable.check(history)
-        assert.is_true(verdict, tostring(explanation))
-        -- Every node holds the same in the end.
-        for _, key in ipairs(KEYS) do
-          local seen = {}
-          for i, name in ipairs(c.names) do
-            local answer = assert(c:http(name, "GET", "/kv/" .. key))
-            seen[i] = answer.status .. " " .. answer.body
-          end
-          assert.are.same({ seen[1], seen[1], seen[1] }, seen)
+      local counts = { ok = 0, failed = 0, unknown = 0 }
+      for _, op in ipairs(history) do counts[op.outcome] = counts[op.outcome] + 1 end
+      assert.is_true(counts.ok >= 400, "only " .. counts.ok .. " operations succeeded")
+      local verdict, explanation = linearizable.check(history)
+      assert.is_true(verdict, tostring(explanation))
+      -- Every node holds the same in the end.
+      for _, key in ipairs(KEYS) do
+        local seen = {}
+        for i, name in ipairs(c.names) do
+          local answer = assert(c:http(name, "GET", "/kv/" .. key))
+          seen[i] = answer.status .. " " .. answer.body
         end
-      end)
+        assert.are.same({ seen[1], seen[1], seen[1] }, seen)
+      end
     end)
   end
 end)

@@ -74,147 +74,134 @@ local function under_load(c, change)
 end
 
 describe("a cluster of real processes", function()
-  it("grows from one to three to five and shrinks to one, under load, with nothing lost", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1, flags = FLAGS }
-      c:start()
-      under_load(c, function()
-        for number = 2, 5 do
-          c:join("n" .. number, "n1")
-          local all = {}
-          for i = 1, number do all[i] = "n" .. i .. " voter" end
-          c:wait_for_members("n1", table.concat(all, ", "))
-        end
-        for number = 1, 4 do -- the leader among them
-          local victim = "n" .. number
-          remove(c, "n5", victim)
-          stopped_by_itself(c, victim)
-        end
-        c:wait_for_members("n5", "n5 voter")
-      end)
-      local answer = cluster.eventually("the last one answers", function()
-        local a = c:http("n5", "GET", "/kv/k0")
-        return a and a.status == 200 and a
-      end)
-      assert.is_true(#answer.body > 0)
+  cluster.it("grows from one to three to five and shrinks to one, under load, with nothing lost", function()
+    local c <close> = cluster.new { nodes = 1, flags = FLAGS }
+    c:start()
+    under_load(c, function()
+      for number = 2, 5 do
+        c:join("n" .. number, "n1")
+        local all = {}
+        for i = 1, number do all[i] = "n" .. i .. " voter" end
+        c:wait_for_members("n1", table.concat(all, ", "))
+      end
+      for number = 1, 4 do -- the leader among them
+        local victim = "n" .. number
+        remove(c, "n5", victim)
+        stopped_by_itself(c, victim)
+      end
+      c:wait_for_members("n5", "n5 voter")
+    end)
+    local answer = cluster.eventually("the last one answers", function()
+      local a = c:http("n5", "GET", "/kv/k0")
+      return a and a.status == 200 and a
+    end)
+    assert.is_true(#answer.body > 0)
+  end)
+
+  cluster.it("has every server replaced, one after another, under load", function()
+    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
+    c:start()
+    under_load(c, function()
+      for number = 1, 3 do
+        local old, new = "n" .. number, "n" .. number + 3
+        local other = "n" .. number + 1
+        c:join(new, other)
+        cluster.eventually(new .. " votes", function()
+          local now = c:members(other)
+          return now and now:find(new .. " voter", 1, true), now
+        end)
+        remove(c, other, old)
+        stopped_by_itself(c, old)
+      end
+      c:wait_for_members("n4", "n4 voter, n5 voter, n6 voter")
     end)
   end)
 
-  it("has every server replaced, one after another, under load", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-      c:start()
-      under_load(c, function()
-        for number = 1, 3 do
-          local old, new = "n" .. number, "n" .. number + 3
-          local other = "n" .. number + 1
-          c:join(new, other)
-          cluster.eventually(new .. " votes", function()
-            local now = c:members(other)
-            return now and now:find(new .. " voter", 1, true), now
-          end)
-          remove(c, other, old)
-          stopped_by_itself(c, old)
-        end
-        c:wait_for_members("n4", "n4 voter, n5 voter, n6 voter")
-      end)
+  cluster.it("lets a wiped server come back once it was removed", function()
+    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
+    c:start()
+    assert.are.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
+    c:kill "n3"
+    cluster.remove(c.nodes.n3.data)
+    local survivor = c:leader "n3"
+    c:join("n3", survivor)
+    cluster.eventually("n3 is told", function() return c:log("n3"):find("lost its data", 1, true) end)
+    remove(c, survivor, "n3")
+    c:kill "n3"
+    c:join("n3", survivor)
+    c:wait_for_members(survivor, "n1 voter, n2 voter, n3 voter")
+    local answer = cluster.eventually("it has the data", function()
+      local a = c:http("n3", "GET", "/kv/a?consistency=stale")
+      return a and a.status == 200 and a
     end)
+    assert.are.equal("1", answer.body)
   end)
 
-  it("lets a wiped server come back once it was removed", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-      c:start()
-      assert.are.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
-      c:kill "n3"
-      cluster.remove(c.nodes.n3.data)
-      local survivor = c:leader "n3"
-      c:join("n3", survivor)
-      cluster.eventually("n3 is told", function() return c:log("n3"):find("lost its data", 1, true) end)
-      remove(c, survivor, "n3")
-      c:kill "n3"
-      c:join("n3", survivor)
-      c:wait_for_members(survivor, "n1 voter, n2 voter, n3 voter")
-      local answer = cluster.eventually("it has the data", function()
-        local a = c:http("n3", "GET", "/kv/a?consistency=stale")
-        return a and a.status == 200 and a
-      end)
-      assert.are.equal("1", answer.body)
-    end)
+  cluster.it("hands leadership over on request and when its leader is told to stop, without an election's wait",
+      function()
+    local c <close> = cluster.new { nodes = 3, flags = { "--election-timeout-ms=5000", "--heartbeat-ms=100" } }
+    c:start()
+    local first = c:leader()
+    local second = first == "n1" and "n2" or "n1"
+    local answer = c:http(first, "POST", "/v1/leader/transfer", '{"id":"' .. second .. '"}', { limit_ms = 8000 })
+    assert.are.equal(200, answer.status, answer.body)
+    assert.are.equal('{"leader":"' .. second .. '"}', answer.body)
+    local began = uv.hrtime()
+    c:signal(second, "sigterm")
+    local third = c:leader(second)
+    assert.is_true((uv.hrtime() - began) / 1e6 < 4900, "it took an election timeout")
+    assert.are.equal(200, c:http(third, "PUT", "/kv/b", "2").status)
   end)
 
-  it("hands leadership over on request and when its leader is told to stop, without an election's wait", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 3, flags = { "--election-timeout-ms=5000", "--heartbeat-ms=100" } }
-      c:start()
-      local first = c:leader()
-      local second = first == "n1" and "n2" or "n1"
-      local answer = c:http(first, "POST", "/v1/leader/transfer", '{"id":"' .. second .. '"}', { limit_ms = 8000 })
-      assert.are.equal(200, answer.status, answer.body)
-      assert.are.equal('{"leader":"' .. second .. '"}', answer.body)
-      local began = uv.hrtime()
-      c:signal(second, "sigterm")
-      local third = c:leader(second)
-      assert.is_true((uv.hrtime() - began) / 1e6 < 4900, "it took an election timeout")
-      assert.are.equal(200, c:http(third, "PUT", "/kv/b", "2").status)
+  cluster.it("finds a server again under its new address", function()
+    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
+    c:start()
+    local leader = c:leader()
+    local mover = leader == "n3" and "n2" or "n3"
+    c:stop(mover)
+    local port = cluster.free_port(c.claims)
+    local at = "127.0.0.1:" .. c.nodes[c:leader()].port
+    local code, text = cluster.execute(cluster.program, { "address", mover, "127.0.0.1:" .. port, "--addr", at })
+    assert.are.same({ 0, mover .. " is reached at 127.0.0.1:" .. port .. "\n" }, { code, text })
+    c.nodes[mover].port = port
+    c:start(mover)
+    assert.are.equal(200, c:http(mover, "PUT", "/kv/moved", "1").status)
+    local members = c:http(c:leader(), "GET", "/v1/members").body
+    assert.is_truthy(members:find("127.0.0.1:" .. port, 1, true), members)
+    c:kill(mover == "n1" and "n2" or "n1") -- the one that moved is needed now
+    local answer = cluster.eventually("a majority with the one that moved", function()
+      local a = c:http(mover, "PUT", "/kv/moved", "2", { limit_ms = 4000 })
+      return a and a.status == 200 and a
     end)
+    assert.are.equal(200, answer.status)
   end)
 
-  it("finds a server again under its new address", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-      c:start()
-      local leader = c:leader()
-      local mover = leader == "n3" and "n2" or "n3"
-      c:stop(mover)
-      local port = cluster.free_port(c.claims)
-      local at = "127.0.0.1:" .. c.nodes[c:leader()].port
-      local code, text = cluster.execute(cluster.program, { "address", mover, "127.0.0.1:" .. port, "--addr", at })
-      assert.are.same({ 0, mover .. " is reached at 127.0.0.1:" .. port .. "\n" }, { code, text })
-      c.nodes[mover].port = port
-      c:start(mover)
-      assert.are.equal(200, c:http(mover, "PUT", "/kv/moved", "1").status)
-      local members = c:http(c:leader(), "GET", "/v1/members").body
-      assert.is_truthy(members:find("127.0.0.1:" .. port, 1, true), members)
-      c:kill(mover == "n1" and "n2" or "n1") -- the one that moved is needed now
-      local answer = cluster.eventually("a majority with the one that moved", function()
-        local a = c:http(mover, "PUT", "/kv/moved", "2", { limit_ms = 4000 })
-        return a and a.status == 200 and a
-      end)
-      assert.are.equal(200, answer.status)
+  cluster.it("lets the one lead that has the highest priority", function()
+    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
+    c:start()
+    local preferred = c:leader() == "n1" and "n2" or "n1"
+    local at = "127.0.0.1:" .. c.nodes.n3.port
+    local code, text = cluster.execute(cluster.program, { "priority", preferred, "10", "--addr", at })
+    assert.are.same({ 0, preferred .. " has priority 10\n" }, { code, text })
+    cluster.eventually(preferred .. " to lead", function() return c:leader() == preferred end)
+    cluster.eventually("its priority is told", function() -- a new leader's first entry may not be durable yet
+      local members = c:http(preferred, "GET", "/v1/members").body
+      return members:find('"id":"' .. preferred .. '","lag":0,"match":%d+,"priority":10,'), members
     end)
+    code, text = cluster.execute(cluster.program, { "priority", preferred, "first", "--addr", at })
+    assert.are.equal(2, code)
+    assert.is_truthy(text:find('priority: "first" is not a number from 0 to 4294967295', 1, true), text)
   end)
 
-  it("lets the one lead that has the highest priority", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-      c:start()
-      local preferred = c:leader() == "n1" and "n2" or "n1"
-      local at = "127.0.0.1:" .. c.nodes.n3.port
-      local code, text = cluster.execute(cluster.program, { "priority", preferred, "10", "--addr", at })
-      assert.are.same({ 0, preferred .. " has priority 10\n" }, { code, text })
-      cluster.eventually(preferred .. " to lead", function() return c:leader() == preferred end)
-      cluster.eventually("its priority is told", function() -- a new leader's first entry may not be durable yet
-        local members = c:http(preferred, "GET", "/v1/members").body
-        return members:find('"id":"' .. preferred .. '","lag":0,"match":%d+,"priority":10,'), members
-      end)
-      code, text = cluster.execute(cluster.program, { "priority", preferred, "first", "--addr", at })
-      assert.are.equal(2, code)
-      assert.is_truthy(text:find('priority: "first" is not a number from 0 to 4294967295', 1, true), text)
-    end)
-  end)
-
-  it("takes the key-value example's POST /config", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-      c:start()
-      local leader = c:leader()
-      local victim = leader == "n3" and "n2" or "n3"
-      local answer = c:http(leader, "POST", "/config", '{"id":"' .. victim .. '","action":"REMOVE"}')
-      assert.are.equal(200, answer.status, answer.body)
-      stopped_by_itself(c, victim)
-      answer = c:http(leader, "POST", "/config", '{"id":"n9","action":"DANCE"}')
-      assert.are.equal(400, answer.status)
-    end)
+  cluster.it("takes the key-value example's POST /config", function()
+    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
+    c:start()
+    local leader = c:leader()
+    local victim = leader == "n3" and "n2" or "n3"
+    local answer = c:http(leader, "POST", "/config", '{"id":"' .. victim .. '","action":"REMOVE"}')
+    assert.are.equal(200, answer.status, answer.body)
+    stopped_by_itself(c, victim)
+    answer = c:http(leader, "POST", "/config", '{"id":"n9","action":"DANCE"}')
+    assert.are.equal(400, answer.status)
   end)
 end)

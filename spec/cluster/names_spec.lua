@@ -41,60 +41,54 @@ local function by_name(c, name, program, arguments)
 end
 
 describe("a name whose first address is dead", function()
-  it("leads to the node at the second, for nodes and for commands", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 3, wrap = by_name, hosts = NAME .. "=" .. DEAD .. ",127.0.0.1",
-        flags = { "--election-timeout-ms=400" } }
-      local n2 = c.nodes.n2
-      local _ <close> = silent(n2.port)
-      c:start()
-      assert.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
-      local at = "--addr=" .. NAME .. ":" .. n2.port
-      for _, arguments in ipairs {
-        { "status", at }, { "health", at }, { "members", at },
-        { "repl", NAME .. ":" .. n2.port, "-e", "members()" },
-        { "bench", at, "--clients=2", "--seconds=1" },
-      } do
-        local code, text = shim.execute(c, arguments)
-        assert.equal(0, code, table.concat(arguments, " ") .. ": " .. text)
-      end
-    end)
+  cluster.it("leads to the node at the second, for nodes and for commands", function()
+    local c <close> = cluster.new { nodes = 3, wrap = by_name, hosts = NAME .. "=" .. DEAD .. ",127.0.0.1",
+      flags = { "--election-timeout-ms=400" } }
+    local n2 = c.nodes.n2
+    local _ <close> = silent(n2.port)
+    c:start()
+    assert.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
+    local at = "--addr=" .. NAME .. ":" .. n2.port
+    for _, arguments in ipairs {
+      { "status", at }, { "health", at }, { "members", at },
+      { "repl", NAME .. ":" .. n2.port, "-e", "members()" },
+      { "bench", at, "--clients=2", "--seconds=1" },
+    } do
+      local code, text = shim.execute(c, arguments)
+      assert.equal(0, code, table.concat(arguments, " ") .. ": " .. text)
+    end
   end)
 
-  it("is given up while that is silent and the others cannot be reached at all", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 2, wrap = by_name, hosts = NAME .. "=" .. DEAD .. ",255.255.255.255" }
-      local _ <close> = silent(c.nodes.n2.port)
-      c:launch "n1"
-      cluster.eventually("n1 gives it up", function()
-        return c:log "n1":find("no answer in time; trying on", 1, true)
-      end, 10000)
-    end)
+  cluster.it("is given up while that is silent and the others cannot be reached at all", function()
+    local c <close> = cluster.new { nodes = 2, wrap = by_name, hosts = NAME .. "=" .. DEAD .. ",255.255.255.255" }
+    local _ <close> = silent(c.nodes.n2.port)
+    c:launch "n1"
+    cluster.eventually("n1 gives it up", function()
+      return c:log "n1":find("no answer in time; trying on", 1, true)
+    end, 10000)
   end)
 
-  it("is listened on with all its addresses", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1, hosts = NAME .. "=203.0.113.7,127.0.43.2,127.0.0.1,127.0.0.1",
-        wrap = function(c, name, program, arguments) -- the first is not this machine's
-          for i, argument in ipairs(arguments) do
-            if argument:find "^%-%-addr=" then arguments[i] = argument:gsub("127%.0%.0%.1", NAME) end
-          end
-          arguments[#arguments + 1] = "--advertise=127.0.0.1:" .. c.nodes[name].port
-          arguments[#arguments + 1] = "--insecure" -- for all that is known, others can reach the first
-          return shim.wrap(c, name, program, arguments)
-        end }
-      c:start()
-      for _, host in ipairs { "127.0.0.1", "127.0.43.2" } do
-        local code, text = cluster.execute(cluster.program, { "status", "--addr=" .. host .. ":" .. c.nodes.n1.port })
-        assert.equal(0, code, text)
-        cluster.await(function(resume)
-          local socket = uv.new_tcp()
-          socket:connect(host, c.nodes.n1.http_port, function(problem)
-            socket:close()
-            resume(assert(not problem, problem))
-          end)
+  cluster.it("is listened on with all its addresses", function()
+    local c <close> = cluster.new { nodes = 1, hosts = NAME .. "=203.0.113.7,127.0.43.2,127.0.0.1,127.0.0.1",
+      wrap = function(c, name, program, arguments) -- the first is not this machine's
+        for i, argument in ipairs(arguments) do
+          if argument:find "^%-%-addr=" then arguments[i] = argument:gsub("127%.0%.0%.1", NAME) end
+        end
+        arguments[#arguments + 1] = "--advertise=127.0.0.1:" .. c.nodes[name].port
+        arguments[#arguments + 1] = "--insecure" -- for all that is known, others can reach the first
+        return shim.wrap(c, name, program, arguments)
+      end }
+    c:start()
+    for _, host in ipairs { "127.0.0.1", "127.0.43.2" } do
+      local code, text = cluster.execute(cluster.program, { "status", "--addr=" .. host .. ":" .. c.nodes.n1.port })
+      assert.equal(0, code, text)
+      cluster.await(function(resume)
+        local socket = uv.new_tcp()
+        socket:connect(host, c.nodes.n1.http_port, function(problem)
+          socket:close()
+          resume(assert(not problem, problem))
         end)
-      end
-    end)
+      end)
+    end
   end)
 end)

@@ -87,163 +87,155 @@ describe("clients that send again through kill -9 of leaders", function()
       return { ["idempotency-key"] = ('"%s/%d"'):format(session, sequence) }
     end,
   } do
-    it("have each command done once, " .. name, function()
-      cluster.run(function()
-        local c <close> = counter()
-        c:start()
-        local replies, resent, clients = {}, 0, {}
-        for i = 1, 6 do
-          clients[i] = function(done)
-            local connections, sequence = {}, 0
-            local session = open(c, connections)
-            while not done() or sequence < 20 do
-              sequence = sequence + 1
-              local answer, sent = until_done(c, connections, "POST", "/v1/command/add", '{"name":"total"}',
+    cluster.it("have each command done once, " .. name, function()
+      local c <close> = counter()
+      c:start()
+      local replies, resent, clients = {}, 0, {}
+      for i = 1, 6 do
+        clients[i] = function(done)
+          local connections, sequence = {}, 0
+          local session = open(c, connections)
+          while not done() or sequence < 20 do
+            sequence = sequence + 1
+            local answer, sent = until_done(c, connections, "POST", "/v1/command/add", '{"name":"total"}',
+              headers_of(session, sequence))
+            assert.are.equal(200, answer.status, answer.body)
+            replies[#replies + 1] = assert(math.tointeger(tonumber(answer.body)), answer.body)
+            if sent > 1 then resent = resent + 1 end
+            if sequence % 16 == 0 then -- a late retry: the first reply
+              local again = until_done(c, connections, "POST", "/v1/command/add", '{"name":"total"}',
                 headers_of(session, sequence))
-              assert.are.equal(200, answer.status, answer.body)
-              replies[#replies + 1] = assert(math.tointeger(tonumber(answer.body)), answer.body)
-              if sent > 1 then resent = resent + 1 end
-              if sequence % 16 == 0 then -- a late retry: the first reply
-                local again = until_done(c, connections, "POST", "/v1/command/add", '{"name":"total"}',
-                  headers_of(session, sequence))
-                assert.are.equal(answer.body, again.body)
-              end
+              assert.are.equal(answer.body, again.body)
             end
-            close_all(connections)
           end
+          close_all(connections)
         end
-        assert.are.equal(KILLS, through_kills(c, clients))
-        assert.is_true(#replies >= 120 and resent > 0, #replies .. " commands, sent again: " .. resent)
-        each_once(replies)
-        assert.are.equal(#replies, total(c))
-      end)
+      end
+      assert.are.equal(KILLS, through_kills(c, clients))
+      assert.is_true(#replies >= 120 and resent > 0, #replies .. " commands, sent again: " .. resent)
+      each_once(replies)
+      assert.are.equal(#replies, total(c))
     end)
   end
 end)
 
 describe("an Idempotency-Key", function()
-  it("is the same at every node, at once and one after the other, across restarts of all", function()
-    cluster.run(function()
-      local c <close> = counter()
-      c:start()
-      local answers, bodies = {}, {}
-      for i = 1, 12 do
-        bodies[i] = function()
-          answers[i] = c:http(c.names[i % 3 + 1], "POST", "/v1/command/add", '{"name":"total"}',
-            { headers = { ["idempotency-key"] = "k-1" } })
-        end
+  cluster.it("is the same at every node, at once and one after the other, across restarts of all", function()
+    local c <close> = counter()
+    c:start()
+    local answers, bodies = {}, {}
+    for i = 1, 12 do
+      bodies[i] = function()
+        answers[i] = c:http(c.names[i % 3 + 1], "POST", "/v1/command/add", '{"name":"total"}',
+          { headers = { ["idempotency-key"] = "k-1" } })
       end
-      cluster.all(bodies)
-      for i = 1, 12 do assert.are.same({ 200, "1" }, { answers[i].status, answers[i].body }) end
-      c:kill("n1", "n2", "n3")
-      c:start()
-      local again = until_done(c, {}, "POST", "/v1/command/add", '{"name":"total"}', { ["idempotency-key"] = '"k-1"' })
-      assert.are.same({ 200, "1" }, { again.status, again.body })
-      local other = until_done(c, {}, "POST", "/v1/command/add", '{"name":"total","by":2}',
-        { ["idempotency-key"] = "k-1" })
-      assert.are.equal(409, other.status)
-      assert.are.equal("reused", other.body:match '"code":"([^"]+)"')
-      assert.are.equal(1, total(c))
-    end)
+    end
+    cluster.all(bodies)
+    for i = 1, 12 do assert.are.same({ 200, "1" }, { answers[i].status, answers[i].body }) end
+    c:kill("n1", "n2", "n3")
+    c:start()
+    local again = until_done(c, {}, "POST", "/v1/command/add", '{"name":"total"}', { ["idempotency-key"] = '"k-1"' })
+    assert.are.same({ 200, "1" }, { again.status, again.body })
+    local other = until_done(c, {}, "POST", "/v1/command/add", '{"name":"total","by":2}',
+      { ["idempotency-key"] = "k-1" })
+    assert.are.equal(409, other.status)
+    assert.are.equal("reused", other.body:match '"code":"([^"]+)"')
+    assert.are.equal(1, total(c))
   end)
 
-  it("covers the commands of a handler of api.lua, and cluster.session counts its own", function()
-    cluster.run(function()
-      local folder = cluster.folder()
-      cluster.write_file(folder .. "/fsm.lua", cluster.read_file(COUNTER))
-      cluster.write_file(folder .. "/api.lua", [[
-        local cluster = require "moonclave.cluster"
-        local session
-        local function told(...)
-          local result, err = ...
-          if err then return cluster.http_status(err), { error = err } end
-          return 200, result
-        end
-        return { routes = {
-          ["POST /both"] = function()
-            local a, err = cluster.propose("add", { name = "a" })
-            if not a then return told(nil, err) end
-            local b
-            b, err = cluster.propose("add", { name = "b" })
-            if not b then return told(nil, err) end
-            return 200, { a, b }
-          end,
-          ["POST /counted"] = function()
-            if not session then
-              local err
-              session, err = cluster.session()
-              if not session then return told(nil, err) end
-            end
-            return told(session:propose("add", { name = "total" }))
-          end,
-        } }
-      ]])
-      local c <close> = cluster.new { app = folder, flags = FLAGS }
-      c:start()
-      for _ = 1, 4 do
-        local answer = until_done(c, {}, "POST", "/both", "", { ["idempotency-key"] = "k" })
-        assert.are.same({ 200, "[1,1]" }, { answer.status, answer.body })
+  cluster.it("covers the commands of a handler of api.lua, and cluster.session counts its own", function()
+    local folder = cluster.folder()
+    cluster.write_file(folder .. "/fsm.lua", cluster.read_file(COUNTER))
+    cluster.write_file(folder .. "/api.lua", [[
+      local cluster = require "moonclave.cluster"
+      local session
+      local function told(...)
+        local result, err = ...
+        if err then return cluster.http_status(err), { error = err } end
+        return 200, result
       end
-      assert.are.equal("[2,2]", until_done(c, {}, "POST", "/both", "").body)
-      for i = 1, 5 do
-        local answer = c:http("n1", "POST", "/counted", "")
-        assert.are.same({ 200, tostring(i) }, { answer.status, answer.body })
-      end
-      local sessions = assert(c:status "n1"):match '"sessions":(%b{})'
-      assert.are.equal("1", sessions:match '"open":(%d+)')
-      cluster.remove(folder)
-    end)
+      return { routes = {
+        ["POST /both"] = function()
+          local a, err = cluster.propose("add", { name = "a" })
+          if not a then return told(nil, err) end
+          local b
+          b, err = cluster.propose("add", { name = "b" })
+          if not b then return told(nil, err) end
+          return 200, { a, b }
+        end,
+        ["POST /counted"] = function()
+          if not session then
+            local err
+            session, err = cluster.session()
+            if not session then return told(nil, err) end
+          end
+          return told(session:propose("add", { name = "total" }))
+        end,
+      } }
+    ]])
+    local c <close> = cluster.new { app = folder, flags = FLAGS }
+    c:start()
+    for _ = 1, 4 do
+      local answer = until_done(c, {}, "POST", "/both", "", { ["idempotency-key"] = "k" })
+      assert.are.same({ 200, "[1,1]" }, { answer.status, answer.body })
+    end
+    assert.are.equal("[2,2]", until_done(c, {}, "POST", "/both", "").body)
+    for i = 1, 5 do
+      local answer = c:http("n1", "POST", "/counted", "")
+      assert.are.same({ 200, tostring(i) }, { answer.status, answer.body })
+    end
+    local sessions = assert(c:status "n1"):match '"sessions":(%b{})'
+    assert.are.equal("1", sessions:match '"open":(%d+)')
+    cluster.remove(folder)
   end)
 end)
 
 describe("sessions over HTTP", function()
-  it("are opened, renewed and closed at any node, and refused where they are none", function()
-    cluster.run(function()
-      local c <close> = counter { "--session-timeout-ms=60000", "--session-window=4" }
-      c:start()
-      local opened = c:http("n2", "POST", "/v1/sessions")
-      assert.are.equal(200, opened.status, opened.body)
-      local id = opened.body:match '^{"expires_ms":%d+,"session":(%d+),"timeout_ms":60000,"window":4}$'
-      assert.is_truthy(id, opened.body)
-      local function add(node, sequence, by)
-        local answer = c:http(node, "POST", "/v1/command/add", ('{"by":%d}'):format(by or 1),
-          { headers = { ["Moonclave-Session"] = id, ["Moonclave-Sequence"] = sequence } })
-        return answer.status == 200 and answer.body or answer.body:match '"code":"([^"]+)"'
-      end
-      assert.are.equal("1", add("n1", 1))
-      assert.are.equal("1", add("n3", 1))
-      assert.are.equal("reused", add("n3", 1, 5))
-      assert.are.equal("2", add("n3", 9))
-      assert.are.equal("forgotten", add("n2", 5))
-      local renewed = c:http("n3", "POST", "/v1/sessions/" .. id, '{"acknowledged":9}')
-      assert.are.equal(200, renewed.status, renewed.body)
-      assert.are.equal("forgotten", add("n2", 9))
-      for _, name in ipairs(c.names) do
-        cluster.eventually("the figures of " .. name, function()
-          local status = assert(c:status(name))
-          return status:find('"sessions":{"bytes":256,"key_bytes":0,"keys":0,"open":1}', 1, true), status
-        end)
-      end
-      for path, body in pairs { ["/v1/sessions/0"] = "", ["/v1/sessions/x"] = "", ["/v1/sessions/-1"] = "",
-        ["/v1/sessions/" .. id] = '{"acknowledged":-1}', ["/v1/sessions/99999999999999999999"] = "" } do
-        assert.are.equal(400, c:http("n1", "POST", path, body).status, path)
-      end
-      assert.are.equal(405, c:http("n1", "GET", "/v1/sessions/" .. id).status)
-      local closed = c:http("n1", "DELETE", "/v1/sessions/" .. id)
-      assert.are.same({ 200, '{"closed":true}' }, { closed.status, closed.body })
-      assert.are.equal("session_expired", add("n2", 10))
-      assert.are.equal(409, c:http("n3", "POST", "/v1/sessions/" .. id).status)
-      for _, headers in ipairs {
-        { ["moonclave-session"] = id }, { ["moonclave-sequence"] = 1 },
-        { ["moonclave-session"] = "x", ["moonclave-sequence"] = 1 },
-        { ["moonclave-session"] = id, ["moonclave-sequence"] = 1, ["idempotency-key"] = "k" },
-        { ["idempotency-key"] = ("x"):rep(256) }, { ["idempotency-key"] = '""' },
-      } do
-        local answer = c:http("n1", "POST", "/v1/command/add", "{}", { headers = headers })
-        assert.are.same({ 400, "bad_request" }, { answer.status, answer.body:match '"code":"([^"]+)"' })
-      end
-      assert.are.equal("2", c:http("n1", "GET", "/v1/query/get").body)
-    end)
+  cluster.it("are opened, renewed and closed at any node, and refused where they are none", function()
+    local c <close> = counter { "--session-timeout-ms=60000", "--session-window=4" }
+    c:start()
+    local opened = c:http("n2", "POST", "/v1/sessions")
+    assert.are.equal(200, opened.status, opened.body)
+    local id = opened.body:match '^{"expires_ms":%d+,"session":(%d+),"timeout_ms":60000,"window":4}$'
+    assert.is_truthy(id, opened.body)
+    local function add(node, sequence, by)
+      local answer = c:http(node, "POST", "/v1/command/add", ('{"by":%d}'):format(by or 1),
+        { headers = { ["Moonclave-Session"] = id, ["Moonclave-Sequence"] = sequence } })
+      return answer.status == 200 and answer.body or answer.body:match '"code":"([^"]+)"'
+    end
+    assert.are.equal("1", add("n1", 1))
+    assert.are.equal("1", add("n3", 1))
+    assert.are.equal("reused", add("n3", 1, 5))
+    assert.are.equal("2", add("n3", 9))
+    assert.are.equal("forgotten", add("n2", 5))
+    local renewed = c:http("n3", "POST", "/v1/sessions/" .. id, '{"acknowledged":9}')
+    assert.are.equal(200, renewed.status, renewed.body)
+    assert.are.equal("forgotten", add("n2", 9))
+    for _, name in ipairs(c.names) do
+      cluster.eventually("the figures of " .. name, function()
+        local status = assert(c:status(name))
+        return status:find('"sessions":{"bytes":256,"key_bytes":0,"keys":0,"open":1}', 1, true), status
+      end)
+    end
+    for path, body in pairs { ["/v1/sessions/0"] = "", ["/v1/sessions/x"] = "", ["/v1/sessions/-1"] = "",
+      ["/v1/sessions/" .. id] = '{"acknowledged":-1}', ["/v1/sessions/99999999999999999999"] = "" } do
+      assert.are.equal(400, c:http("n1", "POST", path, body).status, path)
+    end
+    assert.are.equal(405, c:http("n1", "GET", "/v1/sessions/" .. id).status)
+    local closed = c:http("n1", "DELETE", "/v1/sessions/" .. id)
+    assert.are.same({ 200, '{"closed":true}' }, { closed.status, closed.body })
+    assert.are.equal("session_expired", add("n2", 10))
+    assert.are.equal(409, c:http("n3", "POST", "/v1/sessions/" .. id).status)
+    for _, headers in ipairs {
+      { ["moonclave-session"] = id }, { ["moonclave-sequence"] = 1 },
+      { ["moonclave-session"] = "x", ["moonclave-sequence"] = 1 },
+      { ["moonclave-session"] = id, ["moonclave-sequence"] = 1, ["idempotency-key"] = "k" },
+      { ["idempotency-key"] = ("x"):rep(256) }, { ["idempotency-key"] = '""' },
+    } do
+      local answer = c:http("n1", "POST", "/v1/command/add", "{}", { headers = headers })
+      assert.are.same({ 400, "bad_request" }, { answer.status, answer.body:match '"code":"([^"]+)"' })
+    end
+    assert.are.equal("2", c:http("n1", "GET", "/v1/query/get").body)
   end)
 end)
 
@@ -272,39 +264,37 @@ local function rpc(port)
 end
 
 describe("sessions over msgpack-RPC", function()
-  it("are opened, used, renewed and closed by a stock client", function()
-    cluster.run(function()
-      local c <close> = counter()
-      c:start()
-      local one, two = rpc(c.nodes.n1.port), rpc(c.nodes.n2.port)
-      local function code(err) return err and err.code end
-      local _, opened = one.call "session/open"
-      assert.are.same({ 128, 3600000 }, { opened.window, opened.timeout_ms })
-      local once = { session = opened.session, sequence = 1 }
-      local _, first = one.call("add", { by = 5 }, once)
-      local _, again = two.call("add", { by = 5 }, once)
-      assert.are.same({ 5, 5 }, { first, again })
-      local err = two.call("add", { by = 6 }, once)
-      assert.are.equal("reused", code(err))
-      _, first = one.call("command/add", { by = 1 }, { key = "k" })
-      _, again = two.call("add", { by = 1 }, { key = "k" })
-      assert.are.same({ 6, 6 }, { first, again })
-      local _, renewed = two.call("session/renew", { session = opened.session, acknowledged = 1 })
-      assert.are.equal(opened.session, renewed.session)
-      assert.are.equal("forgotten", code(one.call("add", { by = 5 }, once)))
-      for _, bad in ipairs {
-        { "add", {}, { session = 3 } }, { "add", {}, { sequence = 3 } }, { "add", {}, { session = "x", sequence = 1 } },
-        { "add", {}, { key = 7 } }, { "add", {}, { key = "" } },
-        { "add", {}, { key = "k", session = 3, sequence = 1 } },
-        { "session/renew" }, { "session/close", { session = -1 } }, { "session/close", {} },
-      } do
-        assert.are.equal("bad_request", code(one.call(table.unpack(bad))), bad[1])
-      end
-      local _, closed = two.call("session/close", { session = opened.session })
-      assert.are.same({ closed = true }, closed)
-      assert.are.equal("session_expired", code(one.call("add", { by = 5 }, { session = opened.session, sequence = 2 })))
-      one.socket:close()
-      two.socket:close()
-    end)
+  cluster.it("are opened, used, renewed and closed by a stock client", function()
+    local c <close> = counter()
+    c:start()
+    local one, two = rpc(c.nodes.n1.port), rpc(c.nodes.n2.port)
+    local function code(err) return err and err.code end
+    local _, opened = one.call "session/open"
+    assert.are.same({ 128, 3600000 }, { opened.window, opened.timeout_ms })
+    local once = { session = opened.session, sequence = 1 }
+    local _, first = one.call("add", { by = 5 }, once)
+    local _, again = two.call("add", { by = 5 }, once)
+    assert.are.same({ 5, 5 }, { first, again })
+    local err = two.call("add", { by = 6 }, once)
+    assert.are.equal("reused", code(err))
+    _, first = one.call("command/add", { by = 1 }, { key = "k" })
+    _, again = two.call("add", { by = 1 }, { key = "k" })
+    assert.are.same({ 6, 6 }, { first, again })
+    local _, renewed = two.call("session/renew", { session = opened.session, acknowledged = 1 })
+    assert.are.equal(opened.session, renewed.session)
+    assert.are.equal("forgotten", code(one.call("add", { by = 5 }, once)))
+    for _, bad in ipairs {
+      { "add", {}, { session = 3 } }, { "add", {}, { sequence = 3 } }, { "add", {}, { session = "x", sequence = 1 } },
+      { "add", {}, { key = 7 } }, { "add", {}, { key = "" } },
+      { "add", {}, { key = "k", session = 3, sequence = 1 } },
+      { "session/renew" }, { "session/close", { session = -1 } }, { "session/close", {} },
+    } do
+      assert.are.equal("bad_request", code(one.call(table.unpack(bad))), bad[1])
+    end
+    local _, closed = two.call("session/close", { session = opened.session })
+    assert.are.same({ closed = true }, closed)
+    assert.are.equal("session_expired", code(one.call("add", { by = 5 }, { session = opened.session, sequence = 2 })))
+    one.socket:close()
+    two.socket:close()
   end)
 end)

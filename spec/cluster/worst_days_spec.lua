@@ -47,155 +47,143 @@ if not shim.library() then
 end
 
 describe("on a worst day", function()
-  it("a full disk makes the leader hand over, and it comes back by itself when there is room", function()
-    cluster.run(function()
-      local c <close> = started()
-      local load <close> = history.start(c, { clients = 4, seed = 1 })
-      load:enough(40)
-      local full = c:leader()
-      shim.set(c, full, { full = true })
-      local leader = c:leader(full)
-      load:enough(40)
-      assert.is_truthy(c:status(full):find('"disk_full":true', 1, true))
-      local code, text = health(c, leader)
-      assert.equal(1, code, text)
-      assert.matches("^degraded: 2 of 3 voters, no further failure can be survived: " .. full .. " ", text)
-      assert.matches(full .. " has a full disk", text)
-      shim.set(c, full, {})
-      catches_up(c, full, c:leader())
-      local told = {}
-      for _, event in ipairs(events(c, full, "disk_full,disk_room,leader")) do told[#told + 1] = event.type end
-      assert.matches("disk_full .*disk_room", table.concat(told, " "))
-      cluster.eventually("it is healthy again", function()
-        local now, said = health(c, leader)
-        return now == 0, said
-      end)
-      load:enough(40)
-      load:finish()
+  cluster.it("a full disk makes the leader hand over, and it comes back by itself when there is room", function()
+    local c <close> = started()
+    local load <close> = history.start(c, { clients = 4, seed = 1 })
+    load:enough(40)
+    local full = c:leader()
+    shim.set(c, full, { full = true })
+    local leader = c:leader(full)
+    load:enough(40)
+    assert.is_truthy(c:status(full):find('"disk_full":true', 1, true))
+    local code, text = health(c, leader)
+    assert.equal(1, code, text)
+    assert.matches("^degraded: 2 of 3 voters, no further failure can be survived: " .. full .. " ", text)
+    assert.matches(full .. " has a full disk", text)
+    shim.set(c, full, {})
+    catches_up(c, full, c:leader())
+    local told = {}
+    for _, event in ipairs(events(c, full, "disk_full,disk_room,leader")) do told[#told + 1] = event.type end
+    assert.matches("disk_full .*disk_room", table.concat(told, " "))
+    cluster.eventually("it is healthy again", function()
+      local now, said = health(c, leader)
+      return now == 0, said
     end)
+    load:enough(40)
+    load:finish()
   end)
 
-  it("a disk that does not answer makes the leader hand over within two election timeouts", function()
-    cluster.run(function()
-      local c <close> = started()
-      local load <close> = history.start(c, { clients = 4, seed = 2 })
-      load:enough(40)
-      local slow = c:leader()
-      shim.set(c, slow, { sync_ms = 600000 })
-      local leader = c:leader(slow)
-      load:enough(40) -- while it stands
-      local stalled_ms, over_ms
-      for _, event in ipairs(events(c, slow, "slow_disk,handover,role")) do
-        if event.type == "slow_disk" and not stalled_ms then stalled_ms = event.time_ms - event.data.longest_ms end
-        if event.type == "role" and stalled_ms and not over_ms and event.data.role == "follower" then
-          over_ms = event.time_ms
-        end
+  cluster.it("a disk that does not answer makes the leader hand over within two election timeouts", function()
+    local c <close> = started()
+    local load <close> = history.start(c, { clients = 4, seed = 2 })
+    load:enough(40)
+    local slow = c:leader()
+    shim.set(c, slow, { sync_ms = 600000 })
+    local leader = c:leader(slow)
+    load:enough(40) -- while it stands
+    local stalled_ms, over_ms
+    for _, event in ipairs(events(c, slow, "slow_disk,handover,role")) do
+      if event.type == "slow_disk" and not stalled_ms then stalled_ms = event.time_ms - event.data.longest_ms end
+      if event.type == "role" and stalled_ms and not over_ms and event.data.role == "follower" then
+        over_ms = event.time_ms
       end
-      assert.is_true(stalled_ms and over_ms and over_ms - stalled_ms <= 2 * ELECTION_MS,
-        ("%s ms"):format(over_ms and over_ms - (stalled_ms or 0)))
-      assert.matches("transferring leadership", c:log(slow))
-      assert.is_true(number(c:status(slow), "handovers") >= 1)
-      local code, text = health(c, leader)
-      assert.equal(1, code, text)
-      shim.set(c, slow, {})
-      catches_up(c, slow, c:leader())
-      load:enough(40)
-      load:finish()
-    end)
+    end
+    assert.is_true(stalled_ms and over_ms and over_ms - stalled_ms <= 2 * ELECTION_MS,
+      ("%s ms"):format(over_ms and over_ms - (stalled_ms or 0)))
+    assert.matches("transferring leadership", c:log(slow))
+    assert.is_true(number(c:status(slow), "handovers") >= 1)
+    local code, text = health(c, leader)
+    assert.equal(1, code, text)
+    shim.set(c, slow, {})
+    catches_up(c, slow, c:leader())
+    load:enough(40)
+    load:finish()
   end)
 
-  it("a slow disk makes the leader hand over to one whose disk is quick", function()
-    cluster.run(function()
-      local c <close> = started()
-      local slow = c:leader()
-      shim.set(c, slow, { sync_ms = 300 })
-      local load <close> = history.start(c, { clients = 2, seed = 4 })
-      c:leader(slow)
-      assert.matches("transferring leadership", c:log(slow))
-      local writes = number(c:status(slow), "slow_writes")
-      assert.is_true(writes <= 40, writes) -- four in a row, but the others may be slow for a moment, too
-      load:enough(40)
-      load:finish()
-    end)
+  cluster.it("a slow disk makes the leader hand over to one whose disk is quick", function()
+    local c <close> = started()
+    local slow = c:leader()
+    shim.set(c, slow, { sync_ms = 300 })
+    local load <close> = history.start(c, { clients = 2, seed = 4 })
+    c:leader(slow)
+    assert.matches("transferring leadership", c:log(slow))
+    local writes = number(c:status(slow), "slow_writes")
+    assert.is_true(writes <= 40, writes) -- four in a row, but the others may be slow for a moment, too
+    load:enough(40)
+    load:finish()
   end)
 
-  it("full disks everywhere are told at once, with 507", function()
-    cluster.run(function()
-      local c <close> = cluster.new { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
-      c:start()
-      local leader = c:leader()
-      local function put(name)
-        local answer = assert(c:http(name, "PUT", "/kv/a", "1"))
-        return answer.status, answer.body:match '"code":"([%w_]+)"'
-      end
-      for _, name in ipairs(c.names) do shim.set(c, name, { full = true }) end
-      local follower = c.names[1] == leader and c.names[2] or c.names[1]
-      assert.same({ 507, "unstored" }, { put(follower) }) -- the others had it, and may store it once there is room
-      for _, name in ipairs(c.names) do assert.same({ 507, "disk_full" }, { put(name) }) end
-      for _, name in ipairs(c.names) do shim.set(c, name, {}) end
-      cluster.eventually("there is room again", function() return put(leader) == 200 end)
-    end)
+  cluster.it("full disks everywhere are told at once, with 507", function()
+    local c <close> = cluster.new { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
+    c:start()
+    local leader = c:leader()
+    local function put(name)
+      local answer = assert(c:http(name, "PUT", "/kv/a", "1"))
+      return answer.status, answer.body:match '"code":"([%w_]+)"'
+    end
+    for _, name in ipairs(c.names) do shim.set(c, name, { full = true }) end
+    local follower = c.names[1] == leader and c.names[2] or c.names[1]
+    assert.same({ 507, "unstored" }, { put(follower) }) -- the others had it, and may store it once there is room
+    for _, name in ipairs(c.names) do assert.same({ 507, "disk_full" }, { put(name) }) end
+    for _, name in ipairs(c.names) do shim.set(c, name, {}) end
+    cluster.eventually("there is room again", function() return put(leader) == 200 end)
   end)
 
-  it("clocks that jump by hours, days and years disturb nobody, and health names them", function()
-    cluster.run(function()
-      local c <close> = started()
-      local load <close> = history.start(c, { clients = 4, seed = 3 })
+  cluster.it("clocks that jump by hours, days and years disturb nobody, and health names them", function()
+    local c <close> = started()
+    local load <close> = history.start(c, { clients = 4, seed = 3 })
+    load:enough(40)
+    local leader = c:leader()
+    local term, clock = number(c:status(leader), "term"), 0
+    local function goes_on() -- at real time
       load:enough(40)
-      local leader = c:leader()
-      local term, clock = number(c:status(leader), "term"), 0
-      local function goes_on() -- at real time
-        load:enough(40)
-        local status = c:status(leader)
-        assert.equal(term, number(status, "term"))
-        assert.is_truthy(status:find('"role":"leader"', 1, true))
-        local now = number(status, "time_ms")
-        assert.is_true(now >= clock, "the replicated clock goes back")
-        assert.is_true(math.abs(now - os.time() * 1000) < 60000, "the replicated clock is off")
-        clock = now
-      end
+      local status = c:status(leader)
+      assert.equal(term, number(status, "term"))
+      assert.is_truthy(status:find('"role":"leader"', 1, true))
+      local now = number(status, "time_ms")
+      assert.is_true(now >= clock, "the replicated clock goes back")
+      assert.is_true(math.abs(now - os.time() * 1000) < 60000, "the replicated clock is off")
+      clock = now
+    end
+    goes_on()
+    local other = c.names[1] == leader and c.names[2] or c.names[1]
+    for _, jump in ipairs {
+      { leader, 20 * 31557600000, "20.0 years ahead" }, { other, -3 * 86400000, "3.0 days behind" },
+    } do
+      local name, jump_ms, says = table.unpack(jump)
+      shim.set(c, name, { clock_ms = jump_ms })
       goes_on()
-      local other = c.names[1] == leader and c.names[2] or c.names[1]
-      for _, jump in ipairs {
-        { leader, 20 * 31557600000, "20.0 years ahead" }, { other, -3 * 86400000, "3.0 days behind" },
-      } do
-        local name, jump_ms, says = table.unpack(jump)
-        shim.set(c, name, { clock_ms = jump_ms })
-        goes_on()
-        cluster.eventually("health names it", function()
-          local code, text = health(c, other)
-          return code == 1 and text:find(name .. " has a clock that is " .. says, 1, true), text
-        end)
-        shim.set(c, name, { clock_ms = 0 })
-        goes_on()
-      end
-      cluster.eventually("it is healthy again", function()
-        local code, text = health(c, leader)
-        return code == 0, text
+      cluster.eventually("health names it", function()
+        local code, text = health(c, other)
+        return code == 1 and text:find(name .. " has a clock that is " .. says, 1, true), text
       end)
-      load:finish()
+      shim.set(c, name, { clock_ms = 0 })
+      goes_on()
+    end
+    cluster.eventually("it is healthy again", function()
+      local code, text = health(c, leader)
+      return code == 0, text
     end)
+    load:finish()
   end)
 
-  it("sessions and keys expire though the clock was once 20 years ahead", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1, wrap = shim.wrap, flags = { "--request-timeout-ms=1000",
-        "--session-timeout-ms=1000", "--idempotency-timeout-ms=2000" } }
-      shim.set(c, "n1", { clock_ms = 20 * 31557600000 })
-      c:start()
-      c:leader()
-      local client = cluster.client(c.nodes.n1.http_port)
-      assert.equal(200, client:request("PUT", "/kv/a", "1").status)
-      shim.set(c, "n1", {})
-      assert.equal(200, client:request("POST", "/v1/sessions", "").status)
-      assert.equal(200, client:request("PUT", "/kv/a", "2", { headers = { ["idempotency-key"] = "k" } }).status)
-      cluster.eventually("they expire", function()
-        client:request("PUT", "/kv/b", "1")
-        local status = c:status "n1"
-        return status:find('"keys":0,"open":0', 1, true), status
-      end)
-      assert.is_true(number(c:status "n1", "time_ms") > os.time() * 1000 + 19 * 31557600000) -- it never goes back
-      client:close()
+  cluster.it("sessions and keys expire though the clock was once 20 years ahead", function()
+    local c <close> = cluster.new { nodes = 1, wrap = shim.wrap, flags = { "--request-timeout-ms=1000",
+      "--session-timeout-ms=1000", "--idempotency-timeout-ms=2000" } }
+    shim.set(c, "n1", { clock_ms = 20 * 31557600000 })
+    c:start()
+    c:leader()
+    local client = cluster.client(c.nodes.n1.http_port)
+    assert.equal(200, client:request("PUT", "/kv/a", "1").status)
+    shim.set(c, "n1", {})
+    assert.equal(200, client:request("POST", "/v1/sessions", "").status)
+    assert.equal(200, client:request("PUT", "/kv/a", "2", { headers = { ["idempotency-key"] = "k" } }).status)
+    cluster.eventually("they expire", function()
+      client:request("PUT", "/kv/b", "1")
+      local status = c:status "n1"
+      return status:find('"keys":0,"open":0', 1, true), status
     end)
+    assert.is_true(number(c:status "n1", "time_ms") > os.time() * 1000 + 19 * 31557600000) -- it never goes back
+    client:close()
   end)
 end)

@@ -71,24 +71,22 @@ describe("a session", function()
     end)
   end)
 
-  it("is closed with the client, and by the collector where nobody does that", function()
-    cluster.run(function()
-      local nodes <close> = fake.nodes(1)
-      do
-        local client <close> = connect(nodes)
-        assert(client:propose "add")
-        assert.is_truthy(next(nodes.machine.sessions))
-      end
-      assert.is_nil(next(nodes.machine.sessions))
-      local function forget() assert(connect(nodes):propose "add") end
-      forget()
+  cluster.it("is closed with the client, and by the collector where nobody does that", function()
+    local nodes <close> = fake.nodes(1)
+    do
+      local client <close> = connect(nodes)
+      assert(client:propose "add")
       assert.is_truthy(next(nodes.machine.sessions))
-      cluster.eventually("the session is closed", function()
-        collectgarbage()
-        return not next(nodes.machine.sessions)
-      end)
-      cluster.eventually("the connections are closed", function() return not next(nodes[1].connections) end)
+    end
+    assert.is_nil(next(nodes.machine.sessions))
+    local function forget() assert(connect(nodes):propose "add") end
+    forget()
+    assert.is_truthy(next(nodes.machine.sessions))
+    cluster.eventually("the session is closed", function()
+      collectgarbage()
+      return not next(nodes.machine.sessions)
     end)
+    cluster.eventually("the connections are closed", function() return not next(nodes[1].connections) end)
   end)
 end)
 
@@ -99,74 +97,68 @@ describe("members", function()
     return table.concat(list, " ")
   end
 
-  it("are learnt, followed where they move, and forgotten when they are none any more", function()
-    cluster.run(function()
-      local nodes <close> = fake.nodes(3)
-      local client <close> = connect(nodes, { addresses = { nodes[2].address } })
-      assert.are.equal("n1* n2 n3", ids(client))
-      assert.are.equal(1, client:propose "add")
-      assert.are.equal("command/add", nodes[1].seen[#nodes[1].seen]) -- it leads
-      nodes[1].leads, nodes[3].leads = false, true
-      assert.are.equal("n3", select(2, client:members(), client:leader()))
-      assert.are.equal(2, client:propose "add")
-      assert.are.equal("command/add", nodes[3].seen[#nodes[3].seen])
-      nodes[3]:close() -- and comes back elsewhere
-      nodes[3].port = nil
-      nodes[3]:listen()
-      assert.are.equal(3, client:propose "add")
-      cluster.eventually("the new place of n3", function()
-        client:query "get"
-        return nodes[3].seen[#nodes[3].seen] == "query/get"
-      end)
-      nodes[1].removed, nodes[2].removed = true, true
-      client:members()
-      assert.are.equal("n3* -", ids(client)) -- the address that was given stays
-      cluster.eventually("no connection to n1", function() return not next(nodes[1].connections) end)
-      nodes[1]:close()
-      nodes[2]:close()
-      assert.are.equal(4, client:propose("add", {}, { session = false }))
-      nodes[3].removed = true -- a node without a cluster: what was known stays
-      client:members()
-      assert.are.equal("n3* -", ids(client))
+  cluster.it("are learnt, followed where they move, and forgotten when they are none any more", function()
+    local nodes <close> = fake.nodes(3)
+    local client <close> = connect(nodes, { addresses = { nodes[2].address } })
+    assert.are.equal("n1* n2 n3", ids(client))
+    assert.are.equal(1, client:propose "add")
+    assert.are.equal("command/add", nodes[1].seen[#nodes[1].seen]) -- it leads
+    nodes[1].leads, nodes[3].leads = false, true
+    assert.are.equal("n3", select(2, client:members(), client:leader()))
+    assert.are.equal(2, client:propose "add")
+    assert.are.equal("command/add", nodes[3].seen[#nodes[3].seen])
+    nodes[3]:close() -- and comes back elsewhere
+    nodes[3].port = nil
+    nodes[3]:listen()
+    assert.are.equal(3, client:propose "add")
+    cluster.eventually("the new place of n3", function()
+      client:query "get"
+      return nodes[3].seen[#nodes[3].seen] == "query/get"
     end)
+    nodes[1].removed, nodes[2].removed = true, true
+    client:members()
+    assert.are.equal("n3* -", ids(client)) -- the address that was given stays
+    cluster.eventually("no connection to n1", function() return not next(nodes[1].connections) end)
+    nodes[1]:close()
+    nodes[2]:close()
+    assert.are.equal(4, client:propose("add", {}, { session = false }))
+    nodes[3].removed = true -- a node without a cluster: what was known stays
+    client:members()
+    assert.are.equal("n3* -", ids(client))
   end)
 end)
 
 describe("an address", function()
-  it("may be the path of a unix socket, or a name, which is resolved while the loop goes on", function()
-    cluster.run(function()
-      local nodes <close> = fake.nodes(1)
-      local folder = cluster.folder()
-      local port = nodes[1].port
-      local named <close> = connect(nodes, { addresses = { "localhost:" .. port } })
-      assert.are.equal(1, named:propose "add")
-      nodes[1]:close()
-      nodes[1]:listen(folder .. "/socket")
-      for i, address in ipairs { folder .. "/socket", "unix:" .. folder .. "/socket" } do
-        local client <close> = connect(nodes, { addresses = { address } })
-        assert.are.equal(1 + i, client:propose "add")
-      end
-      cluster.remove(folder)
-    end)
+  cluster.it("may be the path of a unix socket, or a name, which is resolved while the loop goes on", function()
+    local nodes <close> = fake.nodes(1)
+    local folder = cluster.folder()
+    local port = nodes[1].port
+    local named <close> = connect(nodes, { addresses = { "localhost:" .. port } })
+    assert.are.equal(1, named:propose "add")
+    nodes[1]:close()
+    nodes[1]:listen(folder .. "/socket")
+    for i, address in ipairs { folder .. "/socket", "unix:" .. folder .. "/socket" } do
+      local client <close> = connect(nodes, { addresses = { address } })
+      assert.are.equal(1 + i, client:propose "add")
+    end
+    cluster.remove(folder)
   end)
 
-  it("that is none, or where nobody is, is told with its reason, in coroutines and blocking", function()
-    cluster.run(function()
-      for _, loop in ipairs { "luv", false } do
-        for address, reason in pairs {
-          ["127.0.0.1"] = "not an address: it is HOST:PORT", ["127.0.0.1:0"] = "not an address",
-          ["127.0.0.1:99999"] = "not an address", [":5001"] = "not an address", [""] = "not an address",
-          ["/" .. ("x"):rep(200)] = "at most 107 bytes", ["unix:/nowhere/at/all"] = "No such file or directory",
-          ["127.0.0.1:1"] = "Connection refused", ["[::1]:1"] = "",
-          ["no-such-host.invalid:5001"] = "the host is not known",
-        } do
-          local client, err = moonclave.connect { addresses = { address }, loop = loop or nil, timeout = 5 }
-          assert.are.same({ nil, "unavailable" }, { client, err.code }, address)
-          assert.is_truthy(err.message:find(address, 1, true), err.message)
-          assert.is_truthy(err.message:find(reason, 1, true), err.message)
-        end
+  cluster.it("that is none, or where nobody is, is told with its reason, in coroutines and blocking", function()
+    for _, loop in ipairs { "luv", false } do
+      for address, reason in pairs {
+        ["127.0.0.1"] = "not an address: it is HOST:PORT", ["127.0.0.1:0"] = "not an address",
+        ["127.0.0.1:99999"] = "not an address", [":5001"] = "not an address", [""] = "not an address",
+        ["/" .. ("x"):rep(200)] = "at most 107 bytes", ["unix:/nowhere/at/all"] = "No such file or directory",
+        ["127.0.0.1:1"] = "Connection refused", ["[::1]:1"] = "",
+        ["no-such-host.invalid:5001"] = "the host is not known",
+      } do
+        local client, err = moonclave.connect { addresses = { address }, loop = loop or nil, timeout = 5 }
+        assert.are.same({ nil, "unavailable" }, { client, err.code }, address)
+        assert.is_truthy(err.message:find(address, 1, true), err.message)
+        assert.is_truthy(err.message:find(reason, 1, true), err.message)
       end
-    end)
+    end
   end)
 end)
 
@@ -290,56 +282,50 @@ describe("a plain script, which blocks", function()
     local client <close> = assert(moonclave.connect { addresses = { table.unpack(arg) }, timeout = 20 })
   ]]
 
-  it("gets right answers over connections that break at every byte, each command done once", function()
-    cluster.run(function()
-      local nodes <close> = fake.nodes(2)
-      local struck = 0
-      for _, node in ipairs(nodes) do
-        node.fault = function(request)
-          if request.method ~= "command/add" or struck == 2 * (ANSWER_BYTES + 1) then return nil end
-          struck = struck + 1
-          return { first = struck // 2 % (ANSWER_BYTES + 1), after = struck % 2 == 0 and "close" or "reset" }
-        end
+  cluster.it("gets right answers over connections that break at every byte, each command done once", function()
+    local nodes <close> = fake.nodes(2)
+    local struck = 0
+    for _, node in ipairs(nodes) do
+      node.fault = function(request)
+        if request.method ~= "command/add" or struck == 2 * (ANSWER_BYTES + 1) then return nil end
+        struck = struck + 1
+        return { first = struck // 2 % (ANSWER_BYTES + 1), after = struck % 2 == 0 and "close" or "reset" }
       end
-      local printed = script(nodes, CONNECT .. [[
-        for i = 1, 30 do assert(client:propose "add" == i) end
-        for i = 31, 40 do assert(client:propose("add", {}, { session = false }) == i) end
-        print(client:query "get")
-      ]])
-      assert.are.equal("40\tnil\n", printed)
-      assert.are.same({ 40, 2 * (ANSWER_BYTES + 1) }, { nodes.machine.done, struck })
-    end)
+    end
+    local printed = script(nodes, CONNECT .. [[
+      for i = 1, 30 do assert(client:propose "add" == i) end
+      for i = 31, 40 do assert(client:propose("add", {}, { session = false }) == i) end
+      print(client:query "get")
+    ]])
+    assert.are.equal("40\tnil\n", printed)
+    assert.are.same({ 40, 2 * (ANSWER_BYTES + 1) }, { nodes.machine.done, struck })
   end)
 
-  it("that never closes its client leaves no session behind", function()
-    cluster.run(function()
-      local nodes <close> = fake.nodes(2)
-      script(nodes, [[
-        local moonclave = require "moonclave"
-        client = assert(moonclave.connect { addresses = { table.unpack(arg) } })
-        assert(client:propose "add")
-      ]])
-      cluster.eventually("its session is closed", function() return not next(nodes.machine.sessions) end)
-      assert.are.equal(101, nodes.machine.next_session)
-    end)
+  cluster.it("that never closes its client leaves no session behind", function()
+    local nodes <close> = fake.nodes(2)
+    script(nodes, [[
+      local moonclave = require "moonclave"
+      client = assert(moonclave.connect { addresses = { table.unpack(arg) } })
+      assert(client:propose "add")
+    ]])
+    cluster.eventually("its session is closed", function() return not next(nodes.machine.sessions) end)
+    assert.are.equal(101, nodes.machine.next_session)
   end)
 
-  it("can be interrupted, and goes on to use the client", function()
-    cluster.run(function()
-      local nodes <close> = fake.nodes(1)
-      assert.are.equal(1, nodes.machine:add())
-      nodes[1].fault = function(request) return request.method == "query/slow" and { lose = true } or nil end
-      local printed = script(nodes, CONNECT .. [[
-        local ok, problem = pcall(client.query, client, "slow")
-        print(ok, (problem:gsub("^.*: ", "")))
-        print(client:propose("add"))
-        print(client:query "get")
-      ]], function(process)
-        cluster.eventually("it waits", function() return nodes[1].seen[#nodes[1].seen] == "query/slow" end)
-        cluster.signal(process, "sigint")
-      end)
-      assert.are.equal("false\tinterrupted!\n2\tnil\n2\tnil\n", printed)
+  cluster.it("can be interrupted, and goes on to use the client", function()
+    local nodes <close> = fake.nodes(1)
+    assert.are.equal(1, nodes.machine:add())
+    nodes[1].fault = function(request) return request.method == "query/slow" and { lose = true } or nil end
+    local printed = script(nodes, CONNECT .. [[
+      local ok, problem = pcall(client.query, client, "slow")
+      print(ok, (problem:gsub("^.*: ", "")))
+      print(client:propose("add"))
+      print(client:query "get")
+    ]], function(process)
+      cluster.eventually("it waits", function() return nodes[1].seen[#nodes[1].seen] == "query/slow" end)
+      cluster.signal(process, "sigint")
     end)
+    assert.are.equal("false\tinterrupted!\n2\tnil\n2\tnil\n", printed)
   end)
 end)
 

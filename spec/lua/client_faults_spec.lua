@@ -158,27 +158,25 @@ describe("silence", function()
     end)
   end)
 
-  it("before connecting is no silence after: what was held back is taken back", function()
-    cluster.run(function()
-      local nodes <close> = fake.nodes(1)
-      -- A listener whose queue is full: to connect there takes for ever.
-      local full, fillers = uv.new_tcp(), {}
-      full:bind("127.0.0.1", 0)
-      full:listen(1, function() end)
-      local port = full:getsockname().port
-      local client <close> = connect(nodes, { addresses = { nodes[1].address, "127.0.0.1:" .. port }, timeout = 3 })
-      uv.sleep(0)
-      for i = 1, 8 do
-        fillers[i] = uv.new_tcp()
-        fillers[i]:connect("127.0.0.1", port, function() end)
-      end
-      local _, err = client:call("command/add", {}, { address = "127.0.0.1:" .. port, timeout = 0.3 })
-      full:close()
-      for _, filler in ipairs(fillers) do filler:close() end
-      assert.is_truthy(err.code == "unavailable" or err.code == "timeout", tostring(err))
-      assert.are.equal(1, client:propose("add", {}, { session = false }))
-      assert.are.equal(1, nodes.machine.done)
-    end)
+  cluster.it("before connecting is no silence after: what was held back is taken back", function()
+    local nodes <close> = fake.nodes(1)
+    -- A listener whose queue is full: to connect there takes for ever.
+    local full, fillers = uv.new_tcp(), {}
+    full:bind("127.0.0.1", 0)
+    full:listen(1, function() end)
+    local port = full:getsockname().port
+    local client <close> = connect(nodes, { addresses = { nodes[1].address, "127.0.0.1:" .. port }, timeout = 3 })
+    uv.sleep(0)
+    for i = 1, 8 do
+      fillers[i] = uv.new_tcp()
+      fillers[i]:connect("127.0.0.1", port, function() end)
+    end
+    local _, err = client:call("command/add", {}, { address = "127.0.0.1:" .. port, timeout = 0.3 })
+    full:close()
+    for _, filler in ipairs(fillers) do filler:close() end
+    assert.is_truthy(err.code == "unavailable" or err.code == "timeout", tostring(err))
+    assert.are.equal(1, client:propose("add", {}, { session = false }))
+    assert.are.equal(1, nodes.machine.done)
   end)
 end)
 
@@ -206,20 +204,18 @@ describe("garbage", function()
     "\x94\x01\x01\xc0\x81\xc3\x01",                 -- a key that is neither string nor integer
   }
 
-  it("from the only node is no answer, and says what to look at", function()
-    cluster.run(function()
-      local nodes <close> = fake.nodes(1)
-      for _, bytes in ipairs(strangers) do
-        nodes[1].fault = function() return { bytes = bytes } end
-        local began = seconds()
-        local client, err = moonclave.connect { addresses = nodes.addresses(), loop = "luv", timeout = 2 }
-        assert.is_nil(client, ("%q"):format(bytes))
-        assert.are.equal("unavailable", err.code)
-        assert.is_true(seconds() - began < 1.9, ("%q: %s"):format(bytes, err))
-      end
-      local _, err = moonclave.connect { addresses = nodes.addresses(), loop = "luv" }
-      assert.is_truthy(err.message:find("does not speak msgpack-RPC", 1, true), err.message)
-    end)
+  cluster.it("from the only node is no answer, and says what to look at", function()
+    local nodes <close> = fake.nodes(1)
+    for _, bytes in ipairs(strangers) do
+      nodes[1].fault = function() return { bytes = bytes } end
+      local began = seconds()
+      local client, err = moonclave.connect { addresses = nodes.addresses(), loop = "luv", timeout = 2 }
+      assert.is_nil(client, ("%q"):format(bytes))
+      assert.are.equal("unavailable", err.code)
+      assert.is_true(seconds() - began < 1.9, ("%q: %s"):format(bytes, err))
+    end
+    local _, err = moonclave.connect { addresses = nodes.addresses(), loop = "luv" }
+    assert.is_truthy(err.message:find("does not speak msgpack-RPC", 1, true), err.message)
   end)
 
   it("from one node is asked about elsewhere; a plain command's outcome is unknown then", function()

@@ -278,46 +278,42 @@ print(done)
 ]]
 
 describe("a stock lua5.4", function()
-  it("runs examples/client.lua, coroutines on luv's loop, and is told when nobody is there", function()
-    cluster.run(function()
-      local c <close> = cluster.new { flags = FLAGS }
-      c:start()
-      local addresses = {}
-      for i, name in ipairs(c.names) do addresses[i] = "127.0.0.1:" .. c.nodes[name].port end
-      local leader = c:leader()
-      local program, arguments = lua { "examples/client.lua", table.unpack(addresses) }
-      local code, text = cluster.execute(program, arguments)
-      assert.are.equal(0, code, text)
-      local expected = { "^written at revision %d+$", "^refused: conflict, it is hello$", "^read: hello$",
-        "^the leader is " .. leader .. "$" }
-      for i, name in ipairs(c.names) do expected[4 + i] = "^" .. name .. " at 127.0.0.1:%d+: voter$" end
-      local lines = lines_of(text)
-      assert.are.equal(#expected, #lines, text)
-      for i, pattern in ipairs(expected) do assert.is_truthy(lines[i]:match(pattern), lines[i]) end
-      cluster.write_file(c.folder .. "/coroutines.lua", COROUTINES)
-      code, text = cluster.execute(lua { c.folder .. "/coroutines.lua", table.unpack(addresses) })
-      assert.are.same({ 0, "100\n" }, { code, text })
-      c:kill(table.unpack(c.names))
-      code, text = cluster.execute(program, arguments)
-      assert.are.equal(1, code)
-      assert.is_truthy(text:find("unavailable: no node answers", 1, true), text)
-    end)
+  cluster.it("runs examples/client.lua, coroutines on luv's loop, and is told when nobody is there", function()
+    local c <close> = cluster.new { flags = FLAGS }
+    c:start()
+    local addresses = {}
+    for i, name in ipairs(c.names) do addresses[i] = "127.0.0.1:" .. c.nodes[name].port end
+    local leader = c:leader()
+    local program, arguments = lua { "examples/client.lua", table.unpack(addresses) }
+    local code, text = cluster.execute(program, arguments)
+    assert.are.equal(0, code, text)
+    local expected = { "^written at revision %d+$", "^refused: conflict, it is hello$", "^read: hello$",
+      "^the leader is " .. leader .. "$" }
+    for i, name in ipairs(c.names) do expected[4 + i] = "^" .. name .. " at 127.0.0.1:%d+: voter$" end
+    local lines = lines_of(text)
+    assert.are.equal(#expected, #lines, text)
+    for i, pattern in ipairs(expected) do assert.is_truthy(lines[i]:match(pattern), lines[i]) end
+    cluster.write_file(c.folder .. "/coroutines.lua", COROUTINES)
+    code, text = cluster.execute(lua { c.folder .. "/coroutines.lua", table.unpack(addresses) })
+    assert.are.same({ 0, "100\n" }, { code, text })
+    c:kill(table.unpack(c.names))
+    code, text = cluster.execute(program, arguments)
+    assert.are.equal(1, code)
+    assert.is_truthy(text:find("unavailable: no node answers", 1, true), text)
   end)
 
-  it("loads the library without any side effect, and it is linked into the program", function()
-    cluster.run(function()
-      local code, text = cluster.execute(lua { "-e", [[
-        local before = {}
-        for name in pairs(_G) do before[name] = true end
-        local moonclave = require "moonclave"
-        for name in pairs(_G) do assert(before[name], name) end
-        print(moonclave._VERSION, getmetatable(moonclave.object {}), package.loaded.luv)
-      ]] })
-      assert.are.equal(0, code, text)
-      assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\tmoonclave%.object\tnil\n$", text)
-      local count = "nm '" .. cluster.program .. "' | grep -c ' T luaopen_moonclave_channel'"
-      code, text = cluster.execute("sh", { "-c", count })
-      assert.are.same({ 0, "1\n" }, { code, text })
-    end)
+  cluster.it("loads the library without any side effect, and it is linked into the program", function()
+    local code, text = cluster.execute(lua { "-e", [[
+      local before = {}
+      for name in pairs(_G) do before[name] = true end
+      local moonclave = require "moonclave"
+      for name in pairs(_G) do assert(before[name], name) end
+      print(moonclave._VERSION, getmetatable(moonclave.object {}), package.loaded.luv)
+    ]] })
+    assert.are.equal(0, code, text)
+    assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\tmoonclave%.object\tnil\n$", text)
+    local count = "nm '" .. cluster.program .. "' | grep -c ' T luaopen_moonclave_channel'"
+    code, text = cluster.execute("sh", { "-c", count })
+    assert.are.same({ 0, "1\n" }, { code, text })
   end)
 end)

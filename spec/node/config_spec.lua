@@ -25,38 +25,32 @@ local function file_of(c, http_port)
 end
 
 describe("a config file", function()
-  it("tells a node everything, the app's config too", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }
-      configured(c, file_of(c))
-      c:start()
-      assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "ten bytes!")).status)
-      assert.are.equal(413, assert(c:http("n1", "PUT", "/kv/a", "more than ten")).status)
-    end)
+  cluster.it("tells a node everything, the app's config too", function()
+    local c <close> = cluster.new { nodes = 1 }
+    configured(c, file_of(c))
+    c:start()
+    assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "ten bytes!")).status)
+    assert.are.equal(413, assert(c:http("n1", "PUT", "/kv/a", "more than ten")).status)
   end)
 
-  it("gives way to the command line", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }
-      configured(c, file_of(c, cluster.free_port()), { "--http-port=" .. c.nodes.n1.http_port })
-      c:start()
-    end)
+  cluster.it("gives way to the command line", function()
+    local c <close> = cluster.new { nodes = 1 }
+    configured(c, file_of(c, cluster.free_port()), { "--http-port=" .. c.nodes.n1.http_port })
+    c:start()
   end)
 
-  it("is refused with the name that means nothing, or the value that cannot be", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }
-      for text, part in pairs {
-        ['return { id = "n1", frob = 3 }'] = "frob",
-        ['return { id = "n1", peers = { {} } }'] = "peers",
-        ["return 5"] = "table",
-        ["return {"] = "node.lua:1",
-      } do
-        configured(c, text)
-        local code, out = cluster.execute(cluster.program, c:arguments())
-        assert.is_true(code == 1 or code == 2, out)
-        assert.is_truthy(out:find("node.lua", 1, true) and out:find(part, 1, true), out)
-      end
-    end)
+  cluster.it("is refused with the name that means nothing, or the value that cannot be", function()
+    local c <close> = cluster.new { nodes = 1 }
+    for text, part in pairs {
+      ['return { id = "n1", frob = 3 }'] = "frob",
+      ['return { id = "n1", peers = { {} } }'] = "peers",
+      ["return 5"] = "table",
+      ["return {"] = "node.lua:1",
+    } do
+      configured(c, text)
+      local code, out = cluster.execute(cluster.program, c:arguments())
+      assert.is_true(code == 1 or code == 2, out)
+      assert.is_truthy(out:find("node.lua", 1, true) and out:find(part, 1, true), out)
+    end
   end)
 end)

@@ -324,21 +324,19 @@ describe("a node whose clients hold all places", function()
 end)
 
 describe("a node that runs out of descriptors", function()
-  it("goes on, and accepts again when there are some", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1, wrap = function(_, _, program, arguments)
-        return "/bin/sh", { "-c", 'ulimit -n 100; exec "$0" "$@"', program, table.unpack(arguments) }
-      end }
-      c:start()
-      local sockets = {}
-      for i = 1, 300 do
-        sockets[i] = uv.new_tcp()
-        sockets[i]:connect("127.0.0.1", c.nodes.n1.port, function() end)
-      end
-      cluster.sleep(300)
-      for _, socket in ipairs(sockets) do socket:close() end
-      cluster.eventually("it answers", function() return c:http("n1", "GET", "/healthz") end)
-      assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/put", '{"key":"a","value":"1"}')).status)
-    end)
+  cluster.it("goes on, and accepts again when there are some", function()
+    local c <close> = cluster.new { nodes = 1, wrap = function(_, _, program, arguments)
+      return "/bin/sh", { "-c", 'ulimit -n 100; exec "$0" "$@"', program, table.unpack(arguments) }
+    end }
+    c:start()
+    local sockets = {}
+    for i = 1, 300 do
+      sockets[i] = uv.new_tcp()
+      sockets[i]:connect("127.0.0.1", c.nodes.n1.port, function() end)
+    end
+    cluster.sleep(300)
+    for _, socket in ipairs(sockets) do socket:close() end
+    cluster.eventually("it answers", function() return c:http("n1", "GET", "/healthz") end)
+    assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/put", '{"key":"a","value":"1"}')).status)
   end)
 end)

@@ -128,91 +128,85 @@ describe("the parser", function()
 end)
 
 describe("the metrics", function()
-  it("are all in the README of src/node, and all that are there exist", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1 }
-      c:start()
-      local families, order = metrics(c, "n1")
-      local section = cluster.read_file("src/node/README.md"):match "\n## Metrics\n(.-)\n## "
-      local told = {}
-      for row in section:gmatch "\n(|[^\n]*)" do
-        for name in row:gmatch "`([%l_]+)[^`]*`" do told[name] = true end
-      end
-      for _, family in ipairs(order) do
-        local name = family.name:gsub("^moonclave_", "")
-        if family.type == "histogram" then name = name:gsub("_seconds$", "") end
-        assert(told[name], family.name .. " is not in the README")
-        told[name] = nil
-      end
-      for name in pairs(told) do
-        local known = name == "moonclave_" or name == "peer" or name:match "^app" or families["moonclave_" .. name]
-        assert(known, name .. " is in the README only")
-      end
-    end)
+  cluster.it("are all in the README of src/node, and all that are there exist", function()
+    local c <close> = cluster.new { nodes = 1 }
+    c:start()
+    local families, order = metrics(c, "n1")
+    local section = cluster.read_file("src/node/README.md"):match "\n## Metrics\n(.-)\n## "
+    local told = {}
+    for row in section:gmatch "\n(|[^\n]*)" do
+      for name in row:gmatch "`([%l_]+)[^`]*`" do told[name] = true end
+    end
+    for _, family in ipairs(order) do
+      local name = family.name:gsub("^moonclave_", "")
+      if family.type == "histogram" then name = name:gsub("_seconds$", "") end
+      assert(told[name], family.name .. " is not in the README")
+      told[name] = nil
+    end
+    for name in pairs(told) do
+      local known = name == "moonclave_" or name == "peer" or name:match "^app" or families["moonclave_" .. name]
+      assert(known, name .. " is in the README only")
+    end
   end)
 
-  it("of leaders and followers are sound, count what was done, and grow only", function()
-    cluster.run(function()
-      local c <close> = cluster.new()
-      c:start()
-      local leader = c:leader()
-      local follower = leader == "n1" and "n2" or "n1"
-      local before = metrics(c, leader)
-      for i = 1, 20 do
-        assert.equal(200, c:http(leader, "PUT", "/kv/a", tostring(i)).status)
-        assert.equal(200, c:http(leader, "POST", "/v1/command/put", '{"key":"b","value":"1"}').status)
-        assert.equal(200, c:http(leader, "GET", "/v1/query/get?key=b").status)
-        assert.equal(200, c:http(follower, "GET", "/kv/a").status)
-      end
-      assert.equal(404, c:http(leader, "GET", "/nothing").status)
-      for _, name in ipairs { leader, follower } do
-        local families, order = metrics(c, name)
-        check_names(order)
-        for _, family in ipairs(order) do if family.type == "histogram" then check_histogram(family) end end
-        assert.equal(1, value(families, "moonclave_role", { role = name == leader and "leader" or "follower" }))
-        assert.equal(0, value(families, "moonclave_role", { role = "candidate" }))
-        assert.equal(3, value(families, "moonclave_voters"))
-        assert.is_true(value(families, "moonclave_process_open_fds") > 5)
-        assert.is_true(value(families, "moonclave_process_resident_memory_bytes") > 1048576)
-        assert.equal(1, value(families, "moonclave_events_total", { type = "started" }))
-        assert.is_true(value(families, "moonclave_disk_persist_duration_seconds",
-          { le = "+Inf" }) >= value(families, "moonclave_disk_commits_total") // 2)
-      end
-      local after = metrics(c, leader)
-      local function grew(name, labels) return value(after, name, labels) - value(before, name, labels) end
-      assert.equal(40, grew "moonclave_proposals_total")
-      assert.equal(20, grew("moonclave_http_request_duration_seconds", { route = "command", le = "+Inf" }))
-      assert.equal(20, grew("moonclave_http_request_duration_seconds", { route = "query", le = "+Inf" }))
-      assert.equal(21, grew("moonclave_http_request_duration_seconds", { route = "app", le = "+Inf" })) -- the 404 too
-      assert.equal(40, grew("moonclave_proposal_duration_seconds", { le = "+Inf" }))
-      assert.is_true(grew("moonclave_commit_duration_seconds", { le = "+Inf" }) >= 1)
-      assert.equal(40, grew("moonclave_apply_duration_seconds", { le = "+Inf" }))
-      assert.is_true(grew("moonclave_read_round_duration_seconds", { le = "+Inf" }) >= 20)
-      assert.equal(1, grew("moonclave_http_responses_total", { code = "4xx" }))
-      local peers = {}
-      for _, sample in ipairs(after.moonclave_peer_lag_entries.samples) do peers[#peers + 1] = sample.labels.peer end
-      assert.equal(2, #peers)
-      for name, family in pairs(before) do
-        if family.type == "counter" then
-          for i, sample in ipairs(family.samples) do assert(after[name].samples[i].value >= sample.value, name) end
-        end
-      end
-    end)
-  end)
-
-  it("are there for a blank node that waits for the others, too", function()
-    cluster.run(function()
-      local c <close> = cluster.new()
-      c:launch "n1"
-      local families, order
-      cluster.eventually("it answers", function()
-        local answer = c:http("n1", "GET", "/metrics")
-        if answer then families, order = parse(answer.body) end
-        return answer
-      end)
+  cluster.it("of leaders and followers are sound, count what was done, and grow only", function()
+    local c <close> = cluster.new()
+    c:start()
+    local leader = c:leader()
+    local follower = leader == "n1" and "n2" or "n1"
+    local before = metrics(c, leader)
+    for i = 1, 20 do
+      assert.equal(200, c:http(leader, "PUT", "/kv/a", tostring(i)).status)
+      assert.equal(200, c:http(leader, "POST", "/v1/command/put", '{"key":"b","value":"1"}').status)
+      assert.equal(200, c:http(leader, "GET", "/v1/query/get?key=b").status)
+      assert.equal(200, c:http(follower, "GET", "/kv/a").status)
+    end
+    assert.equal(404, c:http(leader, "GET", "/nothing").status)
+    for _, name in ipairs { leader, follower } do
+      local families, order = metrics(c, name)
       check_names(order)
-      assert.equal(0, value(families, "moonclave_role", { role = "follower" }))
-      assert.equal(0, value(families, "moonclave_ready"))
+      for _, family in ipairs(order) do if family.type == "histogram" then check_histogram(family) end end
+      assert.equal(1, value(families, "moonclave_role", { role = name == leader and "leader" or "follower" }))
+      assert.equal(0, value(families, "moonclave_role", { role = "candidate" }))
+      assert.equal(3, value(families, "moonclave_voters"))
+      assert.is_true(value(families, "moonclave_process_open_fds") > 5)
+      assert.is_true(value(families, "moonclave_process_resident_memory_bytes") > 1048576)
+      assert.equal(1, value(families, "moonclave_events_total", { type = "started" }))
+      assert.is_true(value(families, "moonclave_disk_persist_duration_seconds",
+        { le = "+Inf" }) >= value(families, "moonclave_disk_commits_total") // 2)
+    end
+    local after = metrics(c, leader)
+    local function grew(name, labels) return value(after, name, labels) - value(before, name, labels) end
+    assert.equal(40, grew "moonclave_proposals_total")
+    assert.equal(20, grew("moonclave_http_request_duration_seconds", { route = "command", le = "+Inf" }))
+    assert.equal(20, grew("moonclave_http_request_duration_seconds", { route = "query", le = "+Inf" }))
+    assert.equal(21, grew("moonclave_http_request_duration_seconds", { route = "app", le = "+Inf" })) -- the 404 too
+    assert.equal(40, grew("moonclave_proposal_duration_seconds", { le = "+Inf" }))
+    assert.is_true(grew("moonclave_commit_duration_seconds", { le = "+Inf" }) >= 1)
+    assert.equal(40, grew("moonclave_apply_duration_seconds", { le = "+Inf" }))
+    assert.is_true(grew("moonclave_read_round_duration_seconds", { le = "+Inf" }) >= 20)
+    assert.equal(1, grew("moonclave_http_responses_total", { code = "4xx" }))
+    local peers = {}
+    for _, sample in ipairs(after.moonclave_peer_lag_entries.samples) do peers[#peers + 1] = sample.labels.peer end
+    assert.equal(2, #peers)
+    for name, family in pairs(before) do
+      if family.type == "counter" then
+        for i, sample in ipairs(family.samples) do assert(after[name].samples[i].value >= sample.value, name) end
+      end
+    end
+  end)
+
+  cluster.it("are there for a blank node that waits for the others, too", function()
+    local c <close> = cluster.new()
+    c:launch "n1"
+    local families, order
+    cluster.eventually("it answers", function()
+      local answer = c:http("n1", "GET", "/metrics")
+      if answer then families, order = parse(answer.body) end
+      return answer
     end)
+    check_names(order)
+    assert.equal(0, value(families, "moonclave_role", { role = "follower" }))
+    assert.equal(0, value(families, "moonclave_ready"))
   end)
 end)

@@ -82,40 +82,36 @@ describe("start refuses", function()
     end)
   end)
 
-  it("a data folder that another process uses, and one of another node", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1, app = app }
-      c:start()
-      local data = c.nodes.n1.data
-      local address = "127.0.0.1:" .. cluster.free_port()
-      local code, text = start(c.folder, app, "--id=n1", "--addr=" .. address, "--data=" .. data)
-      assert.are_not.equal(0, code)
-      assert.is_truthy(text:find(data, 1, true) and text:find("use", 1, true), text)
-      c:kill("n1")
-      os.remove(c.folder .. "/out")
-      code, text = start(c.folder, app, "--id=n2", "--addr=" .. address, "--data=" .. data)
-      assert.are_not.equal(0, code)
-      assert.is_truthy(text:find("n1", 1, true) and text:find("n2", 1, true), text)
-      c:start()
-    end)
+  cluster.it("a data folder that another process uses, and one of another node", function()
+    local c <close> = cluster.new { nodes = 1, app = app }
+    c:start()
+    local data = c.nodes.n1.data
+    local address = "127.0.0.1:" .. cluster.free_port()
+    local code, text = start(c.folder, app, "--id=n1", "--addr=" .. address, "--data=" .. data)
+    assert.are_not.equal(0, code)
+    assert.is_truthy(text:find(data, 1, true) and text:find("use", 1, true), text)
+    c:kill("n1")
+    os.remove(c.folder .. "/out")
+    code, text = start(c.folder, app, "--id=n2", "--addr=" .. address, "--data=" .. data)
+    assert.are_not.equal(0, code)
+    assert.is_truthy(text:find("n1", 1, true) and text:find("n2", 1, true), text)
+    c:start()
   end)
 
-  it("a damaged log: it says which file, and does not serve", function()
-    cluster.run(function()
-      local c <close> = cluster.new { nodes = 1, app = app }
-      c:start()
-      for _ = 1, 20 do assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/add", '{"name":"x"}')).status) end
-      c:kill("n1")
-      local wal = c.nodes.n1.data .. "/moonclave.db-wal"
-      local bytes = cluster.read_file(wal)
-      assert.is_true(#bytes > 20000, "the log is not where it is damaged")
-      local middle = #bytes // 2
-      local flipped = string.char(bytes:byte(middle) ~ 16)
-      cluster.write_file(wal, bytes:sub(1, middle - 1) .. flipped .. bytes:sub(middle + 1))
-      local node = c.nodes.n1
-      local code, text = start(c.folder, app, "--id=n1", "--addr=127.0.0.1:" .. node.port, "--data=" .. node.data)
-      assert.are.equal(70, code, text)
-      assert.is_truthy(text:find("moonclave.db-wal", 1, true), text)
-    end)
+  cluster.it("a damaged log: it says which file, and does not serve", function()
+    local c <close> = cluster.new { nodes = 1, app = app }
+    c:start()
+    for _ = 1, 20 do assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/add", '{"name":"x"}')).status) end
+    c:kill("n1")
+    local wal = c.nodes.n1.data .. "/moonclave.db-wal"
+    local bytes = cluster.read_file(wal)
+    assert.is_true(#bytes > 20000, "the log is not where it is damaged")
+    local middle = #bytes // 2
+    local flipped = string.char(bytes:byte(middle) ~ 16)
+    cluster.write_file(wal, bytes:sub(1, middle - 1) .. flipped .. bytes:sub(middle + 1))
+    local node = c.nodes.n1
+    local code, text = start(c.folder, app, "--id=n1", "--addr=127.0.0.1:" .. node.port, "--data=" .. node.data)
+    assert.are.equal(70, code, text)
+    assert.is_truthy(text:find("moonclave.db-wal", 1, true), text)
   end)
 end)

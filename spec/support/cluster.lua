@@ -1,7 +1,7 @@
 -- Real nodes for the specs: starts `moonclave start` processes on free ports of 127.0.0.1 with a temporary folder, and
 -- sends HTTP requests from coroutines on one libuv loop. At the end it stops every process and removes the folder.
 --
---   cluster.run(function()
+--   cluster.it("stores a value", function()
 --     local c <close> = cluster.new { nodes = 3 }
 --     c:start()
 --     local answer = c:http("n1", "PUT", "/kv/a", "1") -- { status, body, headers } or nil, "refused"|"lost"|"timeout"
@@ -26,6 +26,11 @@ function M.run(body)
   while not done do uv.run("once") end
   uv.run("nowait") -- closes what was closed last: at the interpreter's end luv would free that twice
   if not ok then error(problem, 0) end
+end
+
+-- Like busted's `it`, for a test whose whole body runs within `run`.
+function M.it(name, body)
+  return require("busted").it(name, function() M.run(body) end)
 end
 
 -- Starts another coroutine.
