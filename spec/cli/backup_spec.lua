@@ -6,6 +6,7 @@ local fake_nodes = require "support.fake_nodes"
 local formats = require "native.formats"
 local uv = require "luv"
 local wire = require "native.wire"
+local moonclave = cluster.moonclave
 
 local function base64(text)
   local letters, bits, count, out = {}, 0, 0, {}
@@ -42,15 +43,12 @@ local GOLDEN = base64 [[
 ]]
 
 local function with_file(bytes, body)
-  local folder = cluster.folder()
-  local path = folder .. "/kv.backup"
-  if bytes then cluster.write_file(path, bytes) end
-  local ok, problem = xpcall(body, debug.traceback, path, folder)
-  cluster.remove(folder)
-  if not ok then error(problem, 0) end
+  cluster.in_folder(function(folder)
+    local path = folder .. "/kv.backup"
+    if bytes then cluster.write_file(path, bytes) end
+    body(path, folder)
+  end)
 end
-
-local function moonclave(...) return cluster.execute(cluster.program, { ... }) end
 
 local function verify(bytes, ...)
   local code, text
@@ -171,8 +169,6 @@ local function flags(...)
   return list
 end
 
-local function address(c, name) return "127.0.0.1:" .. c.nodes[name].port end
-
 local function put(c, name, key, value)
   local answer = c:http(name, "PUT", "/kv/" .. key, value)
   return answer and answer.status == 200
@@ -207,8 +203,7 @@ end
 describe("backup and restore", function()
   cluster.it("of a follower while others write: all that was acknowledged before is in it, and comes back elsewhere",
       function()
-    local c <close> = cluster.new { flags = flags() }
-    c:start()
+    local c <close> = cluster.started { flags = flags() }
     local leader = c:leader()
     local follower = follower_of(c, leader)
     local stop, done, begun, acknowledged = false, 0, 0, {}
@@ -225,7 +220,7 @@ describe("backup and restore", function()
     cluster.eventually("some writes", function() return #acknowledged >= 20 end)
     local path = c.folder .. "/kv.backup"
     local floor = #acknowledged
-    local code, text = moonclave("backup", path, "--addr", address(c, follower))
+    local code, text = moonclave("backup", path, "--addr", c:address(follower))
     assert(code == 0, text)
     assert.is_nil(uv.fs_stat(path .. ".partial"))
     local before = #acknowledged
@@ -244,15 +239,14 @@ describe("backup and restore", function()
     assert.equal(answer.body, other.body)
     assert.equal(400, c:http(leader, "GET", "/v1/backup?consistency=any").status)
 
-    local d <close> = cluster.new { nodes = 1, flags = flags() }
-    d:start()
+    local d <close> = cluster.started { nodes = 1, flags = flags() }
     put(d, "n1", "own", "1")
-    code, text = moonclave("restore", path, "--addr", address(d, "n1"))
+    code, text = moonclave("restore", path, "--addr", d:address "n1")
     assert.equal(2, code)
     assert.matches("replaces: cluster %x+ at index %d+", text)
     assert.matches("not done", text)
     assert.equal("1", get(d, "n1", "own"))
-    code, text = moonclave("restore", path, "--addr", address(d, "n1"), "--yes")
+    code, text = moonclave("restore", path, "--addr", d:address "n1", "--yes")
     assert(code == 0, text)
     assert.matches("restored at index %d+: %d+ items", text)
     assert.is_nil(get(d, "n1", "own"))
@@ -260,11 +254,10 @@ describe("backup and restore", function()
   end)
 
   cluster.it("into the cluster that runs; sessions end, and what is damaged changes nothing", function()
-    local c <close> = cluster.new { flags = flags() }
-    c:start()
+    local c <close> = cluster.started { flags = flags() }
     put(c, "n1", "a", "1")
     local path = c.folder .. "/kv.backup"
-    assert.equal(0, (moonclave("backup", path, "--addr", address(c, "n2"))))
+    assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
     put(c, "n1", "a", "2")
     put(c, "n1", "b", "3")
     local session = c:http("n1", "POST", "/v1/sessions").body:match '"session":(%d+)'
@@ -273,13 +266,13 @@ describe("backup and restore", function()
     local damaged = path .. ".damaged"
     cluster.write_file(damaged, sound:sub(1, 600) .. string.char(sound:byte(601) ~ 1) .. sound:sub(602))
     local index = field(c, "n1", "last_index")
-    local code, text = moonclave("restore", damaged, "--addr", address(c, "n1"), "--yes")
+    local code, text = moonclave("restore", damaged, "--addr", c:address "n1", "--yes")
     assert.equal(70, code)
     assert.matches("damaged: at byte %d+: a block of its data is damaged", text)
     assert.equal(index, field(c, "n1", "last_index"))
     assert.equal("2", get(c, "n1", "a"))
 
-    code, text = moonclave("restore", path, "--addr", address(c, "n3"), "--yes", "--json")
+    code, text = moonclave("restore", path, "--addr", c:address "n3", "--yes", "--json")
     assert(code == 0, text)
     local at = number(text, "index")
     assert.is_true(at > tonumber(index))
@@ -299,11 +292,10 @@ describe("backup and restore", function()
   end)
 
   cluster.it("is all or nothing when the leader is killed in the middle, and goes on with the next one", function()
-    local c <close> = cluster.new { flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000") }
-    c:start()
+    local c <close> = cluster.started { flags = flags("--entry-bytes-max=2048", "--snapshot-log-bytes=300000") }
     for i = 1, 200 do put(c, "n1", "k" .. i, ("x"):rep(1800)) end
     local path = c.folder .. "/kv.backup"
-    assert.equal(0, (moonclave("backup", path, "--addr", address(c, "n2"))))
+    assert.equal(0, (moonclave("backup", path, "--addr", c:address "n2")))
     put(c, "n1", "late", "1")
     local function begun()
       return cluster.eventually("a part of it is there", function()
@@ -313,30 +305,30 @@ describe("backup and restore", function()
     end
 
     -- Its client dies: nothing has changed, snapshots wait, another one is refused until it is given up.
-    local process = cluster.process(cluster.program, { "restore", path, "--addr", address(c, "n2"), "--yes" })
+    local process = cluster.process(cluster.program, { "restore", path, "--addr", c:address "n2", "--yes" })
     begun()
     cluster.signal(process, "sigkill")
     cluster.wait(process)
     os.remove(process.log)
     assert.equal("1", get(c, "n1", "late"))
-    local code, text = moonclave("restore", path, "--addr", address(c, "n1"), "--yes")
+    local code, text = moonclave("restore", path, "--addr", c:address "n1", "--yes")
     assert.equal(1, code)
     assert.matches("another restore is under way", text)
-    code, text = moonclave("backup", c.folder .. "/other", "--addr", address(c, "n1"))
+    code, text = moonclave("backup", c.folder .. "/other", "--addr", c:address "n1")
     assert.equal(1, code)
     assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
     assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
-    code, text = moonclave("snapshot", "--addr", address(c, "n1"))
+    code, text = moonclave("snapshot", "--addr", c:address "n1")
     assert.equal(1, code)
     assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-    code, text = moonclave("restore", "--abort", "--addr", address(c, "n1"))
+    code, text = moonclave("restore", "--abort", "--addr", c:address "n1")
     assert.equal(0, code)
     assert.matches("is cancelled: nothing has changed", text)
-    assert.equal(1, (moonclave("restore", "--abort", "--addr", address(c, "n1"))))
+    assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
 
     -- The leader dies: whoever asked does not even notice.
     local follower = follower_of(c, c:leader())
-    process = cluster.process(cluster.program, { "restore", path, "--addr", address(c, follower), "--yes" })
+    process = cluster.process(cluster.program, { "restore", path, "--addr", c:address(follower), "--yes" })
     begun()
     local leader = c:leader()
     c:kill(leader)
@@ -352,8 +344,7 @@ describe("backup and restore", function()
   end)
 
   cluster.it("keeps a snapshot for as long as somebody reads it, however many newer ones there are", function()
-    local c <close> = cluster.new { nodes = 1, flags = flags("--snapshot-log-bytes=1000", "--trailing-entries=0") }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, flags = flags("--snapshot-log-bytes=1000", "--trailing-entries=0") }
     for i = 1, 14 do assert.is_true(put(c, "n1", "big" .. i, '"' .. ("y"):rep(900000) .. '"')) end
     local function slow_reader()
       local made = uv.new_tcp "inet"
@@ -383,12 +374,12 @@ describe("backup and restore", function()
     -- Two are as many as there may be at once; one whose client leaves makes room.
     local other, code, text = slow_reader(), nil, nil
     cluster.eventually("a third is refused", function()
-      code, text = moonclave("backup", c.folder .. "/third", "--addr", address(c, "n1"))
+      code, text = moonclave("backup", c.folder .. "/third", "--addr", c:address "n1")
       return code == 1 and text:find "two backups of this node are being made already"
     end)
     other:close()
     cluster.eventually("room for another", function()
-      return moonclave("backup", c.folder .. "/third", "--addr", address(c, "n1")) == 0
+      return moonclave("backup", c.folder .. "/third", "--addr", c:address "n1") == 0
     end)
     read()
     cluster.eventually("all of it", function() return ended end)
@@ -403,7 +394,7 @@ describe("backup and restore", function()
     local held = resident()
     for _ = 1, 5 do
       assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" >/dev/null', cluster.program, "backup", "-",
-        "--addr", address(c, "n1") })))
+        "--addr", c:address "n1" })))
     end
     assert.is_true(resident() < held + 40000, resident() - held)
   end)
@@ -420,26 +411,25 @@ describe("backup and restore", function()
   end)
 
   cluster.it("leaves no half file where it cannot be written", function()
-    local c <close> = cluster.new { nodes = 1, flags = flags() }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, flags = flags() }
     for i = 1, 8 do put(c, "n1", "k" .. i, ("z"):rep(60000)) end
     local path = c.folder .. "/kv.backup"
     cluster.write_file(path, "the one of yesterday")
     local code, text = cluster.execute("/bin/sh", { "-c", 'ulimit -f 100; exec "$0" "$@"', cluster.program, "backup",
-      path, "--addr", address(c, "n1") })
+      path, "--addr", c:address "n1" })
     assert.equal(1, code)
     assert.matches("kv.backup.partial cannot be written: .*: the partial file is removed", text)
     assert.is_nil(uv.fs_stat(path .. ".partial"))
     assert.equal("the one of yesterday", cluster.read_file(path))
     code, text = cluster.execute("/bin/sh", { "-c", '"$0" "$@" > /dev/full', cluster.program, "backup", "-",
-      "--addr", address(c, "n1") })
+      "--addr", c:address "n1" })
     assert.equal(1, code)
     assert.matches("stdout cannot be written: No space left on device", text)
-    code, text = moonclave("backup", c.folder .. "/no/such/folder", "--addr", address(c, "n1"))
+    code, text = moonclave("backup", c.folder .. "/no/such/folder", "--addr", c:address "n1")
     assert.equal(74, code)
     assert.matches("No such file or directory", text)
     assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" > ' .. path, cluster.program, "backup", "-",
-      "--addr", address(c, "n1") })))
+      "--addr", c:address "n1" })))
     assert.equal(0, (moonclave("backup", "--verify", path)))
   end)
 end)

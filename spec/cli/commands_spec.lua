@@ -4,11 +4,7 @@ local uv = require "luv"
 local base = require "native.base"
 local wire = require "native.wire"
 local cluster = require "support.cluster"
-
--- Runs the program; its exit code and all it printed.
-local function run(...)
-  return cluster.execute(cluster.program, { ... })
-end
+local run = cluster.moonclave
 
 -- A node that answers each RPC request with what `answer(method, params, number)` gives: a result, or nil and the
 -- number of an error; "close" closes the connection. `raw` answers with bytes of its own instead.

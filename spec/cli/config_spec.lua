@@ -169,8 +169,7 @@ describe("moonclave config", function()
         return 200, { index = told.index, value = cluster.config().settings.session_window.value }
       end
       return api]])
-    local c <close> = cluster.new { nodes = 1, app = folder.path, flags = FAST }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, app = folder.path, flags = FAST }
     local answer = c:http("n1", "PUT", "/window/5")
     assert.are.equal(200, answer.status, answer.body)
     assert.are.equal(5, json(answer.body).value)
@@ -182,9 +181,8 @@ end)
 
 describe("flags and files", function()
   cluster.it("take values with a unit, and refuse what could be two things", function()
-    local c <close> = cluster.new { nodes = 1, flags = { "--election-timeout-ms=400ms", "--heartbeat-ms=60ms",
+    local c <close> = cluster.started { nodes = 1, flags = { "--election-timeout-ms=400ms", "--heartbeat-ms=60ms",
       "--http-body-bytes-max=1KiB", "--follower-reads=on", "--snapshot-log-bytes=default" } }
-    c:start()
     assert.are.equal(413, assert(c:http("n1", "PUT", "/kv/a", ("x"):rep(1025))).status)
     assert.are.same({ 400, 1024, 1 }, { value(c, "n1", "election_timeout_ms"), value(c, "n1", "http_body_bytes_max"),
       value(c, "n1", "follower_reads") })

@@ -3,27 +3,19 @@ local base = require "native.base"
 local cluster = require "support.cluster"
 local http = require "native.http"
 local uv = require "luv"
-
-local function address(c, name) return "127.0.0.1:" .. c.nodes[name].port end
-
-local function moonclave(...) return cluster.execute(cluster.program, { ... }) end
+local moonclave = cluster.moonclave
 
 local function health(c, ...)
   local list = {}
-  for i, name in ipairs { ... } do list[i] = address(c, name) end
+  for i, name in ipairs { ... } do list[i] = c:address(name) end
   return moonclave("health", "--addr", table.concat(list, ","))
 end
 
-local function others(c, leader)
-  local list = {}
-  for _, name in ipairs(c.names) do if name ~= leader then list[#list + 1] = name end end
-  return list[1], list[2]
-end
+local function others(c, leader) return table.unpack(c:others(leader)) end
 
 describe("moonclave health", function()
   cluster.it("says whether the cluster can lose a server, and why not, whomever it asks", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     local leader = c:leader()
     local one, two = others(c, leader)
     for _, name in ipairs(c.names) do
@@ -41,7 +33,7 @@ describe("moonclave health", function()
       return code == 1 and text:match("^degraded: 2 of 3 voters, no further failure can be survived: " .. one ..
         " silent for %d+%.%d s\n$"), text
     end)
-    local code, text = moonclave("health", "--json", "--addr", address(c, leader))
+    local code, text = moonclave("health", "--json", "--addr", c:address(leader))
     assert.equal(1, code)
     local value = base.unpack(assert(http.json_to_value(text)))
     assert.same({ "degraded", 0, 3, 2, "silent" },
@@ -69,17 +61,16 @@ describe("moonclave health", function()
   end)
 
   cluster.it("notes a learner, and calls a lone voter what it is", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     local code, text = health(c, "n1")
     assert.same({ 1, "degraded: 1 of 1 voters, no failure can be survived: three voters survive the loss of one\n" },
       { code, text })
     c:join("n2", "n1")
     cluster.eventually("n2 votes", function() -- first it has to be let in
-      local done, said = moonclave("promote", "n2", "--addr", address(c, "n1"))
+      local done, said = moonclave("promote", "n2", "--addr", c:address "n1")
       return done == 0, said
     end)
-    assert.equal(0, (moonclave("demote", "n2", "--yes", "--addr", address(c, "n1"))))
+    assert.equal(0, (moonclave("demote", "n2", "--yes", "--addr", c:address "n1")))
     cluster.eventually("a note", function()
       local _, said = health(c, "n1")
       return said:match "n2 is a learner: it does not vote", said
@@ -118,19 +109,18 @@ describe("moonclave events", function()
   end)
 
   cluster.it("prints what was and then what happens, and goes on when the node comes back", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     local leader = c:leader()
     local watched, other = others(c, leader)
-    local code, text = moonclave("events", "--once", "--addr", address(c, watched))
+    local code, text = moonclave("events", "--once", "--addr", c:address(watched))
     assert.equal(0, code)
-    assert.matches("^%d%d%d%d%-%d%d%-%d%dT[%d:.]+Z " .. watched .. " started address=" .. address(c, watched), text)
+    assert.matches("^%d%d%d%d%-%d%d%-%d%dT[%d:.]+Z " .. watched .. " started address=" .. c:address(watched), text)
     assert.matches(" leader leader=" .. leader .. " role=follower term=%d+\n", text)
     assert.matches(' configuration index=0 learners=%[%] voters=%["n1","n2","n3"%]\n', text)
 
     local follower = cluster.process(cluster.program, { "events", "--type", "leader,started", "--json", "--addr",
-      address(c, watched) })
-    local new = cluster.process(cluster.program, { "events", "--new", "--addr", address(c, watched) })
+      c:address(watched) })
+    local new = cluster.process(cluster.program, { "events", "--new", "--addr", c:address(watched) })
     cluster.eventually("what was", function() return cluster.read_file(follower.log):match '"leader":"n' end)
     c:kill(leader)
     cluster.eventually("what happens", function()

@@ -82,8 +82,7 @@ describe("moonclave new", function()
 
   it("is served by nodes, and answers what its README says", function()
     cluster.run(function()
-      local one <close> = cluster.new { nodes = 1, app = folder.path .. "/shop" }
-      one:start()
+      local one <close> = cluster.started { nodes = 1, app = folder.path .. "/shop" }
       local function ask(method, path, body)
         local answer = one:http("n1", method, path, body)
         return { answer.status, answer.body }

@@ -4,10 +4,7 @@ local formats = require "native.formats"
 local store = require "native.store"
 local uv = require "luv"
 local cluster = require "support.cluster"
-
-local function run(...)
-  return cluster.execute(cluster.program, { ... })
-end
+local run = cluster.moonclave
 
 -- ---- folders ----
 
@@ -102,10 +99,7 @@ end
 local function with_folder(body)
   return function()
     cluster.run(function()
-      local top = cluster.folder()
-      local ok, problem = xpcall(body, debug.traceback, top .. "/n1", top)
-      cluster.remove(top)
-      if not ok then error(problem, 0) end
+      cluster.in_folder(function(top) body(top .. "/n1", top) end)
     end)
   end
 end

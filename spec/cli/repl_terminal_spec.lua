@@ -7,7 +7,7 @@ local PROMPT = "n%d leader t%d+ #%d+>"
 
 local function addresses(c)
   local list = {}
-  for _, name in ipairs(c.names) do list[#list + 1] = "127.0.0.1:" .. c.nodes[name].port end
+  for _, name in ipairs(c.names) do list[#list + 1] = c:address(name) end
   return table.concat(list, ",")
 end
 
@@ -78,7 +78,7 @@ end
 
 describe("moonclave repl at a terminal", function()
   cluster.it("is a session: from the greeting to \\quit, through members that come, lead, die and go", function()
-    local c <close> = cluster.new():start()
+    local c <close> = cluster.started()
     lead(c, "n1")
     local screen <close> = open(c, { kept = c.folder })
     local function shows(text) return see(screen, text) end
@@ -280,7 +280,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
 
   cluster.it("edits over lines, pastes, paints where that is wanted, searches, keeps its history, and cancels",
       function()
-    local c <close> = cluster.new { nodes = 1 }:start()
+    local c <close> = cluster.started { nodes = 1 }
     do
       local screen <close> = open(c)
       assert.matches("\27%[1mn1\27", screen:text(true))
@@ -337,7 +337,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
   end)
 
   cluster.it("edits over lines at a terminal that the system cannot describe, too", function()
-    local c <close> = cluster.new { nodes = 1 }:start()
+    local c <close> = cluster.started { nodes = 1 }
     local screen <close> = open(c, { environment = { TERM = "unheard-of", MOONCLAVE_HISTORY = "" } })
     assert.matches("^moonclave [^\n]+ends it.\nn1 leader", screen:text())
     screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
@@ -355,7 +355,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
 
   cluster.it("takes letters beyond ASCII, and runs state machines between the lines, which must not know its locale",
       function()
-    local c <close> = cluster.new { nodes = 1 }:start()
+    local c <close> = cluster.started { nodes = 1 }
     local screen <close> = open(c)
     assert.matches("revision", (ask(screen, 'put{ key = "ä", value = "日ö" }')))
     assert.matches('\n"日ö"', (ask(screen, 'get{ key = "ä" }.value')))
@@ -363,7 +363,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
   end)
 
   cluster.it("goes within a node, and says when none answers", function()
-    local c <close> = cluster.new { nodes = 1 }:start()
+    local c <close> = cluster.started { nodes = 1 }
     local screen <close> = open(c)
     ask(screen, 'put{ key = "deep", value = "1" }')
     screen:type(("\\attach %s\n"):format(c.nodes.n1.data))

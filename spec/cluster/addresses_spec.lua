@@ -4,19 +4,16 @@ local cluster = require "support.cluster"
 
 local FLAGS = { "--election-timeout-ms=300", "--heartbeat-ms=50", "--request-timeout-ms=3000" }
 
-local function address(c, name) return "127.0.0.1:" .. c.nodes[name].port end
-
 local function wait_for_places(c, name)
   local list = {}
-  for i, id in ipairs(c.names) do list[i] = id .. " " .. address(c, id) end
+  for i, id in ipairs(c.names) do list[i] = id .. " " .. c:address(id) end
   c:wait_for_members(name, table.concat(list, ", "), "address")
 end
 
 describe("a cluster of real processes", function()
   cluster.it("comes up by itself where all have other addresses, two of them each other's, and lets a new server in",
       function()
-    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
     c:stop("n1", "n2", "n3")
     c:move "n3"
@@ -38,11 +35,10 @@ describe("a cluster of real processes", function()
 
   cluster.it("keeps to the first of two processes with the data of one node, and says once who else is in a place",
       function()
-    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     c:stop("n3")
-    local other = cluster.process(cluster.program, { "start", c.app, "--id=x", "--addr=" .. address(c, "n3"),
-      "--peers=" .. address(c, "n3"), "--data=" .. c.folder .. "/x" }, { log = c.folder .. "/x.log" })
+    local other = cluster.process(cluster.program, { "start", c.app, "--id=x", "--addr=" .. c:address "n3",
+      "--peers=" .. c:address "n3", "--data=" .. c.folder .. "/x" }, { log = c.folder .. "/x.log" })
     local copy = c.folder .. "/copy"
     assert(cluster.execute("cp", { "-r", c.nodes.n2.data, copy }) == 0)
     os.remove(copy .. "/lock")
@@ -50,7 +46,7 @@ describe("a cluster of real processes", function()
     local second = { "start", "--id=n2", "--addr=127.0.0.1:" .. port, "--data=" .. copy }
     local code, log = cluster.execute(cluster.program, second, { limit_ms = 20000 })
     assert.are_not.equal(0, code)
-    assert.is_truthy(log:find("another process calls itself n2, at " .. address(c, "n2"), 1, true), log)
+    assert.is_truthy(log:find("another process calls itself n2, at " .. c:address "n2", 1, true), log)
     assert.is_falsy(c.nodes.n2.process.exited)
     assert.equal(200, c:http("n2", "PUT", "/kv/b", "2").status)
     local health = c:http("n2", "GET", "/v1/health").body

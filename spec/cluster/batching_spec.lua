@@ -10,10 +10,9 @@ end
 
 describe("64 clients that write at once", function()
   cluster.it("share commits, appends and write calls", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     local leader = c:leader()
-    local addresses = "127.0.0.1:" .. c.nodes[leader].port
+    local addresses = c:address(leader)
     local before = assert(c:status(leader))
     local code, text = cluster.execute(cluster.program, { "bench", "--addr", addresses, "--clients", "64",
       "--size", "256", "--seconds", "3" })

@@ -203,7 +203,7 @@ describe("another version of the app, in a cluster of three", function()
     local v2 = app(apps, "v2", V2)
     c:start()
     local leader = c:leader()
-    local address = "127.0.0.1:" .. c.nodes[leader].port
+    local address = c:address(leader)
     for _, name in ipairs(c.names) do
       if name ~= leader then c:signal(name, "sigstop") end
     end

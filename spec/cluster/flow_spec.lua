@@ -24,12 +24,6 @@ local function number(status, key) return tonumber(status:match('"' .. key .. '"
 local function stand(c, name) c:signal(name, "sigstop") end
 local function go_on(c, name) c:signal(name, "sigcont") end
 
-local function followers(c, leader)
-  local list = {}
-  for _, name in ipairs(c.names) do if name ~= leader then list[#list + 1] = name end end
-  return list
-end
-
 -- Many commands at once over msgpack-RPC, without waiting: conn.answers[code] counts what came back.
 local function rpc(c, name)
   local connection = { answers = {}, told = 0, rest = "" }
@@ -99,12 +93,11 @@ end
 
 describe("a cluster", function()
   cluster.it("without a majority lets 10,000 commands wait and refuses the next at once", function()
-    local c <close> = cluster.new { flags = { "--waiting-max=10000", "--request-timeout-ms=60000" } }
-    c:start()
+    local c <close> = cluster.started { flags = { "--waiting-max=10000", "--request-timeout-ms=60000" } }
     local leader = c:leader()
     local connections = { rpc(c, leader), rpc(c, leader) }
     local before = memory(c, leader)
-    for _, name in ipairs(followers(c, leader)) do stand(c, name) end
+    for _, name in ipairs(c:others(leader)) do stand(c, name) end
     for i, connection in ipairs(connections) do connection:put(i * 10000, 6000, ("x"):rep(256), 60) end
     cluster.eventually("refusals", function()
       local total, answers = told(connections)
@@ -114,7 +107,7 @@ describe("a cluster", function()
     assert.equal(2000, answers.overloaded)
     assert.equal(10000, number(c:status(leader), "waiting"))
     assert_grew_less(128 * MIB, before, memory(c, leader))
-    for _, name in ipairs(followers(c, leader)) do go_on(c, name) end
+    for _, name in ipairs(c:others(leader)) do go_on(c, name) end
     cluster.eventually("every answer", function()
       local total, codes = told(connections)
       return total == 12000, summary(codes)
@@ -132,10 +125,9 @@ describe("a cluster", function()
   cluster.it("with a follower that stands still takes large values, in bounded memory, and brings it up", function()
     local limits = { "--tail-bytes-max=16777216", "--peer-queue-bytes-max=16777216", "--append-window=64",
       "--snapshot-log-bytes=33554432", "--trailing-entries=10" }
-    local c <close> = cluster.new { flags = limits }
-    c:start()
+    local c <close> = cluster.started { flags = limits }
     local leader = c:leader()
-    local still = followers(c, leader)[1]
+    local still = c:others(leader)[1]
     local value = ("v"):rep(MIB)
     local connection = c:client(leader)
     local function put(i)
@@ -153,19 +145,18 @@ describe("a cluster", function()
   end)
 
   cluster.it("refuses large proposals that would not fit, definitely, and takes them again afterwards", function()
-    local c <close> = cluster.new { flags = { "--waiting-bytes-max=33554432", "--uncommitted-bytes-max=16777216",
+    local c <close> = cluster.started { flags = { "--waiting-bytes-max=33554432", "--uncommitted-bytes-max=16777216",
       "--request-timeout-ms=60000" } }
-    c:start()
     local leader = c:leader()
     local connection = rpc(c, leader)
-    for _, name in ipairs(followers(c, leader)) do stand(c, name) end
+    for _, name in ipairs(c:others(leader)) do stand(c, name) end
     local before = memory(c, leader)
     connection:put(1, 60, ("v"):rep(MIB), 60)
     cluster.eventually("refusals", function()
       return (connection.answers.overloaded or 0) >= 28, summary(connection.answers)
     end)
     assert_grew_less(200 * MIB, before, memory(c, leader))
-    for _, name in ipairs(followers(c, leader)) do go_on(c, name) end
+    for _, name in ipairs(c:others(leader)) do go_on(c, name) end
     cluster.eventually("every answer", function() return connection.told == 60, summary(connection.answers) end)
     recovers(c)
     connection.answers, connection.told = {}, 0
@@ -176,11 +167,10 @@ describe("a cluster", function()
   end)
 
   cluster.it("with a follower that stops and goes stays in order and loses nothing", function()
-    local c <close> = cluster.new { flags = { "--append-window=2", "--append-bytes-max=4096",
+    local c <close> = cluster.started { flags = { "--append-window=2", "--append-bytes-max=4096",
       "--snapshot-log-bytes=65536", "--trailing-entries=20", "--snapshot-chunk-bytes=1024", "--snapshot-window=2" } }
-    c:start()
     local leader = c:leader()
-    local slow = followers(c, leader)[1]
+    local slow = c:others(leader)[1]
     local over, written = false, {}
     local bodies = { function()
       for _ = 1, 12 do

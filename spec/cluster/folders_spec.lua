@@ -1,8 +1,7 @@
 -- Data folders under the hands of people: cut, put back from a copy, deleted while the node runs. Nothing is lost
 -- without a word: the node refuses and says what to do, or all is there.
 local cluster = require "support.cluster"
-
-local function run(...) return cluster.execute(cluster.program, { ... }) end
+local run = cluster.moonclave
 
 local function put(c, name, from, to)
   for i = from, to do assert.are.equal(200, assert(c:http(name, "PUT", "/kv/k" .. i, "v" .. i)).status) end
@@ -16,8 +15,7 @@ local function copy(from, to) assert(os.execute(("rm -rf '%s' && cp -a '%s' '%s'
 
 describe("a data folder", function()
   cluster.it("whose WAL is cut after a graceful stop has everything", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     put(c, "n1", 1, 60)
     c:stop("n1")
     local wal = c.nodes.n1.data .. "/moonclave.db-wal"
@@ -29,8 +27,7 @@ describe("a data folder", function()
 
   cluster.it("that has what a majority lost with older copies is not cut: the node stops, and it is brought back",
       function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     put(c, "n1", 1, 5)
     c:stop("n2", "n3")
     for _, name in ipairs { "n2", "n3" } do copy(c.nodes[name].data, c.nodes[name].data .. ".old") end
@@ -54,7 +51,7 @@ describe("a data folder", function()
     -- Who leads without them says so, too.
     local log = c:log(leader)
     assert.is_truthy(log:find("acknowledged entries are lost on this leader: n1 holds", 1, true), log)
-    local _, health = run("health", "--addr", "127.0.0.1:" .. c.nodes[leader].port)
+    local _, health = run("health", "--addr", c:address(leader))
     assert.is_truthy(health:find("leads without acknowledged entries that n1 holds", 1, true), health)
 
     local code, text = run("doctor", data)
@@ -72,8 +69,7 @@ describe("a data folder", function()
   end)
 
   cluster.it("that is deleted, renamed or replaced under a running node stops it", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     put(c, "n1", 1, 3)
     local data = { c.nodes.n1.data, c.nodes.n2.data, c.nodes.n3.data }
     copy(data[3], data[3] .. ".copy")

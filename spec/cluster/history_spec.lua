@@ -1,25 +1,11 @@
 -- Clients at work on every node while nodes are killed and stopped: what they saw is checked for linearizability.
 local cluster = require "support.cluster"
+local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
+local outcome_of = require("support.history").outcome_of
 local uv = require "luv"
 
 local KEYS = { "a", "b", "c" }
-
--- A seeded generator of our own: what the clients ask does not depend on who else draws random numbers.
-local function generator(seed)
-  local state = seed
-  return function(limit)
-    state = (state * 6364136223846793005 + 1442695040888963407)
-    return ((state >> 33) % limit) + 1
-  end
-end
-
-local function outcome_of(answer, why)
-  if not answer then return why == "refused" and "failed" or "unknown" end
-  if answer.status == 503 or answer.status == 429 then return "failed" end
-  if answer.status == 504 or answer.status == 500 then return "unknown" end
-  return "ok"
-end
 
 -- Asks until `going()` is false, one request after another, of a node drawn for each; notes each operation.
 local function client(c, name, seed, history, going)
@@ -78,30 +64,20 @@ end
 describe("what clients saw while nodes were killed and stopped", function()
   for _, seed in ipairs { 1, 2 } do
     cluster.it("is linearizable (seed " .. seed .. ")", function()
-      local c <close> = cluster.new { flags = { "--election-timeout-ms=400", "--heartbeat-ms=60",
+      local c <close> = cluster.started { flags = { "--election-timeout-ms=400", "--heartbeat-ms=60",
         "--request-timeout-ms=2000", "--log-level=warn" } }
-      c:start()
-      local history, over = {}, false
-      local bodies = {}
-      for i = 1, 5 do
-        bodies[i] = function()
-          client(c, "c" .. i, seed * 1000 + i, history, function() return not over end)
-        end
-      end
-      bodies[#bodies + 1] = function()
+      local history = {}
+      cluster.with_clients(5, function(i, going) client(c, "c" .. i, seed * 1000 + i, history, going) end, function()
         local function acknowledged()
           local n = 0
           for _, op in ipairs(history) do if op.outcome == "ok" then n = n + 1 end end
           return n
         end
-        local ok, problem = xpcall(faults, debug.traceback, c, generator(seed * 7919), 5, function()
+        faults(c, generator(seed * 7919), 5, function()
           local from = acknowledged()
           cluster.eventually("clients are answered", function() return acknowledged() >= from + 40 end)
         end)
-        over = true
-        if not ok then error(problem, 0) end
-      end
-      cluster.all(bodies)
+      end)
 
       local counts = { ok = 0, failed = 0, unknown = 0 }
       for _, op in ipairs(history) do counts[op.outcome] = counts[op.outcome] + 1 end

@@ -57,15 +57,8 @@ end
 
 -- Runs `change` while four clients are at work, then judges what they saw.
 local function under_load(c, change)
-  local history, over = {}, false
-  local bodies = {}
-  for i = 1, 4 do bodies[i] = function() client(c, i, history, function() return not over end) end end
-  bodies[#bodies + 1] = function()
-    local ok, problem = xpcall(change, debug.traceback)
-    over = true
-    if not ok then error(problem, 0) end
-  end
-  cluster.all(bodies)
+  local history = {}
+  cluster.with_clients(4, function(i, going) client(c, i, history, going) end, change)
   local done = 0
   for _, op in ipairs(history) do if op.outcome == "ok" then done = done + 1 end end
   assert.is_true(done > 100, "only " .. done .. " operations succeeded")
@@ -75,8 +68,7 @@ end
 
 describe("a cluster of real processes", function()
   cluster.it("grows from one to three to five and shrinks to one, under load, with nothing lost", function()
-    local c <close> = cluster.new { nodes = 1, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, flags = FLAGS }
     under_load(c, function()
       for number = 2, 5 do
         c:join("n" .. number, "n1")
@@ -99,8 +91,7 @@ describe("a cluster of real processes", function()
   end)
 
   cluster.it("has every server replaced, one after another, under load", function()
-    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     under_load(c, function()
       for number = 1, 3 do
         local old, new = "n" .. number, "n" .. number + 3
@@ -118,8 +109,7 @@ describe("a cluster of real processes", function()
   end)
 
   cluster.it("lets a wiped server come back once it was removed", function()
-    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     assert.are.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
     c:kill "n3"
     cluster.remove(c.nodes.n3.data)
@@ -139,8 +129,7 @@ describe("a cluster of real processes", function()
 
   cluster.it("hands leadership over on request and when its leader is told to stop, without an election's wait",
       function()
-    local c <close> = cluster.new { nodes = 3, flags = { "--election-timeout-ms=5000", "--heartbeat-ms=100" } }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, flags = { "--election-timeout-ms=5000", "--heartbeat-ms=100" } }
     local first = c:leader()
     local second = first == "n1" and "n2" or "n1"
     local answer = c:http(first, "POST", "/v1/leader/transfer", '{"id":"' .. second .. '"}', { limit_ms = 8000 })
@@ -154,8 +143,7 @@ describe("a cluster of real processes", function()
   end)
 
   cluster.it("finds a server again under its new address", function()
-    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local leader = c:leader()
     local mover = leader == "n3" and "n2" or "n3"
     c:stop(mover)
@@ -177,8 +165,7 @@ describe("a cluster of real processes", function()
   end)
 
   cluster.it("lets the one lead that has the highest priority", function()
-    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local preferred = c:leader() == "n1" and "n2" or "n1"
     local at = "127.0.0.1:" .. c.nodes.n3.port
     local code, text = cluster.execute(cluster.program, { "priority", preferred, "10", "--addr", at })
@@ -194,8 +181,7 @@ describe("a cluster of real processes", function()
   end)
 
   cluster.it("takes the key-value example's POST /config", function()
-    local c <close> = cluster.new { nodes = 3, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local leader = c:leader()
     local victim = leader == "n3" and "n2" or "n3"
     local answer = c:http(leader, "POST", "/config", '{"id":"' .. victim .. '","action":"REMOVE"}')

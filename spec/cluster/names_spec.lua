@@ -69,7 +69,7 @@ describe("a name whose first address is dead", function()
   end)
 
   cluster.it("is listened on with all its addresses", function()
-    local c <close> = cluster.new { nodes = 1, hosts = NAME .. "=203.0.113.7,127.0.43.2,127.0.0.1,127.0.0.1",
+    local c <close> = cluster.started { nodes = 1, hosts = NAME .. "=203.0.113.7,127.0.43.2,127.0.0.1,127.0.0.1",
       wrap = function(c, name, program, arguments) -- the first is not this machine's
         for i, argument in ipairs(arguments) do
           if argument:find "^%-%-addr=" then arguments[i] = argument:gsub("127%.0%.0%.1", NAME) end
@@ -78,7 +78,6 @@ describe("a name whose first address is dead", function()
         arguments[#arguments + 1] = "--insecure" -- for all that is known, others can reach the first
         return shim.wrap(c, name, program, arguments)
       end }
-    c:start()
     for _, host in ipairs { "127.0.0.1", "127.0.43.2" } do
       local code, text = cluster.execute(cluster.program, { "status", "--addr=" .. host .. ":" .. c.nodes.n1.port })
       assert.equal(0, code, text)

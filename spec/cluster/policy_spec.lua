@@ -52,14 +52,8 @@ local function writer(c, number, acknowledged, going)
 end
 
 local function under_load(c, change)
-  local acknowledged, over, bodies = {}, false, {}
-  for i = 1, 2 do bodies[i] = function() writer(c, i, acknowledged, function() return not over end) end end
-  bodies[#bodies + 1] = function()
-    local ok, problem = xpcall(change, debug.traceback)
-    over = true
-    if not ok then error(problem, 0) end
-  end
-  cluster.all(bodies)
+  local acknowledged = {}
+  cluster.with_clients(2, function(i, going) writer(c, i, acknowledged, going) end, change)
   return acknowledged
 end
 
@@ -67,8 +61,7 @@ describe("a cluster with a policy of its own", function()
   cluster.it("takes a server in, replaces one that died, and says no and why, with no acknowledged write lost",
       function()
     local own <close> = app(POLICY)
-    local c <close> = cluster.new { nodes = 3, app = own.path, flags = FLAGS, label = "zone=b,rack=7" }
-    c:start()
+    local c <close> = cluster.started { nodes = 3, app = own.path, flags = FLAGS, label = "zone=b,rack=7" }
     local acknowledged = under_load(c, function()
       c:join("n4", "n1")
       c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter, n4 voter")
@@ -106,8 +99,7 @@ describe("a cluster with a policy of its own", function()
   cluster.it("is told when the policy fails, and changes nothing", function()
     local own <close> = app [[return { admit = function() while true do end end,
       evict = function() return "all of them" end }]]
-    local c <close> = cluster.new { nodes = 1, app = own.path, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, app = own.path, flags = FLAGS }
     local failed = "the membership policy has failed, and nothing is changed: policy.lua:1: "
     c:join("n2", "n1")
     cluster.eventually("the policy is ended", function()

@@ -1,9 +1,6 @@
 -- When things go wrong, as rehearsed: what the tools say is typed, and nothing else.
 local cluster = require "support.cluster"
-
-local function run(...)
-  return cluster.execute(cluster.program, { ... })
-end
+local run = cluster.moonclave
 
 -- The commands of a numbered list, without what stands in brackets behind them.
 local function steps_of(text)
@@ -38,14 +35,13 @@ local function has(c, name, from, to)
 end
 
 local function voters(c, name)
-  local _, text = run("members", "--addr", "127.0.0.1:" .. c.nodes[name].port)
+  local _, text = run("members", "--addr", c:address(name))
   return select(2, text:gsub(" voter ", ""))
 end
 
 describe("a follower whose data was damaged while it was down", function()
   cluster.it("does not start and says why; the doctor's steps bring it back", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     put(c, "n1", 1, 20)
     local leader = c:leader()
     local name = leader == "n2" and "n3" or "n2"
@@ -82,8 +78,7 @@ end)
 describe("a majority that is lost for good", function()
   cluster.it("is replaced around the survivor; everything that it had is there; the lost ones cannot come back",
       function()
-    local c <close> = cluster.new { flags = { "--trailing-entries=0" } }
-    c:start()
+    local c <close> = cluster.started { flags = { "--trailing-entries=0" } }
     put(c, "n1", 1, 30)
     cluster.eventually("n1 has all of it", function()
       local status = c:status("n1")

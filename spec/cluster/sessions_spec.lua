@@ -173,8 +173,7 @@ describe("an Idempotency-Key", function()
         end,
       } }
     ]])
-    local c <close> = cluster.new { app = folder, flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { app = folder, flags = FLAGS }
     for _ = 1, 4 do
       local answer = until_done(c, {}, "POST", "/both", "", { ["idempotency-key"] = "k" })
       assert.are.same({ 200, "[1,1]" }, { answer.status, answer.body })

@@ -95,8 +95,7 @@ end
 
 describe("snapshots of real nodes", function()
   cluster.it("keep log and files short under load, and restarts quick", function()
-    local c <close> = cluster.new { flags = flags("--snapshot-log-bytes=65536", "--trailing-entries=100") }
-    c:start()
+    local c <close> = cluster.started { flags = flags("--snapshot-log-bytes=65536", "--trailing-entries=100") }
     local function key(n) return "k" .. n % 40 end
     write(c, { count = 4000, size = 1000, key = key }) -- more than four megabytes of log
     local last = agree(c)
@@ -133,9 +132,8 @@ describe("snapshots of real nodes", function()
   end)
 
   cluster.it("bring back a follower that was away for longer than the log is kept, while writes go on", function()
-    local c <close> = cluster.new { flags = flags("--snapshot-log-bytes=30000", "--trailing-entries=50",
+    local c <close> = cluster.started { flags = flags("--snapshot-log-bytes=30000", "--trailing-entries=50",
       "--snapshot-chunk-bytes=4096", "--snapshot-window=2") }
-    c:start()
     write(c, { count = 100, key = function(n) return "a" .. n end })
     agree(c)
     local leader = c:leader()
@@ -183,13 +181,12 @@ describe("snapshots of real nodes", function()
   end)
 
   cluster.it("are taken when asked for, by the node that is asked", function()
-    local c <close> = cluster.new { flags = FAST }
-    c:start()
+    local c <close> = cluster.started { flags = FAST }
     write(c, { count = 60, key = function(n) return "k" .. n end })
     local last = agree(c)
     local leader = c:leader()
     local follower = other_than(leader)
-    local address = "127.0.0.1:" .. c.nodes[follower].port
+    local address = c:address(follower)
     local code, text = cluster.execute(cluster.program, { "snapshot", "--addr", address })
     assert.are.equal(0, code, text)
     local index, size = text:match "^snapshot at index (%d+), (%d+) bytes\n$"
@@ -229,8 +226,7 @@ describe("snapshots of real nodes", function()
         return 200, taken
       end } }
     ]])
-    local c <close> = cluster.new { nodes = 1, app = app, flags = FAST }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, app = app, flags = FAST }
     cluster.remove(app)
     local added = c:http("n1", "POST", "/v1/command/add", '{"name":"apples","by":3}')
     assert.are.equal(200, added.status)
@@ -245,9 +241,8 @@ describe("snapshots of real nodes", function()
 
   cluster.it("lose nothing that was acknowledged when nodes are killed in the middle of them, again and again",
       function()
-    local c <close> = cluster.new { flags = flags("--snapshot-log-bytes=2000", "--trailing-entries=5",
+    local c <close> = cluster.started { flags = flags("--snapshot-log-bytes=2000", "--trailing-entries=5",
       "--snapshot-chunk-bytes=512", "--snapshot-window=2") }
-    c:start()
     local over = false
     local all = write(c, {
       clients = 8, -- a key in doubt is not written again: its last acknowledged value stays, or the one in doubt

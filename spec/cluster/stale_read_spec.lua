@@ -3,8 +3,7 @@ local cluster = require "support.cluster"
 
 describe("a read waiting in a stopped leader's socket", function()
   cluster.it("gets the newer value or an error when the process goes on", function()
-    local c <close> = cluster.new { flags = { "--election-timeout-ms=300", "--heartbeat-ms=50" } }
-    c:start()
+    local c <close> = cluster.started { flags = { "--election-timeout-ms=300", "--heartbeat-ms=50" } }
     local old = c:leader()
     assert.are.equal(200, assert(c:http(old, "PUT", "/kv/x", "old")).status)
 
@@ -47,9 +46,8 @@ end)
 
 describe("a write waiting in a stopped leader's socket", function()
   cluster.it("is done, or said not to be done, or unknown: and what it says is true", function()
-    local c <close> = cluster.new { flags = { "--election-timeout-ms=300", "--heartbeat-ms=50",
+    local c <close> = cluster.started { flags = { "--election-timeout-ms=300", "--heartbeat-ms=50",
       "--request-timeout-ms=3000" } }
-    c:start()
     local old = c:leader()
     assert.are.equal(200, assert(c:http(old, "PUT", "/kv/x", "first")).status)
     local warm = c:client(old)

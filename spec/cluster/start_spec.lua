@@ -73,8 +73,7 @@ describe("a blank cluster", function()
   end)
 
   cluster.it("of one node needs nobody", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
   end)
 end)
@@ -82,8 +81,7 @@ end)
 describe("the app", function()
   cluster.it("is the one in the log: a node started later with another is warned and runs the replicated one",
       function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
     c:kill("n1")
     local other = c.folder .. "/other.lua"
@@ -95,8 +93,7 @@ describe("the app", function()
   end)
 
   cluster.it("serves its commands and queries without an API of its own", function()
-    local c <close> = cluster.new { app = require "luv".cwd() .. "/examples/counter.lua" }
-    c:start()
+    local c <close> = cluster.started { app = require "luv".cwd() .. "/examples/counter.lua" }
     for i = 1, 6 do
       local answer = assert(c:http("n" .. (i % 3 + 1), "POST", "/v1/command/add", '{"name":"apples","by":2}'))
       assert.are.same({ 200, tostring(2 * i) }, { answer.status, answer.body })

@@ -12,8 +12,7 @@ end
 
 describe("a cluster whose state has reached its limit", function()
   cluster.it("says so over HTTP, RPC and in health, deletes, and grows again with a higher limit", function()
-    local c <close> = cluster.new { nodes = 1, flags = { "--state-bytes-max=100KiB" } }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, flags = { "--state-bytes-max=100KiB" } }
     assert.equal(200, put(c, "a", 50000).status)
     assert.equal(200, put(c, "b", 40000).status)
     local full = put(c, "c", 20000)
@@ -43,8 +42,7 @@ end)
 
 describe("a cluster that is given no limit", function()
   cluster.it("has one by the node's memory", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     local status = c:http("n1", "GET", "/v1/status").body
     assert.is_true(tonumber(status:match '"state_bytes_max":(%d+)') > 1 << 20, status)
   end)

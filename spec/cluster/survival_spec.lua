@@ -22,22 +22,13 @@ local function read_all(c, names, from, to)
   end
 end
 
-local function others(c, except)
-  local names = {}
-  for _, name in ipairs(c.names) do
-    if name ~= except then names[#names + 1] = name end
-  end
-  return names
-end
-
 describe("a cluster of three real processes", function()
   cluster.it("keeps every acknowledged write when its leader is killed, and the killed one catches up", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     local leader = c:leader()
     write_all(c, c.names, 1, 30)
     c:kill(leader)
-    local survivors = others(c, leader)
+    local survivors = c:others(leader)
     local new = c:leader(leader)
     assert.are_not.equal(leader, new)
     read_all(c, survivors, 1, 30)
@@ -55,13 +46,12 @@ describe("a cluster of three real processes", function()
   end)
 
   cluster.it("goes on without a killed follower, which catches up from the log", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     local leader = c:leader()
-    local follower = others(c, leader)[1]
+    local follower = c:others(leader)[1]
     write_all(c, c.names, 1, 10)
     c:kill(follower)
-    write_all(c, others(c, follower), 11, 60)
+    write_all(c, c:others(follower), 11, 60)
     c:start(follower)
     for i = 1, 60 do
       local answer = c:http(follower, "GET", "/kv/key-" .. i)
@@ -70,8 +60,7 @@ describe("a cluster of three real processes", function()
   end)
 
   cluster.it("keeps every acknowledged write when all three are killed at once", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     write_all(c, c.names, 1, 40)
     c:kill("n1", "n2", "n3")
     c:start()
@@ -83,11 +72,10 @@ describe("a cluster of three real processes", function()
   end)
 
   cluster.it("answers 503 or 504 without a majority, never 200, and goes on when one is back", function()
-    local c <close> = cluster.new { flags = { "--request-timeout-ms=1500" } }
-    c:start()
+    local c <close> = cluster.started { flags = { "--request-timeout-ms=1500" } }
     write_all(c, c.names, 1, 3)
     local leader = c:leader()
-    local rest = others(c, leader)
+    local rest = c:others(leader)
     c:kill(rest[1], rest[2])
     for i = 1, 3 do
       local answer = assert(c:http(leader, "PUT", "/kv/lonely-" .. i, "x"))
@@ -104,8 +92,7 @@ describe("a cluster of three real processes", function()
   end)
 
   cluster.it("serves alone as a single node, across a kill", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     write_all(c, c.names, 1, 20)
     c:kill("n1")
     c:start()
@@ -113,8 +100,7 @@ describe("a cluster of three real processes", function()
   end)
 
   cluster.it("ends by itself on SIGTERM, with what it acknowledged kept", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     write_all(c, c.names, 1, 9)
     c:stop(table.unpack(c.names))
     c:start()

@@ -3,8 +3,7 @@ local cluster = require "support.cluster"
 
 describe("a node whose data folder was wiped", function()
   cluster.it("is refused under its old id, says so, and the rest go on", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
     c:kill("n3")
     cluster.remove(c.nodes.n3.data)

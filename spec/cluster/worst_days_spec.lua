@@ -13,7 +13,7 @@ local function number(status, key) return status and tonumber(status:match('"' .
 -- What a node tells of itself, by type.
 local function events(c, name, types)
   local code, text = cluster.execute(cluster.program, { "events", "--once", "--json", "--type", types,
-    "--addr", "127.0.0.1:" .. c.nodes[name].port })
+    "--addr", c:address(name) })
   assert.equal(0, code, text)
   local list = {}
   for line in text:gmatch "[^\n]+" do list[#list + 1] = base.unpack(assert(http.json_to_value(line))) end
@@ -21,7 +21,7 @@ local function events(c, name, types)
 end
 
 local function health(c, name)
-  return cluster.execute(cluster.program, { "health", "--addr", "127.0.0.1:" .. c.nodes[name].port })
+  return cluster.execute(cluster.program, { "health", "--addr", c:address(name) })
 end
 
 local function started()
@@ -114,8 +114,7 @@ describe("on a worst day", function()
   end)
 
   cluster.it("full disks everywhere are told at once, with 507", function()
-    local c <close> = cluster.new { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
-    c:start()
+    local c <close> = cluster.started { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
     local leader = c:leader()
     local function put(name)
       local answer = assert(c:http(name, "PUT", "/kv/a", "1"))

@@ -35,7 +35,7 @@ local function with_cluster(body)
     cluster.write_file(folder .. "/fsm.lua", APP)
     local c <close> = cluster.new { app = folder, flags = FLAGS }
     local addresses = {}
-    for i, name in ipairs(c.names) do addresses[i] = "127.0.0.1:" .. c.nodes[name].port end
+    for i, name in ipairs(c.names) do addresses[i] = c:address(name) end
     c:start()
     body(c, addresses, folder)
     cluster.remove(folder)
@@ -135,7 +135,7 @@ describe("a client of three nodes", function()
         return #client:nodes() == 3
       end)
       local leader = c:leader()
-      assert.are.same({ leader, "127.0.0.1:" .. c.nodes[leader].port }, { client:leader() })
+      assert.are.same({ leader, c:address(leader) }, { client:leader() })
       for _, name in ipairs(c.names) do assert.are.equal(name, assert(client:status { node = name }).id) end
       assert.are.equal("n2", assert(client:status { address = addresses[2] }).id)
 
@@ -279,10 +279,9 @@ print(done)
 
 describe("a stock lua5.4", function()
   cluster.it("runs examples/client.lua, coroutines on luv's loop, and is told when nobody is there", function()
-    local c <close> = cluster.new { flags = FLAGS }
-    c:start()
+    local c <close> = cluster.started { flags = FLAGS }
     local addresses = {}
-    for i, name in ipairs(c.names) do addresses[i] = "127.0.0.1:" .. c.nodes[name].port end
+    for i, name in ipairs(c.names) do addresses[i] = c:address(name) end
     local leader = c:leader()
     local program, arguments = lua { "examples/client.lua", table.unpack(addresses) }
     local code, text = cluster.execute(program, arguments)

@@ -1,4 +1,5 @@
 -- The judge is judged: known histories, and small random ones against trying every order.
+local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
 
 -- "w1 a 0 2" is a write of "1" by client a from time 0 to 2; "r1", "r-" reads of "1" and of nothing; "c1>2", "c1>2!" a
@@ -147,14 +148,6 @@ but this was still to see it, and nothing else could make it again:
   end)
 end)
 
--- A small generator of its own: the same numbers everywhere.
-local function numbers(seed)
-  return function(n)
-    seed = (seed * 6364136223846793005 + 1442695040888963407)
-    return (seed >> 33) % n + 1
-  end
-end
-
 -- Every order of the operations and every choice of the unknown ones: slow, and plainly right.
 local function brute_force(list)
   local used = {}
@@ -201,7 +194,7 @@ describe("the search", function()
   it("agrees with trying every order, on thousands of small histories", function()
     local counts = { [true] = 0, [false] = 0 }
     for seed = 1, 6000 do
-      local random = numbers(seed)
+      local random = generator(seed)
       local list = {}
       for i = 1, 2 + random(4) do
         local from = random(12)
@@ -223,7 +216,7 @@ describe("the search", function()
 
   -- Clients of a store that is right: each operation takes effect at one moment between its ends.
   local function run_of_a_store(seed, clients, operations, unknown_percent)
-    local random, list, value, time = numbers(seed), {}, nil, 0
+    local random, list, value, time = generator(seed), {}, nil, 0
     local busy = {}
     while #list < operations do
       time = time + 1

@@ -1,6 +1,7 @@
 -- The judge of any service by the user's model, judged itself: known histories, small random ones against trying every
 -- order, long ones of a service that is right and of one that lies once.
 local checker = require "moonclave.linearizable.model"
+local generator = require "support.generator"
 
 -- A register: commands set, queries get.
 local register = {
@@ -149,13 +150,6 @@ the model's state is 1, and from it does not follow:
   end)
 end)
 
-local function numbers(seed)
-  return function(n)
-    seed = seed * 6364136223846793005 + 1442695040888963407
-    return (seed >> 33) % n + 1
-  end
-end
-
 -- A counter with a limit: add answers the new sum or refuses, get shows it.
 local counter = {
   init = function() return 0 end,
@@ -203,7 +197,7 @@ describe("the search", function()
   it("agrees with trying every order, on thousands of small histories", function()
     local counts = { [true] = 0, [false] = 0 }
     for seed = 1, 10000 do
-      local random, list = numbers(seed), {}
+      local random, list = generator(seed), {}
       for i = 1, 2 + random(4) do
         local from = random(12)
         local query = random(3) == 1
@@ -234,7 +228,7 @@ describe("the search", function()
   }
 
   local function run_of_a_map(seed, clients, count, with_index)
-    local random, list, state, busy, index = numbers(seed), {}, {}, {}, 0
+    local random, list, state, busy, index = generator(seed), {}, {}, {}, 0
     local time = 0
     while #list < count do
       time = time + 1

@@ -33,8 +33,7 @@ end
 
 local function alone(flags, body)
   cluster.run(function()
-    local c <close> = cluster.new { nodes = 1, flags = flags }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, flags = flags }
     body(c, c.nodes.n1)
     assert.is_false(c.nodes.n1.process.exited or false, c:log "n1")
     assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/put", '{"key":"alive","value":"yes"}')).status)

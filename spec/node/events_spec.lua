@@ -78,8 +78,7 @@ end
 
 describe("a node's events", function()
   cluster.it("are given by number to RPC clients, who wait for the next, and are told what they have missed", function()
-    local c <close> = cluster.new { nodes = 1, flags = { "--events-max=16" } }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, flags = { "--events-max=16" } }
     local client = rpc(c, "n1")
     local all = client:events { after = 0 }
     assert.matches("^started configuration .*role.* leader.* ready$", types(all.events))
@@ -121,8 +120,7 @@ describe("a node's events", function()
   end)
 
   cluster.it("tell a client that the node has started anew", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     local client = rpc(c, "n1")
     local before = client:events { after = 0 }
     client.socket:close()
@@ -138,8 +136,7 @@ describe("a node's events", function()
   end)
 
   cluster.it("stream over HTTP, go on where a client was, and say what it has lost", function()
-    local c <close> = cluster.new { nodes = 1, flags = { "--events-max=16" } }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, flags = { "--events-max=16" } }
     local new, old = stream(c, "n1", "/v1/events?types=snapshot_taken"), stream(c, "n1", "/v1/events?after=0")
     cluster.eventually("heads", function() return new.head and old.head end)
     assert.matches("^HTTP/1.1 200 OK\r\n.*content%-type: text/event%-stream\r\n", new.head)
@@ -182,8 +179,7 @@ describe("a node's events", function()
   end)
 
   cluster.it("refuse what they do not understand, and many clients that leave cost nothing", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     for _, row in ipairs {
       { "?types=leader,nothing", 'there is no type of event \\"nothing\\"' }, { "?after=x", "takes ?types=A,B" },
       { "?what=1", "takes ?types=A,B" },
@@ -254,8 +250,7 @@ end)
 
 describe("--log-json", function()
   cluster.it("makes each line of the log an object, with role and term, and events with their data", function()
-    local c <close> = cluster.new { nodes = 1, flags = { "--log-json", "--log-level=debug" } }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, flags = { "--log-json", "--log-level=debug" } }
     snapshot(c, 1)
     local rooms, event = {}, nil
     for line in c:log "n1":gmatch "[^\n]+" do

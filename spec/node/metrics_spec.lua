@@ -129,8 +129,7 @@ end)
 
 describe("the metrics", function()
   cluster.it("are all in the README of src/node, and all that are there exist", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
     local section = cluster.read_file("src/node/README.md"):match "\n## Metrics\n(.-)\n## "
     local told = {}
@@ -150,8 +149,7 @@ describe("the metrics", function()
   end)
 
   cluster.it("of leaders and followers are sound, count what was done, and grow only", function()
-    local c <close> = cluster.new()
-    c:start()
+    local c <close> = cluster.started()
     local leader = c:leader()
     local follower = leader == "n1" and "n2" or "n1"
     local before = metrics(c, leader)

@@ -8,12 +8,7 @@ local function start(folder, ...)
 end
 
 local function in_folder(body)
-  cluster.run(function()
-    local folder = cluster.folder()
-    local ok, problem = xpcall(body, debug.traceback, folder)
-    cluster.remove(folder)
-    if not ok then error(problem, 0) end
-  end)
+  cluster.run(function() cluster.in_folder(body) end)
 end
 
 local function lines(text)
@@ -83,8 +78,7 @@ describe("start refuses", function()
   end)
 
   cluster.it("a data folder that another process uses, and one of another node", function()
-    local c <close> = cluster.new { nodes = 1, app = app }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, app = app }
     local data = c.nodes.n1.data
     local address = "127.0.0.1:" .. cluster.free_port()
     local code, text = start(c.folder, app, "--id=n1", "--addr=" .. address, "--data=" .. data)
@@ -99,8 +93,7 @@ describe("start refuses", function()
   end)
 
   cluster.it("a damaged log: it says which file, and does not serve", function()
-    local c <close> = cluster.new { nodes = 1, app = app }
-    c:start()
+    local c <close> = cluster.started { nodes = 1, app = app }
     for _ = 1, 20 do assert.are.equal(200, assert(c:http("n1", "POST", "/v1/command/add", '{"name":"x"}')).status) end
     c:kill("n1")
     local wal = c.nodes.n1.data .. "/moonclave.db-wal"

@@ -22,8 +22,7 @@ describe("a node told to stop", function()
   end)
 
   cluster.it("answers every request it took, definitely or not, and takes no more", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     local answered, bodies = 0, {}
     for i = 1, 20 do
       bodies[i] = function()
@@ -72,8 +71,7 @@ end)
 
 describe("a node whose port or folder is taken", function()
   cluster.it("says so in one line and ends with 1", function()
-    local c <close> = cluster.new { nodes = 1 }
-    c:start()
+    local c <close> = cluster.started { nodes = 1 }
     local other = "127.0.0.1:" .. cluster.free_port()
     local taken = "127.0.0.1:" .. c.nodes.n1.port
     local cases = {

@@ -90,6 +90,20 @@ function M.all(bodies)
   if problem then error(problem, 0) end
 end
 
+-- Runs `count` clients for as long as `body` runs. Each is called as client(number, going), and must return once
+-- going() is false.
+function M.with_clients(count, client, body)
+  local bodies, over = {}, false
+  local function going() return not over end
+  for i = 1, count do bodies[i] = function() client(i, going) end end
+  bodies[count + 1] = function()
+    local ok, problem = xpcall(body, debug.traceback)
+    over = true
+    if not ok then error(problem, 0) end
+  end
+  M.all(bodies)
+end
+
 -- Calls `condition` until it returns a true value, and returns that. After the limit raises an error with `what`.
 function M.eventually(what, condition, limit_ms)
   local deadline = uv.hrtime() + (limit_ms or LIMIT_MS) * 1000000
@@ -154,6 +168,14 @@ function M.remove(path)
   else
     uv.fs_unlink(path)
   end
+end
+
+-- Calls `body` with a new folder, and removes the folder afterwards, also after an error.
+function M.in_folder(body)
+  local folder = M.folder()
+  local ok, problem = xpcall(body, debug.traceback, folder)
+  M.remove(folder)
+  if not ok then error(problem, 0) end
 end
 
 function M.read_file(path)
@@ -234,6 +256,9 @@ function M.execute(path, arguments, options)
   if not options.log then os.remove(process.log) end
   return code, text
 end
+
+-- The same for `moonclave` with these arguments.
+function M.moonclave(...) return M.execute(M.program, { ... }) end
 
 -- ---- HTTP ----
 
@@ -334,6 +359,26 @@ function M.new(options)
        data = self.folder .. "/" .. name }
   end
   return self
+end
+
+-- A new cluster whose nodes are all ready. `options` as for `new`. Leaves no process running if a node fails to start.
+function M.started(options)
+  local self = M.new(options)
+  local ok, problem = xpcall(self.start, debug.traceback, self)
+  if ok then return self end
+  self:close()
+  error(problem, 0)
+end
+
+function cluster:address(name) return "127.0.0.1:" .. self.nodes[name].port end
+
+-- The names of all nodes but one.
+function cluster:others(except)
+  local names = {}
+  for _, name in ipairs(self.names) do
+    if name ~= except then names[#names + 1] = name end
+  end
+  return names
 end
 
 function cluster:peers()

@@ -4,6 +4,7 @@
 --   load:enough(40)                          -- returns once so many more operations were acknowledged
 --   load:finish()                            -- all have ended; raises unless what they saw is linearizable
 local cluster = require "support.cluster"
+local generator = require "support.generator"
 local linearizable = require "moonclave.linearizable"
 local uv = require "luv"
 
@@ -12,16 +13,8 @@ local M = {}
 local Load = {}
 Load.__index = Load
 
--- A separate seeded generator, so that the requests do not depend on other uses of random numbers.
-local function generator(seed)
-  local state = seed
-  return function(limit)
-    state = state * 6364136223846793005 + 1442695040888963407
-    return ((state >> 33) % limit) + 1
-  end
-end
-
-local function outcome_of(answer, why)
+-- What an HTTP answer, or the lack of one, says about an operation: "ok", "failed" or "unknown".
+function M.outcome_of(answer, why)
   if not answer then return why == "refused" and "failed" or "unknown" end
   if answer.status == 503 or answer.status == 429 then return "failed" end
   if answer.status == 504 or answer.status == 500 then return "unknown" end
@@ -42,20 +35,17 @@ local function one(load, random, name, count)
     local method, path = draw <= 7 and "PUT" or "POST", "/kv/" .. key .. (draw <= 7 and "" or "/append")
     answer, why = load.c:http(node, method, path, op.value, { limit_ms = 3000 })
   end
-  op.outcome = outcome_of(answer, why)
+  op.outcome = M.outcome_of(answer, why)
   if op.outcome == "ok" then
     op.returned = uv.hrtime()
     load.acknowledged = load.acknowledged + 1
-    load.longest_ms = math.max(load.longest_ms, (op.returned - load.last_ok) // 1000000)
-    load.last_ok = op.returned
   end
   if op.kind ~= "read" or op.outcome == "ok" then load.history[#load.history + 1] = op end
   if op.outcome ~= "ok" then cluster.sleep(20) end
 end
 
 function M.start(c, options)
-  local load = setmetatable({ c = c, history = {}, acknowledged = 0, over = false, running = options.clients,
-    longest_ms = 0, last_ok = uv.hrtime() }, Load)
+  local load = setmetatable({ c = c, history = {}, acknowledged = 0, over = false, running = options.clients }, Load)
   for i = 1, options.clients do
     cluster.spawn(function()
       local random, count = generator(options.seed * 1000 + i), 0
@@ -76,13 +66,6 @@ Load.__close = function(self) self.over = true end
 function Load:enough(count)
   local from = self.acknowledged
   cluster.eventually("clients are answered", function() return self.acknowledged >= from + count end)
-end
-
--- The longest time without an acknowledgement since the last call.
-function Load:longest_gap_ms()
-  local longest = math.max(self.longest_ms, (uv.hrtime() - self.last_ok) // 1000000)
-  self.longest_ms = 0
-  return longest
 end
 
 function Load:finish()
