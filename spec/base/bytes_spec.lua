@@ -1,6 +1,7 @@
 -- Buffers, blobs, hashes, random numbers, ids, log lines, and memory that runs out.
 local base = require "native.base"
 local hex = require "support.bytes".hex
+local shell = require "support.shell"
 
 describe("a buffer", function()
   it("holds what was appended, minus what was consumed", function()
@@ -187,10 +188,7 @@ describe("a log line", function()
   local function in_another_process(code)
     local command = string.format("LUA_CPATH=%s lua5.4 -e %s 2>&1; echo \"status $?\"", "'" .. package.cpath .. "'",
       "'local base = require \"native.base\" " .. code .. "'")
-    local pipe = assert(io.popen(command))
-    local text = pipe:read "a"
-    pipe:close()
-    return text
+    return shell.output(command)
   end
 
   it("goes to stderr with the time in UTC, the level and the room", function()

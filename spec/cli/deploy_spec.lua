@@ -1,22 +1,10 @@
 -- `moonclave deploy` as a person types it, against one real node: what it shows before anything is sent, what it
 -- refuses, JSON, and the prompt's deploy.
 local cluster = require "support.cluster"
-
-local function quoted(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
+local shell = require "support.shell"
 
 -- Exit code, standard output, standard error. Nobody is there to be asked.
-local function run(...)
-  local complaints, words = os.tmpname(), {}
-  for i, word in ipairs { ... } do words[i] = quoted(word) end
-  local pipe = assert(io.popen(("env -u LD_PRELOAD %s %s </dev/null 2>%s; echo \"exit $?\""):format(
-    quoted(cluster.program), table.concat(words, " "), complaints)))
-  local text = pipe:read "a"
-  pipe:close()
-  local complaint = cluster.read_file(complaints)
-  os.remove(complaints)
-  local printed, code = text:match "^(.*)exit (%d+)\n$"
-  return math.tointeger(tonumber(code)), printed, complaint
-end
+local function run(...) return shell.moonclave { ... } end
 
 local FSM = [[
 local fsm = { version = %s, commands = {}, queries = { get = function(s, q) return s.items[q.key] end } }

@@ -5,26 +5,17 @@ local completer = require "moonclave.repl.completer"
 local help = require "moonclave.repl.help"
 local printer = require "moonclave.printer"
 local reader = require "moonclave.repl.reader"
+local shell = require "support.shell"
 local uv = require "luv"
 local voters = require "moonclave.voters"
 
-local function quoted(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
-
 -- Runs the program; exit code, standard output, standard error. `input`: what comes by a pipe.
 local function run(arguments, input)
-  local complaints, given = os.tmpname(), os.tmpname()
-  cluster.write_file(given, input or "")
-  local words = {}
-  for i, word in ipairs(arguments) do words[i] = quoted(word) end
-  local pipe = assert(io.popen(("env -u LD_PRELOAD %s repl %s <%s 2>%s; echo \"exit $?\""):format(
-    quoted(cluster.program), table.concat(words, " "), given, complaints)))
-  local text = pipe:read "a"
-  pipe:close()
-  local complaint = cluster.read_file(complaints)
-  os.remove(complaints)
+  local given = os.tmpname()
+  shell.write(given, input or "")
+  local code, printed, complaint = shell.moonclave({ "repl", table.unpack(arguments) }, given)
   os.remove(given)
-  local printed, code = text:match "^(.*)exit (%d+)\n$"
-  return math.tointeger(tonumber(code)), printed, complaint
+  return code, printed, complaint
 end
 
 describe("an input", function()

@@ -1,19 +1,9 @@
 -- `moonclave sim` as a person meets it: its help, mistakes in the command line, what it prints when all is well.
+local shell = require "support.shell"
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
 
 -- Exit code, what it printed, what it complained of.
-local function run(arguments)
-  local complaints = os.tmpname()
-  local pipe = assert(io.popen(("'%s' %s 2>%s; echo \"exit $?\""):format(program, arguments, complaints)))
-  local text = pipe:read "a"
-  pipe:close()
-  local file = assert(io.open(complaints, "rb"))
-  local complaint = file:read "a"
-  file:close()
-  os.remove(complaints)
-  local printed, code = text:match "^(.*)exit (%d+)\n$"
-  return math.tointeger(code), printed, complaint
-end
+local function run(arguments) return shell.run_apart(("'%s' %s"):format(program, arguments)) end
 
 describe("moonclave sim", function()
   it("explains itself: every flag, and examples", function()

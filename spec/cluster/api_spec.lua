@@ -2,6 +2,7 @@
 -- node's own, and mistakes that nobody may pass over in silence.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
+local shell = require "support.shell"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
@@ -95,9 +96,7 @@ describe("an app's clients", function()
       assert.equal(200, http("POST", "/v1/command/keep", numbers).status)
       assert.equal("[1e+19,1e+21,9007199254740993]", http("GET", "/v1/query/kept").body)
       cluster.write_file(c.folder .. "/body", '{"value":"packed"}')
-      local pipe = assert(io.popen("gzip -nc " .. c.folder .. "/body"))
-      local packed = pipe:read "a"
-      pipe:close()
+      local packed = shell.output("gzip -nc " .. c.folder .. "/body")
       assert.equal(200, http("POST", "/v1/command/keep", packed, { ["content-encoding"] = "gzip" }).status)
       assert.equal('"packed"', http("GET", "/v1/query/kept").body)
       assert.equal(415, http("POST", "/v1/command/keep", packed, { ["content-encoding"] = "br" }).status)

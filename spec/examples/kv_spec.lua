@@ -1,5 +1,6 @@
 -- The key-value store as its clients see it.
 local app_of = require "examples.app_support"
+local shell = require "support.shell"
 
 describe("the kv example", function()
   local kv
@@ -193,15 +194,9 @@ describe("the kv example", function()
 
   it("can be followed by the second version of its README, which takes every item along", function()
     local fsm = require "moonclave.fsm"
-    local function read(path)
-      local file = assert(io.open(path))
-      local text = file:read "a"
-      file:close()
-      return text
-    end
-    local block = read "examples/kv/README.md":match "```lua\n(local fsm = .-)```"
+    local block = shell.read "examples/kv/README.md":match "```lua\n(local fsm = .-)```"
     local first, rest = block:match "^([^\n]*)\n%-%- %.%.%.\n(.*)$"
-    local source, changed = read "examples/kv/fsm.lua":gsub("local fsm = [^\n]*", (first:gsub("%%", "%%%%")))
+    local source, changed = shell.read "examples/kv/fsm.lua":gsub("local fsm = [^\n]*", (first:gsub("%%", "%%%%")))
     assert.equal(1, changed)
     source = source:gsub("return fsm%s*$", function() return rest .. "return fsm\n" end)
     kv:request("PUT /kv/a", "1")

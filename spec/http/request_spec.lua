@@ -1,5 +1,6 @@
 -- Requests out of bytes: however the bytes are cut, the same requests come out, or the same refusal.
 local http = require "native.http"
+local shell = require "support.shell"
 
 local LIMITS = { head_bytes_max = 4096, body_bytes_max = 1000 }
 
@@ -193,12 +194,8 @@ end)
 describe("a body packed with gzip", function()
   local function gzip(text)
     local path = os.tmpname()
-    local file = assert(io.open(path, "wb"))
-    file:write(text)
-    file:close()
-    local pipe = assert(io.popen("gzip -nc " .. path))
-    local packed = pipe:read "a"
-    pipe:close()
+    shell.write(path, text)
+    local packed = shell.output("gzip -nc " .. path)
     os.remove(path)
     return packed
   end

@@ -3,6 +3,7 @@
 local cluster = require "support.cluster"
 local lua = require("support.fake_nodes").lua
 local moonclave = require "moonclave"
+local shell = require "support.shell"
 local uv = require "luv"
 
 local FLAGS = { "--election-timeout-ms=600", "--heartbeat-ms=100" }
@@ -51,12 +52,6 @@ end
 
 local function seconds() return uv.hrtime() / 1e9 end
 
-local function lines_of(text)
-  local list = {}
-  for line in text:gmatch "[^\n]+" do list[#list + 1] = line end
-  return list
-end
-
 -- Adds one by one, a number a line, until the file it is given is there. Blocking, as plain scripts are.
 local INCREMENTS = [[
 local moonclave = require "moonclave"
@@ -78,10 +73,10 @@ describe("a counter while its leader is killed -9, twice, and a follower", funct
       local client <close> = connect(addresses, { timeout = 30 })
       local acknowledged, stopping = {}, false
       local function grows(what)
-        local before, printed = #acknowledged, #lines_of(cluster.read_file(script.log))
+        local before, printed = #acknowledged, #shell.lines(cluster.read_file(script.log))
         cluster.eventually(what, function()
           assert.is_falsy(script.exited, cluster.read_file(script.log))
-          return #acknowledged > before + 20 and #lines_of(cluster.read_file(script.log)) > printed + 5
+          return #acknowledged > before + 20 and #shell.lines(cluster.read_file(script.log)) > printed + 5
         end)
       end
       local bodies = {
@@ -114,7 +109,7 @@ describe("a counter while its leader is killed -9, twice, and a follower", funct
       cluster.all(bodies)
       assert.are.equal(0, cluster.wait(script), cluster.read_file(script.log))
       local total = assert(client:query "get")
-      for _, line in ipairs(lines_of(cluster.read_file(script.log))) do
+      for _, line in ipairs(shell.lines(cluster.read_file(script.log))) do
         acknowledged[#acknowledged + 1] = assert(math.tointeger(line), line)
       end
       table.sort(acknowledged)
@@ -289,7 +284,7 @@ describe("a stock lua5.4", function()
     local expected = { "^written at revision %d+$", "^refused: conflict, it is hello$", "^read: hello$",
       "^the leader is " .. leader .. "$" }
     for i, name in ipairs(c.names) do expected[4 + i] = "^" .. name .. " at 127.0.0.1:%d+: voter$" end
-    local lines = lines_of(text)
+    local lines = shell.lines(text)
     assert.are.equal(#expected, #lines, text)
     for i, pattern in ipairs(expected) do assert.is_truthy(lines[i]:match(pattern), lines[i]) end
     cluster.write_file(c.folder .. "/coroutines.lua", COROUTINES)

@@ -1,4 +1,5 @@
 local fsm = require "native.machine"
+local shell = require "support.shell"
 
 local function folder(files)
   local root = os.tmpname()
@@ -7,9 +8,7 @@ local function folder(files)
   for path, contents in pairs(files) do
     local parent = path:match "^(.*)/"
     if parent then assert(os.execute(("mkdir -p '%s/%s'"):format(root, parent))) end
-    local file = assert(io.open(root .. "/" .. path, "wb"))
-    file:write(contents)
-    file:close()
+    shell.write(root .. "/" .. path, contents)
   end
   return root, function() os.execute(("rm -rf '%s'"):format(root)) end
 end

@@ -5,6 +5,7 @@ local core = require "moonclave.simcore"
 local http = require "native.http"
 local page = require "moonclave.sim.page"
 local search = require "sim.search"
+local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 -- ---- reading ----
@@ -238,9 +239,7 @@ local function hostile_app()
   local from = assert(io.open "spec/sim/app/fsm.lua"):read "a"
   local text, changes = from:gsub("index = ctx%.index", ("index = ctx.index, note = %q"):format(hostile), 1)
   assert(changes == 1, "spec/sim/app/fsm.lua answers otherwise now")
-  local file = assert(io.open(folder .. "/fsm.lua", "wb"))
-  file:write(text)
-  file:close()
+  shell.write(folder .. "/fsm.lua", text)
   return folder
 end
 
@@ -315,9 +314,7 @@ describe("a page", function()
   it("is written where a trace ends in .html, and says where it cannot be", function()
     local path = os.tmpname()
     local traced = sim.run { seed = 6, trace = path .. ".html" }
-    local file = assert(io.open(path .. ".html", "rb"))
-    local text = file:read "a"
-    file:close()
+    local text = shell.read(path .. ".html")
     os.remove(path)
     os.remove(path .. ".html")
     assert.are.equal(result.trace_hash, traced.trace_hash)
@@ -370,12 +367,8 @@ describe("the record of a mutant", function()
         if not r.ok then print(r.violation.invariant, r.violation.step) break end
       end]]):format(path)
     local command = ("MOONCLAVE_MUTANT=double_vote LUA_CPATH='%s' lua5.4 -e '%s' 2>&1"):format(cpath, code)
-    local pipe = assert(io.popen(command))
-    local invariant, step = pipe:read("a"):match "^(%S+)%s+(%d+)"
-    pipe:close()
-    local file = assert(io.open(path .. ".html", "rb"))
-    local text = file:read "a"
-    file:close()
+    local invariant, step = shell.output(command):match "^(%S+)%s+(%d+)"
+    local text = shell.read(path .. ".html")
     os.remove(path)
     os.remove(path .. ".html")
     local events = read(decode(between(text, 'id="record">', "</script>")))

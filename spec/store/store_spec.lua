@@ -1,4 +1,6 @@
 -- What a store is for: what was persisted is there again, in one file, for one process, for one node.
+local hex = require("support.bytes").hex
+local shell = require "support.shell"
 local store = require "native.store"
 local support = require "store.support"
 
@@ -12,10 +14,7 @@ local function in_fresh_folder(body)
 end
 
 local function read_file(name)
-  local file = assert(io.open(name, "rb"))
-  local content = file:read("a")
-  file:close()
-  return content
+  return shell.read(name)
 end
 
 describe("a store on the real disk", function()
@@ -349,10 +348,6 @@ describe("a WAL that one great commit has stretched", function()
 end)
 
 describe("the bytes of the mark and of meta rows", function()
-  local function hex(bytes)
-    return (bytes:gsub(".", function(byte) return string.format("%02x", byte:byte()) end))
-  end
-
   it("are these for a mark that says nothing yet", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))

@@ -6,6 +6,7 @@
 --   screen:keys("Tab", "C-c")          by tmux's names
 --   screen:expect "a pattern"          waits until the screen has it; returns the screen
 local cluster = require "support.cluster"
+local shell = require "support.shell"
 local uv = require "luv"
 
 local M = {}
@@ -16,11 +17,9 @@ local opened = 0
 local screen = {}
 screen.__index = screen
 
-local function quoted(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
-
 function screen:tmux(...)
   local words = {}
-  for i, word in ipairs { ... } do words[i] = quoted(word) end
+  for i, word in ipairs { ... } do words[i] = shell.quote(word) end
   local pipe = assert(io.popen(("env -u LD_PRELOAD -u TMUX tmux -L %s -f %s %s 2>&1"):format(self.name,
     self.configuration, table.concat(words, " "))))
   local text = pipe:read "a"
@@ -37,7 +36,7 @@ function M.open(command, options)
   local words = { "env", "-u", "NO_COLOR", "TERM=screen-256color", "LC_ALL=C.UTF-8" }
   for name, value in pairs(options.environment or {}) do words[#words + 1] = name .. "=" .. value end
   for _, word in ipairs(command) do words[#words + 1] = word end
-  for i = 1, #words do words[i] = quoted(words[i]) end
+  for i = 1, #words do words[i] = shell.quote(words[i]) end
   -- The exit code comes in a file, since tmux may report it very late. The shell ignores Ctrl-C; the program gets it.
   local line = ("trap : INT; %s; echo $? >%s"):format(table.concat(words, " "), self.status)
   local text, ok = self:tmux("new-session", "-d", "-s", "main", "-x", tostring(options.columns or 80), "-y",

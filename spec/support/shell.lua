@@ -18,6 +18,30 @@ function M.must(format, ...)
   return text
 end
 
+function M.quote(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
+
+-- Runs a command. Returns its exit code, its standard output and its standard error.
+function M.run_apart(command)
+  local path = os.tmpname()
+  local code, printed = M.run("%s 2>%s", command, path)
+  local complaint = M.read(path)
+  os.remove(path)
+  return code, printed, complaint
+end
+
+-- The same for `moonclave` with a list of arguments. Its standard input is the file `input`, or empty.
+function M.moonclave(arguments, input)
+  local words = { M.quote(M.program) }
+  for i, word in ipairs(arguments) do words[i + 1] = M.quote(word) end
+  return M.run_apart(("env -u LD_PRELOAD %s <%s"):format(table.concat(words, " "), input or "/dev/null"))
+end
+
+-- Runs a command and returns its standard output only, whatever its exit code.
+function M.output(command)
+  local pipe <close> = assert(io.popen(command))
+  return pipe:read "a"
+end
+
 function M.has(tool) return (M.run("command -v '%s'", tool)) == 0 end
 
 function M.lines(text)
