@@ -2,15 +2,6 @@
 local formats = require "native.formats"
 local world = require "host.world"
 
-local function cluster(options)
-  options = options or {}
-  options.nodes = options.nodes or 3
-  local w = world.new(options)
-  w:bootstrap()
-  w:elect "n1"
-  return w
-end
-
 local function commands(w, count)
   for i = 1, count do w.n1:submit("c" .. i) end
   w:settle()
@@ -25,15 +16,6 @@ local function until_reading(node)
     node:flush()
   end
   error "the log is not read"
-end
-
--- One more entry in the log on a stopped node's disk.
-local function append(node, entry)
-  local entries = node.disk.entries
-  local last = formats.entry_decode(entries[#entries])
-  entry.index, entry.term, entry.time_ms = last.index + 1, last.term, entry.time_ms or last.time_ms
-  entry.chain = formats.entry_chain(entry, last.chain)
-  entries[#entries + 1] = formats.entry_encode(entry)
 end
 
 local function same_everywhere(w)
@@ -65,7 +47,7 @@ describe("the app", function()
   end)
 
   it("is proposed once: no later leader brings it again", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     commands(w, 1)
     w:elect "n2"
     w:advance(300)
@@ -78,13 +60,11 @@ describe("the app", function()
   end)
 
   it("counts as the first INIT brought it, where a second one was committed too", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     w.n1:crash()
     local init = formats.entry_decode(w.n1.disk.entries[2])
-    append(w.n1, { type = 2, payload = init.payload:gsub("BUNDLE", "SECOND") })
-    append(w.n1, { type = 4, payload = "after" })
+    w.n1:plant({ type = 2, payload = init.payload:gsub("BUNDLE", "SECOND") })
+    w.n1:plant({ type = 4, payload = "after" })
     w.n1:start()
     w:settle()
     assert.is_nil(w.n1.fatal)
@@ -104,8 +84,7 @@ describe("the app", function()
     assert.are.equal(12345, w.n1.machine.settings.command_steps_max)
     assert.are.equal(12345, w.n2.machine.settings.command_steps_max)
     assert.are.equal(4096, w.n2.machine.settings.entry_bytes_max)
-    w.n2:crash()
-    w.n2:start { settings = { command_steps_max = 77777 } }
+    w.n2:restart { settings = { command_steps_max = 77777 } }
     w:connect_all()
     w:advance(1500)
     assert.are.equal(12345, w.n2.machine.settings.command_steps_max)
@@ -156,7 +135,7 @@ end)
 
 describe("committed entries", function()
   it("give every node the same state and the same chain", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     for round = 1, 5 do
       commands(w, round)
       same_everywhere(w)
@@ -170,7 +149,7 @@ describe("committed entries", function()
   end)
 
   it("are chained with their results: another answer gives another chain, though the state is the same", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w.n3.on_apply = function(_, body)
       if body == "c3" then return "another answer" end
     end
@@ -185,12 +164,10 @@ describe("committed entries", function()
   end)
 
   it("see a clock that does not go back, whatever their stamps", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     w.n1:crash()
     for i, ms in ipairs { 5000, 3000, 6000 } do
-      append(w.n1, { type = 4, payload = "c" .. i, time_ms = w.wall + ms })
+      w.n1:plant({ type = 4, payload = "c" .. i, time_ms = w.wall + ms })
     end
     w.n1:start()
     w:settle()
@@ -200,9 +177,7 @@ describe("committed entries", function()
   end)
 
   it("are applied in slices of a turn", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start { apply_slice_us = 100 }
-    w:settle()
+    local w <close> = world.lone { apply_slice_us = 100 }
     w.n1.on_apply = function() w.now = w.now + 30 end
     local tickets = {}
     for i = 1, 10 do tickets[i] = w.n1:submit("c" .. i) end
@@ -220,12 +195,10 @@ describe("committed entries", function()
   end)
 
   it("come from the disk after a restart, and make the same state again", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     commands(w, 20)
     local before = { w.n2.host:applied() }
-    w.n2:crash()
-    w:lose("n1", "n2")
-    w:lose("n2", "n3")
+    w:kill "n2"
     w.n2:start()
     assert.are.equal(0, w.n2.host:applied())
     w:connect_all()
@@ -238,13 +211,10 @@ describe("committed entries", function()
   end)
 
   it("are asked of the disk again when it gave only some", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     commands(w, 30)
     local before = { w.n1.host:applied() }
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     until_reading(w.n1)
     local reads = 0
     while w.n1:read_log(3) do
@@ -259,12 +229,9 @@ describe("committed entries", function()
   end)
 
   it("that the disk does not have stop the node", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     commands(w, 5)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     local read = until_reading(w.n1)
     w.n1.host:log_read(read.token, {})
     assert.are.equal("corrupt", w.n1.fatal.code)
@@ -273,23 +240,17 @@ describe("committed entries", function()
   end)
 
   it("that the disk has otherwise stop the node", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     commands(w, 5)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     local read = until_reading(w.n1)
     w.n1.host:log_read(read.token, { w.n1.disk.entries[read.first + 1] })
     assert.are.equal("corrupt", w.n1.fatal.code)
   end)
 
   it("that cannot be read for a failing disk stop the node", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
-    w.n1:crash()
-    w.n1:start()
+    local w <close> = world.lone()
+    w.n1:restart()
     w.n1.host:log_read(until_reading(w.n1).token, {}, "io_error", "it clicks")
     assert.are.same({ code = "io_error", text = "it clicks" }, w.n1.fatal)
   end)
@@ -298,9 +259,7 @@ end)
 describe("a machine that gets no memory", function()
   -- What this node would answer the others may not: it ends, and nobody is told anything.
   local function ends(ask)
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     commands(w, 2)
     local index = w.n1.host:applied()
     local ticket = ask(w.n1)
@@ -330,13 +289,11 @@ end)
 describe("an entry that this program cannot apply", function()
   -- Starts a lone voter whose log holds, from `index` on, one entry of this type and payload.
   local function start_with(index, type, payload)
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     w.n1:crash()
     local entries = w.n1.disk.entries
     while #entries >= index do entries[#entries] = nil end
-    append(w.n1, { type = type, payload = payload })
+    w.n1:plant({ type = type, payload = payload })
     w.n1:start()
     w:settle()
     return w.n1.fatal or {}
@@ -402,11 +359,9 @@ end)
 
 describe("a node", function()
   it("is ready when it has applied what was committed as it learned of leader and app", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     commands(w, 10)
-    w.n2:crash()
-    w:lose("n1", "n2")
-    w:lose("n2", "n3")
+    w:kill "n2"
     w.n2:start { apply_slice_us = 1 }
     w.n2.on_apply = function() w.now = w.now + 10 end
     w:connect_all()
@@ -435,7 +390,7 @@ describe("a node", function()
   end)
 
   it("is not ready without a leader", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     commands(w, 1)
     assert.is_true(w.n1.host:ready())
     w:isolate "n1"

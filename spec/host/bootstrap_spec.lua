@@ -38,9 +38,7 @@ describe("a blank cluster", function()
   end)
 
   it("of one node needs nobody", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     assert.is_true(w.n1.host:is_leader())
     assert.is_true(w.n1.host:ready())
     local t = w.n1:submit "x"
@@ -71,8 +69,7 @@ describe("a blank cluster", function()
     assert.are.equal(0, w.n1.disk.cluster)
     assert.are.equal(0, w.n2.disk.cluster)
     assert.are.equal(1, w.n2:logged "n1 at 127.0.0.1:5001 and n2 at 127.0.0.1:5002 .* differ") -- once
-    w.n2:crash()
-    w.n2:start()
+    w.n2:restart()
     assert(w:connect("n1", "n2"))
     w:settle()
     assert.are_not.equal(0, w.n1.disk.cluster)
@@ -127,8 +124,7 @@ describe("a blank cluster", function()
     w.n1.says_hello_again = false
     w.n2.says_hello_again = false -- what n1 knows of n2 is that it was blank
     for _ = 1, 20 do
-      w.now = math.max(w.now, w.n1.timer)
-      w.n1.host:timer()
+      w.n1:fire_timer()
       w:settle()
     end
     assert.is_false(w.n1.host:is_leader())
@@ -209,8 +205,7 @@ describe("a list of peers", function()
   it("says to a node that is a member already where to look, until it has heard the others", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
-    w.n1:crash()
-    w.n1:start { peers = { "127.0.0.1:7777" } }
+    w.n1:restart { peers = { "127.0.0.1:7777" } }
     assert.is_nil(w.n1.fatal)
     local known = { id = "n2", address = w.peers[2] }
     assert.are.same({ known, { id = "", address = "127.0.0.1:7777" } }, w.n1.peers)
@@ -239,9 +234,7 @@ end)
 
 describe("a wiped node", function()
   local function wiped()
-    local w = world.new { nodes = 3 }
-    w:bootstrap()
-    w:elect "n1"
+    local w = world.elected { nodes = 3 }
     w.n3:crash()
     w.n3:wipe()
     w.n3:start()

@@ -175,8 +175,7 @@ describe("the replicated time", function()
     w.n1:start()
     while #w.n1.jobs > 0 or not w.n1.host:is_leader() do -- and no entry is read from the disk
       w.n1:work()
-      w.now = math.max(w.now, w.n1.timer)
-      w.n1.host:timer()
+      w.n1:fire_timer()
       w.n1:turn()
       w.n1:flush()
     end

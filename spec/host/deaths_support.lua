@@ -3,8 +3,7 @@ local M = {}
 
 -- The process ends, if it has not, and begins again on the same disk.
 function M.again(w, node, changes)
-  node:crash()
-  node:start(changes)
+  node:restart(changes)
   w:connect_all()
   w:advance(300)
 end

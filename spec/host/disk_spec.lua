@@ -1,17 +1,9 @@
 -- A full disk is a refusal, a failed one the end.
 local world = require "host.world"
 
-local function cluster()
-  local w = world.new { nodes = 3 }
-  w:bootstrap()
-  w:elect "n1"
-  w:advance(150)
-  return w
-end
-
 describe("a full disk", function()
   it("ends a leader's office; the others go on, and who waits is told at once that they may have it", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     local t = w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()
     w.n1:refuse()
@@ -36,7 +28,7 @@ describe("a full disk", function()
   end)
 
   it("is said once, however often the disk refuses", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()
     w.n1:refuse()
@@ -61,9 +53,7 @@ describe("a full disk", function()
   end)
 
   it("takes later writes with it, and what was reported before counts", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     local first = w.n1:submit("first", { timeout_ms = 60000 })
     w.n1.host:turn()
     local second = w.n1:submit("second", { timeout_ms = 60000 })
@@ -80,9 +70,7 @@ describe("a full disk", function()
   end)
 
   it("that leaves nobody to lead is told at once, once that has been so for an election timeout", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     local first = w.n1:submit "first"
     w.n1:turn()
     w.n1:refuse()
@@ -103,7 +91,7 @@ end)
 
 describe("a follower whose disk is full", function()
   it("passes on what its leader takes, and says what is wrong once it hears none", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     w.n2.held = true
     w.n1:submit "x"
     w:settle()
@@ -122,7 +110,7 @@ end)
 
 describe("a disk that fails", function()
   it("stops the node at once: nothing is called after that", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     w.n1:submit "x"
     w.n1:turn()
     w:take()
@@ -143,7 +131,7 @@ end)
 
 describe("many writes reported in one turn", function()
   it("are told to the core in one step", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     for i = 1, 8 do
       w.n1:submit("c" .. i)
       w.n1.host:turn()

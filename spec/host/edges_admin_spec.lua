@@ -4,7 +4,7 @@ local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"
 local world = require "host.world"
-local done = members.done
+local newcomer, done = members.newcomer, members.done
 local cluster = world.cluster
 
 local CONFIGURATION = 1 -- a type of entries
@@ -39,12 +39,6 @@ local function role(node, id)
 end
 
 local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+") end
-
--- A blank node that is started with --join, and knows nobody yet.
-local function newcomer(w, id)
-  local node = w:add(id, { address = address(id), join = { w.peers[1] } })
-  return node:start()
-end
 
 -- ... and that is a learner before long; `arguments` of its order beside.
 local function learner(w, id, arguments)
@@ -184,15 +178,10 @@ describe("an order", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
     while not w.n1.host:is_leader() do
-      w.now = math.max(w.now, w.n1.timer)
-      w.n1.host:timer()
-      w.n1:turn()
-      w.n1:flush()
-      w.n1:turn()
+      w.n1:fire_timer()
+      w.n1:persist()
       w:deliver_all()
-      w.n2:turn()
-      w.n2:flush()
-      w.n2:turn()
+      w.n2:persist()
       w:deliver_all(function(p) return p.to == "n1" end)
       w.n1:turn()
     end

@@ -8,9 +8,7 @@ local NEVER, lone, write = support.NEVER, support.lone, support.write
 local ASKED = base.pack { "backup", base.object {} }
 
 local function cluster()
-  local w = world.new { nodes = 3, settings = NEVER }
-  w:bootstrap()
-  w:elect "n1"
+  local w = world.elected { nodes = 3, settings = NEVER }
   write(w, 2)
   w:advance(150)
   return w

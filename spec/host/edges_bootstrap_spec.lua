@@ -1,6 +1,7 @@
 -- Edges of joining: whom a blank node asks to be let in, what it makes of the answers, and when it gives up. Most were
 -- a guard that nothing else missed (scripts/mutants).
 local base = require "native.base"
+local done = require("host.members_support").done
 local world = require "host.world"
 local cluster = world.cluster
 
@@ -67,8 +68,7 @@ describe("a list of --join", function()
 
   it("says to a node that is a member already where to look, and no more", function()
     local w <close> = cluster()
-    w.n2:crash()
-    w.n2:start { join = { "127.0.0.1:7777" } }
+    w.n2:restart { join = { "127.0.0.1:7777" } }
     assert.is_false(w.n2.host:hello().joining)
     assert.same({ w.peers[1], w.peers[3], "127.0.0.1:7777" }, addresses(w.n2))
     w:connect_all()
@@ -385,12 +385,7 @@ describe("a node that was let in, removed before it heard of either, and let in 
   it("does not take the removal in the log that it reads for its own", function()
     local w <close> = joiner()
     local function order(action, arguments)
-      local ticket = w.n1:admin(action, arguments)
-      for _ = 1, 100 do
-        if w.n1:told(ticket) then break end
-        w:advance(50)
-      end
-      local code, body = w.n1:told(ticket)
+      local code, body = done(w, w.n1, w.n1:admin(action, arguments))
       assert.equal("ok", code)
       return body.index
     end

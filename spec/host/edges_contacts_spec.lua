@@ -66,9 +66,7 @@ describe("a node that was let in and removed before it heard of either", functio
     for _ = 1, 20 do -- everything but the answer
       w:take(function(p) return p.kind == "forward_reply" and p.to == "n4" end)
       for _, node in ipairs(w.nodes) do
-        node:turn()
-        node:flush()
-        node:turn()
+        node:persist()
       end
       w:take(function(p) return p.kind == "forward_reply" and p.to == "n4" end)
       w:deliver_all()

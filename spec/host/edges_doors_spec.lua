@@ -182,9 +182,7 @@ describe("a node is ready", function()
   end)
 
   it("when it has applied what was committed as it first knew the leader and the app", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     for i = 1, 5 do w.n1:submit("c" .. i) end
     w:settle()
     w.n1:crash()
@@ -210,8 +208,7 @@ describe("a node is ready", function()
     w.n3.on_apply = function() w.now = w.now + 10 end
     w:isolate "n3"
     while w.n3.leader ~= "" do
-      w.now = math.max(w.now, w.n3.timer)
-      w.n3.host:timer()
+      w.n3:fire_timer()
       w.n3:turn()
     end
     assert.is_false(w.n3.host:ready())
@@ -219,8 +216,7 @@ describe("a node is ready", function()
     w:settle()
     w:heal "n3"
     repeat
-      w.now = math.max(w.now, w.n1.timer)
-      w.n1.host:timer()
+      w.n1:fire_timer()
       w.n1:turn()
       w:deliver_all()
       w.n2:turn()

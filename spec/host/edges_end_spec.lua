@@ -76,9 +76,7 @@ end)
 
 describe("a node that stops", function()
   it("has only the time it was given at first, however often it is told", function()
-    local w <close> = world.new { nodes = 3, settings = { stop_timeout_ms = 1000 } }
-    w:bootstrap()
-    w:elect "n1"
+    local w <close> = world.elected { nodes = 3, settings = { stop_timeout_ms = 1000 } }
     w:isolate "n1"
     w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()

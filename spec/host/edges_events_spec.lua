@@ -264,9 +264,7 @@ describe("events", function()
     for _, node in ipairs(w.nodes) do node.events = {} end
     w:advance(2000)
     for _, node in ipairs(w.nodes) do assert.same({}, node.events) end
-    w.n1:crash()
-    w:lose("n1", "n2")
-    w:lose("n1", "n3")
+    w:kill "n1"
     w:elect "n2"
     w:advance(150)
     assert.equal("n2", w.n3.leader)

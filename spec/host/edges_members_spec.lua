@@ -1,6 +1,7 @@
 -- Edges of who is who: whom the transport is told of, what a hello is worth, and when a node believes that it was
 -- removed. Most were a guard that nothing else missed (scripts/mutants).
 local base = require "native.base"
+local done = require("host.members_support").done
 local formats = require "native.formats"
 local wire = require "native.wire"
 local world = require "host.world"
@@ -9,14 +10,7 @@ local cluster = world.cluster
 local NOOP, CONFIGURATION = 0, 1 -- types of entries
 local VOTER, LEARNER = 0, 1
 
-local function order(w, action, arguments)
-  local ticket = w.n1:admin(action, arguments)
-  for _ = 1, 100 do
-    if w.n1:told(ticket) then return w.n1:told(ticket) end
-    w:advance(50)
-  end
-  error("no answer", 2)
-end
+local function order(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 local function server(node, role, more)
   local made = { id = node.id, incarnation = node.disk.incarnation, role = role, priority = 0, labels = {},

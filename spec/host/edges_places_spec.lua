@@ -23,8 +23,7 @@ end
 
 local function restarted(options)
   local w = world.cluster()
-  w.n1:crash()
-  w.n1:start(options)
+  w.n1:restart(options)
   return w
 end
 

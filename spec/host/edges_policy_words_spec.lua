@@ -4,7 +4,7 @@ local base = require "native.base"
 local members = require "host.members_support"
 local support = require "host.policy_support"
 local world = require "host.world"
-local newcomer, roles, done = members.newcomer, members.roles, members.done
+local newcomer, join, roles, done = members.newcomer, members.join, members.roles, members.done
 local elect_at_once, status = support.elect_at_once, support.status
 
 -- A policy whose words the spec changes as it goes: says.review; who joins is a learner. says.views: all it was shown.
@@ -31,15 +31,6 @@ local function cluster(options)
   w:elect "n1"
   w:advance(150)
   return w, says
-end
-
--- A node that joins by itself, and has caught up.
-local function join(w, id)
-  newcomer(w, id)
-  w:connect_all()
-  w:advance(100)
-  w:connect_all()
-  w:advance(1500)
 end
 
 -- The first view that comes from now on.

@@ -91,11 +91,7 @@ describe("a limit", function()
   end
 
   local function with(settings)
-    local w = world.new { nodes = 3, settings = settings }
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
-    return w
+    return world.cluster { nodes = 3, settings = settings }
   end
 
   it("of what waits, or is uncommitted, keeps out commands, and no operator", function()

@@ -93,13 +93,7 @@ end
 local function staged(w) return w.n1.host:status().snapshot.staged end
 
 -- An entry behind everything that is on the disk of n1, which is down.
-local function append(w, payload)
-  local entries = w.n1.disk.entries
-  local last = formats.entry_decode(entries[#entries])
-  local entry = { type = RESTORE, index = #entries + 1, term = last.term, time_ms = last.time_ms, payload = payload }
-  entry.chain = formats.entry_chain(entry, last.chain)
-  entries[#entries + 1] = formats.entry_encode(entry)
-end
+local function append(w, payload) w.n1:plant { type = RESTORE, payload = payload } end
 
 -- n1 alone, which finds these payloads in its log and applies them.
 local function finds(...)

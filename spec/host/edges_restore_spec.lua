@@ -59,8 +59,7 @@ describe("a node that starts from a snapshot", function()
     w.n1:admin "snapshot"
     w:settle()
     local size = w.n1.disk.snapshot.size
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     local offsets = {}
     for _ = 1, 20 do
       for _, job in ipairs(w.n1.jobs) do offsets[#offsets + 1] = job.offset end
@@ -180,10 +179,7 @@ end)
 
 describe("commands that a leader's snapshot covers", function()
   it("are unknown, or sent again where they are done once; those behind it wait for what is there", function()
-    local w <close> = world.new { nodes = 3, settings = NEVER }
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
+    local w <close> = world.cluster { nodes = 3, settings = NEVER }
     local opened = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()
     local session = base.unpack(w.n1.replies[opened].body).session

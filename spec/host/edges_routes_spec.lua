@@ -16,10 +16,6 @@ local function open(w, node)
   return require("native.base").unpack(w[node].replies[ticket].body).session
 end
 
-local function forwards(w, from)
-  return w:take(function(p) return p.kind == "forward" and p.from == from end)
-end
-
 describe("a sequence", function()
   it("that is none is refused at the door, and costs no entry", function()
     local w <close> = cluster()
@@ -59,7 +55,7 @@ describe("a command under a key", function()
     local w = cluster { idempotency_timeout_ms = idempotency_ms }
     local t = w.n2:submit("x", options or keyed "key")
     w.n2:turn()
-    return w, t, forwards(w, "n2")[1]
+    return w, t, w:take_forwards("n2")[1]
   end
 
   it("is sent again until half of the time that keys are kept is over, not at that moment", function()
@@ -137,7 +133,7 @@ describe("what a lost leader was asked", function()
     local w <close> = cluster()
     local t = w.n2:submit(sessions.body "open", { kind = "session", timeout_ms = 60000 })
     w.n2:turn()
-    assert.equal(1, #forwards(w, "n2"))
+    assert.equal(1, #w:take_forwards("n2"))
     w:lose("n1", "n2")
     assert(w:connect("n1", "n2"))
     w:settle()
@@ -166,7 +162,7 @@ describe("a leader that says it does not know in time", function()
     for k, v in pairs(options or {}) do o[k] = v end
     local t = w.n2:submit("x", o)
     w.n2:turn()
-    w.n2.host:forward_reply(w.n1:identity(), forwards(w, "n2")[1].ticket, "timeout", "")
+    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, "timeout", "")
     w.n2:turn()
     local answer = w.n2:answer(t)
     w:settle()
@@ -195,7 +191,7 @@ describe("a leader that has no room now", function()
     for _, full in ipairs { "overloaded", "disk_full" } do
       local w <close> = cluster()
       local function refuse(code)
-        w.n2.host:forward_reply(w.n1:identity(), forwards(w, "n2")[1].ticket, code, "")
+        w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, code, "")
         w.n2:turn()
       end
       local t = w.n2:submit("x", keyed "key")
@@ -318,10 +314,8 @@ describe("a leader that has no room for more", function()
     local perhaps = {}
     for i = 1, 3 do perhaps[i] = w.n2:submit(large, { session = s, sequence = i, timeout_ms = 60000 }) end
     w.n2:turn()
-    assert.equal(3, #forwards(w, "n2")) -- n1 may have done them: nobody knows
-    w.n1:crash()
-    w:lose("n1", "n2")
-    w:lose("n1", "n3")
+    assert.equal(3, #w:take_forwards("n2")) -- n1 may have done them: nobody knows
+    w:kill "n1"
     w:elect "n2" -- the first of them is all that it takes beside its own first entry
     local function done(i) return ("ok done %d %s"):format(i, large) end
     assert.same({ done(1) }, { w.n2:answer(perhaps[1]), w.n2:answer(perhaps[2]), w.n2:answer(perhaps[3]) })
@@ -380,9 +374,7 @@ describe("a round of queries", function()
   end)
 
   it("is over once it is answered: the last of thousands costs what the first did", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     local before = w.n1:counters().read_rounds
     for _ = 1, 3000 do -- were they kept, millions would be looked at: the runner of mutants counts that
       local q = w.n1:query "q"
@@ -394,9 +386,7 @@ describe("a round of queries", function()
 
   it("is not run on a machine that has failed in the same turn", function()
     for _, body in ipairs { "exhaust in a command", "exhaust in a query" } do
-      local w <close> = world.new { nodes = 1 }
-      w.n1:start()
-      w:settle()
+      local w <close> = world.lone()
       local asked = {}
       w.n1.on_query = function(q) asked[#asked + 1] = q end
       local command = body:match "command"

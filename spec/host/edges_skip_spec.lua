@@ -10,8 +10,7 @@ local SKIP = 7
 
 -- Another life of n1, alone, until it leads and nothing is left to do.
 local function again(w, changes)
-  w.n1:crash()
-  w.n1:start(changes)
+  w.n1:restart(changes)
   for _ = 1, 5 do
     if w.n1.fatal or w.n1.host:is_leader() then break end
     w:advance(3000)
@@ -21,9 +20,7 @@ end
 
 -- n1 alone leads, with commands that are done.
 local function lone(...)
-  local w = world.new { nodes = 1, settings = NEVER }
-  w:bootstrap()
-  w:elect "n1"
+  local w = world.elected { nodes = 1, settings = NEVER }
   for _, body in ipairs { ... } do w.n1:submit(body) end
   w:settle()
   return w
@@ -44,14 +41,7 @@ local function halts(w, body)
 end
 
 -- An entry behind everything that is on the disk of a node that is down.
-local function append(node, payload)
-  local entries = node.disk.entries
-  local last = formats.entry_decode(entries[#entries])
-  local entry = { type = SKIP, index = #entries + 1, term = last.term, time_ms = last.time_ms, payload = payload }
-  entry.chain = formats.entry_chain(entry, last.chain)
-  entries[#entries + 1] = formats.entry_encode(entry)
-  return entry.index
-end
+local function append(node, payload) return node:plant { type = SKIP, payload = payload } end
 
 local function bodies(node)
   local list = {}
@@ -124,9 +114,7 @@ end)
 describe("a SKIP that was on its way to the disk", function()
   -- n1 of three has halted before `index` and leads; the others have more memory.
   local function three()
-    local w = world.new { nodes = 3, settings = NEVER }
-    w:bootstrap()
-    w:elect "n1"
+    local w = world.elected { nodes = 3, settings = NEVER }
     w.n1:submit "c1"
     w:settle()
     w.n2.strong, w.n3.strong = true, true
@@ -135,9 +123,7 @@ describe("a SKIP that was on its way to the disk", function()
     local index = #w.n1.disk.entries
     for _ = 1, 2 do
       assert.equal("internal", w.n1.fatal.code)
-      w.n1:crash()
-      w:lose("n1", "n2")
-      w:lose("n1", "n3")
+      w:kill "n1"
       w.n1:start()
       w:connect_all()
       w:advance(3000)
@@ -246,15 +232,11 @@ describe("asking for a SKIP", function()
   it("of a leader that has not come there yet is refused", function()
     local w <close> = lone("c1", "c2")
     local index = halts(w)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     local ticket
     for _ = 1, 10 do -- what is to be applied is not read yet
-      w.now = math.max(w.now, w.n1.timer)
-      w.n1.host:timer()
-      w.n1:turn()
-      w.n1:flush()
-      w.n1:turn()
+      w.n1:fire_timer()
+      w.n1:persist()
       if w.n1.host:is_leader() and #w.n1.log_reads > 0 then break end
     end
     assert.equal(0, w.n1.host:status().halted_at)

@@ -42,8 +42,7 @@ describe("a snapshot being taken", function()
     assert.equal(0, #jobs(w.n1, "finish"))
     w:settle()
     assert.is_true(w.n1.disk.snapshot.size > 480000)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w:settle()
     assert.equal(60, #w.n1.machine.commands)
   end)
@@ -73,11 +72,8 @@ describe("a snapshot being taken", function()
     local w <close> = world.new { nodes = 1, settings = { snapshot_log_bytes = 1 } }
     w.n1:start()
     for _ = 1, 20 do
-      w.now = math.max(w.now, w.n1.timer)
-      w.n1.host:timer()
-      w.n1:turn()
-      w.n1:flush()
-      w.n1:turn()
+      w.n1:fire_timer()
+      w.n1:persist()
     end
     assert.equal(1, #jobs(w.n1, "begin"))
     assert.is_true(jobs(w.n1, "begin")[1].meta.index >= 2)
@@ -88,9 +84,7 @@ describe("a snapshot being taken", function()
     w.n1.held = true
     for i = 1, 10 do
       w.n1:submit("put " .. i .. ("x"):rep(60))
-      w.n1:turn()
-      w.n1:flush()
-      w.n1:turn()
+      w.n1:persist()
       if #jobs(w.n1, "begin") > 0 then break end
     end
     local refused = jobs(w.n1, "begin")[1]
@@ -178,8 +172,7 @@ describe("a snapshot being taken", function()
     w.n1:admin "snapshot"
     w:settle()
     local open = w.n1.host:status().sessions
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w:elect "n1"
     assert.same(open, w.n1.host:status().sessions)
     assert.equal(41, open.keys)
@@ -190,10 +183,7 @@ describe("a snapshot being taken", function()
   end)
 
   it("is not one's own to ask of others, and no command of the app's is taken for it", function()
-    local w <close> = world.new { nodes = 3, settings = NEVER }
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
+    local w <close> = world.cluster { nodes = 3, settings = NEVER }
     local asked = base.pack { "snapshot", base.object {} }
     local command = w.n2:submit(asked)
     w:settle()
@@ -220,8 +210,7 @@ describe("a snapshot being taken", function()
     w.n1:admin "snapshot"
     w:settle()
     write(w, 3)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w.n1.held = true
     local ticket = w.n1:admin "snapshot"
     w.n1:turn()

@@ -127,9 +127,7 @@ describe("entries on the disk only", function()
     for i = 1, 3 do w.n1:submit("c" .. i) end
     w:settle()
     w:advance(150)
-    w.n2:crash()
-    w:lose("n1", "n2")
-    w:lose("n2", "n3")
+    w:kill "n2"
     w.n2:start()
     local read_log = w.n2.read_log
     w.n2.read_log = function(self) return read_log(self, 1) end
@@ -144,8 +142,7 @@ describe("entries on the disk only", function()
     for i = 1, 5 do w.n1:submit("c" .. i) end
     w:settle()
     w.n2:crash()
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w.n2:start()
     w:heal "n3"
     w:connect_all()

@@ -129,9 +129,7 @@ describe("a leader that stops", function()
     w.n1:submit "exhausts"
     w.n1:turn()
     w:deliver_all()
-    w.n2:turn()
-    w.n2:flush()
-    w.n2:turn()
+    w.n2:persist()
     w.n1:flush()
     w:deliver_all(function(p) return p.from == "n2" end)
     w.n1.host:stop()
@@ -164,9 +162,7 @@ describe("a follower that stops", function()
     w.n1:submit "exhausts"
     w.n1:turn()
     w:deliver_all(function(p) return p.to == "n2" end)
-    w.n2:turn()
-    w.n2:flush()
-    w.n2:turn()
+    w.n2:persist()
     local status = w.n2.host:status()
     w.n2.host:receive(w.n1:identity(), wire.encode { type = "append", from = "n1", to = "n2", term = status.term,
       prev_index = status.last_index, prev_term = status.term, commit = status.last_index, round = 0, state_index = 0,

@@ -6,9 +6,7 @@ local world = require "host.world"
 
 describe("a setting that the cluster's first entry does not have", function()
   it("is the table's, as on every node, whatever this one was started with", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     local initial = w.n1.machine.settings
     w.n1:crash()
     local init = formats.entry_decode(w.n1.disk.entries[2])
@@ -29,9 +27,7 @@ end)
 describe("an app whose bundle says no name", function()
   it("is named after all its bytes", function()
     for _, bundle in ipairs { "\x81\xA5files\x80", "\x80", "\x81\xA4hash\xC3" } do
-      local w <close> = world.new { nodes = 1 }
-      w.n1:start { bundle = bundle }
-      w:settle()
+      local w <close> = world.lone { bundle = bundle }
       assert.equal(("%016x"):format(base.hash(bundle)), w.n1.host:status().app.hash)
     end
   end)
@@ -50,8 +46,7 @@ describe("revoked tokens", function()
     w:advance(150)
     w.n2:admin "snapshot"
     w:settle()
-    w.n2:crash()
-    w.n2:start()
+    w.n2:restart()
     w:settle()
     for name, revoked in pairs { ann = true, bob = true, eve = false, [""] = false } do
       for _, node in ipairs(w.nodes) do assert.equal(revoked, node.host:revoked(name)) end
@@ -74,16 +69,8 @@ local function change(w)
 end
 
 describe("across a change of membership", function()
-  local function cluster()
-    local w = world.new { nodes = 3 }
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
-    return w
-  end
-
   it("a node knows whose connection is broken", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     w.n2.host:peer_lost "n1" -- one of two, say: what n1 sends does arrive
     change(w)
     w.n2:submit "x"
@@ -95,7 +82,7 @@ describe("across a change of membership", function()
   end)
 
   it("it has said once that another runs an older Lua, and does not say it again", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     for _ = 1, 3 do
       local said = w.n1.host:hello()
       said.lua_release = "5.4.3"
@@ -106,7 +93,7 @@ describe("across a change of membership", function()
   end)
 
   it("its transport is told where a member is reached from now on", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     w.n3:crash()
     w:lose("n2", "n3")
     local told = w.n2.peers_told

@@ -1,19 +1,6 @@
 -- Requests at a follower go to the leader; a command is sent again only after a definite refusal.
 local world = require "host.world"
 
-local function cluster(options)
-  options = options or {}
-  options.nodes = 3
-  local w = world.new(options)
-  w:bootstrap()
-  w:elect "n1"
-  return w
-end
-
-local function forwards(w, from)
-  return w:take(function(p) return p.kind == "forward" and p.from == from end)
-end
-
 local function lead(w, id) -- and everybody hears of it
   w:elect(id)
   w:advance(150)
@@ -21,7 +8,7 @@ end
 
 describe("a follower", function()
   it("passes commands and queries on to the leader, and the answers back", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w.n2:submit("\x91\xA4open", { kind = "session" }) -- at index 3
     w:settle()
     local t = w.n2:submit("x", { session = 3, sequence = 4 })
@@ -39,22 +26,22 @@ describe("a follower", function()
   end)
 
   it("gives the leader what is left of the time", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w.n2:submit("x", { timeout_ms = 700 })
     w.n2:turn()
-    assert.are.equal(700, forwards(w, "n2")[1].request.timeout_ms)
+    assert.are.equal(700, w:take_forwards("n2")[1].request.timeout_ms)
   end)
 
   it("sends a command on when the leader certainly did not take it", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:submit "x"
     w.n2:turn()
-    local packet = forwards(w, "n2")[1]
+    local packet = w:take_forwards("n2")[1]
     lead(w, "n3")
     assert.are.equal("n3", w.n1.leader)
     w:deliver(packet) -- to n1, which leads no more: what was forwarded is never forwarded again
     w.n1:turn()
-    assert.are.equal(0, #forwards(w, "n1"))
+    assert.are.equal(0, #w:take_forwards("n1"))
     w:settle()
     assert.are.equal("ok done 1 x", w.n2:answer(t))
     assert.are.equal(1, #w.n3.machine.commands)
@@ -62,10 +49,10 @@ describe("a follower", function()
   end)
 
   it("does not ask the same leader again in the term in which it refused", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:submit("x", { timeout_ms = 60000 })
     w.n2:turn()
-    local packet = forwards(w, "n2")[1]
+    local packet = w:take_forwards("n2")[1]
     w.n2.host:forward_reply(w.n1:identity(), packet.ticket, "not_leader", "")
     w.n2:turn()
     w:settle()
@@ -76,7 +63,7 @@ describe("a follower", function()
   end)
 
   it("tries another leader when the one it asked is stopping", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w.n1.host:stop()
     local t = w.n2:submit("x", { timeout_ms = 60000 })
     w.n2:turn()
@@ -91,29 +78,29 @@ describe("a follower", function()
   end)
 
   it("tries again soon when the leader could not be reached", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:submit "x"
     w.n2:turn()
-    local packet = forwards(w, "n2")[1]
+    local packet = w:take_forwards("n2")[1]
     w.n2.host:forward_reply({ id = "n1" }, packet.ticket, "unavailable", "")
     w.n2:turn()
-    assert.are.equal(0, #forwards(w, "n2"))
+    assert.are.equal(0, #w:take_forwards("n2"))
     w:advance(150)
     assert.are.equal("ok done 1 x", w.n2:answer(t))
   end)
 
   it("takes an answer only to the newest attempt, from whom it asked", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:query "q"
     w.n2:turn()
-    local first = forwards(w, "n2")[1]
+    local first = w:take_forwards("n2")[1]
     w:advance(1001) -- silence: it is asked again
-    local second = forwards(w, "n2")[1]
+    local second = w:take_forwards("n2")[1]
     assert.is_nil(second) -- and answered already
     assert.is_truthy(w.n2:answer(t):match "^ok")
     local u = w.n2:query "r"
     w.n2:turn()
-    local packet = forwards(w, "n2")[1]
+    local packet = w:take_forwards("n2")[1]
     w.n2.host:forward_reply(w.n1:identity(), first.ticket, "ok", "stale")
     w.n2.host:forward_reply(w.n3:identity(), packet.ticket, "ok", "not asked")
     w.n2:turn()
@@ -125,7 +112,7 @@ end)
 
 describe("a command whose leader is lost", function()
   it("has an unknown outcome: it is never sent again, though there is a new leader", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:submit("x", { timeout_ms = 5000 })
     w.n2:turn()
     w:deliver_all(function(p) return p.kind == "forward" end)
@@ -142,7 +129,7 @@ describe("a command whose leader is lost", function()
   end)
 
   it("is answered when the answer comes in time over another connection", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:submit "x"
     w.n2:turn()
     w:deliver_all(function(p) return p.kind == "forward" end)
@@ -155,22 +142,20 @@ end)
 
 describe("a query whose leader is lost", function()
   it("is asked again, of the next leader", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:query("q", { timeout_ms = 20000 })
     w.n2:turn()
     w:take()
-    w.n1:crash()
-    w:lose("n1", "n2")
-    w:lose("n1", "n3")
+    w:kill "n1"
     lead(w, "n3")
     assert.are.equal("ok answer 0 q", w.n2:answer(t))
   end)
 
   it("is asked again when the leader is silent", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:query("q", { timeout_ms = 20000 })
     w.n2:turn()
-    forwards(w, "n2") -- lost
+    w:take_forwards("n2") -- lost
     w:advance(999)
     assert.is_nil(w.n2:answer(t))
     w:advance(2)
@@ -201,7 +186,7 @@ describe("without a leader", function()
   end)
 
   it("what a leader that was cut off gathered is not done, and what waited there is served by the next", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w:isolate "n1"
     w:advance(2500) -- it gives up its office
     assert.is_false(w.n1.host:is_leader())
@@ -216,7 +201,7 @@ end)
 
 describe("a leader", function()
   it("answers a forwarded request even where its own office ended meanwhile", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n2:submit("x", { timeout_ms = 60000 })
     w.n2:turn()
     w:deliver_all(function(p) return p.kind == "forward" end)
@@ -233,7 +218,7 @@ describe("a leader", function()
   end)
 
   it("ignores requests of a node that was wiped", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local identity = w.n2:identity()
     identity.incarnation = identity.incarnation + 1000
     w.n1.host:forwarded(identity, 1, { kind = "command", body = "x" })

@@ -44,8 +44,7 @@ describe("committed entries that a leader lacks", function()
   it("keep a server that was started with them from following", function()
     local w <close> = world.cluster()
     local last = w.n3.host:status().last_index
-    w.n3:crash()
-    w.n3:start { durable = { committed = last } }
+    w.n3:restart { durable = { committed = last } }
     assert(w:hello("n1", "n3", { leads_until = last }))
     assert(w:hello("n2", "n3")) -- a follower
     assert(w:hello("n1", "n3", { leads_until = last - 1, term = 0 })) -- a stale leader

@@ -9,6 +9,16 @@ function M.newcomer(w, id, options)
   return w:add(id, options):start()
 end
 
+-- A newcomer that has connected and has had the time to be admitted.
+function M.join(w, id, options)
+  local node = M.newcomer(w, id, options)
+  w:connect_all()
+  w:advance(100)
+  w:connect_all()
+  w:advance(1500)
+  return node
+end
+
 -- "n1 voter, n2 learner": as this node knows it.
 function M.roles(node)
   local list = {}

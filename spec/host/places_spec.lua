@@ -283,17 +283,14 @@ describe("a second process with the data of a member", function()
     w.n1.host:refused("n3", "conflict", text) -- leads
     w.n2.host:refused("n3", "conflict", text) -- follows
     assert.same({}, { w.n1.fatal, w.n2.fatal })
-    w.n2:crash()
-    w.n2:start()
+    w.n2:restart()
     w.n2.host:refused("n3", "conflict", text)
     assert.equal("conflict", w.n2.fatal.code)
     assert.truthy(w.n2.fatal.text:find(text, 1, true))
   end)
 
   it("looks for the first one where it was, and is told by that one: there may be nobody else", function()
-    local w <close> = world.new { nodes = 1 }
-    w:bootstrap()
-    w:elect "n1"
+    local w <close> = world.elected { nodes = 1 }
     local copy <close> = world.new { nodes = 1 }
     copy.n1.disk = w.n1.disk
     copy.n1:start { address = address(6001), seed = 5 }

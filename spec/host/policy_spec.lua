@@ -1,7 +1,7 @@
 -- The membership policy: what it is shown, what of its word is done, and what is refused whatever it says.
 local members = require "host.members_support"
 local world = require "host.world"
-local newcomer, roles, done = members.newcomer, members.roles, members.done
+local newcomer, join, roles, done = members.newcomer, members.join, members.roles, members.done
 
 local SETTINGS = { policy_interval_ms = 500, policy_voters_min = 2 }
 
@@ -34,15 +34,6 @@ local function said()
 end
 
 local function policy_status(node) return node.host:status().policy end
-
-local function join(w, id, options)
-  local node = newcomer(w, id, options)
-  w:connect_all()
-  w:advance(100)
-  w:connect_all()
-  w:advance(1500)
-  return node
-end
 
 describe("what a policy is shown", function()
   it("is every server as the leader sees it, and the settings of the default one", function()
@@ -180,8 +171,7 @@ describe("a server that joins", function()
     assert.are.equal("refused", node.fatal.code)
     assert.is_truthy(node.fatal.text:find("the cluster does not accept n4: the membership policy refuses n4: " ..
       "not on a Friday", 1, true), node.fatal.text)
-    node:crash()
-    node:start()
+    node:restart()
     w:connect_all()
     local code, body = done(w, w.n1, w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 }))
     assert.are.same({ "refused", "the membership policy refuses n4: not on a Friday" }, { code, body.message })
@@ -228,8 +218,7 @@ describe("a server that joins", function()
     local w <close> = cluster(policy)
     join(w, "n4")
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
-    w.n1:crash()
-    w.n1:start { settings = { policy_interval_ms = 0, election_timeout_ms = 1000, heartbeat_ms = 100 } }
+    w.n1:restart { settings = { policy_interval_ms = 0, election_timeout_ms = 1000, heartbeat_ms = 100 } }
     w:connect_all()
     w:advance(200)
     w:elect "n1"

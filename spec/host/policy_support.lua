@@ -6,8 +6,7 @@ local M = {}
 function M.elect_at_once(w, id, meanwhile)
   local node = w[id]
   for _ = 1, 50 do
-    w.now = math.max(w.now, node.timer)
-    node.host:timer()
+    node:fire_timer()
     for _ = 1, 3 do
       node:turn()
       if meanwhile then meanwhile() end
@@ -16,9 +15,7 @@ function M.elect_at_once(w, id, meanwhile)
       w:deliver_all(function(p) return p.to ~= id end)
       for _, other in ipairs(w.nodes) do
         if other ~= node then
-          other:turn()
-          other:flush()
-          other:turn()
+          other:persist()
         end
       end
       w:deliver_all(function(p) return p.to == id end)

@@ -11,18 +11,9 @@ local function single(options)
   return w
 end
 
-local function cluster(options)
-  options = options or {}
-  options.nodes = 3
-  local w = world.new(options)
-  w:bootstrap()
-  w:elect "n1"
-  return w
-end
-
 describe("commands of one turn", function()
   it("become one proposal, one write and one append for each follower", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w:advance(50)
     local before, tickets = w.n1:counters(), {}
     for i = 1, 64 do tickets[i] = w.n1:submit("c" .. i) end
@@ -82,7 +73,7 @@ end)
 
 describe("too much", function()
   it("uncommitted is refused: what fits is taken, the rest certainly not done", function()
-    local w <close> = cluster { settings = { uncommitted_bytes_max = 4096 } }
+    local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
     w:isolate "n2"
     w:isolate "n3"
     local tickets = {}
@@ -122,7 +113,7 @@ describe("too much", function()
   end)
 
   it("waiting is refused, by number", function()
-    local w <close> = cluster { settings = { waiting_max = 3 } }
+    local w <close> = world.elected { settings = { waiting_max = 3 } }
     w:isolate "n1"
     local tickets = {}
     for i = 1, 5 do tickets[i] = w.n1:submit "x" end
@@ -154,7 +145,7 @@ end)
 describe("a command in the log", function()
   it("that finds no majority in time has an unknown outcome, and is not answered again when it commits after all",
     function()
-      local w <close> = cluster()
+      local w <close> = world.elected()
       w:isolate "n1"
       local t = w.n1:submit("x", { timeout_ms = 300 })
       w:advance(299)
@@ -167,7 +158,7 @@ describe("a command in the log", function()
     end)
 
   it("has the default timeout when the client names none", function()
-    local w <close> = cluster { settings = { request_timeout_ms = 400 } }
+    local w <close> = world.elected { settings = { request_timeout_ms = 400 } }
     w:isolate "n1"
     local t, u = w.n1:submit "x", w.n1:submit("y", { timeout_ms = 100 })
     w:advance(150)
@@ -177,7 +168,7 @@ describe("a command in the log", function()
   end)
 
   it("is certainly not done once another leader's entry is applied at its index, and not a moment earlier", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local last = w.n1.host:status().last_index
     w:isolate "n1"
     local t = w.n1:submit("lost", { timeout_ms = 60000 })
@@ -195,7 +186,7 @@ describe("a command in the log", function()
   end)
 
   it("may be done though its leader lost its office, and then the client is told so", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n1:submit("kept", { timeout_ms = 60000 })
     w.n1:turn()
     local appends = w:take() -- on their way to n2 and n3
@@ -219,7 +210,7 @@ describe("a command in the log", function()
   end)
 
   it("is found by index and term: two that waited at one index get each their own answer", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w:isolate "n1"
     local old = w.n1:submit("old", { timeout_ms = 60000 })
     w:settle()
@@ -238,7 +229,7 @@ describe("a command in the log", function()
   end)
 
   it("that is cancelled is not answered, and takes effect all the same", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n1:submit "x"
     w.n1:turn()
     w.n1.host:cancel(t)
@@ -262,7 +253,7 @@ end)
 
 describe("the deadlines of many", function()
   it("come in their order, whatever the order of asking and answering", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w:isolate "n1"
     local due, asked = {}, {}
     for i = 1, 200 do
@@ -293,7 +284,7 @@ describe("memory", function()
   it("of every request is given back", function()
     local before = world.host.blobs()
     do
-      local w <close> = cluster()
+      local w <close> = world.elected()
       for _ = 1, 20 do
         for i = 1, 50 do w.n1:submit(("x"):rep(i * 37)) end
         w:settle()

@@ -1,18 +1,9 @@
 -- Queries: one round for all of a turn, and never an answer older than what was acknowledged before.
 local world = require "host.world"
 
-local function cluster(options)
-  options = options or {}
-  options.nodes = 3
-  local w = world.new(options)
-  w:bootstrap()
-  w:elect "n1"
-  return w
-end
-
 describe("queries of one turn", function()
   it("share one round", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local before, tickets = w.n1:counters(), {}
     for i = 1, 64 do tickets[i] = w.n1:query("q" .. i) end
     w:settle()
@@ -23,7 +14,7 @@ describe("queries of one turn", function()
   end)
 
   it("are not answered before a majority has confirmed the leader", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n1:query "q"
     w.n1:turn()
     assert.is_nil(w.n1:answer(t))
@@ -32,7 +23,7 @@ describe("queries of one turn", function()
   end)
 
   it("see every command that was acknowledged before", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     for i = 1, 5 do
       local t = w.n1:submit("c" .. i)
       w:settle()
@@ -44,9 +35,7 @@ describe("queries of one turn", function()
   end)
 
   it("wait until the state has applied what was committed when they were asked", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start { apply_slice_us = 100 }
-    w:settle()
+    local w <close> = world.lone { apply_slice_us = 100 }
     w.n1.on_apply = function() w.now = w.now + 30 end
     for i = 1, 10 do w.n1:submit("c" .. i) end
     w.n1.host:turn()
@@ -64,7 +53,7 @@ end)
 
 describe("a leader of old", function()
   it("does not answer a query from its state, however the query got there", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local old = w.n1:submit "old"
     w:settle()
     assert.is_truthy(w.n1:answer(old))
@@ -84,7 +73,7 @@ describe("a leader of old", function()
   end)
 
   it("says that no majority confirmed when the time is over", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     w:isolate "n1"
     local q = w.n1:query("q", { timeout_ms = 100 })
     w:advance(150)
@@ -94,7 +83,7 @@ end)
 
 describe("a stale query", function()
   it("is answered at once, anywhere, from the state as it is", function()
-    local w <close> = cluster()
+    local w <close> = world.elected()
     local t = w.n1:submit "x"
     w:settle()
     assert.is_truthy(w.n1:answer(t))
@@ -125,10 +114,8 @@ end)
 
 describe("many queries", function()
   it("are run in slices of a turn", function()
-    local w <close> = cluster()
-    w.n1:crash()
-    w:lose("n1", "n2")
-    w:lose("n1", "n3")
+    local w <close> = world.elected()
+    w:kill "n1"
     w.n1:start { apply_slice_us = 100 }
     w:connect_all()
     w:elect "n1"

@@ -7,9 +7,7 @@ local world = require "host.world"
 local NEVER, lone, write = support.NEVER, support.lone, support.write
 
 local function cluster(settings)
-  local w = world.new { nodes = 3, settings = settings or NEVER }
-  w:bootstrap()
-  w:elect "n1"
+  local w = world.elected { nodes = 3, settings = settings or NEVER }
   w:settle()
   return w
 end
@@ -73,11 +71,6 @@ local function all_agree(w)
         { status.applied_index, status.chain, status.state_hash, status.app.version })
     end
   end
-end
-
-local function down(w, node)
-  node:crash()
-  for _, other in ipairs(w.nodes) do if other ~= node then w:lose(node.id, other.id) end end
 end
 
 local function up(w, node)
@@ -262,7 +255,7 @@ describe("in the middle of a restore", function()
     write(w, 2)
     local id = begin(w, backup)
     send(w, backup, id, nil, 0, 150, 50)
-    down(w, w.n1)
+    w:kill "n1"
     w:elect "n2"
     w:settle()
     send(w, backup, id, w.n3, 100) -- what was perhaps lost is sent again, by way of a follower
@@ -290,7 +283,7 @@ describe("in the middle of a restore", function()
     local code, body = w.n2:told(ticket)
     assert.equal("unavailable", code)
     assert.matches("a backup is being restored", body.message)
-    down(w, w.n2)
+    w:kill "n2"
     up(w, w.n2)
     assert.equal(120, w.n2.host:status().snapshot.staged)
     send(w, backup, id, nil, 120)
@@ -303,7 +296,7 @@ describe("in the middle of a restore", function()
   it("one that is given a snapshot of before it finds it in the log", function()
     local w <close> = cluster { snapshot_log_bytes = 1 << 40, trailing_entries = 0, snapshot_chunk_bytes = 1 << 20 }
     write(w, 2)
-    down(w, w.n3)
+    w:kill "n3"
     write(w, 3)
     local backup = backup_of(w)
     write(w, 1)
@@ -328,16 +321,12 @@ describe("in the middle of a restore", function()
     w.n1.host:submit(1000, { kind = "admin", timeout_ms = 60000,
       body = base.pack { "restore", { "begin", 7, 1, formats.meta_encode(backup.meta) } } })
     w.n1.asked[1000] = true
-    w.n1:turn()
-    w.n1:flush()
-    w.n1:turn()
+    w.n1:persist()
     local id = base.unpack(w.n1.replies[1000].body).id
     for i, arguments in ipairs { { "chunk", id, 0, backup.bytes }, { "commit", id } } do
       w.n1.asked[1000 + i] = true
       w.n1.host:submit(1000 + i, { kind = "admin", timeout_ms = 60000, body = base.pack { "restore", arguments } })
-      w.n1:turn()
-      w.n1:flush()
-      w.n1:turn()
+      w.n1:persist()
       assert.equal("ok", w.n1.replies[1000 + i].code)
     end
     assert.is_nil(w.n1:told(ticket))
@@ -345,8 +334,7 @@ describe("in the middle of a restore", function()
     local code, body = w.n1:told(ticket)
     assert.equal("ok", code)
     assert.equal(w.n1.host:status().applied_index, body.index)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w:settle()
     assert.equal("put 1,put 2,put 3", bodies(w.n1))
   end)
@@ -383,8 +371,7 @@ describe("what is restored", function()
     local index, id = restore(w, backup)
     write(w, 1)
     backup_of(w)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w:elect "n1"
     w:settle()
     assert.equal("put 1,put 2,put 3,put 1", bodies(w.n1))
@@ -555,8 +542,7 @@ describe("a backup of a node", function()
     local again = ask(w.n1)
     w:settle()
     assert.same({ w.n1:told(first) }, { w.n1:told(again) })
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w:elect "n1"
     w:settle()
     local stale = ask(w.n1, true)

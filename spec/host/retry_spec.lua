@@ -13,13 +13,6 @@ local function lead(w, id) -- and everybody hears of it
   w:advance(150)
 end
 
-local function kill(w, id)
-  w[id]:crash()
-  for _, other in ipairs(w.nodes) do
-    if other.id ~= id then w:lose(id, other.id) end
-  end
-end
-
 local function open(w, node)
   local ticket = w[node]:submit(OPEN, { kind = "session" })
   w:settle()
@@ -30,10 +23,6 @@ end
 local function keyed(text, timeout_ms)
   local session, sequence = sessions.key(text)
   return { kind = "keyed", session = session, sequence = sequence, timeout_ms = timeout_ms }
-end
-
-local function forwards(w, from)
-  return w:take(function(p) return p.kind == "forward" and p.from == from end)
 end
 
 local function same_everywhere(w)
@@ -88,7 +77,7 @@ describe("a command in a session", function()
     local first = w.n1:submit("x", { session = s, sequence = 1 })
     w:settle()
     assert.are.equal("ok done 1 x", w.n1:answer(first))
-    kill(w, "n1")
+    w:kill "n1"
     lead(w, "n2")
     local again = w.n3:submit("x", { session = s, sequence = 1 })
     local other = w.n3:submit("y", { session = s, sequence = 2 })
@@ -107,7 +96,7 @@ describe("a command in a session", function()
     local before = { w.n2.host:applied() }
     local figures = w.n2.host:status().sessions
     assert.are.same({ 1, 1 }, { figures.open, figures.keys })
-    kill(w, "n2")
+    w:kill "n2"
     w.n2:start()
     w:connect_all()
     w:advance(1500)
@@ -227,13 +216,11 @@ local function done_but_not_told(w, options)
     w:deliver_all(function(p) return p.kind == "message" and p.from ~= "n2" end)
     w.n2:turn()
     w.n2:flush()
-    w.n3:turn()
-    w.n3:flush()
-    w.n3:turn()
+    w.n3:persist()
   end
   w.n1:turn()
   assert.is_nil(w.n2:answer(ticket))
-  kill(w, "n1")
+  w:kill "n1"
   return ticket
 end
 
@@ -262,9 +249,9 @@ describe("a command that was forwarded to a leader that was lost", function()
       local before = w.n2:counters().forwards
       local ticket = w.n2:submit("x", options)
       w.n2:turn()
-      assert.are.equal(1, #forwards(w, "n2")) -- and gone, without a word
+      assert.are.equal(1, #w:take_forwards("n2")) -- and gone, without a word
       w:advance(999)
-      assert.are.equal(0, #forwards(w, "n2"))
+      assert.are.equal(0, #w:take_forwards("n2"))
       assert.is_nil(w.n2:answer(ticket))
       w:advance(2)
       assert.are.equal("ok done 1 x", w.n2:answer(ticket))
@@ -289,8 +276,8 @@ describe("a command that was forwarded to a leader that was lost", function()
     local fresh = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 5000 })
     w.n2:turn()
     w:take()
-    kill(w, "n1")
-    kill(w, "n3")
+    w:kill "n1"
+    w:kill "n3"
     w:advance(2500)
     local parked = w.n2:submit("z", { session = 3, sequence = 3, timeout_ms = 5000 })
     w:advance(5100)
@@ -309,7 +296,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     -- the same, but the session is closed before the retry gets there
     local second = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 20000 })
     w.n2:turn()
-    forwards(w, "n2")
+    w:take_forwards("n2")
     w.n3:submit(CLOSE, { kind = "session", session = s })
     w:settle()
     w:advance(1100)
@@ -358,7 +345,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     assert.are.equal("ok done 1 y", w.n2:answer(ticket))
     local fresh = w.n2:submit("z", { session = s, sequence = 3, timeout_ms = 4000 })
     w.n2:turn()
-    w.n2.host:forward_reply(w.n1:identity(), forwards(w, "n2")[1].ticket, "overloaded", "")
+    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, "overloaded", "")
     w.n2:turn()
     assert.are.equal("overloaded", w.n2:answer(fresh)) -- nothing of it can have been done
   end)
@@ -367,7 +354,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     local w <close> = cluster()
     local ticket = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 4000 })
     w.n2:turn()
-    w.n2.host:forward_reply(w.n1:identity(), forwards(w, "n2")[1].ticket, "timeout", "")
+    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, "timeout", "")
     w.n2:turn()
     assert.is_nil(w.n2:answer(ticket))
     w:advance(150)
@@ -380,7 +367,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     local parked
     w.n2:turn()
     w:take()
-    kill(w, "n1")
+    w:kill "n1"
     w.n2:turn()
     parked = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 60000 })
     w.n2.host:stop()

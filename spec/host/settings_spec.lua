@@ -40,13 +40,7 @@ local function everywhere_alike(w)
 end
 
 -- Behind what is on the disk, as the leader of its last term wrote it.
-local function append(node, type, payload)
-  local entries = node.disk.entries
-  local last = formats.entry_decode(entries[#entries])
-  local entry = { type = type, payload = payload, index = last.index + 1, term = last.term, time_ms = last.time_ms }
-  entry.chain = formats.entry_chain(entry, last.chain)
-  entries[#entries + 1] = formats.entry_encode(entry)
-end
+local function append(node, type, payload) node:plant { type = type, payload = payload } end
 
 describe("the cluster's settings", function()
   it("change by an entry of these bytes, at the same index everywhere", function()
@@ -174,9 +168,7 @@ describe("the cluster's settings", function()
     assert(set(w, "n1", { command_steps_max = 1000000 }))
     w:advance(150)
     local before = { w.n2.host:applied() }
-    w.n2:crash()
-    w:lose("n1", "n2")
-    w:lose("n2", "n3")
+    w:kill "n2"
     w.n2:start()
     w:connect_all()
     w:advance(300)
@@ -200,9 +192,7 @@ describe("the cluster's settings", function()
   end)
 
   it("wait for the app they come with", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start { bundle = "" }
-    w:settle()
+    local w <close> = world.lone { bundle = "" }
     local code, text = set(w, "n1", { session_window = 5 })
     assert.equal("unavailable", code)
     assert.matches("no app yet", text)
@@ -210,9 +200,7 @@ describe("the cluster's settings", function()
   end)
 
   it("change where the app does not load, too", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start { bundle = "BROKEN" }
-    w:settle()
+    local w <close> = world.lone { bundle = "BROKEN" }
     assert.equal("ok", (set(w, "n1", { command_steps_max = 5000 })))
     assert.equal(5000, value(w.n1, "command_steps_max"))
   end)
@@ -233,9 +221,7 @@ describe("the cluster's settings", function()
   end)
 
   it("before the app came are of no effect, on every node", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start { bundle = "" }
-    w:settle()
+    local w <close> = world.lone { bundle = "" }
     w.n1:crash()
     append(w.n1, 6, "\x81\xAEsession_window\x05")
     w.n1:start { bundle = "" }
@@ -306,8 +292,7 @@ describe("a node's own setting", function()
     assert.equal(5000, value(w.n1, "request_timeout_ms"))
     assert.equal(last, w.n1.host:status().last_index)
     assert.equal(1, w.n2:logged "request_timeout_ms is 2s, was 5s, until this node is restarted")
-    w.n2:crash()
-    w.n2:start()
+    w.n2:restart()
     assert.same({ 5000, "default" },
       { value(w.n2, "request_timeout_ms"), w.n2.host:config().settings.request_timeout_ms.source })
   end)
@@ -359,8 +344,7 @@ describe("a node's own setting", function()
     support.write(w, 20)
     w.n1:admin "snapshot"
     w:settle()
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w.n1:turn() -- the first piece of the snapshot is asked for
     local ticket = w.n1:admin("config", { waiting_max = 4321 })
     w.n1:turn()
@@ -385,9 +369,7 @@ describe("a flag that the cluster does not go by", function()
     assert.equal("ok", (set(w, "n3", { command_steps_max = 5000 })))
     w:advance(150)
     assert.equal(base.null, w.n3.host:config().settings.command_steps_max.started_with)
-    w.n3:crash()
-    w:lose("n1", "n3")
-    w:lose("n2", "n3")
+    w:kill "n3"
     w.n3:start()
     w:connect_all()
     w:advance(1000)

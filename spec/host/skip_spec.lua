@@ -9,9 +9,7 @@ local again, die_twice = deaths.again, deaths.die_twice
 
 -- A cluster that n1 leads, with two commands done.
 local function cluster(nodes)
-  local w = world.new { nodes = nodes or 3 }
-  w:bootstrap()
-  w:elect "n1"
+  local w = world.elected { nodes = nodes or 3 }
   for i = 1, 2 do w.n1:submit("c" .. i) end
   w:settle()
   w:advance(150)
@@ -131,12 +129,10 @@ describe("an entry that a node dies of", function()
     w:settle()
     local index = poison(w)
     die_twice(w)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     for _ = 1, 20 do -- it leads, and what it is to apply next is not read yet
       if w.n1.host:is_leader() and w.n1.host:status().app.loaded and #w.n1.log_reads > 0 then break end
-      w.now = math.max(w.now, w.n1.timer)
-      w.n1.host:timer()
+      w.n1:fire_timer()
       w.n1:turn()
       w.n1:flush()
       w.n1:work()
@@ -222,9 +218,7 @@ describe("skipping it", function()
   end)
 
   it("is for commands: a node that dies of the app itself stays halted", function()
-    local w <close> = world.new { nodes = 1 }
-    w:bootstrap()
-    w:elect "n1"
+    local w <close> = world.elected { nodes = 1 }
     assert.are.equal(2, formats.entry_decode(w.n1.disk.entries[2]).type)
     again(w, w.n1, { deadly = 2, deaths = 2 })
     w:elect "n1"
@@ -257,14 +251,7 @@ describe("skipping it", function()
 end)
 
 -- A SKIP behind everything that is on a stopped node's disk.
-local function append_skip(node, index)
-  local entries = node.disk.entries
-  local last = formats.entry_decode(entries[#entries])
-  local skip = { type = 7, index = #entries + 1, term = last.term, time_ms = last.time_ms,
-    payload = base.pack { index = index } }
-  skip.chain = formats.entry_chain(skip, last.chain)
-  entries[#entries + 1] = formats.entry_encode(skip)
-end
+local function append_skip(node, index) node:plant { type = 7, payload = base.pack { index = index } } end
 
 describe("a node that has SKIP in its log", function()
   -- n1 alone, halted, skipped; its disk then has entry, SKIP and what follows.
@@ -301,8 +288,7 @@ describe("a node that has SKIP in its log", function()
     -- n3 has one more than the others, a SKIP of the entry before the last, and is away.
     w.n3:crash()
     append_skip(w.n3, index - 1)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w:connect("n1", "n2")
     w:elect "n2"
     w.n3:start()
@@ -325,9 +311,7 @@ describe("a node that has SKIP in its log", function()
   end)
 
   it("is behind a node that gets a snapshot which holds it", function()
-    local w <close> = world.new { nodes = 3, settings = { trailing_entries = 0 } }
-    w:bootstrap()
-    w:elect "n1"
+    local w <close> = world.elected { nodes = 3, settings = { trailing_entries = 0 } }
     for i = 1, 2 do w.n1:submit("c" .. i) end
     w:settle()
     w.n1.strong, w.n2.strong = true, true

@@ -11,9 +11,7 @@ local SMALL = { snapshot_log_bytes = 2000, trailing_entries = 2, snapshot_chunk_
 local function lone(settings) return support.lone(settings or SMALL) end
 
 local function three(settings)
-  local w = world.new { nodes = 3, settings = settings or SMALL }
-  w:bootstrap()
-  w:elect "n1"
+  local w = world.elected { nodes = 3, settings = settings or SMALL }
   w:settle()
   return w
 end
@@ -77,8 +75,7 @@ describe("a snapshot", function()
     write(w, 60)
     local applied, chain, told = w.n1.host:status().applied_index, w.n1.host:status().chain, bodies(w.n1)
     local before = w.n1.host:status().app
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     assert.is_true(w.n1.host:status().snapshot.restoring)
     assert.is_false(w.n1.host:ready())
     w:elect "n1"
@@ -120,8 +117,7 @@ describe("a snapshot", function()
     w:settle()
     local told = w.n1.replies[first].body
     write(w, 60)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w:elect "n1"
     local count = #w.n1.machine.commands
     local again = w.n1:submit("put once", { session = session, sequence = 1 })
@@ -135,16 +131,12 @@ describe("a snapshot", function()
   it("lets commands and queries wait while it is being restored, and answers them then", function()
     local w <close> = lone()
     write(w, 60)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w.n1.held = true
-    w.now = math.max(w.now, w.n1.timer)
-    w.n1.host:timer()
+    w.n1:fire_timer()
     local stale = w.n1:submit("get", { kind = "query", stale = true })
     local command = w.n1:submit "put late"
-    w.n1:turn()
-    w.n1:flush()
-    w.n1:turn()
+    w.n1:persist()
     assert.is_nil(w.n1.replies[stale])
     assert.is_nil(w.n1.replies[command])
     w.n1.held = false
@@ -162,8 +154,7 @@ describe("a snapshot", function()
     w:settle()
     assert.equal("ok", w.n1.replies[ticket].code)
     local app = w.n1.host:status().app
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w:elect "n1"
     w:settle()
     assert.same(app, w.n1.host:status().app)
@@ -226,9 +217,7 @@ describe("a snapshot by hand", function()
     local second
     w.n1.held = true
     w.n1:submit "between"
-    w.n1:turn()
-    w.n1:flush()
-    w.n1:turn()
+    w.n1:persist()
     second = ask(w.n1)
     w.n1:turn()
     w.n1.held = false
@@ -317,8 +306,7 @@ describe("a leader's snapshot", function()
     write(w, 5)
     w:advance(150)
     assert.equal(bodies(w.n1), bodies(w.n3))
-    w.n3:crash()
-    w.n3:start()
+    w.n3:restart()
     w:connect_all()
     for _ = 1, 20 do w:advance(100) end
     assert.equal(bodies(w.n1), bodies(w.n3))

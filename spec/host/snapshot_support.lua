@@ -8,9 +8,7 @@ M.NEVER = { snapshot_log_bytes = 1 << 40, trailing_entries = 0, snapshot_chunk_b
 
 -- One node that leads.
 function M.lone(settings)
-  local w = world.new { nodes = 1, settings = settings or M.NEVER }
-  w:bootstrap()
-  w:elect "n1"
+  local w = world.elected { nodes = 1, settings = settings or M.NEVER }
   w:settle()
   return w
 end
@@ -27,8 +25,7 @@ end
 function M.until_fatal(w)
   for _ = 1, 10 do
     if w.n1.fatal then break end
-    w.now = math.max(w.now, w.n1.timer)
-    w.n1.host:timer()
+    w.n1:fire_timer()
     w:settle()
   end
 end

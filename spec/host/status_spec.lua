@@ -13,9 +13,7 @@ describe("status", function()
   end)
 
   it("names roles, indexes, the app and the leader", function()
-    local w <close> = world.new { nodes = 3 }
-    w:bootstrap()
-    w:elect "n1"
+    local w <close> = world.elected { nodes = 3 }
     w.n1:submit "x"
     w:advance(150)
     local leader, follower = w.n1.host:status(), w.n2.host:status()
@@ -66,9 +64,7 @@ end)
 
 describe("a port", function()
   it("that raises, raises in the call it was in", function()
-    local w <close> = world.new { nodes = 1 }
-    w.n1:start()
-    w:settle()
+    local w <close> = world.lone()
     w.n1.on_query = function() error "here" end
     w.n1:query "q"
     assert.has_error(function() w.n1.host:turn() end)

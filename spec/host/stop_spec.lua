@@ -1,19 +1,9 @@
 -- Stopping: new requests are refused, waiting ones answered with what is known, the disk drained.
 local world = require "host.world"
 
-local function cluster(options)
-  options = options or {}
-  options.nodes = 3
-  local w = world.new(options)
-  w:bootstrap()
-  w:elect "n1"
-  w:advance(150)
-  return w
-end
-
 describe("stopping", function()
   it("answers what is under way, refuses what is new, and ends once", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     local t = w.n1:submit "x"
     w.n1:turn()
     w.n1.host:stop()
@@ -33,7 +23,7 @@ describe("stopping", function()
   end)
 
   it("waits for the disk, and only for so long", function()
-    local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
+    local w <close> = world.cluster { settings = { stop_timeout_ms = 1000 } }
     w.n2.held = true
     w.n1:submit "x"
     w.n1:turn()
@@ -59,7 +49,7 @@ describe("stopping", function()
   end)
 
   it("tells those whose command may be in the log that the outcome is unknown", function()
-    local w <close> = cluster { settings = { stop_timeout_ms = 2000 } }
+    local w <close> = world.cluster { settings = { stop_timeout_ms = 2000 } }
     w:isolate "n1"
     local t = w.n1:submit("x", { timeout_ms = 60000 })
     local q = w.n1:query("q", { timeout_ms = 60000 })
@@ -77,7 +67,7 @@ describe("stopping", function()
   end)
 
   it("tells a follower's clients the same of what the leader has", function()
-    local w <close> = cluster { settings = { stop_timeout_ms = 2000 } }
+    local w <close> = world.cluster { settings = { stop_timeout_ms = 2000 } }
     local t = w.n2:submit("x", { timeout_ms = 60000 })
     local q = w.n2:query("q", { timeout_ms = 60000 })
     w.n2:turn()
@@ -106,8 +96,7 @@ describe("stopping", function()
     w.n1.host:stop()
     w.n1:turn()
     assert.are.equal(1, w.n1.stopped)
-    w.n1:crash()
-    w.n1:start()
+    w.n1:restart()
     w.n2:start()
     w:connect_all()
     w.n1.host:stop()
@@ -120,7 +109,7 @@ describe("stopping", function()
   end)
 
   it("leaves a node that takes no part: it neither votes nor campaigns", function()
-    local w <close> = cluster()
+    local w <close> = world.cluster()
     w.n1.host:stop()
     w:settle()
     assert.are.equal(1, w.n1.stopped)
@@ -132,7 +121,7 @@ describe("stopping", function()
   it("gives every request's memory back", function()
     local before = world.host.blobs()
     do
-      local w <close> = cluster()
+      local w <close> = world.cluster()
       for i = 1, 10 do w.n1:submit("x" .. i) end
       w.n1.host:stop()
       w:settle()

@@ -274,10 +274,7 @@ end)
 
 describe("events", function()
   it("tell of roles, terms, leaders, members and readiness, in this order", function()
-    local w <close> = world.new { nodes = 3 }
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
+    local w <close> = world.cluster { nodes = 3 }
     assert.equal("configuration role role term role leader ready", names(w.n1.events))
     assert.same({ leader = "n1", role = "leader", term = 1 }, w.n1:told_of "leader" [1])
     assert.same({ index = 0, learners = {}, voters = { "n1", "n2", "n3" } }, w.n1:told_of "configuration" [1])

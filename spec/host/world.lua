@@ -61,6 +61,16 @@ function Node:wipe()
   self.page = { applying = 0, suspect = 0, count = 0 }
 end
 
+-- Puts an entry { type, payload, time_ms } at the end of the log on the disk, unknown to the host. Returns its index.
+function Node:plant(entry)
+  local entries = self.disk.entries
+  local last = formats.entry_decode(entries[#entries])
+  entry.index, entry.term, entry.time_ms = last.index + 1, last.term, entry.time_ms or last.time_ms
+  entry.chain = formats.entry_chain(entry, last.chain)
+  entries[#entries + 1] = formats.entry_encode(entry)
+  return entry.index
+end
+
 -- What the process before left in its page (node/deaths.c).
 local function count_deaths(page)
   if page.applying ~= 0 then
@@ -270,6 +280,11 @@ function Node:crash()
   end
 end
 
+function Node:restart(overrides)
+  self:crash()
+  return self:start(overrides)
+end
+
 function Node:identity()
   return { id = self.id, incarnation = self.disk.incarnation, cluster = self.host:hello().cluster }
 end
@@ -280,6 +295,12 @@ function Node:turn()
     turns = turns + 1
     assert(turns < 10000, "a turn without end")
   end
+end
+
+-- Time passes until the node's timer is due, and only that timer fires.
+function Node:fire_timer()
+  self.world.now = math.max(self.world.now, self.timer)
+  self.host:timer()
 end
 
 local function carry_out(disk, write)
@@ -311,6 +332,13 @@ function Node:flush(count)
     done = done + 1
   end
   return done > 0
+end
+
+-- A turn, the writes that it asks for, and the turn after them. No packet is delivered.
+function Node:persist()
+  self:turn()
+  self:flush()
+  self:turn()
 end
 
 -- The disk is full: the first write that waits was rolled back, and every later one.
@@ -467,6 +495,14 @@ function World:lose(a, b)
   if self[b].host then self[b].host:peer_lost(a) end
 end
 
+-- A node crashes, and all others notice.
+function World:kill(id)
+  self[id]:crash()
+  for _, other in ipairs(self.nodes) do
+    if other.id ~= id then self:lose(id, other.id) end
+  end
+end
+
 -- Nothing gets through to or from a node until it is healed; nobody notices.
 function World:isolate(id) self.cut[id] = true end
 function World:heal(id) self.cut[id] = nil end
@@ -497,6 +533,11 @@ function World:take(wanted)
   end
   self.wire = left
   return taken
+end
+
+-- Takes the requests that a node has forwarded out of the wire.
+function World:take_forwards(from)
+  return self:take(function(p) return p.kind == "forward" and p.from == from end)
 end
 
 function World:deliver_all(wanted)
@@ -585,13 +626,19 @@ function World:bootstrap()
   return self
 end
 
--- A cluster (of three, where options.nodes does not say) that n1 leads, and everybody knows it.
-function M.cluster(options)
+-- A cluster (of three, where options.nodes does not say) that has just elected n1. No time has passed since.
+function M.elected(options)
   options = options or {}
   options.nodes = options.nodes or 3
   local w = M.new(options)
   w:bootstrap()
   w:elect "n1"
+  return w
+end
+
+-- The same a heartbeat later: n1 leads, and everybody knows it.
+function M.cluster(options)
+  local w = M.elected(options)
   w:advance(150)
   return w
 end
@@ -609,8 +656,7 @@ function M.restarted(count, body)
   local w = M.lone()
   for i = 1, count do w.n1:submit(body or "c" .. i) end
   w:settle()
-  w.n1:crash()
-  w.n1:start()
+  w.n1:restart()
   for _ = 1, 10 do
     w.n1.host:turn()
     if #w.n1.log_reads > 0 then return w end

@@ -6,10 +6,7 @@ local world = require "host.world"
 return function(bug)
   bug(7, "who waited at an index was answered by another leader's entry (at the host)",
     { "answer_by_index" }, function()
-    local w <close> = world.new { nodes = 3 }
-    w:bootstrap()
-    w:elect "n1"
-    w:advance(150)
+    local w <close> = world.cluster { nodes = 3 }
     w:isolate "n1"
     local lost = w.n1:submit("lost", { timeout_ms = 60000 })
     w:settle()
@@ -20,9 +17,7 @@ return function(bug)
   end)
 
   bug(26, "a node went on after a write that had failed (at the host)", { "failed_write_ignored" }, function()
-    local w <close> = world.new { nodes = 3 }
-    w:bootstrap()
-    w:elect "n1"
+    local w <close> = world.elected { nodes = 3 }
     w.n1:submit "x"
     w.n1:turn()
     w.n1.host:persisted(w.n1.writes[1].sequence, "io_error", "it clicks")
@@ -32,9 +27,7 @@ return function(bug)
 
   bug(38, "a wiped voter came back under its old id, and voted again (at the host)",
     { "wiped_believed" }, function()
-    local w <close> = world.new { nodes = 3 }
-    w:bootstrap()
-    w:elect "n1"
+    local w <close> = world.elected { nodes = 3 }
     w.n3:crash()
     w.n3:wipe()
     w.n3:start()
@@ -48,9 +41,7 @@ return function(bug)
 
   bug(39, "nobody was told of a follower that had lost what it acknowledged (at the host)",
     { "forgetting_believed" }, function()
-    local w <close> = world.new { nodes = 3 }
-    w:bootstrap()
-    w:elect "n1"
+    local w <close> = world.elected { nodes = 3 }
     w.n1:submit "x"
     w:advance(150)
     w.n2:crash()
