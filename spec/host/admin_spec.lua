@@ -9,9 +9,7 @@ local function cluster(nodes) return world.cluster { nodes = nodes } end
 describe("a node started with --join", function()
   it("asks, is let in as a learner, catches up and becomes a voter", function()
     local w <close> = cluster()
-    local before = w.n1:submit "x"
-    w:settle()
-    assert.are.equal("ok done 1 x", w.n1:answer(before))
+    assert.are.equal("ok done 1 x", w.n1:request "x")
     newcomer(w, "n4")
     w:connect_all()
     w:advance(100)

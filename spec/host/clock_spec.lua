@@ -167,8 +167,7 @@ describe("the replicated time", function()
     local w <close> = world.lone()
     w.n1.clock_ms = 20 * YEAR_MS
     w:elect "n1"
-    w.n1:admin "snapshot"
-    w:settle()
+    w.n1:order "snapshot"
     local last_ms = stamped(w.n1)
     w.n1:crash()
     w.n1.clock_ms = 0

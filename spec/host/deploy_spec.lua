@@ -140,9 +140,7 @@ describe("a deploy", function()
       { bundle = "version 2", replaces = { 1, 2 } }, { bundle = "version 2", replaces = "0123456789abcdeF" },
       { bundle = "version 2", replaces = "0123456789abcdefa" }, { bundle = "version 2", replaces = "0123456789abcdeg" },
     } do
-      local ticket = w.n1:admin("deploy", arguments)
-      w:settle()
-      local code, body = w.n1:told(ticket)
+      local code, body = w.n1:order("deploy", arguments)
       assert.equal("bad_request", code)
       assert.is_truthy(body.message:find("16 hexadecimal digits", 1, true), body.message)
     end
@@ -188,8 +186,7 @@ describe("a deploy", function()
 
   it("is refused while a backup is being restored", function()
     local w <close> = cluster(1)
-    w.n1:admin "snapshot"
-    w:settle()
+    w.n1:order "snapshot"
     local found = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
     local ticket = w.n1:submit(base.pack { "restore",
       { "begin", 7, w.n1.disk.cluster, formats.meta_encode(found.meta) } }, { kind = "admin" })
@@ -246,8 +243,7 @@ describe("what was deployed", function()
   it("that mended an app is in a snapshot without its error", function()
     local w <close> = cluster(1, { bundle = "BROKEN" })
     deploy(w, w.n1, "version 1")
-    w.n1:admin "snapshot"
-    w:settle()
+    w.n1:order "snapshot"
     w.n1:restart()
     w:elect "n1"
     w:advance(500)

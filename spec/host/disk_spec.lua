@@ -17,9 +17,7 @@ describe("a full disk", function()
     w:advance(5000)
     local leader = w.n2.host:is_leader() and w.n2 or w.n3
     assert.is_true(leader.host:is_leader())
-    local u = leader:submit "y"
-    w:settle()
-    assert.is_truthy(leader:answer(u):match "^ok")
+    assert.is_truthy(leader:request("y"):match "^ok")
     w.n1.held = nil
     w:advance(2000)
     assert.are.equal(1, w.n1:logged "info there is room on the disk again")
@@ -96,15 +94,11 @@ describe("a follower whose disk is full", function()
     w.n1:submit "x"
     w:settle()
     w.n2:refuse()
-    local taken = w.n2:submit "y"
-    w:settle()
-    assert.matches("^ok", w.n2:answer(taken))
+    assert.matches("^ok", w.n2:request "y")
     for _, name in ipairs { "n1", "n3" } do w:lose("n2", name) end
     w:advance(1100) -- it may not campaign, so it goes on naming the leader it had
     assert.equal("n1", w.n2.leader)
-    local later = w.n2:submit("z", { timeout_ms = 60000 })
-    w:settle()
-    assert.equal("disk_full", w.n2:answer(later))
+    assert.equal("disk_full", w.n2:request("z", { timeout_ms = 60000 }))
   end)
 end)
 

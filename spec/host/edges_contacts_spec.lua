@@ -46,15 +46,11 @@ end
 -- A change of membership that changes nobody's address.
 local function change(w)
   w.changes = (w.changes or 0) + 1
-  local t = w.n1:admin("priority", { id = "n1", priority = w.changes })
-  w:settle()
-  assert.equal("ok", (w.n1:told(t)))
+  assert.equal("ok", (w.n1:order("priority", { id = "n1", priority = w.changes })))
 end
 
 local function remove(w, id)
-  local t = w.n1:admin("remove", { id = id })
-  w:settle()
-  assert.equal("ok", (w.n1:told(t)))
+  assert.equal("ok", (w.n1:order("remove", { id = id })))
 end
 
 describe("a node that was let in and removed before it heard of either", function()
@@ -73,9 +69,7 @@ describe("a node that was let in and removed before it heard of either", functio
     end
     assert.are.equal(4, #w.n1.host:members())
     assert.are.equal(0, n4.disk.cluster)
-    local ticket = w.n1:admin("remove", { id = "n4" })
-    w:settle()
-    assert.are.equal("ok", (w.n1:told(ticket)))
+    assert.are.equal("ok", (w.n1:order("remove", { id = "n4" })))
     assert.are.equal(3, #w.n1.host:members())
     w:advance(5000) -- at the latest after four election timeouts it asks again
     assert.are.equal(w.n1.disk.cluster, n4.disk.cluster)
@@ -113,9 +107,7 @@ describe("a guest", function()
 
   it("that was let in and has not heard of it may ask again; one with other data under its id may not", function()
     local w <close> = cluster()
-    local t = w.n1:admin("add", { id = "n4", address = "127.0.0.1:6001", incarnation = 7, learner = true })
-    w:settle()
-    assert.equal("ok", (w.n1:told(t)))
+    assert.equal("ok", (w.n1:order("add", { id = "n4", address = "127.0.0.1:6001", incarnation = 7, learner = true })))
     assert.equal("not_leader", asks(w.n2, { id = "n4" }))
     assert.is_nil(asks(w.n2, { id = "n4", incarnation = 8 }))
   end)
@@ -190,9 +182,7 @@ describe("a guest", function()
     assert.equal("n2 5002, n3 5003, n4 5004, n5 5005", calls(w.n1)) -- to be told so
     w.n4:crash()
     w:lose("n1", "n4")
-    local t = w.n1:admin("address", { id = "n4", address = "127.0.0.1:6004" })
-    w:settle()
-    assert.equal("ok", (w.n1:told(t)))
+    assert.equal("ok", (w.n1:order("address", { id = "n4", address = "127.0.0.1:6004" })))
     assert.equal("n2 5002, n3 5003, n4 6004, n5 5005", calls(w.n1))
   end)
 end)
@@ -235,9 +225,7 @@ describe("a server that an operator wants to add", function()
     local w <close> = cluster()
     w.n1:admin("add", { id = "n5", address = "127.0.0.1:6005" }, { timeout_ms = 1000 })
     w:advance(1500)
-    local t = w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7, learner = true })
-    w:settle()
-    assert.equal("ok", (w.n1:told(t)))
+    assert.equal("ok", (w.n1:order("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7, learner = true })))
     assert.equal("n2 5002, n3 5003, n5 5005", calls(w.n1))
   end)
 end)

@@ -67,9 +67,7 @@ describe("a silent server", function()
     local w <close> = world.cluster()
     w.n1.events = {}
     w:isolate "n3"
-    local ticket = w.n1:admin("remove", { id = "n3" })
-    w:settle()
-    assert.equal("ok", (w.n1:told(ticket)))
+    assert.equal("ok", (w.n1:order("remove", { id = "n3" })))
     w:advance(5000)
     assert.same({}, w.n1:told_of "peer_lost")
   end)

@@ -21,8 +21,7 @@ end
 
 -- The state of n1 as a backup has it: { meta, bytes }.
 local function backup_of(w)
-  w.n1:admin "snapshot"
-  w:settle()
+  w.n1:order "snapshot"
   local found = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
   return { meta = found.meta, bytes = found.bytes }
 end

@@ -22,14 +22,10 @@ describe("a sequence", function()
     local s = open(w, "n1")
     local proposals = w.n1:counters().proposals
     for _, sequence in ipairs { 0, -1, math.mininteger } do
-      local t = w.n1:submit("x", { session = s, sequence = sequence })
-      w:settle()
-      assert.equal("bad_request", w.n1:answer(t))
+      assert.equal("bad_request", w.n1:request("x", { session = s, sequence = sequence }))
     end
     assert.equal(proposals, w.n1:counters().proposals)
-    local t = w.n1:submit("x", { session = s, sequence = math.maxinteger })
-    w:settle()
-    assert.equal("ok done 1 x", w.n1:answer(t))
+    assert.equal("ok done 1 x", w.n1:request("x", { session = s, sequence = math.maxinteger }))
   end)
 
   it("is whatever it is in the hash of a key, and in a query that has no use for it", function()
@@ -38,9 +34,7 @@ describe("a sequence", function()
     for i = 1, 8 do
       local options = keyed("key " .. i)
       if options.sequence < 0 then highest = highest + 1 end -- a number above 2^63 - 1
-      local t = w.n1:submit("x" .. i, options)
-      w:settle()
-      assert.equal(("ok done %d x%d"):format(i, i), w.n1:answer(t))
+      assert.equal(("ok done %d x%d"):format(i, i), w.n1:request("x" .. i, options))
     end
     assert.is_true(highest > 0)
     local q = w.n1:query("q", { sequence = 5 })
@@ -225,17 +219,13 @@ describe("a follower that may answer queries", function()
     w:advance(150)
     local asked = {}
     for _, node in ipairs(w.nodes) do node.on_query = function(body) asked[#asked + 1] = node.id .. body end end
-    local t = w.n1:submit "x"
-    w:settle()
-    assert.equal("ok done 1 x", w.n1:answer(t))
+    assert.equal("ok done 1 x", w.n1:request "x")
     local q = w.n2:query "q" -- n2 has not heard yet that x is committed
     w.n2:turn()
     assert.is_nil(w.n2:answer(q))
     w:advance(150)
     assert.equal("ok answer 1 q", w.n2:answer(q))
-    local c = w.n2:submit "y"
-    w:settle()
-    assert.equal("ok done 2 y", w.n2:answer(c))
+    assert.equal("ok done 2 y", w.n2:request "y")
     assert.same({ { "n2q" }, 1 }, { asked, w.n2:counters().forwards })
   end)
 

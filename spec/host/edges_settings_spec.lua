@@ -50,9 +50,7 @@ describe("an action", function()
     local body = base.pack { "config", base.object { waiting_max = 9 } }
     for _, node in ipairs { w.n1, w.n2 } do
       local before = #w.n1.machine.commands
-      local ticket = node:submit(body, { timeout_ms = 60000 })
-      w:settle()
-      assert.equal(("ok done %d %s"):format(before + 1, body), node:answer(ticket))
+      assert.equal(("ok done %d %s"):format(before + 1, body), node:request(body, { timeout_ms = 60000 }))
       assert.equal(100000, setting(node, "waiting_max").value)
     end
     local ticket = w.n2:query(body)

@@ -50,10 +50,8 @@ local function bodies(node)
 end
 
 -- What a node was told of this: code, message.
-local function told(w, node, index)
-  local ticket = node:admin("skip", { index = index })
-  w:settle()
-  local code, body = node:told(ticket)
+local function told(node, index)
+  local code, body = node:order("skip", { index = index })
   return code, body and body.message
 end
 
@@ -101,7 +99,7 @@ describe("a SKIP in the log", function()
   it("lets a node pass that never halted, and has nothing to say of it", function()
     local w <close> = lone("c1", "c2")
     local index = halts(w)
-    assert.equal("ok", (told(w, w.n1, index)))
+    assert.equal("ok", (told(w.n1, index)))
     assert.equal(1, w.n1:logged("entry " .. index .. " is skipped: this node applies again"))
     again(w, { deadly = index, deaths = 2 })
     assert.is_nil(w.n1.fatal)
@@ -165,8 +163,7 @@ describe("an entry that former lives died of", function()
     w.n1:submit "c1"
     w.n1:submit "c2"
     w:settle()
-    w.n1:admin "snapshot"
-    w:settle()
+    w.n1:order "snapshot"
     local index = w.n1.disk.snapshot.index
     for _, node in ipairs(w.nodes) do node:crash() end
     for _, deadly in ipairs { index + 1, index, index - 1 } do
@@ -202,10 +199,10 @@ describe("asking for a SKIP", function()
   it("of a second entry is none of the first", function()
     local w <close> = lone("c1")
     local first = halts(w)
-    assert.equal("ok", (told(w, w.n1, first)))
+    assert.equal("ok", (told(w.n1, first)))
     local second = halts(w, "exhaust it again")
     assert.is_true(second > first)
-    assert.equal("ok", (told(w, w.n1, second)))
+    assert.equal("ok", (told(w.n1, second)))
     assert.equal(0, w.n1.host:status().halted_at)
     w.n1:submit "c2"
     w:settle()
@@ -217,13 +214,13 @@ describe("asking for a SKIP", function()
     local w <close> = lone("c1", "c2")
     local index = halts(w)
     for _, other in ipairs { index - 1, index + 1, 1 } do
-      local code, message = told(w, w.n1, other)
+      local code, message = told(w.n1, other)
       assert.equal("conflict", code)
       assert.matches("has applied up to " .. index - 1 .. ", and has halted there", message, 1, true)
     end
     assert.equal(index, w.n1.host:status().halted_at)
-    assert.equal("ok", (told(w, w.n1, index)))
-    local code, message = told(w, w.n1, index - 1)
+    assert.equal("ok", (told(w.n1, index)))
+    local code, message = told(w.n1, index - 1)
     assert.equal("conflict", code)
     assert.matches("and goes on", message, 1, true)
     assert.is_nil(w.n1.fatal)
@@ -247,7 +244,7 @@ describe("asking for a SKIP", function()
     assert.matches("has applied up to 0 and goes on", body.message, 1, true)
     w:settle()
     assert.equal(index, w.n1.host:status().halted_at)
-    assert.equal("ok", (told(w, w.n1, index)))
+    assert.equal("ok", (told(w.n1, index)))
   end)
 end)
 
@@ -261,8 +258,7 @@ describe("a node that has applied what the cluster skips", function()
     local index = #w.n1.disk.entries
     for i = 1, more do w.n1:submit("m" .. i) end
     w:settle()
-    w.n1:admin "snapshot"
-    w:settle()
+    w.n1:order "snapshot"
     return w, index
   end
 

@@ -38,14 +38,11 @@ describe("revoked tokens", function()
     local w <close> = world.cluster()
     assert.is_false(w.n2.host:revoked "ann")
     for name, code in pairs { ann = "ok", bob = "ok", ["a b"] = "bad_request", [7] = "bad_request" } do
-      local ticket = w.n1:admin("revoke", { name = name })
-      w:settle()
-      assert.equal(code, (w.n1:told(ticket)))
+      assert.equal(code, (w.n1:order("revoke", { name = name })))
     end
     w.n1:admin("config", { session_window = 7 }) -- revokes nothing
     w:advance(150)
-    w.n2:admin "snapshot"
-    w:settle()
+    w.n2:order "snapshot"
     w.n2:restart()
     w:settle()
     for name, revoked in pairs { ann = true, bob = true, eve = false, [""] = false } do
@@ -63,9 +60,7 @@ end)
 -- A change of membership that leaves everybody as they are, as n2 hears of it.
 local function change(w)
   w.changes = (w.changes or 0) + 1
-  local t = w.n1:admin("priority", { id = "n1", priority = w.changes })
-  w:settle()
-  assert.equal("ok", (w.n1:told(t)))
+  assert.equal("ok", (w.n1:order("priority", { id = "n1", priority = w.changes })))
 end
 
 describe("across a change of membership", function()
@@ -97,9 +92,7 @@ describe("across a change of membership", function()
     w.n3:crash()
     w:lose("n2", "n3")
     local told = w.n2.peers_told
-    local t = w.n1:admin("address", { id = "n3", address = "127.0.0.1:6003" })
-    w:settle()
-    assert.equal("ok", (w.n1:told(t)))
+    assert.equal("ok", (w.n1:order("address", { id = "n3", address = "127.0.0.1:6003" })))
     local found = {}
     for _, peer in ipairs(w.n2.peers) do found[peer.id] = peer.address end
     assert.same({ 1, { n1 = "127.0.0.1:5001", n3 = "127.0.0.1:6003" } }, { w.n2.peers_told - told, found })

@@ -27,8 +27,7 @@ describe("committed entries that a leader lacks", function()
 
   it("are not its last entry, nor entries that a snapshot has replaced", function()
     local w <close> = world.cluster { settings = { trailing_entries = 0 } }
-    w.n1:admin "snapshot"
-    w:settle()
+    w.n1:order "snapshot"
     assert.same({ 2, 2, 0 }, { w.n1.host:hello().leads_until, w.n2.host:hello().committed,
       w.n2.host:hello().leads_until })
     for index = 1, 2 do assert(w:hello("n2", "n1", { committed = index })) end

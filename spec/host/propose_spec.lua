@@ -89,9 +89,7 @@ describe("too much", function()
     w:advance(500)
     for i = 1, 4 do assert.is_truthy(w.n1:answer(tickets[i]):match "^ok") end
     assert.are.equal(4, #w.n1.machine.commands)
-    local again = w.n1:submit(("x"):rep(928))
-    w:settle()
-    assert.is_truthy(w.n1:answer(again):match "^ok")
+    assert.is_truthy(w.n1:request(("x"):rep(928)):match "^ok")
   end)
 
   it("for the limit of uncommitted bytes goes alone, but goes", function()
@@ -136,9 +134,7 @@ describe("too much", function()
     assert.are.equal(60000, w.n1.host:status().waiting_bytes)
     w:settle()
     assert.are.equal(0, w.n1.host:status().waiting_bytes)
-    local t = w.n1:submit(("x"):rep(60000))
-    w:settle()
-    assert.is_truthy(w.n1:answer(t):match "^ok")
+    assert.is_truthy(w.n1:request(("x"):rep(60000)):match "^ok")
   end)
 end)
 
@@ -215,17 +211,13 @@ describe("a command in the log", function()
     local old = w.n1:submit("old", { timeout_ms = 60000 })
     w:settle()
     w:elect "n2"
-    local other = w.n2:submit "other"
-    w:settle()
-    assert.is_truthy(w.n2:answer(other):match "^ok")
+    assert.is_truthy(w.n2:request("other"):match "^ok")
     -- n1 learns of n2's term, but its log is still its own; it is elected again only behind n2's entries.
     w:heal "n1"
     w:advance(300)
     assert.are.equal("unavailable", w.n1:answer(old))
     w:elect "n1"
-    local new = w.n1:submit "new"
-    w:settle()
-    assert.are.equal("ok done 2 new", w.n1:answer(new))
+    assert.are.equal("ok done 2 new", w.n1:request "new")
   end)
 
   it("that is cancelled is not answered, and takes effect all the same", function()

@@ -25,9 +25,7 @@ describe("queries of one turn", function()
   it("see every command that was acknowledged before", function()
     local w <close> = world.elected()
     for i = 1, 5 do
-      local t = w.n1:submit("c" .. i)
-      w:settle()
-      assert.is_truthy(w.n1:answer(t):match "^ok")
+      assert.is_truthy(w.n1:request("c" .. i):match "^ok")
       local q = w.n2:query "q"
       w:settle()
       assert.are.equal(("ok answer %d q"):format(i), w.n2:answer(q))
@@ -54,14 +52,10 @@ end)
 describe("a leader of old", function()
   it("does not answer a query from its state, however the query got there", function()
     local w <close> = world.elected()
-    local old = w.n1:submit "old"
-    w:settle()
-    assert.is_truthy(w.n1:answer(old))
+    assert.is_truthy(w.n1:request "old")
     w:isolate "n1"
     w:elect "n2"
-    local new = w.n2:submit "new"
-    w:settle()
-    assert.is_truthy(w.n2:answer(new):match "^ok")
+    assert.is_truthy(w.n2:request("new"):match "^ok")
     local q = w.n1:query("q", { timeout_ms = 60000 })
     w:settle()
     assert.is_nil(w.n1:answer(q))
@@ -84,9 +78,7 @@ end)
 describe("a stale query", function()
   it("is answered at once, anywhere, from the state as it is", function()
     local w <close> = world.elected()
-    local t = w.n1:submit "x"
-    w:settle()
-    assert.is_truthy(w.n1:answer(t))
+    assert.is_truthy(w.n1:request "x")
     w:isolate "n3"
     w:advance(5000)
     local before = w.n3:counters()

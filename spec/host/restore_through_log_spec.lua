@@ -15,8 +15,7 @@ end
 -- The node's state as a backup has it: { meta, bytes }.
 local function backup_of(w, node)
   node = node or w.n1
-  node:admin "snapshot"
-  w:settle()
+  node:order "snapshot"
   local found = node.disk.snapshots[node.disk.snapshot.index]
   return { meta = found.meta, bytes = found.bytes, cluster = node.disk.cluster }
 end
@@ -278,9 +277,7 @@ describe("in the middle of a restore", function()
     write(w, 1)
     assert.is_true(newest < id)
     assert.equal(newest, w.n2.disk.snapshot.index)
-    local ticket = w.n2:admin "snapshot"
-    w:settle()
-    local code, body = w.n2:told(ticket)
+    local code, body = w.n2:order "snapshot"
     assert.equal("unavailable", code)
     assert.matches("a backup is being restored", body.message)
     w:kill "n2"
@@ -385,14 +382,10 @@ describe("what is restored", function()
     local w <close> = cluster()
     local function keyed(name, body)
       local session, sequence = sessions.key(name)
-      local ticket = w.n1:submit(body, { kind = "keyed", session = session, sequence = sequence })
-      w:settle()
-      return w.n1:answer(ticket)
+      return w.n1:request(body, { kind = "keyed", session = session, sequence = sequence })
     end
     local function in_session(session, sequence, body)
-      local ticket = w.n1:submit(body, { session = session, sequence = sequence })
-      w:settle()
-      return w.n1:answer(ticket)
+      return w.n1:request(body, { session = session, sequence = sequence })
     end
     local function open()
       local ticket = w.n1:submit(sessions.body "open", { kind = "session" })
@@ -515,9 +508,7 @@ describe("a backup of a node", function()
     local w <close> = cluster()
     write(w, 2)
     w:isolate "n2"
-    local ticket = w.n1:submit "put late"
-    w:settle()
-    assert.matches("^ok", w.n1:answer(ticket)) -- by n1 and n3
+    assert.matches("^ok", w.n1:request "put late") -- by n1 and n3
     local asked, stale = ask(w.n2), ask(w.n2, true)
     w.n2:turn()
     w.n2:work()

@@ -74,9 +74,7 @@ describe("a command in a session", function()
   it("that its client sends again, to another node after the leader died, gets the first reply", function()
     local w <close> = cluster()
     local s = open(w, "n1")
-    local first = w.n1:submit("x", { session = s, sequence = 1 })
-    w:settle()
-    assert.are.equal("ok done 1 x", w.n1:answer(first))
+    assert.are.equal("ok done 1 x", w.n1:request("x", { session = s, sequence = 1 }))
     w:kill "n1"
     lead(w, "n2")
     local again = w.n3:submit("x", { session = s, sequence = 1 })
@@ -140,9 +138,7 @@ describe("a command in a session", function()
       { kind = "session", body = sessions.body("renew", 4) }, { kind = "session", body = "\x91\xA4what" },
       { kind = "session", session = s, body = "\x91\xA5renew" }, { kind = "session", body = "x" },
     } do
-      local ticket = w.n1:submit(bad.body or "x", bad)
-      w:settle()
-      assert.are.equal("bad_request", w.n1:answer(ticket))
+      assert.are.equal("bad_request", w.n1:request(bad.body or "x", bad))
     end
     assert.are.equal(0, #w.n1.machine.commands)
   end)

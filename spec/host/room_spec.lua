@@ -85,9 +85,7 @@ describe("state_bytes_max", function()
     for value, times in pairs { [7 * MIB] = 2, [0] = 1 } do -- what it was changed by is named, and read by name only
       assert.equal("ok", (set(w, value)))
       for _, node in ipairs(w.nodes) do assert.equal(value, setting(node).value) end
-      local ticket = w.n1:admin "snapshot"
-      w:settle()
-      assert.equal("ok", (w.n1:told(ticket)))
+      assert.equal("ok", (w.n1:order "snapshot"))
       local whole = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
       assert.equal(times, select(2, whole.bytes:gsub("state_bytes_max", "")))
     end
@@ -118,9 +116,7 @@ describe("state_bytes_max", function()
     w.hello = function() end -- its first hello must do
     w:advance(200)
     assert.equal("version", (set(w, 2 * MIB)))
-    local ticket = w.n1:admin("config", { session_window = 7 })
-    w:settle()
-    assert.equal("ok", (w.n1:told(ticket)))
+    assert.equal("ok", (w.n1:order("config", { session_window = 7 })))
   end)
 
   it("is set once another server has replaced the older one under its id", function()

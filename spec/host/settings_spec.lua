@@ -239,9 +239,7 @@ describe("sessions", function()
     return (base.unpack(w.n1.replies[ticket].body) or {}).session
   end
   local function done(w, session, sequence)
-    local ticket = w.n1:submit("c" .. sequence, { session = session, sequence = sequence })
-    w:settle()
-    return w.n1:answer(ticket)
+    return w.n1:request("c" .. sequence, { session = session, sequence = sequence })
   end
 
   it("let go of what is above a smaller window with their next command, and not before", function()
@@ -342,8 +340,7 @@ describe("a node's own setting", function()
   it("is not lost where a snapshot is being restored", function()
     local w <close> = support.lone()
     support.write(w, 20)
-    w.n1:admin "snapshot"
-    w:settle()
+    w.n1:order "snapshot"
     w.n1:restart()
     w.n1:turn() -- the first piece of the snapshot is asked for
     local ticket = w.n1:admin("config", { waiting_max = 4321 })

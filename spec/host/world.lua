@@ -433,6 +433,20 @@ function Node:answer(ticket)
   return reply.code == "ok" and "ok " .. reply.body or reply.code
 end
 
+-- Submits a request and lets the world settle. Returns what `answer` does.
+function Node:request(body, options)
+  local ticket = self:submit(body, options)
+  self.world:settle()
+  return self:answer(ticket)
+end
+
+-- The same for `admin`. Returns what `told` does.
+function Node:order(action, arguments, options)
+  local ticket = self:admin(action, arguments, options)
+  self.world:settle()
+  return self:told(ticket)
+end
+
 function Node:logged(pattern)
   local found = 0
   for _, line in ipairs(self.log) do if line:find(pattern) then found = found + 1 end end
