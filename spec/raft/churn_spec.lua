@@ -108,12 +108,7 @@ local function begin(seed)
 end
 
 local function end_well(c)
-  c:heal()
-  for _, server in ipairs(c.servers) do
-    if not server.core then server:start() end
-  end
-  c:advance(20 * T)
-  local leader = assert(c:leader(), "no leader in the end")
+  local leader = random.recover(c, 20 * T)
   local code = leader:propose "last"
   for _ = 1, 20 do -- it may be handing over, or leading only until its removal is committed
     if code == "ok" then break end

@@ -192,8 +192,7 @@ describe("learners and their rounds (§4.2.1)", function()
     assert.same({ 2, 2 * HEARTBEAT, true }, { b().rounds, b().round_us, b().caught_up })
     later(HEARTBEAT, 4)
     assert.same({ 3, true }, { b().rounds, b().caught_up })
-    c.now_us = c.now_us + T
-    c.a:timer()
+    c.a:timer_after(T)
     assert.is_false(b().caught_up) -- silent for an election timeout
   end)
 

@@ -11,12 +11,6 @@ local function sequences(server)
   return list
 end
 
-local function indexes(write)
-  local list = {}
-  for i, entry in ipairs(write.entries) do list[i] = entry.index end
-  return list
-end
-
 describe("writes", function()
   it("are numbered one by one, at most one in a step, each no more than what is new", function()
     local c = played()
@@ -26,8 +20,8 @@ describe("writes", function()
     c:append("b", "a", 1, log, 3, 0)
     c:append("c", "a", 2, log, 3, 1)
     assert.same({ 1, 2, 3 }, sequences(c.a))
-    assert.same({ 1, 2 }, indexes(c.a.writes[1]))
-    assert.same({ 3 }, indexes(c.a.writes[2]))
+    assert.same({ 1, 2 }, scenes.indexes(c.a.writes[1]))
+    assert.same({ 3 }, scenes.indexes(c.a.writes[2]))
     assert.same({ 1, "" }, { c.a.writes[1].term, c.a.writes[1].vote })
     assert.is_nil(c.a.writes[2].term)
     assert.same({ 2, 4 }, { c.a.writes[3].term, c.a.writes[3].entries[1].index })
@@ -75,8 +69,7 @@ describe("writes", function()
   end)
 
   it("a commit waits for a quorum of durable logs, its application for one's own", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.b.stuck, c.c.stuck = true, true
     c.a:propose "x"
@@ -107,8 +100,7 @@ describe("a restart", function()
   end)
 
   it("of every server at once keeps every acknowledged entry", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     for i = 1, 5 do c.a:propose("x" .. i) end
     c:settle()
     assert.equal(6, c.a:status().commit_index)
@@ -170,13 +162,11 @@ describe("a full disk", function()
     c.a:timer()
     assert.equal(0, #c.a.writes)
     for _ = 1, 5 do
-      c.now_us = c.now_us + 2 * T
-      c.a:timer()
+      c.a:timer_after(2 * T)
       assert.equal("follower", c.a:role())
       c.a:refuse()
     end
-    c.now_us = c.now_us + RETRY
-    c.a:timer()
+    c.a:timer_after(RETRY)
     c.a:persist()
     assert.is_false(c.a:status().disk_full)
     assert(c.a.deadline_us >= c.now_us + T)
@@ -192,11 +182,10 @@ describe("a full disk", function()
     assert.same({ 1, 2 }, sequences(c.a))
     c.a:refuse()
     assert.equal(1, c.a:status().durable_index)
-    c.now_us = c.now_us + RETRY
-    c.a:timer()
+    c.a:timer_after(RETRY)
     local write = c.a.writes[1]
     assert.same({ 3, 2, "", 2 }, { write.sequence, write.term, write.vote, write.truncate_from })
-    assert.same({ 2, 3, 4 }, indexes(write))
+    assert.same({ 2, 3, 4 }, scenes.indexes(write))
     c.a:persist()
     assert.same({ 1, 2, 2, 2 }, Cluster.terms(c.a.disk.log))
     assert.equal(4, c.a:status().durable_index)
@@ -211,10 +200,9 @@ describe("a full disk", function()
     c:append("b", "a", 1, log, 1, 2)
     local second = table.remove(c.a.writes)
     c.a:event { type = "persist_refused", sequence = second.sequence }
-    c.now_us = c.now_us + RETRY
-    c.a:timer()
+    c.a:timer_after(RETRY)
     assert.same({ 1, 3 }, sequences(c.a))
-    assert.same({ 2, 3 }, indexes(c.a.writes[2]))
+    assert.same({ 2, 3 }, scenes.indexes(c.a.writes[2]))
     c.a:persist(1)
     assert.same({ 1, true }, { c.a:status().durable_index, c.a:status().disk_full })
     c.a:persist(1)
@@ -227,12 +215,10 @@ describe("a full disk", function()
     local c = played()
     c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
     c.a:refuse()
-    c.now_us = c.now_us + RETRY
-    c.a:timer()
+    c.a:timer_after(RETRY)
     c.a:refuse()
     assert.equal(0, #c:take "b")
-    c.now_us = c.now_us + RETRY
-    c.a:timer()
+    c.a:timer_after(RETRY)
     c.a:persist()
     assert.is_true(c:take "b" [1].granted)
   end)
@@ -264,16 +250,14 @@ describe("a full disk", function()
     c:append("b", "a", 1, {}, 0, 0)
     c.a:refuse()
     for round = 1, 100 do c:append("b", "a", 1, {}, 0, 0, { round = round }) end
-    c.now_us = c.now_us + RETRY
-    c.a:timer()
+    c.a:timer_after(RETRY)
     c.a:persist()
     local answers = c:take "b"
     assert.same({ 1, 100 }, { #answers, answers[1].round })
   end)
 
   it("of one leader hands the cluster to another, and it comes back by itself", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.a.full = true
     c.a:propose "x"
@@ -289,9 +273,7 @@ describe("a full disk", function()
   end)
 
   it("of a follower costs its leader one append for each heartbeat, not a window", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, settings = { append_bytes_max = 100 } }
-    c:elect "a"
-    c:advance(2 * HEARTBEAT)
+    local c = scenes.led { settings = { append_bytes_max = 100 } }
     c.c.full = true
     for i = 1, 20 do
       c.a:propose("x" .. i)

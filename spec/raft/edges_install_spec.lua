@@ -1,6 +1,7 @@
 -- Edges of a snapshot that comes in: what is answered once, what is another snapshot, what changes nothing any more.
 -- Each was a guard that nothing else missed (scripts/mutants).
 local Cluster = require "support.raft_cluster"
+local follower = require("support.raft_snapshot_scene").follower
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
 
 local MEMBERS = { "a", "b", "c" }
@@ -8,13 +9,6 @@ local log = Cluster.log { 1, 1, 1, 2, 2, 2 }
 local configuration = Cluster.configuration(MEMBERS)
 local snapshot = Cluster.snapshot_of(log, 5, configuration)
 local half = #snapshot.bytes // 2
-
--- a, alone among played peers, with this log; as a follower of b in a term of its own.
-local function follower(mine, options)
-  options = options or {}
-  return Cluster.new { ids = MEMBERS, run = { "a" }, settings = options.settings,
-    disks = { a = { log = mine, term = options.term } } }
-end
 
 local function answers(c, from)
   return c:take(from or "b", "snapshot_result")
@@ -303,8 +297,7 @@ describe("an install", function()
     c:chunk("b", "a", 2, snapshot, 1, 0, #snapshot.bytes)
     c.a:write_chunk()
     assert.same({ true, 0 }, { c.a:status().disk_full, #c.a.installs })
-    c.now_us = c.now_us + 1000
-    c.a:timer()
+    c.a:timer_after(1000)
     assert.equal(0, #c.a.installs)
     c.a:persist()
     assert.equal(1, #c.a.installs)

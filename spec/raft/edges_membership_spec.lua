@@ -79,8 +79,7 @@ describe("a learner", function()
   it("is stuck when it has lacked entries, and taken none, for four election timeouts", function()
     local c = teacher()
     c:ack("c", "a", 1)
-    c.now_us = c.now_us + 9 * T
-    c.a:timer()
+    c.a:timer_after(9 * T)
     assert.is_false(peer(c, "c").stuck) -- it lacks nothing
     c.a:propose "more"
     local began_us = c.now_us

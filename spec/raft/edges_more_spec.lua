@@ -44,8 +44,7 @@ describe("a candidate", function()
     c:timeout "a"
     c.a:receive { type = "vote", from = "b", term = 1, pre = true, granted = true }
     for _, id in ipairs { "b", "c", "d", "e" } do c:take(id) end
-    c.now_us = c.now_us + HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT)
     assert.same({ 0, 1 }, { #c:take "b", #c:take "c" })
   end)
 
@@ -53,8 +52,7 @@ describe("a candidate", function()
     local c = played()
     c:timeout "a"
     c:take "b"
-    c.now_us = c.now_us + HEARTBEAT // 2
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT // 2)
     assert.equal(0, #c:take "b")
   end)
 
@@ -101,11 +99,9 @@ describe("a full disk", function()
     c.a.writes = { first }
     c.a:persist()
     assert.is_true(c.a:status().disk_full)
-    c.now_us = c.now_us + 1000
-    c.a:timer()
+    c.a:timer_after(1000)
     assert.equal(1, #c.a.writes)
-    c.now_us = c.now_us + 1000000
-    c.a:timer()
+    c.a:timer_after(1000000)
     assert.equal(1, #c.a.writes) -- the retry is out
     c.a:persist()
     assert.is_false(c.a:status().disk_full)
@@ -199,8 +195,7 @@ describe("a leader", function()
     c:take "b"
     c.a:timer() -- early
     assert.equal(0, #c:take "b")
-    c.now_us = c.now_us + HEARTBEAT // 4
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT // 4)
     assert.same({ 1, 0 }, { #c:take "b", #c:take "c" }) -- c has not answered yet
   end)
 
@@ -226,11 +221,9 @@ end)
 describe("an early timer", function()
   it("sends nothing, whoever one is", function()
     local c = leader()
-    c.now_us = c.now_us + HEARTBEAT // 4
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT // 4)
     c:take "b"
-    c.now_us = c.now_us + HEARTBEAT // 4
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT // 4)
     assert.equal(0, #c:take "b")
     local d = played()
     d.now_us = d.now_us + T // 2

@@ -1,27 +1,18 @@
 -- Edges of reads, of leases, and of the word that voters give: what is too old, what is on time, what is not asked.
 -- Each was a guard that nothing else missed (scripts/mutants).
 local Cluster = require "support.raft_cluster"
+local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 
 local MEMBERS = { "a", "b", "c" }
 local ROUNDS_KEPT = 32
 
 -- a leads played peers, which have its NOOP.
-local function leader(settings)
-  local c = Cluster.new { ids = MEMBERS, run = { "a" }, settings = settings }
-  c:crown "a"
-  c.a:persist()
-  for _, id in ipairs { "b", "c" } do
-    c:ack(id, "a", 1)
-    c:take(id)
-  end
-  return c
-end
+local function leader(settings) return scenes.leader { settings = settings } end
 
 -- A heartbeat; the round that it carries, and when.
 local function heartbeat(c, us)
-  c.now_us = c.now_us + (us or HEARTBEAT)
-  c.a:timer()
+  c.a:timer_after(us or HEARTBEAT)
   local sent = c:take("b", "append")
   return sent[#sent].round, c.now_us
 end
@@ -182,8 +173,7 @@ describe("a follower that asks for an index", function()
     local c = follower { disk_retry_us = HEARTBEAT }
     c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
     c.a:refuse()
-    c.now_us = c.now_us + HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT)
     assert.equal(1, #c.a.writes) -- the retry, which takes long
     c.a:read(1, "round", true)
     c:advance(T - 1, false)

@@ -69,11 +69,6 @@ local function installed(c, id, match)
     index = 10, match = match }
 end
 
-local function pass(c, us)
-  c.now_us = c.now_us + us
-  c.a:timer()
-end
-
 describe("a log that has been cut", function()
   local log = Cluster.log { 1, 1, 2, 2, 2, 4, 4 }
 
@@ -253,7 +248,7 @@ describe("a transfer", function()
     assert.equal("snapshot", peer(c, "b").progress)
     while peer(c, "b").progress == "snapshot" do
       c:ack("c", "a", 11)
-      pass(c, HEARTBEAT)
+      c.a:timer_after(HEARTBEAT)
     end
     assert.same({ "probe", 11 }, { peer(c, "b").progress, peer(c, "b").next })
     offers(c)
@@ -266,14 +261,14 @@ describe("a transfer", function()
     ask(c)
     local heard_us = c.now_us
     while c.now_us < heard_us + 10 * T - HEARTBEAT do
-      pass(c, HEARTBEAT)
+      c.a:timer_after(HEARTBEAT)
       c:ack("c", "a", 10)
     end
     assert.equal("snapshot", peer(c, "b").progress)
     c.now_us = heard_us + 10 * T - 1
     c.a:timer()
     assert.equal("snapshot", peer(c, "b").progress)
-    pass(c, 1)
+    c.a:timer_after(1)
     assert.equal("probe", peer(c, "b").progress)
   end)
 
@@ -281,13 +276,13 @@ describe("a transfer", function()
     local c = leader()
     ask(c)
     grow(c, 12)
-    pass(c, 2 * HEARTBEAT)
+    c.a:timer_after(2 * HEARTBEAT)
     local offer = offers(c)[1]
     assert.same({ 12, 13 }, { offer.meta.index, peer(c, "b").next })
     answer(c, offer, { offset = 5 })
     while #c.a.chunk_reads > 0 do c.a:answer_chunk_read() end
     grow(c, 14)
-    pass(c, 4 * HEARTBEAT) -- it may be more patient by now
+    c.a:timer_after(4 * HEARTBEAT) -- it may be more patient by now
     assert.equal(12, offers(c)[1].meta.index) -- some of it is there
   end)
 
@@ -297,9 +292,9 @@ describe("a transfer", function()
     local size = offer.meta.size
     answer(c, offer, { offset = size })
     assert.equal(size, peer(c, "b").snapshot_offset)
-    pass(c, 2 * HEARTBEAT - 1)
+    c.a:timer_after(2 * HEARTBEAT - 1)
     assert.same({ 0, 0 }, { #c.a.chunk_reads, #offers(c) })
-    pass(c, 1)
+    c.a:timer_after(1)
     assert.same({ 0, 1 }, { #c.a.chunk_reads, #offers(c) })
   end)
 
@@ -310,7 +305,7 @@ describe("a transfer", function()
     assert.equal(1, #c.a.chunk_reads)
     for _ = 1, 4 do
       c:ack("c", "a", 10)
-      pass(c, HEARTBEAT)
+      c.a:timer_after(HEARTBEAT)
     end
     assert.equal(0, #offers(c))
     c.a:answer_chunk_read()
@@ -345,7 +340,7 @@ describe("a transfer", function()
     assert.same({ "snapshot", 5, 0 }, { peer(c, "b").progress, peer(c, "b").match, #offers(c) })
     local since_us = c.now_us
     while c.now_us < since_us + 4 * T do -- it says so again and again, and gets nowhere
-      pass(c, HEARTBEAT)
+      c.a:timer_after(HEARTBEAT)
       c:ack("c", "a", 10)
       installed(c, "b", 5)
     end
@@ -448,7 +443,7 @@ describe("a follower that has come back by a snapshot", function()
     local since_us = c.now_us
     while c.now_us < since_us + 10 * T do
       assert.equal(11, c.a:status().first_index)
-      pass(c, HEARTBEAT)
+      c.a:timer_after(HEARTBEAT)
       c:ack("c", "a", 12)
     end
     assert.equal(13, c.a:status().first_index)
@@ -468,7 +463,7 @@ describe("a server that was removed while a snapshot was on its way to it", func
     while c.now_us < until_us do
       for _, id in ipairs { "c", "d" } do c:ack(id, "a", 11) end
       assert.equal("departed", peer(c, "b").standing)
-      pass(c, HEARTBEAT)
+      c.a:timer_after(HEARTBEAT)
     end
     assert.is_nil(peer(c, "b"))
     c:take "b"

@@ -12,12 +12,6 @@ local function emitted(server, type)
   return count
 end
 
-local function indexes(message)
-  local list = {}
-  for i, entry in ipairs(message.entries) do list[i] = entry.index end
-  return list
-end
-
 describe("a follower", function()
   it("answers an append of what is durable already at once", function()
     local c = played()
@@ -84,13 +78,11 @@ end)
 describe("a leader", function()
   it("that hears again what it knows has nothing to tell", function()
     local c = leader()
-    c.now_us = c.now_us + HEARTBEAT // 4
-    c.a:timer() -- the commit of its NOOP is told
+    c.a:timer_after(HEARTBEAT // 4) -- the commit of its NOOP is told
     c:take "b"
     c:ack("b", "a", 1)
     assert.same({ 0, 0 }, { emitted(c.a, "deadline"), emitted(c.a, "send") })
-    c.now_us = c.now_us + HEARTBEAT // 4
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT // 4)
     assert.equal(0, #c:take "b")
   end)
 
@@ -99,7 +91,7 @@ describe("a leader", function()
     local c = leader { settings = { append_bytes_max = 2000 } }
     c.a:propose(half, half, half)
     local sent = c:take "b"
-    assert.same({ { 2, 3 }, { 4 } }, { indexes(sent[1]), indexes(sent[2]) })
+    assert.same({ { 2, 3 }, { 4 } }, { scenes.indexes(sent[1]), scenes.indexes(sent[2]) })
   end)
 
   it("takes proposals up to the byte, and one of any size where nothing waits", function()
@@ -134,8 +126,7 @@ describe("a commit", function()
     c.a:propose "y"
     local told = c:take "b"
     assert.equal(2, told[#told].commit)
-    c.now_us = c.now_us + HEARTBEAT // 4
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT // 4)
     assert.equal(0, #c:take "b")
   end)
 end)

@@ -35,8 +35,7 @@ describe("an election", function()
   end)
 
   it("follows the loss of a leader, and the old one joins in as a follower", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c.a:crash()
     c:advance(4 * T)
     local leader = c:leader()
@@ -64,8 +63,7 @@ describe("an election", function()
     c:timeout "a"
     assert.equal(2, c:drop())
     local function again()
-      c.now_us = c.now_us + HEARTBEAT
-      c.a:timer()
+      c.a:timer_after(HEARTBEAT)
     end
     again()
     assert.equal(2, #c.messages)
@@ -294,8 +292,7 @@ end)
 
 describe("pre-vote", function()
   it("keeps the partitioned from raising their term, and their return from deposing anyone", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:isolate "c"
     c:advance(20 * T)
     assert.same({ 1, 1, 1 }, terms_of(c))
@@ -424,8 +421,7 @@ end)
 
 describe("check-quorum", function()
   it("a leader without a quorum steps down within an election timeout, and no sooner", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:advance(3 * HEARTBEAT)
     local heard = math.max(c.a:status().peers.b.contact_us, c.a:status().peers.c.contact_us)
     c:isolate "a"
@@ -436,8 +432,7 @@ describe("check-quorum", function()
   end)
 
   it("and who stepped down waits as long as any follower before it campaigns again", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:isolate "a"
     while c.a:role() == "leader" do c:advance(HEARTBEAT, false) end
     assert.equal("follower", c.a:role())
@@ -452,16 +447,14 @@ describe("check-quorum", function()
   end)
 
   it("one of two followers is enough", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:isolate "c"
     c:advance(5 * T)
     assert.equal("leader", c.a:role())
   end)
 
   it("learners do not count, and a cluster of one needs nobody", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, members = { voters = { "a", "b" }, learners = { "c" } } }
-    c:elect "a"
+    local c = scenes.elected { members = { voters = { "a", "b" }, learners = { "c" } } }
     c:cut("b", "a")
     c:advance(2 * T)
     assert.not_equal("leader", c.a:role())
@@ -474,8 +467,7 @@ end)
 
 describe("waking up", function()
   it("an idle follower is woken about once in an election timeout, not for each heartbeat", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:advance(T)
     local timers, timer = 0, c.b.timer
     c.b.timer = function(server)

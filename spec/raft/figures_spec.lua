@@ -121,11 +121,9 @@ describe("Figure 2, servers", function()
 
   it("followers: no word from a leader for an election timeout, and they campaign", function()
     local c = played()
-    c.now_us = c.now_us + Cluster.T - 1
-    c.a:timer()
+    c.a:timer_after(Cluster.T - 1)
     assert.equal("follower", c.a:role())
-    c.now_us = c.now_us + Cluster.T + 1
-    c.a:timer()
+    c.a:timer_after(Cluster.T + 1)
     assert.equal("pre-candidate", c.a:role())
   end)
 

@@ -1,14 +1,12 @@
 -- Reads by lease (Ongaro §6.4.1), and reads at servers that do not lead (§6.4). The bugs have bugs/reads.lua.
 local Cluster = require "support.raft_cluster"
+local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 
 local function led(settings, options)
   options = options or { ids = { "a", "b", "c" } }
   options.settings = settings
-  local c = Cluster.new(options)
-  c:elect "a"
-  c:advance(2 * HEARTBEAT)
-  return c
+  return scenes.led(options)
 end
 
 describe("a lease", function()
@@ -35,8 +33,7 @@ describe("a lease", function()
       c:crown "a"
       c.a:persist()
       c:ack("b", "a", 1)
-      c.now_us = c.now_us + HEARTBEAT
-      c.a:timer()
+      c.a:timer_after(HEARTBEAT)
       local sent_us = c.now_us
       local round = c:take("b", "append")
       c.now_us = c.now_us + HEARTBEAT // 2
@@ -59,8 +56,7 @@ describe("a lease", function()
     c.a:persist()
     for _, id in ipairs { "b", "c" } do c:ack(id, "a", 1) end
     assert.equal("ok", (c.a:configure({ "a", "d", "e" }, { forced = true })))
-    c.now_us = c.now_us + HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT)
     for _, id in ipairs { "d", "e" } do c:ack(id, "a", 1, { round = 1 }) end
     assert.equal(0, c.a:status().lease_until_us)
     c:ack("b", "a", 1, { round = 1 })
@@ -71,8 +67,7 @@ describe("a lease", function()
     local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = { leases = true },
       disks = { a = { log = Cluster.log { 1, 1 } } } }
     c:crown "a"
-    c.now_us = c.now_us + HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT)
     c:ack("b", "a", 2, { round = 1 })
     c.a:read(1, "lease")
     assert.is_nil(c.a.reads[1])
@@ -92,8 +87,7 @@ describe("a lease", function()
       local slow, fast = 0.95, 1.05
       local c = Cluster.new { ids = { "a", "b", "c" }, seed = seed * 10, rates = { a = slow, b = fast, c = fast },
         settings = { leases = true, clock_drift_ppm = 50000 } }
-      c.now_us = c.now_us + 3 * T
-      c.a:timer()
+      c.a:timer_after(3 * T)
       c:settle()
       c:advance(3 * HEARTBEAT)
       assert.equal("leader", c.a:role())
@@ -168,8 +162,7 @@ describe("a read at a follower", function()
         seen[message.identity] = true
       end
       c.messages = {}
-      c.now_us = c.now_us + HEARTBEAT
-      c.b:timer()
+      c.b:timer_after(HEARTBEAT)
     end
     c:settle()
     assert.equal(1, c.b.reads[1])

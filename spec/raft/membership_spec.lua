@@ -165,8 +165,7 @@ describe("while two majorities are needed", function()
     c:crown "a"
     c.a:persist()
     for _ = 1, 25 do -- the outgoing b and c are silent
-      c.now_us = c.now_us + HEARTBEAT
-      c.a:timer()
+      c.a:timer_after(HEARTBEAT)
       if c.a:role() == "leader" then
         c:ack("d", "a", 1)
         c:ack("e", "a", 1)

@@ -1,5 +1,6 @@
 -- Proposals: what is assigned, what is refused, and a cluster of one.
 local Cluster = require "support.raft_cluster"
+local scenes = require "support.raft_scenes"
 
 local function leader(settings)
   local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = settings }
@@ -133,8 +134,7 @@ describe("a cluster of one", function()
   end)
 
   it("brings its learners along", function()
-    local c = Cluster.new { ids = { "a", "b" }, members = { voters = { "a" }, learners = { "b" } } }
-    c:elect "a"
+    local c = scenes.elected { ids = { "a", "b" }, members = { voters = { "a" }, learners = { "b" } } }
     c.a:propose "x"
     c:settle()
     c:advance(Cluster.HEARTBEAT)

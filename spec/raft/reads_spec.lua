@@ -1,5 +1,6 @@
 -- Linearizable reads: which round confirms them, and when nothing does.
 local Cluster = require "support.raft_cluster"
+local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 
 local function leader(options)
@@ -71,8 +72,7 @@ describe("a read", function()
   end)
 
   it("whose round is lost is confirmed by the heartbeats after it", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.a:read(1)
     c:drop()
@@ -110,8 +110,7 @@ describe("a read", function()
   end)
 
   it("fails at a leader that was cut off, while a newer value is acknowledged elsewhere", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:advance(HEARTBEAT)
     c:isolate "a"
     c:elect "b":propose "newer"
@@ -143,8 +142,7 @@ describe("a read", function()
   end)
 
   it("is not held up by entries on their way to the followers' disks", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.b.stuck, c.c.stuck = true, true
     c.a:propose "x"

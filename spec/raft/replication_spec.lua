@@ -2,26 +2,13 @@
 local Cluster = require "support.raft_cluster"
 local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
-local played = scenes.played
+local played, indexes = scenes.played, scenes.indexes
 
 -- A leader whose peers b and c have its NOOP and are replicated to.
 local function leader(options)
-  local c = played(options)
-  c:crown "a"
-  c.a:persist()
-  local last = c.a:status().last_index
-  c:ack("b", "a", last)
-  c:ack("c", "a", last)
+  local c = scenes.leader(options)
   assert.equal("replicate", c.a:status().peers.b.progress)
-  c:take "b"
-  c:take "c"
   return c
-end
-
-local function indexes(message)
-  local list = {}
-  for i, entry in ipairs(message.entries) do list[i] = entry.index end
-  return list
 end
 
 local function apply(c) c.a:event { type = "applied", index = c.a.applied } end
@@ -99,8 +86,7 @@ describe("a leader", function()
   end)
 
   it("tells an idle follower of a commit soon, not a heartbeat later", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:advance(HEARTBEAT)
     c.a:propose "x"
     c:settle()
@@ -115,8 +101,7 @@ describe("a leader", function()
     c:ack("c", "a", 2)
     c:take "b"
     c.a:unreachable "b"
-    c.now_us = c.now_us + HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT)
     local heartbeat = c:take "b" [1]
     assert.same({ 1, 1, 0 }, { heartbeat.prev_index, heartbeat.commit, #heartbeat.entries })
   end)
@@ -177,8 +162,7 @@ describe("a leader", function()
     c:take "b"
     c.a:propose "y"
     assert.equal(0, #c:take "b")
-    c.now_us = c.now_us + HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT)
     assert.equal(0, #c:take "b" [1].entries)
     c:ack("b", "a", 1)
     assert.same({ 2, 3 }, indexes(c:take "b" [1]))
@@ -207,8 +191,7 @@ end)
 
 describe("a lost window", function()
   it("is found by the next heartbeat and sent again (bug 30)", function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, settings = { append_window = 3 } }
-    c:elect "a"
+    local c = scenes.elected { settings = { append_window = 3 } }
     c:advance(HEARTBEAT)
     c:isolate "a"
     for i = 1, 8 do c.a:propose("x" .. i) end
@@ -498,8 +481,7 @@ describe("entries on the disk only", function()
     c.c:restart()
     for _ = 1, 10 do
       if #c.a.log_reads == 0 then
-        c.now_us = c.now_us + HEARTBEAT
-        c.a:timer()
+        c.a:timer_after(HEARTBEAT)
         c:deliver()
         c.b:persist()
         c.c:persist()
@@ -602,8 +584,7 @@ describe("the tail in memory", function()
     collectgarbage()
     local core = require "native.core"
     local before = core.blobs()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     for i = 1, 100 do c.a:propose("x" .. i) end
     c:deliver()
     assert(core.blobs() > before)
@@ -614,8 +595,7 @@ end)
 
 describe("a former leader", function()
   it("returns and gives up its uncommitted entries", function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:isolate "a"
     c.a:propose("lost 1", "lost 2")
     c.a:persist()

@@ -31,12 +31,7 @@ local function run(seed)
     random.shuffle_network(c, 30, 10, 5)
     if step % 40 == 0 then random.logs_match(c) end
   end
-  c:heal()
-  for _, server in ipairs(c.servers) do
-    if not server.core then server:start() end
-  end
-  c:advance(12 * T)
-  local leader = assert(c:leader(), "no leader in the end")
+  local leader = random.recover(c, 12 * T)
   leader:propose "last"
   c:settle()
   c:advance(2 * HEARTBEAT)

@@ -2,6 +2,7 @@
 -- bugs are in bugs/snapshots.lua.
 local Cluster = require "support.raft_cluster"
 local scene = require "support.raft_snapshot_scene"
+local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
 
@@ -171,8 +172,7 @@ describe("a leader, of a follower that needs what was compacted,", function()
     assert.equal(0, #c:take("b", "install_snapshot"))
     c:ack("c", "a", 10)
     for _ = 1, 3 do
-      c.now_us = c.now_us + HEARTBEAT
-      c.a:timer()
+      c.a:timer_after(HEARTBEAT)
     end
     assert.equal(1, #c:take("b", "install_snapshot"))
   end)
@@ -209,8 +209,7 @@ describe("a leader, of a follower that needs what was compacted,", function()
     applied(c)
     c.a:take_snapshot()
     assert.equal(0, #c:take("b", "install_snapshot"))
-    c.now_us = c.now_us + 2 * HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(2 * HEARTBEAT)
     local again = c:take("b", "install_snapshot")[1]
     assert.same({ "", 10 }, { again.chunk, again.meta.index })
     want(c, again, 10)
@@ -271,14 +270,12 @@ describe("a leader, of a follower that needs what was compacted,", function()
     c.a:receive { type = "snapshot_result", from = "b", term = 1, status = REFUSED, index = 10, snapshot_term = 1,
       attempt = offer.attempt }
     assert.equal(0, #c:take("b", "install_snapshot"))
-    c.now_us = c.now_us + 2 * HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(2 * HEARTBEAT)
     offer = c:take("b", "install_snapshot")[1]
     want(c, offer, 0)
     c.a:answer_chunk_read ""
     assert.equal(0, #c:take("b", "install_snapshot"))
-    c.now_us = c.now_us + 2 * HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(2 * HEARTBEAT)
     assert.equal("", c:take("b", "install_snapshot")[1].chunk)
   end)
 
@@ -488,8 +485,7 @@ end)
 
 describe("a follower that was away for long", function()
   it("comes back through a snapshot, and the cluster goes on", function()
-    local c = Cluster.new { ids = MEMBERS, settings = { snapshot_chunk_bytes = 3, snapshot_window = 2 } }
-    c:elect "a"
+    local c = scenes.elected { ids = MEMBERS, settings = { snapshot_chunk_bytes = 3, snapshot_window = 2 } }
     c:isolate "c"
     for i = 1, 10 do
       c.a:propose("x" .. i)

@@ -1,19 +1,11 @@
 -- Handing leadership over (Ongaro §3.10), and preference. The bugs have bugs/transfer.lua.
 local Cluster = require "support.raft_cluster"
+local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
-
-local function led(options)
-  options = options or {}
-  options.ids = options.ids or { "a", "b", "c" }
-  local c = Cluster.new(options)
-  c:elect "a"
-  c:advance(2 * HEARTBEAT)
-  return c
-end
 
 describe("a transfer of leadership", function()
   it("is done in one round trip, without anybody's timeout", function()
-    local c = led()
+    local c = scenes.led()
     assert.equal("ok", (c.a:transfer "c"))
     c:settle()
     assert.same({ "follower", "leader", 2 }, { c.a:role(), c.c:role(), c.c:status().term })
@@ -22,7 +14,7 @@ describe("a transfer of leadership", function()
   end)
 
   it("waits until the target has everything, and tells it then", function()
-    local c = led()
+    local c = scenes.led()
     c.b.stuck = true
     c.a:propose("x", "y")
     c:settle()
@@ -37,7 +29,7 @@ describe("a transfer of leadership", function()
   end)
 
   it("is given up after an election timeout, and proposals are taken again", function()
-    local c = led()
+    local c = scenes.led()
     c:isolate "b"
     c.a:propose "x"
     assert.equal("ok", (c.a:transfer "b"))
@@ -53,7 +45,7 @@ describe("a transfer of leadership", function()
   end)
 
   it("tells the target again when the order is lost", function()
-    local c = led()
+    local c = scenes.led()
     assert.equal("ok", (c.a:transfer "b"))
     assert.equal(1, c:drop(function(message) return message.type == "timeout_now" end))
     c:advance(2 * HEARTBEAT)
@@ -61,7 +53,7 @@ describe("a transfer of leadership", function()
   end)
 
   it("costs no rest: a target that was told and has to catch up again is waited for", function()
-    local c = led()
+    local c = scenes.led()
     assert.equal("ok", (c.a:transfer "b"))
     c:drop()
     c.b.stuck = true
@@ -71,7 +63,7 @@ describe("a transfer of leadership", function()
   end)
 
   it("without a target goes to one who keeps up, before one who is preferred and does not", function()
-    local c = led { members = { voters = { "a", "b", "c" }, priorities = { a = 1, b = 1 } } }
+    local c = scenes.led { members = { voters = { "a", "b", "c" }, priorities = { a = 1, b = 1 } } }
     c.b.stuck = true
     c.a:propose "x"
     c:advance(T + T // 2)
@@ -82,7 +74,7 @@ describe("a transfer of leadership", function()
   end)
 
   it("is refused by one who does not lead, a second time, and when nobody is there", function()
-    local c = led()
+    local c = scenes.led()
     assert.equal("not_leader", (c.b:transfer "c"))
     c.b.stuck = true
     c.a:propose "x"
@@ -98,7 +90,7 @@ describe("a transfer of leadership", function()
   end)
 
   it("is heeded by voters that hear their leader: the request says so", function()
-    local c = led()
+    local c = scenes.led()
     assert.equal("ok", (c.a:transfer "b"))
     c:deliver()
     c.b:persist()
@@ -109,7 +101,7 @@ describe("a transfer of leadership", function()
   end)
 
   it("loses nothing: what was proposed before is there after", function()
-    local c = led()
+    local c = scenes.led()
     local code, entries = c.a:propose("x", "y", "z")
     assert.equal("ok", code)
     assert.equal("ok", (c.a:transfer "b"))
@@ -139,7 +131,7 @@ describe("preference", function()
   end)
 
   it("has a leader hand over to whoever is preferred, has caught up and stays", function()
-    local c = led()
+    local c = scenes.led()
     assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
     c:advance(3 * T)
     assert.equal("leader", c.a:role()) -- not at once
@@ -151,7 +143,7 @@ describe("preference", function()
   end)
 
   it("never costs the leader we have, when the preferred one cannot take over", function()
-    local c = led()
+    local c = scenes.led()
     assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
     c:settle()
     c.b.full = true

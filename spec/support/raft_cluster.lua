@@ -383,6 +383,12 @@ function Cluster:advance(us, settle)
   self.now_us = until_us
 end
 
+-- Time passes, and then only this server's timer fires.
+function Server:timer_after(us)
+  self.cluster.now_us = self.cluster.now_us + us
+  return self:timer()
+end
+
 -- Long enough after anything was heard, this server's timer runs out first.
 function Cluster:timeout(id)
   self.now_us = self.now_us + 2 * Cluster.T

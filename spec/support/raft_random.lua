@@ -55,6 +55,16 @@ function M.core_work(c, server)
   if chance(1) then server:unreachable(c.servers[math.random(#c.servers)].id) end
 end
 
+-- The faults end: the network heals, every server runs, and `us` pass. Returns the leader, which there must be.
+function M.recover(c, us)
+  c:heal()
+  for _, server in ipairs(c.servers) do
+    if not server.core then server:start() end
+  end
+  c:advance(us)
+  return (assert(c:leader(), "no leader in the end"))
+end
+
 -- From the end: where terms are equal, all before is too (§5.3, by the chain). A base and a snapshot's end are entries
 -- without a payload; what is compacted has no chain.
 function M.logs_match(c)

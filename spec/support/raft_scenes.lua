@@ -1,8 +1,9 @@
--- Where many stories of the core begin: server a runs, the spec plays the others.
+-- Where many stories of the core begin.
 local Cluster = require "support.raft_cluster"
 
 local M = {}
 
+-- Server a runs, the spec plays the others.
 function M.played(options)
   options = options or {}
   options.ids, options.run = options.ids or { "a", "b", "c" }, options.run or { "a" }
@@ -20,6 +21,29 @@ function M.leader(options)
   c:take "b"
   c:take "c"
   return c
+end
+
+-- All servers run (a, b and c, unless options.ids says otherwise), and a has just been elected.
+function M.elected(options)
+  options = options or {}
+  options.ids = options.ids or { "a", "b", "c" }
+  local c = Cluster.new(options)
+  c:elect "a"
+  return c
+end
+
+-- The same two heartbeats later.
+function M.led(options)
+  local c = M.elected(options)
+  c:advance(2 * Cluster.HEARTBEAT)
+  return c
+end
+
+-- The indexes of the entries in a message or a write.
+function M.indexes(carrier)
+  local list = {}
+  for i, entry in ipairs(carrier.entries) do list[i] = entry.index end
+  return list
 end
 
 return M

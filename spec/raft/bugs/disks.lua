@@ -48,8 +48,7 @@ return function(bug)
 
   bug(39, "a follower lost what it had acknowledged, and the leader counted on it; here it says so, and does not",
     { "forgetting_believed" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c:isolate "c"
     c:advance(8 * HEARTBEAT)
     c.a:propose "x"
@@ -79,8 +78,7 @@ return function(bug)
 
   bug(39, "one that forgot counts again when it was removed, and has joined again",
     { "forgetting_believed" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected()
     c.a:propose "x"
     c:settle()
     c.b:crash()

@@ -143,9 +143,7 @@ return function(bug)
   end)
 
   bug(17, "a promoted learner that does not know it yet votes", { "learner_refuses" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, members = { voters = { "a", "b" }, learners = { "c" } } }
-    c:elect "a"
-    c:advance(2 * HEARTBEAT)
+    local c = scenes.led { members = { voters = { "a", "b" }, learners = { "c" } } }
     assert.equal("ok", (c.a:configure { "a", "b", "c" }))
     c:settle_among { "a", "b" } -- two of three have it, so it is committed
     assert.equal(2, c.a:status().commit_index)
@@ -159,8 +157,7 @@ return function(bug)
 
   bug(20, "a demoted server that asks in a higher term is not heard while there is a leader",
     { "no_stickiness" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d" }, run = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected { ids = { "a", "b", "c", "d" }, run = { "a", "b", "c" } }
     assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, learners = { "d" } }))
     c:settle()
     for _, id in ipairs { "a", "b", "c" } do
@@ -172,8 +169,7 @@ return function(bug)
   end)
 
   bug(20, "a removed server's answer in a higher term deposes nobody", { "stranger_heeded" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d" }, run = { "a", "b", "c" } }
-    c:elect "a"
+    local c = scenes.elected { ids = { "a", "b", "c", "d" }, run = { "a", "b", "c" } }
     assert.equal("ok", (c.a:configure { "a", "b", "c" }))
     c:settle()
     c.a:receive { type = "append_result", from = "d", term = 9, success = false, prev_index = 2, conflict_index = 1 }
@@ -229,8 +225,7 @@ return function(bug)
 
   bug(38, "a server that was removed, lost its disk and joins again is not trusted with what its former self had",
     { "rejoined_trusted" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a", "b" } }
-    c:elect "a"
+    local c = scenes.elected { run = { "a", "b" } }
     c.a:propose("x", "y")
     c:settle()
     c:ack("c", "a", 3)
@@ -258,8 +253,7 @@ return function(bug)
 
   bug(nil, "removed leader: it leads until its removal is committed, without counting itself, and no longer",
     { "removed_leads_on" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d" } }
-    c:elect "a"
+    local c = scenes.elected { ids = { "a", "b", "c", "d" } }
     assert.equal("ok", (c.a:configure { "b", "c", "d" }))
     c:settle_among { "a", "b" }
     assert.same({ "leader", 1 }, { c.a:role(), c.a:status().commit_index }) -- a and b are no majority of b, c, d
@@ -275,9 +269,7 @@ return function(bug)
   bug(nil, "a server is told that it loses its vote once that is committed, and not before",
     { "told_too_early" }, function()
     for _, members in ipairs { { "a", "b" }, { voters = { "a", "b" }, learners = { "c" } } } do
-      local c = Cluster.new { ids = { "a", "b", "c" } }
-      c:elect "a"
-      c:advance(2 * HEARTBEAT)
+      local c = scenes.led()
       assert.equal("ok", (c.a:configure(members)))
       c.a:propose "behind it"
       c:settle_among { "a", "c" }
@@ -292,10 +284,8 @@ return function(bug)
   bug(nil, "a joint configuration reaches those who go once a majority of those who stay has it",
     { "told_too_early" }, function()
     local function changing()
-      local c = Cluster.new { ids = { "a", "b", "c", "d" },
+      local c = scenes.led { ids = { "a", "b", "c", "d" },
         members = { voters = { "a", "b", "c" }, learners = { "d" } } }
-      c:elect "a"
-      c:advance(2 * HEARTBEAT)
       assert.equal("ok", (c.a:configure { "a", "d" }))
       return c
     end
@@ -313,10 +303,8 @@ return function(bug)
   end)
 
   bug(nil, "who is removed together with the leader is told so by it, as it goes", {}, function()
-    local c = Cluster.new { ids = { "a", "b", "c", "d", "e" },
+    local c = scenes.led { ids = { "a", "b", "c", "d", "e" },
       members = { voters = { "a", "b", "c" }, learners = { "d", "e" } } }
-    c:elect "a"
-    c:advance(2 * HEARTBEAT)
     assert.equal("ok", (c.a:configure { "b", "d", "e" }))
     c:settle()
     assert.equal("follower", c.a:role())

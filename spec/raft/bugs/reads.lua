@@ -12,10 +12,7 @@ local function crowned(log)
 end
 
 local function led(settings)
-  local c = Cluster.new { ids = { "a", "b", "c" }, settings = settings }
-  c:elect "a"
-  c:advance(2 * HEARTBEAT)
-  return c
+  return scenes.led { settings = settings }
 end
 
 return function(bug)
@@ -110,8 +107,7 @@ return function(bug)
     assert.equal(2, c.acknowledged)
     c.b:read(2, "round", true)
     for _ = 1, 2 do -- b asks again for both, as another request, which is lost
-      c.now_us = c.now_us + HEARTBEAT
-      c.b:timer()
+      c.b:timer_after(HEARTBEAT)
       c:drop()
     end
     c.b:receive(late)
@@ -162,8 +158,7 @@ return function(bug)
     c:cut("a", "b")
     c:cut("b", "a")
     c:drop()
-    c.now_us = c.now_us + HEARTBEAT
-    c.c:timer() -- asks b
+    c.c:timer_after(HEARTBEAT) -- asks b
     c:settle()
     if c.c:role() == "leader" then
       c.c:propose "newer"
@@ -204,9 +199,8 @@ return function(bug)
   bug(nil, "a lease lasts as long as the voters keep their word, whatever the leader would do",
     { "own_promise_counted" }, function()
     for _, others in ipairs { { leases = true, election_timeout_us = T // 4 }, { leases = false } } do
-      local c = Cluster.new { ids = { "a", "b", "c" }, settings = { leases = true },
+      local c = scenes.elected { settings = { leases = true },
         settings_of = { b = others, c = others } }
-      c:elect "a"
       c:advance(3 * HEARTBEAT)
       c:isolate "a"
       c:advance(T // 4 + 1, false)

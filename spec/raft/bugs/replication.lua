@@ -80,8 +80,7 @@ return function(bug)
     c:ack("c", "a", 2)
     c:take "b"
     c.a:unreachable "b"
-    c.now_us = c.now_us + HEARTBEAT
-    c.a:timer()
+    c.a:timer_after(HEARTBEAT)
     assert.same({ 2, 1 }, { c.a:status().commit_index, c:take "b" [1].commit })
   end)
 end

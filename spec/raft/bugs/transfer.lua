@@ -6,10 +6,7 @@ local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local leader = scenes.leader
 
 local function led(settings)
-  local c = Cluster.new { ids = { "a", "b", "c" }, settings = settings }
-  c:elect "a"
-  c:advance(2 * HEARTBEAT)
-  return c
+  return scenes.led { settings = settings }
 end
 
 local function is_order(message) return message.type == "timeout_now" end
@@ -38,8 +35,7 @@ return function(bug)
       for i = #c.messages, 1, -1 do
         if is_order(c.messages[i]) then late[#late + 1] = table.remove(c.messages, i) end
       end
-      c.now_us = c.now_us + HEARTBEAT
-      c.a:timer()
+      c.a:timer_after(HEARTBEAT)
       for i = #c.messages, 1, -1 do
         if is_order(c.messages[i]) then late[#late + 1] = table.remove(c.messages, i) end
       end
@@ -122,8 +118,7 @@ return function(bug)
   end)
 
   bug(nil, "learner: leadership is never handed to one who cannot lead", { "transfer_to_learner" }, function()
-    local c = Cluster.new { ids = { "a", "b", "c" }, members = { voters = { "a", "b" }, learners = { "c" } } }
-    c:elect "a"
+    local c = scenes.elected { members = { voters = { "a", "b" }, learners = { "c" } } }
     for _, target in ipairs { "c", "z", "a" } do
       assert.equal("not_found", (c.a:transfer(target)))
     end
