@@ -1,5 +1,6 @@
 -- The tables of base: errors and settings. Each row is a promise to clients or operators.
 local base = require "native.base"
+local expect = require "support.expect"
 
 describe("errors", function()
   local rows = base.errors()
@@ -126,9 +127,7 @@ describe("settings", function()
     for name, meant in pairs { election_timeout = "election_timeout_ms", election_timeout_ms_ = "election_timeout_ms",
       [""] = false, Election_timeout_ms = "election_timeout_ms", comand_steps_max = "command_steps_max",
       ["session-windw"] = "session_window", colour = false, heart = "heartbeat_ms", [("x"):rep(300)] = false } do
-      local made, code, text = base.settings { [name] = 1 }
-      assert.is_nil(made)
-      assert.equal("usage", code)
+      local text = expect.failure("usage", base.settings { [name] = 1 })
       local hint = meant and ": did you mean " .. meant .. "?" or ""
       assert.equal("there is no setting " .. name:sub(1, 64) .. hint, text)
     end
@@ -198,9 +197,7 @@ describe("settings", function()
   }
   for _, row in ipairs(unsafe) do
     it("unsafe together: " .. row[2], function()
-      local made, code, text = base.settings(row[1])
-      assert.is_nil(made)
-      assert.equal("usage", code)
+      local text = expect.failure("usage", base.settings(row[1]))
       assert.matches(row[2], text, 1, true)
       local safe, _, why = base.settings(row[3])
       assert.is_not_nil(safe, why)

@@ -2,6 +2,7 @@
 -- against limits before anyone believes them.
 local base = require "native.base"
 local bytes = require "support.bytes"
+local expect = require "support.expect"
 local hex, unhex = bytes.hex, bytes.unhex
 
 local function packed(value) return hex(base.pack(value)) end
@@ -150,9 +151,7 @@ describe("canonical form", function()
       for size, prefix in bytes.prefixes(one) do
         assert.equal(0, base.measure(prefix), "cut at " .. size)
         assert.is_nil(base.skip(prefix))
-        local fine, code = base.check(prefix)
-        assert.is_nil(fine)
-        assert.equal("bad_request", code)
+        expect.failure("bad_request", base.check(prefix))
       end
     end
   end)
@@ -181,17 +180,13 @@ describe("reading foreign bytes", function()
 
   it("ext types and the byte that begins nothing are refused", function()
     for _, head in ipairs { "c1", "c7", "c8", "c9", "d4", "d5", "d6", "d7", "d8" } do
-      local fine, code, text = base.check(unhex(head .. ("00"):rep(20)))
-      assert.is_nil(fine)
-      assert.equal("bad_request", code)
+      local text = expect.failure("bad_request", base.check(unhex(head .. ("00"):rep(20))))
       assert.matches("0x" .. head, text, 1, true)
     end
   end)
 
   it("bytes behind the value are refused", function()
-    local fine, code, text = base.check(unhex "0101")
-    assert.is_nil(fine)
-    assert.equal("bad_request", code)
+    local text = expect.failure("bad_request", base.check(unhex "0101"))
     assert.matches("1 bytes after", text, 1, true)
   end)
 
@@ -212,17 +207,13 @@ describe("reading foreign bytes", function()
   it("many small containers add up against the limit on elements", function()
     local fine, code = base.check(base.pack { { 1, 2 }, { 3, 4 }, { 5 } }, { elements = 9 })
     assert.is_true(fine, code)
-    fine, code = base.check(base.pack { { 1, 2 }, { 3, 4 }, { 5 } }, { elements = 8 })
-    assert.is_nil(fine)
-    assert.equal("too_large", code)
+    expect.failure("too_large", base.check(base.pack { { 1, 2 }, { 3, 4 }, { 5 } }, { elements = 8 }))
   end)
 
   it("depth is limited, and a deep bomb is not recursed into", function()
     local function nested(depth) return ("\x91"):rep(depth) .. "\x01" end
     assert.is_true(base.check(nested(24)))
-    local fine, code, text = base.check(nested(25))
-    assert.is_nil(fine)
-    assert.equal("too_large", code)
+    local text = expect.failure("too_large", base.check(nested(25)))
     assert.matches("deeper than 24", text, 1, true)
     assert.is_true(base.check(nested(0), { depth = 0 }))
     assert.is_nil((base.check("\x90", { depth = 0 })))

@@ -2,6 +2,7 @@
 -- (scripts/release tries it with MOONCLAVE_BUILD=build/static) needs no library either: the folder is its root then,
 -- where the system lets its users have one.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local shell = require "support.shell"
 
 local IN_FOLDER = [[cd "$0" && exec env -i TERM=xterm ./moonclave "$@"]]
@@ -24,8 +25,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
   end
 
   local function alone(...)
-    local code, text = cluster.execute(command { ... })
-    assert.equal(0, code, text)
+    local text = expect.exit(0, cluster.execute(command { ... }))
     return text
   end
 
@@ -68,8 +68,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
   end)
 
   cluster.it("says to other Lua programs that they need more", function()
-    local code, text = cluster.execute(command { "env" })
-    assert.equal(1, code, text)
+    local text = expect.exit(1, cluster.execute(command { "env" }))
     assert.matches("moonclave.sim is not found: other Lua programs need the library as files", text, 1, true)
   end)
 end)

@@ -2,6 +2,7 @@
 -- processes, while these are written to and while they are killed.
 local base = require "native.base"
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local fake_nodes = require "support.fake_nodes"
 local formats = require "native.formats"
 local uv = require "luv"
@@ -91,24 +92,21 @@ describe("a backup's bytes", function()
     assert.equal(5, found.meta.index)
     assert.equal(1795670887215, found.time_ms)
     assert.equal("\x82\xa1a\x01\xa1b\x92\xc3\xa4text", found.data:sub(-13))
-    local code, text = verify(GOLDEN, "--json")
-    assert.equal(0, code)
+    local text = expect.exit(0, verify(GOLDEN, "--json"))
     for _, field in ipairs { '"app":"f920868b257a8937"', '"bytes":785', '"checksum":"b9efa5b26229b999"',
       '"cluster":"8fb70d21eb11ecfc"', '"index":5', '"items":3', '"keys":1', '"sessions":1', '"term":1',
       '"members":[{"address":"127.0.0.1:22201","id":"n1","role":"voter"}]', '"session_window":128',
       '"state_hash":"5358e8a748e1dea8"', '"time_ms":1795670887215' } do
       assert.matches(field, text, 1, true)
     end
-    code, text = verify(GOLDEN)
-    assert.equal(0, code)
+    text = expect.exit(0, verify(GOLDEN))
     assert.matches("a whole backup, every checksum and hash is right", text)
     assert.matches("index     5, term 1, 2026-11-26 05:28:07 UTC", text, 1, true)
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)
 
   it("of a newer version say which program writes them", function()
-    local code, text = verify(GOLDEN:sub(1, 4) .. "\2" .. GOLDEN:sub(6))
-    assert.equal(1, code)
+    local text = expect.exit(1, verify(GOLDEN:sub(1, 4) .. "\2" .. GOLDEN:sub(6)))
     assert.matches("version 2 of a backup; this program %(moonclave [%d.]+%) knows version 1: a newer one wrote it",
       text)
   end)
@@ -129,16 +127,13 @@ describe("a backup's bytes", function()
 
   it("are damaged where they end early or late", function()
     for _, size in ipairs { 0, 1, 47, 48, 100, 300, #GOLDEN - 17, #GOLDEN - 1 } do
-      local code, text = verify(GOLDEN:sub(1, size))
-      assert.equal(70, code)
+      local text = expect.exit(70, verify(GOLDEN:sub(1, size)))
       assert.matches(size == 0 and "damaged: it is empty" or "damaged: at byte " .. size .. ": it ends in the middle",
         text)
     end
-    local code, text = verify(GOLDEN .. "\0")
-    assert.equal(70, code)
+    local text = expect.exit(70, verify(GOLDEN .. "\0"))
     assert.matches("there are bytes after its end", text)
-    code, text = verify("-- this is no backup, it is a Lua file that somebody has named by mistake\n")
-    assert.equal(70, code)
+    text = expect.exit(70, verify("-- this is no backup, it is a Lua file that somebody has named by mistake\n"))
     assert.matches("at byte 0: this is not a backup of Moonclave", text)
   end)
 
@@ -311,18 +306,14 @@ describe("backup and restore", function()
     cluster.wait(process)
     os.remove(process.log)
     assert.equal("1", get(c, "n1", "late"))
-    local code, text = moonclave("restore", path, "--addr", c:address "n1", "--yes")
-    assert.equal(1, code)
+    local text = expect.exit(1, moonclave("restore", path, "--addr", c:address "n1", "--yes"))
     assert.matches("another restore is under way", text)
-    code, text = moonclave("backup", c.folder .. "/other", "--addr", c:address "n1")
-    assert.equal(1, code)
+    text = expect.exit(1, moonclave("backup", c.folder .. "/other", "--addr", c:address "n1"))
     assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
     assert.is_nil(uv.fs_stat(c.folder .. "/other.partial"))
-    code, text = moonclave("snapshot", "--addr", c:address "n1")
-    assert.equal(1, code)
+    text = expect.exit(1, moonclave("snapshot", "--addr", c:address "n1"))
     assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
-    code, text = moonclave("restore", "--abort", "--addr", c:address "n1")
-    assert.equal(0, code)
+    text = expect.exit(0, moonclave("restore", "--abort", "--addr", c:address "n1"))
     assert.matches("is cancelled: nothing has changed", text)
     assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
 
@@ -425,8 +416,7 @@ describe("backup and restore", function()
       "--addr", c:address "n1" })
     assert.equal(1, code)
     assert.matches("stdout cannot be written: No space left on device", text)
-    code, text = moonclave("backup", c.folder .. "/no/such/folder", "--addr", c:address "n1")
-    assert.equal(74, code)
+    text = expect.exit(74, moonclave("backup", c.folder .. "/no/such/folder", "--addr", c:address "n1"))
     assert.matches("No such file or directory", text)
     assert.equal(0, (cluster.execute("/bin/sh", { "-c", '"$0" "$@" > ' .. path, cluster.program, "backup", "-",
       "--addr", c:address "n1" })))
@@ -484,8 +474,7 @@ describe("Ctrl-C", function()
   end)
 
   it("while it is asked to switch takes nothing back: what is done is told", function()
-    local code, text, asked = restore "commit"
-    assert.equal(0, code, text)
+    local text, asked = expect.exit(0, restore "commit")
     assert.matches("restored at index 9", text)
     assert.equal("members status begin chunk commit", asked)
   end)

@@ -1,4 +1,5 @@
 -- `moonclave check`: what it finds, where it says that is, and what it leaves alone.
+local expect = require "support.expect"
 local shell = require "support.shell"
 
 local folder = shell.folder()
@@ -55,8 +56,7 @@ describe("moonclave check", function()
     { "local l = state.list local t = {} l[1] = t\ntable.insert(t, 1)", 2, "lost write", "`table.insert` changes" },
   } do
     it(("finds: %s"):format(row[1]:gsub("\n", " ")), function()
-      local code, lines, text = check { ["fsm.lua"] = machine(row[1], row[5]) }
-      assert.equal(1, code)
+      local lines, text = expect.exit(1, check { ["fsm.lua"] = machine(row[1], row[5]) })
       local found
       for _, line in ipairs(lines) do
         if line:match "^app/fsm.lua:(%d+): " == tostring(row[2]) and line:find(row[4], 1, true) and
@@ -104,8 +104,7 @@ describe("moonclave check", function()
       { { ["fsm.lua"] = good, ["policy.lua"] = "\nreturn { admitt = function() end }" }, "admitt" },
       { { ["fsm.lua"] = good, ["sim.lua"] = "return { comands = {} }" }, "no field comands: did you mean commands?" },
     } do
-      local code, _, text = check(row[1], "--entries 5")
-      assert.equal(1, code)
+      local _, text = expect.exit(1, check(row[1], "--entries 5"))
       assert.matches(row[2], text, 1, true)
       assert.is_nil(text:find("traceback", 1, true))
     end
@@ -185,8 +184,7 @@ function fsm.commands.no() return nil, { code = "no", message = "never", status 
 function fsm.commands.add(state, command) state.n = state.n + (command.by or 1) end
 function fsm.queries.get(state, query) return state.items[query.key] end
 return fsm]]
-    local code, lines = check({ ["fsm.lua"] = fsm }, "--entries 60")
-    assert.equal(1, code)
+    local lines = expect.exit(1, check({ ["fsm.lua"] = fsm }, "--entries 60"))
     assert.matches("^app/fsm.lua: every command no is refused, (%d+) of %1: never. Its arguments are made up", lines[1])
     assert.matches("^app/fsm.lua:3: every command put fails, (%d+) of %1: attempt to index a nil value " ..
       "%(field 'totals'%)", lines[2])
@@ -198,8 +196,7 @@ return fsm]]
   end)
 
   it("is JSON with --json, and the same for the same seed", function()
-    local code, _, text = check({ ["fsm.lua"] = machine "return 2 ^ 3" }, "--json --entries 10")
-    assert.equal(1, code)
+    local _, text = expect.exit(1, check({ ["fsm.lua"] = machine "return 2 ^ 3" }, "--json --entries 10"))
     assert.matches('^{"entries":10,"files":1,"findings":%[{"file":"fsm.lua","line":1,"rule":"power","text":"`^`', text)
     assert.equal(text, select(3, check({ ["fsm.lua"] = machine "return 2 ^ 3" }, "--json --entries 10")))
     assert.same({ 0, '{"entries":0,"files":1,"findings":[]}\n' },

@@ -1,5 +1,6 @@
 -- The program as a person meets it: help, mistakes in the command line, and the commands that talk to a node, against a
 -- node that the spec plays itself.
+local expect = require "support.expect"
 local uv = require "luv"
 local base = require "native.base"
 local wire = require "native.wire"
@@ -51,21 +52,18 @@ describe("the command line", function()
   cluster.it("says what an order about members lacks, and where no node answers", function()
     for name, missing in pairs { add = "ID", remove = "ID", promote = "ID", demote = "ID", priority = "ID",
       address = "ID" } do
-      local code, text = run(name)
-      assert.are.equal(2, code)
+      local text = expect.exit(2, run(name))
       assert.is_truthy(text:find(name .. ": " .. missing .. " is missing", 1, true), text)
     end
     local code, text = run("members", "sett", "n1")
     assert.are_not.equal(0, code)
     assert.is_truthy(text:find("members", 1, true), text)
-    code, text = run("transfer", "n2", "--addr", "127.0.0.1:1")
-    assert.are.equal(1, code)
+    text = expect.exit(1, run("transfer", "n2", "--addr", "127.0.0.1:1"))
     assert.is_truthy(text:find("transfer: ", 1, true), text)
   end)
 
   cluster.it("explains itself", function()
-    local code, text = run "help"
-    assert.are.equal(0, code)
+    local text = expect.exit(0, run "help")
     for _, name in ipairs {
       "start", "cluster", "status", "snapshot", "bench", "log", "doctor", "recover", "skip",
     } do
@@ -76,8 +74,7 @@ describe("the command line", function()
       local flag_code, flag_help = run(name, "--help")
       assert.are.same({ 0, help }, { flag_code, flag_help })
     end
-    code, text = run "--version"
-    assert.are.equal(0, code)
+    text = expect.exit(0, run "--version")
     assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\n$", text)
   end)
 
@@ -108,8 +105,7 @@ describe("the command line", function()
   }
   for _, mistake in ipairs(mistakes) do
     cluster.it("answers to: moonclave " .. table.concat(mistake[1], " "), function()
-      local code, text = run(table.unpack(mistake[1]))
-      assert.are.equal(2, code, text)
+      local text = expect.exit(2, run(table.unpack(mistake[1])))
       local said = mistake[2]:gsub("PROGRAM", (cluster.program:gsub("%%", "%%%%"))) -- as it was called
       assert.is_truthy(text:find(said, 1, true), text)
       if #mistake[1] > 0 then assert.is_truthy(text:match "^moonclave: [^\n]+\n$", text) end
@@ -184,11 +180,9 @@ describe("snapshot", function()
 
   cluster.it("says why not, and takes no arguments", function()
     local node <close> = fake_node(function() return nil, 4 end)
-    local code, text = run("snapshot", "--addr", node.address)
-    assert.are.equal(1, code)
+    local text = expect.exit(1, run("snapshot", "--addr", node.address))
     assert.is_truthy(text:match "^moonclave: snapshot: [^\n]+\n$", text)
-    code, text = run("snapshot", "n2")
-    assert.are.equal(2, code)
+    text = expect.exit(2, run("snapshot", "n2"))
     assert.is_truthy(text:find('unexpected argument "n2"', 1, true), text)
   end)
 end)
@@ -240,8 +234,7 @@ describe("a change of voters", function()
   cluster.it("is not made where nobody can be asked, without --yes", function()
     for _, words in ipairs { { "remove", "n4" }, { "demote", "n4" }, { "members", "set", "n1", "n2", "n3" },
       { "remove", "n4", "--json" } } do
-      local code, text, asked = order("n5", table.unpack(words))
-      assert.are.equal(2, code)
+      local text, asked = expect.exit(2, order("n5", table.unpack(words)))
       assert.is_truthy(text:find("; add --yes to confirm\n", 1, true), text)
       assert.is_nil(asked)
     end
@@ -270,14 +263,12 @@ describe("a change of voters", function()
 
   cluster.it("that leaves no majority is forced by --force only", function()
     for _, force in ipairs { false, true } do
-      local code, text, asked = order("n4 n5", "remove", "n3", "--yes", force and "--force" or "--timeout=60")
-      assert.are.equal(0, code)
+      local text, asked = expect.exit(0, order("n4 n5", "remove", "n3", "--yes", force and "--force" or "--timeout=60"))
       assert.is_truthy(text:find("n4, n5 do not answer, and 3 of them are needed: the cluster will have no " ..
         "quorum\n", 1, true), text)
       assert.are.same({ "admin/remove", { id = "n3", force = force } }, asked) -- the leader refuses the one
     end
-    local code, text, asked = order("n4 n5", "members", "set", "n1", "n4", "--yes")
-    assert.are.equal(0, code)
+    local text, asked = expect.exit(0, order("n4 n5", "members", "set", "n1", "n4", "--yes"))
     local meaning = "only n1, n4 will vote, 2 voters: n4 does not answer, and 2"
     assert.is_truthy(text:find(meaning, 1, true), text)
     assert.are.same({ "admin/set", { force = false, voters = { "n1", "n4" } } }, asked)
@@ -298,8 +289,7 @@ describe("status", function()
 
   cluster.it("is a line about the cluster and an aligned row for each member", function()
     local node <close> = fake_node(answer)
-    local code, text = run("status", "--addr", node.address)
-    assert.are.equal(0, code)
+    local text = expect.exit(0, run("status", "--addr", node.address))
     assert.are.equal([[
 cluster 00ab: leader n1 (127.0.0.1:5001), term 7, commit 42
 id      address          role   state     match  lag  contact
@@ -322,8 +312,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
         commit_latency = { count = 1, p50_us = 1, p99_us = 1 } } -- of when it led itself
     end)
     for _, address in ipairs { leader.address, node.address } do
-      local code, text = run("status", "--addr", address)
-      assert.are.equal(0, code)
+      local text = expect.exit(0, run("status", "--addr", address))
       assert.are.equal("commits of the last seconds: p50 1.2 ms, p99 46 ms\n", text:match "\n(.*)$")
     end
     latency = nil
@@ -348,8 +337,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
       { { index = 0, term = 0, size = 0, taken_ms = 0, taking = false }, "" },
     } do
       snapshot = row[1]
-      local code, text = run("status", "--addr", node.address)
-      assert.are.equal(0, code)
+      local text = expect.exit(0, run("status", "--addr", node.address))
       assert.are.equal("cluster 00ab: leader n1 (127.0.0.1:5001), term 7, commit 42\n" .. row[2], text)
     end
   end)
@@ -360,8 +348,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
       if method == "members" then return { { id = "n1", address = "a:1", role = "voter", state = "leader" } } end
       return { id = "node-2", leader = "n1", leader_address = leader.address, term = 7, commit_index = 42 }
     end)
-    local code, text = run("status", "--addr=" .. node.address)
-    assert.are.equal(0, code)
+    local text = expect.exit(0, run("status", "--addr=" .. node.address))
     assert.is_truthy(text:find("node-2  127.0.0.1:15002  voter  follower     39    3    12 ms", 1, true), text)
   end)
 
@@ -370,16 +357,14 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
       return method == "members" and {}
         or { id = "n3", leader = "", term = 0, commit_index = 0, cluster = "", role = "blank" }
     end)
-    local code, text = run("status", "--addr", node.address)
-    assert.are.equal(0, code)
+    local text = expect.exit(0, run("status", "--addr", node.address))
     assert.is_truthy(text:find("no leader is known to n3", 1, true), text)
     assert.is_truthy(text:find("n3 waits until every node of its --peers has answered", 1, true), text)
   end)
 
   cluster.it("is JSON with --json", function()
     local node <close> = fake_node(answer)
-    local code, text = run("status", "--json", "--addr", node.address)
-    assert.are.equal(0, code)
+    local text = expect.exit(0, run("status", "--json", "--addr", node.address))
     assert.is_truthy(text:match '^{"members":%[{.*"match":42.*"contact_ms":12.*%],"status":{.*"term":7.*}}\n$', text)
   end)
 
@@ -392,8 +377,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     assert.is_true(code ~= 0)
     assert.is_truthy(text:find("does not speak msgpack-RPC", 1, true), text)
     local rude <close> = fake_node(function() return "close" end)
-    code, text = run("status", "--addr", rude.address)
-    assert.are.equal(1, code)
+    text = expect.exit(1, run("status", "--addr", rude.address))
     assert.is_truthy(text:find("no node answers (it closed the connection)", 1, true), text)
   end)
 end)
@@ -413,16 +397,14 @@ describe("bench", function()
       end
       return { revision = 1 }
     end)
-    local code, text = bench(node, "--size=100", "--pipeline", "3")
-    assert.are.equal(0, code, text)
+    local text = expect.exit(0, bench(node, "--size=100", "--pipeline", "3"))
     assert.are.same({ 0, 50 }, { wrong, seen })
     local row = text:match "\n(put [^\n]+)\n$"
     local clients, pipeline, size, throughput, _, _, _, _, errors = row:match("put" .. ("%s+([%d.]+)"):rep(9))
     assert.are.same({ "4", "3", "100", "0" }, { clients, pipeline, size, errors })
     assert.is_true(tonumber(throughput) > 10, row)
     assert.matches("\noperation ", "\n" .. text)
-    code, text = bench(node, "--size=100", "--no-header")
-    assert.are.equal(0, code, text)
+    text = expect.exit(0, bench(node, "--size=100", "--no-header"))
     assert.is_nil(text:find("operation", 1, true), text)
   end)
 
@@ -437,8 +419,7 @@ describe("bench", function()
       if not written[key] then early = early + 1 end
       return written[key]
     end)
-    local code, text = bench(node, "--reads=50", "--json")
-    assert.are.equal(0, code, text)
+    local text = expect.exit(0, bench(node, "--reads=50", "--json"))
     assert.are.equal(0, early)
     assert.is_truthy(text:match '"operation":"put".*\n.*"operation":"get".*\n$', text)
     assert.is_truthy(text:match '"errors":0', text)
@@ -450,8 +431,7 @@ describe("bench", function()
       if number % 35 == 0 then return "close" end
       return { revision = 1 }
     end)
-    local code, text = bench(node)
-    assert.are.equal(1, code, text)
+    local text = expect.exit(1, bench(node))
     assert.is_truthy(text:match "errors: .*timeout: %d+", text)
     assert.is_truthy(text:match "connection_lost: %d+", text)
   end)
@@ -460,8 +440,7 @@ describe("bench", function()
     local node <close> = fake_node(function(method)
       return method == "put" and { revision = 1 } or base.null
     end)
-    local code, text = bench(node, "--reads", "100")
-    assert.are.equal(1, code)
+    local text = expect.exit(1, bench(node, "--reads", "100"))
     assert.is_truthy(text:match "errors: not_found: %d+", text)
     assert.is_truthy(text:find("no request succeeded", 1, true), text)
   end)

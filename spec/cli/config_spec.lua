@@ -1,5 +1,6 @@
 -- `moonclave config` and /v1/config, against real nodes: what people type and see, what lasts and what does not.
 local base = require "native.base"
+local expect = require "support.expect"
 local http = require "native.http"
 local cluster = require "support.cluster"
 
@@ -13,8 +14,7 @@ local function config(c, name, ...)
 end
 
 local function done(c, name, ...)
-  local code, text = config(c, name, ...)
-  assert.are.equal(0, code, text)
+  local text = expect.exit(0, config(c, name, ...))
   return text
 end
 
@@ -41,16 +41,13 @@ describe("moonclave config", function()
       ["--frob"] = "no flag --frob" } do
       local list = { "config" }
       for word in words:gmatch "%S+" do list[#list + 1] = word end
-      local code, text = cluster.execute(cluster.program, list)
-      assert.are.equal(2, code, text)
+      local text = expect.exit(2, cluster.execute(cluster.program, list))
       assert.is_truthy(text:find(part, 1, true), text)
       assert.are.equal(1, select(2, text:gsub("\n", "")))
     end
-    local code, text = cluster.execute(cluster.program, { "config", "--addr=127.0.0.1:1" })
-    assert.are.equal(1, code)
+    local text = expect.exit(1, cluster.execute(cluster.program, { "config", "--addr=127.0.0.1:1" }))
     assert.is_truthy(text:find("config: 127.0.0.1:1: no node answers", 1, true), text)
-    code, text = cluster.execute(cluster.program, { "help", "config" })
-    assert.are.equal(0, code)
+    text = expect.exit(0, cluster.execute(cluster.program, { "help", "config" }))
     assert.is_truthy(text:find("moonclave config set command_steps_max=1000000", 1, true), text)
   end)
 
@@ -122,13 +119,11 @@ describe("moonclave config", function()
       ["request_timeout_ms=9min,session_timeout_ms=1min"] = "one after the other" } do
       local list = { "set" }
       for word in words:gmatch "[^,]+" do list[#list + 1] = word end
-      local code, out = config(c, "n1", table.unpack(list))
-      assert.are.equal(1, code, out)
+      local out = expect.exit(1, config(c, "n1", table.unpack(list)))
       assert.is_truthy(out:find(part, 1, true), out)
       assert.are.equal(1, select(2, out:gsub("\n", "")))
     end
-    local code, out = config(c, "n1", "get", "waiting_mx")
-    assert.are.equal(2, code)
+    local out = expect.exit(2, config(c, "n1", "get", "waiting_mx"))
     assert.is_truthy(out:find("did you mean waiting_max?", 1, true), out)
     assert.are.equal(before, done(c, "n1", "list", "--json"))
 
@@ -187,8 +182,7 @@ describe("flags and files", function()
     assert.are.same({ 400, 1024, 1 }, { value(c, "n1", "election_timeout_ms"), value(c, "n1", "http_body_bytes_max"),
       value(c, "n1", "follower_reads") })
     assert.are.equal("flag", json(done(c, "n1", "get", "snapshot_log_bytes", "--json")).source)
-    local code, text = cluster.execute(cluster.program, { "start", "--id=n1", "--waiting-bytes-max=64MB" })
-    assert.are.equal(2, code)
+    local text = expect.exit(2, cluster.execute(cluster.program, { "start", "--id=n1", "--waiting-bytes-max=64MB" }))
     assert.is_truthy(text:find("or with a unit: B, KiB, MiB, GiB, TiB", 1, true), text)
   end)
 end)

@@ -1,6 +1,7 @@
 -- `moonclave deploy` as a person types it, against one real node: what it shows before anything is sent, what it
 -- refuses, JSON, and the prompt's deploy.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local shell = require "support.shell"
 
 -- Exit code, standard output, standard error. Nobody is there to be asked.
@@ -86,8 +87,7 @@ describe("deploy", function()
       assert.matches("^moonclave: deploy: [^\n]+\n$", complaint)
     end
     assert(os.execute("mkdir " .. nothing))
-    local code, _, complaint = deploy(nothing)
-    assert.equal(1, code)
+    local _, complaint = expect.exit(1, deploy(nothing))
     assert.matches("fsm%.lua", complaint)
   end)
 
@@ -120,8 +120,7 @@ describe("deploy", function()
     assert.is_nil(printed:find "items%.k11")
     assert.is_nil(printed:find "queries ")
 
-    code, printed = deploy(next_version, "--dry-run", "--json")
-    assert.equal(0, code)
+    printed = expect.exit(0, deploy(next_version, "--dry-run", "--json"))
     for _, field in ipairs { '"deployed":false', '"version":{"from":1,"to":2}', '"path":"more.lua"',
       '"added":["touch"]',
       '"removed":["put"]', '"change":"changed","path":"items.k01"', '"logged":["from 1"]', '"problems":[]',
@@ -133,8 +132,7 @@ describe("deploy", function()
 
   it("says how long commands will wait, where that is long", function()
     local slow = app(2, "function fsm.migrate(state) for _ = 1, 6e7 do end return state end")
-    local code, printed = deploy(slow, "--dry-run")
-    assert.equal(0, code)
+    local printed = expect.exit(0, deploy(slow, "--dry-run"))
     assert.matches("\ntakes     %d%d%d+%.%d ms here: commands and queries wait for about as long\n", printed)
   end)
 
@@ -153,14 +151,12 @@ describe("deploy", function()
       { app(2, nil, { ["policy.lua"] = "return 7" }), "policy.lua" },
     } do
       if row[2] == "migrate_steps_max" then eval("config{ migrate_steps_max = 100000 }", "-y") end
-      local code, printed, complaint = deploy(row[1], "-y")
-      assert.equal(1, code, printed)
+      local _, complaint = expect.exit(1, deploy(row[1], "-y"))
       assert.is_truthy(complaint:find(row[2], 1, true), complaint)
       assert.is_truthy(complaint:find("nothing was sent", 1, true), complaint)
       if row[3] then assert.is_truthy(complaint:find(row[3], 1, true), complaint) end
       assert.is_nil(complaint:find("^%[C%]: in %?"), complaint) -- a trace that names no line
-      code, printed = deploy(row[1], "--dry-run", "--json")
-      assert.equal(1, code)
+      local printed = expect.exit(1, deploy(row[1], "--dry-run", "--json"))
       assert.matches('"deployed":false', printed, 1, true)
     end
     eval("config{ migrate_steps_max = 2000000000 }", "-y")
@@ -189,8 +185,7 @@ describe("deploy", function()
 
   it("asks, and where nobody can be asked it does nothing", function()
     local before = hash()
-    local code, printed, complaint = deploy(app(2))
-    assert.equal(2, code)
+    local printed, complaint = expect.exit(2, deploy(app(2)))
     assert.matches("version   1 %-> 2\n.*state     stays as it is", printed)
     assert.matches("not done: it changes the app of the whole cluster; add %-%-yes to confirm", complaint)
     local nobody, _, unconfirmed = eval(("deploy %q"):format(c.app))
@@ -202,8 +197,7 @@ describe("deploy", function()
   it("deploys: the state is made over, the routes are the new ones, the names too", function()
     local path = app(2, MIGRATE, { ["api.lua"] = 'local api = { routes = {} }\n' ..
       'api.routes["GET /new"] = function() return 200, "new" end\nreturn api\n' })
-    local code, printed = deploy(path, "-y")
-    assert.equal(0, code)
+    local printed = expect.exit(0, deploy(path, "-y"))
     assert.matches("\ndeployed at index %d+: version 1 %-> 2 %(app %x+%)\n$", printed)
     assert.same({ 0, "{ ttl = 0, value = \"v1\" }\n" }, { (eval 'get{ key = "k01" }'),
       (select(2, eval 'get{ key = "k01" }')) })

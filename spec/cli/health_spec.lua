@@ -1,6 +1,7 @@
 -- moonclave health and moonclave events: one line and an exit code; what happens, as it happens.
 local base = require "native.base"
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local http = require "native.http"
 local uv = require "luv"
 local moonclave = cluster.moonclave
@@ -33,8 +34,7 @@ describe("moonclave health", function()
       return code == 1 and text:match("^degraded: 2 of 3 voters, no further failure can be survived: " .. one ..
         " silent for %d+%.%d s\n$"), text
     end)
-    local code, text = moonclave("health", "--json", "--addr", c:address(leader))
-    assert.equal(1, code)
+    local text = expect.exit(1, moonclave("health", "--json", "--addr", c:address(leader)))
     local value = base.unpack(assert(http.json_to_value(text)))
     assert.same({ "degraded", 0, 3, 2, "silent" },
       { value.state, value.survives, value.voters, value.voters_good, value.why })
@@ -49,8 +49,7 @@ describe("moonclave health", function()
     assert.equal(503, c:http(leader, "GET", "/v1/health").status)
     assert.equal(200, c:http(leader, "GET", "/healthz").status)
     c:kill(leader)
-    code, text = health(c, one, two)
-    assert.equal(3, code)
+    text = expect.exit(3, health(c, one, two))
     assert.matches("^unavailable: no node answers: ", text)
 
     c:start()
@@ -89,8 +88,7 @@ describe("moonclave health", function()
   cluster.it("refuses what it does not understand with exit code 2", function()
     for _, row in ipairs { { "health", "--addr", "nowhere" }, { "health", "--what" }, { "events", "--type", "x" },
       { "events", "--once", "--new" }, { "events", "--addr", ":x" } } do
-      local code, text = moonclave(table.unpack(row))
-      assert.equal(2, code, text)
+      local text = expect.exit(2, moonclave(table.unpack(row)))
       assert.matches("^moonclave: ", text)
     end
     local code = moonclave("events", "--addr", "127.0.0.1:1")
@@ -112,8 +110,7 @@ describe("moonclave events", function()
     local c <close> = cluster.started()
     local leader = c:leader()
     local watched, other = others(c, leader)
-    local code, text = moonclave("events", "--once", "--addr", c:address(watched))
-    assert.equal(0, code)
+    local text = expect.exit(0, moonclave("events", "--once", "--addr", c:address(watched)))
     assert.matches("^%d%d%d%d%-%d%d%-%d%dT[%d:.]+Z " .. watched .. " started address=" .. c:address(watched), text)
     assert.matches(" leader leader=" .. leader .. " role=follower term=%d+\n", text)
     assert.matches(' configuration index=0 learners=%[%] voters=%["n1","n2","n3"%]\n', text)

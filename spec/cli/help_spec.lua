@@ -1,5 +1,6 @@
 -- Every command of the program has a help that is whole and true; manual pages and completion come from the same table.
 -- A command that is new is walked by itself: nothing here names it.
+local expect = require "support.expect"
 local shell = require "support.shell"
 
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
@@ -16,8 +17,7 @@ for name in select(2, run "help --commands"):gmatch "[^\n]+" do commands[#comman
 local known = {}
 local function help_of(name)
   if known[name] then return known[name] end
-  local code, text = run("help " .. name)
-  assert.equal(0, code, text)
+  local text = expect.exit(0, run("help " .. name))
   local help = { whole = text, usage = text:match "^usage: moonclave ([^\n]*)\n\n", flags = {} }
   help.text = text:match "^[^\n]*\n\n(.-)\nFlags:\n" or text:match "^[^\n]*\n\n(.-)\nSettings, " or
     text:match "^[^\n]*\n\n(.*)$"
@@ -40,8 +40,7 @@ end
 describe("the commands", function()
   it("are some, and the list of them says something about each", function()
     assert.is_true(#commands >= 15, table.concat(commands, " "))
-    local code, text = run "help"
-    assert.equal(0, code)
+    local text = expect.exit(0, run "help")
     for _, name in ipairs(commands) do
       assert.matches("\n  " .. name:gsub("%-", "%%-") .. " +[^\n]+", text)
     end
@@ -80,14 +79,12 @@ describe("the commands", function()
       end)
 
       it("refuses a flag that it has not in one line with 2, and suggests the one that was meant", function()
-        local code, text = run(name .. " --zzzzzzzzzzzz")
-        assert.equal(2, code, text)
+        local text = expect.exit(2, run(name .. " --zzzzzzzzzzzz"))
         assert.matches("^moonclave: [^\n]+\n$", text)
         assert.matches("there is no flag --zzzzzzzzzzzz", text, 1, true)
         for flag, row in pairs(help.flags) do
           if #flag >= 5 and row.help:find "%S" then
-            code, text = run(("%s --%sq"):format(name, flag))
-            assert.equal(2, code, text)
+            text = expect.exit(2, run(("%s --%sq"):format(name, flag)))
             assert.matches(("there is no flag --%sq: did you mean --%s?"):format(flag, flag), text, 1, true)
             break
           end
@@ -97,8 +94,7 @@ describe("the commands", function()
       it("complains of a flag's missing value", function()
         for flag, row in pairs(help.flags) do
           if row.value then
-            local code, text = run(("%s --%s"):format(name, flag))
-            assert.equal(2, code, text)
+            local text = expect.exit(2, run(("%s --%s"):format(name, flag)))
             assert.matches(("--%s needs a value: --%s "):format(flag, flag), text, 1, true)
             break
           end
@@ -110,8 +106,7 @@ describe("the commands", function()
   it("is suggested where a name is mistyped", function()
     for _, name in ipairs(commands) do
       if #name > 3 then
-        local code, text = run(name .. "q")
-        assert.equal(2, code)
+        local text = expect.exit(2, run(name .. "q"))
         assert.matches(("there is no command \"%sq\": did you mean %s?"):format(name, name), text, 1, true)
       end
     end
@@ -188,8 +183,7 @@ _moonclave
 [ ${#COMPREPLY[@]} -eq 0 ] || printf '%%s\n' "${COMPREPLY[@]}"
 ]]):format(table.concat(words, " "), #words))
     file:close()
-    local code, text = sh(("cd '%s' && bash ask"):format(folder))
-    assert.equal(0, code, text)
+    local text = expect.exit(0, sh(("cd '%s' && bash ask"):format(folder)))
     local list = {}
     for line in text:gmatch "[^\n]+" do list[#list + 1] = line end
     table.sort(list)

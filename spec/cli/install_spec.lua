@@ -1,5 +1,6 @@
 -- `make install` and `make uninstall`, and that what is installed works wherever the tree is moved.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local shell = require "support.shell"
 
 local function make(target, variables, ...)
@@ -178,8 +179,7 @@ describe("scripts/deps", function()
 case $3-$(grep -c update "$0.log") in
 update-[12]) echo "E: Could not get lock /var/lib/apt/lists/lock. It is held by process 7" >&2; exit 100;;
 esac]])
-    local code, text = shell.run("env PATH='%s' sh scripts/deps", stubs)
-    assert.equal(1, code)
+    local text = expect.exit(1, shell.run("env PATH='%s' sh scripts/deps", stubs))
     assert.truthy(text:find("another program is using apt: waiting up to 300 s", 1, true), text)
     assert.truthy(text:find("is still missing after installing", 1, true), text)
     local wait = "-o DPkg::Lock::Timeout=300 "

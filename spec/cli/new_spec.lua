@@ -1,5 +1,6 @@
 -- `moonclave new`: the app that it makes is one that works, as its own README says.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local shell = require "support.shell"
 
 local environment = ("eval \"$('%s' env)\" && "):format(shell.program)
@@ -43,8 +44,7 @@ describe("moonclave new", function()
   end)
 
   it("has a spec that passes by `busted`, whatever Lua that is", function()
-    local code, text = in_shop "busted -o plainTerminal"
-    assert.equal(0, code, text)
+    local text = expect.exit(0, in_shop "busted -o plainTerminal")
     assert.matches("\n4 successes / 0 failures / 0 errors / 0 pending", text, 1, true)
   end)
 
@@ -54,8 +54,7 @@ describe("moonclave new", function()
   end)
 
   it("survives `moonclave sim .`, which sees when it is broken", function()
-    local code, text = in_shop "moonclave sim . --seeds 6"
-    assert.equal(0, code, text)
+    local text = expect.exit(0, in_shop "moonclave sim . --seeds 6")
     assert.matches("sim: 6 seeds, 0 violations", text, 1, true)
     local broken = shell.folder()
     local close <close> = broken
@@ -63,8 +62,7 @@ describe("moonclave new", function()
     local fsm = shell.read(broken.path .. "/fsm.lua")
     local from, to = fsm:find("if count < 0 then", 1, true)
     shell.write(broken.path .. "/fsm.lua", fsm:sub(1, from - 1) .. "if count < -2 then" .. fsm:sub(to + 1))
-    code, text = shell.run("'%s' sim '%s' --seeds 3 --no-shrink", shell.program, close.path)
-    assert.equal(1, code, text)
+    text = expect.exit(1, shell.run("'%s' sim '%s' --seeds 3 --no-shrink", shell.program, close.path))
     assert.matches("take ", text, 1, true)
   end)
 
@@ -104,8 +102,7 @@ describe("moonclave new", function()
   it("writes nothing over", function()
     local before = shell.read(folder.path .. "/shop/fsm.lua")
     for _, name in ipairs { "shop", "./shop" } do
-      local code, text = shell.run("cd '%s' && '%s' new %s", folder.path, shell.program, name)
-      assert.equal(2, code)
+      local text = expect.exit(2, shell.run("cd '%s' && '%s' new %s", folder.path, shell.program, name))
       assert.equal(("moonclave: new: %s exists already: choose another name, or remove it\n"):format(name), text)
     end
     shell.write(folder.path .. "/file", "x")

@@ -2,6 +2,7 @@
 -- against a real cluster -e, pipes, --json, exit codes, and Lua on a node over its unix socket.
 local cluster = require "support.cluster"
 local completer = require "moonclave.repl.completer"
+local expect = require "support.expect"
 local help = require "moonclave.repl.help"
 local printer = require "moonclave.printer"
 local reader = require "moonclave.repl.reader"
@@ -236,20 +237,15 @@ end)
 
 describe("moonclave repl", function()
   it("says what is wrong with a command line, and where no node answers", function()
-    local code, _, complaint = run { "--jsn" }
-    assert.equal(2, code)
+    local _, complaint = expect.exit(2, run { "--jsn" })
     assert.is_truthy(complaint:find("did you mean --json?", 1, true), complaint)
-    code, _, complaint = run { "-e" }
-    assert.equal(2, code)
+    _, complaint = expect.exit(2, run { "-e" })
     assert.is_truthy(complaint:find("-e needs an expression", 1, true), complaint)
-    code, _, complaint = run { "127.0.0.1:1", "-e", "1" }
-    assert.equal(1, code)
+    _, complaint = expect.exit(1, run { "127.0.0.1:1", "-e", "1" })
     assert.is_truthy(complaint:find("moonclave: repl: ", 1, true), complaint)
-    code, _, complaint = run { "/nowhere/data", "-e", "1" }
-    assert.equal(1, code)
+    _, complaint = expect.exit(1, run { "/nowhere/data", "-e", "1" })
     assert.is_truthy(complaint:find("is this its data folder?", 1, true), complaint)
-    code, _, complaint = run { "127.0.0.1:1", "--json", "-e", "1" }
-    assert.equal(1, code)
+    _, complaint = expect.exit(1, run { "127.0.0.1:1", "--json", "-e", "1" })
     assert.matches('^{"error":{"code":"unavailable","message":".+"}}\n$', complaint)
   end)
 
@@ -307,8 +303,7 @@ describe("moonclave repl", function()
       } do
         local words = { address }
         for _, expression in ipairs(row[1]) do words[#words + 1], words[#words + 2] = "-e", expression end
-        local code, _, complaint = run(words)
-        assert.equal(1, code)
+        local _, complaint = expect.exit(1, run(words))
         assert.is_truthy(complaint:find(row[2], 1, true), complaint)
         assert.matches("^moonclave: repl: ", complaint)
       end
@@ -439,8 +434,7 @@ error "not reached"
       local rows = { { { "zone=b", "rack=7" }, "rack=7,zone=b" }, { { "zone=", "row=2" }, "rack=7,row=2" } }
       for i, row in ipairs(rows) do
         assert.same({ 0, "n1 is labelled\n" }, { moonclave("label", "n1", table.unpack(row[1])) })
-        local code, text = moonclave "members"
-        assert.equal(0, code)
+        local text = expect.exit(0, moonclave "members")
         heads[i] = text:match "^[^\n]+"
         assert.equal(row[2], text:match(of_n1), text)
         local _, shown = run { address, "-e", "members()" }
@@ -455,8 +449,7 @@ error "not reached"
       assert.is_nil(c:http("n2", "GET", "/v1/members").body:find "labels")
       for _, row in ipairs { { { "n1" }, "NAME=TEXT is missing" }, { { "n1", "zone" }, '"zone" is not NAME=TEXT' },
         { { "n1", "=b" }, '"=b" is not NAME=TEXT' } } do
-        local code, problem = moonclave("label", table.unpack(row[1]))
-        assert.equal(2, code)
+        local problem = expect.exit(2, moonclave("label", table.unpack(row[1])))
         assert.matches(row[2], problem, 1, true)
       end
       local code, problem = moonclave("label", "n9", "zone=a")
@@ -506,8 +499,7 @@ error "not reached"
         { "load(string.dump(function() end))()", "attempt to call a nil value" },
         { "a b", "syntax error near 'b'" },
       } do
-        local code, _, complaint = run { data, "-e", row[1] }
-        assert.equal(1, code)
+        local _, complaint = expect.exit(1, run { data, "-e", row[1] })
         assert.is_truthy(complaint:find(row[2], 1, true), complaint)
       end
       local code, text = run { data, "-e", "status().id" }

@@ -1,6 +1,7 @@
 -- The rock: what its rockspec says is true of the source, and it puts down what `make install` does. A whole build by
 -- luarocks takes minutes: scripts/release --check goes that round.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local shell = require "support.shell"
 
 local path = "moonclave-scm-1.rockspec"
@@ -167,12 +168,10 @@ describe("scripts/release", function()
     shell.must("cd '%s' && mkdir scripts", folder.path)
     shell.must("cp scripts/release '%s/scripts' && cp Makefile %s '%s'", folder.path, path, folder.path)
     shell.must("cd '%s' && %s init -q && git add . && %s commit -qm one && echo >more", folder.path, git, git)
-    local code, text = shell.run("cd '%s' && ./scripts/release --check", folder.path)
-    assert.equal(1, code)
+    local text = expect.exit(1, shell.run("cd '%s' && ./scripts/release --check", folder.path))
     assert.matches("scripts/release: the tree is not clean: commit first", text, 1, true)
     shell.must("cd '%s' && %s tag v0.1.0 && git add . && %s commit -qm two", folder.path, git, git)
-    code, text = shell.run("cd '%s' && ./scripts/release --check", folder.path)
-    assert.equal(1, code)
+    text = expect.exit(1, shell.run("cd '%s' && ./scripts/release --check", folder.path))
     assert.matches("v0.1.0 is tagged already, at another commit: raise VERSION in the Makefile", text, 1, true)
   end)
 end)

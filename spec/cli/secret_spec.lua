@@ -1,4 +1,5 @@
 -- Secrets and tokens in a shell, and how `start` asks for them.
+local expect = require "support.expect"
 local shell = require "support.shell"
 
 local folder = shell.folder()
@@ -8,8 +9,7 @@ local function run(format, ...) return shell.run("cd '%s' && '%s' " .. format, f
 
 -- `start` with these flags ends at once, with usage as its exit code. What it says.
 local function refused(format, ...)
-  local code, text = run("start --id n1 --data '%s/n1' " .. format, folder.path, ...)
-  assert.are.equal(2, code, text)
+  local text = expect.exit(2, run("start --id n1 --data '%s/n1' " .. format, folder.path, ...))
   return (text:gsub(shell.program:gsub("%p", "%%%0"), "moonclave"):gsub("^moonclave: start: ", ""))
 end
 

@@ -1,4 +1,5 @@
 -- `moonclave sim` as a person meets it: its help, mistakes in the command line, what it prints when all is well.
+local expect = require "support.expect"
 local shell = require "support.shell"
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
 
@@ -7,8 +8,7 @@ local function run(arguments) return shell.run_apart(("'%s' %s"):format(program,
 
 describe("moonclave sim", function()
   it("explains itself: every flag, and examples", function()
-    local code, text = run "help sim"
-    assert.equal(0, code)
+    local text = expect.exit(0, run "help sim")
     for _, name in ipairs { "seeds", "nodes", "faults", "seed", "minutes", "jobs", "disk", "trace", "coverage",
       "no-shrink", "shrink-seconds", "replay", "deploy", "all", "json" } do
       assert.is_truthy(text:find("\n  --" .. name, 1, true), name)
@@ -47,8 +47,7 @@ describe("moonclave sim", function()
   end
 
   it("lists the faults", function()
-    local code, text = run "sim --faults list"
-    assert.equal(0, code)
+    local text = expect.exit(0, run "sim --faults list")
     for _, name in ipairs { "crash", "partition", "disk_full", "wipe" } do
       assert.matches("%f[%w]" .. name .. "\n", text)
     end
@@ -78,8 +77,7 @@ describe("moonclave sim", function()
     assert.matches("\nstates met, %d+ of %d+:\n", text)
     _, text = run "sim examples/kv --seeds 4 --faults=-partition,-isolate_leader --coverage"
     assert.matches("\n%s+partitions%s+0\n", text)
-    local code, json = run "sim examples/kv --seeds 3 --json"
-    assert.equal(0, code)
+    local json = expect.exit(0, run "sim examples/kv --seeds 3 --json")
     assert.matches('^{.*"seeds":3,.*"violations":0}\n$', json)
   end)
 
@@ -103,8 +101,7 @@ describe("moonclave sim", function()
 
   it("ends in time with --minutes, whatever is left", function()
     local began = os.time()
-    local code, text = run "sim examples/counter.lua --minutes 1 --seeds 5"
-    assert.equal(0, code)
+    local text = expect.exit(0, run "sim examples/counter.lua --minutes 1 --seeds 5")
     assert.matches("sim: 5 seeds", text, 1, true)
     assert.is_true(os.time() - began < 60)
   end)

@@ -1,5 +1,6 @@
 -- `moonclave top` on a terminal of 80 by 24, as tmux has it, over a cluster that lives and loses nodes.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local shell = require "support.shell"
 local uv = require "luv"
 
@@ -158,8 +159,7 @@ describe("moonclave top", function()
     local code, text = cluster.execute(shell.program, { "top", "--addr", "127.0.0.1:" .. c.nodes.n1.port })
     local said = ("moonclave: top: stdout and stdin must be a terminal: use `%s status`\n"):format(shell.program)
     assert.same({ 2, said }, { code, text })
-    code, text = cluster.execute(shell.program, { "top", "--addr", "127.0.0.1:1" })
-    assert.equal(1, code)
+    text = expect.exit(1, cluster.execute(shell.program, { "top", "--addr", "127.0.0.1:1" }))
     assert.matches("^moonclave: top: 127.0.0.1:1: no node answers", text)
   end)
 end)

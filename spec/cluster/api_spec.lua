@@ -1,6 +1,7 @@
 -- What an app's clients meet, through every door: its own errors, numbers and packed bodies, limits, routes beside the
 -- node's own, and mistakes that nobody may pass over in silence.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local moonclave = require "moonclave"
 local shell = require "support.shell"
 
@@ -85,8 +86,7 @@ describe("an app's clients", function()
     end)
     local _, err = client:propose("buy", { raise = true })
     assert.same({ "sold_out", 410, true, "sold_out: none left" }, { err.code, err.status, err.rejected, tostring(err) })
-    local code, text = run("repl", address, "-e", "buy{ raise = true }")
-    assert.equal(1, code)
+    local text = expect.exit(1, run("repl", address, "-e", "buy{ raise = true }"))
     assert.truthy(text:find("moonclave: repl: sold_out: none left", 1, true), text)
   end)
 
@@ -188,8 +188,7 @@ describe("an app's clients", function()
     assert.equal(0, (run("backup", c.folder .. "/backup", "--addr", several)))
     assert.equal(0, (run("restore", c.folder .. "/backup", "--yes", "--addr", several)))
     assert.equal(0, (run("deploy", c.app, "--yes", "--addr", several)))
-    local code, text = run("status", "--addr", "127.0.0.1:1,127.0.0.1:2")
-    assert.equal(1, code)
+    local text = expect.exit(1, run("status", "--addr", "127.0.0.1:1,127.0.0.1:2"))
     assert.truthy(text:find("none of 2 addresses answers", 1, true), text)
   end)
 end)

@@ -1,6 +1,7 @@
 -- Another version of the app in a cluster of real processes, under a load that never stops: what was acknowledged is
 -- there, each thing once, on every node, whoever was away or dead meanwhile, and whoever comes later.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 
 local V1 = {
   ["fsm.lua"] = [[
@@ -139,8 +140,7 @@ describe("another version of the app, in a cluster of three", function()
         more(50)
         for _, name in ipairs(alive) do assert.equal("old", c:http(name, "GET", "/old").body) end
 
-        code, text = deploy(v2, "-y")
-        assert.equal(0, code, text)
+        text = expect.exit(0, deploy(v2, "-y"))
         assert.matches("version   1 %-> 2\n", text)
         assert.matches("deployed at index %d+: version 1 %-> 2 %(app %x+%)\n$", text)
         for _, name in ipairs(alive) do
@@ -149,8 +149,7 @@ describe("another version of the app, in a cluster of three", function()
           end)
         end
         more(100)
-        code, text = deploy(v2, "-y")
-        assert.equal(0, code)
+        text = expect.exit(0, deploy(v2, "-y"))
         assert.matches("the cluster runs this app already", text)
 
         c:start(dead) -- with the files of the old one
@@ -213,8 +212,7 @@ describe("another version of the app, in a cluster of three", function()
     assert.matches("the app may or may not be deployed: repeat the command, nothing is done twice", text)
     for _, name in ipairs(c.names) do c:signal(name, "sigcont") end
     c:leader()
-    code, text = cluster.execute(cluster.program, { "deploy", v2, "--addr", address, "-y" })
-    assert.equal(0, code, text)
+    text = expect.exit(0, cluster.execute(cluster.program, { "deploy", v2, "--addr", address, "-y" }))
     assert.is_truthy(text:find "deployed at index %d+: version 1 %-> 2" or text:find "runs this app already", text)
     agree(c, c.names)
     assert.matches('"from":1', c:http(leader, "GET", "/v1/query/tell").body)

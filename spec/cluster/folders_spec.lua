@@ -1,6 +1,7 @@
 -- Data folders under the hands of people: cut, put back from a copy, deleted while the node runs. Nothing is lost
 -- without a word: the node refuses and says what to do, or all is there.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local run = cluster.moonclave
 
 local function put(c, name, from, to)
@@ -54,16 +55,14 @@ describe("a data folder", function()
     local _, health = run("health", "--addr", c:address(leader))
     assert.is_truthy(health:find("leads without acknowledged entries that n1 holds", 1, true), health)
 
-    local code, text = run("doctor", data)
-    assert.are.equal(70, code, text)
+    local text = expect.exit(70, run("doctor", data))
     assert.is_truthy(text:find("are committed here, and " .. leader .. " leads without them", 1, true), text)
     local recover = assert(text:match "stop the other nodes, then `([^`]+)`", text)
     c:kill("n2", "n3")
     local words = {}
     for word in (recover .. " --yes"):gmatch "%S+" do words[#words + 1] = word end
     assert.are.equal(cluster.program, table.remove(words, 1))
-    code, text = run(table.unpack(words))
-    assert.are.equal(0, code, text)
+    expect.exit(0, run(table.unpack(words)))
     c:start "n1"
     has(c, "n1", 1, 30)
   end)

@@ -1,5 +1,6 @@
 -- Members come and go under load: real processes; what clients saw meanwhile is linearizable and nothing is lost.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local linearizable = require "moonclave.linearizable"
 local uv = require "luv"
 
@@ -175,8 +176,7 @@ describe("a cluster of real processes", function()
       local members = c:http(preferred, "GET", "/v1/members").body
       return members:find('"id":"' .. preferred .. '","lag":0,"match":%d+,"priority":10,'), members
     end)
-    code, text = cluster.execute(cluster.program, { "priority", preferred, "first", "--addr", at })
-    assert.are.equal(2, code)
+    text = expect.exit(2, cluster.execute(cluster.program, { "priority", preferred, "first", "--addr", at }))
     assert.is_truthy(text:find('priority: "first" is not a number from 0 to 4294967295', 1, true), text)
   end)
 

@@ -1,5 +1,6 @@
 -- When things go wrong, as rehearsed: what the tools say is typed, and nothing else.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local run = cluster.moonclave
 
 -- The commands of a numbered list, without what stands in brackets behind them.
@@ -55,8 +56,7 @@ describe("a follower whose data was damaged while it was down", function()
     c:launch(name)
     assert.are.equal(70, (cluster.wait(node.process)))
     assert.is_truthy(c:log(name):find("`moonclave doctor " .. node.data .. "`", 1, true), c:log(name))
-    local code, text = run("doctor", node.data)
-    assert.are.equal(70, code, text)
+    local text = expect.exit(70, run("doctor", node.data))
     assert.is_truthy(text:find("moonclave.db-wal: offset 4152: it is damaged there", 1, true), text)
     assert.is_truthy(text:find("nothing of it is lost", 1, true), text)
 
@@ -93,8 +93,7 @@ describe("a majority that is lost for good", function()
     local data = c.nodes.n1.data
     local code, text = run("doctor", data)
     assert.are.equal(0, code, text) -- with its snapshot, down to the trees' hashes
-    code, text = run("recover", data, "--yes", "--id", "n1")
-    assert.are.equal(0, code, text)
+    text = expect.exit(0, run("recover", data, "--yes", "--id", "n1"))
     local steps = steps_of(text)
     assert.are.equal(4, #steps, text)
     assert.is_truthy(steps[1]:find("moonclave start --id n1 --addr 127.0.0.1:" .. c.nodes.n1.port, 1, true), text)

@@ -1,6 +1,7 @@
 -- Snapshots of real nodes: the log stays short, restarts are quick, one that was away too long comes back by a
 -- snapshot, one can be asked for, and a kill in the middle of any of it loses nothing.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local uv = require "luv"
 
 local FAST = { "--election-timeout-ms=400", "--heartbeat-ms=60", "--request-timeout-ms=3000", "--log-level=warn" }
@@ -187,8 +188,7 @@ describe("snapshots of real nodes", function()
     local leader = c:leader()
     local follower = other_than(leader)
     local address = c:address(follower)
-    local code, text = cluster.execute(cluster.program, { "snapshot", "--addr", address })
-    assert.are.equal(0, code, text)
+    local text = expect.exit(0, cluster.execute(cluster.program, { "snapshot", "--addr", address }))
     local index, size = text:match "^snapshot at index (%d+), (%d+) bytes\n$"
     assert.is_true(tonumber(index) >= last and tonumber(size) > 60 * 20, text)
     assert.are.same({ index = tonumber(index), size = tonumber(size) }, snapshot_of(c, follower))
@@ -202,11 +202,9 @@ describe("snapshots of real nodes", function()
     assert.are.equal(405, c:http(leader, "GET", "/v1/snapshot").status)
 
     write(c, { count = 10, key = function(n) return "l" .. n end })
-    code, text = cluster.execute(cluster.program, { "snapshot", "--addr", address, "--json" })
-    assert.are.equal(0, code, text)
+    text = expect.exit(0, cluster.execute(cluster.program, { "snapshot", "--addr", address, "--json" }))
     assert.is_true(tonumber(text:match '"index":(%d+)') > tonumber(index), text)
-    code, text = cluster.execute(cluster.program, { "status", "--addr", address })
-    assert.are.equal(0, code, text)
+    text = expect.exit(0, cluster.execute(cluster.program, { "status", "--addr", address }))
     assert.matches(follower .. ": snapshot at index %d+, %d+ bytes; its log begins at %d+", text)
 
     c:kill("n1", "n2", "n3")

@@ -1,5 +1,6 @@
 -- state_bytes_max on a running node: what is refused, how it is told, and the way out.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local moonclave = require "moonclave"
 
 local function put(c, key, size) return c:http("n1", "PUT", "/kv/" .. key, ("v"):rep(size)) end
@@ -25,8 +26,7 @@ describe("a cluster whose state has reached its limit", function()
     local result, err = client:propose("put", { key = "c", value = ("v"):rep(20000) })
     assert.same({ nil, "state_full" }, { result, err.code })
 
-    local code, text = run(c, "health")
-    assert.equal(1, code)
+    local text = expect.exit(1, run(c, "health"))
     assert.matches("the state takes 0%.1 of 0%.1 MiB %(state_bytes_max, 8%d%%%)", text)
     local metrics = c:http("n1", "GET", "/metrics").body
     assert.matches("\nmoonclave_state_bytes_max 102400\n", metrics, 1, true)

@@ -2,6 +2,7 @@
 -- cluster goes on, comes back by itself, and what clients saw is linearizable: nothing acknowledged is lost.
 local base = require "native.base"
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local history = require "support.history"
 local http = require "native.http"
 local shim = require "support.shim"
@@ -56,8 +57,7 @@ describe("on a worst day", function()
     local leader = c:leader(full)
     load:enough(40)
     assert.is_truthy(c:status(full):find('"disk_full":true', 1, true))
-    local code, text = health(c, leader)
-    assert.equal(1, code, text)
+    local text = expect.exit(1, health(c, leader))
     assert.matches("^degraded: 2 of 3 voters, no further failure can be survived: " .. full .. " ", text)
     assert.matches(full .. " has a full disk", text)
     shim.set(c, full, {})
@@ -92,8 +92,7 @@ describe("on a worst day", function()
       ("%s ms"):format(over_ms and over_ms - (stalled_ms or 0)))
     assert.matches("transferring leadership", c:log(slow))
     assert.is_true(number(c:status(slow), "handovers") >= 1)
-    local code, text = health(c, leader)
-    assert.equal(1, code, text)
+    expect.exit(1, health(c, leader))
     shim.set(c, slow, {})
     catches_up(c, slow, c:leader())
     load:enough(40)

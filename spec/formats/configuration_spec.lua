@@ -1,5 +1,6 @@
 -- Configurations: their bytes (frozen, canonical), their building, and the majorities that fall out of them.
 local base = require "native.base"
+local expect = require "support.expect"
 local formats = require "native.formats"
 local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
@@ -110,9 +111,7 @@ describe("a configuration's bytes", function()
   it("claiming four billion servers are refused by what is there", function()
     for _, key in ipairs { "servers", "outgoing" } do
       local bomb = "\x82" .. base.pack(key) .. "\xdd\xff\xff\xff\xff" .. base.pack "version" .. "\1"
-      local decoded, code = formats.configuration_decode(bomb)
-      assert.is_nil(decoded)
-      assert.equal("corrupt", code)
+      expect.failure("corrupt", formats.configuration_decode(bomb))
     end
   end)
 end)
@@ -268,9 +267,7 @@ describe("a configuration that is not ours", function()
     } do
       local changed, count = hex(unhex(FULL)):gsub(from, to)
       assert.equal(1, count, from)
-      local decoded, code, text = formats.configuration_decode(unhex(changed))
-      assert.is_nil(decoded)
-      assert.equal("corrupt", code)
+      local text = expect.failure("corrupt", formats.configuration_decode(unhex(changed)))
       assert.matches("canonical", text, 1, true)
     end
   end)
@@ -304,9 +301,7 @@ describe("building a configuration", function()
       { { id = "n2", address = "h" }, '"h" is not an address' },
       { { id = "n2", address = "h:0" }, '"h:0" is not an address' },
     } do
-      local made, code, text = formats.configuration_make { { id = "n1", address = "h:1" }, row[1] }
-      assert.is_nil(made)
-      assert.equal("bad_request", code)
+      local text = expect.failure("bad_request", formats.configuration_make { { id = "n1", address = "h:1" }, row[1] })
       assert.matches(row[2], text, 1, true)
     end
   end)

@@ -1,6 +1,7 @@
 -- An entry's bytes are the same on disk, on the wire and for the hash chain: frozen. What fails here fails on people's
 -- disks.
 local base = require "native.base"
+local expect = require "support.expect"
 local formats = require "native.formats"
 local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
@@ -128,9 +129,7 @@ end)
 describe("an entry of a newer program", function()
   it("of another version is refused by its version, whatever follows", function()
     for _, version in ipairs { 0, 2, 255 } do
-      local entry, code, text = formats.entry_decode(string.char(version) .. "whatever")
-      assert.is_nil(entry)
-      assert.equal("version", code)
+      local text = expect.failure("version", formats.entry_decode(string.char(version) .. "whatever"))
       assert.matches("version " .. version .. ";", text, 1, true)
       assert.matches("knows version 1", text, 1, true)
       assert.matches("moonclave", text, 1, true)
@@ -141,9 +140,7 @@ describe("an entry of a newer program", function()
     for _, number in ipairs { 9, 100, 255 } do
       local entry = entry_of(4, "x")
       entry.type = number
-      local decoded, code, text = formats.entry_decode(formats.entry_encode(entry))
-      assert.is_nil(decoded)
-      assert.equal("version", code)
+      local text = expect.failure("version", formats.entry_decode(formats.entry_encode(entry)))
       assert.matches("type " .. number .. " is not known", text, 1, true)
       assert.matches("a newer one wrote it", text, 1, true)
     end

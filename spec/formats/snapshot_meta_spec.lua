@@ -1,5 +1,6 @@
 -- A snapshot meta's bytes: frozen.
 local base = require "native.base"
+local expect = require "support.expect"
 local formats = require "native.formats"
 local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
@@ -55,10 +56,7 @@ describe("a snapshot meta's bytes", function()
     local newer = {}
     for key, value in pairs(meta) do newer[key] = value end
     newer.format_level = 2
-    local decoded
-    decoded, code, text = formats.meta_decode(formats.meta_encode(newer))
-    assert.is_nil(decoded)
-    assert.equal("version", code)
+    text = expect.failure("version", formats.meta_decode(formats.meta_encode(newer)))
     assert.matches("format level 2;", text, 1, true)
   end)
 end)

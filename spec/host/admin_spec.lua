@@ -1,4 +1,5 @@
 -- Who is a member and who leads: joining, adding, removing, replacing, handing over.
+local expect = require "support.expect"
 local formats = require "native.formats"
 local members = require "host.members_support"
 local world = require "host.world"
@@ -80,9 +81,7 @@ describe("a node started with --join", function()
     w.n3:crash()
     w.n3:wipe()
     w.n3:start { join = { w.peers[1] } }
-    local ok, code = w:connect("n3", "n1")
-    assert.is_nil(ok)
-    assert.are.equal("wiped", code)
+    expect.failure("wiped", w:connect("n3", "n1"))
     local t = w.n1:admin("remove", { id = "n3" })
     assert.are.equal("ok", (done(w, w.n1, t)))
     assert.are.equal("n1 voter, n2 voter", roles(w.n1))
@@ -212,9 +211,7 @@ describe("an operator", function()
     assert.are.equal(1, w.n3.stopped)
     assert.are.equal(1, w.n3:logged "was removed from the cluster")
     w.n3:restart()
-    local ok, code = w:connect("n3", "n1")
-    assert.is_nil(ok)
-    assert.are.equal("removed", code)
+    expect.failure("removed", w:connect("n3", "n1"))
     w:advance(1000)
     assert.are.equal(1, w.n3.stopped)
   end)
@@ -225,9 +222,7 @@ describe("an operator", function()
     local t = w.n1:admin("remove", { id = "n3" })
     assert.are.equal("ok", (done(w, w.n1, t)))
     w.n3:start()
-    local ok, code = w:connect("n3", "n2")
-    assert.is_nil(ok)
-    assert.are.equal("removed", code)
+    expect.failure("removed", w:connect("n3", "n2"))
     w:advance(500)
     assert.are.equal(1, w.n3.stopped)
   end)

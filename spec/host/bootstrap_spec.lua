@@ -1,4 +1,5 @@
 -- How a cluster begins, and whom it lets in (design/README.md).
+local expect = require "support.expect"
 local world = require "host.world"
 
 describe("a blank cluster", function()
@@ -59,9 +60,7 @@ describe("a blank cluster", function()
     w.n1:start()
     w.n2:start { peers = { w.peers[1], w.peers[2], "127.0.0.1:5003" } }
     for _ = 1, 3 do
-      local ok, code = w:connect("n1", "n2")
-      assert.is_nil(ok)
-      assert.are.equal("foreign", code)
+      expect.failure("foreign", w:connect("n1", "n2"))
       w:settle()
     end
     assert.are.equal(0, w.n1.disk.cluster)
@@ -241,9 +240,7 @@ describe("a wiped node", function()
 
   it("is refused under its old id and told to join again", function()
     local w <close> = wiped()
-    local ok, code, text = w:connect("n3", "n1")
-    assert.is_nil(ok)
-    assert.are.equal("wiped", code)
+    local text = expect.failure("wiped", w:connect("n3", "n1"))
     assert.is_truthy(text:find "lost its data")
     assert.are.equal(1, w.n3:logged "error .*n3, lost its data.* Remove n3 .* join again")
     w:connect("n3", "n2")
@@ -336,15 +333,11 @@ describe("a stranger", function()
     local other <close> = world.new { nodes = 2 }
     other:bootstrap()
     local said = other.n2.host:hello()
-    local ok, code, text = w.n1.host:receive_hello(said)
-    assert.is_nil(ok)
-    assert.are.equal("foreign", code)
+    local text = expect.failure("foreign", w.n1.host:receive_hello(said))
     assert.is_truthy(text:find("cluster", 1, true))
     local blank <close> = world.new { nodes = 2 }
     blank:add("n7", { address = "127.0.0.1:5007", peers = { "127.0.0.1:5007", w.peers[1] } }):start()
-    ok, code = blank.n7.host:receive_hello(w.n1.host:hello())
-    assert.is_nil(ok)
-    assert.are.equal("foreign", code)
+    expect.failure("foreign", blank.n7.host:receive_hello(w.n1.host:hello()))
     assert.are.equal(0, #blank.n7.writes)
   end)
 
@@ -352,9 +345,7 @@ describe("a stranger", function()
     local w <close> = world.new { nodes = 2 }
     w:bootstrap()
     w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } }):start()
-    local ok, code = w:connect("n9", "n1")
-    assert.is_nil(ok)
-    assert.are.equal("foreign", code)
+    expect.failure("foreign", w:connect("n9", "n1"))
   end)
 
   it("with a first configuration that is not what it says is not believed", function()
@@ -363,9 +354,7 @@ describe("a stranger", function()
     w.n2:crash()
     w.n2.disk.cluster, w.n2.disk.configuration = 0, ""
     w.n2:start()
-    local ok, code = w:hello("n1", "n2", { configuration = w.n1.host:hello().configuration .. "x" })
-    assert.is_nil(ok)
-    assert.are.equal("bad_request", code)
+    expect.failure("bad_request", w:hello("n1", "n2", { configuration = w.n1.host:hello().configuration .. "x" }))
     assert.are.equal(0, #w.n2.writes)
     assert(w:hello("n1", "n2"))
     assert.are.equal(1, #w.n2.writes)

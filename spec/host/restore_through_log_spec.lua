@@ -1,5 +1,6 @@
 -- A backup restored through the log: all replicas switch at one index or none does, whatever happens in between.
 local base = require "native.base"
+local expect = require "support.expect"
 local formats = require "native.formats"
 local sessions = require "native.sessions"
 local support = require "host.snapshot_support"
@@ -156,9 +157,7 @@ describe("a restore through the log", function()
     write(w, 2)
     local backup = backup_of(w)
     local id = begin(w, backup, nil, 7)
-    local again, code, body = begin(w, backup, nil, 8)
-    assert.is_nil(again)
-    assert.equal("conflict", code)
+    local body = expect.failure("conflict", begin(w, backup, nil, 8))
     assert.matches("begun at index " .. id, body.message)
     assert.equal(id, begin(w, backup, nil, 7))
     assert.equal("not_found", (step(w, w.n1, "chunk", id + 1, 0, "x")))

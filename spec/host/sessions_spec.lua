@@ -1,5 +1,6 @@
 -- Exactly once: the rules of sessions and keys, alone. In hosts that lose leaders: retry_spec.lua.
 local base = require "native.base"
+local expect = require "support.expect"
 local sessions = require "native.sessions"
 
 local SECOND = 1000
@@ -367,9 +368,7 @@ describe("sessions as bytes", function()
   it("that end early, or have a byte changed, are refused or are others: never a crash, never the same", function()
     local bytes = example()
     for size = 0, #bytes - 1 do
-      local s, code = sessions.decode(bytes:sub(1, size))
-      assert.is_nil(s)
-      assert.are.equal("corrupt", code)
+      expect.failure("corrupt", sessions.decode(bytes:sub(1, size)))
     end
     for at = 1, #bytes do
       for _, flip in ipairs { 0x01, 0x80, 0xFF } do
@@ -388,9 +387,7 @@ describe("sessions as bytes", function()
   it("of another version say so", function()
     local changed, count = example():gsub("\xA7version\x01", "\xA7version\x02")
     assert.are.equal(1, count)
-    local s, code, text = sessions.decode(changed)
-    assert.is_nil(s)
-    assert.are.equal("version", code)
+    local text = expect.failure("version", sessions.decode(changed))
     assert.is_truthy(text:find("version 2", 1, true))
   end)
 

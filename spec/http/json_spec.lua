@@ -1,5 +1,6 @@
 -- JSON to values and back: nothing is rounded, nothing is guessed, and an error says where.
 local base = require "native.base"
+local expect = require "support.expect"
 local http = require "native.http"
 
 local function value_of(json) return (base.unpack((assert(http.json_to_value(json))))) end
@@ -153,9 +154,7 @@ describe("JSON", function()
     for _, bytes in ipairs {
       "", "\xc1", "\x91", "\x81\x01", "\xa5abc", "\x01\x01", "\x81\xc0\x01", ("\x91"):rep(30) .. "\x01",
     } do
-      local json, code = http.json_from_value(bytes)
-      assert.is_nil(json)
-      assert.equal("bad_request", code)
+      expect.failure("bad_request", http.json_from_value(bytes))
     end
   end)
 end)

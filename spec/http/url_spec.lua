@@ -1,5 +1,6 @@
 -- What URLs carry: escapes and queries.
 local base = require "native.base"
+local expect = require "support.expect"
 local http = require "native.http"
 
 describe("percent-decoding", function()
@@ -15,9 +16,7 @@ describe("percent-decoding", function()
 
   it("refuses broken escapes", function()
     for _, text in ipairs { "%", "%2", "a%", "a%2", "%g0", "%0g", "%%20", "%-1", "% 1" } do
-      local decoded, code = http.percent_decode(text)
-      assert.is_nil(decoded)
-      assert.equal("bad_request", code)
+      expect.failure("bad_request", http.percent_decode(text))
     end
   end)
 end)

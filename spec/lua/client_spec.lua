@@ -1,6 +1,7 @@
 -- The client against real clusters: exactly once through kill -9 of leaders, nodes that are not there, values as they
 -- were given; in coroutines on luv's loop, and blocking, in a stock lua5.4.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local lua = require("support.fake_nodes").lua
 local moonclave = require "moonclave"
 local shell = require "support.shell"
@@ -291,8 +292,7 @@ describe("a stock lua5.4", function()
     code, text = cluster.execute(lua { c.folder .. "/coroutines.lua", table.unpack(addresses) })
     assert.are.same({ 0, "100\n" }, { code, text })
     c:kill(table.unpack(c.names))
-    code, text = cluster.execute(program, arguments)
-    assert.are.equal(1, code)
+    text = expect.exit(1, cluster.execute(program, arguments))
     assert.is_truthy(text:find("unavailable: no node answers", 1, true), text)
   end)
 

@@ -1,6 +1,7 @@
 -- Strangers at the door: bytes that are no request, requests that are too much, clients that do nothing. Each
 -- gets one clear answer or a closed connection, and the node lives on.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local uv = require "luv"
 
 -- Sends bytes to a port and reads until the other side closes, or for `limit_ms`. Returns what came, and whether
@@ -308,8 +309,7 @@ describe("a node whose clients hold all places", function()
       assert.is_truthy(answer.body:find('"code":"overloaded".*clients_max'), answer.body)
       local at = "--addr=127.0.0.1:" .. node.port
       for _, arguments in ipairs { { "status", at }, { "config", "set", "waiting_max=5000", at } } do
-        local code, text = cluster.execute(cluster.program, arguments)
-        assert.are.equal(0, code, text)
+        expect.exit(0, cluster.execute(cluster.program, arguments))
       end
     end)
   end)

@@ -1,5 +1,6 @@
 -- What cannot be started is refused with one line that says what, where and what to do, and an exit code that is not 0.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local uv = require "luv"
 
 -- Starts with the arguments behind "start"; the exit code and everything it printed.
@@ -57,8 +58,7 @@ describe("start refuses", function()
   it("a folder without fsm.lua", function()
     in_folder(function(folder)
       uv.fs_mkdir(folder .. "/app", 448)
-      local code, text = start(folder, folder .. "/app", "--id=n1", "--addr=127.0.0.1:1")
-      assert.are.equal(1, code)
+      local text = expect.exit(1, start(folder, folder .. "/app", "--id=n1", "--addr=127.0.0.1:1"))
       assert.is_truthy(text:find(folder .. "/app", 1, true) and text:find("fsm.lua", 1, true), text)
     end)
   end)

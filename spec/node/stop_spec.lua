@@ -1,5 +1,6 @@
 -- How a node ends: gracefully when told once, at once when told twice, with its starter when it was asked to.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local uv = require "luv"
 
 describe("a node told to stop", function()
@@ -81,8 +82,7 @@ describe("a node whose port or folder is taken", function()
       { "start", c.app, "--id=n1", "--addr=" .. other, "--peers=" .. other, "--data=" .. c.folder .. "/n1" },
     }
     for _, arguments in ipairs(cases) do
-      local code, text = cluster.execute(cluster.program, arguments)
-      assert.are.equal(1, code, text)
+      local text = expect.exit(1, cluster.execute(cluster.program, arguments))
       assert.is_truthy(text:match "^moonclave: [^\n]+\n$", text)
       assert.is_truthy(text:find("use", 1, true), text)
     end

@@ -1,3 +1,4 @@
+local expect = require "support.expect"
 local fsm = require "native.machine"
 local shell = require "support.shell"
 
@@ -49,9 +50,7 @@ describe("a bundle", function()
   it("has its limit", function()
     local root, remove = folder { ["fsm.lua"] = "return {}", ["big.lua"] = ("x"):rep(4 * 1024 * 1024) }
     finally(remove)
-    local bundle, code = fsm.bundle(root)
-    assert.is_nil(bundle)
-    assert.equal("too_large", code)
+    expect.failure("too_large", fsm.bundle(root))
   end)
 
   it("is refused when a byte of it has changed", function()

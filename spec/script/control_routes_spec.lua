@@ -1,4 +1,5 @@
 -- Which handler a request goes to.
+local expect = require "support.expect"
 local node_of = require "script.control_support"
 
 -- An app whose handlers all answer with their own pattern and parameters.
@@ -164,9 +165,7 @@ describe("loading routes", function()
       ["return { routes = 1 }"] = "must be a table", ["return 1"] = "must return a table", [""] = "must return a table",
     } do
       local node = node_of.new()
-      local ok, code, text = node:load(api)
-      assert.is_nil(ok)
-      assert.equal("script_error", code)
+      local text = expect.failure("script_error", node:load(api))
       assert.truthy(text:find(reason, 1, true), text)
       node:close()
     end

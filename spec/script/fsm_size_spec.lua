@@ -1,4 +1,5 @@
 -- state_bytes_max: what would take the state past it is refused, alike everywhere, and nothing of it stays.
+local expect = require "support.expect"
 local fsm = require "native.machine"
 
 local MIB = 1 << 20
@@ -141,9 +142,7 @@ end)
 
 describe("what makes a state anew", function()
   it("is refused by the same limit: an init", function()
-    local machine, code, text = machine_of({ state_bytes_max = MIB }, { fill = 2 * MIB })
-    assert.is_nil(machine)
-    assert.equal("script_error", code)
+    local text = expect.failure("script_error", machine_of({ state_bytes_max = MIB }, { fill = 2 * MIB }))
     assert.matches("^more than state_bytes_max, 1048576 bytes, would be added at once", text)
   end)
 

@@ -1,4 +1,5 @@
 -- The disk that loses what was not synced: a crash at every call in turn.
+local expect = require "support.expect"
 local support = require "store.support"
 
 -- Plays the story with a fault at each call in turn; `after` looks at what is there then.
@@ -258,9 +259,7 @@ describe("an I/O error after the commit is durable", function()
     disk:fail("error", calls) -- the mark comes last
     local write = {hard_state = {term = 2, vote = "n1"}}
     assert(s:persist{write})
-    local ok, code, text = s:persist{write}
-    assert.is_nil(ok)
-    assert.are.equal("io_error", code)
+    local text = expect.failure("io_error", s:persist{write})
     assert.is_truthy(text:find(support.MARK, 1, true))
     check_durable(disk, s, support.after(state, {write}), "mark")
   end)

@@ -1,4 +1,5 @@
 -- A disk that lies: damage is found before anything is believed, and nothing acknowledged is ever silently gone.
+local expect = require "support.expect"
 local support = require "store.support"
 
 -- The frames of a WAL: where each is, whether it ends a commit, whether it is of the header's generation.
@@ -266,13 +267,9 @@ describe("a damaged database file", function()
     local bytes = disk:image()[support.DATABASE]
     local at = bytes:find(string.pack("<i8", state.log[5].chain), 1, true)
     disk:write(support.DATABASE, flip(bytes, at, 4))
-    local entries, code, text = s:read(1, 100)
-    assert.is_nil(entries)
-    assert.are.equal("corrupt", code)
+    local text = expect.failure("corrupt", s:read(1, 100))
     assert.is_truthy(text:find("entry 5", 1, true), text)
-    local ok, again = s:persist{{hard_state = {term = 2, vote = ""}}}
-    assert.is_nil(ok)
-    assert.are.equal("corrupt", again)
+    expect.failure("corrupt", s:persist{{hard_state = {term = 2, vote = ""}}})
     s:close()
   end)
 end)

@@ -1,4 +1,5 @@
 -- What a store is for: what was persisted is there again, in one file, for one process, for one node.
+local expect = require "support.expect"
 local hex = require("support.bytes").hex
 local shell = require "support.shell"
 local store = require "native.store"
@@ -190,9 +191,7 @@ describe("a store refuses", function()
     local s = assert(support.open(disk))
     local entries = support.entries(support.blank(), 1, {1, 2, 3})
     assert(s:persist{{entries = {entries[1]}}})
-    local ok, code, text = s:persist{{entries = {entries[3]}}}
-    assert.is_nil(ok)
-    assert.are.equal("internal", code)
+    local text = expect.failure("internal", s:persist{{entries = {entries[3]}}})
     assert.is_truthy(text:find("entry 3", 1, true))
     assert.is_nil((s:persist{{entries = {entries[2]}}}))
     s:close()

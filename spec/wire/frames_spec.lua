@@ -1,5 +1,6 @@
 -- Frames between nodes: frozen bytes, and nothing but exactly those bytes is believed.
 local base = require "native.base"
+local expect = require "support.expect"
 local formats = require "native.formats"
 local wire = require "native.wire"
 local bytes = require "support.bytes"
@@ -229,9 +230,7 @@ end)
 describe("a frame's limits", function()
   it("a size beyond frame_bytes_max is refused by its header alone", function()
     local head = string.pack("<I4BBI2I8", 0xffffffff, 3, 0, 0, 0)
-    local size, code, text = wire.frame_size(head, 16777216)
-    assert.is_nil(size)
-    assert.equal("too_large", code)
+    local text = expect.failure("too_large", wire.frame_size(head, 16777216))
     assert.equal("append frame: 4294967311 bytes; the limit (frame_bytes_max) is 16777216", text)
     assert.equal(116, wire.frame_size(string.pack("<I4BBI2I8", 100, 3, 0, 0, 0), 116))
     assert.is_nil((wire.frame_size(string.pack("<I4BBI2I8", 100, 3, 0, 0, 0), 115)))
@@ -239,9 +238,7 @@ describe("a frame's limits", function()
 
   it("an unknown type is refused by its number", function()
     for _, number in ipairs { 0, 5, 7, 13, 31, 63, 68, 255 } do
-      local size, code, text = wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000)
-      assert.is_nil(size)
-      assert.equal("version", code)
+      local text = expect.failure("version", wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000))
       assert.matches("type " .. number .. " is not known", text, 1, true)
       assert.is_nil((wire.decode(framed(number, "\x90"))))
     end
@@ -318,9 +315,7 @@ describe("a body", function()
       "\x9a" .. ("\xdd\xff\xff\xff\xff"):rep(10) } do
       for _, number in pairs(NUMBERS) do
         local covered = number == 3 and math.min(#body, 65535) or nil
-        local decoded, code = wire.decode(framed(number, body, covered))
-        assert.is_nil(decoded)
-        assert.equal("bad_request", code)
+        expect.failure("bad_request", wire.decode(framed(number, body, covered)))
       end
     end
   end)
@@ -341,9 +336,7 @@ describe("fields that are out of their range", function()
   local function refused(frame, index, value)
     local values, behind = elements(body_of(frame))
     values[index] = base.pack(value)
-    local decoded, code = wire.decode(framed(NUMBERS[frame.type], array(values) .. behind))
-    assert.is_nil(decoded)
-    assert.equal("bad_request", code)
+    expect.failure("bad_request", wire.decode(framed(NUMBERS[frame.type], array(values) .. behind)))
   end
   local hello, forward, vote = golden[2][2], golden[4][2], golden[9][2]
 
@@ -430,9 +423,7 @@ describe("a snapshot's chunk", function()
   it("lies within the snapshot, and says truly whether it ends it", function()
     for _, changes in ipairs { { [5] = base.pack(293) }, { [5] = base.pack(1 << 62) }, { [5] = base.pack(301) },
       { [7] = base.pack(false) }, { [5] = base.pack(291), [7] = base.pack(true) } } do
-      local decoded, code, text = with(changes)
-      assert.is_nil(decoded)
-      assert.equal("bad_request", code)
+      local text = expect.failure("bad_request", with(changes))
       assert.matches("are not a chunk of 300", text, 1, true)
     end
     assert.is_nil((wire.decode(framed(10, body_of(frame_of "snapshot_result"):gsub("\3\0\xcd", "\3\3\xcd")))))
@@ -488,9 +479,7 @@ describe("an append's entries", function()
     for _, wrong in ipairs { { entry(12) }, { entry(10) }, { entry(11), entry(13) }, { entry(11), entry(11) } } do
       local list = {}
       for i, one in ipairs(wrong) do list[i] = formats.entry_encode(one) end
-      local decoded, code, text = with(counted(#wrong), table.concat(list))
-      assert.is_nil(decoded)
-      assert.equal("bad_request", code)
+      local text = expect.failure("bad_request", with(counted(#wrong), table.concat(list)))
       assert.matches("stands where", text, 1, true)
     end
   end)
@@ -507,9 +496,7 @@ describe("an append's entries", function()
 
   it("announced by the billion get no memory", function()
     for _, count in ipairs { 4, 1000, 0xffffffff } do
-      local decoded, code, text, room = with(counted(count), entries:sub(1, 200))
-      assert.is_nil(decoded)
-      assert.equal("bad_request", code)
+      local text, room = expect.failure("bad_request", with(counted(count), entries:sub(1, 200)))
       assert.matches("200 bytes cannot hold " .. count .. " entries", text, 1, true)
       assert.equal(0, room)
     end

@@ -1,5 +1,6 @@
 -- msgpack-RPC, as its specification has it: https://github.com/msgpack-rpc/msgpack-rpc/blob/master/spec.md
 local base = require "native.base"
+local expect = require "support.expect"
 local wire = require "native.wire"
 local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
@@ -75,9 +76,7 @@ describe("what is not msgpack-RPC", function()
   for _, row in ipairs(strangers) do
     it("is refused with a text for the log: " .. row[1], function()
       for _, step in ipairs { 1, 1000 } do
-        local found, code, text, before = wire.rpc_parse(wire.rpc_result(1, "\xc0") .. row[2], step)
-        assert.is_nil(found)
-        assert.equal("bad_request", code)
+        local text, before = expect.failure("bad_request", wire.rpc_parse(wire.rpc_result(1, "\xc0") .. row[2], step))
         assert.matches(row[3], text, 1, true)
         assert.equal(1, #before)
       end
@@ -87,9 +86,7 @@ describe("what is not msgpack-RPC", function()
   it("a bomb is refused when it is announced, not when it has arrived", function()
     for _, bomb in ipairs { "\x94\x00\x01\xdb\xff\xff\xff\xff", "\x94\x00\x01\xa1m\xdd\xff\xff\xff\xff",
       "\x94\x00\x01\xa1m\xdf\x00\x10\x00\x00", "\x94\x00\x01\xa1m\x91\xc6\x00\x10\x00\x00" } do
-      local found, code, text = wire.rpc_parse(bomb, 1, 1 << 20)
-      assert.is_nil(found)
-      assert.equal("too_large", code)
+      local text = expect.failure("too_large", wire.rpc_parse(bomb, 1, 1 << 20))
       assert.matches("more than", text, 1, true)
     end
   end)
@@ -97,9 +94,7 @@ describe("what is not msgpack-RPC", function()
   it("values nested as deep as ours may be are let through, deeper ones are not", function()
     local function deep(depth) return "\x94\x00\x01\xa1m\x91" .. ("\x91"):rep(depth) .. "\x01" end
     assert.equal(1, #wire.rpc_parse(deep(24), 1))
-    local found, code = wire.rpc_parse(deep(25), 1)
-    assert.is_nil(found)
-    assert.equal("too_large", code)
+    expect.failure("too_large", wire.rpc_parse(deep(25), 1))
   end)
 
   it("random bytes behind a good beginning never do harm", function()
