@@ -5,6 +5,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local fake_nodes = require "support.fake_nodes"
 local formats = require "native.formats"
+local merged = require "support.merged"
 local uv = require "luv"
 local wire = require "native.wire"
 local moonclave = cluster.moonclave
@@ -454,9 +455,8 @@ describe("Ctrl-C", function()
   end
 
   local function restore(at, changes)
-    local answers = { status = {}, begin = { id = 7 }, chunk = { bytes = 1 }, commit = { index = 9 },
-      abort = { id = 7 } }
-    for name, answer in pairs(changes or {}) do answers[name] = answer end
+    local answers = merged({ status = {}, begin = { id = 7 }, chunk = { bytes = 1 }, commit = { index = 9 },
+      abort = { id = 7 } }, changes)
     local code, text, asked
     with_file(GOLDEN, function(path) code, text, asked = interrupted(at, answers, "restore", path, "--yes") end)
     return code, text, asked

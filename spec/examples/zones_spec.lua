@@ -1,22 +1,21 @@
 -- The policy example, in the VM that a leader runs it in; and its few commands.
 local base = require "native.base"
 local fsm = require "moonclave.fsm"
+local merged = require "support.merged"
 local policyvm = require "moonclave.policyvm"
 
 local NOON, NIGHT = 12 * 3600.0, 3 * 3600.0
 
 local function server(id, zone, more)
-  local one = { id = id, role = "voter", address = "127.0.0.1:5001", healthy = true, lag = 0, leader = false,
-    priority = 0, promotable = false, silent_for = 0.0, stable_for = 100.0, labels = { zone = zone } }
-  for k, v in pairs(more or {}) do one[k] = v end
+  local one = merged({ id = id, role = "voter", address = "127.0.0.1:5001", healthy = true, lag = 0, leader = false,
+    priority = 0, promotable = false, silent_for = 0.0, stable_for = 100.0, labels = { zone = zone } }, more)
   one.labels = base.object(one.labels)
   return one
 end
 
 local function decided(servers, more)
-  local view = { leader = servers[1].id, quorum = 2, servers = servers, term = 1, time = NOON, tolerance = 1,
-    settings = { dead_after = 1000.0, stable_for = 10.0, lag_max = 1000, voters_min = 3 } }
-  for k, v in pairs(more or {}) do view[k] = v end
+  local view = merged({ leader = servers[1].id, quorum = 2, servers = servers, term = 1, time = NOON, tolerance = 1,
+    settings = { dead_after = 1000.0, stable_for = 10.0, lag_max = 1000, voters_min = 3 } }, more)
   local vm = policyvm.new()
   assert(vm:load(assert(fsm.bundle "examples/zones")))
   local words = {}

@@ -3,15 +3,14 @@ local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
 local bytes = require "support.bytes"
+local merged = require "support.merged"
 local hex, unhex = bytes.hex, bytes.unhex
 
 local VOTER, LEARNER, LEAVING = 0, 1, 2
 
 local function server(id, role, more)
-  local made = { id = id, incarnation = 1, role = role or VOTER, priority = 0, labels = {},
-    addresses = { { kind = "node", host = "h", port = 5001 } } }
-  for key, value in pairs(more or {}) do made[key] = value end
-  return made
+  return merged({ id = id, incarnation = 1, role = role or VOTER, priority = 0, labels = {},
+    addresses = { { kind = "node", host = "h", port = 5001 } } }, more)
 end
 
 local empty = { previous = 0, servers = {}, outgoing = {} }

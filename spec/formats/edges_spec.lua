@@ -2,14 +2,13 @@
 -- missed (scripts/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
+local merged = require "support.merged"
 
 local ID_MAX, ADDRESS_MAX = 64, 271
 
 local function server(id, more)
-  local made = { id = id, incarnation = 1, role = 0, priority = 0, labels = {},
-    addresses = { { kind = "node", host = "h", port = 5001 } } }
-  for key, value in pairs(more or {}) do made[key] = value end
-  return made
+  return merged({ id = id, incarnation = 1, role = 0, priority = 0, labels = {},
+    addresses = { { kind = "node", host = "h", port = 5001 } } }, more)
 end
 
 local function configuration(...) return { previous = 0, servers = { ... }, outgoing = {} } end

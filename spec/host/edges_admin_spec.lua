@@ -3,6 +3,7 @@
 local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"
+local merged = require "support.merged"
 local world = require "host.world"
 local newcomer, done = members.newcomer, members.done
 local cluster = world.cluster
@@ -42,8 +43,7 @@ local function address(id) return "127.0.0.1:" .. 5000 + tonumber(id:match "%d+"
 
 -- ... and that is a learner before long; `arguments` of its order beside.
 local function learner(w, id, arguments)
-  local asked = { id = id, address = address(id), learner = true }
-  for k, v in pairs(arguments or {}) do asked[k] = v end
+  local asked = merged({ id = id, address = address(id), learner = true }, arguments)
   local t = w.n1:admin("add", asked)
   w:settle()
   newcomer(w, id)

@@ -1,6 +1,7 @@
 -- Edges of a backup: what asks for one, and whom it waits for. Most were a guard that nothing else missed
 -- (scripts/mutants).
 local base = require "native.base"
+local merged = require "support.merged"
 local support = require "host.snapshot_support"
 local world = require "host.world"
 local NEVER, lone, write = support.NEVER, support.lone, support.write
@@ -15,8 +16,7 @@ local function cluster()
 end
 
 local function ask(node, options)
-  local o = { kind = "admin", timeout_ms = 5000 }
-  for k, v in pairs(options or {}) do o[k] = v end
+  local o = merged({ kind = "admin", timeout_ms = 5000 }, options)
   return node:submit(o.body or ASKED, o)
 end
 

@@ -3,6 +3,7 @@
 local base = require "native.base"
 local done = require("host.members_support").done
 local formats = require "native.formats"
+local merged = require "support.merged"
 local wire = require "native.wire"
 local world = require "host.world"
 local cluster = world.cluster
@@ -13,10 +14,8 @@ local VOTER, LEARNER = 0, 1
 local function order(w, action, arguments) return done(w, w.n1, w.n1:admin(action, arguments)) end
 
 local function server(node, role, more)
-  local made = { id = node.id, incarnation = node.disk.incarnation, role = role, priority = 0, labels = {},
-    addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + tonumber(node.id:match "%d+") } } }
-  for k, v in pairs(more or {}) do made[k] = v end
-  return made
+  return merged({ id = node.id, incarnation = node.disk.incarnation, role = role, priority = 0, labels = {},
+    addresses = { { kind = "node", host = "127.0.0.1", port = 5000 + tonumber(node.id:match "%d+") } } }, more)
 end
 
 -- The nodes have stored that these are the first servers.
@@ -40,9 +39,8 @@ local function chained(list)
 end
 
 local function append(from, to, fields)
-  local frame = { type = "append", from = from, to = to, prev_index = 0, prev_term = 0, commit = 0, round = 0,
-    state_index = 0, state_chain = 0, entries = {} }
-  for k, v in pairs(fields) do frame[k] = v end
+  local frame = merged({ type = "append", from = from, to = to, prev_index = 0, prev_term = 0, commit = 0, round = 0,
+    state_index = 0, state_chain = 0, entries = {} }, fields)
   return wire.encode(frame)
 end
 

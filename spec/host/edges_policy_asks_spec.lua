@@ -1,6 +1,7 @@
 -- When a membership policy is asked, and what of its answers is heard: not before there is an app, not while something
 -- is under way, from nobody but who leads, once for each question.
 local base = require "native.base"
+local merged = require "support.merged"
 local support = require "host.policy_support"
 local world = require "host.world"
 local elect_at_once, status = support.elect_at_once, support.status
@@ -8,9 +9,7 @@ local elect_at_once, status = support.elect_at_once, support.status
 local function cluster(policy, options)
   options = options or {}
   options.nodes, options.policy = options.nodes or 3, policy
-  local settings = { policy_interval_ms = 500, policy_voters_min = 1 }
-  for k, v in pairs(options.settings or {}) do settings[k] = v end
-  options.settings = settings
+  options.settings = merged({ policy_interval_ms = 500, policy_voters_min = 1 }, options.settings)
   return world.cluster(options)
 end
 

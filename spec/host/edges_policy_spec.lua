@@ -1,5 +1,6 @@
 -- The membership policy's limits, to the unit: what is asked how often, what is kept for how long, what is cut.
 local base = require "native.base"
+local merged = require "support.merged"
 local world = require "host.world"
 
 local function cluster(policy, options)
@@ -10,8 +11,7 @@ local function cluster(policy, options)
 end
 
 local function add(w, id, more)
-  local arguments = { id = id, address = "127.0.0.1:6001", incarnation = 7 }
-  for k, v in pairs(more or {}) do arguments[k] = v end
+  local arguments = merged({ id = id, address = "127.0.0.1:6001", incarnation = 7 }, more)
   return w.n1:admin("add", arguments)
 end
 

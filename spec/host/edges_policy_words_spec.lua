@@ -2,6 +2,7 @@
 -- what is refused with which reason, what is not done now and nobody's fault.
 local base = require "native.base"
 local members = require "host.members_support"
+local merged = require "support.merged"
 local support = require "host.policy_support"
 local world = require "host.world"
 local newcomer, join, roles, done = members.newcomer, members.join, members.roles, members.done
@@ -22,9 +23,7 @@ local function cluster(options)
     says.views[#says.views + 1] = view
     return says.review
   end
-  local settings = { policy_interval_ms = 100, policy_voters_min = 1 }
-  for k, v in pairs(options.settings or {}) do settings[k] = v end
-  options.settings = settings
+  options.settings = merged({ policy_interval_ms = 100, policy_voters_min = 1 }, options.settings)
   local w = world.new(options)
   w.n2.options.settings = options.n2
   w:bootstrap()

@@ -2,6 +2,7 @@
 -- that nothing else missed (scripts/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
+local merged = require "support.merged"
 local state = require "native.state"
 local support = require "host.snapshot_support"
 local world = require "host.world"
@@ -34,9 +35,7 @@ local function backup(count, options)
 end
 
 local function with_meta(sound, changes)
-  local meta = {}
-  for k, v in pairs(sound.meta) do meta[k] = v end
-  for k, v in pairs(changes) do meta[k] = v end
+  local meta = merged(sound.meta, changes)
   return { meta = meta, bytes = changes.bytes or sound.bytes }
 end
 

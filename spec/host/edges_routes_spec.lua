@@ -1,5 +1,6 @@
 -- Edges of where requests go: what is refused at the door, who answers a query, what is sent again and until when.
 -- Each was a guard that nothing else missed (scripts/mutants).
+local merged = require "support.merged"
 local sessions = require "native.sessions"
 local world = require "host.world"
 
@@ -152,8 +153,7 @@ end)
 describe("a leader that says it does not know in time", function()
   local function told(kind, options)
     local w = cluster()
-    local o = { kind = kind, timeout_ms = 60000 }
-    for k, v in pairs(options or {}) do o[k] = v end
+    local o = merged({ kind = kind, timeout_ms = 60000 }, options)
     local t = w.n2:submit("x", o)
     w.n2:turn()
     w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, "timeout", "")

@@ -1,14 +1,14 @@
 -- Edges of settings: what is a change and what is not, what is said of each, and what a change that is refused, or is
 -- none, leaves alone. Each was a guard that nothing else missed (scripts/mutants).
 local base = require "native.base"
+local merged = require "support.merged"
 local world = require "host.world"
 
 local function cluster(settings, nodes) return world.cluster { nodes = nodes, settings = settings } end
 
 -- An action of these bytes: code, message, and all of the answer.
 local function ask(w, node, body, options)
-  local o = { kind = "admin" }
-  for k, v in pairs(options or {}) do o[k] = v end
+  local o = merged({ kind = "admin" }, options)
   local ticket = w[node]:submit(body, o)
   w:settle()
   local code, answer = w[node]:told(ticket)

@@ -1,6 +1,7 @@
 -- Edges of taking snapshots: when exactly one is due, how much is under way, what is told to whom. Most were a guard
 -- that nothing else missed (scripts/mutants).
 local base = require "native.base"
+local merged = require "support.merged"
 local sessions = require "native.sessions"
 local support = require "host.snapshot_support"
 local world = require "host.world"
@@ -15,9 +16,7 @@ local function jobs(node, kind)
 end
 
 local function done(node, job, fields)
-  local report = { kind = job.kind, token = job.token }
-  for k, v in pairs(fields or {}) do report[k] = v end
-  node.host:snapshot_done(report)
+  node.host:snapshot_done(merged({ kind = job.kind, token = job.token }, fields))
 end
 
 -- A snapshot of about half a megabyte has begun, and the disk has not done anything yet.

@@ -1,6 +1,7 @@
 -- Edges of the beginning: lists of peers, hellos, data folders. Each was a guard that nothing else missed
 -- (scripts/mutants).
 local base = require "native.base"
+local merged = require "support.merged"
 local world = require "host.world"
 local cluster, lone = world.cluster, world.lone
 
@@ -114,9 +115,7 @@ describe("a blank node", function()
     w.n2:start()
     local said = w.n1.host:hello()
     local function refused(change)
-      local hello = {}
-      for k, v in pairs(said) do hello[k] = v end
-      for k, v in pairs(change) do hello[k] = v end
+      local hello = merged(said, change)
       local _, code = w.n2.host:receive_hello(hello)
       return code
     end

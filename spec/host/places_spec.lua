@@ -1,5 +1,6 @@
 -- Where the members are: what they say themselves, what the configuration makes of it, and two processes that call
 -- themselves the same.
+local merged = require "support.merged"
 local world = require "host.world"
 
 local ELECTION_MS = 1000
@@ -213,9 +214,7 @@ end)
 
 -- What `node` answers to n2 with these changes: "ok", or the code and text of a refusal.
 local function hears(node, said, changes)
-  local hello = {}
-  for k, v in pairs(said) do hello[k] = v end
-  for k, v in pairs(changes or {}) do hello[k] = v end
+  local hello = merged(said, changes)
   local ok, code, text = node.host:receive_hello(hello)
   return ok and "ok" or code, text
 end

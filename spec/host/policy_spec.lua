@@ -1,5 +1,6 @@
 -- The membership policy: what it is shown, what of its word is done, and what is refused whatever it says.
 local members = require "host.members_support"
+local merged = require "support.merged"
 local world = require "host.world"
 local newcomer, join, roles, done = members.newcomer, members.join, members.roles, members.done
 
@@ -9,10 +10,7 @@ local function cluster(policy, options)
   options = options or {}
   options.nodes = options.nodes or 3
   options.policy = policy
-  local settings = {}
-  for k, v in pairs(SETTINGS) do settings[k] = v end
-  for k, v in pairs(options.settings or {}) do settings[k] = v end
-  options.settings = settings
+  options.settings = merged(SETTINGS, options.settings)
   return world.cluster(options)
 end
 

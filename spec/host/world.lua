@@ -10,6 +10,7 @@ local base = require "native.base"
 local formats = require "native.formats"
 local files = require "host.world_files"
 local host = require "native.host"
+local merged = require "support.merged"
 
 local World = {}
 World.__index = World
@@ -239,8 +240,7 @@ function Node:start(overrides)
   local world, o = self.world, {}
   for k, v in pairs(self.options) do o[k] = v end
   for k, v in pairs(overrides or {}) do o[k] = v end
-  local settings = { election_timeout_ms = 1000, heartbeat_ms = 100 }
-  for k, v in pairs(world.options.settings or {}) do settings[k] = v end
+  local settings = merged({ election_timeout_ms = 1000, heartbeat_ms = 100 }, world.options.settings)
   for k, v in pairs(o.settings or {}) do settings[k] = v end
   self.writes, self.log_reads, self.replies, self.asked, self.log, self.loaded = {}, {}, {}, {}, {}, {}
   self.jobs = files.open(self.disk)
@@ -259,14 +259,12 @@ function Node:start(overrides)
     seed = o.seed or #self.id * 1000 + self.disk.incarnation,
     apply_slice_us = o.apply_slice_us or 0, settings = settings, ports = ports_of(self), machine = machine_of(self),
   }
-  local durable = {
+  self.host:start(merged({
     term = self.disk.term, vote = self.disk.vote, promise_us = self.disk.promise_us,
     configuration = self.disk.configuration,
     entries = table.move(self.disk.entries, self.disk.base.index + 1, #self.disk.entries, 1, {}),
     base = self.disk.base, snapshot = self.disk.snapshot,
-  }
-  for k, v in pairs(o.durable or {}) do durable[k] = v end
-  self.host:start(durable)
+  }, o.durable))
   return self
 end
 
@@ -397,8 +395,7 @@ end
 function Node:submit(body, options)
   local world = self.world
   world.ticket = world.ticket + 1
-  local request = { body = body, kind = "command" }
-  for k, v in pairs(options or {}) do request[k] = v end
+  local request = merged({ body = body, kind = "command" }, options)
   self.asked[world.ticket] = true
   self.within_submit = true
   self.host:submit(world.ticket, request)
@@ -414,8 +411,7 @@ end
 
 -- About the cluster itself: node:admin("add", { id = "n4", address = ... })
 function Node:admin(action, arguments, options)
-  local o = { kind = "admin", timeout_ms = 60000 }
-  for k, v in pairs(options or {}) do o[k] = v end
+  local o = merged({ kind = "admin", timeout_ms = 60000 }, options)
   return self:submit(base.pack { action, base.object(arguments or {}) }, o)
 end
 

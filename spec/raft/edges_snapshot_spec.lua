@@ -2,6 +2,7 @@
 -- (scripts/mutants).
 local Cluster = require "support.raft_cluster"
 local core = require "native.core"
+local merged = require "support.merged"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local WANTED, INSTALLED, REFUSED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REFUSED
 
@@ -58,10 +59,8 @@ local function ask(c, id)
 end
 
 local function answer(c, offer, fields)
-  local message = { type = "snapshot_result", from = "b", term = c.a:status().term, status = WANTED,
-    index = offer.meta.index, snapshot_term = offer.meta.term, attempt = offer.attempt, offset = 0 }
-  for name, value in pairs(fields or {}) do message[name] = value end
-  return c.a:receive(message)
+  return c.a:receive(merged({ type = "snapshot_result", from = "b", term = c.a:status().term, status = WANTED,
+    index = offer.meta.index, snapshot_term = offer.meta.term, attempt = offer.attempt, offset = 0 }, fields))
 end
 
 local function installed(c, id, match)

@@ -1,13 +1,12 @@
 -- Elections: who may campaign, who is heard, whose vote counts, and what must be durable before a word leaves.
 local Cluster = require "support.raft_cluster"
+local merged = require "support.merged"
 local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played = scenes.played
 
 local function ask(c, from, term, fields)
-  local message = { type = "request_vote", from = from, term = term, last_index = 0, last_term = 0 }
-  for name, value in pairs(fields or {}) do message[name] = value end
-  c.a:receive(message)
+  c.a:receive(merged({ type = "request_vote", from = from, term = term, last_index = 0, last_term = 0 }, fields))
 end
 
 local function terms_of(c)

@@ -1,6 +1,7 @@
 -- Snapshots: what may be compacted, how a snapshot travels, and what is left of a log that it replaces. The numbered
 -- bugs are in bugs/snapshots.lua.
 local Cluster = require "support.raft_cluster"
+local merged = require "support.merged"
 local scene = require "support.raft_snapshot_scene"
 local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
@@ -23,10 +24,8 @@ local function assembled(messages)
 end
 
 local function installed(c, from, match, fields)
-  local message = { type = "snapshot_result", from = from, term = c.a:status().term, status = INSTALLED,
-    index = match, match = match }
-  for name, value in pairs(fields or {}) do message[name] = value end
-  return c.a:receive(message)
+  return c.a:receive(merged({ type = "snapshot_result", from = from, term = c.a:status().term, status = INSTALLED,
+    index = match, match = match }, fields))
 end
 
 describe("a snapshot taken", function()
@@ -290,10 +289,8 @@ describe("a leader, of a follower that needs what was compacted,", function()
     local c = leader(9)
     local offer = ask(c)
     for _, fields in ipairs { { index = 9 }, { attempt = 99 }, { offset = 1000 }, { from = "x" }, { term = 0 } } do
-      local message = { type = "snapshot_result", from = "b", term = 1, status = WANTED, index = 10,
-        snapshot_term = 1, attempt = offer.attempt, offset = 5 }
-      for name, value in pairs(fields) do message[name] = value end
-      c.a:receive(message)
+      c.a:receive(merged({ type = "snapshot_result", from = "b", term = 1, status = WANTED, index = 10,
+        snapshot_term = 1, attempt = offer.attempt, offset = 5 }, fields))
       assert.equal(0, #c.a.chunk_reads)
     end
     installed(c, "b", 11)
@@ -456,9 +453,8 @@ describe("a follower that is sent a snapshot", function()
       local meta = {}
       for name, value in pairs(snapshot.meta) do meta[name] = value end
       for name, value in pairs(meta_fields or {}) do meta[name] = value end
-      local message = { type = "install_snapshot", from = "b", to = "a", term = 2, meta = meta, attempt = 1,
-        offset = 0, chunk = "" }
-      for name, value in pairs(fields) do message[name] = value end
+      local message = merged({ type = "install_snapshot", from = "b", to = "a", term = 2, meta = meta, attempt = 1,
+        offset = 0, chunk = "" }, fields)
       assert.equal("ok", (c.a:receive(message)))
       assert.equal(0, #c.a.chunk_writes)
     end

@@ -1,5 +1,6 @@
 -- The policy VM and the default policy: views in, actions out; what is no policy is refused with file and line.
 local base = require "native.base"
+local merged = require "support.merged"
 local policyvm = require "moonclave.policyvm"
 
 local function bundle(files)
@@ -15,11 +16,10 @@ end
 
 -- A server that is well; `more` changes it.
 local function server(id, role, more)
-  local s = {
+  local s = merged({
     id = id, role = role, address = "127.0.0.1:5001", healthy = true, labels = {}, lag = 0, leader = false,
     priority = 0, promotable = role == "learner", silent_for = 0.0, stable_for = 1000.0,
-  }
-  for k, v in pairs(more or {}) do s[k] = v end
+  }, more)
   s.labels = base.object(s.labels)
   return s
 end
@@ -39,8 +39,7 @@ local function view_of(text, settings)
     if one.leader then leader = id end
     servers[#servers + 1] = one
   end
-  local set = { dead_after = 86400.0, lag_max = 1000, stable_for = 10.0, voters_min = 3 }
-  for k, v in pairs(settings or {}) do set[k] = v end
+  local set = merged({ dead_after = 86400.0, lag_max = 1000, stable_for = 10.0, voters_min = 3 }, settings)
   return {
     leader = leader, quorum = voters // 2 + 1, servers = servers, settings = set, term = 3, time = 1700000000.5,
     tolerance = heard - voters // 2 - 1,

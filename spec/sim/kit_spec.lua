@@ -1,10 +1,9 @@
 -- The test kit as a spec of an app uses it: clusters driven by hand.
+local merged = require "support.merged"
 local sim = require "moonclave.sim"
 
 local function kv(options)
-  local given = { app = "examples/kv", nodes = 3, seed = 7 }
-  for name, value in pairs(options or {}) do given[name] = value end
-  return sim.cluster(given)
+  return sim.cluster(merged({ app = "examples/kv", nodes = 3, seed = 7 }, options))
 end
 
 local function others(cluster, node)

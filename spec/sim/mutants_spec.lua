@@ -2,6 +2,7 @@
 -- must die within a budget of the seeds that the product survives: by any rule, and by harm that a client or a disk
 -- could notice, unless it does none by itself. Needs a build with MUTANTS=1: scripts/test makes one and names it in
 -- MOONCLAVE_MUTANTS_BUILD (or give its cpath in MOONCLAVE_MUTANTS_CPATH). The generated ones are `make mutants`.
+local merged = require "support.merged"
 local need = require "sim.mutants_need"
 local search = require "sim.search"
 
@@ -55,11 +56,10 @@ local OF_THE_STORE = { unsynced_snapshot = true } -- as those called store_...: 
 
 -- The first seed that kills it: by any rule, or (outcome_only) by harm.
 local function kill(cpath, mutant, outcome_only)
-  local options = {
+  local options = merged({
     first = 1, last = LONGER[mutant] or BUDGET, cpath = cpath, mutant = mutant, stop = true,
     outcome_only = outcome_only,
-  }
-  for name, value in pairs(need[mutant] or {}) do options[name] = value end
+  }, need[mutant])
   local found = search.seeds(options)
   local first = found.violations[1]
   return first and ("seed %d %s"):format(first.seed or 0, first.invariant)

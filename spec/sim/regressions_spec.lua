@@ -1,13 +1,13 @@
 -- What the simulator has found, kept: each seed below failed once, for the reason told. What a seed draws changes with
 -- src/sim/plan.c, so each story also says what its runs have to meet.
+local merged = require "support.merged"
 local sim = require "moonclave.sim"
 
 -- Runs seeds from `first` on until `enough` of them have met what `met` asks for; all must be sound.
 local function sound_runs(first, enough, met, options)
   local found, seed = 0, first
   while found < enough do
-    local run = { seed = seed }
-    for name, value in pairs(options or {}) do run[name] = value end
+    local run = merged({ seed = seed }, options)
     local result = sim.run(run)
     assert.is_true(result.ok, sim.report(result))
     if met(result.coverage) then found = found + 1 end

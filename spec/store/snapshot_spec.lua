@@ -1,5 +1,6 @@
 -- Snapshots' files, the switch to one, and the log behind it: crashes between any two steps, damage, a full disk.
 local expect = require "support.expect"
+local merged = require "support.merged"
 local support = require "store.support"
 local base = require "native.base"
 local formats = require "native.formats"
@@ -8,8 +9,7 @@ local store = require "native.store"
 local BLOCK = 64
 
 local function open(disk, changes)
-  local options = { snapshot_block = BLOCK }
-  for name, value in pairs(changes or {}) do options[name] = value end
+  local options = merged({ snapshot_block = BLOCK }, changes)
   return support.open(disk, options)
 end
 

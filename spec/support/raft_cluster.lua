@@ -12,6 +12,7 @@
 -- list as { gone = true }.
 local core = require "native.core"
 local formats = require "native.formats"
+local merged = require "support.merged"
 
 local Cluster, Server = {}, {}
 Cluster.__index, Server.__index = Cluster, Server
@@ -432,9 +433,8 @@ end
 
 -- A played follower's acknowledgement of everything up to `match`.
 function Cluster:ack(from, to, match, fields)
-  local message = { type = "append_result", from = from, to = to, term = self[to]:status().term, success = true,
-    prev_index = match, match = match, last_index = match, round = 0, promise_us = Cluster.T }
-  for name, value in pairs(fields or {}) do message[name] = value end
+  local message = merged({ type = "append_result", from = from, to = to, term = self[to]:status().term, success = true,
+    prev_index = match, match = match, last_index = match, round = 0, promise_us = Cluster.T }, fields)
   return self[to]:receive(message)
 end
 

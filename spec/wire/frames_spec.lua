@@ -2,6 +2,7 @@
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
+local merged = require "support.merged"
 local wire = require "native.wire"
 local bytes = require "support.bytes"
 local hex, unhex = bytes.hex, bytes.unhex
@@ -12,19 +13,15 @@ local function entry(index, payload)
 end
 
 local function append(entries, more)
-  local made = { type = "append", from = "n1", to = "n2", term = 5, prev_index = 10, prev_term = 4, commit = 9,
-    round = 300, state_index = 64, state_chain = -1, entries = entries }
-  for key, value in pairs(more or {}) do made[key] = value end
-  return made
+  return merged({ type = "append", from = "n1", to = "n2", term = 5, prev_index = 10, prev_term = 4, commit = 9,
+    round = 300, state_index = 64, state_chain = -1, entries = entries }, more)
 end
 
 local function install_snapshot(offset, chunk, more)
-  local made = { type = "install_snapshot", from = "n1", to = "n2", term = 9, attempt = 3, offset = offset,
+  return merged({ type = "install_snapshot", from = "n1", to = "n2", term = 9, attempt = 3, offset = offset,
     chunk = chunk, checksum = base.hash(chunk, offset), last = offset + #chunk == 300, meta = { index = 1000, term = 8,
       chain = -5, format_level = 1, system_hash = 11, state_hash = -12, size = 300, configuration_index = 7,
-      configuration = "CONFIG" } }
-  for key, value in pairs(more or {}) do made[key] = value end
-  return made
+      configuration = "CONFIG" } }, more)
 end
 
 -- name, frame, bytes: size, type, 0, covered, checksum | body
@@ -399,8 +396,7 @@ describe("a snapshot's chunk", function()
   local values, chunk = elements(body_of(frame))
 
   local function with(changes, other)
-    local changed = { table.unpack(values) }
-    for index, value in pairs(changes) do changed[index] = value end
+    local changed = merged({ table.unpack(values) }, changes)
     return wire.decode(framed(9, array(changed) .. (other or chunk)))
   end
 

@@ -1,15 +1,14 @@
 -- Bugs of disks that fail, lag or forget (see all.lua).
 local assert = require "luassert"
 local Cluster = require "support.raft_cluster"
+local merged = require "support.merged"
 local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, leader = scenes.played, scenes.leader
 
 local function refusal(c, from, fields)
-  local message = { type = "append_result", from = from, term = c.a:status().term, success = false, prev_index = 0,
-    last_index = 0, conflict_index = 1, conflict_term = 0 }
-  for name, value in pairs(fields) do message[name] = value end
-  c.a:receive(message)
+  c.a:receive(merged({ type = "append_result", from = from, term = c.a:status().term, success = false, prev_index = 0,
+    last_index = 0, conflict_index = 1, conflict_term = 0 }, fields))
 end
 
 return function(bug)

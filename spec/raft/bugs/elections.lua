@@ -1,14 +1,13 @@
 -- Bugs of votes and pre-votes (see all.lua).
 local assert = require "luassert"
 local Cluster = require "support.raft_cluster"
+local merged = require "support.merged"
 local scenes = require "support.raft_scenes"
 local T = Cluster.T
 local played = scenes.played
 
 local function ask(c, from, term, fields)
-  local message = { type = "request_vote", from = from, term = term, last_index = 0, last_term = 0 }
-  for name, value in pairs(fields or {}) do message[name] = value end
-  c.a:receive(message)
+  c.a:receive(merged({ type = "request_vote", from = from, term = term, last_index = 0, last_term = 0 }, fields))
 end
 
 return function(bug)
