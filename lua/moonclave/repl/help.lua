@@ -199,10 +199,4 @@ function M.topics(app)
   return names
 end
 
-function M.command_names()
-  local names = {}
-  for i, row in ipairs(M.commands) do names[i] = row[1] end
-  return names
-end
-
 return M
