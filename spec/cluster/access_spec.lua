@@ -143,7 +143,9 @@ describe("a stranger", function()
         local socket, before = connect(c.nodes.n1[port]), now "resident_bytes"
         socket:write(request:rep(80000000 // #request))
         cluster.eventually("n1 stops reading", function()
-          return math.abs(now "net_read_bytes" - now "net_read_bytes") < 1000
+          local read = now "net_read_bytes"
+          cluster.sleep(300)
+          return now "net_read_bytes" - read < 1000
         end)
         assert.is_true(socket:get_write_queue_size() > 0, port)
         assert.is_true(os.getenv "SANITIZE" == "1" or now "resident_bytes" - before < 20000000, port)
@@ -158,7 +160,7 @@ describe("a stranger", function()
       assert.equal(200, (ask("admin", "PATCH", "/v1/config", '{"clients_max":200}')))
       for i = 1, 600 do -- at the door, idle, and being closed
         sockets[i] = connect(i <= 200 and node.port or node.http_port)
-        if i > 400 then exchange(sockets[i], "GET /healthz HTTP/1.0\r\n\r\n") end
+        if i > 300 then exchange(sockets[i], "GET /healthz HTTP/1.0\r\n\r\n") end
       end
       assert.is_true(#shell.lines(shell.must("ls /proc/%d/fd", node.process.pid)) < 200 + 128)
       assert.equal(200, (ask("admin", "POST", "/v1/snapshot")))
@@ -198,7 +200,8 @@ describe("OpenSSL's own client", function()
   it("talks by a token: long and padded records, new keys, an orderly end; not by a wrong one", function()
     with_app("", function(c, _, token)
       local identity, key = token "write":match "^mct1%.(.*)%.(%x+)$"
-      local line = ("openssl s_client -connect 127.0.0.1:%d -psk_identity %s"):format(c.nodes.n1.port, identity)
+      local line = ("openssl s_client -connect 127.0.0.1:%d -maxfraglen 4096 -psk_identity %s")
+        :format(c.nodes.n1.port, identity)
       assert.matches("alert", select(2, shell.run("%s -psk %s </dev/null", line, ("0"):rep(64))))
       local log, value = c.folder .. "/client.log", ("x"):rep(40000)
       local client <close> = assert(io.popen(("%s -psk %s -record_padding 512 -msg -msgfile '%s.tls' >'%s' 2>&1")

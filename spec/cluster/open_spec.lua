@@ -33,7 +33,7 @@ describe("a node without a secret", function()
       shell.must("cd '%s' && cat first.pem second.pem > all.pem && cp first.pem now.pem && cp first.key now.key",
         c.folder)
       c.flags = { "--tls-cert=" .. c.folder .. "/now.pem", "--tls-key=" .. c.folder .. "/now.key",
-        "--http-origins=https://shop.example,http://localhost:3000", "--insecure" }
+        "--http-origins=https://shop.example,http://localhost:3000", "--insecure", "--log-level=debug" }
       place = "https://127.0.0.1:" .. c.nodes.n1.http_port
       c:launch()
       cluster.eventually("n1 is ready", function() return curl "/readyz" == "200", c:log "n1" end)
@@ -146,6 +146,13 @@ describe("a node without a secret", function()
       other:launch()
       assert.are.equal(2, (cluster.wait(other.nodes.n1.process)))
       assert.matches("other.key cannot be used for TLS", other:log "n1", 1, true)
+    end)
+  end)
+
+  it("ends a connection of TLS 1.2 that asks to renegotiate", function()
+    cluster.run(function()
+      shell.run("echo R | openssl s_client -tls1_2 -connect 127.0.0.1:%d", c.nodes.n1.http_port)
+      cluster.eventually("n1 ends it", function() return c:log "n1":find "a client left: TLS: no renegotiation" end)
     end)
   end)
 

@@ -35,8 +35,9 @@ static void derive(struct traffic *traffic, bool next)
     traffic->sequence = 0;
 }
 
-void records_begin(struct records *records)
+void records_begin(struct records *records, size_t size_max)
 {
+    records->size_max = size_max;
     derive(&records->in, false);
     derive(&records->out, false);
 }
@@ -129,13 +130,13 @@ static void seal_one(struct records *records, uint8_t type, const uint8_t *conte
 
 void records_seal(struct records *records, struct slice plain, struct buffer *sealed)
 {
-    for (size_t at = 0; at < plain.size; at += RECORD_SIZE) {
+    for (size_t at = 0, most = records->size_max; at < plain.size; at += most) {
         if (records->update_asked || records->out.sequence >= RECORDS_PER_KEY) {
             seal_one(records, HANDSHAKE, key_update, sizeof key_update, sealed);
             derive(&records->out, true);
             records->update_asked = false;
         }
-        seal_one(records, DATA, plain.data + at, plain.size - at < RECORD_SIZE ? plain.size - at : RECORD_SIZE, sealed);
+        seal_one(records, DATA, plain.data + at, plain.size - at < most ? plain.size - at : most, sealed);
     }
 }
 

@@ -20,13 +20,14 @@ struct traffic { /* of one direction */
 struct records {
     struct traffic in, out;
     struct buffer part; /* a record that has not come completely */
+    size_t size_max;    /* of the data in a record that is sent */
     bool ended;         /* the other side has said close_notify */
     bool closed;        /* this side has sent an alert, and sends nothing more */
     bool update_asked;  /* the other side wants a new key before more data */
 };
 
 /* Both secrets are set, and no record was protected by them yet. */
-void records_begin(struct records *records);
+void records_begin(struct records *records, size_t size_max);
 /* Appends the data of all complete records. Null, or what is wrong: then do not call it again. */
 const char *records_open(struct records *records, struct slice received, struct buffer *plain);
 void records_seal(struct records *records, struct slice plain, struct buffer *sealed);

@@ -138,6 +138,15 @@ struct tls_certificate {
     SSL_CTX *context;
 };
 
+/* OpenSSL declines a renegotiation of TLS 1.2 with a warning, and reads on: a client could ask without end. */
+static void end_at_renegotiation(const SSL *ssl, int event, int alert)
+{
+    struct tls *tls = SSL_get_app_data(ssl);
+    if (event != SSL_CB_WRITE_ALERT || (alert & 0xff) != SSL_AD_NO_RENEGOTIATION) return;
+    ERR_raise(ERR_LIB_SSL, SSL_R_NO_RENEGOTIATION); /* for SSL_get_error */
+    tls->received.size = 0;
+}
+
 struct tls_certificate *tls_certificate_read(const char *path, const char *key_path, struct error *error)
 {
     SSL_CTX *context = SSL_CTX_new(TLS_server_method());
@@ -147,7 +156,8 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
         wrong = "OpenSSL";
     else if (SSL_CTX_use_certificate_chain_file(context, path) != 1)
         wrong = path;
-    else if (SSL_CTX_use_PrivateKey_file(context, key_path, SSL_FILETYPE_PEM) != 1 || !SSL_CTX_check_private_key(context))
+    else if (SSL_CTX_use_PrivateKey_file(context, key_path, SSL_FILETYPE_PEM) != 1 ||
+             SSL_CTX_check_private_key(context) != 1)
         wrong = key_path;
     if (wrong != NULL) {
         const char *why = ERR_reason_error_string(ERR_peek_error());
@@ -157,6 +167,7 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
         return NULL;
     }
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
+    SSL_CTX_set_info_callback(context, end_at_renegotiation);
     struct tls_certificate *certificate = memory_alloc(sizeof *certificate);
     certificate->context = context;
     return certificate;
@@ -271,9 +282,10 @@ static bool read_by_openssl(struct tls *tls, struct buffer *plain)
         if (result != 1 || !tls->pre_shared) continue;
         if (SSL_session_reused(tls->ssl) != 1) return false; /* proven by something else than the key */
         assert(tls->secrets == 2);
+        uint8_t asked = SSL_SESSION_get_max_fragment_length(SSL_get_session(tls->ssl)); /* RFC 6066, section 4 */
+        records_begin(&tls->records, asked >= 1 && asked <= 4 ? 256u << asked : RECORD_SIZE);
         SSL_free(tls->ssl);
         tls->ssl = NULL;
-        records_begin(&tls->records);
         return true;
     }
     return outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ || outcome == SSL_ERROR_ZERO_RETURN;
