@@ -225,7 +225,7 @@ describe("a cluster with a secret", function()
 end)
 
 -- What one end of a connection sends, as a small proxy in front of a node sees it.
-local function record(name, act)
+local function record(name, act, port)
   local server, sent = uv.new_tcp(), {}
   assert(server:bind("127.0.0.1", 0))
   assert(server:listen(8, function()
@@ -236,7 +236,7 @@ local function record(name, act)
         if not socket:is_closing() then socket:close() end
       end
     end
-    node:connect("127.0.0.1", c.nodes[name].port, function()
+    node:connect("127.0.0.1", c.nodes[name][port or "port"], function()
       client:read_start(function(_, chunk)
         if not chunk then return finish() end
         sent[#sent + 1] = chunk
@@ -423,6 +423,16 @@ describe("with the secret", function()
       assert.are.equal(1, (cluster.execute("/usr/bin/env", by_token)))
       by_token[5] = "--secret-file=" .. secrets -- what is given counts, not the environment
       assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
+    end)
+  end)
+
+  it("bench sends a token of its own over HTTP", function()
+    cluster.run(function()
+      local sent = record("n1", function(proxy)
+        assert.are.equal(0, (cluster.execute(cluster.program, { "bench", "--http", "--seconds=1", "--warmup=0",
+          "--clients=1", "--addr=" .. proxy, "--secret-file=" .. secrets })))
+      end, "http_port")
+      assert.matches("Bearer mct1.write.bench.", sent, 1, true)
     end)
   end)
 

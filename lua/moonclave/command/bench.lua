@@ -176,6 +176,10 @@ for processor time: --json shows how much it used.
     options.servers = servers_of(options.addr)
     local token, why = proof.get()
     if why then flags.usage("%s", why) end
+    if options.http and token and not proof.token then -- HTTP is not encrypted: send no more than this run needs
+      local until_s = os.time() + options.warmup + options.seconds + 600
+      token = require "moonclave.secret".token(proof.secret_file, "write", "bench", until_s)
+    end
     options.token = token
     options.put, options.get = requests(options)
     local load <close> = engine.open(options)

@@ -102,6 +102,19 @@ local function short(command, letter)
   end
 end
 
+-- Takes the secret and the address from a node's config file, unless flags have given them.
+local function read_config(options)
+  local file = {}
+  for name, value in pairs(require "moonclave.shell.config".read(options.config)) do
+    file[plain(tostring(name))] = tostring(value)
+  end
+  local address = file.advertise or file.addr
+  if options.http then -- of bench
+    address = file.http or address and file["http-port"] and address:gsub("%d+$", "") .. file["http-port"]
+  end
+  options.addr, options.secret_file = options.addr or address, options.secret_file or file["secret-file"]
+end
+
 -- words: everything after the command's name. Returns the options: flags by name, with `_`, and arguments by number.
 function M.parse(name, command, words)
   local options, over = command.settings and { settings = {} } or {}, false
@@ -132,13 +145,7 @@ function M.parse(name, command, words)
     end
     at = at + 1
   end
-  if options.config and find(command, "config") == M.CONFIG then
-    local file = require "moonclave.shell.config".read(options.config)
-    for key, value in pairs { secret_file = file.secret_file, addr = file.advertise or file.addr } do
-      if type(value) ~= "string" then usage("%s: %s must be a string", options.config, key) end
-      if key ~= "addr" or not options.http then options[key] = options[key] or value end -- bench --http: another port
-    end
-  end
+  if options.config and find(command, "config") == M.CONFIG then read_config(options) end
   for _, row in ipairs(command.flags or {}) do
     local key = row[1]:gsub("-", "_")
     if options[key] == nil then options[key] = row.default end
