@@ -70,7 +70,7 @@ OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c)
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path 'lua/moonclave/meta*' \
                   ! -path examples/kv/sim.lua))
 
-.PHONY: all program modules natives release static test asan mutants bench bench-client bench-failover bench-level bench-snapshots soak lint clean help install uninstall program
+.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-pairs bench-snapshots soak lint clean help install uninstall program
 all: program
 
 # What is installed: what a rock is made of.
@@ -120,6 +120,12 @@ $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/lua/simcore.o $(OWN_OBJ) $(ARCHIVE)
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,allowance.o disk.o files.o)
 
+# The fuzz targets, around a whole node (spec/fuzz/README.md).
+FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum
+$(BUILD)/spec/fuzz: spec/fuzz/fuzz.c $(filter-out %/main.o,$(PROGRAM_OBJ)) $(BUILD)/embedded.o
+	@mkdir -p $(@D)
+	$(CC) $(CFLAGS) $(LDFLAGS) $(FUZZ_WRAPS:%=-Wl,--wrap=%) -o $@ $^ $(FUZZER) $(LUA_LIBS) $(LIBS) -ldl
+
 # The load generator has sockets on libuv.
 $(BUILD)/lua/moonclave/load.so: $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/net/*.c))
 
@@ -160,8 +166,15 @@ bench: all
 	./scripts/bench
 
 # BENCH='...': words for the script.
-bench-client bench-failover bench-level bench-snapshots: all
+bench-client bench-failover bench-level bench-pairs bench-snapshots: all
 	LUA_PATH='./lua/?.lua;./lua/?/init.lua;./spec/?.lua;;' LUA_CPATH='./$(BUILD)/lua/?.so;;' MOONCLAVE_BUILD=$(BUILD) lua5.4 scripts/$@.lua $(BENCH)
+
+# Each target of spec/fuzz for so long: make fuzz MINUTES=60
+fuzz:
+	./scripts/deps --fuzz
+	$(MAKE) BUILD=$(BUILD)/fuzz CC=clang SANITIZE=1 OPTIMIZE='-O1 -fsanitize=fuzzer-no-link' $(BUILD)/fuzz/spec/fuzz \
+	    FUZZER="-u LLVMFuzzerRunDriver $$(clang -print-file-name=libclang_rt.fuzzer_no_main-$$(uname -m).a) -lstdc++"
+	BUILD=$(BUILD)/fuzz ./scripts/fuzz $(MINUTES)
 
 # Simulated clusters for so long: make soak MINUTES=60
 MINUTES ?= 10
@@ -193,6 +206,8 @@ help:
 	@echo 'make bench      a local three-node cluster under the load generator (scripts/bench)'
 	@echo 'make bench-failover, bench-snapshots, bench-level  writes while leaders go; what snapshots cost; what levels off'
 	@echo 'make bench-client  what the client library costs, beside the load generator'
+	@echo 'make bench-pairs  programs side by side, or a cluster with a secret beside one without'
+	@echo 'make fuzz       libFuzzer on HTTP, RPC, frames and hellos for MINUTES=$(MINUTES) (spec/fuzz/README.md)'
 	@echo 'make soak       simulated clusters for MINUTES=$(MINUTES), on the model and on the store itself'
 	@echo 'make lint       luacheck and cppcheck'
 	@echo 'make static     one program that needs no packages: $(BUILD)/static/moonclave'

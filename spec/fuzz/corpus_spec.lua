@@ -1,0 +1,16 @@
+-- Every input that the fuzzer has kept, once more: no assertion of the node or of fuzz.c may fail.
+local shell = require "support.shell"
+
+describe("the corpus", function()
+  for _, target in ipairs { "http", "rpc", "frames", "hello" } do
+    it("of " .. target .. " does no harm", function()
+      local folder <close> = shell.folder()
+      shell.must("lua5.4 spec/fuzz/corpus.lua unpack %s '%s'", target, folder.path)
+      local text = shell.must("timeout 300 '%s/spec/fuzz' %s '%s' '%s'/[0-9]*", os.getenv "MOONCLAVE_BUILD" or "build",
+        target, folder.path, folder.path)
+      local inputs, proposals = text:match "(%d+) inputs, (%d+) proposals"
+      assert.is_true(tonumber(inputs) > 50, text)
+      assert.equal(target == "http" or target == "rpc", tonumber(proposals) > 10, text) -- inputs reach the log
+    end)
+  end
+end)
