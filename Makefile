@@ -1,4 +1,4 @@
-# Moonclave. `make help` says what can be made.
+# Moonclave. `make help` lists the targets.
 
 # ---- settings: override on the command line ----
 BUILD    ?= build
@@ -52,7 +52,7 @@ $(error the mutants do not fit src: see above)
 endif
 endif
 
-# ---- what there is ----
+# ---- sources and products ----
 CORE_DIRS    := base raft state wire store http secure script $(addprefix host/,turn replica members front) sim
 PROGRAM_DIRS := net node lua cli
 CORE_SRC     := $(foreach d,$(CORE_DIRS),$(wildcard $(SOURCE)/$(d)/*.c))
@@ -73,7 +73,7 @@ EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md 
 .PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-pairs bench-snapshots soak lint clean help install uninstall program
 all: program
 
-# What is installed: what a rock is made of.
+# What is installed: the contents of a rock.
 program: $(BUILD)/moonclave modules
 
 modules: $(MODULES)
@@ -165,18 +165,18 @@ mutants:
 bench: all
 	./scripts/bench
 
-# BENCH='...': words for the script.
+# BENCH='...': arguments for the script.
 bench-client bench-failover bench-level bench-pairs bench-snapshots: all
 	LUA_PATH='./lua/?.lua;./lua/?/init.lua;./spec/?.lua;;' LUA_CPATH='./$(BUILD)/lua/?.so;;' MOONCLAVE_BUILD=$(BUILD) lua5.4 scripts/$@.lua $(BENCH)
 
-# Each target of spec/fuzz for so long: make fuzz MINUTES=60
+# Each target of spec/fuzz for a given time: make fuzz MINUTES=60
 fuzz:
 	./scripts/deps --fuzz
 	$(MAKE) BUILD=$(BUILD)/fuzz CC=clang SANITIZE=1 OPTIMIZE='-O1 -fsanitize=fuzzer-no-link' $(BUILD)/fuzz/spec/fuzz \
 	    FUZZER="-u LLVMFuzzerRunDriver $$(clang -print-file-name=libclang_rt.fuzzer_no_main-$$(uname -m).a) -lstdc++"
 	BUILD=$(BUILD)/fuzz ./scripts/fuzz $(MINUTES)
 
-# Simulated clusters for so long: make soak MINUTES=60
+# Simulated clusters for a given time: make soak MINUTES=60
 MINUTES ?= 10
 soak: natives
 	BUILD=$(BUILD) ./scripts/soak $(MINUTES)
@@ -204,14 +204,14 @@ help:
 	@echo 'make asan       the same under AddressSanitizer and UndefinedBehaviorSanitizer'
 	@echo 'make mutants    switches every guard of src/raft and src/host off in turn: some seed or spec must notice'
 	@echo 'make bench      a local three-node cluster under the load generator (scripts/bench)'
-	@echo 'make bench-failover, bench-snapshots, bench-level  writes while leaders go; what snapshots cost; what levels off'
-	@echo 'make bench-client  what the client library costs, beside the load generator'
-	@echo 'make bench-pairs  programs side by side, or a cluster with a secret beside one without'
+	@echo 'make bench-failover, bench-snapshots, bench-level  writes during failover; snapshot cost; long-run resource use'
+	@echo 'make bench-client  the cost of the client library, compared with the load generator'
+	@echo 'make bench-pairs  programs side by side, or a cluster with a secret compared with one without'
 	@echo 'make fuzz       libFuzzer on HTTP, RPC, frames and hellos for MINUTES=$(MINUTES) (spec/fuzz/README.md)'
-	@echo 'make soak       simulated clusters for MINUTES=$(MINUTES), on the model and on the store itself'
+	@echo 'make soak       simulated clusters for MINUTES=$(MINUTES), on the disk model and on the real store'
 	@echo 'make lint       luacheck and cppcheck'
 	@echo 'make static     one program that needs no packages: $(BUILD)/static/moonclave'
-	@echo 'make release    archives, rockspec and that program in build/release, each tried (scripts/release)'
-	@echo 'make install    PREFIX=$(PREFIX) DESTDIR=$(DESTDIR); make uninstall takes away what it put there'
+	@echo 'make release    archives, rockspec and that program in build/release, each tested (scripts/release)'
+	@echo 'make install    PREFIX=$(PREFIX) DESTDIR=$(DESTDIR); make uninstall removes the installed files'
 	@echo 'make clean      removes $(BUILD)'
 	@echo 'Settings: BUILD=dir CC=clang OPTIMIZE=-O3 SANITIZE=1 MUTANTS=1'

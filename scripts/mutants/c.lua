@@ -8,7 +8,7 @@
 -- or passed on. The changes are:
 --   negate   the whole condition is negated
 --   never    an if or a loop is never entered: the guard is gone
---   remove   an operand of && or || no longer counts
+--   remove   an operand of && or || is ignored
 --   invert   an operand of && or || is negated
 --   bound    < becomes <=, <= becomes <, > becomes >=, >= becomes >
 -- Not guards: assertions, conditions within log messages, and bounds whose form shows that they cannot matter (the
@@ -25,7 +25,7 @@ local OPENS, CLOSES = { ["("] = ")", ["["] = "]", ["{"] = "}" }, { [")"] = true,
 -- Calls whose arguments are texts for people, or evaluated by the compiler.
 local OPAQUE = { assert = true, host_log = true, error_set = true, sizeof = true, _Static_assert = true }
 
--- ---- tokens: { text =, space = what stands before it, line = } ----
+-- ---- tokens: { text =, space = the whitespace before it, line = } ----
 
 local function next_token(source, at)
   for _, text in ipairs(PUNCTUATION) do
@@ -87,7 +87,7 @@ function Reader:raw(first, last)
   return table.concat(parts)
 end
 
--- For people and as a key: one space where there was any.
+-- For display and as a key: whitespace is collapsed to one space.
 function Reader:words(first, last)
   local parts = {}
   for i = first, last do
@@ -148,7 +148,7 @@ local function join(parts, separator, each)
   return table.concat(texts, separator)
 end
 
--- Whatever is computed: conditions are looked for in it.
+-- Searches any expression for conditions.
 function Reader:value(first, last)
   if first > last then return "" end
   if self:find_text(first, last, ",") then
@@ -174,7 +174,7 @@ function Reader:choice(first, last)
     if text == ":" then depth = depth - 1 end
     return depth < 0
   end)
-  -- The larger or smaller of two: equal ones are the same.
+  -- A maximum or minimum of two values, where the bound cannot matter.
   local left, right = self:words(question + 1, colon - 1), self:words(colon + 1, last)
   self.larger = { [left .. right] = true, [right .. left] = true }
   local condition = self:condition(first, question - 1, "choice")
@@ -183,7 +183,7 @@ function Reader:choice(first, last)
     self:raw(colon, colon) .. self:value(colon + 1, last)
 end
 
--- Names, calls, brackets: what stands in brackets is looked at.
+-- Names, calls, brackets: searches inside the brackets.
 function Reader:plain(first, last)
   local parts, i = {}, first
   while i <= last do
@@ -252,11 +252,11 @@ end
 
 -- ---- statements ----
 
--- Only says something in the log, or nothing at all.
+-- Is the statement empty, or does it only log?
 function Reader:only_logs(first, last)
   if first > last then return true end
   if self:text(first) == "{" and self:closing(first) == last then return self:only_logs(first + 1, last - 1) end
-  if self:text(first) == "if" and self:end_of(first) == last then -- of an else, say: all its branches
+  if self:text(first) == "if" and self:end_of(first) == last then -- for example after an else: all its branches
     local body = self:closing(first + 1) + 1
     local stop = self:end_of(body)
     return self:only_logs(body, stop) and (stop == last or self:only_logs(stop + 2, last))
@@ -264,7 +264,7 @@ function Reader:only_logs(first, last)
   return self:text(first) == "host_log" and self:find_text(first, last, ";") == last
 end
 
--- `if (a > b) b = a;` where equal ones are the same.
+-- `if (a > b) b = a;`, where the bound cannot matter.
 function Reader:keeps_larger(first, last)
   local assign = self:find_text(first, last, "=")
   if not assign or self:text(last) ~= ";" then return nil end
@@ -344,7 +344,7 @@ end
 
 -- ---- files ----
 
--- The name of the function whose body opens at `i`; nil: it is none.
+-- The name of the function whose body opens at `i`; nil if it is not a function.
 function Reader:function_at(i)
   if self:text(i) ~= "{" or self:text(i - 1) ~= ")" then return nil end
   local depth = 0

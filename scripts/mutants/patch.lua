@@ -11,7 +11,7 @@ local function longest_word(text)
   return longest
 end
 
--- Where the text stands: array of { path, first, last }.
+-- Where the text occurs: array of { path, first, last }.
 local function places(texts, text)
   local list, pattern, word = {}, pattern_of(text), longest_word(text)
   for path, source in pairs(texts) do
@@ -46,6 +46,6 @@ return function(texts, mutants)
   end
   if #wrong > 0 then
     error("these texts of named mutants must occur exactly once in src. Change them in scripts/mutants/named.lua to " ..
-      "what src has now, and add what stands beside them if there are several:\n" .. table.concat(wrong, "\n"), 0)
+      "what src has now, and add surrounding text if there are several:\n" .. table.concat(wrong, "\n"), 0)
   end
 end

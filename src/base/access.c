@@ -30,7 +30,7 @@ bool access_name_valid(struct slice name)
     return name.size > 0 && name.size <= ACCESS_NAME_MAX;
 }
 
-/* Up to the next '.', which is taken off `text`, too. */
+/* Takes the part up to the next '.' from `text`, and removes the '.' too. */
 static struct slice next_part(struct slice *text)
 {
     const uint8_t *dot = text->size > 0 ? memchr(text->data, '.', text->size) : NULL;

@@ -1,9 +1,9 @@
 /*
- * Who may do what: roles, and the identities that have them.
+ * Access control: roles, and the identities that have them.
  *
- * An identity is text: "node" (the cluster's own nodes), "operator" (whoever has the cluster's secret), or
+ * An identity is text: "node" (the cluster's own nodes), "operator" (any holder of the cluster's secret), or
  * "ROLE.NAME.UNTIL" of a token, such as "read.grafana.1805241600". Its key is derived from all of that text
- * (secure/secret.h), so nobody can change the role, the name or the end of a token.
+ * (secure/secret.h), so nobody can change the role, the name or the expiry of a token.
  */
 #ifndef MOONCLAVE_BASE_ACCESS_H
 #define MOONCLAVE_BASE_ACCESS_H
@@ -13,15 +13,15 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Each may do what those before it may. UNSET: somebody has forgotten to say. */
+/* Each role includes those before it. UNSET: no role was assigned, which is a bug. */
 enum role {
     ROLE_UNSET,
-    ROLE_ANYBODY, /* whether the node lives */
+    ROLE_ANYBODY, /* liveness checks */
     ROLE_READ,    /* queries, status, members, health, events, metrics */
     ROLE_WRITE,   /* commands, sessions */
     ROLE_OPERATE, /* members, transfer, snapshot, backup, settings */
     ROLE_ADMIN,   /* deploy, restore, skip, tokens */
-    ROLE_NODE,    /* what nodes say to each other */
+    ROLE_NODE,    /* messages between nodes */
 };
 
 #define ACCESS_NAME_MAX     64
@@ -29,14 +29,14 @@ enum role {
 
 struct access {
     enum role role;
-    char name[ACCESS_NAME_MAX + 1]; /* a token's; "node"; "operator"; empty: nobody in particular */
-    uint64_t until_s;               /* since 1970: when it ends; 0: never */
+    char name[ACCESS_NAME_MAX + 1]; /* a token's name, "node" or "operator"; empty: anonymous */
+    uint64_t until_s;               /* expiry time, since 1970; 0: never */
 };
 
 const char *role_name(enum role role);                      /* "read" */
 bool role_from_name(struct slice name, enum role *role);    /* of tokens: read, write, operate or admin */
 bool access_name_valid(struct slice name);                  /* of a token: 1 to 64 letters, digits, '-' and '_' */
-/* false: it is not an identity. */
+/* false: the text is not an identity. */
 bool access_parse(struct slice identity, struct access *access);
 /* The identity of a token. false: its name is not valid. */
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);

@@ -140,7 +140,7 @@ struct settings_change {
     struct settings values; /* of those named */
     bool named[SETTINGS_COUNT];
     unsigned count;
-    struct slice revoked; /* the name of tokens that count no longer; empty: none. Borrowed from the payload */
+    struct slice revoked; /* the name of the revoked tokens; empty: none. Borrowed from the payload */
 };
 /* Adds a setting, given as `text` or, if that is null, as `number`. USAGE: as above, or a duplicate. */
 enum error_code settings_change_add(struct settings_change *change, const char *name, const char *text, uint64_t number,

@@ -206,7 +206,7 @@ void host_cancel(struct host *host, uint64_t ticket);
  * host refuses unsafe actions. `problem`: the policy has failed, and nothing changes; else null. */
 void host_policy_decided(struct host *host, uint64_t ticket, struct slice actions, const struct error *problem);
 
-/* Tokens of this name count no longer in the cluster, as far as this node has applied its log. */
+/* Tokens of this name are revoked in the cluster, as far as this node has applied its log. */
 bool host_revoked(const struct host *host, const char *name);
 
 /* Stops gracefully: refuses new requests with SHUTTING_DOWN, answers the waiting ones, finishes all writes, then calls

@@ -1,10 +1,10 @@
 /*
  * moonclave.secret: the cluster's secret and its tokens (secure/secret.h), for commands.
  *
- *   make() -> text                        a new secret. Where stdout is a file, only its owner may use it from now on
- *   operator(path) -> text                what proves that its bearer has the secret in this file; nil, code, text
- *   token(path, role, name, until) -> text    a token by the first secret of the file; until: seconds since 1970.
- *                                         nil, code, text where there is no such secret, role or name
+ *   make() -> text                        a new secret. If stdout is a file, only its owner may use it from now on
+ *   operator(path) -> text                proof that the bearer has the secret in this file; nil, code, text
+ *   token(path, role, name, until) -> text    a token from the first secret of the file; until: seconds since 1970.
+ *                                         nil, code, text if there is no such secret, role or name
  */
 #include "lua/fields.h"
 #include "lua/modules.h"
@@ -24,7 +24,7 @@ static int make(lua_State *L)
     return 1;
 }
 
-/* By the first secret in the file. */
+/* Uses the first secret in the file. */
 static int push_token(lua_State *L, const char *path, const char *identity)
 {
     struct secrets secrets;

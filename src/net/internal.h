@@ -1,4 +1,4 @@
-/* What the files of net/ share with each other and with nobody else. */
+/* Private declarations shared by the files of net/. */
 #ifndef MOONCLAVE_NET_INTERNAL_H
 #define MOONCLAVE_NET_INTERNAL_H
 
@@ -7,11 +7,11 @@
 #define NET_NAME_MAX     64
 #define NET_SCRATCH_SIZE (256 * 1024)
 
-/* How long turns take. Microseconds; those of the loop's clock. */
+/* How long turns take, in microseconds of the loop's clock. */
 struct net_pace {
-    uint64_t end_us, slept_us;    /* at the end of the last turn; slept: of all time */
-    uint64_t window_us;           /* when the present window began */
-    uint64_t longest_us, before_us; /* turns of this window, of the one before */
+    uint64_t end_us, slept_us;    /* at the end of the last turn; slept: in total */
+    uint64_t window_us;           /* when the current window began */
+    uint64_t longest_us, before_us; /* in this window and the previous one */
 };
 
 struct net {
@@ -21,11 +21,11 @@ struct net {
     uv_idle_t idle;
     uv_async_t async;
     struct net_stream *dirty, **dirty_end; /* streams with something to flush, in the order they got it */
-    struct net_stream *leaving, **leaving_end; /* streams that finish, in the order they began to */
+    struct net_stream *leaving, **leaving_end; /* finishing streams, oldest first */
     struct net_counters counters;
     struct net_pace pace;
     bool again;       /* net_again */
-    struct buffer plain; /* what a stream's TLS has decrypted, while its owner looks at it */
+    struct buffer plain; /* a stream's decrypted input, while its owner reads it */
     uint8_t *scratch; /* every stream without a rest reads here: an idle connection holds no input
                          memory */
 };
@@ -44,19 +44,19 @@ struct net_stream {
 
     struct buffer rest; /* received and not consumed, from rest_start on */
     size_t rest_start;
-    struct slice fresh; /* within `received`: not consumed of what was read into the scratch */
+    struct slice fresh; /* within `received`: the unconsumed part of the scratch */
 
-    struct tls *tls;      /* null: the bytes are as they are */
+    struct tls *tls;      /* null: not encrypted */
     bool refused;         /* ... and it has failed */
     struct buffer plain;  /* gathered in this turn, to be encrypted into `output` */
     struct buffer output; /* gathered in this turn */
-    struct buffer flight; /* with the system, which could not take it at once */
-    bool writing;         /* flight is under way */
+    struct buffer flight; /* output that the system could not take at once */
+    bool writing;         /* `flight` is being written */
     bool reading;
     bool want_drained;
     bool ended;     /* the other side sends no more */
     bool finishing; /* close when everything is sent */
-    bool lingering; /* ... it is; reading on for a moment */
+    bool lingering; /* ... everything is sent; still reading for a moment */
     bool closing;
 
     uint64_t moved_ms;
@@ -66,26 +66,26 @@ struct net_stream {
 };
 
 struct net_stream *stream_new(struct net *net);
-/* Once connected or accepted: names it, sets options, reads. */
+/* Once connected or accepted: names the stream, sets options, starts reading. */
 int stream_begin(struct net_stream *stream);
 void stream_flush(struct net_stream *stream);
 
 /* "host:port" of a socket address. */
 void net_address_name(const struct sockaddr *address, char *name, size_t size);
-/* A numeric host at once, without the resolver's thread; false: it is a name. */
+/* Parses a numeric host without the resolver's thread. false: the host is a name. */
 bool net_address_numeric(const char *host, uint16_t port, struct sockaddr_storage *address);
 
 /* Asks the resolver; without `resolved` it blocks. */
 int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb resolved, const char *host,
                 uint16_t port);
 
-/* What a name stands for, in the resolver's order. More than these are left out. */
+/* The addresses of a name, in the resolver's order. Any beyond the limit are dropped. */
 #define NET_PLACES_MAX 8
 struct net_places {
     struct sockaddr_storage addresses[NET_PLACES_MAX];
     size_t count;
 };
-/* Each address once: a hosts file may say the same twice. */
+/* Removes duplicates, because a hosts file may list an address twice. */
 void net_places_copy(struct net_places *places, const struct addrinfo *found);
 
 #endif

@@ -1,4 +1,4 @@
-/* Listening sockets. When the descriptors run out, this is counted, and accepting goes on. */
+/* Listening sockets. When the descriptors run out, this is counted, and accepting continues. */
 #include "net/internal.h"
 
 #include "base/memory.h"
@@ -120,7 +120,7 @@ enum error_code net_listen(struct net *net, const char *host, uint16_t port, net
                      uv_strerror(status), advice(status));
 }
 
-/* A bound socket that only its owner may use, from the first moment on. -1 with errno. */
+/* A bound socket that only its owner may use, from its creation. -1 with errno. */
 static int local_socket(const char *path)
 {
     struct sockaddr_un address = {.sun_family = AF_UNIX};

@@ -1,4 +1,4 @@
-/* A load on servers: see load.h. */
+/* The load generator: see load.h. */
 #include "net/load.h"
 
 #include "base/memory.h"
@@ -10,7 +10,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define FILL_DEPTH 16 /* requests under way on each connection while keys are written */
+#define FILL_DEPTH 16 /* requests in flight on each connection while keys are written */
 #define RETRY_MS   20
 #define CLASS_SUBS (1u << LOAD_CLASS_BITS)
 
@@ -29,7 +29,7 @@ struct connection {
     size_t failures;
     struct mp_scan scan;
     struct slot *slots;        /* a request's id is its slot's number */
-    size_t first, next;        /* the oldest under way, where answers come in order; where a free slot is looked for */
+    size_t first, next;        /* the oldest in flight, if answers come in order; start of the search for a free slot */
     size_t under_way;
     size_t held;               /* failed, to be sent again by the retry timer */
 };
@@ -44,7 +44,7 @@ struct load {
     struct random random;
     size_t key_at[LOAD_OPERATIONS]; /* in the requests: the digits */
     struct connection *connections;
-    size_t depth, slots;  /* requests under way on each connection: now; at most, ever */
+    size_t depth, slots;  /* requests in flight on each connection: now; at most, ever */
     size_t under_way;
     uint64_t fill_next;   /* the next key to write in FILL */
     struct buffer refill; /* keys whose write failed: u32 each */
@@ -88,7 +88,7 @@ static void count_error(struct load_state *state, const char *code)
     state->errors[i].count++;
 }
 
-/* A request has ended; `failure` null: well. */
+/* A request has ended. `failure` is null on success. */
 static void count(struct load *load, const struct slot *slot, const char *failure, uint64_t now_ns)
 {
     struct load_state *state = load->state;
@@ -151,7 +151,7 @@ static size_t after(const struct load *load, size_t slot)
     return slot + 1 == load->slots ? 0 : slot + 1;
 }
 
-/* Up to as many under way as there may be. */
+/* Sends requests until the pipeline is full. */
 static void fill(struct connection *connection)
 {
     struct load *load = connection->load;
@@ -172,7 +172,7 @@ static void fill(struct connection *connection)
 
 /* ---- connections ---- */
 
-/* What was under way has an unknown outcome. */
+/* Requests in flight have an unknown outcome. */
 static void leave(struct connection *connection, const char *why)
 {
     struct load *load = connection->load;
@@ -191,7 +191,7 @@ static void leave(struct connection *connection, const char *why)
     connection->first = connection->next = connection->under_way = connection->held = 0;
 }
 
-/* false: nobody has asked for that. */
+/* false: the answer matches no request. */
 static bool take_answer(struct connection *connection, struct load_answer *answer, uint64_t now_ns)
 {
     struct load *load = connection->load;
@@ -334,7 +334,7 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
         const uint8_t *key = memmem(request.data, request.size, LOAD_KEY, sizeof LOAD_KEY - 1);
         load->key_at[i] = (size_t)(key + 1 - request.data);
     }
-    (void)net_descriptors(); /* where they are too few, connecting says so */
+    (void)net_descriptors(); /* if there are too few, connecting reports it */
     signal(SIGPIPE, SIG_IGN);
     random_init(&load->random, uv_hrtime());
     int status = uv_loop_init(&load->loop);

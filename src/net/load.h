@@ -1,5 +1,5 @@
 /*
- * A load on servers, to measure them: each of many connections keeps some requests under way, and sends the next
+ * A load generator for benchmarks: each of many connections keeps some requests in flight, and sends the next
  * one after each answer. A request that failed is sent again a moment later, so that a cluster without a leader
  * is not flooded; a connection that is lost goes to the next server.
  *
@@ -17,7 +17,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#define LOAD_KEY        "k00000000" /* in both requests: its digits, hexadecimal ones, are the key's */
+#define LOAD_KEY        "k00000000" /* in both requests: replaced by the key's hex digits */
 #define LOAD_WHY_MAX    64
 #define LOAD_ERRORS_MAX 16 /* different ones; further ones share the last row */
 
@@ -26,7 +26,7 @@ enum load_operation { LOAD_PUT, LOAD_GET };
 
 struct load_answer {
     uint32_t id;  /* of its request; unused where answers come in order */
-    bool empty;   /* it says that there is nothing: for a get a failure, for every key was written */
+    bool empty;   /* "not found"; a failure for a get, because every key was written */
     bool failed;
     char code[LOAD_WHY_MAX];
 };
@@ -49,7 +49,7 @@ struct load_options {
     const struct load_server *servers; /* the connections are spread over them */
     size_t server_count;
     struct slice requests[LOAD_OPERATIONS];
-    size_t clients, pipeline; /* connections, and requests that each keeps under way */
+    size_t clients, pipeline; /* connections, and requests that each keeps in flight */
     const struct credential *credential; /* null: the connections are not encrypted */
     uint64_t keys, reads;     /* different keys; how many of 100 requests are gets */
 };
@@ -59,7 +59,7 @@ enum load_phase {
     LOAD_FILL,    /* every key is written once, for the reads */
     LOAD_WARMUP,  /* as in MEASURE, but not counted */
     LOAD_MEASURE,
-    LOAD_DRAIN,   /* nothing new is sent; what is under way may end */
+    LOAD_DRAIN,   /* nothing new is sent; requests in flight may finish */
 };
 
 /* Latencies in classes of at most 1.6% width. */
@@ -68,7 +68,7 @@ enum load_phase {
 
 struct load_figures {
     uint64_t succeeded, failed; /* in the measured time, for the throughput */
-    uint64_t sampled;           /* ... and those under way at its end, for the latencies */
+    uint64_t sampled;           /* ... and those in flight at its end, for the latencies */
     uint64_t longest_ns;
     uint64_t classes[LOAD_CLASSES];
 };
@@ -82,7 +82,7 @@ struct load_state {
         uint64_t count;
     } errors[LOAD_ERRORS_MAX];
     size_t error_count;
-    bool refused, foreign;  /* it cannot go on: no server takes connections; what answers does not speak the protocol */
+    bool refused, foreign;  /* fatal: no server accepts connections; a server does not speak the protocol */
     size_t server;          /* ... there */
     char why[LOAD_WHY_MAX]; /* the last failure while connecting or filling */
 };
@@ -91,12 +91,12 @@ struct load;
 
 /* `state`, all zero, is kept up to date until load_close. */
 struct load *load_new(const struct load_options *options, struct load_state *state);
-/* Goes on in a phase for at most so long. true: the phase is over, or it cannot go on. */
+/* Runs a phase for at most the given time. true: the phase is over, or the load cannot continue. */
 bool load_run(struct load *load, enum load_phase phase, uint64_t ms);
-/* What is still under way counts as an error. */
+/* Requests still in flight count as errors. */
 void load_close(struct load *load);
 
-/* What `part` of the latencies stayed within: 0.5 is the median. */
+/* The latency at quantile `part`; 0.5 is the median. */
 uint64_t load_quantile_ns(const struct load_figures *figures, double part);
 
 #endif

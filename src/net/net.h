@@ -9,7 +9,7 @@
  * Bytes come in and go out at one place each (stream.c: stream_received, stream_flush). That is where a record
  * layer such as TLS belongs; nothing above would change.
  *
- * A stream belongs to whoever received it, until net_stream_close or its `closed` event, whichever comes first;
+ * A stream belongs to the code that received it, until net_stream_close or its `closed` event, whichever comes first;
  * its memory is freed later. Only net_wake may be called from other threads.
  */
 #ifndef MOONCLAVE_NET_NET_H
@@ -40,9 +40,9 @@ struct net_hooks {
 };
 
 struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks);
-/* Everything made from it must have been closed or told to finish; closes its own handles. */
+/* Closes the loop's own handles. Everything created from it must have been closed or told to finish. */
 void net_close(struct net *net);
-/* Behind net_close: runs the loop until nothing is left on it; what finishes sends its rest. */
+/* After net_close: runs the loop until it is empty. Finishing streams send their remaining output. */
 void net_drain(struct net *net);
 void net_free(struct net *net);
 
@@ -63,39 +63,39 @@ struct net_counters {
     uint64_t writes, write_bytes; /* write calls */
     uint64_t writes_per_turn_max; /* the most write calls that one stream made within one turn */
     uint64_t streams;             /* open now */
-    uint64_t accepts_failed;      /* for want of descriptors, mostly */
+    uint64_t accepts_failed;      /* mostly for lack of descriptors */
 };
 struct net_counters net_counters(const struct net *net);
 
 /* ---- streams ---- */
 
 struct net_stream_events {
-    /* Bytes have come: look at them with net_stream_input, take what is complete with net_stream_consume. */
+    /* Bytes have arrived. Read them with net_stream_input; remove complete messages with net_stream_consume. */
     void (*received)(void *context);
     /* The other side will send no more, but may still listen. Null: the stream is closed, as if by `closed`. */
     void (*ended)(void *context);
     /* Everything queued has gone to the system: once after each net_stream_want_drained. May be null. */
     void (*drained)(void *context);
-    /* It broke. The stream is no longer the owner's. Never called after net_stream_close. */
+    /* The connection broke. The stream no longer belongs to the owner. Never called after net_stream_close. */
     void (*closed)(void *context, const char *why);
 };
 
 void net_stream_bind(struct net_stream *stream, const struct net_stream_events *events, void *context);
 
-/* Everything is TLS from now on, also what was received and not consumed. Takes `tls` over. If the other side does not
- * prove itself, `closed` says why. */
+/* Switches the stream to TLS, including input that is not yet consumed. Takes ownership of `tls`. If the other side
+ * fails to authenticate, `closed` says why. */
 void net_stream_secure(struct net_stream *stream, struct tls *tls);
-/* What the other side has proven itself by; null: by nothing. */
+/* The credential that the other side authenticated with; null: none. */
 const struct credential *net_stream_credential(const struct net_stream *stream);
-/* TLS has failed: the other side has another secret, or speaks something else. */
+/* TLS has failed: the other side has a different secret, or speaks a different protocol. */
 bool net_stream_refused(const struct net_stream *stream);
 
-/* Received, not consumed; valid until consumed or the loop goes on. */
+/* Unconsumed input; valid until it is consumed or the loop continues. */
 struct slice net_stream_input(const struct net_stream *stream);
 void net_stream_consume(struct net_stream *stream, size_t size);
-/* Reads no more: the sender will be slowed down. */
+/* Stops reading, which slows the sender down. */
 void net_stream_pause(struct net_stream *stream);
-/* Idempotent, both; does not call `received` for what is there. */
+/* Both are idempotent. Resuming does not call `received` for input that has already arrived. */
 void net_stream_resume(struct net_stream *stream);
 
 /* Where to append what is to be sent; it goes out at the end of the turn. Not to be kept beyond the current call. */
@@ -107,15 +107,15 @@ uint64_t net_stream_moved_ms(const struct net_stream *stream);
 /* "127.0.0.1:41234", the other side. */
 const char *net_stream_name(const struct net_stream *stream);
 
-/* The other side has closed both directions, as far as that can be told: of a unix socket; over TCP only after a reset.
- * For streams that are `ended`. Asks the system. */
+/* Has the other side closed both directions? Detectable on a unix socket; over TCP only after a reset. For streams that
+ * are `ended`. Makes a system call. */
 bool net_stream_hung_up(const struct net_stream *stream);
 
 /* Data that the other side does not acknowledge for this long breaks the stream, instead of waiting for the system's
  * many minutes: after a healed partition a new connection is faster than an old one's retransmissions. */
 void net_stream_give_up_after(struct net_stream *stream, unsigned ms);
 
-/* At once; what is unsent is lost; null is allowed. */
+/* Closes at once and drops unsent output; null is allowed. */
 void net_stream_close(struct net_stream *stream);
 /* No more events; sends what is queued, then closes. */
 void net_stream_finish(struct net_stream *stream);
@@ -123,15 +123,15 @@ void net_shed(struct net *net); /* closes the stream that has been finishing for
 
 /* ---- listeners ---- */
 
-/* The stream is the callee's, bind it now. */
+/* The callee owns the stream and must bind it now. */
 typedef void (*net_accept)(void *context, struct net_stream *stream);
 
-/* `host` may be a name: on all its addresses that this machine has. UNAVAILABLE with a text (in use, not ours, no such
- * host). */
+/* If `host` is a name, listens on all its addresses that this machine has. UNAVAILABLE with a text (in use, not local,
+ * no such host). */
 enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept,
                            void *context, struct net_listener **listener, struct error *error);
-/* On a unix socket at `path`, which only its owner may use (mode 0600); one that is left there is replaced: whoever
- * calls has seen to it that nobody else listens. The file stays when the listener is closed. */
+/* Listens on a unix socket at `path`, which only its owner may use (mode 0600). Replaces an existing socket, so the
+ * caller must ensure that no other process listens there. The file stays when the listener is closed. */
 enum error_code net_listen_local(struct net *net, const char *path, net_accept accept, void *context,
                                  struct net_listener **listener, struct error *error);
 void net_listener_close(struct net_listener *listener); /* null is allowed */
@@ -139,24 +139,23 @@ void net_listener_close(struct net_listener *listener); /* null is allowed */
 /* ---- outgoing connections ---- */
 
 struct net_peer_events {
-    /* Connected: the stream is the callee's. When it is gone, say so with net_peer_lost. */
+    /* Connected; the callee owns the stream. Call net_peer_lost when the stream is gone. */
     void (*connected)(void *context, struct net_stream *stream);
-    /* One attempt failed; another follows by itself. */
+    /* An attempt failed; the next follows automatically. */
     void (*failed)(void *context, const char *why);
-    /* It has been connected for a while, and net_peer_good was not called: the stream is to be closed, and
-     * net_peer_lost to be called. */
+    /* The peer has been connected for a while without net_peer_good. Close the stream and call net_peer_lost. */
     void (*silent)(void *context);
 };
 
-/* Keeps trying, with exponential backoff and jitter; the name is resolved anew at every attempt, and each of its
+/* Keeps trying, with exponential backoff and jitter; the name is resolved again at every attempt, and each of its
  * addresses tried. */
 struct net_peer *net_peer_new(struct net *net, const char *host, uint16_t port, uint64_t seed,
                               const struct net_peer_events *events, void *context);
-/* The stream given out is gone: connect again, later and later. */
+/* The stream is gone: reconnects, with growing backoff. */
 void net_peer_lost(struct net_peer *peer);
-/* It worked: the next backoff starts small again, and the next attempt with this address. */
+/* The connection worked: resets the backoff, and the next attempt starts with this address. */
 void net_peer_good(struct net_peer *peer);
-/* It is there, as we know otherwise: try now instead of later. */
+/* The peer is known to be up: tries now instead of after the backoff. */
 void net_peer_hurry(struct net_peer *peer);
 /* Null is allowed; a stream given out stays with its owner. */
 void net_peer_close(struct net_peer *peer);

@@ -35,9 +35,9 @@ struct net_peer {
     bool resolver_busy; /* its callback is still to come: the memory must stay */
     bool timer_closed;
     bool good; /* the connection that is given out has worked */
-    struct net_places places;                  /* of the present attempt */
+    struct net_places places;                  /* of the current attempt */
     struct net_stream *streams[NET_PLACES_MAX]; /* connecting to each of them; null: not, or not any more */
-    size_t tried;  /* so many of them, from the one at `first` on */
+    size_t tried;  /* how many, starting at `first` */
     size_t first;  /* where the next attempt begins */
     enum peer_state state;
     uint64_t backoff_ms;
@@ -198,7 +198,7 @@ static void attempt(uv_timer_t *timer)
 {
     struct net_peer *peer = timer->data;
     assert(peer->state == PEER_WAITING);
-    if (peer->resolver_busy) { /* the last resolution is still under way */
+    if (peer->resolver_busy) { /* the last resolution is still in progress */
         wait_and_retry(peer);
         return;
     }

@@ -22,7 +22,7 @@
 #define LINGER_MS         2000
 #define FINISH_MS_MAX     30000
 
-/* ---- what it is, and its end ---- */
+/* ---- properties and closing ---- */
 
 uint64_t net_stream_moved_ms(const struct net_stream *stream)
 {
@@ -120,7 +120,7 @@ void net_shed(struct net *net)
     net_stream_close(net->leaving);
 }
 
-/* A stream that finishes has no owner. */
+/* A finishing stream has no owner. */
 static void ignore_received(void *context)
 {
     struct net_stream *stream = context;
@@ -237,7 +237,7 @@ static void keep_rest(struct net_stream *stream)
     if (left.size > 0 && !stream->closing) buffer_append_slice(&stream->rest, left);
 }
 
-/* Its owner hears of it at once; the other side, in what is still sent. */
+/* The owner is told at once; the other side learns it from the remaining output. */
 static void refuse(struct net_stream *stream, const char *why)
 {
     const struct net_stream_events *events = stream->events;
@@ -248,7 +248,7 @@ static void refuse(struct net_stream *stream, const char *why)
     events->closed(context, why);
 }
 
-/* The owner looks at them in the loop's buffer, or behind what it has left before. */
+/* The owner reads the bytes in the loop's buffer, or appended to its unconsumed input. */
 static bool decrypt(struct net_stream *stream, struct slice received)
 {
     struct net *net = stream->net;
@@ -463,6 +463,6 @@ void stream_flush(struct net_stream *stream)
     }
     if (stream->finishing)
         all_sent(stream);
-    else if (stream->plain.size == 0) /* else the other side has yet to prove itself */
+    else if (stream->plain.size == 0) /* otherwise the other side has yet to authenticate */
         tell_drained(stream);
 }

@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define WAITING_MIN 16 /* whatever clients_max is: other nodes come in here, too */
+#define WAITING_MIN 16 /* independent of clients_max, because other nodes connect here too */
 #define BEYOND_CLIENTS 64 /* connections besides clients_max: half of the descriptors that node.c keeps spare */
 
 struct knock {
@@ -22,7 +22,7 @@ struct knock {
 
 struct door {
     struct net_listener *listener;
-    struct knock *longest, **end; /* in the order they came */
+    struct knock *longest, **end; /* in order of arrival */
     size_t waiting;
     struct log_gate strange;
 };
@@ -46,7 +46,7 @@ static void turn_away(struct node *node, struct net_stream *stream, uint8_t firs
     net_stream_close(stream);
 }
 
-/* Tells a node why, as incoming.c does: the node logs it. */
+/* Tells the other node why it is refused, as incoming.c does. That node logs the reason. */
 static void refuse_node(struct node *node, struct net_stream *stream)
 {
     static const char why[] = "the cluster has a secret: start the node with --secret-file";
@@ -78,7 +78,7 @@ static void received(void *context)
     enum wire_language language = wire_language_of(first);
     const struct credential *credential = net_stream_credential(stream);
     if (language == WIRE_LANGUAGE_TLS && credential == NULL && guard_asks(node)) {
-        net_stream_secure(stream, guard_accept(node)); /* comes back here with what was encrypted */
+        net_stream_secure(stream, guard_accept(node)); /* called again with the decrypted bytes */
         return;
     }
     knock_free(knock);

@@ -1,13 +1,13 @@
 /*
- * Who may do what here: base/access.h has the roles, operations.c the role that each operation needs.
+ * Access control on this node: base/access.h has the roles, operations.c the role that each operation needs.
  *
- * With a secret file (--secret-file) nodes, commands and clients prove themselves by TLS with a key of that secret, or
+ * With a secret file (--secret-file) nodes, commands and clients authenticate by TLS with a key from that secret, or
  * by a token. The file is checked once a second. A client whose secret was removed from it, or whose token has expired,
  * stays connected, but its requests are refused. So the client knows that they were not done, and can send them again
  * on a new connection. Only long requests, such as a stream of events, are closed.
  *
- * Without one everybody who reaches the port may do everything, but for web pages: a browser on this machine would send
- * us what any site tells it to. It says so in headers that a page cannot change.
+ * Without a secret, every client that reaches the port has full access, except web pages: a browser on this machine
+ * would send whatever any site tells it to. Browsers mark such requests with headers that a page cannot change.
  */
 #include "node/operations.h"
 #include "node/peers.h"
@@ -23,21 +23,21 @@
 #include <sys/stat.h>
 
 #define LOOK_MS       1000
-#define GRACE_MS      5000 /* a request that has begun, and other nodes, may go on for so long without a valid secret */
-#define DENIED_MAX    10   /* events in a second: strangers must not drive all others out of the ring */
+#define GRACE_MS      5000 /* how long running requests and other nodes may continue without a valid secret */
+#define DENIED_MAX    10   /* events per second, so that refusals cannot push all other events out of the ring */
 #define ASKED_MAX     256  /* bytes of a request's name in an event */
 
 struct guard {
     uv_timer_t timer;
-    struct secrets secrets;              /* none: everybody may do everything */
-    struct tls_certificate *certificate; /* of the HTTP port; null: it does not speak TLS */
-    struct stat seen, certificate_seen, key_seen; /* the files as they were read last */
-    uint64_t changed_ms;                          /* when the secrets did; 0: long ago */
-    uint64_t denied_ms;                           /* when the present second of such events began */
-    unsigned denied;                              /* so many in it */
+    struct secrets secrets;              /* none: every client has full access */
+    struct tls_certificate *certificate; /* for the HTTP port; null: no TLS there */
+    struct stat seen, certificate_seen, key_seen; /* the files when they were last read */
+    uint64_t changed_ms;                          /* when the secrets last changed; 0: long ago */
+    uint64_t denied_ms;                           /* start of the current second of refusals */
+    unsigned denied;                              /* refusals in that second */
 };
 
-static const struct access everybody = {.role = ROLE_ADMIN}; /* where there is no secret */
+static const struct access everybody = {.role = ROLE_ADMIN}; /* if there is no secret */
 static const struct access anybody = {.role = ROLE_ANYBODY};
 
 /* Without its port. */
@@ -52,14 +52,14 @@ static struct slice host_of(struct slice address)
 
 /* ---- the secret file ---- */
 
-/* By the time of the last change of any kind: a file that was refused for its mode is read again after a chmod. */
+/* Uses the time of the last change of any kind, so a file refused for its mode is read again after a chmod. */
 static bool same_file(const struct stat *a, const struct stat *b)
 {
     return a->st_ino == b->st_ino && a->st_size == b->st_size && a->st_ctim.tv_sec == b->st_ctim.tv_sec &&
            a->st_ctim.tv_nsec == b->st_ctim.tv_nsec;
 }
 
-/* Has the file changed since the last look? */
+/* Has the file changed since the last check? */
 static bool has_changed(const char *path, struct stat *seen)
 {
     struct stat now;
@@ -101,7 +101,7 @@ static bool is_revoked(const struct node *node, const struct access *access)
     return access->until_s != 0 && host_revoked(node->host, access->name);
 }
 
-/* Clients whose secret or token counts no longer are nobody from now on. */
+/* Clients whose secret or token is no longer valid become anonymous. */
 static void dismiss(struct node *node, bool changed)
 {
     const struct guard *guard = node->guard;
@@ -176,7 +176,7 @@ enum error_code guard_open(struct node *node, struct error *error)
     if (code == ERROR_OK && options->tls_cert != NULL) code = read_certificate(node, error);
     if (options->secret_file == NULL && options->tls_cert == NULL) return code;
     uv_timer_start(&guard->timer, look, LOOK_MS, LOOK_MS);
-    signal(SIGHUP, SIG_IGN); /* tools send it after they have renewed a file: the next look finds the change */
+    signal(SIGHUP, SIG_IGN); /* tools send this after renewing a file; the next check finds the change */
     return code;
 }
 
@@ -206,7 +206,7 @@ struct tls *guard_serve(struct node *node)
 
 /* ---- identities ---- */
 
-/* `known`: its key was right before, and the secrets are the same. */
+/* `known`: the key was verified earlier, and the secrets have not changed. */
 static enum error_code check(const struct node *node, const struct credential *credential, bool known,
                              struct access *access, struct error *error)
 {
@@ -261,7 +261,7 @@ enum error_code guard_token(struct node *node, struct place *place, struct slice
     place->access = anybody;
     if (!token_read(token, &credential))
         return error_set(error, ERROR_UNAUTHORIZED, "this is not a token: `moonclave token` makes one");
-    bool known = credential_equal(&place->credential, &credential); /* each request over HTTP has it again */
+    bool known = credential_equal(&place->credential, &credential); /* every HTTP request repeats the token */
     enum error_code code = check(node, &credential, known, &access, error);
     if (code != ERROR_OK) return code;
     place->access = access;
@@ -275,7 +275,7 @@ void guard_greet(struct node *node, struct place *place, const struct net_stream
     const struct credential *credential = net_stream_credential(stream);
     struct access access;
     place->access = place->local || !guard_asks(node) ? everybody : anybody;
-    /* Again: the connection may have waited at the door since its handshake. */
+    /* Check again, because the connection may have waited at the door since its handshake. */
     if (credential == NULL || check(node, credential, false, &access, NULL) != ERROR_OK) return;
     place->credential = *credential;
     place->access = access;
@@ -288,8 +288,8 @@ static bool same_text(struct slice a, struct slice b)
     return a.size == b.size && a.size > 0 && strncasecmp((const char *)a.data, (const char *)b.data, a.size) == 0;
 }
 
-/* An address, "localhost", or a name that this node was started with. Any other name may have been made to lead here by
- * a web page. */
+/* An address, "localhost", or a name that this node was started with. A web page could point any other name at this
+ * node (DNS rebinding). */
 static bool is_own_host(const struct node *node, struct slice host)
 {
     const struct node_options *options = node->options;
@@ -375,7 +375,7 @@ enum error_code guard_identify(struct node *node, struct place *place, const str
     return code;
 }
 
-/* ---- what is told ---- */
+/* ---- audit events ---- */
 
 static bool is_flood(struct guard *guard, uint64_t now_ms)
 {
@@ -390,10 +390,10 @@ void guard_note(struct node *node, enum event_type type, const char *identity, s
 {
     struct buffer data = {0};
     if (type == EVENT_DENIED && is_flood(node->guard, net_turn_ms(node->net))) return;
-    char shown[ASKED_MAX + 1] = ""; /* without bytes that could forge a line, or steer a terminal */
+    char shown[ASKED_MAX + 1] = ""; /* without bytes that could forge a line or control a terminal */
     for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
         shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';
-    if (type == EVENT_ACTED && !log_as_json) /* a log in JSON has all events */
+    if (type == EVENT_ACTED && !log_as_json) /* a JSON log has all events */
         log_write(LOG_LEVEL_INFO, "node", "%s at %.*s asks for %s", *identity != 0 ? identity : "a client",
                   (int)from.size, from.data, shown);
     struct mp_map map = mp_map_begin(&data);

@@ -47,7 +47,7 @@ struct later_bytes {
     struct slice bytes; /* after the struct */
 };
 
-/* A log line that strangers can provoke is written at most once a second. */
+/* A log line that any client can trigger is written at most once a second. */
 struct log_gate {
     uint64_t next_ms;
     unsigned held_back;
@@ -57,12 +57,12 @@ struct log_gate {
 /* A client's connection, over either protocol, as places.c counts it. */
 struct place {
     struct place *next, **back; /* back: the pointer that leads here */
-    struct access access; /* who it has proven to be */
-    struct credential credential; /* by what; without an identity: by nothing */
-    uint64_t dismissed_ms; /* when that stopped to count; 0: it does, or there was nothing */
-    bool local;    /* of the unix socket: it may ask for everything */
-    bool reserved; /* beyond clients_max: it may ask only for what operators need */
-    uint64_t (*idle_since_ms)(const void *context); /* 0: something is under way */
+    struct access access; /* the authenticated identity */
+    struct credential credential; /* its credential; no identity in it: none */
+    uint64_t dismissed_ms; /* when the credential became invalid; 0: still valid, or none */
+    bool local;    /* on the unix socket: has full access */
+    bool reserved; /* beyond clients_max: only operators' requests are served */
+    uint64_t (*idle_since_ms)(const void *context); /* 0: a request is in progress */
     void (*vacate)(void *context);                  /* closes the connection */
     void *context;
 };
@@ -110,14 +110,14 @@ struct node {
     struct buffer bundle, config; /* of the app, noted by ports.loaded */
     bool load_due;                /* ... and not yet given to the control VM */
     bool loaded;                  /* the app is known: requests can be understood */
-    bool api_failed;              /* ... but its api.lua does not load, so the roles that it asks for are not */
-    bool caught_up;               /* once since the start: it knows the revoked names and the app's roles */
+    bool api_failed;              /* ... but its api.lua does not load, so the required roles are unknown */
+    bool caught_up;               /* at least once since the start: revoked names and the app's roles are known */
     raft_index leader_commit;     /* as in the last hello of a leader */
     bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
     bool stopping, stopped;
     enum exit_status status;
     uint64_t started_ms;
-    struct backup *backups; /* under way */
+    struct backup *backups; /* in progress */
     uint64_t backup_token;  /* the last one given out */
     struct log_gate bad_client;
     struct buffer scratch; /* for use within one call */
@@ -151,14 +151,14 @@ void app_close(struct node *node);
 void policy_ask(void *node, uint64_t ticket, struct slice view);
 
 /* ---- deaths.c: a page in the data folder that says which entry is being applied ---- */
-/* Opens the page, or makes it, and says what the node's former lives died of. Where that fails the log says so, and the
- * node does without. */
+/* Opens or creates the page, and reports what earlier processes crashed on. On failure, logs the error, and the node
+ * runs without the page. */
 struct host_deaths deaths_open(struct node *node);
 void deaths_applying(void *node, raft_index index); /* host_ports.applying */
 /* After a graceful stop the next process may once more try an entry that this one has halted at. */
 void deaths_close(struct node *node);
 
-/* ---- door.c: the node's address, where nodes and RPC clients knock ---- */
+/* ---- door.c: the node's address, where nodes and RPC clients connect ---- */
 enum error_code door_open(struct node *node, struct error *error);
 void door_shut(struct node *node); /* accepts no more connections */
 void door_shed(struct node *node); /* for each new connection: closes another one if there are too many */
@@ -167,15 +167,15 @@ void door_close(struct node *node);
 enum error_code door_listen(struct node *node, const char *address, const char *flag,
                             net_accept accept, struct net_listener **listener, struct error *error);
 
-/* ---- places.c: for how many clients there is room ---- */
+/* ---- places.c: the limit on clients ---- */
 /* The place's functions are set. False: all places are taken, close the connection. Other connections may be closed
  * to make room. */
 bool place_take(struct node *node, struct place *place);
 void place_leave(struct node *node, struct place *place);
 void places_close(struct node *node); /* closes all connections of clients */
-/* May this client ask for that (null: the app's own)? All requests, of either protocol, are let in here. `asked`: how
- * the client calls it, `from`: its address, for events. UNAUTHORIZED, FORBIDDEN, or OVERLOADED if there are too many
- * clients. */
+/* May this client request the operation (null: one of the app's)? All requests of either protocol are checked here. For
+ * events, `asked` is the client's name for the request and `from` its address. UNAUTHORIZED, FORBIDDEN, or OVERLOADED
+ * if there are too many clients. */
 enum error_code place_admits(struct node *node, struct place *place, const struct operation *operation,
                              enum role needed, struct slice asked, struct slice from, struct error *error);
 
@@ -183,33 +183,33 @@ enum error_code place_admits(struct node *node, struct place *place, const struc
 enum error_code place_may_call(struct node *node, const struct access *access, const struct request *request,
                                struct slice from, struct error *error);
 
-/* ---- guard.c: who may do what ---- */
-/* Reads the secret file and the certificate, if there are any, and goes on looking whether they change. */
+/* ---- guard.c: access control ---- */
+/* Reads the secret file and the certificate, if there are any, and watches them for changes. */
 enum error_code guard_open(struct node *node, struct error *error);
 void guard_close(struct node *node);
 void guard_catch_up(struct node *node); /* after each turn, until node->caught_up */
-bool guard_asks(const struct node *node); /* false: there is no secret, everybody may do everything */
-/* A page of this origin may ask, and read the answers (--http-origins); null: not said so. */
+bool guard_asks(const struct node *node); /* false: no secret, every client has full access */
+/* Pages of this origin may send requests and read the answers (--http-origins); null: the origin is not listed. */
 const char *guard_origin(const struct node *node, const struct http_request *http);
 struct tls *guard_serve(struct node *node); /* for an HTTP connection; null: there is no certificate */
 struct tls *guard_accept(struct node *node);  /* for a connection that begins with TLS */
 struct tls *guard_connect(struct node *node); /* for one to another node; null: there is no secret */
-/* Who a new msgpack-RPC connection is. */
+/* Identifies a new msgpack-RPC connection. */
 void guard_greet(struct node *node, struct place *place, const struct net_stream *stream);
-/* Who sends this request. UNAUTHORIZED: its token is not valid. FORBIDDEN: a web page of another site. */
+/* Identifies the sender. UNAUTHORIZED: the token is not valid. FORBIDDEN: a web page of another site. */
 enum error_code guard_identify(struct node *node, struct place *place, const struct http_request *http,
                                struct slice from, struct error *error);
-/* From now on the place is whoever has that token. UNAUTHORIZED: it is not valid; the place is nobody then. */
+/* Gives the place the token's identity. UNAUTHORIZED: the token is not valid, and the place becomes anonymous. */
 enum error_code guard_token(struct node *node, struct place *place, struct slice token, struct error *error);
-/* Of a connection between nodes, by what the other side has proven: does that still count (null: there was no secret);
- * and is it of the first secret? */
+/* For a connection between nodes: is its credential still valid (null: there was no secret), and is it derived from the
+ * first secret? */
 bool guard_accepts(const struct node *node, const struct credential *credential);
 bool guard_prefers(const struct node *node, const struct credential *credential);
-/* DENIED or ACTED: who has asked for what. `identity`: "" where nobody has proven anything; `from`: an address. */
+/* Records a DENIED or ACTED event. `identity`: "" if unauthenticated; `from`: the client's address. */
 void guard_note(struct node *node, enum event_type type, const char *identity, struct slice asked, struct slice from);
 
 /* ---- clients.c: msgpack-RPC ---- */
-/* Takes the stream, in which the first bytes wait. */
+/* Takes over the stream, with its first bytes still unread. */
 void client_begin(struct node *node, struct net_stream *stream, bool local); /* local: of the unix socket */
 void client_reply(void *client, uint64_t id, const struct reply *reply);
 void client_fail(struct client *client, uint64_t id, enum error_code code, const char *message);
@@ -231,7 +231,7 @@ bool backups_own(uint64_t token);
 void backups_read(struct node *node, const struct host_snapshot_report *report);
 
 /* ---- console.c: the unix socket in the data folder, and Lua that runs on this node over it ---- */
-/* Where the socket cannot be made, the log says so and the node goes on without it. */
+/* If the socket cannot be created, logs the error, and the node runs without it. */
 void local_open(struct node *node);
 void local_close(struct node *node);
 struct repl *repl_new(struct node *node, struct client *client);
@@ -250,11 +250,11 @@ void peers_send(void *node, const struct raft_message *message);
 void peers_forward(void *node, const struct raft_id *to, uint64_t ticket, const struct request *request);
 void peers_forward_reply(void *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply);
 void peers_hello_again(struct node *node); /* this node's hello has changed */
-/* The secrets have changed: connects anew by the first of them, and sends on the old connections until then. Call it
- * again for a while, for connections that are just being made. */
+/* After the secrets have changed: reconnects with the first secret, and uses the old connections until then. Call it
+ * repeatedly for a while, to cover connections that are still being set up. */
 void peers_renew(struct node *node);
 void peers_dismiss(struct node *node); /* closes connections whose secret is not accepted any more */
-/* Takes the stream, in which the first bytes wait. */
+/* Takes over the stream, with its first bytes still unread. */
 void peers_incoming(struct node *node, struct net_stream *stream);
 
 /* ---- web.c, routes.c: HTTP ---- */

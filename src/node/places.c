@@ -2,9 +2,9 @@
  * How many clients there may be (clients_max), and which one makes room for another.
  *
  * A connection that has been idle for YIELDS_MS makes room for a new one, the longest idle first. If none is,
- * RESERVED more are let in, but only for requests of operators: so clients, idle or busy, cannot keep out
- * `health`, /readyz or `remove`. A new connection shows what it wants only when it asks: those that are idle make
- * room for the next one at once. Where there is a secret, so do those that have not proven anything.
+ * RESERVED more are accepted, but only for operators' requests. So clients, idle or busy, cannot keep out
+ * `health`, /readyz or `remove`. A new connection's purpose is unknown until its first request, so idle ones make
+ * room for the next one at once. With a secret, so do unauthenticated connections.
  *
  * Other nodes are not counted here, and no client takes their place.
  */
@@ -17,7 +17,7 @@
 #define YIELDS_MS 10000
 #define RESERVED  16
 
-/* `strangers`: only those who have proven nothing. */
+/* `strangers`: only unauthenticated connections. */
 static struct place *longest_idle(const struct node *node, bool reserved, bool strangers, uint64_t *since_ms)
 {
     struct place *longest = NULL;
@@ -32,8 +32,8 @@ static struct place *longest_idle(const struct node *node, bool reserved, bool s
     return longest;
 }
 
-/* Closes the longest idle connection, if it has been idle for long enough. Where there is a secret, strangers go first,
- * and at once. */
+/* Closes the longest idle connection, if it has been idle for long enough. With a secret, unauthenticated connections
+ * are closed first, and at once. */
 static bool make_room(struct node *node, bool reserved, uint64_t idle_ms)
 {
     struct places *places = &node->places;
@@ -51,7 +51,7 @@ static bool make_room(struct node *node, bool reserved, uint64_t idle_ms)
         assert(places->count == before - 1);
         return true;
     }
-    /* No connection can have been idle for long enough before then: a crowd of new clients does not cost a search
+    /* No connection can have been idle for long enough before then, so a burst of new clients does not cost one search
      * each. */
     if (!reserved) places->look_ms = (place != NULL ? since_ms : now_ms) + idle_ms;
     return false;
@@ -129,7 +129,7 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
     struct slice name;
     uint32_t two;
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
-    if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can ask for more */
+    if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
     if (!called || !mp_read_array(&reader, &two) || !mp_read_string(&reader, &name)) return ERROR_OK;
     if (node->api_failed)
         return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so the roles that it asks for are "

@@ -260,7 +260,7 @@ static void keep_departed(struct raft_peers *peers, struct raft_peers *before, u
     }
 }
 
-/* Remaining servers keep their progress; a server that returns starts anew. Removed ones are kept as departed until
+/* Remaining servers keep their progress; a server that returns starts over. Removed ones are kept as departed until
  * `departed_until_us` (0: they are dropped). */
 static void renew_peers(struct raft *raft, uint64_t departed_until_us)
 {

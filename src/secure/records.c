@@ -10,7 +10,7 @@ enum { HEADER_SIZE = 5, TAG_SIZE = 16 };
 enum { ALERT = 21, HANDSHAKE = 22, DATA = 23 };
 #define RECORDS_PER_KEY (UINT64_C(1) << 20) /* 5.5 allows 2^24.5 */
 
-static const uint8_t key_update[] = {24, 0, 0, 1, 0}; /* 4.6.3; the last byte is 1 if it asks for one in return */
+static const uint8_t key_update[] = {24, 0, 0, 1, 0}; /* 4.6.3; a last byte of 1 requests an update in return */
 
 /* ---- keys ---- */
 
@@ -26,7 +26,7 @@ static void expand(const struct traffic *traffic, const char *label, uint8_t *ou
     OPENSSL_cleanse(block, sizeof block);
 }
 
-/* 7.3; `next`: of the next secret (7.2). */
+/* Derives the key (7.3). With `next`, advances to the next secret first (7.2). */
 static void derive(struct traffic *traffic, bool next)
 {
     if (next) expand(traffic, "tls13 traffic upd", traffic->secret, sizeof traffic->secret);
@@ -65,7 +65,7 @@ static bool protect(struct traffic *traffic, bool encrypt, const uint8_t *record
 
 /* ---- in ---- */
 
-/* `size`: of the content, its type and the zeros that pad it. */
+/* `size` includes the content, its type and the zero padding. */
 static const char *open_one(struct records *records, const uint8_t *record, size_t size, struct buffer *plain)
 {
     buffer_reserve(plain, size);

@@ -38,7 +38,7 @@ static bool read_hex(struct slice text, uint8_t *bytes, size_t size)
     return true;
 }
 
-/* `text` begins with `prefix`, which is taken off. */
+/* Does `text` begin with `prefix`? If so, removes the prefix. */
 static bool skip_prefix(struct slice *text, const char *prefix)
 {
     size_t size = strlen(prefix);
@@ -49,7 +49,7 @@ static bool skip_prefix(struct slice *text, const char *prefix)
 
 /* ---- keys ---- */
 
-/* Stops the program where the library cannot: a key of zeros would open the cluster. */
+/* Stops the program if OpenSSL fails, because an all-zero key would leave the cluster open. */
 static void derive(const uint8_t secret[SECRET_SIZE], struct slice about, uint8_t *key, size_t size)
 {
     EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_id(EVP_PKEY_HKDF, NULL);
@@ -184,7 +184,7 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     int why = errno;
     if (file >= 0) close(file);
     if (size < 0) return error_set(error, ERROR_UNAVAILABLE, "cannot read the secret file %s: %s", path, strerror(why));
-    /* systemd's LoadCredential= gives a file of root's with an ACL for the service, which shows as mode 440. */
+    /* systemd's LoadCredential= provides a root-owned file with an ACL for the service, which shows as mode 440. */
     bool lent = about.st_uid == 0 && about.st_gid == 0 && (about.st_mode & 0777) == 0440;
     if (!lent && (about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
         return error_set(error, ERROR_USAGE,

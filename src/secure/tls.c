@@ -10,14 +10,14 @@
 #include <string.h>
 
 struct tls {
-    SSL *ssl; /* null: a handshake by a pre-shared key is done, and `records` has taken over */
+    SSL *ssl; /* null: the pre-shared key handshake is done, and `records` has taken over */
     bool failed;
     bool pre_shared;
-    unsigned secrets; /* of `records`, that OpenSSL has told */
+    unsigned secrets; /* secrets for `records` that OpenSSL has reported */
     struct buffer own; /* what OpenSSL has written */
     struct records records;
     struct slice received; /* within tls_open: what OpenSSL has not read yet */
-    struct credential credential; /* ours, or what the other side has named */
+    struct credential credential; /* ours, or the one that the other side named */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
     void *context;
@@ -66,7 +66,7 @@ static BIO *bio_new(struct tls *tls)
 
 /* ---- pre-shared keys ---- */
 
-/* TLS_AES_128_GCM_SHA256: external keys are bound to a hash, and this one is what every side has. */
+/* TLS_AES_128_GCM_SHA256: external keys are bound to a hash, and every implementation supports this one. */
 static SSL_SESSION *session_of(SSL *ssl, const struct credential *credential)
 {
     static const unsigned char suite[] = {0x13, 0x01};
@@ -101,7 +101,7 @@ static int find_key(SSL *ssl, const unsigned char *name, size_t size, SSL_SESSIO
     return *session != NULL;
 }
 
-/* OpenSSL tells the secrets of a connection as lines: a label, the client's random number, the secret. */
+/* OpenSSL reports a connection's secrets as lines: a label, the client's random number, the secret. */
 static void take_secret(const SSL *ssl, const char *line)
 {
     struct tls *tls = SSL_get_app_data(ssl);
@@ -113,7 +113,7 @@ static void take_secret(const SSL *ssl, const char *line)
     tls->secrets += size == sizeof traffic->secret;
 }
 
-/* One for each process: it has nothing of a connection in it. */
+/* Shared by the whole process; holds no connection state. */
 static SSL_CTX *context_of(void)
 {
     static SSL_CTX *context;
@@ -267,11 +267,11 @@ static enum error_code broken(struct tls *tls, struct error *error)
                      "the node does not accept this secret or token: another cluster's, expired or revoked");
 }
 
-/* Lets OpenSSL read what was received: all of it, or up to the end of a handshake by a pre-shared key. */
+/* Lets OpenSSL read the received bytes: all of them, or up to the end of a pre-shared key handshake. */
 static bool read_by_openssl(struct tls *tls, struct buffer *plain)
 {
     int outcome = SSL_ERROR_NONE;
-    ERR_clear_error(); /* SSL_get_error looks there, too: another connection may have left something */
+    ERR_clear_error(); /* SSL_get_error reads this queue, and another connection may have left an error */
     while (tls->received.size > 0 && (outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ)) {
         size_t size = 0;
         buffer_reserve(plain, RECORD_SIZE);
@@ -280,7 +280,7 @@ static bool read_by_openssl(struct tls *tls, struct buffer *plain)
         outcome = SSL_get_error(tls->ssl, result);
         if (result == 1) plain->size += size;
         if (result != 1 || !tls->pre_shared) continue;
-        if (SSL_session_reused(tls->ssl) != 1) return false; /* proven by something else than the key */
+        if (SSL_session_reused(tls->ssl) != 1) return false; /* not authenticated by the key */
         assert(tls->secrets == 2);
         uint8_t asked = SSL_SESSION_get_max_fragment_length(SSL_get_session(tls->ssl)); /* RFC 6066, section 4 */
         records_begin(&tls->records, asked >= 1 && asked <= 4 ? 256u << asked : RECORD_SIZE);

@@ -10,36 +10,36 @@
 
 struct tls;
 
-/* The key that the other side names: secrets_find_key, and whatever else speaks against it. false: refused. */
+/* Looks up the key that the other side names (secrets_find_key), and may add checks. false: refused. */
 typedef bool (*tls_find)(void *context, struct slice key_name, struct credential *credential);
 
 struct tls *tls_connect(const struct credential *credential);
 struct tls *tls_accept(tls_find find, void *context);
 void tls_free(struct tls *tls); /* null is allowed */
 
-/* A certificate with its key, for clients that have no secret: browsers, Prometheus. PEM files; the first may have the
- * whole chain. Null, with USAGE: they cannot be read, or do not belong together. */
+/* A certificate with its key, for clients that have no secret: browsers, Prometheus. PEM files; the first may hold the
+ * whole chain. Null, with USAGE: the files cannot be read, or do not match. */
 struct tls_certificate;
 struct tls_certificate *tls_certificate_read(const char *path, const char *key_path, struct error *error);
-void tls_certificate_free(struct tls_certificate *certificate); /* null is allowed; its connections go on */
+void tls_certificate_free(struct tls_certificate *certificate); /* null is allowed; connections stay open */
 struct tls *tls_serve(const struct tls_certificate *certificate);
 
-/* Takes bytes that have come, and appends what they say to `plain`. UNAUTHORIZED: the other side has no key that is
- * accepted here, or accepts none of ours. BAD_REQUEST: they are not TLS, or were changed on the way. Then what tls_seal
- * gives should still be sent: it tells the other side. */
+/* Decrypts received bytes and appends the data to `plain`. UNAUTHORIZED: one side does not accept the other's key.
+ * BAD_REQUEST: the bytes are not TLS, or were modified in transit. After an error, still send the output of tls_seal,
+ * which is the alert for the other side. */
 enum error_code tls_open(struct tls *tls, struct slice received, struct buffer *plain, struct error *error);
-/* The other side has said that nothing more comes. */
+/* The other side has announced the end of its data. */
 bool tls_ended(const struct tls *tls);
 /* TLS has bytes of its own for tls_seal: handshake messages or an alert. */
 bool tls_speaks(const struct tls *tls);
-/* Moves what can be sent from `plain` to `sealed`, encrypted, after whatever the handshake has to say. Until it is done
- * `plain` keeps its bytes. */
+/* Encrypts what can be sent from `plain` into `sealed`, after any handshake messages. `plain` keeps its bytes until the
+ * handshake is done. */
 void tls_seal(struct tls *tls, struct buffer *plain, struct buffer *sealed);
 /* Nothing more will be sent. */
 void tls_end(struct tls *tls, struct buffer *sealed);
-/* Both sides have proven themselves. */
+/* Both sides are authenticated. */
 bool tls_ready(const struct tls *tls);
-/* What the connection is proven by; valid as long as `tls`. */
+/* The credential that authenticated the connection; valid as long as `tls`. */
 const struct credential *tls_credential(const struct tls *tls);
 
 #endif

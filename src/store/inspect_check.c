@@ -69,7 +69,7 @@ static void advance(struct check *check, uint64_t bytes)
 
 /* ---- the log ---- */
 
-/* After a damaged entry the chain starts anew. */
+/* After a damaged entry the chain starts over. */
 static bool check_row(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
 {
     struct check *check = context;

@@ -56,7 +56,7 @@ static enum error_code look_at_wal(struct store *store, struct error *error)
     return code;
 }
 
-/* After an acknowledged write, database and WAL must exist: SQLite would silently start anew without one of them. */
+/* After an acknowledged write, database and WAL must exist: SQLite would silently start over without one of them. */
 static enum error_code look_first(struct store *store, struct error *error)
 {
     enum error_code code = store_mark_open(&store->mark_file, store->vfs, store->names.mark, &store->mark, error);

@@ -1,12 +1,12 @@
--- What proves a client to nodes that ask for it: a token, or the cluster's secret in a file. The variables of the
--- environment count where neither is given.
+-- A client's credential for nodes that require one: a token, or the cluster's secret in a file. Environment
+-- variables apply if neither is given.
 local M = { secret_file = os.getenv "MOONCLAVE_SECRET_FILE", token = os.getenv "MOONCLAVE_TOKEN" }
 
--- For all connections of a command: what its flag names counts, whatever the environment says.
+-- For all connections of a command: its flag overrides the environment.
 function M.use(secret_file) M.secret_file, M.token = secret_file, nil end
 
 ---A token for one connection; nil: there is none. The file is read for each connection, because secrets change. nil and
----the reason where it cannot be read.
+---the reason if the file cannot be read.
 ---@param options? { secret_file?: string, token?: string }
 ---@return string? token
 ---@return string? why

@@ -86,7 +86,7 @@ local function check_own(options)
   for _, flag in ipairs { "addr", "advertise", "http" } do check_address("--" .. flag, options[flag]) end
 end
 
--- Only this machine reaches it. An address that cannot be resolved is none of our business here.
+-- Is the address reachable only from this machine? An address that cannot be resolved is reported elsewhere.
 local function is_local(address)
   for _, place in ipairs(channel.resolve(address) or {}) do
     if not place:find "^127%." and not place:find "^%[::1%]" then return false end
@@ -94,7 +94,7 @@ local function is_local(address)
   return true
 end
 
--- Where others can reach a node, it asks for a secret.
+-- A node that other machines can reach requires a secret.
 local function check_reach(options)
   local advertised = options.advertise or options.addr
   if advertised:find "^0%.0%.0%.0:" or advertised:find "^%[::%]:" then

@@ -5,7 +5,7 @@
 --
 -- A row is a moment of the run (src/sim/moment.h): how much later it is than the row before, in time and in steps, its
 -- place in `kinds`, and the values that its format names (src/lua/sim_moment.h). `time` and `step` are where the rows
--- begin. A text is its place in `strings`; -1 is no node, or no text.
+-- begin. A text is its place in `strings`; -1 means no node, or no text.
 --
 -- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. Before them stand rows that say
 -- how things were at that time.
