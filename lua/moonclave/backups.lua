@@ -123,7 +123,7 @@ function M.verify(cluster, path)
     members[i] = ("%s %s%s"):format(member.id, member.address, member.role == "learner" and " (learner)" or "")
   end
   return about, table.concat({
-    path .. ": a whole backup, every checksum and hash is right",
+    path .. ": a complete backup, all checksums and hashes match",
     ("index     %d, term %d, %s"):format(about.index, about.term,
       os.date("!%Y-%m-%d %H:%M:%S UTC", about.time_ms // 1000)),
     ("cluster   %s, format level %d"):format(about.cluster, about.format_level),

@@ -75,7 +75,7 @@ end
 local function explain(key, best)
   local lines = searches.explain(("key %q: "):format(key), best, "the value is " .. show(best.state), describe)
   if best.seer then
-    lines[#lines + 1] = "but this was still to see it, and nothing else could make it again:"
+    lines[#lines + 1] = "but this operation had yet to see that value, and nothing could write it again:"
     lines[#lines + 1] = "  " .. describe(best.seer)
   end
   return table.concat(lines, "\n")

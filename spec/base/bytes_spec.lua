@@ -203,7 +203,7 @@ describe("a log line", function()
     for _, wrap in ipairs { "true", "false" } do
       local text = in_another_process("base.memory_exhaust(" .. wrap .. ")")
       if not text:find "AddressSanitizer" then
-        assert.matches("moonclave: out of memory: %d+ bytes could not be had", text)
+        assert.matches("moonclave: out of memory: %d+ bytes could not be allocated", text)
       end
       assert.is_nil(text:find "status 0")
     end

@@ -101,7 +101,7 @@ describe("a backup's bytes", function()
       assert.matches(field, text, 1, true)
     end
     text = expect.exit(0, verify(GOLDEN))
-    assert.matches("a whole backup, every checksum and hash is right", text)
+    assert.matches("a complete backup, all checksums and hashes match", text)
     assert.matches("index     5, term 1, 2026-11-26 05:28:07 UTC", text, 1, true)
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)

@@ -157,7 +157,7 @@ return {
   end },
 }]] }, "--entries 50")
     assert.equal(2, #lines, text)
-    assert.matches("^app/fsm.lua: entry %d+, sell {}: it leaves another state on a node that was restored", lines[1])
+    assert.matches("^app/fsm.lua: entry %d+, sell {}: its state differs on a node that was restored", lines[1])
   end)
 
   it("says what a command of the app's own sim.lua raises, with its line", function()

@@ -332,7 +332,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
       { { index = 40, term = 7, size = 1234, taken_ms = 3, taking = false },
         "n1: snapshot at index 40, 1234 bytes; its log begins at 31\n" },
       { { index = 40, term = 7, size = 1234, taken_ms = 3, taking = true },
-        "n1: snapshot at index 40, 1234 bytes; its log begins at 31; takes a new snapshot now\n" },
+        "n1: snapshot at index 40, 1234 bytes; its log begins at 31; taking a new snapshot now\n" },
       { { index = 0, term = 0, size = 0, taken_ms = 0, taking = true }, "n1 takes a snapshot now\n" },
       { { index = 0, term = 0, size = 0, taken_ms = 0, taking = false }, "" },
     } do

@@ -97,7 +97,7 @@ describe("moonclave config", function()
     text = done(c, "n2", "get", "command_steps_max")
     assert.is_truthy(text:find("command_steps_max = 1000000 (VM instructions)", 1, true), text)
     assert.is_truthy(text:find("the cluster's, changed at index " .. index, 1, true), text)
-    assert.is_truthy(text:find("n2 was started with 77000, which is of no effect", 1, true), text)
+    assert.is_truthy(text:find("n2 was started with 77000, which has no effect", 1, true), text)
     assert.is_truthy(done(c, "n2", "list"):find("n2 was started with command_steps_max = 77000", 1, true))
     if cluster_has ~= 77000 then
       assert.is_truthy(c:log("n2"):find("started with command_steps_max=77000, the cluster has", 1, true))

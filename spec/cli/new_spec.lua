@@ -125,8 +125,8 @@ describe("moonclave new", function()
     { "new 'a;b'", 2, "begins with a letter" },
     { "new " .. long .. "x", 2, "1 to 64" },
     { "new a b", 2, 'new: unexpected argument "b"' },
-    { "new nowhere/shop", 74, "new: nowhere/shop cannot be made: No such file or directory" },
-    { "new /proc/shop", 74, "new: /proc/shop cannot be made: " },
+    { "new nowhere/shop", 74, "new: nowhere/shop cannot be created: No such file or directory" },
+    { "new /proc/shop", 74, "new: /proc/shop cannot be created: " },
   } do
     it("refuses `" .. row[1] .. "`", function()
       local before = shell.tree(folder.path)

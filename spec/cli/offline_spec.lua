@@ -128,7 +128,7 @@ describe("moonclave log", function()
     assert.are.equal('5  t2  2023-11-14 22:13:20.005  session        { "open" }', lines[6])
     assert.are.equal([[6  t2  2023-11-14 22:13:20.006  command        odd { 1, 2.0, "a\n\"\x00", { ["end"] = "x", ]] ..
       [[["no name"] = true } }  (session 5 #3)]], lines[7])
-    assert.are.equal("7  t3  2023-11-14 22:13:20.007  command        (10 bytes that are no value)", lines[8])
+    assert.are.equal("7  t3  2023-11-14 22:13:20.007  command        (10 bytes that are not a value)", lines[8])
     assert.are.equal(8, #lines)
   end))
 
@@ -187,9 +187,9 @@ describe("moonclave log", function()
     s:close()
     assert.are.equal(0, (run("log", folder)))
     for _, mistake in ipairs {
-      { 1, "there is no node's data here", top .. "/none" }, { 1, "there is no node's data here", top },
+      { 1, "there is no node data here", top .. "/none" }, { 1, "there is no node data here", top },
       { 2, "DATA is missing" }, { 2, "--type spam: the types are noop", folder, "--type=spam" },
-      { 2, "exclude each other", folder, "--first=1", "--last=1" }, { 2, "must be 1 to", folder, "--first=0" },
+      { 2, "cannot be combined", folder, "--first=1", "--last=1" }, { 2, "must be 1 to", folder, "--first=0" },
     } do
       code, text = run("log", table.unpack(mistake, 3))
       assert.are.equal(mistake[1], code, text)
@@ -263,12 +263,12 @@ describe("moonclave doctor", function()
           { words[1], folder, words[2] }
         local code, text = humble(table.unpack(arguments))
         assert.are.equal(words[1] == "doctor" and 1 or 74, code, text)
-        assert.is_truthy(text:find(path .. ": may not be read and written: Permission denied", 1, true), text)
+        assert.is_truthy(text:find(path .. ": no permission to read and write: Permission denied", 1, true), text)
       end
       assert(uv.fs_chmod(path, mode))
     end
     local text = expect.exit(1, run("doctor", file))
-    assert.is_truthy(text:find("this is a file: a data folder is wanted", 1, true), text)
+    assert.is_truthy(text:find("this is a file, not a data folder", 1, true), text)
     assert.are.equal(0, (run("doctor", folder)))
   end))
 
@@ -300,7 +300,7 @@ describe("moonclave doctor", function()
       assert(parts[expected[1]], found.text)
       if expected[1] == "identity" then
         local _, text = run("doctor", folder)
-        assert.is_truthy(text:find("whose folder this is cannot be read in it: no node starts on it", 1, true), text)
+        assert.is_truthy(text:find("the folder's node id is unreadable: no node starts on it", 1, true), text)
         assert.is_nil(text:find "ID may not vote")
       end
       if expected.index then assert.are.equal(expected.index, parts[expected[1]].index, found.text) end
@@ -419,7 +419,7 @@ describe("moonclave recover", function()
       cluster.program, "recover", folder, "--yes" })
     assert.are.equal(74, code, text)
     assert.is_truthy(text:find("cannot be committed: ", 1, true), text)
-    assert.is_truthy(text:find("; the folder as it was is in " .. folder .. ".before-recovery\n", 1, true), text)
+    assert.is_truthy(text:find("; the original folder is in " .. folder .. ".before-recovery\n", 1, true), text)
     before.lock = nil
     assert.are.same(before, contents(folder .. ".before-recovery"))
     assert.are.equal(0, (recover(folder, "--yes"))) -- with room
@@ -485,7 +485,7 @@ describe("moonclave recover", function()
     folder_of(folder, 9)
     os.remove(folder .. "/moonclave.db-wal")
     flip(folder .. "/moonclave.db", "v003")
-    for _, row in ipairs { { 1, "never a member", top .. "/blank" }, { 1, "it was removed", top .. "/removed" },
+    for _, row in ipairs { { 1, "never a member", top .. "/blank" }, { 1, "that node was removed", top .. "/removed" },
       { 70, "moonclave doctor", folder } } do
       local before = contents(row[3])
       local code, text = recover(row[3], "--yes")

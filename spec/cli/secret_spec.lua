@@ -59,13 +59,13 @@ describe("start", function()
     for _, flags in ipairs { "--addr 0.0.0.0:5001", "--addr '[::]:5001'",
       "--addr 127.0.0.1:5001 --advertise 0.0.0.0:5001", "--addr 0.0.0.0:5001 --insecure" } do
       assert.matches("stands for all addresses of this machine, and no other node can connect to it: " ..
-        "add %-%-advertise HOST:PORT, as others reach this node", refused(flags))
+        "add %-%-advertise HOST:PORT, the address at which others reach this node", refused(flags))
     end
   end)
 
   it("takes no secret that others can read, and no certificate without its key", function()
     shell.must("cd '%s' && cp cluster.secret open.secret && chmod 644 open.secret", folder.path)
-    assert.matches("the secret file open.secret can be used by others than its owner %(mode 644%): " ..
+    assert.matches("the secret file open.secret is accessible to other users %(mode 644%): " ..
       "chmod 600 open.secret", refused "--addr 127.0.0.1:5001 --secret-file open.secret")
     assert.matches("%-%-tls%-cert and %-%-tls%-key go together", refused "--addr 127.0.0.1:5001 --tls-cert x.pem")
     assert.matches("x.pem cannot be used for TLS", refused "--addr 127.0.0.1:5001 --tls-cert x.pem --tls-key x.key")

@@ -75,7 +75,7 @@ describe("a data folder", function()
     assert(os.execute("rm -rf '" .. data[1] .. "'"))
     assert(os.rename(data[2], data[2] .. ".moved"))
     assert(os.rename(data[3], data[3] .. ".moved") and os.rename(data[3] .. ".copy", data[3]))
-    for i, why in ipairs { "it was deleted", "it was deleted, or its folder was moved",
+    for i, why in ipairs { "the file was deleted", "the file was deleted, or its folder was moved",
       "another file has taken its place" } do
       local name = "n" .. i
       assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))

@@ -64,7 +64,7 @@ describe("a name whose first address is dead", function()
     local _ <close> = silent(c.nodes.n2.port)
     c:launch "n1"
     cluster.eventually("n1 gives it up", function()
-      return c:log "n1":find("no answer in time; trying on", 1, true)
+      return c:log "n1":find("no answer in time; still trying", 1, true)
     end, 10000)
   end)
 

@@ -97,7 +97,7 @@ describe("a node without a secret", function()
 
   it("says in its log, its status and its health that it is open on purpose", function()
     cluster.run(function()
-      assert.matches("WARN  node   --insecure: whoever reaches this node can do everything", c:log "n1", 1, true)
+      assert.matches("WARN  node   --insecure: any client that reaches this node has full control", c:log "n1", 1, true)
       assert.matches("was started with --insecure", select(2, curl "/v1/health"), 1, true)
       local _, text = cluster.execute(cluster.program, { "status", "--addr=127.0.0.1:" .. c.nodes.n1.port })
       assert.matches("n1 was started with --insecure", text, 1, true)

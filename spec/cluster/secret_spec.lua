@@ -345,9 +345,9 @@ describe("somebody without the secret", function()
       local good = token "read"
       local wrong = {
         [token("admin", "old", os.time() - 10)] = "this token has expired",
-        [good:gsub("read", "admin", 1)] = "not of this cluster, or was changed",
-        [good:sub(1, -2) .. (good:sub(-1) == "0" and "1" or "0")] = "not of this cluster, or was changed",
-        [assert(secret.token(stranger, "admin", "x", FOREVER))] = "not of this cluster, or was changed",
+        [good:gsub("read", "admin", 1)] = "from another cluster, or was modified",
+        [good:sub(1, -2) .. (good:sub(-1) == "0" and "1" or "0")] = "from another cluster, or was modified",
+        [assert(secret.token(stranger, "admin", "x", FOREVER))] = "from another cluster, or was modified",
         hello = "this is not a token",
       }
       for text, why in pairs(wrong) do

@@ -346,7 +346,7 @@ describe("misuse", function()
       raises("propose: key is a string of 1 to 255 bytes", function() client:propose("add", {}, { key = "" }) end)
       raises('query: consistency is "linearizable", "lease" or "stale"',
         function() client:query("get", {}, { consistency = "strong" }) end)
-      raises("propose: options are a table, not a number", function() client:propose("add", {}, 5) end)
+      raises("propose: options must be a table, not a number", function() client:propose("add", {}, 5) end)
       raises("propose: the arguments.a[2]: a function is not plain data",
         function() client:propose("add", { a = { 1, print } }) end)
       raises("propose: the arguments: a table with a metatable is not plain data",

@@ -137,7 +137,7 @@ describe("silence", function()
       end
       local _, err = client:query("get", nil, { timeout = 0.2 })
       assert.are.equal("timeout", err.code)
-      assert.is_truthy(tostring(err):find("get has no answer in time", 1, true), tostring(err))
+      assert.is_truthy(tostring(err):find("get was not answered in time", 1, true), tostring(err))
     end)
   end)
 

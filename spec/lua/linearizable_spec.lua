@@ -129,7 +129,7 @@ after these:
   write "1"  (client alice, 0 to 1)
 the value is "1", and one of these would have to come next:
   write "2"  (client bob, 2 to 3)
-but this was still to see it, and nothing else could make it again:
+but this operation had yet to see that value, and nothing could write it again:
   read -> "1"  (client carol, 4 to 5)]], text)
   end)
 

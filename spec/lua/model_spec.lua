@@ -123,7 +123,7 @@ the model's state is 2, and one of these would have to come next:
     assert.equal([[
 the model gives another answer in the order in which the service did these:
   set 1 -> nil  (client x, 0 to 1, index 1)
-the model's state is 1, and from it does not follow:
+the model's state is 1, which does not explain:
   get {} -> 2  (client x, 4 to 5, index 1)]],
       bad { op("set", 1, 0, 1, { index = 1 }), op("get", 2, 4, 5, { index = 1 }) })
   end)
@@ -138,7 +138,7 @@ the model's state is 1, and from it does not follow:
 
   it("by a model that is none, or raises, is an error and no verdict", function()
     assert.error_matches(function() checker.check({}, {}) end, "no step")
-    assert.error_matches(function() checker.check({}, { step = 1 }) end, "step is a function, not a number")
+    assert.error_matches(function() checker.check({}, { step = 1 }) end, "step must be a function, not a number")
     assert.error_matches(function() checker.check({}, { step = print, steps = print }) end, 'no field "steps"')
     local raising = { step = function() error "what is this" end }
     local fine, text = pcall(checker.check, { op("set", 1, 0, 1) }, raising)

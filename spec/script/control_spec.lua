@@ -369,12 +369,12 @@ describe("a handler that misbehaves", function()
     for returned, logged in pairs {
       ["nil"] = "not nil", ["'200'"] = "not 200", ["99"] = "not 99", ["600"] = "not 600", ["{}"] = "its status",
       ["200, print"] = "a function is not plain data", ["200, { x = { print } }"] = ".x[1]: a function",
-      ["200, 'b', 'h'"] = "headers are a table", ["200, 'b', { a = print }"] = "header a is a string",
-      ["200, 'b', { 'x' }"] = "name is a string", ["{ status = 200 }"] = "not a table",
+      ["200, 'b', 'h'"] = "headers must be a table", ["200, 'b', { a = print }"] = "header a must be a string",
+      ["200, 'b', { 'x' }"] = "name must be a string", ["{ status = 200 }"] = "not a table",
       ["200, 'b', { ['x-a'] = '1\\r\\nx-b: 2' }"] = "the header x-a cannot be sent",
       ["200, 'b', { ['x-a'] = { 'fine', 'a\\n' } }"] = "the header x-a cannot be sent",
       ["200, 'b', { ['x a'] = '1' }"] = "the header x a cannot be sent",
-      ["200, 'b', { Connection = 'close' }"] = "the header connection is the node's own",
+      ["200, 'b', { Connection = 'close' }"] = "the header connection is set by the node",
       ["200, 'b', {}, 'more'"] = "and not 4 values",
     } do
       local node = handling("return " .. returned)

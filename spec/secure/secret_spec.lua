@@ -34,7 +34,7 @@ describe("a secret file", function()
     assert.same({ "usage", "FILE is empty: `moonclave secret > FILE` makes a secret" }, { refused "# nothing\n" })
     assert.same({ "usage", "FILE: line 2 is not a secret: `moonclave secret` makes one" },
       { refused(secret .. "\n" .. secret:sub(1, -2) .. "\n") })
-    assert.same({ "usage", "the secret file FILE can be used by others than its owner (mode 640): chmod 600 FILE" },
+    assert.same({ "usage", "the secret file FILE is accessible to other users (mode 640): chmod 600 FILE" },
       { refused(secret, "640") })
     local as_root = shell.must "id -u; id -g":find "^0\n0" ~= nil -- as systemd lends a credential
     assert.equal(as_root, select(2, read(secret, "440")) ~= nil)

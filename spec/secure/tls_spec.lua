@@ -84,9 +84,9 @@ describe("another secret", function()
     local heard, code, why, client_code, client_why =
       talk(secrets_of(other):connect "node", secrets_of(secret):listen(), "let me in", "welcome")
     assert.is_nil(heard)
-    assert.same({ "unauthorized", "it has another secret than this cluster" }, { code, why })
+    assert.same({ "unauthorized", "its secret differs from this cluster's" }, { code, why })
     assert.same({ "unauthorized",
-      "the node does not accept this secret or token: another cluster's, expired or revoked" },
+      "the node does not accept this secret or token: it is expired, revoked or from another cluster" },
       { client_code, client_why })
   end)
 end)

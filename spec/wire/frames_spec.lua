@@ -176,7 +176,7 @@ describe("a frame", function()
         local decoded, code, text = wire.decode(prefix)
         assert.is_nil(decoded, "cut at " .. size)
         assert.equal("bad_request", code)
-        assert.matches("are not the size it says", text, 1, true)
+        assert.matches("is not its declared size", text, 1, true)
       end
       assert.is_nil((wire.decode(encoded .. "\0")))
     end)
@@ -476,7 +476,7 @@ describe("an append's entries", function()
       local list = {}
       for i, one in ipairs(wrong) do list[i] = formats.entry_encode(one) end
       local text = expect.failure("bad_request", with(counted(#wrong), table.concat(list)))
-      assert.matches("stands where", text, 1, true)
+      assert.matches("is where %d+ was expected", text)
     end
   end)
 

@@ -13,7 +13,7 @@ void (*memory_on_failure)(size_t size);
 static _Noreturn void fail(size_t size)
 {
     if (memory_on_failure) memory_on_failure(size);
-    fprintf(stderr, "moonclave: out of memory: %zu bytes could not be had\n", size);
+    fprintf(stderr, "moonclave: out of memory: %zu bytes could not be allocated\n", size);
     abort();
 }
 

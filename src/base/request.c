@@ -110,7 +110,7 @@ enum error_code http_single_header(const struct http_request *request, const cha
     *value = slice_of(NULL, 0);
     for (size_t i = 0; i < request->header_count; i++) {
         if (!slice_equal(request->headers[i].name, slice_text(name))) continue;
-        if (found) return error_set(error, ERROR_BAD_REQUEST, "the header %s is there twice", name);
+        if (found) return error_set(error, ERROR_BAD_REQUEST, "the header %s appears twice", name);
         found = true;
         *value = request->headers[i].value;
     }

@@ -110,7 +110,7 @@ static const char *check_packing(struct http_connection *connection, struct slic
         return NULL;
     }
     connection->status = 415;
-    return "a body may be packed with gzip, once, or not at all (content-encoding)";
+    return "a body may be compressed with gzip, once, or not at all (content-encoding)";
 }
 
 /* Checks again everything that decides where the request ends. */
@@ -271,7 +271,7 @@ static bool unpack_body(struct http_connection *connection)
     if (code != ERROR_OK) {
         buffer_deinit(&plain);
         if (code == ERROR_TOO_LARGE) body_too_large(connection);
-        else refuse(connection, "the body is not gzip, or not all of it, though content-encoding says so");
+        else refuse(connection, "the body is not gzip, or is incomplete, though content-encoding says so");
         return false;
     }
     buffer_deinit(&connection->body);

@@ -293,7 +293,7 @@ static void read_on(struct channel *channel)
             if ((size_t)size < room) return;
         } else if (size == 0) {
             end(channel, channel->state == OPEN ? "it closed the connection"
-                         : "it closed the connection before it had proven itself: does the node have a --secret-file?");
+                         : "it closed the connection before authenticating: does the node have a --secret-file?");
         } else if (errno == EAGAIN || errno == EWOULDBLOCK) {
             return;
         } else if (errno != EINTR) {
@@ -367,7 +367,7 @@ static int set_add(lua_State *L)
     if (channel->state == CLOSED) return 0;
     struct epoll_event event = {.data.ptr = channel};
     if (epoll_ctl(*set, EPOLL_CTL_ADD, channel->fd, &event) != 0)
-        return luaL_error(L, "the set takes no channel: %s", strerror(errno));
+        return luaL_error(L, "the channel cannot be added to the set: %s", strerror(errno));
     channel->set = *set;
     channel->awaited = 0;
     await(channel);

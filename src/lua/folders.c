@@ -480,7 +480,7 @@ static int recover(lua_State *L)
         close_folder(L);
         code = carry_out(&recovery, &why);
         if (code != ERROR_OK)
-            error_set(&error, code, "%.240s; the folder as it was is in %.240s", why.text, recovery.copy);
+            error_set(&error, code, "%.240s; the original folder is in %.240s", why.text, recovery.copy);
     }
     if (code == ERROR_OK) {
         lua_createtable(L, 0, 4);

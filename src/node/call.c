@@ -50,7 +50,7 @@ static enum error_code set_timeout(struct request *request, double seconds, stru
 static enum error_code set_once(struct request *request, bool keyed, struct slice key, struct error *error)
 {
     if ((request->session != 0) != (request->sequence != 0))
-        return error_set(error, ERROR_BAD_REQUEST, "session and sequence belong together");
+        return error_set(error, ERROR_BAD_REQUEST, "session and sequence must be given together");
     if (request->session != 0 && keyed)
         return error_set(error, ERROR_BAD_REQUEST, "a command is in a session or under a key, not both");
     return keyed ? request_key(request, key, 0, error) : ERROR_OK;

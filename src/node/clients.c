@@ -129,7 +129,7 @@ static enum error_code call_backup(struct client *client, uint64_t id, bool open
     if (backup_is_busy(client->backup))
         return error_set(error, ERROR_BAD_REQUEST, "a backup is read one request at a time");
     if (!opens && client->backup == NULL)
-        return error_set(error, ERROR_BAD_REQUEST, "no backup is open on this connection: backup/open is first");
+        return error_set(error, ERROR_BAD_REQUEST, "no backup is open on this connection: call backup/open first");
     enum error_code code = call_read_params(params, &arguments, &options, error);
     if (code != ERROR_OK) return code;
     client->backup_id = id;

@@ -42,7 +42,7 @@ static int open_page(const char *path, struct error *error)
     int file = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0666);
     bool whole = file >= 0 && fstat(file, &info) == 0 && (info.st_size >= PAGE || fill(file));
     if (whole) return file;
-    error_set(error, ERROR_IO, "%s: it cannot be made: %s", path, strerror(errno));
+    error_set(error, ERROR_IO, "%s: cannot be created: %s", path, strerror(errno));
     if (file >= 0) close(file);
     return -1;
 }
@@ -56,7 +56,7 @@ struct host_deaths deaths_open(struct node *node)
     int file = open_page(path, &error);
     void *page = file >= 0 ? mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0) : MAP_FAILED;
     if (file >= 0 && page == MAP_FAILED)
-        error_set(&error, ERROR_IO, "%s: it cannot be mapped: %s", path, strerror(errno));
+        error_set(&error, ERROR_IO, "%s: cannot be mapped: %s", path, strerror(errno));
     if (file >= 0) close(file);
     memory_free(path);
     if (page == MAP_FAILED) {

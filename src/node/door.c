@@ -32,7 +32,7 @@ static void say_closed(struct node *node, const struct net_stream *stream, const
     if (guard_asks(node)) guard_note(node, EVENT_DENIED, "", slice_text("connect"),
                                      slice_text(net_stream_name(stream)));
     if (node_may_log(node, &node->door->strange, NULL))
-        log_write(LOG_LEVEL_WARN, "net", "closed a connection of %s: %s", net_stream_name(stream), why);
+        log_write(LOG_LEVEL_WARN, "net", "closed a connection from %s: %s", net_stream_name(stream), why);
 }
 
 static void turn_away(struct node *node, struct net_stream *stream, uint8_t first, enum wire_language language)

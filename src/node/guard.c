@@ -152,7 +152,7 @@ static void look(uv_timer_t *timer)
     renewed |= has_changed(options->tls_key, &guard->key_seen);
     if (renewed && read_certificate(node, &error) == ERROR_OK)
         log_write(LOG_LEVEL_INFO, "node", "%s has changed: new connections get it", options->tls_cert);
-    if (error.code != ERROR_OK) log_write(LOG_LEVEL_ERROR, "node", "%s; what it had before still counts", error.text);
+    if (error.code != ERROR_OK) log_write(LOG_LEVEL_ERROR, "node", "%s; the previous contents stay in use", error.text);
     dismiss(node, changed);
     if (guard->changed_ms != 0) peers_renew(node);
     if (guard->changed_ms != 0 && now_ms - guard->changed_ms >= GRACE_MS) {
@@ -212,7 +212,7 @@ static enum error_code check(const struct node *node, const struct credential *c
 {
     if (!access_parse(slice_text(credential->identity), access) ||
         (!known && !secrets_accept(&node->guard->secrets, credential)))
-        return error_set(error, ERROR_UNAUTHORIZED, "this token is not of this cluster, or was changed");
+        return error_set(error, ERROR_UNAUTHORIZED, "this token is from another cluster, or was modified");
     if (has_expired(access))
         return error_set(error, ERROR_UNAUTHORIZED, "this token has expired: `moonclave token` makes a new one");
     if (is_revoked(node, access)) return error_set(error, ERROR_UNAUTHORIZED, "this token was revoked");
@@ -342,7 +342,7 @@ static enum error_code check_page(const struct node *node, const struct http_req
     bool foreign = (origin.size > 0 && !is_own_origin(origin, host)) ||
                    (slice_is_listed(site, "cross-site, same-site") && !link);
     if (!foreign || guard_origin(node, http) != NULL) return ERROR_OK;
-    return error_set(error, ERROR_FORBIDDEN, "a web page of another site asks: start the node with --http-origins to "
+    return error_set(error, ERROR_FORBIDDEN, "cross-site request refused: start the node with --http-origins to "
                                              "allow that site");
 }
 

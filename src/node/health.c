@@ -33,7 +33,7 @@ static const struct {
      true},
     {NULL, "deploying_at", "deploying", "is upgrading the app: requests wait until it is done", false},
     {NULL, "stopping", "stopping", "is stopping", true},
-    {"snapshot", "restoring", "restoring", "restores its state from a snapshot", true},
+    {"snapshot", "restoring", "restoring", "is restoring its state from a snapshot", true},
 };
 
 static void add_servers(struct verdict *verdict, const struct raft_configuration *configuration)
@@ -86,7 +86,7 @@ static void add_own_problems(struct node *node, struct verdict *verdict)
     }
     if (node->options->insecure)
         verdict_add_problem(verdict, "insecure", verdict->id, false, false,
-                            "was started with --insecure: whoever reaches it can do everything");
+                            "was started with --insecure: any client has full control");
     if (node->exposed && (node->exposed = store_is_exposed(node->options->data)))
         verdict_add_problem(verdict, "exposed", verdict->id, false, false,
                             "has a data folder that other users can read: chmod 700 %.80s", node->options->data);
@@ -128,7 +128,7 @@ static void add_waits(struct node *node, const struct host_load *load, uint64_t 
                             "has %" PRIu64 " entries to apply", load->apply_pending);
     if (installing_index != 0)
         verdict_add_problem(verdict, "installing", verdict->id, true, false,
-                            "gets the leader's snapshot at index %" PRIu64, installing_index);
+                            "is receiving the leader's snapshot at index %" PRIu64, installing_index);
 }
 
 /* Servers whose address is not the configured one, and those that run twice. */
@@ -207,7 +207,7 @@ static void add_clocks(struct node *node, struct verdict *verdict)
     if (!host_clock_off(node->host, NULL, &off_ms) || llabs(off_ms) <= HOST_CLOCK_OFF_MS) return;
     host_clock_text(off_ms, text, sizeof text);
     verdict_add_problem(verdict, "time", "", false, true, "the replicated time is %s: %s", text,
-                        off_ms > 0 ? "a majority's clocks were once, and the replicated time never goes back"
+                        off_ms > 0 ? "a majority's clocks were once ahead, and the replicated time never goes back"
                                    : "it follows a majority's clocks once they have stayed there for a while");
 }
 

@@ -164,9 +164,9 @@ static void write_raft(struct node *node, struct buffer *out)
         {"applied_index", "the last entry its state machine has applied", host_applied(node->host).index},
         {"snapshot_index", "the last entry in its newest snapshot; 0: none", status.snapshot_index},
         {"snapshot_installing", "1: it is receiving the leader's snapshot", status.installing_index != 0},
-        {"configuration_index", "of the configuration in effect", status.configuration_index},
+        {"configuration_index", "log index of the configuration in effect", status.configuration_index},
         {"voters", "servers that vote", voters},
-        {"learners", "servers that do not", members - voters},
+        {"learners", "servers that do not vote", members - voters},
         {"uncommitted_bytes", "proposed by this leader, not yet committed", status.uncommitted_bytes},
         {"log_tail_bytes", "entries kept in memory", status.tail_bytes},
         {"disk_full", "1: its disk refuses writes", status.disk_full},
@@ -284,8 +284,8 @@ static void write_process(struct buffer *out)
     const struct row rows[] = {
         {"process_resident_memory_bytes", "memory", resident},
         {"process_open_fds", "file descriptors", open_descriptors()},
-        {"process_max_fds", "that it may have", (uint64_t)limit.rlim_cur},
-        {"process_cpu_seconds_total", "of all its threads", metrics_cpu_us()},
+        {"process_max_fds", "the limit of open files", (uint64_t)limit.rlim_cur},
+        {"process_cpu_seconds_total", "processor time of all threads", metrics_cpu_us()},
         {"blobs", "payloads in memory", blob_count()},
     };
     write_rows(out, rows, sizeof rows / sizeof *rows);

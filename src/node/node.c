@@ -348,7 +348,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
                   MOONCLAVE_VERSION, options->address,
                   options->http ? options->http : "no port (--http-port)", options->data);
         if (options->insecure)
-            log_write(LOG_LEVEL_WARN, "node", "--insecure: whoever reaches this node can do everything");
+            log_write(LOG_LEVEL_WARN, "node", "--insecure: any client that reaches this node has full control");
         host_start(node->host, store_durable(node->store));
         net_again(node->net);
         while (!node->stopped) uv_run(&node->loop, UV_RUN_ONCE);
@@ -364,7 +364,7 @@ static enum exit_status run(struct node *node, struct slice bundle)
 {
     const struct net_hooks hooks = {.context = node, .turn = turn, .woken = woken};
     if (uv_loop_init(&node->loop) != 0)
-        return say(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be made"});
+        return say(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
     node->net = net_new(&node->loop, &hooks);
     node->tickets = tickets_new();
     node->clients_max = descriptors_for_clients(&node->options->settings);

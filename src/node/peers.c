@@ -140,7 +140,7 @@ static void attempt_failed(void *context, const char *why)
     struct outgoing *peer = context;
     if (peer->failed_before) return; /* logged once, until it has worked again */
     peer->failed_before = true;
-    log_write(LOG_LEVEL_INFO, "net", "cannot reach %s%s%s: %s; trying on", peer->id.text,
+    log_write(LOG_LEVEL_INFO, "net", "cannot reach %s%s%s: %s; still trying", peer->id.text,
               raft_id_none(&peer->id) ? "" : " at ", peer->address, why);
 }
 

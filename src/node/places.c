@@ -63,7 +63,7 @@ bool place_take(struct node *node, struct place *place)
     bool full = places->count >= node->clients_max && !make_room(node, false, YIELDS_MS);
     if (full && node_may_log(node, &places->full, NULL))
         log_write(LOG_LEVEL_WARN, "net", "there are already %zu clients (clients_max, or fewer where the limit of open "
-                  "files is low): new ones are answered only what operators ask", places->count);
+                  "files is low): new clients can make only operators' requests", places->count);
     if (full && places->count >= node->clients_max + RESERVED && !make_room(node, true, 0)) return false;
     place->reserved = full;
     place->next = places->newest;
@@ -117,8 +117,8 @@ enum error_code place_admits(struct node *node, struct place *place, const struc
         return error_set(error, ERROR_UNAUTHORIZED,
                          "Lua runs on a node only over the unix socket in its data folder");
     if (place->reserved && access != ACCESS_OPERATORS)
-        return error_set(error, ERROR_OVERLOADED, "this node has as many clients as it may (clients_max): only "
-                                                  "requests of operators are served");
+        return error_set(error, ERROR_OVERLOADED, "this node has reached its client limit (clients_max): only "
+                                                  "operators' requests are served");
     return ERROR_OK;
 }
 
@@ -132,7 +132,7 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
     if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
     if (!called || !mp_read_array(&reader, &two) || !mp_read_string(&reader, &name)) return ERROR_OK;
     if (node->api_failed)
-        return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so the roles that it asks for are "
+        return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so the roles that it requires are "
                                               "not known: see the node's log");
     return check_role(node, access, control_access(node->control, name), name, from, error);
 }

@@ -169,7 +169,7 @@ static void refuse_verb(struct web_connection *connection, const struct operatio
         size_t size = strlen(verbs);
         snprintf(verbs + size, sizeof verbs - size, "%s%s", size > 0 ? ", " : "", operation->verbs);
     }
-    snprintf(message, sizeof message, "this path answers to %s only", verbs);
+    snprintf(message, sizeof message, "this path allows only %s", verbs);
     web_fail(connection, 405, verbs, ERROR_BAD_REQUEST, message);
 }
 
@@ -191,7 +191,7 @@ void route_request(struct node *node, struct web_connection *connection, const s
     } else if (!node->loaded) {
         web_fail(connection, 0, NULL, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
     } else if (path_known) {
-        web_fail(connection, 405, NULL, ERROR_BAD_REQUEST, "this path does not answer to this method");
+        web_fail(connection, 405, NULL, ERROR_BAD_REQUEST, "this path does not allow this method");
     } else {
         web_fail(connection, 0, NULL, ERROR_NOT_FOUND, "no such path");
     }

@@ -122,7 +122,7 @@ static struct slice address_of(const struct web_connection *connection)
 static void refuse(struct web_connection *connection, enum error_code code, const struct error *error)
 {
     int status = http_error_status(connection->parser, code);
-    log_write(LOG_LEVEL_DEBUG, "http", "refused a request of %s: %s",
+    log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s",
               net_stream_name(connection->stream), error->text);
     http_write_error(net_stream_output(connection->stream), code, status, error->text, false, false);
     done_with(connection);

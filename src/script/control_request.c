@@ -22,7 +22,7 @@ static void add_header(lua_State *L, int flat, int name, int value)
 {
     static const char *const own[] = {"connection", "transfer-encoding"};
     if (!lua_isstring(L, value))
-        luaL_error(L, "the header %s is a string, not a %s", lua_tostring(L, name), luaL_typename(L, value));
+        luaL_error(L, "the header %s must be a string, not a %s", lua_tostring(L, name), luaL_typename(L, value));
     lua_Integer count = (lua_Integer)lua_rawlen(L, flat);
     if (count >= CONTROL_HEADERS_MAX * 2) luaL_error(L, "more than %d headers", CONTROL_HEADERS_MAX);
     lua_pushvalue(L, name);
@@ -34,7 +34,7 @@ static void add_header(lua_State *L, int flat, int name, int value)
                    "control character", lua_tostring(L, name));
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
         if (header.name.size == strlen(own[i]) && strncasecmp(lua_tostring(L, name), own[i], header.name.size) == 0)
-            luaL_error(L, "the header %s is the node's own: leave it out", own[i]);
+            luaL_error(L, "the header %s is set by the node: leave it out", own[i]);
     }
     lua_rawseti(L, flat, count + 2);
 }
@@ -43,12 +43,12 @@ static void add_header(lua_State *L, int flat, int name, int value)
 static void flatten_headers(lua_State *L)
 {
     if (lua_isnil(L, 3)) return;
-    if (!lua_istable(L, 3)) luaL_error(L, "a handler's headers are a table, not a %s", luaL_typename(L, 3));
+    if (!lua_istable(L, 3)) luaL_error(L, "a handler's headers must be a table, not a %s", luaL_typename(L, 3));
     lua_newtable(L);
     lua_pushnil(L);
     while (lua_next(L, 3)) {
         if (lua_type(L, 5) != LUA_TSTRING)
-            luaL_error(L, "a header's name is a string, not a %s", luaL_typename(L, 5));
+            luaL_error(L, "a header's name must be a string, not a %s", luaL_typename(L, 5));
         if (lua_istable(L, 6)) {
             for (lua_Integer i = 1; lua_geti(L, 6, i) != LUA_TNIL; i++) {
                 add_header(L, 4, 5, 7);

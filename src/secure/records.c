@@ -71,7 +71,7 @@ static const char *open_one(struct records *records, const uint8_t *record, size
     buffer_reserve(plain, size);
     uint8_t *content = plain->data + plain->size, tag[TAG_SIZE];
     memcpy(tag, record + HEADER_SIZE + size, TAG_SIZE);
-    if (!protect(&records->in, false, record, size, content, tag)) return "a record was changed on its way";
+    if (!protect(&records->in, false, record, size, content, tag)) return "a record was modified in transit";
     while (size > 1 && content[size - 1] == 0) size--;
     uint8_t type = content[--size];
     if (type == DATA) {

@@ -188,7 +188,7 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     bool lent = about.st_uid == 0 && about.st_gid == 0 && (about.st_mode & 0777) == 0440;
     if (!lent && (about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
         return error_set(error, ERROR_USAGE,
-                         "the secret file %s can be used by others than its owner (mode %03o): chmod 600 %s", path,
+                         "the secret file %s is accessible to other users (mode %03o): chmod 600 %s", path,
                          (unsigned)about.st_mode & 0777, path);
     }
     enum error_code code = read_lines(path, slice_of(text, (size_t)size), secrets, error);

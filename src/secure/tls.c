@@ -262,9 +262,9 @@ static enum error_code broken(struct tls *tls, struct error *error)
         return error_set(error, ERROR_UNAUTHORIZED, "the server shows a certificate instead of the cluster's secret: "
                                                     "check that this is the --addr of a node");
     if (!keys) return error_set(error, ERROR_BAD_REQUEST, "TLS: %s", why != NULL ? why : "the connection broke");
-    if (tls->find != NULL) return error_set(error, ERROR_UNAUTHORIZED, "it has another secret than this cluster");
+    if (tls->find != NULL) return error_set(error, ERROR_UNAUTHORIZED, "its secret differs from this cluster's");
     return error_set(error, ERROR_UNAUTHORIZED,
-                     "the node does not accept this secret or token: another cluster's, expired or revoked");
+                     "the node does not accept this secret or token: it is expired, revoked or from another cluster");
 }
 
 /* Lets OpenSSL read the received bytes: all of them, or up to the end of a pre-shared key handshake. */

@@ -109,7 +109,7 @@ enum error_code store_find_garbage(struct store *store, struct error *error)
         store->garbage = (raft_index)first;
         return ERROR_OK;
     }
-    return error_set(error, ERROR_CORRUPT, "%s: it is damaged: the log has a row %lld: " STORE_REBUILD,
+    return error_set(error, ERROR_CORRUPT, "%s: the file is damaged: the log has a row %lld: " STORE_REBUILD,
                      store->names.database, (long long)first);
 }
 

@@ -47,10 +47,10 @@ static enum error_code make_one(const char *folder, struct error *error)
     if (mkdir(folder, 0777) != 0) {
         if (errno == EEXIST || errno == EISDIR) return ERROR_OK;
         enum error_code code = errno == ENOSPC ? ERROR_DISK_FULL : ERROR_IO;
-        return error_set(error, code, "%s: this folder cannot be made: %s", folder, strerror(errno));
+        return error_set(error, code, "%s: this folder cannot be created: %s", folder, strerror(errno));
     }
     if (store_sync_above(folder)) return ERROR_OK;
-    return error_set(error, ERROR_IO, "%s: the folder around it cannot be synced: %s", folder, strerror(errno));
+    return error_set(error, ERROR_IO, "%s: its parent folder cannot be synced: %s", folder, strerror(errno));
 }
 
 static enum error_code failure(const struct store_file *file, const char *doing, int result, struct error *error)
@@ -113,14 +113,14 @@ enum error_code store_names_check(const struct store_names *names, struct error 
     const char *const files[] = {names->lock, names->database, names->wal, names->mark};
     struct stat found;
     if (stat(names->folder, &found) == 0 && !S_ISDIR(found.st_mode))
-        return error_set(error, ERROR_IO, "%s: this is a file: a data folder is wanted", names->folder);
+        return error_set(error, ERROR_IO, "%s: this is a file, not a data folder", names->folder);
     int reason = faccessat(AT_FDCWD, names->folder, R_OK | W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
     const char *which = names->folder;
     for (size_t i = 0; i < sizeof files / sizeof *files && (reason == 0 || reason == ENOENT); i++)
         reason = faccessat(AT_FDCWD, which = files[i], R_OK | W_OK, AT_EACCESS) == 0 ? 0 : errno;
     if (reason != EACCES && reason != EPERM && reason != EROFS) return ERROR_OK;
-    return error_set(error, ERROR_IO, "%s: may not be read and written: %s%s", which, strerror(reason),
-                     reason == EROFS ? "" : ": it belongs to the user that runs the node: be that one");
+    return error_set(error, ERROR_IO, "%s: no permission to read and write: %s%s", which, strerror(reason),
+                     reason == EROFS ? "" : ": it belongs to the user that runs the node: run as that user");
 }
 
 /* ---- files ---- */
@@ -190,7 +190,7 @@ enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exis
     int found = 0;
     int result = vfs->xAccess(vfs, name, SQLITE_ACCESS_EXISTS, &found);
     *exists = found != 0;
-    return failure(&(struct store_file){NULL, name}, "cannot be looked for", result, error);
+    return failure(&(struct store_file){NULL, name}, "cannot be looked up", result, error);
 }
 
 /* Not durable: a file that reappears after a crash is found and deleted again. */

@@ -33,7 +33,7 @@ static void look_at_wal(struct store_inspection *inspection)
     if (code || !store_wal_is_marked(&scan, &store->mark)) store->mark.print = 0;
     if (code == ERROR_CORRUPT)
         error_set(error, code, "%s",
-                  scan.stray ? STORE_STRAY_WAL : "it is damaged there, and acknowledged commits follow");
+                  scan.stray ? STORE_STRAY_WAL : "the file is damaged there, and acknowledged commits follow");
     store_file_close(&wal);
 }
 
@@ -160,14 +160,14 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
     struct error why;
     code = store_take_lock(store, &why);
     if (code == ERROR_UNAVAILABLE)
-        error_set(&why, code, "%s: a node is running on this folder (or another tool looks at it): stop it first",
+        error_set(&why, code, "%s: a node is running on this folder (or another tool is using it): stop it first",
                   store->names.folder);
     if (code) return error_set(error, code, "%s", why.text);
     code = store_mark_open(&store->mark_file, store->vfs, store->names.mark, &store->mark, error);
     if (code) return code;
     bool written = inspection->has_database || inspection->has_wal || snapshot;
     if (!written && store->mark.frames == 0 && !store->mark.stopped)
-        return error_set(error, ERROR_NOT_FOUND, "%s: there is no node's data here", store->names.folder);
+        return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
     look_at_wal(inspection);
     open_best(inspection);
     if (inspection->readable) read_ends(inspection);
@@ -264,7 +264,7 @@ struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection,
     if (inspection->snapshots.code)
         error_set(error, inspection->snapshots.code, "%s", inspection->snapshots.text);
     else
-        error_set(error, ERROR_NOT_FOUND, "%s: it has no snapshot", store->names.folder);
+        error_set(error, ERROR_NOT_FOUND, "%s: the folder has no snapshot", store->names.folder);
     return NULL;
 }
 

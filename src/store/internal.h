@@ -27,7 +27,7 @@
 /* store_persist checkpoints by itself at this many times checkpoint_pages. */
 #define STORE_CHECKPOINT_PATIENCE 4
 /* For an undamaged database that does not match the mark. */
-#define STORE_OLDER "it is older than what this node has acknowledged"
+#define STORE_OLDER "the file is older than what this node has acknowledged"
 /* Rows that one call of store_tidy removes from the log. */
 #define STORE_TRIM_ROWS 500
 

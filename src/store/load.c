@@ -18,7 +18,7 @@
 static enum error_code refuse(const struct store *store, enum error_code code, const char *what, struct error *error)
 {
     if (code != ERROR_CORRUPT) return error_set(error, code, "%s: %s", store->names.database, what);
-    return error_set(error, code, "%s: it is damaged: %.250s: " STORE_REBUILD, store->names.database, what);
+    return error_set(error, code, "%s: the file is damaged: %.250s: " STORE_REBUILD, store->names.database, what);
 }
 
 static void note_run(struct store *store, const struct raft_entry *entry)

@@ -31,7 +31,7 @@ static enum error_code gone(struct store *store, const char *name, const char *w
 {
     struct error failure;
     error_set(&failure, ERROR_IO,
-              "%s: %s while the node was running: it stops, for what it writes would be lost. If the data folder was "
+              "%s: %s while the node was running: it stops, because its writes would be lost. If the data folder was "
               "moved, move it back; if it was deleted or replaced, " STORE_REBUILD,
               name, what);
     return store_fail(store, &failure, error);
@@ -50,13 +50,13 @@ enum error_code store_look(struct store *store, struct error *error)
             if ((uint64_t)found.st_dev != file->device || (uint64_t)found.st_ino != file->number)
                 code = gone(store, name, "another file has taken its place", error);
         } else if (errno == ENOENT || errno == ENOTDIR || errno == ESTALE) {
-            code = gone(store, name, "it was deleted, or its folder was moved or unmounted", error);
+            code = gone(store, name, "the file was deleted, or its folder was moved or unmounted", error);
         }
     }
     if (code || store->files[0].number == 0) return code;
     if (access(store->names.database, W_OK) == 0 || errno != EROFS) return ERROR_OK;
     struct error failure;
-    error_set(&failure, ERROR_IO, "%s: its file system has become read-only: see the system's log for why, and start "
+    error_set(&failure, ERROR_IO, "%s: its file system has become read-only: check the system log, and start "
               "the node again once it can be written", store->names.database);
     return store_fail(store, &failure, error);
 }

@@ -187,7 +187,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
         if (undone != SQLITE_OK) return store_fail_sql(store, "cannot be rolled back", undone, error);
     }
     store->counters.refusals++;
-    return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing of this was written",
+    return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written",
                      store->names.database);
 }
 

@@ -93,7 +93,7 @@ static enum error_code insert_meta(struct store *store, const struct store_meta 
 
 static enum error_code create(struct store *store, const struct store_options *options, struct error *error)
 {
-    if (!options->id) return error_set(error, ERROR_NOT_FOUND, "%s: there is no node's data here", store->names.folder);
+    if (!options->id) return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
     char sql[160];
     snprintf(sql, sizeof sql, "PRAGMA page_size = %" PRIu32 "; PRAGMA auto_vacuum = NONE; BEGIN IMMEDIATE",
              options->page_size ? options->page_size : STORE_PAGE_SIZE);

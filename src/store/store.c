@@ -80,8 +80,8 @@ static enum error_code check_mark(struct store *store, struct error *error)
     bool ends = mark->last < said.committed;
     if (ends || (said.print && said.print != mark->print))
         return error_set(error, ERROR_CORRUPT,
-                         "%s: " STORE_OLDER ": its log ends at %llu, and it had reached %llu: put back the files of "
-                         "one time together, or " STORE_REBUILD,
+                         "%s: " STORE_OLDER ": its log ends at %llu, and it had reached %llu: put back all files from "
+                         "the same point in time, or " STORE_REBUILD,
                          store->names.database, (unsigned long long)mark->last,
                          (unsigned long long)(said.print ? said.last : said.committed));
     store->durable.committed = mark->committed;
@@ -100,7 +100,7 @@ static enum error_code open_parts(struct store *store, const struct store_option
     if (!options->id) {
         bool exists;
         if ((code = store_file_exists(store->vfs, store->names.database, &exists, error))) return code;
-        if (!exists) return error_set(error, ERROR_NOT_FOUND, "%s: there is no node's data here", store->names.folder);
+        if (!exists) return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
     } else if (!options->vfs && (code = store_folder_make(store->names.folder, error))) {
         return code;
     }

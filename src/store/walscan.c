@@ -130,7 +130,7 @@ static enum error_code scan_frames(struct scanner *scanner, uint64_t size, struc
         if (code) return code;
         if (!scan_frame(scanner, number)) {
             return refuse(scanner->wal, scanner->scan, frame_at(scanner->scan, scanner->valid + 1),
-                          "it is damaged there: a later commit follows, so this is not a torn write", error);
+                          "the file is damaged there: a later commit follows, so this is not a torn write", error);
         }
     }
     return ERROR_OK;
@@ -143,12 +143,12 @@ static enum error_code check_mark(const struct scanner *scanner, const struct st
     if (store_generation_equal(&scan->generation, &mark->generation)) {
         if (scan->frames >= mark->frames) return ERROR_OK;
         return refuse(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
-                      "it is damaged there: what follows was acknowledged", error);
+                      "the file is damaged there: what follows was acknowledged", error);
     }
     /* Sequences wrap around: a later one is less than half the range ahead. */
     uint32_t ahead = scan->generation.sequence - mark->generation.sequence;
     if (ahead != 0 && ahead < UINT32_MAX / 2) return ERROR_OK;
-    return refuse(scanner->wal, scan, 0, "it is older than what was acknowledged", error);
+    return refuse(scanner->wal, scan, 0, "the file is older than what was acknowledged", error);
 }
 
 /* ---- the scan ---- */

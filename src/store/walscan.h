@@ -62,6 +62,6 @@ bool store_wal_is_marked(const struct store_walscan *scan, const struct store_ma
 bool store_wal_header(const uint8_t *header, struct store_wal_generation *generation, uint32_t *page_size);
 
 #define STORE_WAL_HEADER_SIZE 32
-#define STORE_STRAY_WAL       "it was not here when the node stopped, and the database is complete without it"
+#define STORE_STRAY_WAL       "the file was not here when the node stopped, and the database is complete without it"
 
 #endif

@@ -102,7 +102,7 @@ static enum error_code check_header(struct slice bytes, size_t *covered, struct 
     if (code) return code;
     const char *name = size ? wire_type_name(bytes.data[AT_TYPE]) : "?";
     if (size == 0 || size != bytes.size)
-        return error_set(error, ERROR_BAD_REQUEST, "%s frame: %zu bytes are not the size it says", name, bytes.size);
+        return error_set(error, ERROR_BAD_REQUEST, "%s frame: %zu bytes is not its declared size", name, bytes.size);
     *covered = get_u16(bytes.data + AT_COVERED);
     bool append = bytes.data[AT_TYPE] == WIRE_APPEND;
     if (bytes.data[AT_ZERO] != 0 || append != (*covered != 0) || *covered > size - WIRE_HEADER_SIZE)
@@ -132,7 +132,7 @@ static enum error_code read_entries(struct blob *blob, struct slice bytes, struc
         enum error_code code = raft_entry_decode(bytes, entry, &size, error);
         if (code) return code;
         if (entry->index != append->prev_index + 1 + i) {
-            return error_set(error, ERROR_BAD_REQUEST, "append frame: entry %llu stands where %llu belongs",
+            return error_set(error, ERROR_BAD_REQUEST, "append frame: entry %llu is where %llu was expected",
                              (unsigned long long)entry->index, (unsigned long long)(append->prev_index + 1 + i));
         }
         if (entry->payload.bytes.size) entry->payload.blob = blob;

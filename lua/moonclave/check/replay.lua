@@ -51,7 +51,7 @@ local function difference(a, b)
   if a.code ~= b.code or a.bytes ~= b.bytes then
     return ("it answers %s, but %s"):format(outcome(a), outcome(b))
   end
-  if a.hash ~= b.hash then return "it leaves another state" end
+  if a.hash ~= b.hash then return "its state differs" end
   return nil
 end
 

@@ -64,7 +64,7 @@ local function unavailable(call)
 end
 
 local function unknown(call, why)
-  return errors.new("timeout", ("%s %s (%s)"):format(call.name, call.effect == false and "has no answer in time" or
+  return errors.new("timeout", ("%s %s (%s)"):format(call.name, call.effect == false and "was not answered in time" or
     "may or may not have been done", why))
 end
 

@@ -75,7 +75,7 @@ function M.options(what, options, rows, level)
   level = level or LEVEL
   if options == nil then return {} end
   if type(options) ~= "table" then
-    error(("%s: options are a table, not a %s"):format(what, type(options)), level)
+    error(("%s: options must be a table, not a %s"):format(what, type(options)), level)
   end
   for name, value in pairs(options) do
     local row = rows[name]

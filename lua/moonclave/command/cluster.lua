@@ -68,7 +68,7 @@ local function make_folder(path)
   if path then
     local made, why, is_there = program.make_folder(path)
     if not made and not (is_there and program.folder(path)) then
-      fail("io_error", "%s: the folder cannot be made: %s", path, is_there and "Not a directory" or why)
+      fail("io_error", "%s: the folder cannot be created: %s", path, is_there and "Not a directory" or why)
     end
     return setmetatable({ path = path }, { __close = function() end })
   end

@@ -4,8 +4,8 @@ local program = require "moonclave.program"
 
 local COLUMNS = { "name", "value", "default", "limits", "from", "" }
 local SOURCES = {
-  default = "as it is by default", file = "from its config file", flag = "from its command line",
-  cluster = "as the cluster was begun", changed = "changed while running, until it is restarted",
+  default = "the default", file = "from its config file", flag = "from its command line",
+  cluster = "set when the cluster was created", changed = "changed while running, until it is restarted",
 }
 
 -- A setting's value in its largest exact unit; a plain number if this program does not know the setting.
@@ -39,7 +39,7 @@ local function scope_text(answer, scope, changed)
     if setting.scope == scope then
       if not changed or setting.value ~= setting.default then rows[#rows + 1] = row_of(name, setting) end
       if setting.started_with then
-        ignored[#ignored + 1] = ("\n%s was started with %s = %s, which is of no effect: the cluster's counts"):format(
+        ignored[#ignored + 1] = ("\n%s was started with %s = %s, which has no effect: the cluster's applies"):format(
           answer.id, name, shown(name, setting.started_with))
       end
     end
@@ -62,10 +62,10 @@ local function setting_text(answer, name, setting)
   lines[4] = ("  %s, %s"):format(setting.scope == "cluster" and "the cluster's" or "this node's own",
     setting.index and "changed at index " .. setting.index or SOURCES[setting.source] or "from elsewhere")
   if setting.started_with then
-    lines[5] = ("  %s was started with %s, which is of no effect: the cluster's counts"):format(answer.id,
+    lines[5] = ("  %s was started with %s, which has no effect: the cluster's applies"):format(answer.id,
       shown(name, setting.started_with))
   end
-  if setting.restart then lines[#lines + 1] = "  changes with a restart only: " .. setting.restart end
+  if setting.restart then lines[#lines + 1] = "  changes only with a restart: " .. setting.restart end
   return table.concat(lines, "\n")
 end
 
@@ -106,7 +106,7 @@ local function set(options, cluster)
     local value = program.setting(name, text)
     lines[i - 1] = ("%s is %s %s"):format(name, value and program.format(name, value) or text, answer.index and
       ("in the cluster, from index %d on"):format(answer.index) or
-      ("on %s until it is restarted; to keep it, put into its config file:\n  %s = %s"):format(answer.id, name,
+      ("on %s until it is restarted; to keep it, add to its config file:\n  %s = %s"):format(answer.id, name,
         value or ""))
   end
   return answer, table.concat(lines, "\n")

@@ -11,17 +11,17 @@ local CONNECT_S, ANSWER_S = 1.5, 3.0
 
 -- What is lost with each part.
 local MEANINGS = {
-  { "wal", "the newest votes and entries, which this node has acknowledged, are lost in this folder" },
+  { "wal", "this folder has lost the newest votes and entries that the node acknowledged" },
   { "database", "rows of the database may be lost, votes and entries among them" },
-  { "identity", "who this node is cannot be told for certain" },
-  { "hard_state", "its term and vote are lost: it could vote twice in one term" },
-  { "snapshot_meta", "which snapshot it starts from is lost" },
-  { "base", "where its log begins is lost" },
-  { "first_configuration", "which cluster it belongs to is lost" },
-  { "log", "entries that it has acknowledged are lost in this folder" },
-  { "snapshot", "the state up to the snapshot is lost in this folder" },
-  { "stray_wal", "nothing is lost: this file came here after the node had stopped, and must go" },
-  { "mark", "nothing is lost: this second witness of what the WAL holds is made anew at the next start" },
+  { "identity", "the node's identity is uncertain" },
+  { "hard_state", "the node's term and vote are lost: it could vote twice in one term" },
+  { "snapshot_meta", "the record of the node's current snapshot is lost" },
+  { "base", "the record of where the log begins is lost" },
+  { "first_configuration", "the record of the node's cluster is lost" },
+  { "log", "this folder has lost entries that the node acknowledged" },
+  { "snapshot", "this folder has lost the state up to the snapshot" },
+  { "stray_wal", "nothing is lost: this file appeared after the node had stopped, and must be moved away" },
+  { "mark", "nothing is lost: this file only cross-checks the WAL, and is recreated at the next start" },
 }
 
 -- ---- looking ----
@@ -108,9 +108,9 @@ end
 -- What the damage means for the cluster. A leader that was elected without this node has all committed entries.
 local function meaning_for_cluster(case)
   if case.leader then
-    return "the others have a leader: everything that was acknowledged to clients is with it, nothing of it is lost"
+    return "the others have a leader: it has everything that was acknowledged to clients, so none of that is lost"
   elseif view.voters(case.about) == 1 and not case.peers[1] then
-    return "it is the only voter: what is lost here is lost, but for a backup"
+    return "this node is the only voter: only a backup can bring back the lost data"
   elseif case.answered then
     return "there is no leader now: nothing that was acknowledged is lost once a majority of the members is up " ..
       "again without this one"
@@ -126,18 +126,18 @@ local function explain(case)
   for _, row in ipairs(MEANINGS) do
     if found[row[1]] then say(row[2]) end
   end
-  if case.newer then say "a later release wrote a part of it, or it is damaged: this program cannot tell" end
+  if case.newer then say "part of the data is damaged or from a later release: this program cannot tell which" end
   if case.lost_from then
     say("entries %d to %d are committed here, and %s leads without them: acknowledged data is lost there",
       case.lost_from, case.about.committed, case.leader.id)
     say "the data folders of a majority were probably replaced by older copies"
-    say("%s does not follow %s: it stops each time that it is started, and keeps what it has", case.id, case.leader.id)
+    say("%s does not follow %s: it stops each time it is started, and keeps its data", case.id, case.leader.id)
   end
   if not case.damaged or case.stray then return lines end
   if case.about.id then
     say("%s may not vote any more: it does not start on this folder", case.id)
   else
-    say("whose folder this is cannot be read in it: no node starts on it, and its node may not vote any more")
+    say("the folder's node id is unreadable: no node starts on it, and its node may not vote any more")
   end
   say(meaning_for_cluster(case))
   return lines
@@ -151,9 +151,9 @@ local function advise(case)
   local function step(text, ...) steps[#steps + 1] = text:format(...) end
   if case.lost_from then -- two histories: people must decide which one to keep
     step("%s log %s --from %d   (what the others have lost)", program, folder, case.lost_from)
-    step("to bring it back: stop the other nodes, then `%s recover %s --id %s`, and do what that says. What %s has " ..
+    step("to bring it back: stop the other nodes, then `%s recover %s --id %s`, and follow its steps. What %s has " ..
       "acknowledged since then is lost instead", program, folder, id, leader.id)
-    step("or to give it up, and go on with what %s has, these:", leader.id)
+    step("or, to give it up and continue with what %s has, run these commands:", leader.id)
   elseif case.stray then
     step("mv %s %s.stray", case.stray, case.stray)
     step "start the node again"
@@ -161,7 +161,7 @@ local function advise(case)
   elseif not case.damaged then
     return steps
   end
-  if case.newer then step "if a later release of Moonclave wrote this folder: use that one, and stop here" end
+  if case.newer then step "if a later release of Moonclave wrote this folder: use that release, and stop here" end
   if leader then
     local own = view.own(about)
     step("%s remove %s --yes --addr %s", program, id, leader.address)
@@ -171,7 +171,7 @@ local function advise(case)
     step("%s members --addr %s   (until %s is a voter again)", program, leader.address, id)
   elseif view.voters(about) == 1 and not case.peers[1] then
     step("mv %s %s.damaged", folder, folder)
-    step "start it blank, as a new cluster, and bring back the newest backup"
+    step "start the node as a new cluster, and restore the newest backup"
   else
     step("start the other members, until `%s status --addr %s` names a leader", program,
       case.peers[1] and case.peers[1].address or "HOST:PORT")
@@ -244,7 +244,7 @@ return {
 Checks the data folder of a stopped node: every checksum, how the log's entries are chained, the WAL, who
 the node is and what it has promised, and the snapshot down to its trees' hashes. Nothing is changed.
 
-For each damaged part it says where the damage is, what is lost, which other member has it whole (they are
+For each damaged part it says where the damage is, what is lost, which member has an intact copy (they are
 asked by RPC), and which commands bring the node back. If the folder is sound, it asks the leader whether
 it has all entries that are committed here: a cluster whose data folders were replaced by older copies has
 lost some of them.

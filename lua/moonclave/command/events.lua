@@ -43,7 +43,7 @@ disk_full, disk_room, denied, acted.
   connects = true,
   flags = {
     { "type", "only events of these types", value = "A,B,C" },
-    { "json", "each event a JSON object, one a line" },
+    { "json", "print one JSON object per line" },
     { "once", "print the events that the node has kept, then exit" },
     { "new", "only new events" },
   },

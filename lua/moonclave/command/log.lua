@@ -47,7 +47,7 @@ end
 local function text_of_payload(entry, all)
   local payload = entry.payload
   if payload == nil then return "" end
-  if entry.raw then return ("(%d bytes that are no value)"):format(#payload) end
+  if entry.raw then return ("(%d bytes that are not a value)"):format(#payload) end
   if entry.servers then return text_of_servers(entry) end
   if entry.type == "command" and payload.command then
     return payload.command .. " " .. printer.line(payload.arguments, all)
@@ -116,7 +116,7 @@ gone. The folder of one node does not tell whether its newest entries are commit
   },
   run = function(options)
     if options.last and options.first < math.maxinteger then
-      fail("usage", "--first and --last exclude each other: --from and --to give a range")
+      fail("usage", "--first and --last cannot be combined: --from and --to give a range")
     end
     if options.type and not (", " .. TYPES .. ", "):find(", " .. options.type .. ", ", 1, true) then
       fail("usage", "--type %s: the types are %s", options.type:sub(1, 40), TYPES)

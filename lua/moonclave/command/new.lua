@@ -13,7 +13,7 @@ local function fail(text, ...) error({ code = "io_error", message = text:format(
 local function make_folder(path)
   local made, why, exists = program.make_folder(path)
   if exists then flags.usage("%s exists already: choose another name, or remove it", path) end
-  if not made then fail("%s cannot be made: %s", path, why) end
+  if not made then fail("%s cannot be created: %s", path, why) end
 end
 
 local function make_file(path, text)

@@ -9,21 +9,21 @@ local function check(folder, about, id)
   local path = about.folder
   for _, finding in ipairs(folder:check()) do
     if finding.part ~= "mark" then
-      fail("corrupt", "%s: it is damaged: `%s doctor %s` says where. Recover another survivor, or use a backup", path,
+      fail("corrupt", "%s: the data is damaged: see `%s doctor %s`. Recover another survivor, or use a backup", path,
         arg[0], path)
     end
   end
-  if id and id ~= about.id then fail("usage", "%s: this folder is of %s, not of %s", path, about.id, id) end
+  if id and id ~= about.id then fail("usage", "%s: this folder belongs to %s, not to %s", path, about.id, id) end
   if about.cluster == view.BLANK then
     fail("unavailable", "%s: %s was never a member: there is nothing to recover", path, about.id)
   end
   local own = view.own(about)
   if not own then
-    fail("unavailable", "%s: the newest configuration in its log does not name %s: it was removed, and has no say",
+    fail("unavailable", "%s: the newest configuration in its log does not name %s: that node was removed",
       path, about.id)
   end
   if own.role == "voter" and view.voters(about) == 1 and not about.outgoing[1] then
-    fail("unavailable", "%s: %s is the only voter: it leads by itself, start it", path, about.id)
+    fail("unavailable", "%s: %s is the only voter: start it, and it will elect itself", path, about.id)
   end
 end
 
@@ -32,7 +32,7 @@ local function compare(about, path)
   local other <close> = folders.open(path)
   local its = other:about()
   if its.cluster ~= about.cluster then
-    fail("foreign", "%s: it is of another cluster, or damaged: it cannot be compared", its.folder)
+    fail("foreign", "%s: the folder is damaged or from another cluster: it cannot be compared", its.folder)
   end
   if its.last_term > about.last_term or its.last_term == about.last_term and its.last_index > about.last_index then
     fail("conflict", "%s has more: its last entry is %d of term %d, here it is %d of term %d: recover that one",
@@ -44,13 +44,13 @@ end
 
 local CONSEQUENCES = [[
 
-$id becomes the only member of a cluster that goes on from this folder.
-  kept  everything in its log, up to entry $index of term $term. All of it counts as committed from then on, also
-        what no majority had and whose clients were never told
-  lost  what only $lost had acknowledged; this folder cannot tell whether there is any
+$id becomes the only member of a cluster that continues from this folder.
+  kept  everything in its log, up to entry $index of term $term. All of it counts as committed from then on, including
+        entries that never reached a majority and were never acknowledged
+  lost  what only $lost had acknowledged; this folder does not show whether there was anything
 $compare  gone  $gone: never start them on their folders again. They are refused from now on, but a majority
-        of the former cluster, if it came back, would go on without this node
-  undo  the files are kept as they are now; until $id is started, putting them back undoes it
+        of the former cluster, if it came back, would continue without this node
+  undo  a copy of the folder is kept; until $id is started, you can put the copy back
 ]]
 
 local COMPARE = [[
@@ -68,7 +68,7 @@ local function explain(about, others, compared)
 end
 
 local function confirm(id)
-  io.write(("To go on, type the node's id (%s): "):format(id))
+  io.write(("To continue, type the node's id (%s): "):format(id))
   io.stdout:flush()
   local line = io.read()
   if not line then print() end
@@ -101,14 +101,14 @@ return {
   usage = "DATA [--compare OTHER_DATA,...] [--id ID] [--yes]",
   help = [[
 Use this only if so many nodes are lost for good that no majority is left. DATA is the data folder of a
-survivor, which must be stopped. It becomes the only member of a new cluster that goes on from its log. All
+survivor, which must be stopped. It becomes the only member of a new cluster that continues from its log. All
 of that log counts as committed from then on; what only the lost nodes had acknowledged is gone.
 
 If there are several survivors, take the one whose last entry has the highest (term, index): `moonclave
-doctor` shows it. The others join again with an empty folder. The folder as it was is kept beside it.
+doctor` shows it. The others join again with an empty folder. A copy of the original folder is kept beside it.
 
 The lost nodes must not come back. They are refused from then on, but a majority of the former cluster, if it
-came back, would go on without this node.
+came back, would continue without this node.
 
   moonclave recover data/n1 --compare /mnt/n4/data
 ]],
@@ -116,7 +116,7 @@ came back, would go on without this node.
   flags = {
     { "compare", "folders of other survivors: refuse if one of them has more", value = "DATA,..." },
     { "id", "refuse if the folder belongs to another node", value = "ID" },
-    { "yes", "do not ask to type the node's id" },
+    { "yes", "do not ask for confirmation" },
   },
   run = function(options)
     local folder <close> = folders.open(options[1])

@@ -117,7 +117,7 @@ Exit code 70: FILE is damaged.
   connects = true,
   arguments = { "FILE" },
   flags = {
-    { "abort", "cancel the restore in progress, whoever began it; takes no FILE" },
+    { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
     { "json", "print the answer as JSON; needs --yes" },
     { "timeout", "give up after this long without an answer (60)", value = "SECONDS", least = 1, most = 86400,
       default = 60 },

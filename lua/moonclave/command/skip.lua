@@ -44,7 +44,7 @@ has applied the entry, nothing is skipped: transfer leadership to that member.
   check = function(options)
     options.index = options[1]:find "^%d+$" and math.tointeger(tonumber(options[1]))
     if not options.index or options.index == 0 then
-      flags.usage("%s: INDEX is an entry's index: a number from 1 on", options[1])
+      flags.usage("%s: INDEX is an entry's index: a number, at least 1", options[1])
     end
   end,
   run = function(options, cluster)

@@ -99,7 +99,7 @@ local function check_reach(options)
   local advertised = options.advertise or options.addr
   if advertised:find "^0%.0%.0%.0:" or advertised:find "^%[::%]:" then
     usage("%s stands for all addresses of this machine, and no other node can connect to it: add --advertise "
-      .. "HOST:PORT, as others reach this node", advertised)
+      .. "HOST:PORT, the address at which others reach this node", advertised)
   end
   if options.secret_file or options.insecure then return end
   for _, flag in ipairs { "addr", "http" } do
@@ -155,7 +155,7 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
   flags = {
     { "id", "this node's name: 1 to 64 letters, digits, - _ .", value = "ID" },
     { "addr", "address for other nodes and RPC clients", value = "HOST:PORT" },
-    { "advertise", "address that others are told, if it differs (--addr)", value = "HOST:PORT" },
+    { "advertise", "address announced to others, if it differs (--addr)", value = "HOST:PORT" },
     { "peers", "all nodes of a new cluster, this one included: HOST:PORT or ID=HOST:PORT", value = "A,B,C" },
     { "join", "members of a running cluster that a blank node joins: HOST:PORT", value = "A,B,C" },
     { "label", "with --join: labels of this node, as in zone=a", value = "NAME=TEXT,..." },
@@ -166,8 +166,8 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
     { "secret-file", "the cluster's secret, from `moonclave secret`", value = "FILE" },
     { "tls-cert", "HTTPS: the HTTP port's certificate, PEM; read again when it changes", value = "FILE" },
     { "tls-key", "... and its private key, PEM", value = "FILE" },
-    { "http-origins", "web pages of these sites may ask, as in https://shop.example", value = "A,B,C" },
-    { "insecure", "lets everybody who reaches this node do everything, from other machines, too" },
+    { "http-origins", "allow web pages from these sites, as in https://shop.example", value = "A,B,C" },
+    { "insecure", "give full control to every client, even from other machines" },
     { "log-level", "debug, info, warn or error (info)", value = "LEVEL",
       one_of = { "debug", "info", "warn", "error" } },
     { "log-json", "write the log as JSON objects, one per line" },

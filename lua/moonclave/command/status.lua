@@ -21,7 +21,7 @@ local function add_snapshot(lines, status)
   local text = has_one and ("%s: snapshot at index %d, %d bytes; its log begins at %d"):format(status.id,
     snapshot.index, snapshot.size, status.first_index) or ""
   if snapshot.taking then
-    text = text .. (has_one and "; takes a new snapshot now" or status.id .. " takes a snapshot now")
+    text = text .. (has_one and "; taking a new snapshot now" or status.id .. " takes a snapshot now")
   end
   if text ~= "" then lines[#lines + 1] = text end
 end
@@ -46,7 +46,7 @@ local function add_warnings(lines, status)
 end
 
 return {
-  summary = "show the leader, the members and how far each is",
+  summary = "show the leader, the members and their progress",
   usage = "[--addr HOST:PORT] [--json]",
   help = [[
 Asks one node about its cluster. Prints the leader, term and commit index; how long commits took in the last seconds

@@ -5,9 +5,9 @@ return {
   summary = "make an access token for a client",
   usage = "--name NAME [--role ROLE] [--days N] | --revoke NAME [flags]",
   help = [[
-Prints a token that proves a role to any node of the cluster. Clients send it in the header `Authorization: Bearer
-TOKEN`. Commands and the Lua client take it from MOONCLAVE_TOKEN. Nothing is stored: whoever has the secret file can
-make tokens, also while no node runs.
+Prints a token that grants a role on any node of the cluster. Clients send it in the header `Authorization: Bearer
+TOKEN`. Commands and the Lua client take it from MOONCLAVE_TOKEN. Nothing is stored: anyone with the secret file can
+make tokens, even while no node is running.
 
   moonclave token --name grafana --role read --days 90 --secret-file cluster.secret
   moonclave token --revoke grafana --secret-file cluster.secret
@@ -20,7 +20,7 @@ leadership, snapshots, backups, settings), admin (deploy, restore, skip).
   flags = {
     { "days", "how long the token is valid (90)", value = "N", least = 1, most = 36500, default = 90 },
     { "name", "who uses the token: letters, digits, - and _", value = "NAME" },
-    { "revoke", "refuse all tokens of that name from now on", value = "NAME" },
+    { "revoke", "refuse all tokens with that name from now on", value = "NAME" },
     { "role", "what the token allows (read)", value = "ROLE", one_of = { "read", "write", "operate", "admin" },
       default = "read" },
   },

@@ -113,7 +113,7 @@ member its log as a bar (# committed, + not yet committed, . missing), how many 
 disk, and its response time. For the selected member it also shows snapshot, memory and processor use.
 
 Keys: arrows (or j, k) select a member; t hands leadership to it, p makes it a voter, d a learner, x removes it, a adds
-a node; q quits. Each order asks first, and tells you how many voters would be left and how many of them respond. If the
+a node; q quits. Each action asks first, and tells you how many voters would be left and how many respond. If the
 output is not a terminal, use `moonclave status`. NO_COLOR is respected.
 
   moonclave top --addr 127.0.0.1:5002

@@ -158,7 +158,7 @@ end
 local function explain_order(model, key, list, at, state)
   local lines = { heading(model, key) .. "the model gives another answer in the order in which the service did these:" }
   for i = math.max(1, at - LISTED), at - 1 do lines[#lines + 1] = "  " .. describe(model, list[i]) end
-  lines[#lines + 1] = ("the model's state is %s, and from it does not follow:"):format(values.show(state, 200))
+  lines[#lines + 1] = ("the model's state is %s, which does not explain:"):format(values.show(state, 200))
   lines[#lines + 1] = "  " .. describe(model, list[at])
   return table.concat(lines, "\n")
 end
@@ -260,7 +260,7 @@ function M.objection(model)
     if not FIELDS[name] then
       return ("a model has no field %s: it has init, step, partition, equal, hash, describe"):format(values.show(name))
     end
-    if type(value) ~= "function" then return ("the model's %s is a function, not a %s"):format(name, type(value)) end
+    if type(value) ~= "function" then return ("model.%s must be a function, not a %s"):format(name, type(value)) end
   end
   if not model.step then return "the model has no step(state, operation)" end
   return nil

@@ -11,7 +11,7 @@ M.functions = {
     "match: the index up to which a member's log is on disk. lag: how many entries it is behind. contact: the time " ..
     "since the leader last heard from it. Only the leader knows these.", { "members()", "#members()" } },
   { "leader", "leader()", "return the leader's id and address", nil, { "on(leader(), status)" } },
-  { "health", "health()", "ask every member whether it is ready, and how far it is", nil,
+  { "health", "health()", "ask every member whether it is ready, and for its progress", nil,
     { "health()", "\\watch 1 health()" } },
   { "add", 'add{ id = "n4", address = "127.0.0.1:5004" }', "add a server",
     "Start the server with --join and an empty data folder. It joins as a learner and votes once it has caught up; " ..

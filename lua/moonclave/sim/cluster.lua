@@ -49,7 +49,7 @@ local function check_options(options)
       error(("sim.cluster has no option %s%s"):format(tostring(name), names.hint(name, names.of(OPTIONS))), 3)
     end
     if type(value) ~= OPTIONS[name] then
-      error(("sim.cluster: %s is a %s, not a %s"):format(name, OPTIONS[name], type(value)), 3)
+      error(("sim.cluster: %s must be a %s, not a %s"):format(name, OPTIONS[name], type(value)), 3)
     end
   end
   if not options.app then error("sim.cluster needs an app: a folder with an fsm.lua, or a .lua file", 3) end

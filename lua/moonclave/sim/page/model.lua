@@ -189,7 +189,7 @@ function cutWords(deaf) {
   const inner = deaf.some((bits, a) => side.some((s, b) => s === side[a] && bits >> b & 1));
   const groups = Array.from({ length: sides }, (_, s) => side.flatMap((of, n) => of === s ? [name(n)] : []).join(" "));
   if (sides > 1 && !inner) return groups.join(" | ");
-  const lines = deaf.flatMap((bits, n) => bits ? [name(n) + " hears not " + nodesOf(bits)] : []);
+  const lines = deaf.flatMap((bits, n) => bits ? [name(n) + " does not hear " + nodesOf(bits)] : []);
   return lines.join(", ");
 }
 const nodesOf = (bits) => Array.from({ length: NODES }, (_, n) => n).filter((n) => bits >> n & 1).map(name).join(" ");
