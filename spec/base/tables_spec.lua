@@ -55,7 +55,7 @@ describe("errors", function()
     end
   end)
 
-  it("what is no row is not found, and is treated as the worst: internal, outcome unknown", function()
+  it("what is not a row is not found, and is treated as the worst: internal, outcome unknown", function()
     assert.is_nil(base.error_named(9999))
     assert.is_nil(base.error_named "nonsense")
     assert.is_nil(base.error_named "not_leade")

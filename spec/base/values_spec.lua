@@ -185,7 +185,7 @@ describe("reading foreign bytes", function()
     end
   end)
 
-  it("bytes behind the value are refused", function()
+  it("bytes after the value are refused", function()
     local text = expect.failure("bad_request", base.check(unhex "0101"))
     assert.matches("1 bytes after", text, 1, true)
   end)

@@ -139,7 +139,7 @@ describe("a backup's bytes", function()
   end)
 
   it("whose checksums are right, but not their hashes, are damaged", function()
-    -- A head that promises another state: all checksums are made anew, as who damages a file on purpose would.
+    -- A head that promises another state: all checksums are recomputed, as an attacker would.
     local meta = formats.meta_decode(GOLDEN:sub(49, 48 + string.unpack("<I4", GOLDEN, 13)))
     local rest = GOLDEN:sub(49 + string.unpack("<I4", GOLDEN, 13))
     for _, change in ipairs { "state_hash", "system_hash" } do
@@ -318,7 +318,7 @@ describe("backup and restore", function()
     assert.matches("is cancelled: nothing has changed", text)
     assert.equal(1, (moonclave("restore", "--abort", "--addr", c:address "n1")))
 
-    -- The leader dies: whoever asked does not even notice.
+    -- The leader dies: the client does not even notice.
     local follower = follower_of(c, c:leader())
     process = cluster.process(cluster.program, { "restore", path, "--addr", c:address(follower), "--yes" })
     begun()
@@ -378,7 +378,7 @@ describe("backup and restore", function()
     socket:close()
     assert.equal(14, select(2, by_the_page(table.concat(chunks):match "\r\n\r\n(.*)$").data:gsub("big%d+", "")))
 
-    -- What is read is let go of: five times thirteen megabytes do not stay.
+    -- What is read is freed: five times thirteen megabytes do not stay.
     local function resident() -- in kB
       return tonumber(cluster.read_file("/proc/" .. c.nodes.n1.process.pid .. "/status"):match "VmRSS:%s+(%d+)")
     end

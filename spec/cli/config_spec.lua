@@ -66,7 +66,7 @@ describe("moonclave config", function()
     for _, name in ipairs(c.names) do
       cluster.eventually(name .. " is ready", function() return c:ready(name) end)
     end
-    local cluster_has = value(c, "n1", "command_steps_max") -- whoever led first has said so
+    local cluster_has = value(c, "n1", "command_steps_max") -- the first leader has said so
 
     -- what it looks like
     local text = done(c, "n2", "list")

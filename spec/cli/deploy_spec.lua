@@ -70,7 +70,7 @@ describe("deploy", function()
     end)
   end)
 
-  it("says what is wrong with its words, and with what is no app", function()
+  it("says what is wrong with its words, and with what is not an app", function()
     local nothing = folder .. "/nothing"
     for _, row in ipairs {
       { 2, "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file" },

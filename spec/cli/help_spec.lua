@@ -170,7 +170,7 @@ describe("completion of bash", function()
   end)
   teardown(function() sh(("rm -rf '%s'"):format(folder)) end)
 
-  -- What is offered behind the words, as readline gives them: `:` and `=` are words of their own.
+  -- What is offered after the words, as readline gives them: `:` and `=` are words of their own.
   local function offered(...)
     local words = {}
     for i, word in ipairs { ... } do words[i] = "'" .. word .. "'" end
@@ -231,7 +231,7 @@ _moonclave
     assert.same({ "one.lua" }, offered("sim", "--", "on"))
   end)
 
-  it("has nothing to say behind a command that there is not, nor for values it cannot know", function()
+  it("has nothing to say after a command that there is not, nor for values it cannot know", function()
     assert.same({}, offered("zzz", ""))
     assert.same({}, offered("start", "--id", ""))
     assert.same({}, offered("bench", "--addr", "127.0.0.1", ":", "50"))
@@ -256,7 +256,7 @@ describe("completion of zsh", function()
 end)
 
 describe("colours", function()
-  it("are not in what is no terminal", function()
+  it("are not in what is not a terminal", function()
     for _, name in ipairs(commands) do
       assert.is_nil(help_of(name).whole:find "\27")
     end

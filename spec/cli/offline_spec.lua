@@ -245,7 +245,7 @@ describe("moonclave doctor", function()
     assert.are.equal(2, (run "doctor"))
   end))
 
-  -- Root may everything, but for what is taken from it.
+  -- Root may do everything, except what is taken from it.
   local function humble(...)
     if uv.getuid() ~= 0 then return run(...) end
     return cluster.execute("setpriv", { "--bounding-set=-all", "--inh-caps=-all", cluster.program, ... })

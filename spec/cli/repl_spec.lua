@@ -387,7 +387,7 @@ error "not reached"
         (complaint:gsub(',"rejected":%a+', "")))
     end)
 
-    it("never paints what is no terminal's", function()
+    it("never paints what is not for a terminal", function()
       local _, text = run { address, "-e", "members()", "-e", "status()", "-e", "help()" }
       assert.is_nil(text:find "\27")
       assert.matches("^id  address +role   state     match  lag  contact\nn1  ", text)

@@ -56,7 +56,7 @@ local function alike(text)
     :gsub("(n%d  %S+ +%l+ +[%l.]+)([^\n]+)", function(head, numbers) return head .. numbers:gsub(" +%d+", " N") end))
 end
 
--- Waits until the screen ends with these whole lines, but for what differs; returns the screen.
+-- Waits until the screen ends with these whole lines, except for what differs; returns the screen.
 local function see(screen, lines)
   local expected, text = "\n" .. alike(lines):gsub("%s+$", "")
   local ok = pcall(cluster.eventually, "the screen", function()
@@ -67,7 +67,7 @@ local function see(screen, lines)
   return text
 end
 
--- Whoever leads, hands over to this one, who then leads.
+-- The leader hands over to this node.
 local function lead(c, id, dead)
   local first = c:leader(dead)
   if first ~= id then
@@ -273,7 +273,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     shows "\nn2 leader t3 #11>"
     screen:type "\\quit\n"
     assert.equal(0, screen:ended())
-    screen:expect("\n" .. PROMPT .. " \\quit") -- nothing behind it, but for what tmux says
+    screen:expect("\n" .. PROMPT .. " \\quit") -- nothing after it, except for what tmux says
     assert.equal(cluster.read_file(c.folder .. "/terminal before"), cluster.read_file(c.folder .. "/terminal after"))
     assert.is_true(#cluster.read_file(c.folder .. "/terminal after") > 20)
   end)

@@ -1,5 +1,5 @@
 -- Another version of the app in a cluster of real processes, under a load that never stops: what was acknowledged is
--- there, each thing once, on every node, whoever was away or dead meanwhile, and whoever comes later.
+-- there, each thing once, on every node, including nodes that were away or down, or that join later.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 
@@ -103,7 +103,7 @@ local function agree(c, names)
 end
 
 describe("another version of the app, in a cluster of three", function()
-  cluster.it("takes the place of the one that runs: nothing is lost, nothing is done twice, whoever is there",
+  cluster.it("takes the place of the one that runs: nothing is lost, nothing is done twice, no matter who is there",
       function()
     local apps = cluster.folder()
     local c <close> = cluster.new { app = app(apps, "v1", V1), flags = { "--trailing-entries=50" } }
@@ -235,7 +235,7 @@ describe("another version of the app, in a cluster of three", function()
           "--addr", "127.0.0.1:" .. c.nodes[alive[1]].port })
       end,
       function()
-        -- What is under way is said by whoever is asked.
+        -- What is under way is said by the node that is asked.
         local at = { "--addr", "127.0.0.1:" .. c.nodes[alive[1]].port }
         for command, words in pairs {
           status = "%w+ is upgrading the app %(entry %d+%): requests wait until it is done\n",

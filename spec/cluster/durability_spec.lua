@@ -1,4 +1,4 @@
--- An ack leaves a node only behind its fdatasync. The system calls of three real nodes are recorded; each acknowledged
+-- An ack leaves a node only after its fdatasync. The system calls of three real nodes are recorded; each acknowledged
 -- value is then followed through them: written into the WAL, synced, and only then vouched for.
 local cluster = require "support.cluster"
 local strace = require "support.strace"

@@ -35,7 +35,7 @@ local function logs(c)
   return table.concat(list, "\n")
 end
 
--- Writes keys of its own to whoever is up until it is over; notes those that are acknowledged.
+-- Writes keys of its own to any node that is up until it is over; notes those that are acknowledged.
 local function writer(c, number, acknowledged, going)
   local count = 0
   while going() do

@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local run = cluster.moonclave
 
--- The commands of a numbered list, without what stands in brackets behind them.
+-- The commands of a numbered list, without what stands in brackets after them.
 local function steps_of(text)
   local steps = {}
   for line in text:gmatch "\n  %d+%. ([^\n]+)" do steps[#steps + 1] = (line:gsub("   %(.*%)$", "")) end
@@ -84,7 +84,7 @@ describe("a majority that is lost for good", function()
       local status = c:status("n1")
       return tonumber(status:match '"applied_index":(%d+)') >= 32
     end)
-    -- Its log is empty behind the snapshot: all that it has is there.
+    -- Its log is empty after the snapshot: all that it has is there.
     assert.are.equal(0, (run("snapshot", "--addr", "127.0.0.1:" .. c.nodes.n1.port)))
     c:kill("n1", "n2", "n3")
     cluster.remove(c.nodes.n2.data)

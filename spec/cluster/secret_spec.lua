@@ -333,7 +333,7 @@ describe("somebody without the secret", function()
           assert.is_falsy(heard:find "voter")
         end)
       end
-      is_denied("n1", function() -- a client is no node
+      is_denied("n1", function() -- a client is not a node
         local heard = talk_tls(port, secrets, "operator", "MCN1" .. ("\0"):rep(64))
         assert.matches("^MCN1.*start the node with %-%-secret%-file", heard)
       end)

@@ -103,7 +103,7 @@ describe("a configuration's bytes", function()
     assert.is_true(understood > 20, "a turned bit in a host is another host")
   end)
 
-  it("with bytes behind them are refused", function()
+  it("with bytes after them are refused", function()
     assert.is_nil((formats.configuration_decode(unhex(FULL) .. "\0")))
   end)
 

@@ -8,7 +8,7 @@ function M.again(w, node, changes)
   w:advance(300)
 end
 
--- Whoever has died is started again, until nobody dies any more.
+-- A node that has died is started again, until nobody dies any more.
 function M.die_twice(w)
   for _ = 1, 20 do
     local died = false

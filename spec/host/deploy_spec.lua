@@ -18,7 +18,7 @@ local function cluster(nodes, options)
   return w
 end
 
--- What whoever deploys is told: code, body.
+-- What the deploying client is told: code, body.
 local function deploy(w, node, bundle, replaces)
   local ticket = node:admin("deploy", { bundle = bundle, replaces = replaces })
   w:settle()
@@ -160,7 +160,7 @@ describe("a deploy", function()
     local code, body = deploy(w, w.n1, "BROKEN too", hash_of "BROKEN")
     assert.equal("script_error", code, body)
     assert.is_truthy(app(w.n2).error)
-    assert.equal("script_error", (deploy(w, w.n1, "BROKEN"))) -- the same again is no success
+    assert.equal("script_error", (deploy(w, w.n1, "BROKEN"))) -- the same again is not a success
     assert.equal("ok", (deploy(w, w.n1, "version 1", hash_of "BROKEN")))
     for _, node in ipairs(w.nodes) do
       assert.is_nil(app(node).error)
@@ -216,7 +216,7 @@ describe("what was deployed", function()
     same_everywhere(w)
   end)
 
-  it("is in a snapshot, with its own stamps, for whoever restarts or lags", function()
+  it("is in a snapshot, with its own stamps, for any node that restarts or lags", function()
     local w <close> = cluster(3, { settings = { trailing_entries = 0 } })
     write(w, w.n1, "a")
     w.n3:crash()
@@ -460,7 +460,7 @@ describe("a deploy that takes many turns", function()
     local w <close> = cluster(3, { settings = { trailing_entries = 0 } })
     write(w, w.n1, "a")
     local _, steps = halfway(w, w.n3, 5)
-    -- n3 hears nothing and gets no further; the others go on, and their logs begin behind it.
+    -- n3 hears nothing and gets no further; the others go on, and their logs begin after it.
     for _, node in ipairs { w.n1, w.n2 } do
       w:lose(node.id, "n3")
       w:lose("n3", node.id)

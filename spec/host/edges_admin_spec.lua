@@ -1,4 +1,4 @@
--- Edges of what operators ask for: bytes that are no order, arguments that cannot be read, servers in a state that the
+-- Edges of what operators ask for: bytes that are not an order, unreadable arguments, servers in a state that the
 -- order did not expect. Most were a guard that nothing else missed (scripts/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
@@ -88,7 +88,7 @@ describe("an order", function()
     assert.is_true(w.n1.host:is_leader())
     assert.equal(0, w.n1.host:status().configuration_index)
     assert.equal("not_found", (order(w, "remove", { id = ("i"):rep(64) })))
-    assert.equal("ok", (order(w, "transfer", { id = base.null }))) -- not given: whoever is fit
+    assert.equal("ok", (order(w, "transfer", { id = base.null }))) -- not given: any node that is fit
     assert.is_false(w.n1.host:is_leader())
   end)
 
@@ -221,7 +221,7 @@ describe("an order", function()
 end)
 
 describe("a server that is added", function()
-  it("is the one that the operator means, whoever else asks under that id", function()
+  it("is the one that the operator means, no matter who else asks under that id", function()
     local w <close> = cluster()
     local guest = w.n2.host:hello()
     guest.id, guest.incarnation, guest.address = "n9", 99, address "n9"
@@ -523,7 +523,7 @@ describe("the voters that are set", function()
 end)
 
 describe("leadership", function()
-  it("is handed to exactly the one that is named, whoever else is fit", function()
+  it("is handed to exactly the one that is named, no matter who else is fit", function()
     for _, id in ipairs { "n2", "n3" } do
       local w <close> = cluster()
       local code, answer = order(w, "transfer", { id = id })

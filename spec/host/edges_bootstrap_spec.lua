@@ -186,7 +186,7 @@ describe("a node that joins", function()
     assert.equal(0, w.n4:logged "does not accept n4")
   end)
 
-  it("asks another where it is not told who leads, or what is said is no address", function()
+  it("asks another where it is not told who leads, or what is said is not an address", function()
     for _, address in ipairs {
       false, 5, "", "nowhere", "127.0.0.1:0", ("h"):rep(267) .. ":5001", ("h"):rep(266) .. ":50012345",
       ("h"):rep(9000) .. ":5001",
@@ -272,7 +272,7 @@ describe("a node that joins", function()
     assert.equal(w.n2.host:hello().configuration, w.n4.writes[1].configuration)
   end)
 
-  it("belongs to the cluster of whoever it meets first: others are refused, also while it stores", function()
+  it("belongs to the cluster of the first node it meets: others are refused, also while it stores", function()
     local w <close> = joiner()
     local other <close> = cluster()
     assert(says_hello(w, "n2"))

@@ -78,7 +78,7 @@ describe("a node that was let in and removed before it heard of either", functio
 end)
 
 describe("a guest", function()
-  it("is called at the address it says: told to the transport once, and anew when that or its data change", function()
+  it("is called at the address it says: told to the transport once, and again when that or its data change", function()
     local w <close> = cluster()
     local told = w.n2.peers_told
     local function after(fields, count, expected)
@@ -147,7 +147,7 @@ describe("a guest", function()
     assert.equal("n1 5001, n3 5003, n4 6001", calls(w.n2))
   end)
 
-  it("has one of sixteen places: whoever was silent longest makes room", function()
+  it("has one of sixteen places: the node that was silent longest makes room", function()
     local w <close> = cluster()
     local function name(i) return ("g%02d"):format(i) end
     local function there(gone)
@@ -188,7 +188,7 @@ describe("a guest", function()
 end)
 
 describe("a blank node that is to join", function()
-  it("goes on calling those of --join, whoever answers", function()
+  it("goes on calling those of --join, no matter who answers", function()
     local w <close> = cluster()
     w:add("n4", { address = "127.0.0.1:5004", join = { w.peers[1], w.peers[2] } }):start()
     local before = w.n4.peers
@@ -244,7 +244,7 @@ describe("a server that was removed", function()
     end
   end)
 
-  it("is no guest until it says hello as one", function()
+  it("is not a guest until it says hello as one", function()
     local w <close> = cluster()
     local incarnation = w.n3.disk.incarnation
     remove(w, "n3")

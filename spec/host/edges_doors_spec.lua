@@ -76,7 +76,7 @@ describe("a blank node", function()
     assert.equal("n1 5001, n2 5002, n3 5003", calls(w.n4))
   end)
 
-  it("has not been removed from anything, whoever says so", function()
+  it("has not been removed from anything, no matter who says so", function()
     local w <close> = cluster()
     newcomer(w, "n4")
     w.n4.host:refused("n2", "removed", "it was removed")
@@ -99,7 +99,7 @@ describe("a blank node", function()
 end)
 
 describe("a node that is to join", function()
-  it("asks again by its own timer, whoever is silent", function()
+  it("asks again by its own timer, no matter who is silent", function()
     local w <close> = cluster()
     newcomer(w, "n4")
     assert.equal(0, w.n4.timer) -- it knows nobody to ask

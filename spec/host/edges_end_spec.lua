@@ -104,7 +104,7 @@ describe("a node that stops", function()
     assert.same({ steps, nil }, { w.n1:counters().steps, w.n1.fatal })
   end)
 
-  it("leads no more once its core is left alone, and is gone for whoever asks", function()
+  it("leads no more once its core is left alone, and is gone for any client", function()
     local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
     w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()
@@ -121,7 +121,7 @@ describe("a node that stops", function()
     assert.is_nil(w.n1:answer(late))
   end)
 
-  it("says so to whoever asks, whatever is asked, and to those whose query is being confirmed", function()
+  it("says so to any client, whatever is asked, and to those whose query is being confirmed", function()
     local w <close> = cluster { settings = { stop_timeout_ms = 1000 } }
     w:isolate "n1"
     local q = w.n1:query("q", { timeout_ms = 60000 })

@@ -307,7 +307,7 @@ describe("the status in hashicorp/raft's names", function()
     assert.same({ "voter", "learner", "voter", "voter" }, roles)
   end)
 
-  it("calls whoever asks for votes a candidate, and one that has stopped shut down", function()
+  it("calls any node that asks for votes a candidate, and one that has stopped shut down", function()
     local w <close> = world.cluster()
     assert.same({ "Leader", "Follower" }, { w.n1.host:status().raft.state, w.n2.host:status().raft.state })
     w:isolate "n2"

@@ -177,7 +177,7 @@ describe("a member that hears no leader", function()
   end)
 end)
 
-describe("a server that was let in anew under an old id", function()
+describe("a server that was let in again under an old id", function()
   -- n3 has lost its disk and joined again; n1 and n2 know its former self. n2 is away.
   local function anew()
     local w = cluster()
@@ -278,7 +278,7 @@ describe("a node that is removed", function()
     assert.equal(0, w.n3:start().host:hello().member_until) -- that names an n3, but not this one
   end)
 
-  it("is told so by whoever knows a later configuration than it does, and by nobody else", function()
+  it("is told so by any node that knows a later configuration than it does, and by nobody else", function()
     local w <close> = cluster()
     local _, answer = order(w, "remove", { id = "n3" })
     local function says(until_index)

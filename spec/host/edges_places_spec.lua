@@ -150,7 +150,7 @@ describe("a copy of a member", function()
     assert.same({ at(6002), at(6002) }, { rival "n1", rival "n2" })
     w:pass(1)
     assert.is_nil(rival "n2")
-    hears(w, "n2", { life = 78 }) -- a restarted original is asked anew
+    hears(w, "n2", { life = 78 }) -- a restarted original is asked again
     assert.equal("unavailable 1", (hears(w, "n2", COPY)))
   end)
 

@@ -136,7 +136,7 @@ describe("a policy", function()
 end)
 
 describe("an answer about all servers", function()
-  it("is heard once, and from whoever was asked last", function()
+  it("is heard once, and from the node that was asked last", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local ticket = next_review(w, asked)
@@ -209,7 +209,7 @@ describe("an answer about all servers", function()
     assert.equal(0, status(w.n1).refused)
   end)
 
-  it("is no answer where the policy has failed, whatever it has said by then", function()
+  it("is not an answer where the policy has failed, whatever it has said by then", function()
     for _, case in ipairs { { "admit", "voter" }, { "refuse", "never" } } do
       local w <close> = cluster(function(view)
         return view.server and { case } or { { "evict", "n3" } }, "policy.lua:9: it broke then"
@@ -275,7 +275,7 @@ describe("an answer about who wants to be let in", function()
     assert.equal("n1 n2 n3 n4", ids(w.n1))
   end)
 
-  it("holds for one request: the next one is asked about anew", function()
+  it("holds for one request: the next one is asked about again", function()
     local cases = 0
     local w <close> = cluster(function(view)
       if not view.server then return {} end
@@ -343,7 +343,7 @@ describe("an answer about who wants to be let in", function()
     for _, verb in ipairs { "promote", "evict", "leader" } do lets_nobody_in { { verb, "voter" } } end
   end)
 
-  it("is none where it is no sound list, though it begins like one", function()
+  it("is none where it is not a sound list, though it begins like one", function()
     for _, bytes in ipairs {
       base.pack { { "admit", "learner" } } .. "\xC0", base.pack { { "refuse", "no" } } .. "\xC0",
       base.pack { { "refuse", 5 } }, base.pack { { "admit", "learner", "x" } }, base.pack { { "refuse" } },

@@ -80,7 +80,7 @@ describe("views", function()
 end)
 
 describe("who wants to be let in", function()
-  it("is asked about once, however often the request is looked at; and anew when anything of it differs", function()
+  it("is asked about once, however often the request is looked at; and again when anything of it differs", function()
     local asked = {}
     local w <close> = cluster(function(view)
       if not view.server then return {} end
@@ -183,7 +183,7 @@ describe("leadership", function()
     assert.is_true(w.n3.host:is_leader(), (w.now - began) // 1000)
   end)
 
-  it("is not moved again and again where whoever is preferred does not take it", function()
+  it("is not moved again and again where the node that is preferred does not take it", function()
     local w <close> = cluster(function(view) return not view.server and { { "leader", "n2" } } or {} end)
     local tries = 0
     for _ = 1, 300 do

@@ -237,7 +237,7 @@ describe("an answer that would take more than a minority of the votes", function
 end)
 
 describe("a word", function()
-  it("names a server with all of its text: what goes on behind a zero is another, who is nobody", function()
+  it("names a server with all of its text: what goes on after a zero is another, who is nobody", function()
     local w <close>, says = cluster()
     for _, text in ipairs { "n3\0", "n3\0n2", "n3 ", "n", "", ("i"):rep(64), ("i"):rep(65), ("i"):rep(9000) } do
       for _, verb in ipairs { "evict", "demote", "leader" } do
@@ -288,7 +288,7 @@ describe("a word", function()
     local ticket = status(w.n1).asked
     w:isolate "n4"
     w:advance(930)
-    w.now = w.now + 80000 -- by now n4 is silent for too long: the core looks at the clock anew
+    w.now = w.now + 80000 -- by now n4 is silent for too long: the core looks at the clock again
     w.n1.host:policy_decided(ticket, base.pack { { "promote", "n4" } })
     assert.same({ 0, before, "" }, { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last })
     w:heal "n4"

@@ -281,7 +281,7 @@ describe("what is with the leader", function()
     getmetatable(w).__close(w)
   end)
 
-  it("and could not be done now is asked again a heartbeat later, whoever says hello meanwhile", function()
+  it("and could not be done now is asked again a heartbeat later, no matter who says hello meanwhile", function()
     local w = asked()
     local packet = w:take(function(p) return p.kind == "forward" end)[1]
     w.n2.host:forward_reply(w.n1:identity(), packet.ticket, "unavailable", "")

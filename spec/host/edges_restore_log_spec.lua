@@ -90,7 +90,7 @@ end
 
 local function staged(w) return w.n1.host:status().snapshot.staged end
 
--- An entry behind everything that is on the disk of n1, which is down.
+-- An entry after everything that is on the disk of n1, which is down.
 local function append(w, payload) w.n1:plant { type = RESTORE, payload = payload } end
 
 -- n1 alone, which finds these payloads in its log and applies them.
@@ -130,7 +130,7 @@ describe("a step of a restore", function()
     assert.equal(last, w.n1.host:status().last_index)
   end)
 
-  it("has the cluster's id as whoever sends it has integers, and any nonce", function()
+  it("has the cluster's id as its sender has integers, and any nonce", function()
     local w <close> = lone()
     write(w, 1)
     local meta = base.pack(formats.meta_encode(backup_of(w).meta))

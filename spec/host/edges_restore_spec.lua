@@ -52,7 +52,7 @@ local function with_system(bytes, hash, edit)
 end
 
 describe("a node that starts from a snapshot", function()
-  it("reads it piece by piece, the next one ahead, and nothing behind its end", function()
+  it("reads it piece by piece, the next one ahead, and nothing after its end", function()
     local w <close> = lone()
     write(w, 60, 8000)
     w.n1:order "snapshot"
@@ -176,7 +176,7 @@ describe("a node that starts from a snapshot", function()
 end)
 
 describe("commands that a leader's snapshot covers", function()
-  it("are unknown, or sent again where they are done once; those behind it wait for what is there", function()
+  it("are unknown, or sent again where they are done once; those after it wait for what is there", function()
     local w <close> = world.cluster { nodes = 3, settings = NEVER }
     local opened = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()

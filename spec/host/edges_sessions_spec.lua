@@ -74,7 +74,7 @@ describe("a limit of bytes", function()
 end)
 
 describe("a session's window", function()
-  it("does not fall back behind what its client has acknowledged", function()
+  it("does not fall back below what its client has acknowledged", function()
     local s = machine { session_window = 8 }
     open(s, 3)
     for i = 1, 10 do command(s, 3, i) end
@@ -179,7 +179,7 @@ describe("the bytes of sessions", function()
     end
   end)
 
-  it("of another version that are damaged besides are damaged; a version that is no number is damage, too", function()
+  it("of another version that are damaged besides are damaged; a non-numeric version is damage, too", function()
     local other = whole("\x90", "\x90", { version = "\x02" })
     assert.equal("version", select(2, sessions.decode(other)))
     refused {

@@ -137,7 +137,7 @@ describe("a leader that is passed a change", function()
 end)
 
 describe("a change", function()
-  it("of a node's own is no news for the machine; one of the cluster's is, and for the node", function()
+  it("of a node's own is not news for the machine; one of the cluster's is, and for the node", function()
     local w <close> = cluster(nil, 1)
     local machine, node = w.n1.machine.settings, w.n1.settings
     assert.equal("ok", (set(w, "n1", { waiting_max = 77 })))

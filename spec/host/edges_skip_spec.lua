@@ -40,7 +40,7 @@ local function halts(w, body)
   return index
 end
 
--- An entry behind everything that is on the disk of a node that is down.
+-- An entry after everything that is on the disk of a node that is down.
 local function append(node, payload) return node:plant { type = SKIP, payload = payload } end
 
 local function bodies(node)
@@ -86,7 +86,7 @@ describe("a SKIP in the log", function()
     assert.equal("c11 c12", bodies(w.n1))
   end)
 
-  it("that is none of a command's is no SKIP, whatever the command says", function()
+  it("that is none of a command's is not a SKIP, whatever the command says", function()
     local w <close> = lone("c1", base.pack { index = 3 })
     w.n1:submit(base.pack { index = 3 })
     w:settle()

@@ -113,7 +113,7 @@ describe("an idle turn", function()
     assert.equal(steps, w.n1:counters().steps)
   end)
 
-  it("sets no timer anew", function()
+  it("resets no timer", function()
     local w <close> = cluster()
     w.n2.timer = "untouched"
     w.n2.host:turn()

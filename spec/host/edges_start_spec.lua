@@ -82,7 +82,7 @@ describe("a blank node", function()
     assert.equal(0, alone.n1:logged "waits")
   end)
 
-  it("that was told it is wiped stores nothing any more, whoever says hello", function()
+  it("that was told it is wiped stores nothing any more, no matter who says hello", function()
     local w <close> = two()
     w.n3:start()
     w.n1.host:refused("n2", "wiped", "it lost its data")

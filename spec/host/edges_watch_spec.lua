@@ -83,7 +83,7 @@ describe("a disk", function()
     assert.same({ { count = 1, longest_ms = 300, slow = true }, told(4, 400) }, events)
     assert.equal(4, w.n1:counters().slow_writes)
     assert.equal(1, w.n1:logged "info the disk is fast again: it was slow 4 times, 400 ms at most")
-    write(w, 250000) -- and anew
+    write(w, 250000) -- and again
     w:advance(10000)
     events = w.n1:told_of "slow_disk"
     assert.same({ { count = 1, longest_ms = 250, slow = true }, told(1, 250) }, { events[3], events[4] })

@@ -83,7 +83,7 @@ describe("what a policy is shown", function()
     assert.is_true(silent.silent_for > 0.5 and silent.silent_for < 3, silent.silent_for)
   end)
 
-  it("of one that wants to be let in is what it says of itself, with its labels but for the program's own", function()
+  it("of a joining node is what it says of itself, with its labels except the program's own", function()
     local says, policy = said()
     local w <close> = cluster(policy)
     newcomer(w, "n4")
@@ -367,7 +367,7 @@ describe("the host refuses, and says why:", function()
     assert.are.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
   end)
 
-  it("goes on to what is safe behind what is not, and does one thing at a time", function()
+  it("goes on to what is safe after what is not, and does one thing at a time", function()
     local says, policy = said()
     local w <close> = cluster(policy, { nodes = 5 })
     says.review, says.once = { { "evict", "n9" }, { "evict", "n5" }, { "demote", "n4" } }, true

@@ -212,7 +212,7 @@ describe("a command in the log", function()
     w:settle()
     w:elect "n2"
     assert.is_truthy(w.n2:request("other"):match "^ok")
-    -- n1 learns of n2's term, but its log is still its own; it is elected again only behind n2's entries.
+    -- n1 learns of n2's term, but its log is still its own; it is elected again only after n2's entries.
     w:heal "n1"
     w:advance(300)
     assert.are.equal("unavailable", w.n1:answer(old))

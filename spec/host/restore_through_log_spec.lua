@@ -117,7 +117,7 @@ describe("a restore through the log", function()
     local meta = formats.meta_encode(backup.meta)
     local id = begin(w, backup)
     step(w, w.n1, "chunk", id, 0, "\xff")
-    id = begin(w, backup) -- what was no tree has ended the first one
+    id = begin(w, backup) -- what was not a tree has ended the first one
     send(w, backup, id, nil, 0, nil, 1 << 20)
     step(w, w.n1, "commit", id)
     step(w, w.n1, "abort", 300)
@@ -130,7 +130,7 @@ describe("a restore through the log", function()
     assert.equal(hex "92a561626f7274cd012c", found[6])
   end)
 
-  it("takes pieces of any size, twice and overlapping, and none behind a gap", function()
+  it("takes pieces of any size, twice and overlapping, and none after a gap", function()
     local w <close> = lone()
     write(w, 4)
     local backup = backup_of(w)
@@ -213,7 +213,7 @@ describe("a restore through the log", function()
     assert.equal("bad_request", (send(w, longer, (begin(w, longer, nil, 99)))))
   end)
 
-  it("is refused by the leader where a newer program made it, or where it is no such request", function()
+  it("is refused by the leader where a newer program made it, or where it is not such a request", function()
     local w <close> = lone()
     write(w, 1)
     local backup = backup_of(w)
@@ -265,7 +265,7 @@ describe("in the middle of a restore", function()
     all_agree(w)
   end)
 
-  it("no snapshot is taken; whoever starts again has all of it in the log", function()
+  it("no snapshot is taken; any node that starts again has all of it in the log", function()
     local w <close> = cluster { snapshot_log_bytes = 1, trailing_entries = 0, snapshot_chunk_bytes = 1 << 20 }
     write(w, 4)
     local backup = backup_of(w)
@@ -307,7 +307,7 @@ describe("in the middle of a restore", function()
     all_agree(w)
   end)
 
-  it("a snapshot that was being written is given up at the commit, and taken anew for who waits for it", function()
+  it("a snapshot that was being written is given up at the commit, and taken again for who waits for it", function()
     local w <close> = lone()
     write(w, 3)
     local backup = backup_of(w)
@@ -448,7 +448,7 @@ describe("what is restored", function()
       assert.equal("put 1,put 2,put 3", bodies(node))
       assert.equal("BUNDLE", node.machine.bundle)
       assert.is_true(node.host:status().app.loaded)
-      assert.equal(5, node.settings.session_window) -- whoever runs the node is told
+      assert.equal(5, node.settings.session_window) -- the host's owner is told
     end
     local ticket = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()

@@ -397,7 +397,7 @@ describe("a command whose entry was superseded", function()
 end)
 
 describe("a key", function()
-  it("is no session to the app, and is forwarded as a key", function()
+  it("is not a session to the app, and is forwarded as a key", function()
     local w <close> = cluster()
     local options = keyed "key"
     local ticket = w.n2:submit("x", options)

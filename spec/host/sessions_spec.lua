@@ -118,7 +118,7 @@ describe("a session", function()
     assert.are.same({ open = 0, bytes = 0, keys = 0, key_bytes = 0 }, s:figures())
   end)
 
-  it("expires at the first entry whose clock is its timeout behind its last use, not one before", function()
+  it("expires at the first entry whose clock is its timeout after its last use, not one before", function()
     local s = machine { session_timeout_ms = 10 * SECOND }
     open(s, 3)
     s:advance(1000 * SECOND + 9999)
@@ -158,7 +158,7 @@ describe("a session", function()
     assert.are.equal("session_expired", command(s, 3, 2))
   end)
 
-  it("lets go of the replies that its client says it has", function()
+  it("releases the replies that its client says it has", function()
     local s = machine()
     open(s, 3)
     for i = 1, 10 do command(s, 3, i) end

@@ -39,7 +39,7 @@ local function everywhere_alike(w)
   end
 end
 
--- Behind what is on the disk, as the leader of its last term wrote it.
+-- After what is on the disk, as the leader of its last term wrote it.
 local function append(node, type, payload) node:plant { type = type, payload = payload } end
 
 describe("the cluster's settings", function()
@@ -162,7 +162,7 @@ describe("the cluster's settings", function()
     assert.equal(100000, value(w.n1, "waiting_max"))
   end)
 
-  it("survive a restart, and come with a snapshot to whoever has nothing else", function()
+  it("survive a restart, and come with a snapshot to any node that has nothing else", function()
     local w <close> = cluster(support.NEVER)
     local _, index = set(w, "n1", { session_window = 7 })
     assert(set(w, "n1", { command_steps_max = 1000000 }))
@@ -242,7 +242,7 @@ describe("sessions", function()
     return w.n1:request("c" .. sequence, { session = session, sequence = sequence })
   end
 
-  it("let go of what is above a smaller window with their next command, and not before", function()
+  it("release what is above a smaller window with their next command, and not before", function()
     local w <close> = cluster(nil, 1)
     local s = open(w)
     for i = 1, 5 do done(w, s, i) end
@@ -302,7 +302,7 @@ describe("a node's own setting", function()
     assert.equal(7, value(w.n1, "trailing_entries"))
   end)
 
-  it("that cannot change while running says why, and how; the same value is no change", function()
+  it("that cannot change while running says why, and how; the same value is not a change", function()
     local w <close> = cluster()
     for name, v in pairs { heartbeat_ms = 50, election_timeout_ms = 2000, leases = 1, clock_drift_ppm = 5,
       entry_bytes_max = "1MiB", append_bytes_max = 5000, frame_bytes_max = "20MiB" } do

@@ -241,7 +241,7 @@ describe("skipping it", function()
   end)
 end)
 
--- A SKIP behind everything that is on a stopped node's disk.
+-- A SKIP after everything that is on a stopped node's disk.
 local function append_skip(node, index) node:plant { type = 7, payload = base.pack { index = index } } end
 
 describe("a node that has SKIP in its log", function()

@@ -35,7 +35,7 @@ describe("a leader whose disk does not answer", function()
     assert.equal(1, w.n1:counters().handovers)
     assert.equal(1, w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership")
     assert.equal(1, #leader.machine.commands) -- the entry was sent beside the write that stands
-    local other = w.n1:submit("y", { timeout_ms = 60000 }) -- goes to whoever leads
+    local other = w.n1:submit("y", { timeout_ms = 60000 }) -- goes to the node that leads
     w:advance(200)
     assert.equal("ok done 2 y", w.n1:answer(other))
     assert.equal("timeout", w.n1:answer(ticket)) -- it cannot see here what became of it, and says so at once
@@ -179,7 +179,7 @@ describe("a server whose disk does not answer", function()
     assert.same({ "ok answer 1 q", "ok answer 1 q" }, { w.n2:answer(waits), w.n2:answer(later) })
   end)
 
-  it("does not follow an order to campaign, which would depose whoever leads by the time it does", function()
+  it("does not follow an order to campaign, which would depose the node that leads by the time it does", function()
     local w <close> = world.cluster()
     w.n2.held = true
     w.n1:submit "x"
@@ -259,7 +259,7 @@ describe("a leader", function()
     assert.equal(1, #w.n1:told_of "peer_lost")
   end)
 
-  it("watches anew in each term: what it knew of a former one is no silence", function()
+  it("watches again in each term: what it knew of a former one is not silence", function()
     local w <close> = world.cluster()
     w:isolate "n1"
     w:advance(20 * ELECTION_MS)

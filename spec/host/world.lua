@@ -477,7 +477,7 @@ function World:hello(a, b, change)
   return nil, code, text
 end
 
--- Both say hello. true; or nil, code, text of whoever refused first.
+-- Both say hello. true; or nil, code, text of the node that refused first.
 function World:connect(a, b)
   local ok, code, text = self:hello(a, b)
   if ok then ok, code, text = self:hello(b, a) end

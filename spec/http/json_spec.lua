@@ -75,7 +75,7 @@ describe("JSON", function()
     refused "1e400"
   end)
 
-  it("has no word for what is no number: null", function()
+  it("has no word for what is not a number: null", function()
     assert.equal("[null,null,null]", json_of { 0 / 0, 1 / 0, -1 / 0 })
   end)
 
@@ -85,7 +85,7 @@ describe("JSON", function()
     assert.equal("\xc0", http.json_to_value "null")
   end)
 
-  it("carries bytes that are no UTF-8 as base64, both ways", function()
+  it("carries bytes that are not UTF-8 as base64, both ways", function()
     for bytes, json in pairs {
       ["\xff"] = '{"$bytes":"/w=="}', ["\xff\xfe"] = '{"$bytes":"//4="}', ["\xff\xfe\xfd"] = '{"$bytes":"//79"}',
       ["\0\x80\0\x01"] = '{"$bytes":"AIAAAQ=="}', ["\xed\xa0\x80"] = '{"$bytes":"7aCA"}',
@@ -150,7 +150,7 @@ describe("JSON", function()
     assert.truthy(refused("[" .. ("[],"):rep(300000) .. "1]"):find("too many arrays", 1, true))
   end)
 
-  it("is not written from bytes that are no value", function()
+  it("is not written from bytes that are not a value", function()
     for _, bytes in ipairs {
       "", "\xc1", "\x91", "\x81\x01", "\xa5abc", "\x01\x01", "\x81\xc0\x01", ("\x91"):rep(30) .. "\x01",
     } do

@@ -280,7 +280,7 @@ describe("two readings of where a request ends", function()
   end
 end)
 
-describe("what is no request", function()
+describe("what is not a request", function()
   local texts = {
     "\x16\x03\x01\x02\x00", "hello\r\n\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
     "get / HTTP/1.1\r\n\r\n", "GET / HTTP/2.0\r\n\r\n", "GET / HTTP/0.9\r\n\r\n", "GET /\r\n\r\n",

@@ -103,7 +103,7 @@ describe("a response", function()
     assert.equal("b", body)
   end)
 
-  it("whose value is no value is an error, not half a response", function()
+  it("whose value is not a value is an error, not half a response", function()
     local status, _, body = read(http.response { status = 200, value = "\x91" })
     assert.equal("500 Internal Server Error", status)
     assert.truthy(body:find('"code":"internal"', 1, true))

@@ -7,7 +7,7 @@ local moonclave = require "moonclave"
 local connect, with, strike_once, ANSWER_BYTES = fake.connect, fake.with, fake.strike_once, fake.ANSWER_BYTES
 
 describe("a session", function()
-  it("that has expired is opened anew where the command was certainly not done", function()
+  it("that has expired is opened again where the command was certainly not done", function()
     with(1, {}, function(client, nodes)
       assert.are.equal(1, client:propose "add")
       nodes.machine.sessions = {}
@@ -16,7 +16,7 @@ describe("a session", function()
     end)
   end)
 
-  it("that has expired behind an unknown outcome is an error, never a second execution", function()
+  it("that has expired after an unknown outcome is an error, never a second execution", function()
     with(1, {}, function(client, nodes)
       assert.are.equal(1, client:propose "add")
       strike_once(nodes[1], "command/add", { first = 0, after = "close" })
@@ -36,7 +36,7 @@ describe("a session", function()
     end)
   end)
 
-  it("is opened once, by whoever comes first", function()
+  it("is opened once, by the first caller", function()
     with(2, {}, function(client, nodes)
       local bodies = {}
       for i = 1, 20 do bodies[i] = function() assert(client:propose "add") end end

@@ -158,7 +158,7 @@ describe("silence", function()
     end)
   end)
 
-  cluster.it("before connecting is no silence after: what was held back is taken back", function()
+  cluster.it("before connecting is not silence after: what was held back is taken back", function()
     local nodes <close> = fake.nodes(1)
     -- A listener whose queue is full: to connect there takes for ever.
     local full, fillers = uv.new_tcp(), {}
@@ -204,7 +204,7 @@ describe("garbage", function()
     "\x94\x01\x01\xc0\x81\xc3\x01",                 -- a key that is neither string nor integer
   }
 
-  cluster.it("from the only node is no answer, and says what to look at", function()
+  cluster.it("from the only node is not an answer, and says what to look at", function()
     local nodes <close> = fake.nodes(1)
     for _, bytes in ipairs(strangers) do
       nodes[1].fault = function() return { bytes = bytes } end
@@ -304,7 +304,7 @@ describe("refusals", function()
     end)
   end)
 
-  it("after an attempt that may have been done are no outcome", function()
+  it("after an attempt that may have been done are not an outcome", function()
     with(1, {}, function(client, nodes)
       assert.are.equal(1, client:propose "add")
       for _, code in ipairs { "too_large", "forgotten", "session_expired", "unauthorized" } do

@@ -68,7 +68,7 @@ static struct state_table *build_table(lua_State *L, int at)
     return built;
 }
 
-/* A table of the tree is copied, but for one that returns into it. */
+/* A table of the tree is copied, except for one that returns into it. */
 static struct state_value check_value(lua_State *L, int at, bool into_tree)
 {
     size_t size;

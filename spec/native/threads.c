@@ -11,7 +11,7 @@
  *   t:continue(index, chain)  what the next append continues: an installed snapshot
  *   t:fail(kind, nth), t:calls()  of the lossy disk, which one thread uses at a time: with one job under way, and no
  *     COMPACT
- *   t:stop()  both threads, in order; t:restart()  stops, opens anew; t:close()
+ *   t:stop()  both threads, in order; t:restart()  stops, opens again; t:close()
  *   threads.memory_allowed(root)  how much this process may use (node/allowance.h), with /proc and /sys below root
  * What fails returns nil, the error's code and its text.
  */

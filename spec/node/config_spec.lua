@@ -2,7 +2,7 @@
 local cluster = require "support.cluster"
 local uv = require "luv"
 
--- Writes the file and makes it all that `start` is given, but for `extra`.
+-- Writes the file and makes it all that `start` is given, except for `extra`.
 local function configured(c, text, extra)
   local path = c.folder .. "/node.lua"
   cluster.write_file(path, text)

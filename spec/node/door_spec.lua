@@ -1,4 +1,4 @@
--- Strangers at the door: bytes that are no request, requests that are too much, clients that do nothing. Each
+-- Strangers at the door: bytes that are not a request, requests that are too much, clients that do nothing. Each
 -- gets one clear answer or a closed connection, and the node lives on.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -42,7 +42,7 @@ local function alone(flags, body)
 end
 
 describe("the node's address", function()
-  it("closes whoever speaks no language of its own, and says so in the log", function()
+  it("closes a client that speaks an unknown protocol, and says so in the log", function()
     alone({}, function(c, node)
       for _, bytes in ipairs { "GET / HTTP/1.1\r\n\r\n", "\22\3\1\0\5hello", "\0\0\0\0", "\255", "SSH-2.0-x\r\n" } do
         local answer, closed = talk(node.port, bytes)
@@ -108,7 +108,7 @@ describe("the node's address", function()
 end)
 
 describe("the HTTP port", function()
-  it("answers 400 to what is no HTTP, and closes", function()
+  it("answers 400 to what is not HTTP, and closes", function()
     alone({}, function(_, node)
       local length = "PUT / HTTP/1.1\r\ncontent-length: x\r\n\r\n"
       for _, bytes in ipairs { "hello\r\n\r\n", "\x94\x00\x01\xa3put\x90", length } do

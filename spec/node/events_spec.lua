@@ -119,7 +119,7 @@ describe("a node's events", function()
     client.socket:close()
   end)
 
-  cluster.it("tell a client that the node has started anew", function()
+  cluster.it("tell a client that the node has restarted", function()
     local c <close> = cluster.started { nodes = 1 }
     local client = rpc(c, "n1")
     local before = client:events { after = 0 }
@@ -267,7 +267,7 @@ describe("--log-json", function()
     assert.is_true(event.data.index > 0)
   end)
 
-  cluster.it("leaves quotes and bytes that are no text in a sound object", function()
+  cluster.it("leaves quotes and bytes that are not text in a sound object", function()
     local c <close> = cluster.new { nodes = 1, app = false, flags = { "--log-json" } }
     cluster.write_file(c.folder .. "/app.lua", [[
       return { init = function() return {} end, commands = { say = function(_, command) log(command.text) end } }

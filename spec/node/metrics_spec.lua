@@ -21,7 +21,7 @@ local function labels_of(text, line)
   return labels
 end
 
--- The family that a sample belongs to: its name, without what a histogram's samples have behind it.
+-- The family that a sample belongs to: its name, without what a histogram's samples have after it.
 local function family_of(families, name)
   local base = name:match "^(.*)_bucket$" or name:match "^(.*)_sum$" or name:match "^(.*)_count$"
   local of_histogram = base and families[base] and families[base].type == "histogram"

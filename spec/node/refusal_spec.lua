@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
 
--- Starts with the arguments behind "start"; the exit code and everything it printed.
+-- Starts with the arguments after "start"; the exit code and everything it printed.
 local function start(folder, ...)
   return cluster.execute(cluster.program, { "start", ... }, { log = folder .. "/out", limit_ms = 20000 })
 end

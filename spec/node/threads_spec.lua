@@ -131,7 +131,7 @@ describe("a node's threads", function()
     end)
   end)
 
-  it("do in the log's order what belongs there: behind every write given before", function()
+  it("do in the log's order what belongs there: after every write given before", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       for _ = 1, 20 do
@@ -186,7 +186,7 @@ describe("a node's threads", function()
     end)
   end)
 
-  it("begin anew when another snapshot comes in", function()
+  it("begin again when another snapshot comes in", function()
     in_folder(function(folder)
       local t <close> = open(folder)
       local one, other = meta_of(10, 1, 1000), meta_of(12, 2, 500)
@@ -265,7 +265,7 @@ describe("a node's threads on a disk that is full", function()
         local report = take(t, last, chain, 150000, 30000)
         through = t:calls() - before < call
         t:fail("full", 0)
-        if report.code == "ok" then -- that call was no write
+        if report.code == "ok" then -- that call was not a write
           last, chain = append(t, 1, 1)
           break
         end
@@ -349,7 +349,7 @@ describe("a node's threads on a disk that fails", function()
       through = t:calls() - before < call
       if not through then
         failures = failures + 1
-        if report.code == "ok" then report = collect(t, 1)[1] end -- what failed behind the commit is told next
+        if report.code == "ok" then report = collect(t, 1)[1] end -- what failed after the commit is told next
         assert.are.same({ "failed", "io_error" }, { report.what, report.code }, report.text)
       end
     until through

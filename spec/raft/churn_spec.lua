@@ -2,7 +2,7 @@
 -- handed about, while the network loses and shuffles, servers crash, and clocks run at different rates. Whatever
 -- happens: one leader in a term, a leader holds all that was committed, what is committed never changes, at most one
 -- configuration is not committed, a read sees every write acknowledged before it, by lease or by round, at the leader
--- or through a follower. In the end whoever is a member agrees.
+-- or through a follower. In the end any node that is a member agrees.
 local Cluster = require "support.raft_cluster"
 local random = require "support.raft_random"
 local T = Cluster.T

@@ -270,7 +270,7 @@ describe("many at once (§4.3)", function()
       assert.equal("failed", c.a.reads[1])
       c:heal()
       c:advance(6 * T)
-      local voters = goes_on and { "a", "b", "c" } or { "a", "d", "e" } -- whoever leads, ends it
+      local voters = goes_on and { "a", "b", "c" } or { "a", "d", "e" } -- the leader ends it
       assert.same(voters, c:leader():status().configuration.voters)
       assert.same({}, c:leader():status().configuration.outgoing)
     end

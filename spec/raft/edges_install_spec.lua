@@ -42,7 +42,7 @@ describe("an offer", function()
     assert.equal(WANTED, answers(c, "c")[1].status)
   end)
 
-  it("of the same leader in a later term brings the term, and its attempts are counted anew", function()
+  it("of the same leader in a later term brings the term, and its attempts are counted from zero", function()
     local c = follower {}
     c:chunk("b", "a", 2, snapshot, 7)
     c.a:persist()
@@ -153,7 +153,7 @@ describe("a chunk", function()
     assert.equal(half, #c.a.chunk_writes[1].bytes)
   end)
 
-  it("from behind the end, or past it, is noise: no answer, no write", function()
+  it("from the end, or past it, is noise: no answer, no write", function()
     local c = offered()
     local function send(offset, chunk)
       c.a:receive { type = "install_snapshot", from = "b", term = 2, meta = snapshot.meta, attempt = 1,

@@ -113,7 +113,7 @@ describe("a learner", function()
 end)
 
 describe("a server that nobody could reach", function()
-  it("is no member, for it has no address", function()
+  it("is not a member, for it has no address", function()
     local c = leader({ "a", "b", "c" })
     local with_d = { voters = { "a", "b", "c" }, learners = { "d" } }
     local wanted = formats.configuration_decode(Cluster.configuration(with_d))
@@ -157,7 +157,7 @@ describe("servers that are removed one after another", function()
     assert.same({ 0, 0 }, { #c:take "d", #c:take "e" })
   end)
 
-  it("are no voters again before they have learnt, though they answer and lack nothing", function()
+  it("are not voters again before they have learnt, though they answer and lack nothing", function()
     local c = leader()
     change(c, { "a", "b", "c", "d" }, { "b", "c", "e" })
     assert.same({ "departed", true }, { peer(c, "e").standing, peer(c, "e").caught_up })

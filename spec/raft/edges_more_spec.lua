@@ -167,7 +167,7 @@ describe("a server of both halves of a joint configuration", function()
 end)
 
 describe("a leader", function()
-  it("replicates to whoever has all there is, however it came to know", function()
+  it("replicates to any node that has all there is, however it came to know", function()
     local c = leader()
     c.a:unreachable "b"
     assert.equal("probe", c.a:status().peers.b.progress)
@@ -219,7 +219,7 @@ describe("a leader", function()
 end)
 
 describe("an early timer", function()
-  it("sends nothing, whoever one is", function()
+  it("sends nothing, in any role", function()
     local c = leader()
     c.a:timer_after(HEARTBEAT // 4)
     c:take "b"

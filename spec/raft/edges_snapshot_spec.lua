@@ -163,7 +163,7 @@ describe("a disk whose log and snapshot contradict each other", function()
     return code, text
   end
 
-  it("is not started from: a log that begins behind the snapshot, or has another term at its end", function()
+  it("is not started from: a log that begins after the snapshot, or has another term at its end", function()
     assert.equal("ok", (start(function() end)))
     local code, text = start(function(durable)
       durable.base = { index = 4, term = 2, chain = 5 }
@@ -297,7 +297,7 @@ describe("a transfer", function()
     assert.same({ 0, 1 }, { #c.a.chunk_reads, #offers(c) })
   end)
 
-  it("waits for a slow disk of its own: that is no silence of the follower's", function()
+  it("waits for a slow disk of its own: that is not silence of the follower's", function()
     local c = leader()
     local offer = ask(c)
     answer(c, offer)

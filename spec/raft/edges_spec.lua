@@ -193,7 +193,7 @@ describe("a disk", function()
     assert.equal("corrupt", start(runs({ first = 1, term = 0 })))
   end)
 
-  it("has its configurations in order, behind its snapshot and within its log", function()
+  it("has its configurations in order, after its snapshot and within its log", function()
     local function with(...)
       return { last_index = 7, snapshot = { index = 4, term = 3 }, runs = { { first = 5, term = 3 } },
         configurations = { ... } }
@@ -210,7 +210,7 @@ describe("a disk", function()
     assert.equal("corrupt", start(with(other)))
   end)
 
-  it("has its snapshot's chain to go on from, when all behind it is cut off", function()
+  it("has its snapshot's chain to go on from, when all after it is cut off", function()
     local log = Cluster.log { 1, 1, 1, 1, 2, 3 }
     local function cut_off(forged)
       local a = core.new { id = "a" }

@@ -118,7 +118,7 @@ describe("an election", function()
 end)
 
 describe("a vote", function()
-  it("is given by whoever is asked, in the asker's configuration or not, learner or not (bug 17)", function()
+  it("is given by the node that is asked, in the asker's configuration or not, learner or not (bug 17)", function()
     local c = Cluster.new { ids = { "a", "b" }, run = { "a" }, members = { voters = { "b" }, learners = { "a" } } }
     ask(c, "z", 1)
     c.a:persist()
@@ -170,7 +170,7 @@ describe("a vote", function()
     assert.is_false(c:take "z" [1].granted)
   end)
 
-  it("is not to be had once the term has a leader, whoever that has it from", function()
+  it("is not to be had once the term has a leader, no matter who elected it", function()
     local c = played()
     c:append("b", "a", 1, Cluster.log { 1 }, 0, 1)
     c.a:persist()
@@ -359,7 +359,7 @@ describe("pre-vote", function()
     assert.same({ "follower", 9 }, { d.a:role(), d.a:status().term })
   end)
 
-  it("a grant for another term is no grant", function()
+  it("a grant for another term is not a grant", function()
     local c = played { disks = { a = { term = 5 } } }
     c:timeout "a"
     c.a:receive { type = "vote", from = "b", term = 5, pre = true, granted = true }

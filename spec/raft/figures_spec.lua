@@ -142,7 +142,7 @@ describe("Figure 2, servers", function()
     assert.equal("leader", c.a:role())
   end)
 
-  it("candidates: a leader's word makes them followers; a timeout makes them ask anew", function()
+  it("candidates: a leader's word makes them followers; a timeout makes them ask again", function()
     local c = played()
     c:timeout "a"
     c.a:receive { type = "vote", from = "c", term = 1, pre = true, granted = true }

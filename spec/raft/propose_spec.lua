@@ -76,7 +76,7 @@ describe("a proposal", function()
     assert.equal("overloaded", (c.a:propose "y"))
   end)
 
-  it("weighs until it is durable here too: a slow disk is no reason to pile up", function()
+  it("weighs until it is durable here too: a slow disk is not a reason to pile up", function()
     local c = leader { uncommitted_bytes_max = 1000 }
     c.a:propose(("x"):rep(900))
     c:ack("b", "a", 2)

@@ -60,7 +60,7 @@ describe("a leader", function()
     assert.equal(1, #c.a.writes)
   end)
 
-  it("holds to its window in messages; what gathers behind it leaves as one", function()
+  it("holds to its window in messages; what gathers after it leaves as one", function()
     local c = leader { settings = { append_window = 2 } }
     for i = 1, 6 do c.a:propose("x" .. i) end
     local sent = c:take "b"
@@ -129,7 +129,7 @@ describe("a leader", function()
     local c = leader()
     for i = 1, 3 do c.a:propose("x" .. i) end
     c:take "b"
-    for prev = 2, 4 do -- the append of entry 2 was lost; the two behind it and a heartbeat are refused
+    for prev = 2, 4 do -- the append of entry 2 was lost; the two after it and a heartbeat are refused
       c.a:receive { type = "append_result", from = "b", term = 1, success = false, prev_index = prev, last_index = 1,
         conflict_index = 2, conflict_term = 1 }
     end
@@ -326,7 +326,7 @@ describe("a follower", function()
     assert.equal("corrupt", (c:append("b", "a", 2, forged, 5, 1)))
   end)
 
-  it("drops an append that is no append", function()
+  it("drops an append that is not an append", function()
     local c = played()
     local log = Cluster.log { 1, 1, 2, 1 }
     local hole = Cluster.log { 1, 1, 1 }
@@ -465,7 +465,7 @@ describe("entries on the disk only", function()
       disks = { a = { log = Cluster.log(terms) }, b = { log = Cluster.log(terms) } } }
   end
 
-  it("are read for whoever needs them, one read at a time for each peer", function()
+  it("are read for any node that needs them, one read at a time for each peer", function()
     local c = restarted { append_bytes_max = 200 }
     c:elect "a"
     c:advance(5 * HEARTBEAT)

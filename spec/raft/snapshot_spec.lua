@@ -29,7 +29,7 @@ local function installed(c, from, match, fields)
 end
 
 describe("a snapshot taken", function()
-  it("lets the log before it go, but for a few entries for slow followers", function()
+  it("lets the log before it go, except for a few entries for slow followers", function()
     for trailing = 0, 4, 2 do
       local c = leader(9, { trailing_entries = trailing })
       assert.same({ 10 - trailing, 10 }, { c.a.compactions[1].up_to, c.a.compactions[1].snapshot_from })

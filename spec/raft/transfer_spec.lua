@@ -130,7 +130,7 @@ describe("preference", function()
     assert.equal(20, first)
   end)
 
-  it("has a leader hand over to whoever is preferred, has caught up and stays", function()
+  it("has a leader hand over to the node that is preferred, has caught up and stays", function()
     local c = scenes.led()
     assert.equal("ok", (c.a:configure { voters = { "a", "b", "c" }, priorities = { b = 1 } }))
     c:advance(3 * T)

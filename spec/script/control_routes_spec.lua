@@ -158,7 +158,7 @@ describe("loading routes", function()
     refused { "GET", "PUT x", "GET /:a/:a", "nonsense", "GET /fine" }
   end)
 
-  it("refuses what is no function, and names that are no strings", function()
+  it("refuses what is not a function, and names that are not strings", function()
     for api, reason in pairs {
       ["return { routes = { ['GET /a'] = 1 } }"] = "is not a function",
       ["return { routes = { 1 } }"] = "named by a string",

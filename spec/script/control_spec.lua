@@ -365,7 +365,7 @@ describe("a handler that misbehaves", function()
     assert.equal(504, node.answers[exchange].status)
   end)
 
-  it("by returning what is no response answers 500", function()
+  it("by returning what is not a response answers 500", function()
     for returned, logged in pairs {
       ["nil"] = "not nil", ["'200'"] = "not 200", ["99"] = "not 99", ["600"] = "not 600", ["{}"] = "its status",
       ["200, print"] = "a function is not plain data", ["200, { x = { print } }"] = ".x[1]: a function",

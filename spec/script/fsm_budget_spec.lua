@@ -81,7 +81,7 @@ describe("steps", function()
     end
   end)
 
-  it("are there anew for every command", function()
+  it("are renewed for every command", function()
     local machine = support.machine(support.app "for i = 1, 200000 do end", { settings = small })
     for i = 1, 20 do assert.equal("ok", (machine:apply({ index = i }, "run"))) end
   end)
@@ -151,7 +151,7 @@ describe("exhaustion", function()
     state.list[#state.list + 1] = fine and t.more or "failed: " .. tostring(problem)
     return { count = #state.list, last = state.list[#state.list] }]], "local big = ('x'):rep(2000)")
 
-  it("at any allocation of a command is never a result, and never lets go of the machine", function()
+  it("at any allocation of a command is never a result, and never releases the machine", function()
     local sound = support.machine(app)
     local _, expected = sound:apply({ index = 2 }, "run")
     local refused, nth = 0, 0
@@ -175,7 +175,7 @@ describe("exhaustion", function()
     assert.is_true(refused > 40, refused)
   end)
 
-  it("at any allocation of a query is no answer", function()
+  it("at any allocation of a query is not an answer", function()
     local nth = 0
     repeat
       nth = nth + 1

@@ -140,7 +140,7 @@ describe("one command", function()
   end)
 end)
 
-describe("what makes a state anew", function()
+describe("what rebuilds a state", function()
   it("is refused by the same limit: an init", function()
     local text = expect.failure("script_error", machine_of({ state_bytes_max = MIB }, { fill = 2 * MIB }))
     assert.matches("^more than state_bytes_max, 1048576 bytes, would be added at once", text)

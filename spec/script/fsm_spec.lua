@@ -137,7 +137,7 @@ describe("a state machine", function()
     assert.same({ false, false }, { machine:has "init" })
   end)
 
-  it("refuses bodies that are no [name, arguments]", function()
+  it("refuses bodies that are not [name, arguments]", function()
     for _, body in ipairs { "", "\x01", "\x90", "\x91\x01", "\x93\xa1a\x01\x02", "\x92\xa1a", "\x91\xa1a\x01",
       "\x92\xa3put\xdd\xff\xff\xff\xff" } do
       local code, reply = machine:apply_bytes({ index = 7 }, body)

@@ -91,7 +91,7 @@ describe("a state that is staged", function()
     machine:stage_feed(bytes) -- and is freed with the machine
   end)
 
-  it("lets go of what it replaces a little at a time", function()
+  it("releases what it replaces a little at a time", function()
     local bundle = app(1, [[
 function fsm.commands.fill(state) for i = 1, 3000 do state['n' .. i] = { { i }, a = {} } end end]])
     local bytes, hash = written(machine_with(bundle, 2))

@@ -226,7 +226,7 @@ describe("a table that was taken out of the state", function()
       return { job = job, state = state }]])
   end)
 
-  it("goes back in itself, and whoever holds it goes on with it", function()
+  it("goes back in itself, and its holder goes on with it", function()
     assert.same({ running = { k = { id = 7, at = 5, tags = { 1, 2 } } }, waiting = {} }, value [[
       state.waiting, state.running = { { id = 7, tags = { 1 } } }, {}
       local job = table.remove(state.waiting, 1)

@@ -1,4 +1,4 @@
--- The policy VM and the default policy: views in, actions out; what is no policy is refused with file and line.
+-- The policy VM and the default policy: views in, actions out; what is not a policy is refused with file and line.
 local base = require "native.base"
 local merged = require "support.merged"
 local policyvm = require "moonclave.policyvm"
@@ -108,7 +108,7 @@ describe("the default policy", function()
     assert.are.equal("", (decided(vm, view)))
   end)
 
-  it("admits whoever asks, as a learner", function()
+  it("admits any node that asks, as a learner", function()
     local view = view_of "01* 02 03"
     view.server = server("04", "learner")
     assert.are.equal("admit learner", (decided(vm, view)))
@@ -187,7 +187,7 @@ describe("an app's policy", function()
   end)
 end)
 
-describe("what is no policy is refused", function()
+describe("what is not a policy is refused", function()
   -- what is wrong, policy.lua, the text
   local rows = {
     { "a syntax error", "local policy = {}\nlocal x = = 1\nreturn policy",
@@ -222,7 +222,7 @@ describe("what is no policy is refused", function()
     end)
   end
 
-  it("but for those, and for an app that has none", function()
+  it("except for those, and for an app that has none", function()
     assert(policyvm.check(bundle {}))
     assert(policyvm.check(bundle { ["policy.lua"] = "return {}" }))
   end)

@@ -70,7 +70,7 @@ describe("an app that is wrong", function()
 
   it("forgets each hundredth request since its process began: replicas that disagree are found", function()
     -- Reads count too, and only the nodes that served them have counted: a put is lost on some and not on others, and
-    -- one that is back from a crash has counted anew.
+    -- one that is back from a crash has counted from zero.
     local folder = app {
       ["sim.lua"] = example_sim,
       ["fsm.lua"] = function(text)
@@ -157,7 +157,7 @@ return {
     assert.matches("replay: ", text)
   end)
 
-  it("without a sim.lua is called with made-up arguments, and what it refuses is no violation", function()
+  it("without a sim.lua is called with made-up arguments, and what it refuses is not a violation", function()
     local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
     local code, text = run(folder .. " --seeds 10")
     assert.equal(0, code, text)

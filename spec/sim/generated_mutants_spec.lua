@@ -1,5 +1,5 @@
--- The generator behind `make mutants`, on a small program: without a number its copy does what the program does, with
--- any number it does something else, and it knows what is no guard.
+-- The generator for `make mutants`, on a small program: without a number its copy does what the program does, with
+-- any number it does something else, and it knows what is not a guard.
 local c = dofile "scripts/mutants/c.lua"
 local patch = dofile "scripts/mutants/patch.lua"
 local shell = require "support.shell"

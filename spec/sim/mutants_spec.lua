@@ -10,7 +10,7 @@ local BUDGET = 800
 -- Rare ones: Figure 8 takes three leaders, few strangers have a higher term.
 local LONGER = { counted_prior_term = 3000, stranger_heeded = 3000 }
 
--- Those that only break a rule in so many seeds, and why: another guard stands behind them, or they cost time.
+-- Those that only break a rule in so many seeds, and why: another guard backs them up, or they cost time.
 local RULE_ONLY = {
   transfer_outlives = "the transfer ends at its deadline: a moment without proposals in a later term",
   transfer_under_load = "the transfer fails, and the leader leads on",

@@ -1,4 +1,4 @@
--- Searches seeds in child processes: the library behind the specs here.
+-- Searches seeds in child processes: the library for the specs here.
 --
 --   local found = search.seeds { first = 1, last = 2000, jobs = 2, mutant = "double_vote", stop = true }
 --   found.violations   array of { seed, invariant, text }, ascending; an assert that ended a process counts as one

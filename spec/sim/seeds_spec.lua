@@ -42,7 +42,7 @@ describe("simulated clusters", function()
     end
   end)
 
-  it("get past a command that kills whoever applies it, once an operator has it skipped", function()
+  it("get past a command that kills any node that applies it, once an operator has it skipped", function()
     local count = math.max(1, search.budget() // 20)
     local options = { first = 1, last = count, jobs = 2, poison = true }
     local found = search.seeds(options)

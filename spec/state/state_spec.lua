@@ -311,7 +311,7 @@ describe("the state tree", function()
     assert.equal(tree_of({ list = { { n = 2 }, { n = 3 }, { n = 1 }, "x" } }):hash(), tree:hash())
   end)
 
-  it("refuses bytes that are no plain table", function()
+  it("refuses bytes that are not a plain table", function()
     local tree = state.new()
     tree:begin()
     for bytes, reason in pairs {

@@ -264,7 +264,7 @@ describe("an I/O error after the commit is durable", function()
     check_durable(disk, s, support.after(state, {write}), "mark")
   end)
 
-  it("and a full disk in a checkpoint is no error: the WAL waits", function()
+  it("and a full disk in a checkpoint is not an error: the WAL waits", function()
     local disk, s = prepared(1)
     local before = disk:counts()
     assert(s:tidy())

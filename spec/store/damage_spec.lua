@@ -21,7 +21,7 @@ local function flip(bytes, at, mask)
   return bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ mask) .. bytes:sub(at + 2)
 end
 
--- A disk whose WAL holds some commits of the newest generation and, behind them, frames of an older one.
+-- A disk whose WAL holds some commits of the newest generation and, after them, frames of an older one.
 -- Returns its image, the states after each acknowledged commit, and where the newest generation ends.
 local function recycled_wal()
   local disk = support.disk(7)
@@ -81,7 +81,7 @@ describe("a damaged WAL", function()
   end
   local last = states[#states]
 
-  it("is one of several commits with an older generation behind it (the case that is tested here)", function()
+  it("is one of several commits with an older generation after it (the case that is tested here)", function()
     assert.are.equal(#states, #commits)
     assert.is_true(newest < #frames)
     assert.is_nil(support.difference(look(support.disk(1), image), last))

@@ -1,4 +1,4 @@
--- Whoever looks sees what a start would: a folder is sound where the store opens it, and nowhere else.
+-- An inspection sees what a start would: a folder is sound where the store opens it, and nowhere else.
 local support = require "store.support"
 local store = require "native.store"
 local cluster = require "support.cluster"

@@ -1,4 +1,4 @@
--- Snapshots' files, the switch to one, and the log behind it: crashes between any two steps, damage, a full disk.
+-- Snapshots' files, the switch to one, and the log after it: crashes between any two steps, damage, a full disk.
 local expect = require "support.expect"
 local merged = require "support.merged"
 local support = require "store.support"
@@ -539,7 +539,7 @@ describe("a snapshot that comes in", function()
   end)
 end)
 
-describe("the log behind a snapshot", function()
+describe("the log after a snapshot", function()
   it("is trimmed in slices while it goes on, and reads as if it were gone at once", function()
     local disk = support.disk(1)
     local s, model = assert(open(disk, { page_size = 4096, checkpoint_pages = 200 })), new_model()

@@ -3,7 +3,7 @@
 --   local cluster = Cluster.new { ids = { "a", "b", "c" } }
 --   cluster:elect "a"
 --   cluster.a:propose "x"        -- what follows waits: writes in a.writes, messages in the queue
---   cluster:settle()             -- ... until disks and network are let go
+--   cluster:settle()             -- ... until disks and network are released
 --
 -- Times are the virtual clock's, in microseconds; the election timeout is Cluster.T, a heartbeat Cluster.HEARTBEAT.
 -- After every step it is checked that what left was true: votes, requests and acknowledgements are implied by what the
@@ -473,7 +473,7 @@ function Cluster:check(server)
     assert(not before or before == server.id, ("two leaders in term %d"):format(status.term))
     if not before then self:check_complete(server) end
     self.leaders[status.term] = server.id
-    -- A leader acknowledges what it has committed and applied: whoever asks after that must see it.
+    -- A leader acknowledges what it has committed and applied: a client that asks after that must see it.
     self.acknowledged = math.max(self.acknowledged, server.applied)
   end
   self.commit_index = math.max(self.commit_index, status.commit_index)

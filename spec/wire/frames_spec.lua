@@ -133,7 +133,7 @@ end
 
 local function body_of(frame) return wire.encode(frame):sub(17) end
 
--- The bytes of each element of a body's array, and the bytes behind it.
+-- The bytes of each element of a body's array, and the bytes after it.
 local function elements(body)
   local long = body:byte() == 0xdc
   local list, at = {}, long and 4 or 2
@@ -282,7 +282,7 @@ describe("a body", function()
     end
   end)
 
-  it("with an element behind its array instead of within is refused", function()
+  it("with an element after its array instead of within is refused", function()
     for _, row in ipairs(golden) do
       local values, behind = elements(body_of(row[2]))
       local needed = #values - #(LATER[row[2].type] or {})
@@ -306,7 +306,7 @@ describe("a body", function()
     end
   end)
 
-  it("that is no array, or hostile, is refused without a crash", function()
+  it("that is not an array, or hostile, is refused without a crash", function()
     for _, body in ipairs { "", "\xc0", "\x80", "\xdd\xff\xff\xff\xff", ("\x91"):rep(100000), "\xdb\xff\xff\xff\xff",
       "\xc1",
       "\x9a" .. ("\xdd\xff\xff\xff\xff"):rep(10) } do
@@ -380,7 +380,7 @@ describe("fields that are out of their range", function()
     assert.equal(22, wire.decode(framed(65, base.pack { 999, "text" })).code)
   end)
 
-  it("bytes behind what has no bytes behind it", function()
+  it("bytes after what has no bytes after it", function()
     for _, row in ipairs(golden) do
       local type = row[2].type
       local behind = { install_snapshot = true, append = true, forward = true, forward_reply = true, hello = true }
@@ -400,7 +400,7 @@ describe("a snapshot's chunk", function()
     return wire.decode(framed(9, array(changed) .. (other or chunk)))
   end
 
-  it("answers for itself, behind a meta that answers for itself", function()
+  it("answers for itself, after a meta that answers for itself", function()
     assert.equal("the end\0", with({}).chunk)
     local _, code, text = with({}, "the end!")
     assert.same({ "corrupt", "install_snapshot frame: the chunk's checksum does not match" }, { code, text })
@@ -450,7 +450,7 @@ describe("an append's entries", function()
     return array(values)
   end
 
-  it("are the entries' own bytes, one behind the other", function()
+  it("are the entries' own bytes, one after the other", function()
     local expected = {}
     for i, one in ipairs(frame.entries) do expected[i] = formats.entry_encode(one) end
     assert.equal(hex(table.concat(expected)), hex(entries))

@@ -97,7 +97,7 @@ describe("what is not msgpack-RPC", function()
     expect.failure("too_large", wire.rpc_parse(deep(25), 1))
   end)
 
-  it("random bytes behind a good beginning never do harm", function()
+  it("random bytes after a good beginning never do harm", function()
     for seed = 1, 2000 do
       local random = base.random(seed, 60, 256)
       local stream = string.char(0x93 + random[1] % 2, random[2] % 3, table.unpack(random, 3, 60))

@@ -18,7 +18,7 @@ return function(bug)
     assert.same({ false, 7 }, { answer.granted, answer.term })
     c:timeout "a"
     c.a:receive { type = "vote", from = "b", term = 9, pre = true, granted = false }
-    assert.same({ "follower", 9 }, { c.a:role(), c.a:status().term }) -- and whoever is told learns it
+    assert.same({ "follower", 9 }, { c.a:role(), c.a:status().term }) -- and any node that is told learns it
   end)
 
   bug(18, "a long log of an old term and a short one of a new term held each other off for ever",

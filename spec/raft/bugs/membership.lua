@@ -256,7 +256,7 @@ return function(bug)
     local c = scenes.elected { ids = { "a", "b", "c", "d" } }
     assert.equal("ok", (c.a:configure { "b", "c", "d" }))
     c:settle_among { "a", "b" }
-    assert.same({ "leader", 1 }, { c.a:role(), c.a:status().commit_index }) -- a and b are no majority of b, c, d
+    assert.same({ "leader", 1 }, { c.a:role(), c.a:status().commit_index }) -- a and b are not a majority of b, c, d
     c:settle()
     assert.equal("follower", c.a:role())
     local leader = c:leader()
