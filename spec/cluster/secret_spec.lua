@@ -175,52 +175,48 @@ describe("a cluster with a secret", function()
     assert.are.same(listed, rows)
   end)
 
-  it("holds them over msgpack-RPC, by TLS and by auth", function()
-    cluster.run(function()
-      local requests = {}
-      for _, row in ipairs(OPERATIONS) do
-        if row[2] then requests[#requests + 1] = { row[2] .. (row[2]:find "/$" and row.name or ""), {}, row[1] } end
+  cluster.it("holds them over msgpack-RPC, by TLS and by auth", function()
+    local requests = {}
+    for _, row in ipairs(OPERATIONS) do
+      if row[2] then requests[#requests + 1] = { row[2] .. (row[2]:find "/$" and row.name or ""), {}, row[1] } end
+    end
+    local function check(role, answers, first)
+      for i, request in ipairs(requests) do
+        local answer = answers[first + i]
+        local may, what = RANK[role] >= RANK[request[3]], role .. ": " .. request[1]
+        assert.is_truthy(answer, what)
+        local refused = tostring(answer[2]):find "^this needs .*the role "
+        assert.are.equal(not may, refused ~= nil, what .. ": " .. tostring(answer[2]))
+        if not may then assert.are.equal(role == "anybody" and "unauthorized" or "forbidden", answer[1], what) end
       end
-      local function check(role, answers, first)
-        for i, request in ipairs(requests) do
-          local answer = answers[first + i]
-          local may, what = RANK[role] >= RANK[request[3]], role .. ": " .. request[1]
-          assert.is_truthy(answer, what)
-          local refused = tostring(answer[2]):find "^this needs .*the role "
-          assert.are.equal(not may, refused ~= nil, what .. ": " .. tostring(answer[2]))
-          if not may then assert.are.equal(role == "anybody" and "unauthorized" or "forbidden", answer[1], what) end
-        end
-      end
-      for _, role in ipairs(ROLES) do
-        check(role, ask("n1", token(role), requests), 0)
-        check(role, ask("n1", nil, { { "auth", { token(role) } }, table.unpack(requests) }), 1)
-      end
-      check("anybody", ask("n1", nil, requests), 0)
-    end)
+    end
+    for _, role in ipairs(ROLES) do
+      check(role, ask("n1", token(role), requests), 0)
+      check(role, ask("n1", nil, { { "auth", { token(role) } }, table.unpack(requests) }), 1)
+    end
+    check("anybody", ask("n1", nil, requests), 0)
   end)
 
-  it("holds them over HTTP", function()
-    cluster.run(function()
-      local function check(role, row, verb)
-        local place, what = row[4] .. (row.name or ""), ("%s: %s %s"):format(role, verb, row[4])
-        local may = RANK[role] >= RANK[row[1]]
-        if may and row[4] == "/v1/events" then return end -- does not end
-        local answer = c:http("n1", verb, place, row.body,
-          role == "anybody" and { headers = {} } or bearer(token(role)))
-        assert.is_truthy(answer, what)
-        local status = role == "anybody" and 401 or 403
-        if may then
-          assert.is_true(answer.status ~= 401 and answer.status ~= 403, what)
-        else
-          assert.are.equal(status, answer.status, what)
-        end
+  cluster.it("holds them over HTTP", function()
+    local function check(role, row, verb)
+      local place, what = row[4] .. (row.name or ""), ("%s: %s %s"):format(role, verb, row[4])
+      local may = RANK[role] >= RANK[row[1]]
+      if may and row[4] == "/v1/events" then return end -- does not end
+      local answer = c:http("n1", verb, place, row.body,
+        role == "anybody" and { headers = {} } or bearer(token(role)))
+      assert.is_truthy(answer, what)
+      local status = role == "anybody" and 401 or 403
+      if may then
+        assert.is_true(answer.status ~= 401 and answer.status ~= 403, what)
+      else
+        assert.are.equal(status, answer.status, what)
       end
-      for _, role in ipairs { "anybody", table.unpack(ROLES) } do
-        for _, row in ipairs(OPERATIONS) do
-          for verb in (row[3] or ""):gmatch "%u+" do check(role, row, verb) end
-        end
+    end
+    for _, role in ipairs { "anybody", table.unpack(ROLES) } do
+      for _, row in ipairs(OPERATIONS) do
+        for verb in (row[3] or ""):gmatch "%u+" do check(role, row, verb) end
       end
-    end)
+    end
   end)
 end)
 
@@ -280,326 +276,296 @@ local function talk_tls(port, file, identity, plain, enough)
 end
 
 describe("somebody without the secret", function()
-  it("is refused by commands with the reason, and the node notes it", function()
-    cluster.run(function()
-      local backup = path "refused.backup"
-      assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
-      for _, words in ipairs { { "status" }, { "deploy", "examples/kv" }, { "backup", path "none" },
-        { "restore", backup, "--yes" } } do
-        is_denied("n1", function()
-          local code, text = run(table.unpack(words))
-          assert.are_not.equal(0, code, words[1])
-          assert.is_truthy(text:find "secret" or text:find "token", text)
-        end)
-        is_denied("n1", function()
-          words[#words + 1] = "--secret-file=" .. stranger
-          local code, text = run(table.unpack(words))
-          assert.are_not.equal(0, code, words[1])
-          assert.matches("does not accept this secret", text)
-        end)
-      end
-      assert.are.equal("", cluster.read_file(path "none"))
-    end)
-  end)
-
-  it("does not join", function()
-    cluster.run(function()
-      for _, why in ipairs { "the cluster has a secret: start the node with --secret-file",
-        "does not accept this secret" } do
-        is_denied("n1", function()
-          os.remove(path "n4.log") -- of an attempt that was not noted
-          c:join("n4", "n1")
-          cluster.eventually("n4 is told", function() return c:log "n4":find(why, 1, true), c:log "n4" end)
-          c:kill "n4"
-        end)
-        c.nodes.n4.secret = stranger
-      end
-    end)
-  end)
-
-  it("cannot speak as a node, nor say again what others have said", function()
-    cluster.run(function()
-      local port = c.nodes.n1.port
-      local sent = record("n1", function(proxy)
-        local code = cluster.execute(cluster.program, { "status", "--addr=" .. proxy, "--secret-file=" .. secrets })
-        assert.are.equal(0, code)
+  cluster.it("is refused by commands with the reason, and the node notes it", function()
+    local backup = path "refused.backup"
+    assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
+    for _, words in ipairs { { "status" }, { "deploy", "examples/kv" }, { "backup", path "none" },
+      { "restore", backup, "--yes" } } do
+      is_denied("n1", function()
+        local code, text = run(table.unpack(words))
+        assert.are_not.equal(0, code, words[1])
+        assert.is_truthy(text:find "secret" or text:find "token", text)
       end)
-      assert.is_true(#sent > 300)
-      for _, bytes in ipairs { "MCN1" .. ("\0"):rep(200), sent, sent:sub(1, 200) .. "\0" .. sent:sub(202),
-        "\x16\x03\x01\x02\0" .. ("x"):rep(1 << 20), sent:sub(1, 300) .. ("x"):rep(1 << 20) } do
-        is_denied("n1", function()
-          local heard, closed = talk(port, bytes)
-          assert.is_true(closed)
-          assert.is_falsy(heard:find "voter")
-        end)
-      end
-      is_denied("n1", function() -- a client is not a node
-        local heard = talk_tls(port, secrets, "operator", "MCN1" .. ("\0"):rep(64))
-        assert.matches("^MCN1.*start the node with %-%-secret%-file", heard)
+      is_denied("n1", function()
+        words[#words + 1] = "--secret-file=" .. stranger
+        local code, text = run(table.unpack(words))
+        assert.are_not.equal(0, code, words[1])
+        assert.matches("does not accept this secret", text)
       end)
+    end
+    assert.are.equal("", cluster.read_file(path "none"))
+  end)
+
+  cluster.it("does not join", function()
+    for _, why in ipairs { "the cluster has a secret: start the node with --secret-file",
+      "does not accept this secret" } do
+      is_denied("n1", function()
+        os.remove(path "n4.log") -- of an attempt that was not noted
+        c:join("n4", "n1")
+        cluster.eventually("n4 is told", function() return c:log "n4":find(why, 1, true), c:log "n4" end)
+        c:kill "n4"
+      end)
+      c.nodes.n4.secret = stranger
+    end
+  end)
+
+  cluster.it("cannot speak as a node, nor say again what others have said", function()
+    local port = c.nodes.n1.port
+    local sent = record("n1", function(proxy)
+      local code = cluster.execute(cluster.program, { "status", "--addr=" .. proxy, "--secret-file=" .. secrets })
+      assert.are.equal(0, code)
+    end)
+    assert.is_true(#sent > 300)
+    for _, bytes in ipairs { "MCN1" .. ("\0"):rep(200), sent, sent:sub(1, 200) .. "\0" .. sent:sub(202),
+      "\x16\x03\x01\x02\0" .. ("x"):rep(1 << 20), sent:sub(1, 300) .. ("x"):rep(1 << 20) } do
+      is_denied("n1", function()
+        local heard, closed = talk(port, bytes)
+        assert.is_true(closed)
+        assert.is_falsy(heard:find "voter")
+      end)
+    end
+    is_denied("n1", function() -- a client is not a node
+      local heard = talk_tls(port, secrets, "operator", "MCN1" .. ("\0"):rep(64))
+      assert.matches("^MCN1.*start the node with %-%-secret%-file", heard)
     end)
   end)
 
-  it("gets nothing by a token that has expired, was changed or has another role", function()
-    cluster.run(function()
-      local good = token "read"
-      local wrong = {
-        [token("admin", "old", os.time() - 10)] = "this token has expired",
-        [good:gsub("read", "admin", 1)] = "from another cluster, or was modified",
-        [good:sub(1, -2) .. (good:sub(-1) == "0" and "1" or "0")] = "from another cluster, or was modified",
-        [assert(secret.token(stranger, "admin", "x", FOREVER))] = "from another cluster, or was modified",
-        hello = "this is not a token",
-      }
-      for text, why in pairs(wrong) do
-        is_denied("n1", function()
-          local answer = c:http("n1", "GET", "/v1/status", nil, bearer(text))
-          assert.are.equal(401, answer.status)
-          assert.matches(why, answer.body)
-        end)
-        is_denied("n1", function()
-          local answers = ask("n1", nil, { { "auth", { text } }, { "status" } })
-          assert.are.same({ "unauthorized", "unauthorized" }, { answers[1][1], answers[2][1] })
-          assert.matches(why, answers[1][2])
-        end)
-      end
-    end)
+  cluster.it("gets nothing by a token that has expired, was changed or has another role", function()
+    local good = token "read"
+    local wrong = {
+      [token("admin", "old", os.time() - 10)] = "this token has expired",
+      [good:gsub("read", "admin", 1)] = "from another cluster, or was modified",
+      [good:sub(1, -2) .. (good:sub(-1) == "0" and "1" or "0")] = "from another cluster, or was modified",
+      [assert(secret.token(stranger, "admin", "x", FOREVER))] = "from another cluster, or was modified",
+      hello = "this is not a token",
+    }
+    for text, why in pairs(wrong) do
+      is_denied("n1", function()
+        local answer = c:http("n1", "GET", "/v1/status", nil, bearer(text))
+        assert.are.equal(401, answer.status)
+        assert.matches(why, answer.body)
+      end)
+      is_denied("n1", function()
+        local answers = ask("n1", nil, { { "auth", { text } }, { "status" } })
+        assert.are.same({ "unauthorized", "unauthorized" }, { answers[1][1], answers[2][1] })
+        assert.matches(why, answers[1][2])
+      end)
+    end
   end)
 
-  it("is somebody with each request alone", function()
-    cluster.run(function()
-      local admin, line = bearer(token "admin"), c:client "n1"
-      for _ = 1, 2 do
-        assert.are.equal(200, line:request("GET", "/v1/status", nil, admin).status)
-        assert.are.equal(401, line:request("GET", "/v1/status").status)
-        assert.are.equal(403, line:request("POST", "/v1/admin/deploy", "{}", bearer(token "operate")).status)
-      end
-      line:close()
-      for _, place in ipairs { "/v1/admin/%64eploy", "/v1/admin//deploy", "/v1//admin/deploy", "//v1/admin/deploy",
-        "/v1/%61dmin/deploy", "/v1/admin/deploy/", "/v1/admin/./deploy", "/v1/admin/x/../deploy", "/v1/admin/DEPLOY",
-        "/v1/admin/deploy%00", "/v1/admin/deploy?x=1", "http://x/v1/admin/deploy" } do
-        local answer = c:http("n1", "POST", place, "{}", bearer(token "operate"))
-        assert.is_true(answer.status >= 400 and answer.status < 500, place .. " " .. answer.status)
-        assert.is_falsy(answer.body:find "bundle", place .. answer.body)
-      end
-      -- Two of them in one request, or a request in another one's body.
-      local two = "GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: Bearer %s\r\n" ..
-        "authorization: Bearer %s\r\n\r\n"
-      assert.matches("^HTTP/1.1 40[01]", (talk(c.nodes.n1.http_port, two:format(token "read", token "admin"))))
-      local inner = "POST /v1/admin/deploy HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n{}"
-      local both = ("POST /v1/command/none HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\ncontent-length: %d\r\n" ..
-        "transfer-encoding: chunked\r\n\r\n0\r\n\r\n%s"):format(token "admin", #inner + 5, inner)
-      local heard = talk(c.nodes.n1.http_port, both, function(text)
-        return select(2, text:gsub("HTTP/1.1 ", "")) == 2
-      end)
-      assert.matches("^HTTP/1.1 400", heard)
+  cluster.it("is somebody with each request alone", function()
+    local admin, line = bearer(token "admin"), c:client "n1"
+    for _ = 1, 2 do
+      assert.are.equal(200, line:request("GET", "/v1/status", nil, admin).status)
+      assert.are.equal(401, line:request("GET", "/v1/status").status)
+      assert.are.equal(403, line:request("POST", "/v1/admin/deploy", "{}", bearer(token "operate")).status)
+    end
+    line:close()
+    for _, place in ipairs { "/v1/admin/%64eploy", "/v1/admin//deploy", "/v1//admin/deploy", "//v1/admin/deploy",
+      "/v1/%61dmin/deploy", "/v1/admin/deploy/", "/v1/admin/./deploy", "/v1/admin/x/../deploy", "/v1/admin/DEPLOY",
+      "/v1/admin/deploy%00", "/v1/admin/deploy?x=1", "http://x/v1/admin/deploy" } do
+      local answer = c:http("n1", "POST", place, "{}", bearer(token "operate"))
+      assert.is_true(answer.status >= 400 and answer.status < 500, place .. " " .. answer.status)
+      assert.is_falsy(answer.body:find "bundle", place .. answer.body)
+    end
+    -- Two of them in one request, or a request in another one's body.
+    local two = "GET /v1/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: Bearer %s\r\n" ..
+      "authorization: Bearer %s\r\n\r\n"
+    assert.matches("^HTTP/1.1 40[01]", (talk(c.nodes.n1.http_port, two:format(token "read", token "admin"))))
+    local inner = "POST /v1/admin/deploy HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n{}"
+    local both = ("POST /v1/command/none HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\ncontent-length: %d\r\n" ..
+      "transfer-encoding: chunked\r\n\r\n0\r\n\r\n%s"):format(token "admin", #inner + 5, inner)
+    local heard = talk(c.nodes.n1.http_port, both, function(text)
+      return select(2, text:gsub("HTTP/1.1 ", "")) == 2
     end)
+    assert.matches("^HTTP/1.1 400", heard)
   end)
 end)
 
 describe("with the secret", function()
-  it("commands work, by a flag, by the environment and by a node's config file", function()
-    cluster.run(function()
-      assert.are.same({ 0, "1\n" }, { cluster.execute(cluster.program, { "repl", c.nodes.n1.data, "-e", "1" }) })
-      assert.are.equal("drwx------", shell.must("stat -c %%A '%s'", c.nodes.n1.data):sub(1, 10))
-      local backup, at = path "good.backup", "--addr=" .. address "n1"
-      for _, words in ipairs { { "status", at }, { "members", at }, { "health", at }, { "config", "list", at },
-        { "events", "--once", at }, { "repl", address "n1", "-e", "put{key='a', value='1'}" }, { "snapshot", at },
-        { "bench", "--seconds=1", "--warmup=0", "--clients=2", at }, { "backup", backup, at },
-        { "restore", backup, "--yes", at }, { "deploy", "examples/kv", at } } do
-        local code, text = cluster.execute(cluster.program,
-          { words[1], "--secret-file=" .. secrets, table.unpack(words, 2) })
-        assert.are.equal(0, code, words[1] .. ": " .. text)
-        code, text = cluster.execute("/usr/bin/env",
-          { "MOONCLAVE_SECRET_FILE=" .. secrets, cluster.program, table.unpack(words) })
-        assert.are.equal(0, code, words[1] .. ": " .. text)
-        table.remove(words, words[1] == "repl" and 2 or #words) -- the address
-        code, text = cluster.execute(cluster.program,
-          { words[1], "--config=" .. path "n1.lua", table.unpack(words, 2) })
-        assert.are.equal(0, code, words[1] .. ": " .. text)
+  cluster.it("commands work, by a flag, by the environment and by a node's config file", function()
+    assert.are.same({ 0, "1\n" }, { cluster.execute(cluster.program, { "repl", c.nodes.n1.data, "-e", "1" }) })
+    assert.are.equal("drwx------", shell.must("stat -c %%A '%s'", c.nodes.n1.data):sub(1, 10))
+    local backup, at = path "good.backup", "--addr=" .. address "n1"
+    for _, words in ipairs { { "status", at }, { "members", at }, { "health", at }, { "config", "list", at },
+      { "events", "--once", at }, { "repl", address "n1", "-e", "put{key='a', value='1'}" }, { "snapshot", at },
+      { "bench", "--seconds=1", "--warmup=0", "--clients=2", at }, { "backup", backup, at },
+      { "restore", backup, "--yes", at }, { "deploy", "examples/kv", at } } do
+      local code, text = cluster.execute(cluster.program,
+        { words[1], "--secret-file=" .. secrets, table.unpack(words, 2) })
+      assert.are.equal(0, code, words[1] .. ": " .. text)
+      code, text = cluster.execute("/usr/bin/env",
+        { "MOONCLAVE_SECRET_FILE=" .. secrets, cluster.program, table.unpack(words) })
+      assert.are.equal(0, code, words[1] .. ": " .. text)
+      table.remove(words, words[1] == "repl" and 2 or #words) -- the address
+      code, text = cluster.execute(cluster.program,
+        { words[1], "--config=" .. path "n1.lua", table.unpack(words, 2) })
+      assert.are.equal(0, code, words[1] .. ": " .. text)
+    end
+    local by_token = { "MOONCLAVE_TOKEN=" .. token "read", cluster.program, "status", at }
+    assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
+    by_token[1] = "MOONCLAVE_TOKEN=" .. token("read", "old", 1)
+    assert.are.equal(1, (cluster.execute("/usr/bin/env", by_token)))
+    by_token[5] = "--secret-file=" .. secrets -- what is given counts, not the environment
+    assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
+  end)
+
+  cluster.it("bench sends a token of its own over HTTP", function()
+    local sent = record("n1", function(proxy)
+      assert.are.equal(0, (cluster.execute(cluster.program, { "bench", "--http", "--seconds=1", "--warmup=0",
+        "--clients=1", "--addr=" .. proxy, "--secret-file=" .. secrets })))
+    end, "http_port")
+    assert.matches("Bearer mct1.write.bench.", sent, 1, true)
+  end)
+
+  cluster.it("the Lua client works, by the secret and by a token, and in coroutines", function()
+    for _, proof in ipairs { { secret_file = secrets }, { token = token "write" } } do
+      for _, loop in ipairs { false, "luv" } do
+        local client <close> = assert(moonclave.connect { addresses = { address "n2" }, loop = loop or nil,
+          secret_file = proof.secret_file, token = proof.token })
+        local done, err = client:propose("put", { key = "b", value = loop or "alone" })
+        assert.is_truthy(done, tostring(err))
+        assert.is_truthy((client:query("get", { key = "b" })))
+        local _, refusal = client:admin "deploy"
+        assert.are.equal(proof.token and "forbidden" or "bad_request", refusal.code)
       end
-      local by_token = { "MOONCLAVE_TOKEN=" .. token "read", cluster.program, "status", at }
-      assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
-      by_token[1] = "MOONCLAVE_TOKEN=" .. token("read", "old", 1)
-      assert.are.equal(1, (cluster.execute("/usr/bin/env", by_token)))
-      by_token[5] = "--secret-file=" .. secrets -- what is given counts, not the environment
-      assert.are.equal(0, (cluster.execute("/usr/bin/env", by_token)))
-    end)
+    end
+    local _, err = moonclave.connect { addresses = { address "n2" }, secret_file = stranger, timeout = 1 }
+    assert.matches("does not accept this secret", err.message)
   end)
 
-  it("bench sends a token of its own over HTTP", function()
-    cluster.run(function()
-      local sent = record("n1", function(proxy)
-        assert.are.equal(0, (cluster.execute(cluster.program, { "bench", "--http", "--seconds=1", "--warmup=0",
-          "--clients=1", "--addr=" .. proxy, "--secret-file=" .. secrets })))
-      end, "http_port")
-      assert.matches("Bearer mct1.write.bench.", sent, 1, true)
+  cluster.it("a request is answered whose last bytes come in a record of their own", function()
+    local request = "\x94\0\1\xa4auth\x91\xa1x"
+    local pieces = { request:sub(-1) .. request:sub(1, -2), request:sub(-1) }
+    local heard = talk_tls(c.nodes.n1.port, secrets, "operator", request .. request:sub(1, -2), function(text)
+      local answers = select(2, text:gsub("is not a token", ""))
+      return answers == 3, pieces[answers]
     end)
+    assert.are.equal(3, select(2, heard:gsub("is not a token", "")))
   end)
 
-  it("the Lua client works, by the secret and by a token, and in coroutines", function()
-    cluster.run(function()
-      for _, proof in ipairs { { secret_file = secrets }, { token = token "write" } } do
-        for _, loop in ipairs { false, "luv" } do
-          local client <close> = assert(moonclave.connect { addresses = { address "n2" }, loop = loop or nil,
-            secret_file = proof.secret_file, token = proof.token })
-          local done, err = client:propose("put", { key = "b", value = loop or "alone" })
-          assert.is_truthy(done, tostring(err))
-          assert.is_truthy((client:query("get", { key = "b" })))
-          local _, refusal = client:admin "deploy"
-          assert.are.equal(proof.token and "forbidden" or "bad_request", refusal.code)
-        end
-      end
-      local _, err = moonclave.connect { addresses = { address "n2" }, secret_file = stranger, timeout = 1 }
-      assert.matches("does not accept this secret", err.message)
+  cluster.it("curl works with a token, and what watches the node", function()
+    local function curl(place)
+      return cluster.execute("/usr/bin/env", { "curl", "-sS", "--fail-with-body", "--max-time", "10", "-H",
+        "authorization: bearer " .. token "read", ("http://127.0.0.1:%d%s"):format(c.nodes.n1.http_port, place) })
+    end
+    assert.are.equal(0, (curl "/v1/status"))
+    assert.matches("moonclave_", select(2, curl "/metrics"))
+    local sent = "GET /v1/events?after=0 HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"
+    local heard = talk(c.nodes.n1.http_port, sent:format(token "read"), function(text)
+      return text:find "event: ready"
     end)
-  end)
-
-  it("a request is answered whose last bytes come in a record of their own", function()
-    cluster.run(function()
-      local request = "\x94\0\1\xa4auth\x91\xa1x"
-      local pieces = { request:sub(-1) .. request:sub(1, -2), request:sub(-1) }
-      local heard = talk_tls(c.nodes.n1.port, secrets, "operator", request .. request:sub(1, -2), function(text)
-        local answers = select(2, text:gsub("is not a token", ""))
-        return answers == 3, pieces[answers]
-      end)
-      assert.are.equal(3, select(2, heard:gsub("is not a token", "")))
-    end)
-  end)
-
-  it("curl works with a token, and what watches the node", function()
-    cluster.run(function()
-      local function curl(place)
-        return cluster.execute("/usr/bin/env", { "curl", "-sS", "--fail-with-body", "--max-time", "10", "-H",
-          "authorization: bearer " .. token "read", ("http://127.0.0.1:%d%s"):format(c.nodes.n1.http_port, place) })
-      end
-      assert.are.equal(0, (curl "/v1/status"))
-      assert.matches("moonclave_", select(2, curl "/metrics"))
-      local sent = "GET /v1/events?after=0 HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"
-      local heard = talk(c.nodes.n1.http_port, sent:format(token "read"), function(text)
-        return text:find "event: ready"
-      end)
-      assert.matches("^HTTP/1.1 200", heard)
-    end)
+    assert.matches("^HTTP/1.1 200", heard)
   end)
 end)
 
 describe("strangers", function()
-  it("who try ten thousand tokens keep out nobody", function()
-    cluster.run(function()
-      local right, ended = token "read", false
-      local wrong = right:sub(1, -2) .. (right:sub(-1) == "0" and "1" or "0")
-      local request = ("GET /v1/status HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"):format(wrong)
-      cluster.spawn(function()
-        local count, from = 0, 1
-        talk(c.nodes.n1.http_port, request:rep(10000), function(text)
-          for at in text:gmatch("()HTTP/1.1 401 ", from) do count, from = count + 1, at + 1 end
-          return count == 10000
-        end)
-        ended = true
+  cluster.it("who try ten thousand tokens keep out nobody", function()
+    local right, ended = token "read", false
+    local wrong = right:sub(1, -2) .. (right:sub(-1) == "0" and "1" or "0")
+    local request = ("GET /v1/status HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"):format(wrong)
+    cluster.spawn(function()
+      local count, from = 0, 1
+      talk(c.nodes.n1.http_port, request:rep(10000), function(text)
+        for at in text:gmatch("()HTTP/1.1 401 ", from) do count, from = count + 1, at + 1 end
+        return count == 10000
       end)
-      repeat
-        assert.are.equal(200, c:http("n1", "GET", "/v1/status").status)
-        assert.are.equal(401, c:http("n1", "GET", "/v1/status", nil, bearer(wrong)).status)
-      until ended
-      assert.is_true(denied "n1" < 10000)
+      ended = true
     end)
+    repeat
+      assert.are.equal(200, c:http("n1", "GET", "/v1/status").status)
+      assert.are.equal(401, c:http("n1", "GET", "/v1/status", nil, bearer(wrong)).status)
+    until ended
+    assert.is_true(denied "n1" < 10000)
   end)
 
-  it("who hold all places of a node keep out nobody", function()
-    cluster.run(function()
-      local function limit(value)
-        assert.are.equal(0, (cluster.execute(cluster.program, { "config", "set", "clients_max=" .. value,
-          "--addr=" .. address "n2", "--secret-file=" .. secrets })))
-      end
-      limit "4"
-      local sockets, heard, count = {}, {}, 0
-      for i = 1, 60 do
-        sockets[i] = uv.new_tcp()
-        sockets[i]:connect("127.0.0.1", c.nodes.n2.port, function()
-          sockets[i]:read_start(function() -- an answer, or the end
-            if not heard[i] then heard[i], count = true, count + 1 end
-          end)
-          sockets[i]:write("\x94\0\1\xa4auth\x91\xa1x")
+  cluster.it("who hold all places of a node keep out nobody", function()
+    local function limit(value)
+      assert.are.equal(0, (cluster.execute(cluster.program, { "config", "set", "clients_max=" .. value,
+        "--addr=" .. address "n2", "--secret-file=" .. secrets })))
+    end
+    limit "4"
+    local sockets, heard, count = {}, {}, 0
+    for i = 1, 60 do
+      sockets[i] = uv.new_tcp()
+      sockets[i]:connect("127.0.0.1", c.nodes.n2.port, function()
+        sockets[i]:read_start(function() -- an answer, or the end
+          if not heard[i] then heard[i], count = true, count + 1 end
         end)
-      end
-      cluster.eventually("all have been heard", function() return count == 60 end)
-      local client <close> = assert(moonclave.connect { addresses = { address "n2" }, secret_file = secrets })
-      assert.is_truthy((client:propose("put", { key = "c", value = "1" })))
-      assert.are.equal(200, c:http("n2", "PUT", "/kv/c", "2", bearer(token "write")).status)
-      for _, socket in ipairs(sockets) do socket:close() end
-      limit "default"
-    end)
+        sockets[i]:write("\x94\0\1\xa4auth\x91\xa1x")
+      end)
+    end
+    cluster.eventually("all have been heard", function() return count == 60 end)
+    local client <close> = assert(moonclave.connect { addresses = { address "n2" }, secret_file = secrets })
+    assert.is_truthy((client:propose("put", { key = "c", value = "1" })))
+    assert.are.equal(200, c:http("n2", "PUT", "/kv/c", "2", bearer(token "write")).status)
+    for _, socket in ipairs(sockets) do socket:close() end
+    limit "default"
   end)
 
-  it("cannot fill the memory with what they send", function()
-    cluster.run(function()
-      local much = ("x"):rep(1 << 20)
-      local heard, closed = talk(c.nodes.n1.port, "\x94\0\1\xa4auth\x91\xc6\0\x10\0\0" .. much)
+  cluster.it("cannot fill the memory with what they send", function()
+    local much = ("x"):rep(1 << 20)
+    local heard, closed = talk(c.nodes.n1.port, "\x94\0\1\xa4auth\x91\xc6\0\x10\0\0" .. much)
+    assert.is_true(closed)
+    assert.matches("before `auth`", heard)
+    for _, more in ipairs { "", "expect: 100-continue\r\n", "authorization: Bearer x\r\n" } do
+      heard, closed = talk(c.nodes.n1.http_port, "POST /v1/command/put HTTP/1.1\r\nhost: x\r\n" .. more ..
+        "content-length: 8000000\r\n\r\n" .. (more:find "expect" and "" or much))
       assert.is_true(closed)
-      assert.matches("before `auth`", heard)
-      for _, more in ipairs { "", "expect: 100-continue\r\n", "authorization: Bearer x\r\n" } do
-        heard, closed = talk(c.nodes.n1.http_port, "POST /v1/command/put HTTP/1.1\r\nhost: x\r\n" .. more ..
-          "content-length: 8000000\r\n\r\n" .. (more:find "expect" and "" or much))
-        assert.is_true(closed)
-        assert.matches("^HTTP/1.1 401", heard)
-      end
-      assert.are.equal(200, c:http("n1", "PUT", "/kv/big", much:sub(1, 500000), bearer(token "write")).status)
-    end)
+      assert.matches("^HTTP/1.1 401", heard)
+    end
+    assert.are.equal(200, c:http("n1", "PUT", "/kv/big", much:sub(1, 500000), bearer(token "write")).status)
   end)
 
-  it("who begin to prove themselves and never do keep out nobody", function()
-    cluster.run(function()
-      local hello = secure.read(secrets):connect "operator":seal ""
-      local sockets, connected = {}, 0
-      for i = 1, 300 do
-        sockets[i] = uv.new_tcp()
-        sockets[i]:connect("127.0.0.1", c.nodes.n1.port, function(problem)
-          assert(not problem, problem)
-          local part = hello:sub(1, i % 3 == 0 and #hello or i % #hello + 1)
-          sockets[i]:write(part, function() connected = connected + 1 end)
-        end)
-      end
-      cluster.eventually("all are there", function() return connected == 300 end)
-      local before = c:leader()
-      assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
-      c:kill "n2"
-      c:start "n2"
-      cluster.eventually("n2 is heard", function()
-        return select(2, run("members", "--json", "--secret-file=" .. secrets)):find '"id":"n2"'
+  cluster.it("who begin to prove themselves and never do keep out nobody", function()
+    local hello = secure.read(secrets):connect "operator":seal ""
+    local sockets, connected = {}, 0
+    for i = 1, 300 do
+      sockets[i] = uv.new_tcp()
+      sockets[i]:connect("127.0.0.1", c.nodes.n1.port, function(problem)
+        assert(not problem, problem)
+        local part = hello:sub(1, i % 3 == 0 and #hello or i % #hello + 1)
+        sockets[i]:write(part, function() connected = connected + 1 end)
       end)
-      assert.is_truthy(before)
-      for _, socket in ipairs(sockets) do socket:close() end
+    end
+    cluster.eventually("all are there", function() return connected == 300 end)
+    local before = c:leader()
+    assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
+    c:kill "n2"
+    c:start "n2"
+    cluster.eventually("n2 is heard", function()
+      return select(2, run("members", "--json", "--secret-file=" .. secrets)):find '"id":"n2"'
     end)
+    assert.is_truthy(before)
+    for _, socket in ipairs(sockets) do socket:close() end
   end)
 end)
 
 describe("a token", function()
-  it("ends on connections that were open, too", function()
-    cluster.run(function()
-      local open, set = assert(channel.open(address "n1")), channel.set()
-      set:add(open)
-      local function call(method, params)
-        open:send(method, base.pack(params))
-        open:flush()
-        while true do
-          set:wait(10)
-          local id, err = open:next()
-          if id then return err and err.code end
-          assert.are_not.equal("closed", (open:state()))
-        end
+  cluster.it("ends on connections that were open, too", function()
+    local open, set = assert(channel.open(address "n1")), channel.set()
+    set:add(open)
+    local function call(method, params)
+      open:send(method, base.pack(params))
+      open:flush()
+      while true do
+        set:wait(10)
+        local id, err = open:next()
+        if id then return err and err.code end
+        assert.are_not.equal("closed", (open:state()))
       end
-      local short
-      cluster.eventually("a token counts for a moment", function()
-        short = token("read", "short", os.time() + 2)
-        return call("auth", { short }) == nil
-      end)
-      cluster.eventually("it ends", function() return call("status", {}) == "unauthorized" end)
-      assert.are.equal("unauthorized", call("auth", { short }))
-      assert.is_nil(call("auth", { token "read" }))
-      assert.is_nil(call("status", {}))
-      open:close()
-      set:close()
+    end
+    local short
+    cluster.eventually("a token counts for a moment", function()
+      short = token("read", "short", os.time() + 2)
+      return call("auth", { short }) == nil
     end)
+    cluster.eventually("it ends", function() return call("status", {}) == "unauthorized" end)
+    assert.are.equal("unauthorized", call("auth", { short }))
+    assert.is_nil(call("auth", { token "read" }))
+    assert.is_nil(call("status", {}))
+    open:close()
+    set:close()
   end)
 end)
 
@@ -627,80 +593,78 @@ describe("changing the secret", function()
     c.headers = bearer(token "read").headers
   end
 
-  it("fails no request and elects nobody; then the old one is worth nothing", function()
-    cluster.run(function()
-      local old, new = cluster.read_file(secrets):match "%S+", secret.make()
-      local before, leader = terms(), c:leader()
-      local proof, stale = assert(secret.operator(secrets)), token "admin"
-      -- Connections from before.
-      local open, ended, set = assert(channel.open(address "n1", proof)), {}, channel.set()
-      set:add(open)
-      local function status()
-        open:send("status", "\x90")
-        open:flush()
-        while true do
-          set:wait(10)
-          local id, err = open:next()
-          if id or open:state() == "closed" then return err and err.code end
-        end
+  cluster.it("fails no request and elects nobody; then the old one is worth nothing", function()
+    local old, new = cluster.read_file(secrets):match "%S+", secret.make()
+    local before, leader = terms(), c:leader()
+    local proof, stale = assert(secret.operator(secrets)), token "admin"
+    -- Connections from before.
+    local open, ended, set = assert(channel.open(address "n1", proof)), {}, channel.set()
+    set:add(open)
+    local function status()
+      open:send("status", "\x90")
+      open:flush()
+      while true do
+        set:wait(10)
+        local id, err = open:next()
+        if id or open:state() == "closed" then return err and err.code end
       end
-      assert.is_nil(status())
-      cluster.spawn(function()
-        local request = "GET /v1/events HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"
-        talk(c.nodes.n1.http_port, request:format(stale))
-        ended.stream = true
-      end)
-      cluster.write_file(path "old", old .. "\n")
-      assert(uv.fs_chmod(path "old", tonumber("600", 8)))
-      cluster.spawn(function()
-        talk_tls(c.nodes.n1.port, path "old", "node", "MCN1")
-        ended.node = true
-      end)
-      -- Those who write all the time: through each node, by either protocol.
-      local writing, counts, problems, left = true, {}, {}, 0
-      local _ <close> = setmetatable({}, { __close = function() writing = false end })
-      local function writer(what, write)
-        left, counts[what] = left + 1, 0
-        cluster.spawn(function()
-          while writing do
-            local done, err = write(counts[what])
-            if not done then problems[#problems + 1] = what .. ": " .. tostring(err) end
-            counts[what] = counts[what] + 1
-          end
-          left = left - 1
-        end)
-      end
-      for _, name in ipairs { "n1", "n2", "n3" } do
-        local client = assert(moonclave.connect { addresses = { address(name) }, secret_file = secrets, loop = "luv",
-          session = false })
-        writer("client of " .. name, function(i) return client:propose("put", { key = name, value = tostring(i) }) end)
-        writer("HTTP of " .. name, function(i)
-          local answer, why = c:http(name, "PUT", "/kv/" .. name, tostring(i), bearer(token "write"))
-          return answer and answer.status < 300, why or answer.body
-        end)
-      end
-      for _, step in ipairs { { old, new }, { new, old }, { new } } do
-        change(table.unpack(step))
-        local now = {}
-        for what, count in pairs(counts) do now[what] = count end
-        cluster.eventually("all go on", function()
-          for what, count in pairs(now) do
-            if counts[what] < count + 10 then return false, what end
-          end
-          return true
-        end)
-      end
-      cluster.eventually("connections from before end", function() return ended.stream and ended.node end)
-      writing = false
-      cluster.eventually("all writers end", function() return left == 0 end)
-      assert.are.equal("", table.concat(problems, "\n", 1, math.min(#problems, 5)))
-      assert.are.equal(before, terms())
-      assert.are.equal(leader, c:leader())
-      assert.are.equal("unauthorized", status())
-      set:close()
-      assert.are.equal(401, c:http("n1", "GET", "/v1/status", nil, bearer(stale)).status)
-      assert.matches("does not accept this secret", select(2, run("status", "--secret-file=" .. path "old")))
-      assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
+    end
+    assert.is_nil(status())
+    cluster.spawn(function()
+      local request = "GET /v1/events HTTP/1.1\r\nhost: x\r\nauthorization: Bearer %s\r\n\r\n"
+      talk(c.nodes.n1.http_port, request:format(stale))
+      ended.stream = true
     end)
+    cluster.write_file(path "old", old .. "\n")
+    assert(uv.fs_chmod(path "old", tonumber("600", 8)))
+    cluster.spawn(function()
+      talk_tls(c.nodes.n1.port, path "old", "node", "MCN1")
+      ended.node = true
+    end)
+    -- Those who write all the time: through each node, by either protocol.
+    local writing, counts, problems, left = true, {}, {}, 0
+    local _ <close> = setmetatable({}, { __close = function() writing = false end })
+    local function writer(what, write)
+      left, counts[what] = left + 1, 0
+      cluster.spawn(function()
+        while writing do
+          local done, err = write(counts[what])
+          if not done then problems[#problems + 1] = what .. ": " .. tostring(err) end
+          counts[what] = counts[what] + 1
+        end
+        left = left - 1
+      end)
+    end
+    for _, name in ipairs { "n1", "n2", "n3" } do
+      local client = assert(moonclave.connect { addresses = { address(name) }, secret_file = secrets, loop = "luv",
+        session = false })
+      writer("client of " .. name, function(i) return client:propose("put", { key = name, value = tostring(i) }) end)
+      writer("HTTP of " .. name, function(i)
+        local answer, why = c:http(name, "PUT", "/kv/" .. name, tostring(i), bearer(token "write"))
+        return answer and answer.status < 300, why or answer.body
+      end)
+    end
+    for _, step in ipairs { { old, new }, { new, old }, { new } } do
+      change(table.unpack(step))
+      local now = {}
+      for what, count in pairs(counts) do now[what] = count end
+      cluster.eventually("all go on", function()
+        for what, count in pairs(now) do
+          if counts[what] < count + 10 then return false, what end
+        end
+        return true
+      end)
+    end
+    cluster.eventually("connections from before end", function() return ended.stream and ended.node end)
+    writing = false
+    cluster.eventually("all writers end", function() return left == 0 end)
+    assert.are.equal("", table.concat(problems, "\n", 1, math.min(#problems, 5)))
+    assert.are.equal(before, terms())
+    assert.are.equal(leader, c:leader())
+    assert.are.equal("unauthorized", status())
+    set:close()
+    assert.are.equal(401, c:http("n1", "GET", "/v1/status", nil, bearer(stale)).status)
+    assert.matches("does not accept this secret", select(2, run("status", "--secret-file=" .. path "old")))
+    assert.are.equal(0, (run("status", "--secret-file=" .. secrets)))
   end)
 end)
