@@ -209,7 +209,7 @@ describe("a node that joins", function()
   end)
 
   it("asks another after a refusal that time may mend, and says why, once", function()
-    for _, code in ipairs { "unavailable", "timeout", "shutting_down", "not_leader" } do
+    for _, code in ipairs { "unavailable", "timeout", "shutting_down", "not_leader", "unstored" } do
       local w <close> = joiner()
       assert(says_hello(w, "n2"))
       assert(says_hello(w, "n3"))

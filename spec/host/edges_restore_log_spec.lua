@@ -222,6 +222,16 @@ describe("what begins a restore, in the log", function()
 end)
 
 describe("time", function()
+  it("ends a restore after exactly two minutes without data", function()
+    local w <close> = lone()
+    begin(w, backup(1))
+    for i, ms in ipairs { 119999, 1 } do
+      w:pass(ms)
+      write(w, 1)
+      assert.equal(i - 1, w.n1:logged "ends the restore")
+    end
+  end)
+
   it("gives up no restore where there is none", function()
     local w <close> = lone()
     write(w, 1)
@@ -235,6 +245,18 @@ end)
 
 describe("what comes in", function()
   local sound = backup(3)
+
+  it("brings its settings only to a cluster without an app, as a restart from a snapshot shows", function()
+    for bundle, window in pairs { BUNDLE = 77, [""] = 55 } do
+      local w <close> = cluster { bundle = bundle, settings = { session_window = 77 } }
+      assert.equal("ok", (restore(w, backup(1, { settings = { session_window = 55 } }))))
+      backup_of(w)
+      w.n1:crash()
+      w.n1:start()
+      w:settle()
+      assert.same({ window }, { w.n1.settings.session_window, w.n1.fatal })
+    end
+  end)
 
   local function refused(w, what, why)
     local code, body = restore(w, what)

@@ -84,7 +84,7 @@ describe("a node that starts from a snapshot", function()
   end)
 
   it("does not take more, or nothing, for what was asked", function()
-    for _, report in ipairs { { code = "unavailable" }, { bytes = "" }, { more = true } } do
+    for _, report in ipairs { { code = "unavailable", bytes = "\x81" }, { bytes = "" }, { more = true } } do
       local w <close>, snapshot = down()
       w.n1:start()
       local job = w.n1.jobs[1]
@@ -101,6 +101,7 @@ describe("a node that starts from a snapshot", function()
     assert.same({ "corrupt", true }, { code, text:find("ends in the middle", 1, true) ~= nil })
     code, text = ends(w, snapshot.bytes .. "x")
     assert.same({ "corrupt", true }, { code, text:find("bytes after it", 1, true) ~= nil })
+    assert.matches("malformed msgpack", (select(2, ends(w, "\xC1"))))
     assert.equal("corrupt", (ends(w, snapshot.bytes, { system_hash = 1 })))
     assert.equal("corrupt", (ends(w, snapshot.bytes, { state_hash = 1 })))
     assert.is_nil((ends(w, snapshot.bytes)))
@@ -131,6 +132,9 @@ describe("a node that starts from a snapshot", function()
         end), key)
       end
       assert.equal("corrupt", says(function(root) entry(root):put("other", 1) end))
+    end
+    for _, only in ipairs { "id", "index" } do
+      assert.equal("corrupt", says(function(root) root:make("restored"):put(only, 1) end), only)
     end
     assert.equal("corrupt", says(function(root) root:put("sessions", 1) end))
     assert.equal("version", says(function(root) root:put("format_level", 99) end))
