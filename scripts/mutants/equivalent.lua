@@ -13,6 +13,11 @@ local SPARE = "the array has a place for the server itself, which is not in it: 
 local HANDED = "no change is taken meanwhile, and what ends a joint configuration keeps its voters"
 local MADE = "whoever asks has it decoded, or built by configuration.c: both refuse such; this guards raft.h"
 local SPEED = "a shortcut: the long way finds nothing to do"
+local NO_PORT = "a port that was not read is 0, which is refused"
+local WHOLE = "read_order has checked that the arguments are exactly one whole value"
+local ELECTED = "a leader's term and leader change only after it has stepped down"
+local IDLE = "the members get more turns, in which nothing is due"
+local CALLED = "a transfer ends with a change of role or a failure, and both give the members a turn"
 
 return {
   -- ---- host ----
@@ -203,6 +208,63 @@ return {
   ["host/replica/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
   ["host/replica/deploy.c entry_at remove: index < former->index"] = "the difference wraps around, beyond any count",
+  ["host/front/effects.c on_role remove: !was_leader"] = ELECTED,
+  ["host/front/effects.c on_role remove: host->role == RAFT_LEADER (2)"] = SPEED,
+  ["host/front/effects.c on_role remove: !was_leader (2)"] = ELECTED,
+  ["host/front/front.h disown_due remove: host->waiters.lists[WAITER_PROPOSED].count > 0"] = SPEED,
+  ["host/front/front.h disown_due bound: host->waiters.lists[WAITER_PROPOSED].count > 0"] = SPEED,
+  ["host/front/front.h reads_due bound: host->waiters.lists[WAITER_STALE].count > 0"] = SPEED,
+  ["host/front/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
+  ["host/front/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
+  ["host/members/admin.c argument_true remove: mp_read_boolean(&reader, &is)"] = "`is` stays false",
+  ["host/members/admin.c take_labels remove: mp_read(&reader, &item)"] = WHOLE,
+  ["host/members/admin.c add_server remove: wants != NULL"] = "null removes a label, and a new server has none",
+  ["host/members/admin.c unknown_argument remove: count > 0"] = WHOLE,
+  ["host/members/admin.c unknown_argument bound: count > 0"] = WHOLE,
+  ["host/members/admin.c unknown_argument remove: mp_skip(&reader, &value)"] = WHOLE,
+  ["host/members/bootstrap.c read_leader remove: raft_address_split(address, name, &port)"] = NO_PORT,
+  ["host/members/members.c recovered_from remove: first_configuration.size == 0"] = SPEED,
+  ["host/members/members.c recovered_from remove: " ..
+    "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
+    "a configuration that was not read has no servers",
+  ["host/members/members.c hello_check remove: !raft_address_split(hello->address, name, &port)"] = NO_PORT,
+  ["host/members/policy.c case_of remove: free == NULL"] = "any free place will do",
+  ["host/replica/apply.c hold bound: apply->held_at > apply->held_capacity / 2"] = MEMORY,
+  ["host/replica/apply.c apply_new remove: type_rows[entry->type] == NULL"] = "every type has a row",
+  ["host/replica/apply.c apply_entry remove: deploying(host)"] = "deploy_abandon does nothing without a deploy",
+  ["host/replica/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_turn calls it only on a leader",
+  ["host/replica/replica.h propose_due bound: host->waiters.lists[WAITER_COMMAND].count > 0"] = SPEED,
+  ["host/replica/replica.h apply_due bound: host->apply->reported < host->apply->committed"] = SPEED,
+  ["host/replica/replica.h snapshot_due bound: host->waiters.lists[WAITER_SNAPSHOT].count > 0"] = SPEED,
+  ["host/replica/replica.h snapshot_due bound: snapshots->long_deploy > snapshots->index"] = SPEED,
+  ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
+  ["host/replica/sessions.c sessions_attach_key bound: sessions->key_at > sessions->key_capacity / 2"] = MEMORY,
+  ["host/replica/snapshot.c keep_from remove: mark->index > 0"] = "an unused mark keeps from 1 on, as 0 does",
+  ["host/turn/watch.c compare remove: took_us >= least_us"] = SPEED,
+  ["host/turn/watch.c compare remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
+  ["host/members/due.c plan bound: roster->learner_count > 0"] = IDLE,
+  ["host/members/due.c plan remove: roster->member_until > 0"] = IDLE,
+  ["host/members/due.c plan bound: roster->member_until > 0"] = IDLE,
+  ["host/members/due.c plan remove: host->configuration_index >= roster->member_until"] = IDLE,
+  ["host/members/due.c plan remove: leads"] = IDLE,
+  ["host/members/due.c plan remove: leader_busy"] = IDLE,
+  ["host/members/due.c plan bound: waiting[WAITER_ADMIN].count > 0"] = IDLE,
+  ["host/members/due.c plan remove: waiting[WAITER_TRANSFER].count > 0"] = CALLED,
+  ["host/members/due.c plan invert: waiting[WAITER_TRANSFER].count > 0"] = CALLED,
+  ["host/members/due.c plan bound: waiting[WAITER_TRANSFER].count > 0"] = IDLE,
+  ["host/replica/system.c system_feed remove: code != ERROR_OK"] =
+    "after an error the tree is not whole, or state_restore_finish returns the same error",
+  ["host/members/admin.c unknown_argument never: !mp_read_map(&reader, &count)"] = "the count stays 0",
+  ["host/members/bootstrap.c bootstrap_answered remove: reply->code == ERROR_NOT_LEADER (2)"] = LOG_ONLY,
+  ["host/members/bootstrap.c bootstrap_answered never: passed_on"] = LOG_ONLY,
+  ["host/members/members.c recovered_from never: " ..
+    "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] =
+    "a configuration that was not read has no servers",
+  ["host/replica/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
+  ["host/replica/sessions.c sessions_attach_key never: sessions->key_at > sessions->key_capacity / 2"] = MEMORY,
+  ["host/replica/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
+  ["host/replica/apply.c apply_new never: entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL"] =
+    "every type that is decoded has a row",
 
   -- ---- raft ----
   ["raft/raft.c raft_arena_entries bound: arena->entry_capacity < count"] = MEMORY,
@@ -312,4 +374,11 @@ return {
   ["raft/raft.c on_start bound: durable->snapshot.index > 0"] =
     "a snapshot of index 0 would be none: nothing is before it, and nobody needs it",
   ["raft/install.c raft_receive_snapshot_result remove: raft->role != RAFT_LEADER"] = AFRESH,
+  ["raft/core.h raft_reads_wait bound: raft->reads.asked.count > 0"] = SPEED,
+  ["raft/core.h raft_reads_wait bound: raft->reads.waiting.count > 0"] = SPEED,
+  ["raft/snapshot.c raft_compact bound: keep_from > up_to + 1"] = EQUAL,
+  ["raft/membership.c raft_follow_configuration remove: leads"] =
+    "a server that does not lead drops all departed peers right after",
+  ["raft/leader.c contact_with never: !peer"] = "every other voter is a peer",
+  ["raft/membership.c raft_follow_configuration remove: peer->departed"] = "the time is set anew when the peer departs",
 }
