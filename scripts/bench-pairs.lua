@@ -1,5 +1,5 @@
 -- Compares clusters of three local nodes under `moonclave bench`, in alternation. Each ratio is taken within one round,
--- against the first variant; the table has the medians.
+-- against the first variant; the table has the medians. Rounds are short, because a shared machine's speed drifts.
 --   make bench-pairs                                            without a secret, and with one
 --   make bench-pairs BENCH="old/moonclave build/moonclave --reads=100 --rounds=15"
 -- A variant is a program, or PROGRAM+secret. Other flags are those of `moonclave bench`.
@@ -7,7 +7,7 @@ local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local uv = require "luv"
 
-local variants, flags, rounds = {}, { "--json", "--clients=256", "--seconds=2", "--warmup=1" }, 9
+local variants, flags, rounds = {}, { "--json", "--clients=256", "--seconds=1", "--warmup=1" }, 31
 for _, word in ipairs(arg) do
   local name, value = word:match "^(%-%-[%w-]+)=?(.*)"
   if name == "--rounds" then
@@ -22,10 +22,11 @@ for _, word in ipairs(arg) do
 end
 if #variants == 0 then variants = { cluster.program, cluster.program .. "+secret" } end
 
--- Operations per second, on a new cluster.
-local function measure(variant)
+-- Starts a cluster, and adds it to the list. Its `measure` returns operations per second.
+local function start(variant, list)
   local program, closed = variant:gsub("%+secret$", "")
-  local c <close> = cluster.new { wrap = function(_, _, _, arguments) return program, arguments end }
+  local c = cluster.new { wrap = function(_, _, _, arguments) return program, arguments end }
+  list[#list + 1] = c
   local words, addresses = { "bench", table.unpack(flags) }, {}
   if closed > 0 then
     cluster.write_file(c.folder .. "/secret", secret.make())
@@ -38,11 +39,13 @@ local function measure(variant)
   end
   words[#words + 1] = "--addr=" .. table.concat(addresses, ",")
   words[#words + 1] = c.flags[1]
-  local code, text = cluster.execute(program, words, { limit_ms = 600000 })
-  assert(code == 0, text)
-  local rate = 0
-  for one in text:gmatch '"throughput":([%d.]+)' do rate = rate + one end
-  return rate
+  function c.measure()
+    local code, text = cluster.execute(program, words, { limit_ms = 600000 })
+    assert(code == 0, text)
+    local rate = 0
+    for one in text:gmatch '"throughput":([%d.]+)' do rate = rate + one end
+    return rate
+  end
 end
 
 local function median(list)
@@ -52,11 +55,17 @@ end
 
 cluster.run(function()
   local rates, ratios = {}, {}
-  for i = 1, #variants do rates[i], ratios[i] = {}, {} end
+  local clusters <close> = setmetatable({}, { __close = function(list)
+    for _, c in ipairs(list) do c:close() end
+  end })
+  for i, variant in ipairs(variants) do
+    rates[i], ratios[i] = {}, {}
+    start(variant, clusters)
+  end
   for round = 1, rounds do
     for turn = 1, #variants do
       local i = (turn + round) % #variants + 1
-      rates[i][round] = measure(variants[i])
+      rates[i][round] = clusters[i].measure()
     end
     for i = 1, #variants do ratios[i][round] = rates[i][round] / rates[1][round] end
   end
