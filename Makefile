@@ -38,7 +38,7 @@ WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -
             -Wvla -Wformat=2 -Wundef
 CFLAGS   ?= -g
 override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(SEARCHED) $(OPTIMIZE) $(WARNINGS) -fPIC -fvisibility=hidden \
-            -fno-omit-frame-pointer -DMOONCLAVE_VERSION='"$(VERSION)"'
+            -fno-omit-frame-pointer -fno-plt -DMOONCLAVE_VERSION='"$(VERSION)"'
 ifneq ($(SANITIZE),)
 override CFLAGS  += -fsanitize=address,undefined -fno-sanitize-recover=undefined
 override LDFLAGS += -fsanitize=address,undefined

@@ -17,11 +17,6 @@ static _Atomic size_t blobs_alive; /* the disk thread creates blobs too: only th
 
 /* ---- slices ---- */
 
-struct slice slice_of(const void *data, size_t size)
-{
-    return (struct slice){data, size};
-}
-
 struct slice slice_text(const char *text)
 {
     return slice_of(text, strlen(text));
@@ -129,16 +124,6 @@ void buffer_consume(struct buffer *buffer, size_t size)
     assert(size <= buffer->size);
     buffer->size -= size;
     if (size && buffer->size) memmove(buffer->data, buffer->data + size, buffer->size);
-}
-
-void buffer_clear(struct buffer *buffer)
-{
-    buffer->size = 0;
-}
-
-struct slice buffer_slice(const struct buffer *buffer)
-{
-    return slice_of(buffer->data, buffer->size);
 }
 
 /* ---- blobs ---- */

@@ -15,7 +15,10 @@ struct slice {
     size_t size;
 };
 
-struct slice slice_of(const void *data, size_t size);
+static inline struct slice slice_of(const void *data, size_t size)
+{
+    return (struct slice){data, size};
+}
 struct slice slice_text(const char *text); /* without the final zero */
 bool slice_equal(struct slice a, struct slice b);
 int slice_compare(struct slice a, struct slice b); /* bytewise; a prefix comes first */
@@ -38,8 +41,14 @@ void buffer_append_text(struct buffer *buffer, const char *text);
 void buffer_append_format(struct buffer *buffer, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void buffer_append_byte(struct buffer *buffer, uint8_t byte);
 void buffer_consume(struct buffer *buffer, size_t size);            /* removes the first `size` bytes */
-void buffer_clear(struct buffer *buffer);                           /* size 0, memory kept */
-struct slice buffer_slice(const struct buffer *buffer);             /* valid until the next change */
+static inline void buffer_clear(struct buffer *buffer) /* size 0, memory kept */
+{
+    buffer->size = 0;
+}
+static inline struct slice buffer_slice(const struct buffer *buffer) /* valid until the next change */
+{
+    return slice_of(buffer->data, buffer->size);
+}
 
 /* Immutable bytes shared by reference count. */
 struct blob {

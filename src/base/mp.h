@@ -48,7 +48,11 @@ struct mp_reader {
     const uint8_t *end;
 };
 
-struct mp_reader mp_reader_of(struct slice bytes);
+static inline struct mp_reader mp_reader_of(struct slice bytes)
+{
+    if (!bytes.data) return (struct mp_reader){0};
+    return (struct mp_reader){bytes.data, bytes.data + bytes.size};
+}
 bool mp_read(struct mp_reader *reader, struct mp_item *item); /* false: malformed, ended, or an ext type */
 /* For streams. false: incomplete or, with *malformed, invalid; nothing was read. */
 bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malformed);

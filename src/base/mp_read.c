@@ -143,12 +143,6 @@ static uint64_t values_within(const struct mp_item *item)
 
 /* ---- the cursor ---- */
 
-struct mp_reader mp_reader_of(struct slice bytes)
-{
-    if (!bytes.data) return (struct mp_reader){0};
-    return (struct mp_reader){bytes.data, bytes.data + bytes.size};
-}
-
 bool mp_at_end(const struct mp_reader *reader)
 {
     return reader->at == reader->end;
