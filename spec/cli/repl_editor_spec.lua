@@ -17,7 +17,7 @@ local line = editor.new({
 for number = 1, math.huge do
   local text, why = line:read()
   io.write(("%d: %q"):format(number, text or why)) -- the editor begins a new line itself
-  if why == "end" then break end
+  if why == "end" or why == "ended" then break end
 end
 ]]
 
