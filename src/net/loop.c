@@ -21,9 +21,11 @@ static void woken(uv_async_t *async)
     if (net->hooks.woken != NULL) net->hooks.woken(net->hooks.context);
 }
 
-static void flush_all(struct net *net)
+/* Right after poll: before timers run, and before closed streams are freed. */
+static void polled(uv_check_t *check)
 {
-    while (net->dirty != NULL) stream_flush(net->dirty);
+    streams_read(check->data);
+    net_file_collect(check->data);
 }
 
 static void nothing(uv_idle_t *idle)
@@ -56,7 +58,7 @@ static void turn_ends(uv_prepare_t *prepare)
     net->counters.turns++;
     net->again = false;
     if (net->hooks.turn != NULL && net->hooks.turn(net->hooks.context)) net->again = true;
-    flush_all(net);
+    streams_flush(net);
     /* An active idle handle keeps poll from sleeping; poll's timeout is computed after this. */
     if (net->again)
         uv_idle_start(&net->idle, nothing);
@@ -75,18 +77,22 @@ struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks)
     net->scratch = memory_alloc(NET_SCRATCH_SIZE);
     if (!hooks->lean) uv_loop_configure(loop, UV_METRICS_IDLE_TIME); /* costs a system call before each sleep */
     uv_prepare_init(loop, &net->prepare);
+    uv_check_init(loop, &net->check);
     uv_idle_init(loop, &net->idle);
     int status = uv_async_init(loop, &net->async, woken);
     assert(status == 0);
     (void)status;
-    net->prepare.data = net->idle.data = net->async.data = net;
+    net->prepare.data = net->check.data = net->idle.data = net->async.data = net;
     uv_prepare_start(&net->prepare, turn_ends);
+    uv_check_start(&net->check, polled);
     return net;
 }
 
 void net_close(struct net *net)
 {
+    net_ring_close(net);
     uv_close((uv_handle_t *)&net->prepare, NULL);
+    uv_close((uv_handle_t *)&net->check, NULL);
     uv_close((uv_handle_t *)&net->idle, NULL);
     uv_close((uv_handle_t *)&net->async, NULL);
 }
@@ -94,9 +100,9 @@ void net_close(struct net *net)
 /* Streams that finish may still have output, which is flushed here: the prepare handle is closed. */
 void net_drain(struct net *net)
 {
-    do flush_all(net);
+    do streams_flush(net);
     while (uv_run(net->loop, UV_RUN_ONCE) != 0);
-    flush_all(net);
+    streams_flush(net);
 }
 
 void net_free(struct net *net)

@@ -3,8 +3,11 @@
  *
  * In: a stream without unread input reads into the scratch memory of the loop and shows its owner that memory;
  * only what the owner leaves is copied to `rest`. So idle connections hold no input memory, and complete messages
- * are never copied. Out: owners append to `output`, which stream_flush writes at the end of the turn. What the
+ * are never copied. Out: owners append to `output`, which streams_flush writes at the end of the turn. What the
  * system does not take moves to `flight`, which libuv sends when it can; meanwhile `output` collects again.
+ *
+ * With io_uring, libuv gets no memory for a stream whose input is likely to be small. It then only reports that the
+ * stream is ready (UV_ENOBUFS), and streams_read reads all such streams at once, each into a share of the scratch.
  */
 #include "net/internal.h"
 
@@ -18,6 +21,7 @@
 
 #define KEEP_CAPACITY_MAX (64 * 1024) /* larger buffers are freed when they are empty */
 #define READ_MORE         (64 * 1024)
+#define READ_SHARE        (NET_SCRATCH_SIZE / NET_BATCH - 64) /* not a power of two: spreads over the cache */
 #define KEEPALIVE_SECONDS 60
 #define LINGER_MS         2000
 #define FINISH_MS_MAX     30000
@@ -44,15 +48,16 @@ const char *net_stream_name(const struct net_stream *stream)
     return stream->name;
 }
 
+int stream_descriptor(const struct net_stream *stream)
+{
+    uv_os_fd_t descriptor = -1;
+    (void)uv_fileno((const uv_handle_t *)&stream->tcp, &descriptor);
+    return descriptor;
+}
+
 void net_stream_give_up_after(struct net_stream *stream, unsigned ms)
 {
-#ifdef TCP_USER_TIMEOUT
-    uv_os_fd_t descriptor;
-    if (uv_fileno((uv_handle_t *)&stream->tcp, &descriptor) != 0) return;
-    setsockopt(descriptor, IPPROTO_TCP, TCP_USER_TIMEOUT, &ms, sizeof ms);
-#else
-    (void)stream, (void)ms; /* a dead connection is then noticed later */
-#endif
+    setsockopt(stream_descriptor(stream), IPPROTO_TCP, TCP_USER_TIMEOUT, &ms, sizeof ms);
 }
 
 static void dirty_remove(struct net_stream *stream)
@@ -219,6 +224,10 @@ static void offer_memory(uv_handle_t *handle, size_t suggested, uv_buf_t *memory
 {
     (void)suggested;
     struct net_stream *stream = handle->data;
+    if (stream->net->ring != NULL && stream->rest.size == 0 && !stream->bulky) {
+        *memory = uv_buf_init(NULL, 0);
+        return;
+    }
     if (stream->rest.size == 0 || stream->tls != NULL) {
         *memory = uv_buf_init((char *)stream->net->scratch, NET_SCRATCH_SIZE);
         return;
@@ -268,9 +277,8 @@ static bool decrypt(struct net_stream *stream, struct slice received)
     return plain->size > before;
 }
 
-static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *memory)
+static void stream_received(struct net_stream *stream, ssize_t count, const uv_buf_t *memory)
 {
-    struct net_stream *stream = tcp->data;
     struct net *net = stream->net;
     if (count == 0 || stream->closing) return;
     if (count == UV_EOF && stream->events->ended != NULL) {
@@ -286,15 +294,49 @@ static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *mem
     net->counters.reads++;
     net->counters.read_bytes += (uint64_t)count;
     stream->moved_ms = net_turn_ms(net);
+    stream->bulky = count >= READ_SHARE;
     if (stream->tls != NULL) {
         if (!decrypt(stream, slice_of(memory->base, (size_t)count))) return;
-    } else if (memory->base == (char *)net->scratch) {
-        stream->fresh = slice_of(net->scratch, (size_t)count);
+    } else if (stream->rest.size == 0) {
+        stream->fresh = slice_of(memory->base, (size_t)count);
     } else {
         stream->rest.size += (size_t)count;
     }
     stream->events->received(stream->context);
     keep_rest(stream);
+}
+
+void streams_read(struct net *net)
+{
+    struct net_transfer transfers[NET_BATCH];
+    unsigned count = 0;
+    for (unsigned i = 0; i < net->ready_count; i++) {
+        struct net_stream *stream = net->ready[i];
+        stream->ready = false;
+        if (stream->closing || !stream->reading) continue;
+        assert(stream->rest.size == 0);
+        uv_buf_t share = {.base = (char *)net->scratch + count * READ_SHARE, .len = READ_SHARE};
+        transfers[count++] = (struct net_transfer){.stream = stream, .bytes = share};
+    }
+    net->ready_count = 0;
+    net_transfer(net, NET_RECEIVE, transfers, count);
+    for (const struct net_transfer *done = transfers; done < transfers + count; done++) {
+        if (done->result != UV_EAGAIN)
+            stream_received(done->stream, done->result ? done->result : UV_EOF, &done->bytes);
+    }
+}
+
+static void readable(uv_stream_t *tcp, ssize_t count, const uv_buf_t *memory)
+{
+    struct net_stream *stream = tcp->data;
+    struct net *net = stream->net;
+    if (count != UV_ENOBUFS || memory->len > 0) {
+        stream_received(stream, count, memory);
+    } else if (!stream->ready) {
+        stream->ready = true;
+        net->ready[net->ready_count++] = stream;
+        if (net->ready_count == NET_BATCH) streams_read(net);
+    }
 }
 
 void net_stream_secure(struct net_stream *stream, struct tls *tls)
@@ -314,13 +356,13 @@ void net_stream_resume(struct net_stream *stream)
 {
     if (stream->reading || stream->ended || stream->closing) return;
     stream->reading = true;
-    uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, stream_received);
+    uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, readable);
 }
 
 bool net_stream_hung_up(const struct net_stream *stream)
 {
-    struct pollfd look = {0};
-    if (uv_fileno((const uv_handle_t *)&stream->tcp, &look.fd) != 0) return true;
+    struct pollfd look = {.fd = stream_descriptor(stream)};
+    if (look.fd < 0) return true;
     return poll(&look, 1, 0) == 1 && (look.revents & (POLLHUP | POLLERR | POLLNVAL)) != 0;
 }
 
@@ -352,7 +394,7 @@ int stream_begin(struct net_stream *stream)
     uv_tcp_nodelay(&stream->tcp, 1); /* output is collected here: Nagle would only delay it */
     uv_tcp_keepalive(&stream->tcp, 1, KEEPALIVE_SECONDS);
     stream->reading = true;
-    return uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, stream_received);
+    return uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, readable);
 }
 
 void net_stream_bind(struct net_stream *stream, const struct net_stream_events *events, void *context)
@@ -437,32 +479,59 @@ static void write_later(struct net_stream *stream, size_t done)
     if (status != 0) stream_fail(stream, uv_strerror(status));
 }
 
-void stream_flush(struct net_stream *stream)
+static void flushed(struct net_stream *stream)
 {
-    dirty_remove(stream);
-    if (stream->closing || stream->writing) return; /* `written` flushes again */
-    if (stream->tls != NULL) {
-        tls_seal(stream->tls, &stream->plain, &stream->output);
-        if (stream->finishing && stream->plain.size == 0) tls_end(stream->tls, &stream->output);
-    }
-    if (stream->output.size > 0) {
-        uv_buf_t bytes = uv_buf_init((char *)stream->output.data, (unsigned)stream->output.size);
-        bytes.len = stream->output.size;
-        int count = uv_try_write((uv_stream_t *)&stream->tcp, &bytes, 1);
-        if (count < 0 && count != UV_EAGAIN) {
-            stream_fail(stream, uv_strerror(count));
-            return;
-        }
-        size_t done = count < 0 ? 0 : (size_t)count;
-        count_write(stream, done);
-        if (done < stream->output.size) {
-            write_later(stream, done);
-            return;
-        }
-        trim(stream, &stream->output);
-    }
     if (stream->finishing)
         all_sent(stream);
     else if (stream->plain.size == 0) /* otherwise the other side has yet to authenticate */
         tell_drained(stream);
+}
+
+/* An event of an earlier stream in the batch may have closed this one, or given it more output. */
+static void sent(const struct net_transfer *transfer)
+{
+    struct net_stream *stream = transfer->stream;
+    if (stream->closing) return;
+    if (transfer->result < 0 && transfer->result != UV_EAGAIN) {
+        stream_fail(stream, uv_strerror((int)transfer->result));
+        return;
+    }
+    size_t done = transfer->result < 0 ? 0 : (size_t)transfer->result;
+    count_write(stream, done);
+    if (done < stream->output.size) {
+        write_later(stream, done);
+        return;
+    }
+    trim(stream, &stream->output);
+    if (stream->dirty_back == NULL) flushed(stream);
+}
+
+/* No owner is called while a batch is gathered: it could move the bytes. */
+static void flush_batch(struct net *net)
+{
+    struct net_transfer transfers[NET_BATCH];
+    struct net_stream *silent = NULL;
+    unsigned count = 0;
+    while (net->dirty != NULL && count < NET_BATCH && silent == NULL) {
+        struct net_stream *stream = net->dirty;
+        dirty_remove(stream);
+        if (stream->writing) continue; /* `written` flushes again */
+        if (stream->tls != NULL) {
+            tls_seal(stream->tls, &stream->plain, &stream->output);
+            if (stream->finishing && stream->plain.size == 0) tls_end(stream->tls, &stream->output);
+        }
+        uv_buf_t bytes = {.base = (char *)stream->output.data, .len = stream->output.size};
+        if (bytes.len > 0)
+            transfers[count++] = (struct net_transfer){.stream = stream, .bytes = bytes};
+        else
+            silent = stream;
+    }
+    net_transfer(net, NET_SEND, transfers, count);
+    for (unsigned i = 0; i < count; i++) sent(&transfers[i]);
+    if (silent != NULL && !silent->closing && silent->dirty_back == NULL) flushed(silent);
+}
+
+void streams_flush(struct net *net)
+{
+    while (net->dirty != NULL) flush_batch(net);
 }

@@ -366,6 +366,8 @@ static enum exit_status run(struct node *node, struct slice bundle)
     if (uv_loop_init(&node->loop) != 0)
         return say(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
     node->net = net_new(&node->loop, &hooks);
+    const char *refusal = node->options->settings.io_uring ? net_ring_open(node->net) : NULL;
+    if (refusal != NULL) log_write(LOG_LEVEL_INFO, "node", "io_uring is not available (%s): runs without it", refusal);
     node->tickets = tickets_new();
     node->clients_max = descriptors_for_clients(&node->options->settings);
     enum exit_status status = serve(node, bundle);
