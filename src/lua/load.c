@@ -2,9 +2,10 @@
  * moonclave.load: the load of `moonclave bench` (net/load.h), and the two protocols that it uses.
  *
  *   open(options) -> load      { servers = { { host, port }, ... }, clients, pipeline, keys, reads, http, token, put,
- *                              get }. With a token msgpack-RPC is encrypted.
+ *                              get, protocol }. With a token msgpack-RPC is encrypted.
  *                              put and get are requests as bytes, with KEY in place of the key. In msgpack-RPC the id
- *                              is replaced too; it has 32 bits
+ *                              is replaced too; it has 32 bits. protocol: optional, a struct load_protocol of another
+ *                              C module
  *   load:run(phase, seconds) -> has the phase ended within this time, state
  *                              "connect" | "fill" | "warmup" | "measure" | "drain"
  *   load:close() -> state      requests without an answer count as errors
@@ -17,6 +18,7 @@
 #include "net/load.h"
 #include "wire/rpc.h"
 
+#include <arpa/inet.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -34,6 +36,13 @@ struct box {
 
 /* ---- msgpack-RPC ---- */
 
+static void rpc_stamp(uint8_t *request, uint32_t id, uint32_t serial)
+{
+    (void)serial;
+    id = htonl(id);
+    memcpy(request + 3, &id, sizeof id); /* after 0x94, 0x00, 0xce */
+}
+
 static void rpc_code(struct slice error, struct load_answer *answer)
 {
     struct slice code, name = slice_text("?");
@@ -44,16 +53,34 @@ static void rpc_code(struct slice error, struct load_answer *answer)
              (const char *)name.data);
 }
 
+/* The size of a complete value that has only the types of a usual answer; 0: ask mp_scan, which costs far more. */
+static size_t usual_size(struct slice bytes)
+{
+    size_t at = 0, left = 1;
+    for (; left > 0 && at < bytes.size; left--) {
+        const uint8_t *head = bytes.data + at++;
+        if (*head < 0x80 || *head == 0xc0) continue;                                        /* fixint, nil */
+        if (*head < 0x90) left += 2 * (*head & 15u);                                        /* fixmap */
+        else if (*head < 0xa0) left += *head & 15u;                                         /* fixarray */
+        else if (*head < 0xc0) at += *head & 31u;                                           /* fixstr */
+        else if (*head >= 0xcc && *head <= 0xcf) at += 1u << (*head & 3);                   /* uint 8 to 64 */
+        else if (*head == 0xda && at + 2 <= bytes.size) at += 2 + head[1] * 256u + head[2]; /* str 16 */
+        else return 0;
+    }
+    return left == 0 && at <= bytes.size ? at : 0;
+}
+
 /* Reads only the first bytes of a complete message: [1, id, nil, result] is 0x94 0x01 id 0xc0 ... */
 static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
 {
     static const struct mp_limits limits = {
         .depth = MP_SCAN_DEPTH_MAX, .elements = UINT64_MAX, .bytes = ANSWER_BYTES_MAX};
-    size_t size;
-    if (bytes.size == 0) return 0;
-    if (mp_scan(scan, bytes, &limits, &size, NULL) != ERROR_OK) return -1;
-    if (size == 0) return 0;
-    *scan = (struct mp_scan){0};
+    size_t size = scan->offset == 0 ? usual_size(bytes) : 0;
+    if (size == 0) {
+        if (mp_scan(scan, bytes, &limits, &size, NULL) != ERROR_OK) return -1;
+        if (size == 0) return 0;
+        *scan = (struct mp_scan){0};
+    }
     struct mp_reader reader = {bytes.data + 2, bytes.data + size};
     uint64_t id;
     if (size < 5 || bytes.data[0] != 0x94 || bytes.data[1] != RPC_RESPONSE) return -1;
@@ -144,7 +171,7 @@ static void read_servers(lua_State *L, struct load_options *options)
 
 static int open_load(lua_State *L)
 {
-    static const struct load_protocol rpc = {.id_at = 3, .scan = rpc_scan}; /* after 0x94, 0x00, 0xce */
+    static const struct load_protocol rpc = {.has_ids = true, .stamp = rpc_stamp, .scan = rpc_scan};
     static const struct load_protocol http = {.scan = http_scan};
     lua_settop(L, 1);
     struct load_options options = {
@@ -155,6 +182,8 @@ static int open_load(lua_State *L)
         .keys = field_u64(L, 1, "keys"),
         .reads = field_u64(L, 1, "reads"),
     };
+    if (lua_getfield(L, 1, "protocol") == LUA_TLIGHTUSERDATA) options.protocol = lua_touserdata(L, -1);
+    lua_pop(L, 1);
     read_servers(L, &options);
     struct box *box = lua_newuserdatauv(L, sizeof *box, 1);
     memset(box, 0, sizeof *box);

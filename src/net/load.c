@@ -30,6 +30,7 @@ struct connection {
     struct mp_scan scan;
     struct slot *slots;        /* a request's id is its slot's number */
     size_t first, next;        /* the oldest in flight, if answers come in order; start of the search for a free slot */
+    uint32_t serial;           /* requests sent on this stream */
     size_t under_way;
     size_t held;               /* failed, to be sent again by the retry timer */
 };
@@ -42,7 +43,7 @@ struct load {
     struct net *net;
     enum load_phase phase;
     struct random random;
-    size_t key_at[LOAD_OPERATIONS]; /* in the requests: the digits */
+    size_t key_end[LOAD_OPERATIONS]; /* in the requests: after the digits */
     struct connection *connections;
     size_t depth, slots;  /* requests in flight on each connection: now; at most, ever */
     size_t under_way;
@@ -134,16 +135,16 @@ static bool next_request(struct load *load, enum load_operation *operation, uint
     return true;
 }
 
-static void write_request(const struct load *load, enum load_operation operation, uint32_t id, uint32_t key,
-                          struct buffer *out)
+static void write_request(struct connection *connection, enum load_operation operation, uint32_t id, uint32_t key)
 {
     static const char digits[] = "0123456789abcdef";
+    const struct load *load = connection->load;
     struct slice request = load->options.requests[operation];
-    size_t id_at = load->options.protocol->id_at;
+    struct buffer *out = net_stream_output(connection->stream);
     buffer_append_slice(out, request);
     uint8_t *at = out->data + out->size - request.size;
-    for (int i = 0; i < 8; i++) at[load->key_at[operation] + (size_t)i] = (uint8_t)digits[key >> (28 - 4 * i) & 15];
-    for (int i = 0; i < 4 && id_at != 0; i++) at[id_at + (size_t)i] = (uint8_t)(id >> (24 - 8 * i));
+    for (uint8_t *digit = at + load->key_end[operation]; key != 0; key >>= 4) *--digit = (uint8_t)digits[key & 15];
+    if (load->options.protocol->stamp != NULL) load->options.protocol->stamp(at, id, connection->serial++);
 }
 
 static size_t after(const struct load *load, size_t slot)
@@ -152,13 +153,12 @@ static size_t after(const struct load *load, size_t slot)
 }
 
 /* Sends requests until the pipeline is full. */
-static void fill(struct connection *connection)
+static void fill(struct connection *connection, uint64_t now_ns)
 {
     struct load *load = connection->load;
     enum load_operation operation;
     uint32_t key;
-    if (connection->stream == NULL || connection->under_way + connection->held >= load->depth) return;
-    uint64_t now_ns = uv_hrtime();
+    if (connection->stream == NULL) return;
     while (connection->under_way + connection->held < load->depth && next_request(load, &operation, &key)) {
         while (connection->slots[connection->next].busy) connection->next = after(load, connection->next);
         size_t id = connection->next;
@@ -166,7 +166,7 @@ static void fill(struct connection *connection)
         connection->slots[id] = (struct slot){.sent_ns = now_ns, .key = key, .operation = operation, .busy = true};
         connection->under_way++;
         load->under_way++;
-        write_request(load, operation, (uint32_t)id, key, net_stream_output(connection->stream));
+        write_request(connection, operation, (uint32_t)id, key);
     }
 }
 
@@ -196,7 +196,7 @@ static bool take_answer(struct connection *connection, struct load_answer *answe
 {
     struct load *load = connection->load;
     size_t id = answer->id;
-    if (load->options.protocol->id_at == 0) {
+    if (!load->options.protocol->has_ids) {
         id = connection->first;
         connection->first = after(load, id);
     }
@@ -231,9 +231,9 @@ static void received(void *context)
             return;
         }
         taken += (size_t)size;
-    } while (size > 0);
+    } while (size > 0 && taken < bytes.size);
     net_stream_consume(connection->stream, taken);
-    fill(connection);
+    fill(connection, now_ns);
 }
 
 static void lost(void *context, const char *why)
@@ -250,9 +250,12 @@ static void connected(void *context, struct net_stream *stream)
     net_stream_bind(stream, &events, connection);
     const struct credential *credential = connection->load->options.credential;
     if (credential != NULL) net_stream_secure(stream, tls_connect(credential));
+    struct slice greeting = connection->load->options.protocol->greeting;
+    if (greeting.size > 0) buffer_append_slice(net_stream_output(stream), greeting);
     connection->stream = stream;
+    connection->serial = 0;
     connection->load->state->connected++;
-    fill(connection);
+    fill(connection, uv_hrtime());
 }
 
 static void unreachable(void *context, const char *why)
@@ -298,7 +301,7 @@ bool load_run(struct load *load, enum load_phase phase, uint64_t ms)
     load->depth = phase == LOAD_FILL ? load->slots : load->options.pipeline;
     uv_update_time(&load->loop);
     uv_timer_start(&load->timer, time_is_up, ms, 0);
-    for (size_t i = 0; i < load->options.clients; i++) fill(&load->connections[i]);
+    for (size_t i = 0; i < load->options.clients; i++) fill(&load->connections[i], uv_hrtime());
     uv_run(&load->loop, UV_RUN_DEFAULT);
     return is_over(load);
 }
@@ -313,11 +316,12 @@ static bool turn_ends(void *context)
 static void retry(uv_timer_t *timer)
 {
     struct load *load = timer->data;
+    uint64_t now_ns = uv_hrtime();
     for (size_t i = 0; i < load->options.clients && load->phase != LOAD_DRAIN; i++) {
         struct connection *connection = &load->connections[i];
         connection->held = 0;
         if (connection->peer == NULL) open_connection(connection);
-        fill(connection);
+        fill(connection, now_ns);
     }
 }
 
@@ -332,7 +336,7 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
     for (int i = 0; i < LOAD_OPERATIONS; i++) {
         struct slice request = options->requests[i];
         const uint8_t *key = memmem(request.data, request.size, LOAD_KEY, sizeof LOAD_KEY - 1);
-        load->key_at[i] = (size_t)(key + 1 - request.data);
+        load->key_end[i] = (size_t)(key - request.data) + sizeof LOAD_KEY - 1;
     }
     (void)net_descriptors(); /* if there are too few, connecting reports it */
     signal(SIGPIPE, SIG_IGN);

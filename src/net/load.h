@@ -32,7 +32,11 @@ struct load_answer {
 };
 
 struct load_protocol {
-    size_t id_at; /* where a request has its id, in 4 bytes, big-endian; 0: none has, answers come in order */
+    bool has_ids;          /* false: answers come in order */
+    struct slice greeting; /* the first bytes on each connection */
+    /* Numbers a request. `id` is used again after its answer; `serial` counts the connection's requests from 0. May be
+     * null. */
+    void (*stamp)(uint8_t *request, uint32_t id, uint32_t serial);
     /* The answer at the start of `bytes`: its size, 0 where more bytes are needed, -1 where it is not an answer. `scan`
      * is the connection's own. */
     ptrdiff_t (*scan)(struct mp_scan *scan, struct slice bytes, struct load_answer *answer);
