@@ -70,7 +70,7 @@ OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c)
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path 'lua/moonclave/meta*' \
                   ! -path examples/kv/sim.lua))
 
-.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-pairs bench-snapshots soak lint clean help install uninstall program
+.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-scale bench-snapshots soak lint clean help install uninstall program
 all: program
 
 # What is installed: the contents of a rock.
@@ -162,12 +162,18 @@ asan:
 mutants:
 	lua5.4 scripts/mutants/run.lua --build $(BUILD) $(MUTANTS_OPTIONS)
 
-bench: all
-	./scripts/bench
+# BENCH='...': arguments for the script (scripts/bench/README.md).
+BENCH_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
+            MOONCLAVE_BUILD=$(BUILD) lua5.4
+bench: all $(BUILD)/spec/native/bench.so
+	@./scripts/deps --bench
+	@$(BENCH_LUA) scripts/bench/targets.lua $(BENCH)
 
-# BENCH='...': arguments for the script.
-bench-client bench-failover bench-level bench-pairs bench-snapshots: all
-	LUA_PATH='./lua/?.lua;./lua/?/init.lua;./spec/?.lua;;' LUA_CPATH='./$(BUILD)/lua/?.so;;' MOONCLAVE_BUILD=$(BUILD) lua5.4 scripts/$@.lua $(BENCH)
+bench-scale: all $(BUILD)/spec/native/bench.so
+	@$(BENCH_LUA) scripts/bench/scale.lua $(BENCH)
+
+bench-client bench-failover bench-level bench-snapshots: all
+	$(BENCH_LUA) scripts/$@.lua $(BENCH)
 
 # Each target of spec/fuzz for a given time: make fuzz MINUTES=60
 fuzz:
@@ -203,10 +209,10 @@ help:
 	@echo 'make test       builds and runs every spec (scripts/test)'
 	@echo 'make asan       the same under AddressSanitizer and UndefinedBehaviorSanitizer'
 	@echo 'make mutants    switches every guard of src/raft and src/host off in turn: some seed or spec must notice'
-	@echo 'make bench      a local three-node cluster under the load generator (scripts/bench)'
+	@echo 'make bench      speed, memory, restarts and failover, beside etcd, Redis and an older build; BENCH=--help'
+	@echo 'make bench-scale  cost and memory as items, values, nodes and connections grow'
 	@echo 'make bench-failover, bench-snapshots, bench-level  writes during failover; snapshot cost; long-run resource use'
 	@echo 'make bench-client  the cost of the client library, compared with the load generator'
-	@echo 'make bench-pairs  programs side by side, or a cluster with a secret compared with one without'
 	@echo 'make fuzz       libFuzzer on HTTP, RPC, frames and hellos for MINUTES=$(MINUTES) (spec/fuzz/README.md)'
 	@echo 'make soak       simulated clusters for MINUTES=$(MINUTES), on the disk model and on the real store'
 	@echo 'make lint       luacheck and cppcheck'

@@ -1,4 +1,4 @@
-# For scripts/demo and scripts/bench: three local nodes on free ports of 127.0.0.1.
+# For scripts/demo: three local nodes on free ports of 127.0.0.1.
 #
 #   cluster_start FOLDER APP [flags...]   sets pids, ports (node addresses) and https (HTTP addresses), 1 ... 3
 #   cluster_wait                          until every node is ready

@@ -1,0 +1,245 @@
+-- What the benchmarks share: options, load on a system (systems.lua), rounds, and Markdown.
+local cluster = require "support.cluster"
+local engine = require "moonclave.load"
+local native = require "native.bench"
+local shell = require "support.shell"
+local uv = require "luv"
+
+local M = { folder = cluster.program:match "^(.*)/" .. "/bench", KEY = "kv:" .. engine.KEY }
+local options, problems = {}, {}
+local WARMUP = 0.25 -- of the measured time
+local LIMIT_S = 600
+
+function M.now() return uv.hrtime() / 1e9 end
+
+function M.say(text, ...) io.stderr:write(text:format(...), "\n") end
+
+-- ---- options ----
+
+local function refuse(text, ...)
+  M.say(text, ...)
+  os.exit(2)
+end
+
+-- Reads the command line. A row is { name, default, help }; a value has the type of its default.
+function M.options(own)
+  local rows = {
+    { "only", "", "run only these sections: A,B" },
+    { "seconds", 1, "the length of one measurement" },
+    { "shrink", 1, "divide the numbers of items by this, for a quick try" },
+    { "leader", false, "connect all clients to the leader, instead of spreading them over the nodes" },
+    { "flags", "", "more flags for the nodes of this build: --A=1,--B=2" },
+    { "folder", M.folder, "where the nodes keep their data; use a real disk" },
+    table.unpack(own),
+  }
+  local help = { "Options (default):" }
+  for i, row in ipairs(rows) do
+    options[row[1]] = row[2]
+    help[i + 1] = ("  --%-9s %s (%s)"):format(row[1], row[3], row[2])
+  end
+  for _, word in ipairs(arg) do
+    if word == "--help" then
+      print(table.concat(help, "\n"))
+      os.exit(0)
+    end
+    local name, text = word:match "^%-%-(%a+)=?(.*)"
+    local value = ({ string = text, number = tonumber(text), boolean = text == "" })[type(options[name])]
+    if not value or type(value) == "number" and value <= 0 then refuse("%s is not a valid option: see --help", word) end
+    options[name] = value
+  end
+  return options
+end
+
+function M.split(text)
+  local list = {}
+  for word in text:gmatch "[^,]+" do list[#list + 1] = word end
+  return list
+end
+
+function M.shrunk(count) return math.ceil(count / options.shrink) end
+
+-- Runs the chosen sections, each { name, body }, then `report`, and exits. A failed section does not end the others.
+function M.main(sections, report)
+  local names, bodies = {}, {}
+  for i, section in ipairs(sections) do names[i], bodies[section[1]] = section[1], section[2] end
+  local chosen = options.only == "" and names or M.split(options.only)
+  for _, name in ipairs(chosen) do
+    if not bodies[name] then refuse("there is no section %s: choose from %s", name, table.concat(names, ", ")) end
+  end
+  shell.must("mkdir -p %s", shell.quote(options.folder))
+  uv.os_setenv("TMPDIR", uv.fs_realpath(options.folder))
+  for _, name in ipairs(chosen) do
+    local began = M.now()
+    M.say("%s ...", name)
+    local ok, problem = pcall(cluster.run, bodies[name])
+    if not ok then problems[#problems + 1] = ("section %s failed: %s"):format(name, problem) end
+    if not ok and problem:find "interrupted!" then break end
+    M.say("%s %s after %.0f s", name, ok and "ended" or "failed", M.now() - began)
+  end
+  report()
+  for _, problem in ipairs(problems) do print("\nError: " .. problem) end
+  os.exit(#problems == 0)
+end
+
+-- ---- looking at a system ----
+
+local function processor_seconds(c)
+  local sum = 0
+  for _, name in ipairs(c.names) do sum = sum + native.processor_seconds(c.nodes[name].process.pid) end
+  return sum
+end
+
+-- Resident bytes of the largest node.
+function M.resident(c)
+  local most = 0
+  for _, name in ipairs(c.names) do
+    local status = cluster.read_file(("/proc/%d/status"):format(c.nodes[name].process.pid))
+    most = math.max(most, status:match "VmRSS:%s*(%d+)" * 1024)
+  end
+  return most
+end
+
+-- Builds that do not report it have only libuv.
+function M.io(c) return assert(c:status "n1"):match '"io":"([%w_]+)"' or "libuv" end
+
+-- Waits until background work, such as a snapshot, cannot disturb the next measurement.
+function M.settle(c)
+  cluster.eventually("the nodes are idle", function()
+    local before = processor_seconds(c)
+    cluster.sleep(30)
+    return processor_seconds(c) - before < 0.003
+  end, LIMIT_S * 1000)
+end
+
+-- Waits for a condition, and returns the seconds since `began`. Asks less often as time passes, because asking costs
+-- processor time: the result is at most 2 ms and 2% too long.
+function M.time_until(what, began, condition)
+  while not condition() do
+    assert(M.now() - began < LIMIT_S, "never happened: " .. what)
+    cluster.sleep(2 + math.floor((M.now() - began) * 20))
+  end
+  return M.now() - began
+end
+
+-- ---- load ----
+
+local function run(load, phase, seconds)
+  local over, state = load:run(phase, seconds)
+  uv.update_time() -- the load has its own loop
+  assert(not state.refused, state.why)
+  assert(not state.foreign, "a server sent something that is not an answer")
+  return over, state
+end
+
+local function connect(c, work)
+  local servers, digits = {}, {}
+  for i, name in ipairs(options.leader and { c:leader() } or c.names) do
+    servers[i] = { "127.0.0.1", c.nodes[name].port }
+  end
+  for i = 1, work.size // 16 + 1 do digits[i] = ("%016x"):format(math.random(0)) end
+  local put, get = c.requests(M.KEY, table.concat(digits):sub(1, work.size))
+  local load = engine.open { servers = servers, protocol = c.protocol, token = c.token, put = put, get = get,
+    clients = work.clients, pipeline = work.pipeline or 1, keys = work.keys, reads = work.gets and 100 or 0 }
+  assert(run(load, "connect", 60), "not all clients could connect: raise the limit of open files")
+  return load
+end
+
+-- Writes each of so many keys once.
+function M.fill(c, keys, size)
+  local deep = c.protocol ~= native.grpc and size <= 4096
+  local load <close> = connect(c, { keys = keys, size = size, clients = 24, pipeline = deep and 64 or 1 })
+  local filled = 0
+  repeat
+    local over, state = run(load, "fill", 30)
+    assert(state.filled > filled, ("only %d of %d keys were written: %s"):format(filled, keys, state.why))
+    filled = state.filled
+  until over
+  M.settle(c)
+end
+
+-- work: { clients, keys, size, pipeline, gets, seconds }. Returns { rate, p50_ms, p99_ms, server_us, client_us,
+-- resident }; the processor times are per operation.
+function M.measure(c, work)
+  local load <close> = connect(c, work)
+  local seconds, operation = work.seconds or options.seconds, work.gets and "get" or "put"
+  run(load, "warmup", 0)
+  run(load, "drain", 30) -- each connection has had an answer, so all handshakes are over
+  run(load, "warmup", seconds * WARMUP)
+  local server, client, began = processor_seconds(c), os.clock(), M.now()
+  repeat
+    local figures = select(2, run(load, "measure", seconds))[operation]
+  until figures.succeeded + figures.failed > 0 or M.now() - began > LIMIT_S
+  seconds, server, client = M.now() - began, processor_seconds(c) - server, os.clock() - client
+  local resident = M.resident(c)
+  run(load, "drain", 30)
+  local state = load:close()
+  for _, row in ipairs(state.errors) do
+    problems[#problems + 1] = ("%s, %d clients: %d %ss failed with %s"):format(c.title, work.clients, row.count,
+      operation, row.code)
+  end
+  M.settle(c)
+  local figures = state[operation]
+  local count = figures.succeeded
+  assert(count > 0, "no request succeeded")
+  return { rate = count / seconds, p50_ms = figures.p50_ms, p99_ms = figures.p99_ms, server_us = server * 1e6 / count,
+    client_us = client * 1e6 / count, resident = resident }
+end
+
+-- ---- rounds ----
+
+-- Calls body(subject) for each subject in each round, beginning with another subject each time. Returns a list of
+-- results for each subject's `name`.
+function M.alternate(subjects, body)
+  local results = {}
+  for _, subject in ipairs(subjects) do results[subject.name] = {} end
+  for round = 1, options.rounds do
+    for turn = 1, #subjects do
+      local subject = subjects[(turn + round) % #subjects + 1]
+      results[subject.name][round] = body(subject)
+    end
+  end
+  return results
+end
+
+-- The median, least and most of a field. With `others`: of its ratio to theirs in the same round.
+function M.median(results, field, others)
+  local list = {}
+  for i, result in ipairs(results) do list[i] = result[field] / (others and others[i][field] or 1) end
+  table.sort(list)
+  return (list[(#list + 1) // 2] + list[#list // 2 + 1]) / 2, list[1], list[#list]
+end
+
+-- ---- printing ----
+
+-- Fractions get three significant digits, and thousands get commas.
+function M.number(n)
+  if math.abs(n) < 100 then return ("%.3g"):format(n) end
+  return (("%.0f"):format(n):reverse():gsub("%d%d%d", "%0,"):reverse():gsub("^(%-?),", "%1"))
+end
+
+function M.machine()
+  local processors = uv.cpu_info()
+  return ("%s, %d cores, %.0f GiB, Linux %s, %s"):format(processors[1].model, #processors,
+    uv.get_total_memory() / 2 ^ 30, uv.os_uname().release:match "^%d+%.%d+", os.date "!%Y-%m-%d")
+end
+
+-- The first row is the head. A table without other rows is not printed.
+function M.markdown(rows)
+  if #rows == 1 then return end
+  local widths, rule = {}, {}
+  for _, row in ipairs(rows) do
+    for i, cell in ipairs(row) do
+      row[i] = type(cell) == "number" and M.number(cell) or cell
+      widths[i] = math.max(widths[i] or 0, utf8.len(row[i]))
+      rule[i] = ("-"):rep(widths[i])
+    end
+  end
+  table.insert(rows, 2, rule)
+  print()
+  for _, row in ipairs(rows) do
+    for i, cell in ipairs(row) do io.write("| ", cell, (" "):rep(widths[i] - utf8.len(cell) + 1)) end
+    print "|"
+  end
+end
+
+return M

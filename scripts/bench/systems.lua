@@ -1,0 +1,92 @@
+-- The systems that are measured: Moonclave, etcd and Redis. Each is a cluster of spec/support/cluster.lua, not yet
+-- started, with these additions:
+--   protocol, token          for moonclave.load
+--   requests(key, value)     a put and a get, as bytes
+--   write                    method, path and body of one put over HTTP
+local channel = require "moonclave.channel"
+local cluster = require "support.cluster"
+local native = require "native.bench"
+local secret = require "moonclave.secret"
+local uv = require "luv"
+
+local M = {}
+
+local function rpc(method, arguments)
+  return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
+end
+
+-- options: program, nodes, flags, secret. The app is the program's own kv.
+function M.moonclave(options)
+  local c = cluster.new { nodes = options.nodes, app = false, patient = true, flags = { table.unpack(options.flags) },
+    wrap = function(_, _, program, arguments) return options.program or program, arguments end }
+  if options.secret then
+    local path = c.folder .. "/secret"
+    cluster.write_file(path, secret.make())
+    assert(uv.fs_chmod(path, tonumber("600", 8)))
+    table.insert(c.flags, "--secret-file=" .. path)
+    c.token = assert(secret.token(path, "admin", "bench", os.time() + 86400))
+    c.headers = { authorization = "Bearer " .. c.token }
+  end
+  c.write = { "PUT", "/kv/a", "1" }
+  function c.requests(key, value) return rpc("put", { key = key, value = value }), rpc("get", { key = key }) end
+  return c
+end
+
+local function varint(n) return n < 128 and string.char(n) or string.char(n & 127 | 128) .. varint(n >> 7) end
+local function field(number, bytes) return varint(number << 3 | 2) .. varint(#bytes) .. bytes end
+local function frame(kind, flags, bytes) return (">I3BBI4"):pack(#bytes, kind, flags, 0) .. bytes end
+
+-- The headers use HPACK's static table (RFC 7541): POST, http, :path, content-type.
+local function grpc(method, message)
+  local headers = ("c3s1c2s1"):pack("\x83\x86\x04", "/etcdserverpb.KV/" .. method, "\x0f\x10", "application/grpc")
+  return frame(1, 4, headers) .. frame(0, 1, (">Bs4"):pack(0, message))
+end
+
+-- etcd serves gRPC and HTTP at `port`, so `http_port` is free for the other members.
+function M.etcd()
+  local function url(port) return "http://127.0.0.1:" .. port end
+  local members = {}
+  local c = cluster.new { wrap = function(c, name)
+    local node = c.nodes[name]
+    return "etcd", { "--name", name, "--data-dir", node.data, "--initial-cluster", table.concat(members, ","),
+      "--listen-client-urls", url(node.port), "--advertise-client-urls", url(node.port),
+      "--listen-peer-urls", node.peer, "--initial-advertise-peer-urls", node.peer }
+  end }
+  for i, name in ipairs(c.names) do
+    local node = c.nodes[name]
+    node.peer, node.http_port = url(node.http_port), node.port
+    members[i] = name .. "=" .. node.peer
+  end
+  c.protocol, c.write = native.grpc, { "POST", "/v3/kv/put", '{"key":"YQ==","value":"MQ=="}' }
+  function c.requests(key, value) return grpc("Put", field(1, key) .. field(2, value)), grpc("Range", field(1, key)) end
+  function c:ready(name)
+    local answer = self:http(name, table.unpack(self.write))
+    return answer and answer.status == 200
+  end
+  function c:status(name)
+    local answer = self:http(name, "POST", "/v3/maintenance/status", "{}")
+    local id = answer and answer.body:match '"member_id":("%d+")'
+    return id and id == answer.body:match '"leader":("%d+")' and '{"role":"leader"}' or "{}"
+  end
+  return c
+end
+
+local function resp(...)
+  local text = ("*%d\r\n"):format(select("#", ...))
+  for _, word in ipairs { ... } do text = ("%s$%d\r\n%s\r\n"):format(text, #word, word) end
+  return text
+end
+
+function M.redis()
+  local c = cluster.new { nodes = 1, wrap = function(c, name)
+    return "redis-server", { "--bind", "127.0.0.1", "--port", tostring(c.nodes[name].port), "--dir", c.folder,
+      "--appendonly", "yes", "--appendfsync", "always", "--save", "" }
+  end }
+  c.protocol = native.resp
+  function c.requests(key, value) return resp("SET", key, value), resp("GET", key) end
+  function c:ready(name) return self:log(name):find "Ready to accept connections" end
+  function c.leader() return "n1" end
+  return c
+end
+
+return M

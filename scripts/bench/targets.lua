@@ -1,0 +1,329 @@
+-- `make bench`: measures this build beside an older one, etcd and Redis, and compares it with its targets (README.md).
+local cluster = require "support.cluster"
+local kit = require "scripts.bench.kit"
+local plot = require "scripts.bench.plot"
+local shell = require "support.shell"
+local systems = require "scripts.bench.systems"
+local uv = require "luv"
+
+local options = kit.options {
+  { "rounds", 5, "how often each figure is measured" },
+  { "kills", 30, "how many leaders of this build are killed; the others get one kill per round" },
+  { "old", "b4bacf7f", "the older build: a commit, or the path of a program" },
+  { "without", "", "leave these out: old,libuv,secret,etcd,redis" },
+  { "slow", false, "run large restarts and all kills for the others too" },
+  { "plot", kit.folder .. "/puts.svg", "where the plot is written" },
+}
+local KEYS, SIZE = kit.shrunk(10000), 256
+
+-- ---- who is measured ----
+
+local function old_program()
+  local stat = uv.fs_stat(options.old)
+  if stat and stat.type == "file" then return uv.fs_realpath(options.old) end
+  local commit = shell.output("git rev-parse -q --verify " .. shell.quote(options.old .. "^{commit}")):match "%x+"
+  assert(commit, options.old .. " is not a program or a commit: name one with --old, or use --without=old")
+  local folder = kit.folder .. "/" .. commit
+  if not uv.fs_stat(folder .. "/build/moonclave") then
+    kit.say("building %s", options.old)
+    shell.must('to=%s; mkdir -p "$to" && git archive %s | tar -xC "$to" && ' ..
+      'make -C "$to" -j"$(nproc)" BUILD=build build/moonclave', shell.quote(folder), commit)
+  end
+  uv.update_time()
+  return folder .. "/build/moonclave"
+end
+
+local VARIANTS = {
+  now = { title = "Moonclave", flags = options.flags },
+  libuv = { title = "without io_uring", flags = options.flags .. ",--io-uring=0" },
+  secret = { title = "with a secret", flags = options.flags, secret = true },
+  old = { title = "old build", flags = "", program = old_program },
+  etcd = { title = "etcd, 3 nodes", version = "etcd --version" },
+  redis = { title = "Redis, 1 node", version = "redis-server --version" },
+}
+for _, name in ipairs(kit.split(options.without)) do
+  assert(VARIANTS[name] and name ~= "now", name .. " cannot be left out: see --help")
+  VARIANTS[name] = nil
+end
+
+local Group = {}
+function Group:__close()
+  for _, c in ipairs(self) do c:close() end
+end
+
+-- Starts the named variants, and returns their clusters.
+local function start(names, nodes, flag)
+  local group, starts = setmetatable({}, Group), {}
+  local ok, problem = pcall(function()
+    for _, name in ipairs(kit.split(names)) do
+      local variant = VARIANTS[name]
+      if variant then
+        local c = systems[name] and systems[name]() or systems.moonclave { nodes = nodes, secret = variant.secret,
+          program = variant.program and variant.program(), flags = kit.split(variant.flags .. "," .. (flag or "")) }
+        c.name, c.title, group[#group + 1] = name, variant.title, c
+        starts[#group] = function()
+          c:start()
+          variant.uses = variant.version and "version " .. shell.output(variant.version):match "%d[%d.]+" or kit.io(c)
+        end
+      end
+    end
+    cluster.all(starts)
+  end)
+  if ok then return group end
+  Group.__close(group)
+  error(problem, 0)
+end
+
+-- ---- the tables ----
+
+local targets = { { "", "old build", "measured", "least to most", "target", "reached" } }
+local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
+
+-- Adds a row for this build, and one without io_uring. `figure(name)` returns a variant's median, least and most.
+-- goal: { least = n } or { most = n }.
+local function row(title, unit, goal, results, figure)
+  local function show(n) return kit.number(n) .. unit end
+  for _, name in ipairs { "now", results.libuv and "libuv" } do
+    local median, least, most = figure(name)
+    local reached = goal and median >= (goal.least or median) and median <= (goal.most or median)
+    targets[#targets + 1] = {
+      name == "now" and title or "… without io_uring", name == "now" and results.old and show(figure "old") or "",
+      show(median), least < most and kit.number(least) .. " to " .. kit.number(most) or "",
+      goal and (goal.least and "≥ " or "≤ ") .. show(goal.least or goal.most) or "",
+      goal and (reached and "yes" or "no") or "",
+    }
+  end
+end
+
+local function ratio_row(title, goal, results, field, other)
+  if not results[other] then return end
+  row(title, "x", goal, results, function(name) return kit.median(results[name], field, results[other]) end)
+end
+
+local function plain_row(title, unit, goal, results, field)
+  for name, peer in pairs { etcd = "etcd", redis = "Redis" } do
+    if results[name] then
+      title = ("%s (%s: %s%s)"):format(title, peer, kit.number(kit.median(results[name], field)), unit)
+    end
+  end
+  row(title, unit, goal, results, function(name) return kit.median(results[name], field) end)
+end
+
+-- Measures each cluster in each round, and adds the medians to the details.
+local function compare(title, group, work)
+  local results = kit.alternate(group, function(c)
+    work.keys = c.keys
+    return kit.measure(c, work)
+  end)
+  for i, c in ipairs(group) do
+    local cells = { i == 1 and title or "", c.title }
+    for j, field in ipairs { "rate", "p50_ms", "p99_ms", "server_us", "client_us" } do
+      cells[j + 2] = kit.median(results[c.name], field)
+    end
+    details[#details + 1] = cells
+  end
+  return results
+end
+
+local function fill(group, keys, size)
+  for _, c in ipairs(group) do
+    c.keys = keys
+    kit.fill(c, keys, size)
+  end
+end
+
+-- ---- throughput ----
+
+local puts_by_clients = {} -- the plot shows the same measurements as the table
+
+local function measure_puts(group, clients, seconds)
+  local title = ("puts, %d client%s"):format(clients, clients > 1 and "s" or "")
+  return compare(title, group, { clients = clients, size = SIZE, seconds = seconds }), title
+end
+
+local function puts()
+  local group <close> = start "now,libuv,secret,old,etcd,redis"
+  fill(group, KEYS, SIZE)
+  for _, goal in ipairs { { clients = 64, etcd = 9, redis = 0.9 }, { clients = 256, etcd = 10, redis = 1.2 } } do
+    local results, title = measure_puts(group, goal.clients)
+    puts_by_clients[goal.clients] = results
+    ratio_row(title .. ", against etcd", { least = goal.etcd }, results, "rate", "etcd")
+    ratio_row(title .. ", against one Redis", { least = goal.redis }, results, "rate", "redis")
+    ratio_row(title .. ", against the old build", { least = 2.2 }, results, "rate", "old")
+    ratio_row(title .. ", processor time against the old build", { most = 0.5 }, results, "server_us", "old")
+    if results.secret then
+      row(title .. ", with a secret against without", "x", nil, {},
+        function() return kit.median(results.secret, "rate", results.now) end)
+    end
+  end
+end
+
+local function curves()
+  local group <close> = start "now,old,etcd,redis"
+  fill(group, KEYS, SIZE)
+  local list = {}
+  for _, clients in ipairs { 1, 4, 16, 64, 256 } do
+    local results = puts_by_clients[clients] or measure_puts(group, clients, clients < 64 and options.seconds / 3)
+    for i, c in ipairs(group) do
+      list[i] = list[i] or { title = c.name == "now" and "Moonclave, 3 nodes" or c.title }
+      table.insert(list[i], { label = tostring(clients), rate = kit.median(results[c.name], "rate"),
+        ms = kit.median(results[c.name], "p50_ms") })
+    end
+  end
+  shell.must('mkdir -p "$(dirname %s)"', shell.quote(options.plot))
+  cluster.write_file(options.plot, plot(list, "Durable puts of 256 bytes from 1, 4, 16, 64 and 256 clients",
+    "All nodes and clients on one machine: " .. kit.machine()))
+  kit.say("the plot is in %s", options.plot)
+end
+
+local function gets()
+  local group <close> = start "now,libuv,old,etcd"
+  fill(group, KEYS, SIZE)
+  for _, clients in ipairs { 64, 256 } do
+    local title = ("linearizable gets, %d clients"):format(clients)
+    local results = compare(title, group, { clients = clients, size = SIZE, gets = true })
+    ratio_row(title .. ", against etcd", { least = 15 }, results, "rate", "etcd")
+  end
+end
+
+local function keys()
+  local few <close> = start "now,libuv,old"
+  local many <close> = start "now,libuv,old"
+  fill(few, kit.shrunk(1000), 32)
+  fill(many, kit.shrunk(1000000), 32)
+  local all = {}
+  for i, c in ipairs(few) do c.name, all[2 * i - 1], all[2 * i] = "few " .. c.name, c, many[i] end
+  for _, c in ipairs(all) do c.title = ("%s, %s keys"):format(c.title, kit.number(c.keys)) end
+  local results = compare("puts, 64 clients, 16 deep, 32 bytes", all, { clients = 64, pipeline = 16, size = 32 })
+  row(("pipelined puts at %s keys against %s"):format(kit.number(many[1].keys), kit.number(few[1].keys)), "x",
+    { least = 0.9 }, results, function(name) return kit.median(results[name], "rate", results["few " .. name]) end)
+end
+
+-- ---- memory ----
+
+-- Buffers and the log's cache do not grow with the items. So the cache is small, and puts to one key fill both first.
+local function memory()
+  local group <close> = start("now,old,redis", 1, "--tail-bytes-max=4MiB")
+  local results, items = {}, kit.shrunk(1000000)
+  for _, c in ipairs(group) do
+    kit.measure(c, { clients = 24, pipeline = 64, keys = 1, size = 16 })
+    local before = kit.resident(c)
+    kit.fill(c, items, 16)
+    results[c.name] = { { bytes = (kit.resident(c) - before) / items - #kit.KEY - 16 } }
+  end
+  plain_row("memory per item beyond its 28 bytes", " B", { most = 96 }, results, "bytes")
+end
+
+-- ---- restarts ----
+
+local function restart(c)
+  local result, stops, began = {}, {}, kit.now()
+  for i, name in ipairs(c.names) do
+    stops[i] = function()
+      c:stop(name)
+      result.last = kit.now() - began
+      result.first = result.first or result.last
+    end
+  end
+  cluster.all(stops)
+  began = kit.now()
+  c:launch()
+  for _, name in ipairs(c.names) do
+    result.start = kit.time_until(name .. " is ready", began, function() return c:ready(name) end)
+  end
+  kit.settle(c)
+  return result
+end
+
+-- Returns the seconds until a blank node is ready and has the state. Then removes that node.
+local function join(c)
+  local function applied(name) return tonumber((c:status(name) or ""):match '"applied":(%d+)' or 0) end
+  c.joined = (c.joined or 3) + 1
+  local name, wanted, began = "n" .. c.joined, applied(c:leader()), kit.now()
+  c:join(name, table.unpack(c.names))
+  local took = kit.time_until(name .. " joins", began, function() return c:ready(name) and applied(name) >= wanted end)
+  c:kill(name)
+  cluster.remove(c.nodes[table.remove(c.names)].data)
+  cluster.eventually(name .. " is removed", function()
+    local answer = c:http(c:leader(), "DELETE", "/v1/members/" .. name)
+    return answer and answer.status == 200, answer and answer.body
+  end)
+  return took
+end
+
+-- Clients write before each stop: otherwise the snapshot of the round before would leave nothing to do.
+local function restarts(items, goals)
+  local group <close> = start(options.slow and "now,libuv,old" or "now")
+  fill(group, kit.shrunk(items), 16)
+  local results = kit.alternate(group, function(c)
+    kit.measure(c, { clients = 64, pipeline = 16, keys = c.keys, size = 16 })
+    local result = restart(c)
+    result.join = goals.join and join(c)
+    return result
+  end)
+  local title = kit.number(group[1].keys) .. " items: "
+  plain_row(title .. "start until three nodes are ready", " s", goals.start, results, "start")
+  plain_row(title .. "SIGTERM to all until a node has ended", " s", goals.stop, results, "first")
+  plain_row(title .. "SIGTERM to all until all have ended", " s", nil, results, "last")
+  if goals.join then plain_row(title .. "a fourth node joins", " s", goals.join, results, "join") end
+end
+
+local function small()
+  local group <close> = start "now,libuv,old"
+  fill(group, 100, 16)
+  plain_row("100 items: start until three nodes are ready", " s", { most = 0.3 }, kit.alternate(group, restart),
+    "start")
+end
+
+-- ---- failover ----
+
+-- After the kill, new writes go to the other nodes in turn. No write waits for the one before, so the result does not
+-- depend on a client's timeout.
+local function kill_leader(c)
+  cluster.sleep(math.random(200, 300)) -- any moment between two heartbeats
+  local leader, connections, took = c:leader(), {}, nil
+  local others, began = c:others(leader), kit.now()
+  c:kill(leader)
+  kit.time_until("a write is acknowledged", began, function()
+    if took then return true end
+    local connection = c:client(others[#connections % 2 + 1])
+    connections[#connections + 1] = connection
+    cluster.spawn(function()
+      local answer = connection:request(table.unpack(c.write))
+      if answer and answer.status == 200 then took = took or kit.now() - began end
+    end)
+  end)
+  for _, connection in ipairs(connections) do connection:close() end
+  c:start(leader)
+  return { seconds = took }
+end
+
+local function failover()
+  local group <close> = start "now,libuv,old,etcd"
+  local results = {}
+  for kill = 1, options.kills do
+    for _, c in ipairs(group) do
+      results[c.name] = results[c.name] or {}
+      if c.name == "now" or options.slow or kill <= options.rounds then results[c.name][kill] = kill_leader(c) end
+    end
+  end
+  plain_row("kill -9 of the leader until a write is acknowledged", " s", { most = 0.1 }, results, "seconds")
+end
+
+kit.main({
+  { "puts", puts }, { "plot", curves }, { "gets", gets }, { "keys", keys }, { "memory", memory }, { "small", small },
+  { "restart", function() restarts(900000, { start = { most = 1 } }) end },
+  { "large", function() restarts(5000000, { start = { most = 4 }, join = { most = 8 }, stop = { most = 1 } }) end },
+  { "failover", failover },
+}, function()
+  print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,
+    options.leader and "connected to the leader" or "spread over the nodes"))
+  for _, name in ipairs(kit.split "now,libuv,secret,old,etcd,redis") do
+    local variant = VARIANTS[name]
+    if variant and variant.uses then
+      print(("- %s: %s%s"):format(variant.title, name == "old" and options.old .. ", " or "", variant.uses))
+    end
+  end
+  kit.markdown(targets)
+  kit.markdown(details)
+end)

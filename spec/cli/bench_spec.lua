@@ -1,0 +1,66 @@
+-- The scripts of `make bench` and `make bench-scale`, with tiny sizes. No figure is judged.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local kit = require "scripts.bench.kit"
+local shell = require "support.shell"
+local systems = require "scripts.bench.systems"
+
+local function run(script, folder, more)
+  return shell.run("lua5.4 scripts/bench/%s.lua --folder=%s --rounds=1 --seconds=0.02 --shrink=5000 %s", script,
+    shell.quote(folder), more)
+end
+
+describe("the benchmarks", function()
+  it("compare every section with its target, draw the plot, and leave no data", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("targets", folder, ("--kills=1 --without=etcd,redis --old=%s --plot=%s"):format(
+        shell.quote(cluster.program), shell.quote(folder .. "/puts.svg"))))
+      for _, title in ipairs { "256 clients, against the old build", "processor time", "at 200 keys against 1",
+        "memory per item", "100 items: start", "180 items: start", "a node has ended", "fourth node", "kill %-9" } do
+        local measured, sign, target, reached = text:gsub("(%d),(%d)", "%1%2")
+          :match(title .. "[^|]*|[^|]*| ([-%d.e]+)[^|]*|[^|]*| (%S+) ([%d.]+)[^|]*| (%a+)")
+        assert(measured, title .. " is not in\n" .. text)
+        if measured ~= target then -- rounded
+          assert.equal((tonumber(measured) > tonumber(target)) == (sign == "≥") and "yes" or "no", reached, title)
+        end
+      end
+      assert.matches("with a secret against without", text)
+      assert.matches("- without io_uring: libuv\n", text, 1, true)
+      assert.matches("linearizable gets, 256 clients", text)
+      assert.equal(10, select(2, shell.read(folder .. "/puts.svg"):gsub("<circle", "")))
+      assert.equal("puts.svg\n", shell.output("ls " .. shell.quote(folder)))
+    end)
+  end)
+
+  it("print a table for each dimension that grows", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("scale", folder, "--steps=1"))
+      assert.equal(4, select(2, text:gsub("\n|" .. (" [%d.,]+ +|"):rep(9), "")), text)
+    end)
+  end)
+
+  it("refuse mistakes, and report a section that failed", function()
+    cluster.in_folder(function(folder)
+      assert.matches("no section putts", expect.exit(2, run("targets", folder, "--only=putts")))
+      assert.matches("not a valid option", expect.exit(2, run("scale", folder, "--rounds=many")))
+      assert.matches("section nodes failed", expect.exit(1, run("scale", folder, "--only=nodes --flags=--nonsense")))
+    end)
+  end)
+
+  it("take each ratio within its round", function()
+    local ours, theirs = { { n = 10 }, { n = 20 }, { n = 90 } }, { { n = 1 }, { n = 40 }, { n = 30 } }
+    assert.same({ 3, 0.5, 10 }, { kit.median(ours, "n", theirs) })
+  end)
+
+  for name, program in pairs { etcd = "etcd", redis = "redis-server" } do
+    local test = shell.has(program) and cluster.it or pending
+    test("count a get from " .. name .. " only if the key was written", function()
+      local c <close> = systems[name]()
+      local work = { clients = 3, keys = 50, size = 256, gets = true, seconds = 0.05 }
+      c:start()
+      assert.matches("no request succeeded", select(2, pcall(kit.measure, c, work)))
+      kit.fill(c, work.keys, work.size)
+      assert.is_true(kit.measure(c, work).rate > 0)
+    end)
+  end
+end)

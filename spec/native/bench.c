@@ -1,0 +1,99 @@
+/*
+ * native.bench: what scripts/bench needs from C.
+ *
+ *   resp, grpc                 protocols for moonclave.load, so that Redis and etcd get the same load generator
+ *   processor_seconds(pid)     user and system time of a process, with all its threads
+ */
+#include "lua/fields.h"
+#include "net/load.h"
+
+#include <arpa/inet.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+/* ---- Redis: the answers to SET and GET ---- */
+
+static ptrdiff_t resp_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+{
+    (void)scan;
+    const char *line = (const char *)bytes.data, *end = bytes.size > 0 ? memchr(line, '\r', bytes.size) : NULL;
+    if (end == NULL) return 0;
+    if (line[0] != '+' && line[0] != '-' && line[0] != '$') return -1;
+    size_t size = (size_t)(end - line) + 2;
+    answer->failed = line[0] == '-';
+    answer->empty = line[0] == '$' && line[1] == '-';
+    if (answer->failed) snprintf(answer->code, sizeof answer->code, "%.*s", (int)(end - line), line);
+    if (line[0] == '$' && !answer->empty) size += strtoul(line + 1, NULL, 10) + 2;
+    return size <= bytes.size ? (ptrdiff_t)size : 0;
+}
+
+/* ---- etcd: gRPC on HTTP/2 (RFC 9113), with one small call at a time on each connection ---- */
+
+enum { FRAME_HEAD = 9, DATA = 0, HEADERS = 1, RST_STREAM = 3, GOAWAY = 7, END_STREAM = 1 };
+
+static const uint8_t preface[] = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+                                 "\0\0\0\4\0\0\0\0\0"              /* SETTINGS: the defaults */
+                                 "\0\0\0\4\1\0\0\0\0"              /* the server's settings are accepted */
+                                 "\0\0\4\x08\0\0\0\0\0\x7f\0\0\0"; /* WINDOW_UPDATE: 2 GB of answers */
+
+static size_t frame_size(const uint8_t *frame)
+{
+    return FRAME_HEAD + (size_t)(frame[0] << 16 | frame[1] << 8 | frame[2]);
+}
+
+/* A call is a HEADERS frame and a DATA frame, on the next odd stream. */
+static void grpc_stamp(uint8_t *request, uint32_t id, uint32_t serial)
+{
+    (void)id;
+    uint32_t stream = htonl(2 * serial + 1);
+    memcpy(request + 5, &stream, sizeof stream);
+    memcpy(request + frame_size(request) + 5, &stream, sizeof stream);
+}
+
+/* A failed call ends without a message. A message follows a prefix of 5 bytes, and its first field is etcd's header: a
+ * tag, a length of one byte, and so many bytes. If no key was found, nothing follows. */
+static ptrdiff_t grpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+{
+    (void)scan;
+    *answer = (struct load_answer){.failed = true, .code = "call_failed"};
+    for (size_t at = 0; at + FRAME_HEAD <= bytes.size;) {
+        const uint8_t *frame = bytes.data + at;
+        size_t size = frame_size(frame);
+        if ((at += size) > bytes.size) break;
+        if (frame[3] == RST_STREAM || frame[3] == GOAWAY) return -1;
+        if (frame[3] == HEADERS && (frame[4] & END_STREAM)) return (ptrdiff_t)at;
+        if (frame[3] != DATA || size < FRAME_HEAD + 7) continue;
+        answer->failed = false;
+        answer->empty = size - (FRAME_HEAD + 7) == frame[FRAME_HEAD + 6];
+    }
+    return 0;
+}
+
+/* ---- the module ---- */
+
+static int processor_seconds(lua_State *L)
+{
+    clockid_t id;
+    struct timespec used;
+    if (clock_getcpuclockid((pid_t)luaL_checkinteger(L, 1), &id) != 0 || clock_gettime(id, &used) != 0)
+        return luaL_error(L, "process %s has ended", lua_tostring(L, 1));
+    lua_pushnumber(L, (lua_Number)used.tv_sec + (lua_Number)used.tv_nsec / 1e9);
+    return 1;
+}
+
+int luaopen_native_bench(lua_State *L);
+__attribute__((visibility("default"))) int luaopen_native_bench(lua_State *L)
+{
+    static struct load_protocol resp = {.scan = resp_scan};
+    static struct load_protocol grpc = {
+        .greeting = {preface, sizeof preface - 1}, .stamp = grpc_stamp, .scan = grpc_scan};
+    static const luaL_Reg functions[] = {{"processor_seconds", processor_seconds}, {NULL, NULL}};
+    luaL_newlib(L, functions);
+    lua_pushlightuserdata(L, &resp);
+    lua_setfield(L, -2, "resp");
+    lua_pushlightuserdata(L, &grpc);
+    lua_setfield(L, -2, "grpc");
+    return 1;
+}
