@@ -298,6 +298,7 @@ static void time_is_up(uv_timer_t *timer)
 bool load_run(struct load *load, enum load_phase phase, uint64_t ms)
 {
     load->phase = phase;
+    if (phase == LOAD_WARMUP) memset(load->state->figures, 0, sizeof load->state->figures);
     load->depth = phase == LOAD_FILL ? load->slots : load->options.pipeline;
     uv_update_time(&load->loop);
     uv_timer_start(&load->timer, time_is_up, ms, 0);

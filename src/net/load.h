@@ -61,7 +61,7 @@ struct load_options {
 enum load_phase {
     LOAD_CONNECT, /* until every client has its connection */
     LOAD_FILL,    /* every key is written once, for the reads */
-    LOAD_WARMUP,  /* as in MEASURE, but not counted */
+    LOAD_WARMUP,  /* as in MEASURE, but not counted; the figures start again from zero */
     LOAD_MEASURE,
     LOAD_DRAIN,   /* nothing new is sent; requests in flight may finish */
 };
