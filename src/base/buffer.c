@@ -17,16 +17,6 @@ static _Atomic size_t blobs_alive; /* the disk thread creates blobs too: only th
 
 /* ---- slices ---- */
 
-struct slice slice_text(const char *text)
-{
-    return slice_of(text, strlen(text));
-}
-
-bool slice_equal(struct slice a, struct slice b)
-{
-    return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
-}
-
 int slice_compare(struct slice a, struct slice b)
 {
     size_t common = a.size < b.size ? a.size : b.size;
@@ -85,13 +75,9 @@ void buffer_append(struct buffer *buffer, const void *data, size_t size)
 {
     if (size == 0) return;
     if (size > buffer->capacity - buffer->size) buffer_reserve(buffer, size);
-    memcpy(buffer->data + buffer->size, data, size);
+    uint8_t *end = buffer->data + buffer->size;
     buffer->size += size;
-}
-
-void buffer_append_slice(struct buffer *buffer, struct slice slice)
-{
-    buffer_append(buffer, slice.data, slice.size);
+    memcpy(end, data, size);
 }
 
 void buffer_append_text(struct buffer *buffer, const char *text)
@@ -111,12 +97,6 @@ void buffer_append_format(struct buffer *buffer, const char *format, ...)
     vsnprintf((char *)buffer->data + buffer->size, (size_t)size + 1, format, again);
     va_end(again);
     buffer->size += (size_t)size;
-}
-
-void buffer_append_byte(struct buffer *buffer, uint8_t byte)
-{
-    if (buffer->size == buffer->capacity) buffer_reserve(buffer, 1);
-    buffer->data[buffer->size++] = byte;
 }
 
 void buffer_consume(struct buffer *buffer, size_t size)

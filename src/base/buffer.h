@@ -8,6 +8,10 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
+
+/* For the few functions that run many times per request: inlines all that they call within their file. */
+#define INLINE_CALLS __attribute__((flatten))
 
 /* Borrowed bytes. data may be null when size is 0. */
 struct slice {
@@ -19,8 +23,14 @@ static inline struct slice slice_of(const void *data, size_t size)
 {
     return (struct slice){data, size};
 }
-struct slice slice_text(const char *text); /* without the final zero */
-bool slice_equal(struct slice a, struct slice b);
+static inline struct slice slice_text(const char *text) /* without the final zero */
+{
+    return slice_of(text, strlen(text));
+}
+static inline bool slice_equal(struct slice a, struct slice b)
+{
+    return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
+}
 int slice_compare(struct slice a, struct slice b); /* bytewise; a prefix comes first */
 bool slice_is_listed(struct slice word, const char *list); /* is it in a list like "GET, HEAD"? */
 /* Is this a 64-bit integer in canonical decimal form: "10" or "-3", not "010", "+10", "1.0" or " 1"? */
@@ -36,11 +46,18 @@ struct buffer {
 void buffer_deinit(struct buffer *buffer);                          /* frees; the buffer is empty again */
 void buffer_reserve(struct buffer *buffer, size_t more);            /* room for `more` bytes after size */
 void buffer_append(struct buffer *buffer, const void *data, size_t size);
-void buffer_append_slice(struct buffer *buffer, struct slice slice);
 void buffer_append_text(struct buffer *buffer, const char *text);
 void buffer_append_format(struct buffer *buffer, const char *format, ...) __attribute__((format(printf, 2, 3)));
-void buffer_append_byte(struct buffer *buffer, uint8_t byte);
 void buffer_consume(struct buffer *buffer, size_t size);            /* removes the first `size` bytes */
+static inline void buffer_append_slice(struct buffer *buffer, struct slice slice)
+{
+    buffer_append(buffer, slice.data, slice.size);
+}
+static inline void buffer_append_byte(struct buffer *buffer, uint8_t byte)
+{
+    if (buffer->size == buffer->capacity) buffer_reserve(buffer, 1);
+    buffer->data[buffer->size++] = byte;
+}
 static inline void buffer_clear(struct buffer *buffer) /* size 0, memory kept */
 {
     buffer->size = 0;
@@ -63,34 +80,41 @@ struct blob *blob_take(struct blob *blob);              /* one more reference; n
 void blob_drop(struct blob *blob);                      /* one reference less, frees at 0; null is allowed */
 size_t blob_count(void);                                /* existing blobs: the simulator asserts 0 at shutdown */
 
-/* Little-endian integers at unaligned addresses. */
+/* Little-endian integers at unaligned addresses. Each is one load or store. */
+#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
+#define LITTLE_ENDIAN_OF(bits, value) (value)
+#else
+#define LITTLE_ENDIAN_OF(bits, value) __builtin_bswap##bits(value)
+#endif
 static inline void put_u16(uint8_t *at, uint16_t value)
 {
-    for (int i = 0; i < 2; i++) at[i] = (uint8_t)(value >> (8 * i));
+    memcpy(at, &(uint16_t){LITTLE_ENDIAN_OF(16, value)}, sizeof value);
 }
 static inline void put_u32(uint8_t *at, uint32_t value)
 {
-    for (int i = 0; i < 4; i++) at[i] = (uint8_t)(value >> (8 * i));
+    memcpy(at, &(uint32_t){LITTLE_ENDIAN_OF(32, value)}, sizeof value);
 }
 static inline void put_u64(uint8_t *at, uint64_t value)
 {
-    for (int i = 0; i < 8; i++) at[i] = (uint8_t)(value >> (8 * i));
+    memcpy(at, &(uint64_t){LITTLE_ENDIAN_OF(64, value)}, sizeof value);
 }
 static inline uint16_t get_u16(const uint8_t *at)
 {
-    return (uint16_t)(at[0] | at[1] << 8);
+    uint16_t value;
+    memcpy(&value, at, sizeof value);
+    return LITTLE_ENDIAN_OF(16, value);
 }
 static inline uint32_t get_u32(const uint8_t *at)
 {
-    uint32_t value = 0;
-    for (int i = 3; i >= 0; i--) value = value << 8 | at[i];
-    return value;
+    uint32_t value;
+    memcpy(&value, at, sizeof value);
+    return LITTLE_ENDIAN_OF(32, value);
 }
 static inline uint64_t get_u64(const uint8_t *at)
 {
-    uint64_t value = 0;
-    for (int i = 7; i >= 0; i--) value = value << 8 | at[i];
-    return value;
+    uint64_t value;
+    memcpy(&value, at, sizeof value);
+    return LITTLE_ENDIAN_OF(64, value);
 }
 
 #endif

@@ -1,4 +1,8 @@
 /* The only file that includes xxhash. Inlined, so that hashing small headers takes a few nanoseconds. */
+#if defined(__GNUC__) && !defined(__clang__)
+#pragma GCC optimize("peel-loops") /* at -O2 gcc keeps the short loops of XXH3, and its accumulators in memory */
+#endif
+
 #include "base/hash.h"
 
 #define XXH_INLINE_ALL
@@ -32,7 +36,7 @@ uint64_t hash_header(const uint8_t *header, size_t size, uint64_t rest)
     return XXH3_64bits(bytes, size + 8);
 }
 
-uint64_t hash_pair(uint64_t first, uint64_t second)
+INLINE_CALLS uint64_t hash_pair(uint64_t first, uint64_t second)
 {
     uint8_t bytes[16];
     put_u64(bytes, first);

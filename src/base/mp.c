@@ -82,9 +82,13 @@ void mp_put_hex(struct mp_map *map, const char *key, uint64_t value)
     mp_put_text(map, key, text);
 }
 
-static int append(void *out, const char *bytes, size_t size)
+/* Inlined with the packer, so that the size is a constant and the copy is a store or two. */
+static inline int append(void *context, const char *bytes, size_t size)
 {
-    buffer_append(out, bytes, size);
+    struct buffer *out = context;
+    if (size > out->capacity - out->size) buffer_reserve(out, size);
+    memcpy(out->data + out->size, bytes, size);
+    out->size += size;
     return 0;
 }
 
@@ -97,7 +101,6 @@ static msgpack_packer packer_on(struct buffer *out)
 
 /* ---- values ---- */
 
-/* One byte is written without the packer, which would cost more. */
 void mp_write_nil(struct buffer *out)
 {
     buffer_append_byte(out, 0xc0);
@@ -108,18 +111,14 @@ void mp_write_boolean(struct buffer *out, bool value)
     buffer_append_byte(out, value ? 0xc3 : 0xc2);
 }
 
-void mp_write_integer(struct buffer *out, int64_t value)
+INLINE_CALLS void mp_write_integer(struct buffer *out, int64_t value)
 {
     msgpack_packer packer = packer_on(out);
     msgpack_pack_int64(&packer, value);
 }
 
-void mp_write_u64(struct buffer *out, uint64_t value)
+INLINE_CALLS void mp_write_u64(struct buffer *out, uint64_t value)
 {
-    if (value < 0x80) {
-        buffer_append_byte(out, (uint8_t)value);
-        return;
-    }
     msgpack_packer packer = packer_on(out);
     msgpack_pack_uint64(&packer, value);
 }
@@ -132,14 +131,14 @@ void mp_write_float(struct buffer *out, double value)
     msgpack_pack_double(&packer, value);
 }
 
-void mp_write_string(struct buffer *out, struct slice value)
+INLINE_CALLS void mp_write_string(struct buffer *out, struct slice value)
 {
     assert(value.size <= UINT32_MAX);
     mp_write_string_head(out, (uint32_t)value.size, utf8_valid(value));
     buffer_append_slice(out, value);
 }
 
-void mp_write_string_head(struct buffer *out, uint32_t size, bool text)
+INLINE_CALLS void mp_write_string_head(struct buffer *out, uint32_t size, bool text)
 {
     msgpack_packer packer = packer_on(out);
     if (text) {
@@ -154,13 +153,13 @@ void mp_write_text(struct buffer *out, const char *value)
     mp_write_string(out, slice_text(value));
 }
 
-void mp_write_array(struct buffer *out, uint32_t count)
+INLINE_CALLS void mp_write_array(struct buffer *out, uint32_t count)
 {
     msgpack_packer packer = packer_on(out);
     msgpack_pack_array(&packer, count);
 }
 
-void mp_write_map(struct buffer *out, uint32_t count)
+INLINE_CALLS void mp_write_map(struct buffer *out, uint32_t count)
 {
     msgpack_packer packer = packer_on(out);
     msgpack_pack_map(&packer, count);

@@ -78,8 +78,8 @@ struct mp_limits {
 enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, struct error *error);
 
 /* How long is the value at the start of these bytes? For streams: begin with {0}, then call with all bytes received so
- * far, which only ever grow; nothing is scanned twice. OK with *size; OK with *size 0: more bytes are needed; otherwise
- * as mp_check. Begin again with {0} once the value is complete or has failed. */
+ * far, which only ever grow; each call goes on where the last one ended. OK with *size; OK with *size 0: more bytes
+ * are needed; otherwise as mp_check. Begin again with {0} once the value is complete or has failed. */
 #define MP_SCAN_DEPTH_MAX 32 /* limits.depth may not be more: the scan keeps its own small stack */
 struct mp_scan {
     size_t offset;                       /* scanned so far */

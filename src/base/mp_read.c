@@ -148,9 +148,9 @@ bool mp_at_end(const struct mp_reader *reader)
     return reader->at == reader->end;
 }
 
-bool mp_read(struct mp_reader *reader, struct mp_item *item)
+INLINE_CALLS bool mp_read(struct mp_reader *reader, struct mp_item *item)
 {
-    struct head head;
+    struct head head = {0};
     size_t available = (size_t)(reader->end - reader->at);
     if (head_at(reader->at, available, &head) != HEAD_WHOLE) return false;
     if (head.string_size > available - head.size) return false;
@@ -168,23 +168,32 @@ bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malforme
     return available > 0 && !*malformed && mp_read(reader, item);
 }
 
-/* Counts the remaining values instead of keeping a stack: any depth, constant memory. A count has 32 bits and costs at
- * least a byte of input, so the sum cannot overflow. */
+/* 0: malformed, incomplete, or more than `containers` arrays and maps. Counts the remaining values instead of keeping
+ * a stack: any depth, constant memory. A count has 32 bits and costs at least a byte, so the sum cannot overflow. */
+INLINE_CALLS static size_t size_of_value(const uint8_t *at, size_t available, size_t containers)
+{
+    size_t left = available;
+    for (uint64_t pending = 1; pending > 0; pending--) {
+        struct head head = {0};
+        if (head_at(at, left, &head) != HEAD_WHOLE || head.string_size > left - head.size) return 0;
+        if ((head.item.type == MP_ARRAY || head.item.type == MP_MAP) && containers-- == 0) return 0;
+        pending += values_within(&head.item);
+        at += head.size + head.string_size;
+        left -= head.size + head.string_size;
+    }
+    return available - left;
+}
+
 bool mp_skip(struct mp_reader *reader, struct slice *skipped)
 {
-    const uint8_t *start = reader->at;
-    uint64_t pending = 1;
-    while (pending > 0) {
-        struct mp_item item;
-        if (!mp_read(reader, &item)) return false;
-        pending += values_within(&item);
-        pending--;
-    }
-    if (skipped) *skipped = slice_of(start, (size_t)(reader->at - start));
+    size_t size = size_of_value(reader->at, (size_t)(reader->end - reader->at), SIZE_MAX);
+    if (size == 0) return false;
+    if (skipped) *skipped = slice_of(reader->at, size);
+    reader->at += size;
     return true;
 }
 
-bool mp_read_integer(struct mp_reader *reader, int64_t *value)
+INLINE_CALLS bool mp_read_integer(struct mp_reader *reader, int64_t *value)
 {
     struct mp_item item;
     if (!mp_read(reader, &item) || item.type != MP_INTEGER) return false;
@@ -192,7 +201,7 @@ bool mp_read_integer(struct mp_reader *reader, int64_t *value)
     return true;
 }
 
-bool mp_read_u64(struct mp_reader *reader, uint64_t *value)
+INLINE_CALLS bool mp_read_u64(struct mp_reader *reader, uint64_t *value)
 {
     struct mp_item item;
     if (!mp_read(reader, &item)) return false;
@@ -213,7 +222,7 @@ bool mp_read_boolean(struct mp_reader *reader, bool *value)
     return true;
 }
 
-bool mp_read_string(struct mp_reader *reader, struct slice *value)
+INLINE_CALLS bool mp_read_string(struct mp_reader *reader, struct slice *value)
 {
     struct mp_item item;
     if (!mp_read(reader, &item) || item.type != MP_STRING) return false;
@@ -221,7 +230,7 @@ bool mp_read_string(struct mp_reader *reader, struct slice *value)
     return true;
 }
 
-bool mp_read_array(struct mp_reader *reader, uint32_t *count)
+INLINE_CALLS bool mp_read_array(struct mp_reader *reader, uint32_t *count)
 {
     struct mp_item item;
     if (!mp_read(reader, &item) || item.type != MP_ARRAY) return false;
@@ -229,7 +238,7 @@ bool mp_read_array(struct mp_reader *reader, uint32_t *count)
     return true;
 }
 
-bool mp_read_map(struct mp_reader *reader, uint32_t *count)
+INLINE_CALLS bool mp_read_map(struct mp_reader *reader, uint32_t *count)
 {
     struct mp_item item;
     if (!mp_read(reader, &item) || item.type != MP_MAP) return false;
@@ -275,9 +284,18 @@ bool mp_get_string(struct slice map, const char *key, struct slice *value)
 
 /* ---- checking foreign bytes ---- */
 
+/* Most values are complete and far from all limits: a value has no more elements than bytes, and no more levels than
+ * containers. 0: the value needs the exact scan. */
+static size_t size_of_small(struct slice bytes, const struct mp_limits *limits)
+{
+    size_t most = limits->elements < limits->bytes ? (size_t)limits->elements : limits->bytes;
+    return size_of_value(bytes.data, bytes.size < most ? bytes.size : most, limits->depth);
+}
+
 enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, struct error *error)
 {
-    size_t size;
+    size_t size = size_of_small(bytes, limits);
+    if (size > 0 && size == bytes.size) return ERROR_OK;
     struct mp_scan scan = {0};
     enum error_code code = mp_scan(&scan, bytes, limits, &size, error);
     if (code) return code;
@@ -325,7 +343,8 @@ enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct m
 {
     assert(limits->depth <= MP_SCAN_DEPTH_MAX);
     assert(scan->offset <= bytes.size);
-    *size = 0;
+    *size = scan->offset == 0 ? size_of_small(bytes, limits) : 0;
+    if (*size > 0) return ERROR_OK;
     do {
         struct head head;
         size_t available = bytes.size - scan->offset;

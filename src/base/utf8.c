@@ -6,6 +6,8 @@
 
 #include <string.h>
 
+#define HIGH_BITS UINT64_C(0x8080808080808080)
+
 /* 0: no valid sequence begins here. The range of the second byte excludes overlong forms and surrogates. */
 static size_t sequence_size(const uint8_t *at, size_t available)
 {
@@ -23,15 +25,30 @@ static size_t sequence_size(const uint8_t *at, size_t available)
     return size;
 }
 
+/* Reads 32 bytes at a time; the last word may overlap the one before it. */
+static bool is_ascii(const uint8_t *at, size_t size)
+{
+    uint64_t bits = 0;
+    if (size < 8) {
+        while (size > 0) bits |= at[--size];
+        return bits < 0x80;
+    }
+    for (; size > 32 && (bits & HIGH_BITS) == 0; at += 32, size -= 32)
+        bits = get_u64(at) | get_u64(at + 8) | get_u64(at + 16) | get_u64(at + 24);
+    for (; size > 8 && (bits & HIGH_BITS) == 0; at += 8, size -= 8) bits |= get_u64(at);
+    return ((bits | get_u64(at + size - 8)) & HIGH_BITS) == 0;
+}
+
 bool utf8_valid(struct slice bytes)
 {
+    if (is_ascii(bytes.data, bytes.size)) return true;
     const uint8_t *at = bytes.data;
     size_t left = bytes.size;
     while (left > 0) {
         uint64_t eight;
         if (left >= sizeof eight) {
             memcpy(&eight, at, sizeof eight);
-            if ((eight & 0x8080808080808080) == 0) {
+            if ((eight & HIGH_BITS) == 0) {
                 at += sizeof eight;
                 left -= sizeof eight;
                 continue;

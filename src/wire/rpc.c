@@ -19,9 +19,9 @@ static bool could_begin(uint8_t first)
 static bool read_call(struct mp_reader *reader, struct rpc_message *message)
 {
     if (!mp_read_string(reader, &message->method)) return false;
-    struct mp_reader params = *reader;
     uint32_t count;
-    return mp_skip(reader, &message->params) && mp_read_array(&params, &count);
+    message->params = slice_of(reader->at, (size_t)(reader->end - reader->at)); /* the last element */
+    return mp_read_array(reader, &count);
 }
 
 static bool read_id(struct mp_reader *reader, uint32_t *id)
@@ -61,7 +61,7 @@ enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes, const st
         return error_set(error, ERROR_BAD_REQUEST, "rpc: 0x%02x does not begin a msgpack-RPC message", bytes.data[0]);
     enum error_code code = mp_scan(&parser->scan, bytes, limits, size, error);
     if (code == ERROR_OK && *size == 0) return ERROR_OK;
-    parser->scan = (struct mp_scan){0};
+    if (parser->scan.offset > 0) parser->scan = (struct mp_scan){0};
     if (code) return code;
     struct mp_reader reader = mp_reader_of(slice_of(bytes.data, *size));
     if (!read_message(&reader, message)) {
