@@ -28,6 +28,11 @@ static uint64_t digest_of(struct slice payload)
     return hash_bytes(payload.data, payload.size);
 }
 
+static uint64_t known_digest(const struct raft_entry *entry)
+{
+    return entry->digest != 0 ? entry->digest : digest_of(entry->payload.bytes);
+}
+
 /* Bytes 0 ... 55: what the chain covers. */
 static void put_fields(const struct raft_entry *entry, uint8_t *out)
 {
@@ -59,18 +64,29 @@ static void get_fields(const uint8_t *at, struct raft_entry *entry)
     };
 }
 
-uint64_t raft_entry_chain(const struct raft_entry *entry, uint64_t previous)
+static uint64_t chain_of(const struct raft_entry *entry, uint64_t previous, uint64_t digest)
 {
     uint8_t bytes[8 + AT_CHAIN + 8];
     put_u64(bytes, previous);
     put_fields(entry, bytes + 8);
-    put_u64(bytes + 8 + AT_CHAIN, digest_of(entry->payload.bytes));
+    put_u64(bytes + 8 + AT_CHAIN, digest);
     return hash_bytes(bytes, sizeof bytes);
 }
 
-size_t raft_entry_size(const struct raft_entry *entry)
+uint64_t raft_entry_chain(const struct raft_entry *entry, uint64_t previous)
 {
-    return RAFT_ENTRY_HEADER_SIZE + entry->payload.bytes.size;
+    return chain_of(entry, previous, digest_of(entry->payload.bytes));
+}
+
+void raft_entry_link(struct raft_entry *entry, uint64_t previous)
+{
+    entry->digest = digest_of(entry->payload.bytes);
+    entry->chain = chain_of(entry, previous, entry->digest);
+}
+
+bool raft_entry_follows(const struct raft_entry *entry, uint64_t previous)
+{
+    return entry->chain == chain_of(entry, previous, known_digest(entry));
 }
 
 void raft_entry_encode(const struct raft_entry *entry, struct buffer *out)
@@ -79,7 +95,7 @@ void raft_entry_encode(const struct raft_entry *entry, struct buffer *out)
     uint8_t *header = out->data + out->size;
     put_fields(entry, header);
     put_u64(header + AT_CHAIN, entry->chain);
-    put_u64(header + AT_CHECKSUM, hash_header(header, AT_CHECKSUM, digest_of(entry->payload.bytes)));
+    put_u64(header + AT_CHECKSUM, hash_header(header, AT_CHECKSUM, known_digest(entry)));
     out->size += RAFT_ENTRY_HEADER_SIZE;
     buffer_append_slice(out, entry->payload.bytes);
 }
@@ -102,7 +118,8 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
                          (unsigned long long)get_u64(at + AT_INDEX), bytes.size - RAFT_ENTRY_HEADER_SIZE, payload_size);
     }
     struct slice payload = {at + RAFT_ENTRY_HEADER_SIZE, payload_size};
-    if (get_u64(at + AT_CHECKSUM) != hash_header(at, AT_CHECKSUM, digest_of(payload))) {
+    uint64_t digest = digest_of(payload);
+    if (get_u64(at + AT_CHECKSUM) != hash_header(at, AT_CHECKSUM, digest)) {
         return error_set(error, ERROR_CORRUPT, "entry %llu: its checksum does not match",
                          (unsigned long long)get_u64(at + AT_INDEX));
     }
@@ -114,6 +131,7 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
     }
     get_fields(at, entry);
     entry->payload = (struct raft_payload){NULL, payload};
+    entry->digest = digest;
     *size = RAFT_ENTRY_HEADER_SIZE + payload_size;
     return ERROR_OK;
 }

@@ -23,8 +23,15 @@
 
 /* The chain value of `entry` after an entry with chain `previous` (0 before the first entry of a log). */
 uint64_t raft_entry_chain(const struct raft_entry *entry, uint64_t previous);
+/* Sets the chain value and the digest of a new entry. */
+void raft_entry_link(struct raft_entry *entry, uint64_t previous);
+/* Is entry->chain right? Uses the digest if it is known, while raft_entry_chain always reads the payload. */
+bool raft_entry_follows(const struct raft_entry *entry, uint64_t previous);
 
-size_t raft_entry_size(const struct raft_entry *entry); /* header and payload */
+static inline size_t raft_entry_size(const struct raft_entry *entry) /* header and payload */
+{
+    return RAFT_ENTRY_HEADER_SIZE + entry->payload.bytes.size;
+}
 void raft_entry_encode(const struct raft_entry *entry, struct buffer *out); /* appends header and payload */
 
 /* Reads one entry from the start of `bytes`; *size is what it took. The payload points into `bytes` (blob null).

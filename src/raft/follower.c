@@ -150,7 +150,7 @@ static enum error_code append_new(struct raft *raft, const struct raft_append *a
     for (size_t i = known; i < append->entry_count; i++) {
         const struct raft_entry *entry = &append->entries[i];
         uint64_t chain;
-        if (raft_log_chain_at(log, log->last_index, &chain) && raft_entry_chain(entry, chain) != entry->chain) {
+        if (raft_log_chain_at(log, log->last_index, &chain) && !raft_entry_follows(entry, chain)) {
             return error_set(raft->error, ERROR_CORRUPT,
                              "entry %llu of term %llu does not continue the log that is here",
                              (unsigned long long)entry->index, (unsigned long long)entry->term);

@@ -73,6 +73,7 @@ struct raft_entry {
     uint64_t sequence;
     uint64_t chain;      /* hash(previous entry's chain, this): entry.h */
     struct raft_payload payload;
+    uint64_t digest;     /* the hash of the payload, kept by entry.c; 0: not known */
 };
 
 static inline void raft_entry_take(const struct raft_entry *entry) /* one more reference to its payload */
