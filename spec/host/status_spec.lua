@@ -12,6 +12,18 @@ describe("status", function()
     assert.are.equal(0, #w.n1.host:members())
   end)
 
+  it("has the chain of a term's first entry after that entry has left the memory", function()
+    local function terms(tail_bytes_max)
+      local w <close> = world.elected { nodes = 3, settings = { tail_bytes_max = tail_bytes_max } }
+      w.n1:submit "x"
+      w:advance(150)
+      return w.n2.host:status().terms
+    end
+    local kept = terms(0)
+    assert.are_not.equal("0000000000000000", kept[#kept].chain)
+    assert.are.same(terms(1 << 20)[#kept], kept[#kept])
+  end)
+
   it("names roles, indexes, the app and the leader", function()
     local w <close> = world.elected { nodes = 3 }
     w.n1:submit "x"

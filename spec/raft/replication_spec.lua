@@ -580,6 +580,23 @@ describe("the tail in memory", function()
     assert(c.a.core:entry(51) and not c.a.core:entry(2))
   end)
 
+  for _, case in ipairs { { "1,024 entries", 1100, 1, 1024 }, { "8 MiB", 20, (1 << 19) - 72, 16 } } do
+    local name, count, size, kept = table.unpack(case)
+    it("keeps what a follower lacks, and " .. name .. " of what all have", function()
+      local c = leader { settings = { tail_bytes_max = 1 << 26, uncommitted_bytes_max = 1 << 26, append_window = 2000,
+        append_bytes_max = 1 << 20 } }
+      local last = count + 1
+      for _ = 1, count do c.a:propose(("x"):rep(size)) end
+      c.a:persist()
+      c:ack("b", "a", last)
+      apply(c)
+      assert(c.a.core:entry(2))
+      c:ack("c", "a", last)
+      assert(c.a.core:entry(last - kept + 1))
+      assert.is_nil(c.a.core:entry(last - kept))
+    end)
+  end
+
   it("no payload outlives its core", function()
     collectgarbage()
     local core = require "native.core"

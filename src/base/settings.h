@@ -29,7 +29,7 @@
     X(append_bytes_max,        1048576, 1024, 67108864, "bytes", NODE, false, "entries in one append message") \
     X(append_window,           128, 1, 4096, "messages", NODE, true, "append messages in flight to one follower") \
     X(uncommitted_bytes_max,   67108864, 4096, 1073741824, "bytes", NODE, true, "proposals not yet committed; above this they are refused") \
-    X(tail_bytes_max,          67108864, 0, 1073741824, "bytes", NODE, true, "newest entries kept in memory for followers") \
+    X(tail_bytes_max,          67108864, 0, 1073741824, "bytes", NODE, true, "newest entries kept in memory for followers that lack them") \
     X(leases,                  0, 0, 1, "0 or 1", NODE, false, "1: the leader's lease may answer reads that ask for it, if a majority of nodes has this set") \
     X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, "how far any node's clock rate may be off: shortens leases") \
     X(follower_reads,          0, 0, 1, "0 or 1", NODE, true, "1: a follower asks the leader for an index and answers queries itself") \

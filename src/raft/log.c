@@ -56,11 +56,11 @@ raft_index raft_log_last_at_most(const struct raft_log *log, raft_index index, r
     return index;
 }
 
-static void push_run(struct raft_log *log, raft_index first, raft_term term)
+static void push_run(struct raft_log *log, raft_index first, raft_term term, uint64_t chain)
 {
     assert(log->run_count == 0 || log->runs[log->run_count - 1].first < first);
     log->runs = memory_room(log->runs, log->run_count, &log->run_capacity, sizeof *log->runs);
-    log->runs[log->run_count++] = (struct raft_term_run){first, term};
+    log->runs[log->run_count++] = (struct raft_log_run){first, term, chain};
 }
 
 /* The run that holds the new base stays: the following entries may be of its term. */
@@ -226,7 +226,7 @@ enum error_code raft_log_append(struct raft_log *log, const struct raft_entry *e
         if (code) return code;
     }
     if (log->run_count == 0 || log->runs[log->run_count - 1].term != entry->term)
-        push_run(log, entry->index, entry->term);
+        push_run(log, entry->index, entry->term, entry->chain);
     push_entry(log, entry);
     log->last_chain = entry->chain;
     log->last_time_ms = entry->time_ms;
@@ -305,7 +305,7 @@ static enum error_code load_runs(struct raft_log *log, const struct raft_durable
             return error_set(error, ERROR_CORRUPT, "the log's terms are out of order at index %llu (term %llu)",
                              (unsigned long long)run->first, (unsigned long long)run->term);
         }
-        push_run(log, run->first, run->term);
+        push_run(log, run->first, run->term, 0);
         expected = run->first + 1;
         least = run->term;
     }

@@ -5,7 +5,8 @@
  *   runs. The base is the entry before the first: index 0, or where the log was compacted. The snapshot's index is the
  *   base or, while entries are kept for slow followers, after it.
  * - The tail is a ring of the newest entries, one slot per index (index modulo capacity), each with a reference to its
- *   payload. Everything not yet durable or not yet applied is in it. Older entries are on the disk only.
+ *   payload. Everything not yet durable or not yet applied is in it. So are entries that a follower lacks, up to
+ *   tail_bytes_max, and a few more (raft.c). Older entries are on the disk only.
  * - Every CONFIGURATION entry after the snapshot is kept decoded. The effective configuration is the last of them, or
  *   the snapshot's: a function of the log, never stored beside it.
  *
@@ -22,6 +23,12 @@ struct raft_log_configuration {
     struct raft_configuration configuration;
 };
 
+struct raft_log_run {
+    raft_index first;
+    raft_term term;
+    uint64_t chain; /* of its first entry; 0: the run was loaded from the disk */
+};
+
 struct raft_log {
     struct raft_log_base base; /* the entry before the first */
     bool base_chain_known;     /* false: the log was cut at an entry that only the disk had */
@@ -31,7 +38,7 @@ struct raft_log {
     uint64_t last_chain;
     uint64_t last_time_ms;
     bool last_known; /* are last_chain and last_time_ms known? Not between a truncation and the next append */
-    struct raft_term_run *runs; /* the first may begin before the log does */
+    struct raft_log_run *runs; /* the first may begin before the log does */
     size_t run_count, run_capacity;
     struct raft_log_configuration *configurations;
     size_t configuration_count, configuration_capacity;

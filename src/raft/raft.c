@@ -291,11 +291,24 @@ static void check(const struct raft *raft)
     }
 }
 
+/* Of the applied entries that no follower lacks, only the newest stay: for a follower that is a little slow when this
+ * server begins to lead. So new entries reuse memory that is still in the processor's caches. */
+static void trim_unneeded(struct raft *raft)
+{
+    enum { SPARE_ENTRIES = 1024, SPARE_BYTES = 8 << 20 };
+    raft_index unneeded = raft->applied_index;
+    for (size_t i = 0; raft->role == RAFT_LEADER && i < raft->peers.count; i++)
+        unneeded = raft_least(unneeded, raft->peers.peers[i].match);
+    if (unneeded > SPARE_ENTRIES) raft_log_trim(&raft->log, unneeded - SPARE_ENTRIES, 0);
+    raft_log_trim(&raft->log, unneeded, SPARE_BYTES);
+}
+
 /* Handlers only change the state. Its consequences are found here, by comparing it with what was emitted before. */
 static void finish(struct raft *raft)
 {
     /* First, because messages will point into the tail. What is applied is durable. */
     raft_log_trim(&raft->log, raft->applied_index, raft->settings.tail_bytes_max);
+    trim_unneeded(raft);
     if (raft->role == RAFT_LEADER) raft_follow_membership(raft);
     if (raft->snapshots.count > 0) raft_compact(raft);
     raft_follow_configuration(raft);

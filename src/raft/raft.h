@@ -327,7 +327,7 @@ void raft_snapshot_prepare(const struct raft *raft, raft_index index, struct raf
 /* The newest runs of the log's terms, `most` at most, ascending. Their count. */
 size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t most);
 
-/* The log's chain at an index: 0 when only the disk knows it. */
+/* The log's chain at an index: 0 when only the disk knows it. That of the entry that began a term here is kept. */
 uint64_t raft_log_chain(const struct raft *raft, raft_index index);
 
 /* The log's term at an index: 0 when it is not in the log (before the snapshot, past the end). */

@@ -87,13 +87,20 @@ raft_term raft_log_term(const struct raft *raft, raft_index index)
 uint64_t raft_log_chain(const struct raft *raft, raft_index index)
 {
     uint64_t chain;
-    return raft_log_chain_at(&raft->log, index, &chain) ? chain : 0;
+    if (raft_log_chain_at(&raft->log, index, &chain)) return chain;
+    for (size_t i = raft->log.run_count; i > 0; i--) {
+        if (raft->log.runs[i - 1].first == index) return raft->log.runs[i - 1].chain;
+    }
+    return 0;
 }
 
 size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t most)
 {
     const struct raft_log *log = &raft->log;
     size_t count = log->run_count < most ? log->run_count : most;
-    for (size_t i = 0; i < count; i++) runs[i] = log->runs[log->run_count - count + i];
+    for (size_t i = 0; i < count; i++) {
+        const struct raft_log_run *run = &log->runs[log->run_count - count + i];
+        runs[i] = (struct raft_term_run){run->first, run->term};
+    }
     return count;
 }
