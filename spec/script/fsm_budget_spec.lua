@@ -81,6 +81,13 @@ describe("steps", function()
     end
   end)
 
+  it("count a long key of a result twice, as earlier programs do", function()
+    local options = { settings = { command_steps_max = 2500 } } -- 8,000 bytes are 1,000 steps
+    options.arguments = { key = ("k"):rep(8000) }
+    assert.equal("ok", (support.run("return { key = command.key }", options)))
+    assert.equal("command_failed", (support.run("return { [command.key] = 1 }", options)))
+  end)
+
   it("are renewed for every command", function()
     local machine = support.machine(support.app "for i = 1, 200000 do end", { settings = small })
     for i = 1, 20 do assert.equal("ok", (machine:apply({ index = i }, "run"))) end
@@ -117,6 +124,16 @@ describe("memory", function()
     local machine = support.machine(support.app [[
       local t = {} for i = 1, 5000 do t[i] = { i, {} } end]], { settings = small })
     for i = 1, 60 do assert.equal("ok", (machine:apply({ index = i }, "run"))) end
+  end)
+
+  it("counts neither spare blocks nor the collector's ballast", function()
+    local machine = support.machine(support.app [[
+      local held = { command.bytes }
+      for i = 1, command.tables do held[i] = {} end
+      for _ = 1, 2000 do end]], { settings = { command_memory_max = 1 << 20 } })
+    assert.equal("ok", (machine:apply({ index = 1 }, "run", { tables = 8000 })))
+    assert.equal("ok", (machine:apply({ index = 2 }, "run", { tables = 0, bytes = ("x"):rep(990000) })))
+    assert.equal("command_failed", (machine:apply({ index = 3 }, "run", { tables = 0, bytes = ("x"):rep(1 << 20) })))
   end)
 
   it("ends a command that asks for one block too large", function()

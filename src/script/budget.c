@@ -11,6 +11,16 @@
 #define SHORT_STRING_BYTES \
     96 /* the block of a string that Lua may share: whether it is allocated depends on the past */
 
+/* AddressSanitizer must see every block with its own size, and every free. */
+#if defined(__has_feature)
+#define SANITIZED __has_feature(address_sanitizer)
+#elif defined(__SANITIZE_ADDRESS__)
+#define SANITIZED 1
+#else
+#define SANITIZED 0
+#endif
+#define SPARE_BYTES_MAX 524288
+
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
 {
     struct heap *heap = context;
@@ -100,20 +110,67 @@ static void tick(lua_State *L, lua_Debug *where)
     raise_spent(L, budget);
 }
 
-void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
+/* ---- blocks: a command needs about the same ones as the command before it ---- */
+
+static size_t list_of(size_t size)
 {
-    struct budget *budget = context;
-    size_t before = block ? old_size : 0;
-    if (size == 0) {
-        memory_free(block);
-        budget->memory_used -= before;
-        return NULL;
+    return SANITIZED ? SPARE_LISTS : (size + 7) / 16;
+}
+
+/* These are the sizes that glibc's malloc rounds up to. */
+static size_t room_of(size_t list)
+{
+    return list * 16 + 8;
+}
+
+static void *take_spare(struct budget *budget, size_t list)
+{
+    void **block = budget->spare[list];
+    budget->spare[list] = *block;
+    budget->spare_bytes -= room_of(list);
+    return block;
+}
+
+/* Frees all spare blocks, too, when they reach their limit (they may have sizes that no command needs any more), and
+ * with the last block of the VM. */
+__attribute__((noinline)) static void *free_block(struct budget *budget, void *block)
+{
+    memory_free(block);
+    if (budget->memory_used > 0 && budget->spare_bytes < SPARE_BYTES_MAX) return NULL;
+    for (size_t list = 0; list < SPARE_LISTS; list++) {
+        while (budget->spare[list]) memory_free(take_spare(budget, list));
     }
+    return NULL;
+}
+
+static void *release(struct budget *budget, void **block, size_t size)
+{
+    size_t list = list_of(size);
+    budget->memory_used -= size;
+    if (list >= SPARE_LISTS || budget->spare_bytes >= SPARE_BYTES_MAX || budget->memory_used == 0)
+        return free_block(budget, block);
+    *block = budget->spare[list];
+    budget->spare[list] = block;
+    budget->spare_bytes += room_of(list);
+    return NULL;
+}
+
+static void *resize(struct budget *budget, void *block, size_t size)
+{
+    size_t list = list_of(size);
+    if (list >= SPARE_LISTS) return memory_try_resize(block, size);
+    return !block && budget->spare[list] ? take_spare(budget, list) : memory_try_resize(block, room_of(list));
+}
+
+__attribute__((noinline)) static void *allocate(struct budget *budget, void *block, size_t old_size, size_t size)
+{
+    size_t before = block ? old_size : 0;
     if (size > before && !fits(budget, block, before, size)) return NULL;
-    void *grown = has_memory(budget, before, size) ? memory_try_resize(block, size) : NULL;
+    void *grown = has_memory(budget, before, size) ? resize(budget, block, size) : NULL;
     if (!grown) {
         budget->exhausted = true;
-        return size <= before ? block : NULL; /* Lua relies on shrinking to succeed */
+        if (size > before) return NULL;
+        grown = block; /* Lua relies on shrinking to succeed */
     }
     budget->memory_used = budget->memory_used - before + size;
     note_strings(budget, block, grown, size);
@@ -123,6 +180,21 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
     }
     return grown;
 }
+
+/* Most blocks are new, too small to be charged, and far from all limits. They need no further call. */
+void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
+{
+    struct budget *budget = context;
+    if (size == 0) return block ? release(budget, block, old_size) : NULL;
+    size_t list = list_of(size);
+    bool spare = !block && size <= SHORT_STRING_BYTES && list < SPARE_LISTS && budget->spare[list];
+    if (!spare || budget->memory_used + size > budget->memory_max || budget->fail_in > 0 || budget->exhausted)
+        return allocate(budget, block, old_size, size);
+    budget->memory_used += size;
+    return take_spare(budget, list);
+}
+
+/* ---- a command ---- */
 
 enum budget_stop budget_memory_stop(const struct budget *budget)
 {

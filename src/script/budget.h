@@ -24,6 +24,7 @@
 
 #define STEPS_PER_TICK 1000
 #define BYTES_PER_STEP 8
+#define SPARE_LISTS    64 /* for blocks of up to about 1 KiB, in steps of 16 bytes */
 
 /* STATE: the command adds more to the state than fits (fsm_failure.c) */
 enum budget_stop { BUDGET_RUNS, BUDGET_STEPS, BUDGET_MEMORY, BUDGET_BLOCK, BUDGET_STATE, BUDGET_EXHAUSTED };
@@ -42,6 +43,8 @@ struct budget {
     void *strings;         /* Lua's table of all short strings */
     bool exhausted;        /* the system had no memory; stays true */
     uint64_t fail_in;      /* for tests: the system refuses this allocation, counted from now; 0: none */
+    void *spare[SPARE_LISTS]; /* freed blocks by size, kept for the next commands; each begins with the next one */
+    size_t spare_bytes;
 };
 
 /* The VM's extra space has a pointer to its owner, whose first field is the budget. */

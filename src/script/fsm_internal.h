@@ -62,6 +62,7 @@ struct fsm {
     struct buffer scratch;   /* for one call: here errors cannot leak it */
     struct buffer traceback; /* of the last error */
     struct buffer names;     /* for fsm_names */
+    size_t commands_at, queries_at; /* where its two lists begin */
     struct buffer types;     /* for fsm_types */
     struct buffer app;       /* the bundle that is loaded */
     struct machine_entry app_entry; /* ... and the entry that it was loaded with */

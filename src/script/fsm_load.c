@@ -35,12 +35,11 @@ static void write_names(struct fsm *fsm, int functions)
     lua_settop(L, table - 1);
 }
 
-static bool has(const struct fsm *fsm, const char *kind, struct slice name)
+static bool has(const struct fsm *fsm, size_t list_at, struct slice name)
 {
-    struct slice list;
-    uint32_t count;
-    mp_map_get(fsm_names(fsm), kind, &list);
-    struct mp_reader reader = mp_reader_of(list);
+    struct mp_reader reader = mp_reader_of(fsm_names(fsm));
+    uint32_t count = 0;
+    reader.at += list_at;
     mp_read_array(&reader, &count);
     for (struct slice found; count > 0 && mp_read_string(&reader, &found); count--) {
         if (slice_equal(found, name)) return true;
@@ -50,12 +49,12 @@ static bool has(const struct fsm *fsm, const char *kind, struct slice name)
 
 bool fsm_has_command(const struct fsm *fsm, struct slice name)
 {
-    return has(fsm, "commands", name);
+    return has(fsm, fsm->commands_at, name);
 }
 
 bool fsm_has_query(const struct fsm *fsm, struct slice name)
 {
-    return has(fsm, "queries", name);
+    return has(fsm, fsm->queries_at, name);
 }
 
 struct slice fsm_types(const struct fsm *fsm)
@@ -73,8 +72,10 @@ void fsm_clear_names(struct fsm *fsm)
     buffer_clear(&fsm->names);
     buffer_clear(&fsm->types);
     struct mp_map map = mp_map_begin(&fsm->names);
-    mp_write_array(mp_put(&map, "commands"), 0);
-    mp_write_array(mp_put(&map, "queries"), 0);
+    fsm->commands_at = mp_put(&map, "commands")->size;
+    mp_write_array(&fsm->names, 0);
+    fsm->queries_at = mp_put(&map, "queries")->size;
+    mp_write_array(&fsm->names, 0);
     mp_write_map(&fsm->types, 0);
 }
 
@@ -150,9 +151,9 @@ int fsm_load_app(lua_State *L)
     fsm->queries = take_functions(L, module, "queries");
     buffer_clear(&fsm->names);
     struct mp_map map = mp_map_begin(&fsm->names);
-    mp_put(&map, "commands");
+    fsm->commands_at = mp_put(&map, "commands")->size;
     write_names(fsm, fsm->commands);
-    mp_put(&map, "queries");
+    fsm->queries_at = mp_put(&map, "queries")->size;
     write_names(fsm, fsm->queries);
     fsm_take_arguments(L, module);
     sandbox_freeze(fsm);

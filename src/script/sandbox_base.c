@@ -180,13 +180,14 @@ static int base_next(lua_State *L)
 
 static const char *type_name(lua_State *L, int at)
 {
-    if (value_is_null(L, at)) return "null";
-    return fsm_is_handle(L, at) ? "table" : luaL_typename(L, at);
+    int type = lua_type(L, at);
+    if (type == LUA_TNONE) luaL_checkany(L, at);
+    if (type == LUA_TLIGHTUSERDATA && value_is_null(L, at)) return "null";
+    return type == LUA_TUSERDATA ? "table" : lua_typename(L, type);
 }
 
 static int base_type(lua_State *L)
 {
-    luaL_checkany(L, 1);
     lua_pushstring(L, type_name(L, 1));
     return 1;
 }

@@ -11,6 +11,8 @@
 #include <stdlib.h>
 
 #define FEW_KEYS 16
+#define RECORD_FIELDS 8
+#define NAME_BYTES 40 /* encode_map copies longer keys, which a budget may count */
 #define NO_NULLS (VALUE_DEPTH_MAX + 1) /* for nulls_from: null is left out of lists too */
 #define TABLE_HINT_MAX 4096 /* the most room that is reserved for a count before its elements are read */
 
@@ -61,6 +63,8 @@ void value_push_null(lua_State *L)
 bool value_is_plain(lua_State *L, int index)
 {
     static const char *const events[] = {"__index", "__pairs", "__len"};
+    if (!lua_getmetatable(L, index)) return true;
+    lua_pop(L, 1);
     for (size_t i = 0; i < sizeof events / sizeof *events; i++) {
         if (luaL_getmetafield(L, index, events[i]) == LUA_TNIL) continue;
         lua_pop(L, 1);
@@ -184,11 +188,11 @@ void value_push_object_function(lua_State *L)
 
 bool value_is_object(lua_State *L, int index)
 {
-    if (!lua_istable(L, index) || !lua_getmetatable(L, index)) return false;
+    if (!lua_getmetatable(L, index)) return false;
     lua_rawgetp(L, LUA_REGISTRYINDEX, &object_key);
-    bool is_object = lua_rawequal(L, -1, -2);
+    bool marked = lua_rawequal(L, -1, -2);
     lua_pop(L, 2);
-    return is_object;
+    return marked && lua_istable(L, index);
 }
 
 void value_mark_object(lua_State *L, int index)
@@ -205,21 +209,19 @@ static int table_hint(uint32_t count)
     return count < TABLE_HINT_MAX ? (int)count : TABLE_HINT_MAX;
 }
 
-/* Replaces the nil on top. */
-static void nil_to_null(lua_State *L)
-{
-    lua_pop(L, 1);
-    value_push_null(L);
-}
-
-static bool push_value(lua_State *L, struct mp_reader *reader, int depth, int nulls_from);
+static inline bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth,
+                             int nulls_from);
 
 static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, int depth, int nulls_from)
 {
     lua_createtable(L, table_hint(count), 0);
     for (uint32_t i = 1; i <= count; i++) {
-        if (!push_value(L, reader, depth + 1, nulls_from)) return false;
-        if (lua_isnil(L, -1) && nulls_from != NO_NULLS) nil_to_null(L);
+        struct mp_item item;
+        if (!mp_read(reader, &item)) return false;
+        if (item.type == MP_NIL && nulls_from != NO_NULLS)
+            value_push_null(L);
+        else if (!push_item(L, reader, &item, depth + 1, nulls_from))
+            return false;
         lua_rawseti(L, -2, i);
     }
     return true;
@@ -230,45 +232,52 @@ static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int
     uint32_t left_out = 0;
     lua_createtable(L, 0, table_hint(count));
     for (uint32_t i = 0; i < count; i++) {
-        if (!push_value(L, reader, VALUE_DEPTH_MAX, nulls_from)) return false; /* a key cannot be a container */
-        if (!lua_isinteger(L, -1) && lua_type(L, -1) != LUA_TSTRING) return false;
-        if (!push_value(L, reader, depth + 1, nulls_from)) return false;
-        bool left = lua_isnil(L, -1) && depth < nulls_from;
-        if (left) left_out++;
-        if (lua_isnil(L, -1) && !left) nil_to_null(L);
+        struct mp_item item;
+        if (!mp_read(reader, &item) || (item.type != MP_STRING && item.type != MP_INTEGER)) return false;
+        if (!push_item(L, reader, &item, depth + 1, nulls_from) || !mp_read(reader, &item)) return false;
+        if (item.type == MP_NIL && depth < nulls_from) left_out++;
+        if (item.type == MP_NIL && depth >= nulls_from)
+            value_push_null(L);
+        else if (!push_item(L, reader, &item, depth + 1, nulls_from))
+            return false;
         lua_rawset(L, -3);
     }
     if (count == 0 || (count == left_out && nulls_from != NO_NULLS)) value_mark_object(L, -1);
     return true;
 }
 
-static bool push_value(lua_State *L, struct mp_reader *reader, int depth, int nulls_from)
+/* A table, a key, a value and the making of the mark need room on the stack. */
+static bool may_nest(lua_State *L, int depth)
 {
-    struct mp_item item;
-    if (!lua_checkstack(L, 4) || !mp_read(reader, &item)) return false;
-    switch (item.type) {
+    return depth < VALUE_DEPTH_MAX && lua_checkstack(L, 6);
+}
+
+static inline bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth,
+                             int nulls_from)
+{
+    switch (item->type) {
     case MP_NIL:
         lua_pushnil(L);
         return true;
     case MP_BOOLEAN:
-        lua_pushboolean(L, item.boolean);
+        lua_pushboolean(L, item->boolean);
         return true;
     case MP_INTEGER:
-        lua_pushinteger(L, item.integer);
+        lua_pushinteger(L, item->integer);
         return true;
     case MP_UNSIGNED:
-        lua_pushnumber(L, (lua_Number)item.unsigned_integer);
+        lua_pushnumber(L, (lua_Number)item->unsigned_integer);
         return true;
     case MP_FLOAT:
-        lua_pushnumber(L, item.number);
+        lua_pushnumber(L, item->number);
         return true;
     case MP_STRING:
-        value_push_text(L, item.string);
+        value_push_text(L, item->string);
         return true;
     case MP_ARRAY:
-        return depth < VALUE_DEPTH_MAX && push_array(L, reader, item.count, depth, nulls_from);
+        return may_nest(L, depth) && push_array(L, reader, item->count, depth, nulls_from);
     case MP_MAP:
-        return depth < VALUE_DEPTH_MAX && push_map(L, reader, item.count, depth, nulls_from);
+        return may_nest(L, depth) && push_map(L, reader, item->count, depth, nulls_from);
     }
     return false;
 }
@@ -277,7 +286,8 @@ static bool push_value(lua_State *L, struct mp_reader *reader, int depth, int nu
 static bool push(lua_State *L, struct mp_reader *reader, int nulls_from)
 {
     int top = lua_gettop(L);
-    if (push_value(L, reader, 0, nulls_from)) return true;
+    struct mp_item item;
+    if (lua_checkstack(L, 4) && mp_read(reader, &item) && push_item(L, reader, &item, 0, nulls_from)) return true;
     lua_settop(L, top);
     return false;
 }
@@ -412,15 +422,46 @@ static void encode_map(struct encoder *encoder, int index, size_t count, int dep
     lua_settop(L, top);
 }
 
+/* Most tables are records: a few short names. One walk sorts the names and leaves the values on the stack. false: the
+ * table is not a record, and nothing was written. */
+static bool encode_record(struct encoder *encoder, int index, int depth, const struct step *where)
+{
+    lua_State *L = encoder->L;
+    struct {
+        struct state_key key;
+        int value;
+    } fields[RECORD_FIELDS];
+    int top = lua_gettop(L), count = 0;
+    for (lua_pushnil(L); lua_next(L, index); lua_pushvalue(L, -2)) {
+        struct slice name = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : (struct slice){0};
+        if (name.data == NULL || name.size > NAME_BYTES || count == RECORD_FIELDS) {
+            count = 0;
+            break;
+        }
+        int at = count++;
+        for (; at > 0 && slice_compare(fields[at - 1].key.string, name) > 0; at--) fields[at] = fields[at - 1];
+        fields[at].key = state_key_string(name);
+        fields[at].value = top + 2 * count;
+    }
+    if (count > 0) mp_write_map(encoder->out, (uint32_t)count);
+    for (int i = 0; i < count; i++) {
+        mp_write_string(encoder->out, fields[i].key.string);
+        encode(encoder, fields[i].value, depth + 1, &(struct step){.up = where, .key = &fields[i].key});
+    }
+    lua_settop(L, top);
+    return count > 0;
+}
+
 /* One walk counts the keys and finds the largest: they are 1..n if both are equal and all are positive integers. */
 static void encode_table(struct encoder *encoder, int index, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
     if (depth >= VALUE_DEPTH_MAX) refuse(encoder, where, "nested too deep, or within itself", NULL);
-    luaL_checkstack(L, 8, "in a nested value");
+    luaL_checkstack(L, 2 * RECORD_FIELDS + 8, "in a nested value");
     const struct value_rules *rules = encoder->rules;
     if (rules->refuse_metatables && !(rules->former ? value_is_bare : value_is_plain)(L, index))
         refuse(encoder, where, "a table with a metatable is not plain data", NULL);
+    if (encode_record(encoder, index, depth, where)) return;
     lua_Integer count = 0, last = 0;
     bool array = true;
     lua_pushnil(L);
