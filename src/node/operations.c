@@ -98,11 +98,12 @@ static bool matches(struct slice asked, const char *text, struct slice *rest)
     return true;
 }
 
-const struct operation *operation_of_method(struct slice method, struct slice *rest)
+INLINE_CALLS const struct operation *operation_of_method(struct slice method, struct slice *rest)
 {
     const struct operation *found = NULL;
-    for (size_t i = 0; i < OPERATIONS && found == NULL; i++) {
-        if (matches(method, operations[i].method, rest)) found = &operations[i];
+#pragma GCC unroll 64 /* every name of the app passes all rows: this makes each one a comparison with a constant */
+    for (size_t i = 0; i < OPERATIONS; i++) {
+        if (found == NULL && matches(method, operations[i].method, rest)) found = &operations[i];
     }
     const uint8_t *slash = found != NULL ? memchr(method.data, '/', method.size) : NULL;
     if (slash != NULL) *rest = slice_of(slash + 1, (size_t)(method.data + method.size - slash - 1));

@@ -213,7 +213,7 @@ static void pool_grow(struct waiters *waiters)
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us)
 {
     if (waiters->lists[WAITER_FREE].count == 0) pool_grow(waiters);
-    struct waiter *waiter = waiters->lists[WAITER_FREE].first;
+    struct waiter *waiter = waiters->lists[WAITER_FREE].last; /* the most likely to be in a cache */
     list_remove(waiter);
     *waiter = (struct waiter){.state = WAITER_ARRIVED, .order = ++waiters->order};
     waiter->deadline_us = waiter->wake_us = deadline_us;
