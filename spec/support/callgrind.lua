@@ -1,0 +1,58 @@
+-- Three real nodes under callgrind, with their clocks stopped (still.c): counts the instructions and allocations of
+-- some work, in all threads. With MOONCLAVE_KEEP=1 the profiles stay in the cluster's folder, for callgrind_annotate.
+local cluster = require "support.cluster"
+
+local M = {}
+local ALLOCATORS = { malloc = true, calloc = true, realloc = true, posix_memalign = true, aligned_alloc = true }
+
+-- A request for /healthz ends one profile and begins the next.
+local function wrap(c, name, program, arguments)
+  return "env", { "LD_PRELOAD=" .. c.folder .. "/still.so", "valgrind", "--tool=callgrind", "--vgdb=no",
+    "--dump-before=tell_alive", "--compress-strings=no", "--callgrind-out-file=" .. c.folder .. "/profile." .. name,
+    program, table.unpack(arguments) }
+end
+
+function M.cluster() return cluster.new { wrap = wrap } end
+
+-- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns its name.
+function M.start(c)
+  local code, text = cluster.execute("gcc",
+    { "-O2", "-shared", "-fPIC", "-o", c.folder .. "/still.so", "spec/support/still.c" })
+  assert(code == 0, text)
+  c:start()
+  local function toggle()
+    for _, name in ipairs(c.names) do c:signal(name, "sigurg") end
+  end
+  return cluster.eventually("all nodes follow one leader", function()
+    local leader = c:leader()
+    toggle()
+    for _, name in ipairs(c.names) do
+      local status = c:status(name) or ""
+      if not (status:find('"leader":"' .. leader .. '"') and status:find '"ready":true') then return toggle() end
+    end
+    return leader
+  end)
+end
+
+local function end_profiles(c)
+  for _, name in ipairs(c.names) do assert(assert(c:http(name, "GET", "/healthz")).status == 200) end
+  c.profiles = (c.profiles or 0) + 1
+end
+
+-- Returns the instructions and the allocations of all nodes together while `work` runs.
+function M.count(c, work)
+  end_profiles(c)
+  work()
+  end_profiles(c)
+  local instructions, allocations = 0, 0
+  for _, name in ipairs(c.names) do
+    local profile = cluster.read_file(("%s/profile.%s.%d"):format(c.folder, name, c.profiles))
+    instructions = instructions + assert(profile:match "\ntotals: (%d+)", c:log(name))
+    for called, calls in profile:gmatch "\ncfn=([%w_]+)\ncalls=(%d+)" do
+      if ALLOCATORS[called] then allocations = allocations + calls end
+    end
+  end
+  return instructions, allocations
+end
+
+return M
