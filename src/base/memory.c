@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 
 void (*memory_on_failure)(size_t size);
 
@@ -69,4 +70,32 @@ char *memory_copy_text(const char *text)
 void memory_free(void *memory)
 {
     free(memory);
+}
+
+static size_t whole_pages(size_t size)
+{
+    return (size + MEMORY_HUGE_PAGE - 1) / MEMORY_HUGE_PAGE * MEMORY_HUGE_PAGE;
+}
+
+/* Maps more than needed and keeps the highest aligned part. That part usually adjoins the previous mapping, so the
+ * kernel merges them: their number is limited. */
+void *memory_map(size_t size, bool huge)
+{
+    size_t kept = whole_pages(size);
+    char *mapped = mmap(NULL, kept + MEMORY_HUGE_PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (mapped == MAP_FAILED) fail(size);
+    size_t after = (uintptr_t)mapped % MEMORY_HUGE_PAGE, before = MEMORY_HUGE_PAGE - after;
+    munmap(mapped, before);
+    if (after > 0) munmap(mapped + before + kept, after);
+#ifdef MADV_HUGEPAGE
+    madvise(mapped + before, kept, huge ? MADV_HUGEPAGE : MADV_NOHUGEPAGE);
+#else
+    (void)huge;
+#endif
+    return mapped + before;
+}
+
+void memory_unmap(void *memory, size_t size)
+{
+    munmap(memory, whole_pages(size));
 }

@@ -5,6 +5,7 @@
 #ifndef MOONCLAVE_BASE_MEMORY_H
 #define MOONCLAVE_BASE_MEMORY_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 void *memory_alloc(size_t size);                               /* uninitialised */
@@ -15,6 +16,11 @@ void *memory_room(void *items, size_t count, size_t *capacity, size_t size);
 void *memory_try_resize(void *memory, size_t size);            /* may fail: null, and `memory` is unchanged */
 char *memory_copy_text(const char *text);
 void memory_free(void *memory);
+
+/* Zeroed pages from the system, at a multiple of MEMORY_HUGE_PAGE. `huge`: asks for huge pages; else for small ones. */
+#define MEMORY_HUGE_PAGE ((size_t)2 << 20)
+void *memory_map(size_t size, bool huge);
+void memory_unmap(void *memory, size_t size);
 
 /* Called once, with the size that failed, instead of printing and aborting; must not return. Tests set it. */
 extern void (*memory_on_failure)(size_t size);
