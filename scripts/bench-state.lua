@@ -1,5 +1,5 @@
 -- Snapshots of the state tree: lua5.4 scripts/bench-state.lua [ITEMS]
--- (after `make natives`, with LUA_CPATH="build/spec/?.so;;"). Measures how fast a tree of small items is written and
+-- (after `make natives`, with LUA_CPATH="build/spec/?.so;;"). Measures how fast a tree of kv's items is written and
 -- restored, the longest step, and the cost of a write meanwhile.
 local state = require "native.state"
 
@@ -15,8 +15,9 @@ end
 
 local now = state.process_us
 
-local function key_of(i) return ("user/%08d"):format(i * 7919 % 100000007) end
+local function key_of(i) return ("key/%08d"):format(i * 7919 % 100000007) end
 
+local item = { value = ("v"):rep(16), revision = 1000000 }
 local before = resident_kib()
 local tree = state.new()
 local longest_put = 0
@@ -25,7 +26,7 @@ for first = 1, items, 10000 do
   local root = tree:root()
   for i = first, math.min(first + 9999, items) do
     local key, began = key_of(i), now()
-    root:put(key, i)
+    root:put_record(key, item)
     longest_put = math.max(longest_put, now() - began)
   end
   tree:commit()
@@ -40,7 +41,7 @@ local function writes(count, offset)
   local root = tree:root()
   for i = 1, count do
     tree:begin()
-    root:put(key_of((i * 104729 + offset) % items + 1), -i)
+    root:put_record(key_of((i * 104729 + offset) % items + 1), item)
     tree:commit()
   end
   return (now() - started) * 1000 / count

@@ -7,6 +7,9 @@
  *   tree:snapshot() -> snapshot     snapshot:step(work) -> bytes, more    :hash()   :saved()   :finish()
  *   restore() -> restore            restore:feed(bytes)    :finish(hash, tree)    true, or nil and why
  *                                   :free()                what it holds
+ *   tree:pack()                     table:release()        drops the reference now; do not use it again
+ *   table:put_record(key, plain)    as put, through state_build_record if it is a record
+ *   table:tag(new) -> old           a table that was packed has lost its tag
  *   process_us()                    processor time of this process
  */
 #include "lua/fields.h"
@@ -124,6 +127,29 @@ static int table_put(lua_State *L)
     return 1;
 }
 
+static int table_put_record(lua_State *L)
+{
+    struct state_field fields[STATE_FIELDS_MAX];
+    unsigned count = 0;
+    for (lua_pushnil(L); lua_next(L, 3); lua_pop(L, 1)) {
+        if (count == STATE_FIELDS_MAX) return table_put(L);
+        fields[count++] = (struct state_field){check_key(L, -2), tree_value(L, -1)};
+    }
+    struct state_table *record = state_build_record(fields, count, value_is_object(L, 3));
+    if (!record) return table_put(L);
+    bool done = state_put(tree_of(L, 1), to_table(L, 1), check_key(L, 2), state_of_table(record));
+    if (!done) state_discard(record);
+    lua_pushboolean(L, done);
+    return 1;
+}
+
+static int table_tag(lua_State *L)
+{
+    lua_pushinteger(L, state_table_tag(to_table(L, 1)));
+    state_table_set_tag(to_table(L, 1), (uint32_t)luaL_checkinteger(L, 2));
+    return 1;
+}
+
 static int table_make(lua_State *L)
 {
     struct state_table *made = state_make_table(tree_of(L, 1), to_table(L, 1), check_key(L, 2));
@@ -223,6 +249,8 @@ static int table_scan(lua_State *L)
 static int table_gc(lua_State *L)
 {
     state_table_drop(to_table(L, 1));
+    lua_pushnil(L);
+    lua_setmetatable(L, 1);
     return 0;
 }
 
@@ -243,6 +271,12 @@ static int tree_commit(lua_State *L)
 static int tree_rollback(lua_State *L)
 {
     state_rollback(to_tree(L, 1));
+    return 0;
+}
+
+static int tree_pack(lua_State *L)
+{
+    state_pack(to_tree(L, 1), 0);
     return 0;
 }
 
@@ -449,7 +483,8 @@ int luaopen_native_state(lua_State *L)
         {"get", table_get},         {"put", table_put},     {"make", table_make},
         {"permute", table_permute}, {"count", table_count}, {"length", table_length},
         {"depth", table_depth},     {"alive", table_alive}, {"is_object", table_is_object},
-        {"encode", table_encode},   {"scan", table_scan},   {"__gc", table_gc}, {NULL, NULL},
+        {"encode", table_encode},   {"scan", table_scan},   {"tag", table_tag},
+        {"put_record", table_put_record}, {"release", table_gc}, {"__gc", table_gc}, {NULL, NULL},
     };
     static const luaL_Reg tree_methods[] = {
         {"begin", tree_begin},       {"commit", tree_commit},
@@ -457,7 +492,7 @@ int luaopen_native_state(lua_State *L)
         {"put_root", tree_put_root}, {"hash", tree_hash},
         {"written", tree_written},   {"encode", tree_encode},
         {"decode", tree_decode},     {"snapshot", tree_snapshot},
-        {"bytes", tree_bytes},
+        {"bytes", tree_bytes},       {"pack", tree_pack},
         {"__gc", tree_gc}, {NULL, NULL},
     };
     static const luaL_Reg snapshot_methods[] = {

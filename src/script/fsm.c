@@ -378,6 +378,7 @@ static enum error_code answer(struct fsm *fsm, struct slice body, struct buffer 
         reply_write_error(reply, ERROR_BAD_REQUEST, "a request is the msgpack array [name, arguments]");
         return ERROR_BAD_REQUEST;
     }
+    state_expect_among(fsm->state, call.arguments);
     enum error_code code = fsm_run(fsm, run_named, &call, mode);
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
         reply->size = before;
@@ -385,6 +386,8 @@ static enum error_code answer(struct fsm *fsm, struct slice body, struct buffer 
     }
     return code;
 }
+
+#define RECORDS_SPARED 64 /* a record that every command changes is seldom packed */
 
 static enum error_code machine_apply(void *context, const struct machine_entry *entry,
                                      struct slice body, struct buffer *reply)
@@ -406,6 +409,7 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
         state_rollback(fsm->state);
     else
         state_commit(fsm->state);
+    state_pack(fsm->state, RECORDS_SPARED);
     return code;
 }
 
@@ -414,7 +418,9 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
 {
     struct fsm *fsm = context;
     random_init(&fsm->random, fsm->entry.seed);
-    return answer(fsm, body, reply, FSM_QUERY);
+    enum error_code code = answer(fsm, body, reply, FSM_QUERY);
+    state_pack(fsm->state, RECORDS_SPARED);
+    return code;
 }
 
 static uint64_t machine_hash(void *context)

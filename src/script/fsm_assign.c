@@ -52,19 +52,31 @@ static bool takes(struct builder *builder, uint64_t bytes)
     return builder->bytes <= builder->bytes_max;
 }
 
-/* Null: the table is refused. `room` is how many levels of tables it may have. */
-static struct state_table *build(struct builder *builder, int at, unsigned room)
+/* Null, and nothing is spent: not a record, or too many steps. Costs the same steps as build_keys. */
+static struct state_table *build_record(struct builder *builder, int at)
 {
     lua_State *L = builder->L;
-    if (fsm_is_handle(L, at)) {
-        struct fsm_handle *handle = lua_touserdata(L, at);
-        if (!handle->table || state_height(handle->table) > room) return NULL;
-        if (!takes(builder, state_weight_deep(handle->table))) return NULL;
-        handle->copied = true;
-        return state_copy(handle->table);
+    struct state_field fields[STATE_FIELDS_MAX];
+    struct builder trial = *builder;
+    unsigned count = 0;
+    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
+        struct state_field *field = &fields[count];
+        bool good = count++ < STATE_FIELDS_MAX && tree_to_key(L, -2, &field->key) &&
+                    spend(&trial, field->key.is_string ? field->key.string.size : 0);
+        if (good) field->value = tree_value(L, -1);
+        if (good && field->value.type == STATE_STRING) good = spend(&trial, field->value.string.size);
+        if (good && field->value.type != STATE_TABLE) continue;
+        lua_pop(L, 2);
+        return NULL;
     }
-    if (lua_type(L, at) != LUA_TTABLE || room == 0 || !lua_checkstack(L, 4)) return NULL;
-    if (!(builder->former ? value_is_bare : value_is_plain)(L, at)) return NULL;
+    struct state_table *record = state_build_record(fields, count, count == 0 && value_is_object(L, at));
+    if (record) builder->steps = trial.steps;
+    return record;
+}
+
+static struct state_table *build_keys(struct builder *builder, int at, unsigned room)
+{
+    lua_State *L = builder->L;
     struct state_table *table = state_build(value_is_object(L, at));
     int top = lua_gettop(L);
     lua_pushnil(L);
@@ -82,7 +94,25 @@ static struct state_table *build(struct builder *builder, int at, unsigned room)
         state_put(NULL, table, key, value);
         lua_pop(L, 1);
     }
-    if (takes(builder, state_weight(table))) return table;
+    return table;
+}
+
+/* Null: the table is refused. `room` is how many levels of tables it may have. */
+static struct state_table *build(struct builder *builder, int at, unsigned room)
+{
+    lua_State *L = builder->L;
+    if (fsm_is_handle(L, at)) {
+        struct fsm_handle *handle = lua_touserdata(L, at);
+        if (!handle->table || state_height(handle->table) > room) return NULL;
+        if (!takes(builder, state_weight_deep(handle->table))) return NULL;
+        handle->copied = true;
+        return state_copy(handle->table);
+    }
+    if (lua_type(L, at) != LUA_TTABLE || room == 0 || !lua_checkstack(L, 4)) return NULL;
+    if (!(builder->former ? value_is_bare : value_is_plain)(L, at)) return NULL;
+    struct state_table *table = build_record(builder, at);
+    if (!table) table = build_keys(builder, at, room);
+    if (!table || takes(builder, state_weight(table))) return table;
     state_discard(table);
     return NULL;
 }
@@ -204,6 +234,7 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
         put(L, table, key, value);
         return;
     }
+    state_expect(table, key);
     struct fsm_handle *handle = fsm_is_handle(L, at) ? lua_touserdata(L, at) : NULL;
     if (handle && fsm_check_table(L, at) == state_get_table(table, key)) return;
     refuse_twin(L, table, key);

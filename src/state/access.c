@@ -1,8 +1,6 @@
 /* Reading, building and referencing tables: state.h. */
 #include "state/internal.h"
 
-#include "base/memory.h"
-
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -10,14 +8,16 @@
 
 struct state_value state_get(const struct state_table *table, struct state_key key)
 {
-    const struct state_slot *slot = table_find(table, key);
-    return slot ? slot_value(slot) : state_nil();
+    if (table->is_view) return packed_get(table->packed, key);
+    struct state_item *item;
+    struct state_slot slot = table_find(table, key, &item);
+    return slot.type == SLOT_PACKED ? state_of_table(view_open(table, key, item)) : slot_value(&slot);
 }
 
 struct state_table *state_get_table(const struct state_table *table, struct state_key key)
 {
-    const struct state_slot *slot = table_find(table, key);
-    return slot && slot->type == STATE_TABLE ? slot->table : NULL;
+    struct state_value value = state_get(table, key);
+    return value.type == STATE_TABLE ? value.table : NULL;
 }
 
 uint64_t state_count(const struct state_table *table)
@@ -81,17 +81,18 @@ bool state_has_twin(const struct state_table *table, struct state_key key)
     int64_t integer;
     if (key.is_string) {
         if (table->length == 0 && !table->integers) return false;
-        return slice_integer(key.string, &integer) && table_find(table, state_key_integer(integer));
+        return slice_integer(key.string, &integer) && state_get(table, state_key_integer(integer)).type != STATE_NIL;
     }
-    if (!table->strings) return false;
+    if (table->string_keys == 0) return false;
     int size = snprintf(text, sizeof text, "%" PRId64, key.integer);
-    return table_find(table, state_key_string(slice_of(text, (size_t)size))) != NULL;
+    return state_get(table, state_key_string(slice_of(text, (size_t)size))).type != STATE_NIL;
 }
 
 static void visit_weight(struct state_key key, struct state_slot *slot, void *context)
 {
     (void)key;
     if (slot->type == STATE_TABLE) *(uint64_t *)context += state_weight_deep(slot->table);
+    if (slot->type == SLOT_PACKED) *(uint64_t *)context += slot->packed->weight;
 }
 
 uint64_t state_weight_deep(const struct state_table *table)
@@ -101,6 +102,29 @@ uint64_t state_weight_deep(const struct state_table *table)
     return weight;
 }
 
+/* ---- hints ---- */
+
+#define EXPECTED_FIELDS 4   /* of the arguments */
+#define EXPECTED_BYTES  100 /* a longer string is seldom a key */
+
+void state_expect_among(const struct state *state, struct slice arguments)
+{
+    const struct state_table *table = state->notes->large;
+    if (!table || table->string_keys < LARGE_TABLE) return;
+    struct packed_reader reader = {.bytes = mp_reader_of(arguments)};
+    struct state_field field;
+    if (!mp_try_container(&reader.bytes, &reader.object, &reader.count)) return;
+    while (reader.done < EXPECTED_FIELDS && packed_next(&reader, &field)) {
+        if (field.value.type != STATE_STRING || field.value.string.size > EXPECTED_BYTES) continue;
+        points_expect(table->points, field.value.string);
+    }
+}
+
+void state_expect(const struct state_table *table, struct state_key key)
+{
+    if (table->string_keys >= LARGE_TABLE && key.is_string) points_expect_item(table->points, key.string);
+}
+
 /* ---- building ---- */
 
 struct state_table *state_build(bool object)
@@ -108,23 +132,38 @@ struct state_table *state_build(bool object)
     return table_new(object);
 }
 
+struct state_table *state_build_record(struct state_field *fields, unsigned count, bool object)
+{
+    for (unsigned i = 1; i < count; i++) {
+        struct state_field field = fields[i];
+        unsigned at = i;
+        for (; at > 0 && state_key_compare(fields[at - 1].key, field.key) > 0; at--) fields[at] = fields[at - 1];
+        fields[at] = field;
+    }
+    struct packed *packed = packed_new(fields, count, count > 0 ? fields[0].key.is_string : object);
+    return packed ? view_new(packed) : NULL;
+}
+
 static void visit_copy(struct state_key key, struct state_slot *slot, void *context)
 {
     struct state_table *copy = context;
-    struct state_value value = slot_value(slot);
-    struct state_slot old;
+    struct state_slot value = slot_copy(slot), old;
     uint64_t moved = 0;
     if (value.type == STATE_TABLE) {
         value.table = state_copy(value.table);
         value.table->place = TABLE_HELD;
     }
-    table_put(copy, key, slot_of(value), &old, &moved);
+    table_put(copy, key, value, &old, &moved);
 }
 
 struct state_table *state_copy(const struct state_table *table)
 {
-    struct state_table *copy = table_new(table->object);
-    table_each(table, visit_copy, copy);
+    struct state_table *copy = table->is_view ? view_new(packed_copy(table->packed)) : table_new(table->object);
+    if (table->is_view) {
+        view_expand(copy); /* so that the pointer stays valid after state_put */
+    } else {
+        table_each(table, visit_copy, copy);
+    }
     return copy;
 }
 
@@ -146,7 +185,7 @@ void state_table_drop(struct state_table *table)
 {
     assert(table->references > 0);
     table->references--;
-    if (table->references == 0 && table->place == TABLE_GONE) memory_free(table);
+    if (table->references == 0 && table->place == TABLE_GONE) pool_free(table, sizeof *table);
 }
 
 bool state_table_alive(const struct state_table *table)

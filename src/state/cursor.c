@@ -12,7 +12,7 @@
 
 struct found {
     struct state_key key;
-    struct state_slot *slot; /* null: no such key */
+    struct state_slot slot; /* NIL: no such key */
     struct order_place place;
 };
 
@@ -20,14 +20,14 @@ struct found {
 
 static struct found in_array(const struct state_table *table, int64_t at)
 {
-    return (struct found){.key = state_key_integer(at), .slot = &table->array[at - 1]};
+    return (struct found){.key = state_key_integer(at), .slot = table->array[at - 1]};
 }
 
 static struct found in_tree(struct order_place place)
 {
     struct state_item *item = order_item(place);
-    if (!item) return (struct found){.slot = NULL};
-    return (struct found){.key = item_key(item), .slot = &item->slot, .place = place};
+    if (!item) return (struct found){.slot.type = STATE_NIL};
+    return (struct found){.key = item_key(item), .slot = item_slot(item), .place = place};
 }
 
 /* The nearer of the next key in the tree and the next in the run. */
@@ -39,7 +39,7 @@ static struct found seek_integer(const struct state_table *table, const struct s
     if (key && !reverse && key->integer >= 1) at = key->integer > length ? length + 1 : key->integer + beyond;
     if (key && reverse && key->integer <= length) at = key->integer < 1 ? 0 : key->integer - beyond;
     if (at < 1 || at > length) return tree;
-    if (tree.slot && (tree.key.integer < at) != reverse) return tree;
+    if (tree.slot.type != STATE_NIL && (tree.key.integer < at) != reverse) return tree;
     return in_array(table, at);
 }
 
@@ -47,16 +47,16 @@ static struct found seek_integer(const struct state_table *table, const struct s
 static struct found seek(const struct state_table *table, const struct state_key *key, bool beyond, bool reverse)
 {
     if (!reverse) {
-        struct found found = {.slot = NULL};
+        struct found found = {.slot.type = STATE_NIL};
         if (!key || !key->is_string) {
             found = seek_integer(table, key, beyond, false);
             key = NULL;
         }
-        return found.slot ? found : in_tree(order_seek(table->strings, key, beyond, false));
+        return found.slot.type != STATE_NIL ? found : in_tree(order_seek(table->strings, key, beyond, false));
     }
     if (!key || key->is_string) {
         struct found found = in_tree(order_seek(table->strings, key, beyond, true));
-        if (found.slot) return found;
+        if (found.slot.type != STATE_NIL) return found;
         key = NULL;
     }
     return seek_integer(table, key, beyond, true);
@@ -72,8 +72,8 @@ static struct found step(const struct state_cursor *cursor)
         if (next >= 1 && next <= (int64_t)table->length) return in_array(table, next);
     } else if (cursor->leaf && cursor->revision == table->revision) {
         struct found found = in_tree(order_step((struct order_place){cursor->leaf, cursor->at}, reverse));
-        if (found.slot && last.is_string) return found;
-        if (found.slot && (found.key.integer < 1) == (last.integer < 1)) return found;
+        if (found.slot.type != STATE_NIL && last.is_string) return found;
+        if (found.slot.type != STATE_NIL && (found.key.integer < 1) == (last.integer < 1)) return found;
     }
     return seek(table, &last, true, reverse);
 }
@@ -127,13 +127,13 @@ void state_scan(struct state_cursor *cursor, const struct state_table *table, co
     if (range) cursor->range = *range;
 }
 
-struct state_slot *scan_next(struct state_cursor *cursor, struct state_key *key)
+struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key)
 {
-    if (cursor->ended) return NULL;
+    if (cursor->ended) return (struct state_slot){.type = STATE_NIL};
     struct found found = cursor->begun ? step(cursor) : first(cursor->table, &cursor->range);
-    if (!found.slot || !in_range(&cursor->range, found.key)) {
+    if (found.slot.type == STATE_NIL || !in_range(&cursor->range, found.key)) {
         cursor->ended = true;
-        return NULL;
+        return (struct state_slot){.type = STATE_NIL};
     }
     cursor->begun = true;
     cursor->last = found.key;
@@ -144,9 +144,36 @@ struct state_slot *scan_next(struct state_cursor *cursor, struct state_key *key)
     return found.slot;
 }
 
+/* Forward only; `at` is the offset of the next field. After the view was expanded, step searches for the last key. */
+static bool next_in_view(struct state_cursor *cursor, struct state_key *key, struct state_value *value)
+{
+    const struct packed *packed = cursor->table->packed;
+    struct packed_reader reader = packed_read(packed);
+    struct state_field field;
+    if (cursor->begun) reader.bytes.at = packed->bytes + cursor->at;
+    if (cursor->begun && !reader.object) reader.done = (uint32_t)cursor->last.integer;
+    while (packed_next(&reader, &field)) {
+        if (!in_range(&cursor->range, field.key)) continue;
+        cursor->begun = true;
+        cursor->at = (uint32_t)(reader.bytes.at - packed->bytes);
+        *key = cursor->last = field.key;
+        *value = field.value;
+        return true;
+    }
+    cursor->ended = true;
+    return false;
+}
+
 bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct state_value *value)
 {
-    const struct state_slot *slot = scan_next(cursor, key);
-    if (slot) *value = slot_value(slot);
-    return slot != NULL;
+    const struct state_table *table = cursor->table;
+    if (table->is_view && !cursor->range.reverse) return next_in_view(cursor, key, value);
+    if (table->is_view) view_expand((struct state_table *)table); /* its content stays the same */
+    struct state_slot slot = scan_next(cursor, key);
+    if (slot.type == SLOT_PACKED) {
+        *value = state_of_table(view_open(table, *key, order_item((struct order_place){cursor->leaf, cursor->at})));
+    } else if (slot.type != STATE_NIL) {
+        *value = slot_value(&slot);
+    }
+    return slot.type != STATE_NIL;
 }

@@ -27,17 +27,23 @@ void encode_key(struct state_key key, struct buffer *out)
 
 bool state_encode_within(const struct state_table *table, struct buffer *out, size_t bytes_max)
 {
+    if (table->is_view) {
+        buffer_append(out, table->packed->bytes, table->packed->size);
+        return table->count == 0 || out->size <= bytes_max; /* as below */
+    }
     bool object = state_is_object(table);
     encode_head(object, table->count, out);
     struct state_cursor cursor;
     struct state_key key;
-    struct state_value value;
+    struct state_slot slot;
     state_scan(&cursor, table, NULL);
-    while (state_scan_next(&cursor, &key, &value)) {
+    while ((slot = scan_next(&cursor, &key)).type != STATE_NIL) {
         if (object) encode_key(key, out);
-        if (value.type != STATE_TABLE) {
-            state_encode_value(value, out);
-        } else if (!state_encode_within(value.table, out, bytes_max)) {
+        if (slot.type == SLOT_PACKED) {
+            buffer_append(out, slot.packed->bytes, slot.packed->size);
+        } else if (slot.type != STATE_TABLE) {
+            state_encode_value(slot_value(&slot), out);
+        } else if (!state_encode_within(slot.table, out, bytes_max)) {
             return false;
         }
         if (out->size > bytes_max) return false;

@@ -5,47 +5,167 @@
  * integers and strings (many strings are also found by hash). The array holds exactly the run, so that the length is
  * known and nothing depends on history: when n is put, an existing item n+1 moves into the array; when an element in
  * the middle is deleted, the ones after it move out.
+ *
+ * A small table without tables in it is usually stored as bytes, inside the item of its key: see views.c.
  */
 #ifndef MOONCLAVE_STATE_INTERNAL_H
 #define MOONCLAVE_STATE_INTERNAL_H
 
+#include "base/mp_inline.h"
 #include "state/state.h"
 
-/* ---- stored values (slot.c) ---- */
+#include <string.h>
+
+/* ---- memory (pool.c) ---- */
+#define POOL_STEP 8
+void *pool_alloc(size_t size); /* not 0 */
+void pool_free(void *block, size_t size);
+static inline size_t pool_round(size_t size)
+{
+    return (size + POOL_STEP - 1) / POOL_STEP * POOL_STEP;
+}
+
+/* ---- the parts of state_weight ---- */
+/* Weights in bytes: approximate memory of tables that are not packed (README.md). Frozen: every node uses these numbers
+ * to decide whether the state may grow. */
+#define TABLE_WEIGHT 112 /* a table, empty */
+#define RUN_WEIGHT   24  /* an element of the run: its slot, and the array's reserve */
+#define ITEM_WEIGHT  72  /* any other element: its item with a short key, and its place in the tree */
+#define TREE_WEIGHT  64  /* the first node of a tree, beyond what its items count */
+#define POINT_WEIGHT 40  /* a string key's place among the points, which exist ... */
+#define FEW          32  /* ... with more strings than this */
+#define SHORT_KEY    16  /* bytes of a key that are part of an item's weight */
+
+static inline uint64_t keys_weight(uint64_t length, uint64_t items, uint64_t strings)
+{
+    uint64_t weight = TABLE_WEIGHT + length * RUN_WEIGHT + items * ITEM_WEIGHT;
+    if (strings > 0) weight += TREE_WEIGHT;
+    if (items > strings) weight += TREE_WEIGHT;
+    return strings > FEW ? weight + strings * POINT_WEIGHT : weight;
+}
+
+/* What a long key adds to an item's weight. */
+static inline uint64_t key_weight(uint64_t size)
+{
+    return size <= SHORT_KEY ? 0 : (size - SHORT_KEY + 15) / 16 * 16;
+}
+
+static inline uint64_t text_weight(uint64_t size)
+{
+    return size <= 20 ? 32 : (size + 27) / 16 * 16;
+}
+
+/* ---- packed records (packed.c) ---- */
+#define PACKED_STRINGS_MAX 960 /* bytes, of keys and values together */
+
+struct packed {
+    uint16_t size;
+    uint16_t weight, written; /* state_weight and table_bytes of the record */
+    uint8_t bytes[];
+};
+
+/* The fields are in the order of their keys. Null: they are not a record of that kind. */
+struct packed *packed_new(const struct state_field *fields, unsigned count, bool object);
+struct packed *packed_copy(const struct packed *packed);
+void packed_free(struct packed *packed); /* null is allowed */
+struct state_value packed_get(const struct packed *packed, struct state_key key);
+static inline size_t packed_size(const struct packed *packed)
+{
+    return sizeof *packed + packed->size;
+}
+
+struct packed_reader {
+    struct mp_reader bytes;
+    uint32_t count, done; /* fields */
+    bool object;
+};
+
+static inline struct packed_reader packed_read(const struct packed *packed)
+{
+    struct packed_reader reader = {.bytes = {packed->bytes, packed->bytes + packed->size}};
+    mp_try_container(&reader.bytes, &reader.object, &reader.count);
+    return reader;
+}
+
+bool packed_read_value(struct mp_reader *bytes, struct state_value *value); /* the slow path of packed_next */
+
+/* Borrows strings. false: the end; in bytes from outside also anything that is not a complete field of a record. */
+MP_INLINE bool packed_next(struct packed_reader *reader, struct state_field *field)
+{
+    struct mp_reader *bytes = &reader->bytes;
+    if (reader->done == reader->count) return false;
+    field->key.is_string = reader->object;
+    field->key.integer = ++reader->done;
+    if (reader->object && !mp_try_string(bytes, &field->key.string) && !mp_read_string(bytes, &field->key.string))
+        return false;
+    field->value.type = STATE_STRING;
+    if (mp_try_string(bytes, &field->value.string)) return true;
+    field->value.type = STATE_INTEGER;
+    return mp_try_integer(bytes, &field->value.integer) || packed_read_value(bytes, &field->value);
+}
+
+/* ---- stored values and items (slot.c) ---- */
+enum { SLOT_PACKED = STATE_NULL + 1, ITEM_PACKED };
+
 struct state_text {
     uint32_t size;
     uint8_t bytes[];
 };
 
 struct state_slot {
-    uint8_t type; /* enum state_type */
+    uint8_t type; /* enum state_type, or SLOT_PACKED */
     union {
         bool boolean;
         int64_t integer;
         double number;
         struct state_text *text;   /* owned */
         struct state_table *table; /* owned */
+        struct packed *packed;     /* owned */
     };
 };
 
 struct state_slot slot_of(struct state_value value);          /* copies a string, takes ownership of a table */
-struct state_value slot_value(const struct state_slot *slot); /* borrows */
+struct state_value slot_value(const struct state_slot *slot); /* borrows; not of a packed record */
 void slot_deinit(struct state_slot *slot);                    /* frees what it owns, including tables */
-size_t slot_bytes(const struct state_slot *slot);             /* of the value alone */
+uint64_t slot_bytes(const struct state_slot *slot);           /* what state_written counts for the value */
+struct state_slot slot_copy(const struct state_slot *slot);   /* of a table only the pointer */
+void text_free(struct state_text *text);
 
-/* ---- items and their order (order.c) ---- */
+/* A key and its value in one allocation. */
 struct state_item {
-    struct state_slot slot;
     uint32_t size; /* of the key */
+    uint16_t room; /* for the value */
+    uint8_t type;  /* a slot's, and the room has that slot's 8 bytes; or ITEM_PACKED, and the room has the record */
     bool is_string;
-    uint8_t key[]; /* a string's bytes; or 8 bytes that sort like the integers */
+    uint8_t bytes[]; /* the room, then the key: a string's bytes, or 8 bytes that sort like the integers */
 };
 
 struct state_item *item_new(struct state_key key, struct state_slot slot);
-void item_free(struct state_item *item); /* also frees what its slot owns */
-struct state_key item_key(const struct state_item *item);
+void item_free(struct state_item *item);                        /* with its value; null is allowed */
+struct state_slot item_take(struct state_item *item);           /* leaves NIL */
+void item_set(struct state_item *item, struct state_slot slot); /* takes the slot; does not free the old value */
+bool item_fits(const struct state_item *item);                  /* its room suits its value */
+int64_t integer_key_read(const uint8_t bytes[8]);
 void integer_key_write(uint8_t bytes[8], int64_t integer);
 
+static inline struct slice item_bytes(const struct state_item *item)
+{
+    return slice_of(item->bytes + item->room, item->size);
+}
+static inline struct state_key item_key(const struct state_item *item)
+{
+    struct slice bytes = item_bytes(item);
+    return item->is_string ? state_key_string(bytes) : state_key_integer(integer_key_read(bytes.data));
+}
+static inline struct state_slot item_slot(const struct state_item *item) /* borrows */
+{
+    if (item->type == ITEM_PACKED) return (struct state_slot){.type = SLOT_PACKED, .packed = (void *)item->bytes};
+    struct state_slot slot = {.type = item->type};
+    memcpy(&slot.integer, item->bytes, sizeof slot.integer);
+    return slot;
+}
+
+/* ---- the order of items (order.c) ---- */
 /* A node of a B+tree. After the header: heads[capacity], items[capacity], and children[capacity] if height > 0. In an
  * inner node items[i] is the least item under children[i]. A head is the 8 bytes of a key after the prefix that all
  * keys of the node share, so that most comparisons need only the node. */
@@ -62,10 +182,11 @@ struct state_item *order_find(const struct state_node *root, struct state_key ke
 void order_insert(struct state_node **root, struct state_item *item);            /* its key must not be there */
 struct state_item *order_remove(struct state_node **root, struct state_key key); /* it must be there */
 void order_append(struct state_node **root, struct state_item *item);            /* its key is above all others */
-void order_free(struct state_node *root, void (*each)(struct state_item *item)); /* each may be null */
+void order_free(struct state_node *root, void (*each)(struct state_item *item));
+void order_replace(struct state_node *root, struct state_item *item); /* the item with the same key */
 
-/* The cursor's next key, and its slot, which the table owns; null: the end. */
-struct state_slot *scan_next(struct state_cursor *cursor, struct state_key *key);
+/* The cursor's next key, and its slot, which the table owns; NIL: the end. Not for views. */
+struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key);
 
 struct order_place {
     const struct state_node *leaf; /* null: past either end */
@@ -79,14 +200,17 @@ struct state_item *order_item(struct order_place place); /* null: past the end *
 
 /* ---- items by hash (points.c) ---- */
 struct state_points;
-/* With all items of a small tree, which will have about as many items as announced. */
-struct state_points *points_new(const struct state_node *root, uint32_t announced);
-void points_free(struct state_points *points); /* null is allowed; does not free the items */
-struct state_item *points_find(const struct state_points *points, struct slice key);
-void points_insert(struct state_points *points, struct state_item *item);
+struct state_points *points_new(const struct state_node *root); /* with all items of a small tree */
+void points_free(struct state_points *points);                  /* null is allowed; does not free the items */
+struct state_item **points_find(const struct state_points *points, struct slice key); /* null: not found */
+void points_expect(const struct state_points *points, struct slice key);      /* prefetches the key's bucket */
+void points_expect_item(const struct state_points *points, struct slice key); /* reads that, prefetches the item */
+void points_insert(struct state_points *points, struct state_item *item, uint32_t announced); /* as table_append */
 void points_remove(struct state_points *points, const struct state_item *item);
 
 /* ---- tables (table.c) ---- */
+#define LARGE_TABLE 8192 /* string keys; fewer stay in the processor's cache */
+
 enum table_place {
     TABLE_LOOSE,    /* being built, in no other table */
     TABLE_HELD,     /* being built, in another table that is being built */
@@ -104,10 +228,13 @@ struct state_table {
     struct state_node *strings;
     struct state_points *points; /* the strings by hash; null while one leaf holds them all */
     struct overlay *overlay;     /* values that a snapshot still needs (snapshot.c); null: none */
+    struct packed *packed;       /* a view's content; after view_expand only kept for borrowed strings */
+    struct notes *notes;         /* of its tree; null while it is being built */
+    struct note *note;           /* null: none */
     uint64_t texts;  /* the weight of its strings: values and long keys */
     uint32_t count;
     uint32_t string_keys;
-    uint32_t nested; /* how many of the values are tables */
+    uint32_t nested; /* how many of the values are tables, packed or not */
     uint32_t references;
     uint32_t tag;
     uint32_t revision; /* changes with the set of keys */
@@ -115,29 +242,55 @@ struct state_table {
     uint8_t place;     /* enum table_place */
     uint8_t depth;     /* in the tree, or before it was taken out */
     bool object;       /* its kind while empty */
+    bool is_view;      /* it has its counts of keys, but no array, trees, texts or sum */
 };
 
 struct state_table *table_new(bool object);
 /* With all its content. A referenced table's struct stays. */
 void table_free(struct state_table *table);
-/* Null: no such key. */
-struct state_slot *table_find(const struct state_table *table, struct state_key key);
+uint64_t table_bytes(const struct state_table *table); /* what state_written counts for it */
+
+/* The remaining functions are not for views. This one borrows; NIL: no such key. *item is null in the run. */
+struct state_slot table_find(const struct state_table *table, struct state_key key, struct state_item **item);
+/* Stores another form of the value that table_find has found. Does not free the old form. */
+void table_set(struct state_table *table, struct state_key key, struct state_item *item, struct state_slot slot);
+/* Moves the value of a string key to a new item that fits it. Returns the old item, for the caller to free. */
+struct state_item *table_refit(struct state_table *table, struct state_item *item);
 /* Puts without journal or hash. *old gets the previous value (NIL: none), which the caller then owns. *moved grows by
  * the elements moved between tree and array. Returns a string key's item; null for an integer. */
 struct state_item *table_put(struct state_table *table, struct state_key key,
                              struct state_slot slot, struct state_slot *old, uint64_t *moved);
-/* Deletes an existing key. Returns a string key's item, with its slot; null for an integer, whose slot is in *old. */
+/* Deletes an existing key. The caller owns *old and the returned item of a string key; null for an integer. */
 struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old,
                                 uint64_t *moved);
-void table_restore_item(struct state_table *table, struct state_item *item); /* undoes the removal of a string key */
+/* Undoes the removal of a string key. */
+void table_restore_item(struct state_table *table, struct state_item *item, struct state_slot slot);
 /* Adds a key after all others. `announced`: the expected number of keys. */
 void table_append(struct state_table *table, struct state_key key, struct state_slot slot, uint32_t announced);
 void table_permute(struct state_table *table, const uint32_t *from, uint32_t count);
-uint64_t table_bytes(const struct state_table *table); /* what state_written counts for it */
 #define ITEM_BYTES  32 /* counted for each item, besides key and value */
 #define MOVED_BYTES 64 /* counted for each element that had to move */
+/* A visitor may take a table out of a dying one, by setting the slot's type to NIL. */
 typedef void table_visit(struct state_key key, struct state_slot *slot, void *context);
-void table_each(const struct state_table *table, table_visit *visit, void *context); /* in no promised order */
+void table_each(const struct state_table *table, table_visit *visit, void *context); /* the run, then the trees */
+
+/* ---- records as tables (views.c) ---- */
+/* Separate from its state, because a restore moves all tables to another one. */
+struct notes {
+    struct state *state;
+    struct note *fresh, *waiting; /* waiting: for the end of a snapshot */
+    size_t fresh_count;
+    const struct state_table *large; /* the large table that was searched last; null: none */
+};
+
+struct state_table *view_new(struct packed *packed); /* takes it */
+/* Replaces the packed record that table_find has found by a view. */
+struct state_table *view_open(const struct state_table *parent, struct state_key key, struct state_item *item);
+void view_expand(struct state_table *view);
+struct state_slot view_close(struct state_table *view); /* frees the view, and returns its record */
+/* When a table joins the tree, and when it leaves. A string key must be the one in the parent's item. */
+void note_add(struct state_table *parent, struct state_key key, struct state_table *table);
+void note_remove(struct state_table *table);
 
 /* ---- msgpack's elements (encode.c) ---- */
 void encode_head(bool object, uint64_t count, struct buffer *out); /* of a table */
@@ -148,8 +301,10 @@ const char *value_of_item(const struct mp_item *item, struct state_value *value)
 
 /* ---- hashes (terms.c) ---- */
 #define ROOT_PATH 0x6d6f6f6e636c6176u
-/* Of a value that is not a table. */
-uint64_t term_of(const struct state_table *table, struct state_key key, const struct state_slot *slot);
+/* Of a value that is not a table, in the table with that path. */
+uint64_t term_of(uint64_t path, const struct state_field *field);
+/* All terms of the record with that path. */
+uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object);
 /* Of a table itself: that it exists, and its kind while empty. */
 uint64_t term_of_table(const struct state_table *table);
 uint64_t path_of(const struct state_table *table, struct state_key key);
@@ -157,9 +312,17 @@ uint64_t path_of(const struct state_table *table, struct state_key key);
 void terms_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth);
 void terms_detach(struct state *state, struct state_table *table, enum table_place place);
 /* For a table put into one that was taken out of the tree: marks it, and all in it, as out of the tree. */
-void terms_follow(struct state_table *table, unsigned depth);
+void terms_follow(struct state_table *table, const struct state_table *parent);
+/* Attach and detach for any value of a table in the tree. terms_add needs the key as note_add does. */
+void terms_add(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
+void terms_subtract(struct state *state, struct state_table *table, struct state_key key,
+                    const struct state_slot *slot, enum table_place place);
 
 /* ---- what the tree tells a snapshot (snapshot.c) ---- */
+/* Will the snapshot write the key's current value? */
+bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table, struct state_key key);
+/* May the snapshot have a pointer to this table of the tree? */
+bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_table *table);
 /* Before a key of an attached table is changed. */
 void snapshot_before(struct state_snapshot *snapshot, struct state_table *table, struct state_key key);
 void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table); /* with all tables in it */
@@ -173,6 +336,7 @@ struct state_snapshot;
 
 struct state {
     struct state_table *root;
+    struct notes *notes;
     struct state_snapshot *snapshot; /* being written; null: none */
     uint32_t snapshots;              /* begun so far */
     uint64_t hash;

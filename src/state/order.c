@@ -5,16 +5,16 @@
  * A table with few keys is one small leaf that grows by doubling; only a root leaf is ever smaller than NODE_MAX. A
  * full node splits in two halves. If the new key goes to its end, the node stays full and a new one begins, so keys
  * inserted in order fill the leaves. Nodes that are only a quarter full are merged with a neighbour if both fit.
+ * A full leaf first tries to pass items to a neighbour, which keeps the leaves four fifths full in any order of keys.
  */
 #include "state/internal.h"
-
-#include "base/memory.h"
 
 #include <assert.h>
 #include <string.h>
 
 #define NODE_MAX   32
 #define NODE_FIRST 4
+#define SPILL_ROOM 4 /* a neighbour with fewer free entries takes no items */
 
 /* ---- within a node ---- */
 
@@ -28,18 +28,35 @@ static struct state_node **children_of(const struct state_node *node)
     return (struct state_node **)(void *)(items_of(node) + node->capacity);
 }
 
-static struct state_node *node_new(unsigned height, unsigned capacity)
+static size_t node_size(unsigned height, unsigned capacity)
 {
     size_t entry = sizeof(uint64_t) + sizeof(struct state_item *);
     if (height > 0) entry += sizeof(struct state_node *);
-    struct state_node *node = memory_alloc(sizeof *node + capacity * entry);
+    return sizeof(struct state_node) + capacity * entry;
+}
+
+static struct state_node *node_new(unsigned height, unsigned capacity)
+{
+    struct state_node *node = pool_alloc(node_size(height, capacity));
     *node = (struct state_node){.capacity = (uint16_t)capacity, .height = (uint16_t)height};
     return node;
 }
 
+static void node_free(struct state_node *node)
+{
+    pool_free(node, node_size(node->height, node->capacity));
+}
+
+/* These two ask for memory ahead of its use, so that the cache misses overlap. */
+#define EXPECT_NODE(node) \
+    for (size_t byte = 0; byte < node_size(0, NODE_MAX); byte += 64) __builtin_prefetch((const char *)(node) + byte)
+#define EXPECT_ITEMS(node) \
+    for (unsigned entry = 0; entry < (node)->count; entry++) __builtin_prefetch(items_of(node)[entry])
+
 /* Heads, items and, in inner nodes, children. */
 static void move_entries(struct state_node *to, size_t at, const struct state_node *from, size_t first, size_t count)
 {
+    if (count == 0) return;
     memmove(to->heads + at, from->heads + first, count * sizeof *to->heads);
     memmove(items_of(to) + at, items_of(from) + first, count * sizeof(struct state_item *));
     if (to->height == 0) return;
@@ -53,22 +70,22 @@ static struct slice key_bytes(struct state_key key, uint8_t integer[8])
     return slice_of(integer, 8);
 }
 
-static struct slice item_bytes(const struct state_item *item)
+static uint64_t word_at(const uint8_t *bytes)
 {
-    return slice_of(item->key, item->size);
+    uint64_t word;
+    memcpy(&word, bytes, sizeof word);
+#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
+    word = __builtin_bswap64(word);
+#endif
+    return word;
 }
 
 /* Highest byte first, so that heads compare like the bytes; a short key is padded with zeros. */
 static uint64_t head_of(struct slice key, uint32_t prefix)
 {
+    if (key.size >= prefix + 8u) return word_at(key.data + prefix);
+    if (key.size >= 8 && key.size > prefix) return word_at(key.data + key.size - 8) << 8 * (prefix + 8 - key.size);
     uint64_t head = 0;
-    if (key.size >= prefix + 8u) {
-        memcpy(&head, key.data + prefix, 8);
-#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
-        head = __builtin_bswap64(head);
-#endif
-        return head;
-    }
     for (size_t i = prefix; i < key.size; i++) head |= (uint64_t)key.data[i] << (56 - 8 * (i - prefix));
     return head;
 }
@@ -78,7 +95,7 @@ static int compare_prefix(const struct state_node *node, struct slice key)
 {
     if (node->prefix == 0) return 0;
     size_t shared = key.size < node->prefix ? key.size : node->prefix;
-    int order = shared ? memcmp(key.data, items_of(node)[0]->key, shared) : 0;
+    int order = shared ? memcmp(key.data, item_bytes(items_of(node)[0]).data, shared) : 0;
     return order ? order : -(key.size < node->prefix);
 }
 
@@ -109,7 +126,8 @@ static uint32_t bound(const struct state_node *node, struct slice key, bool *exa
     int order = compare_prefix(node, key);
     if (order != 0) return order < 0 ? 0 : node->count;
     uint32_t at = bound_by_heads(node, key, false);
-    *exact = at < node->count && slice_equal(item_bytes(items_of(node)[at]), key);
+    *exact = at < node->count && node->heads[at] == head_of(key, node->prefix) &&
+             slice_equal(item_bytes(items_of(node)[at]), key);
     return at;
 }
 
@@ -170,6 +188,8 @@ struct order_place order_step(struct order_place place, bool reverse)
     const struct state_node *leaf = place.leaf;
     if (!reverse) {
         if (place.at + 1 < leaf->count) return (struct order_place){leaf, place.at + 1};
+        if (leaf->next) EXPECT_ITEMS(leaf->next);
+        if (leaf->next && leaf->next->next) EXPECT_NODE(leaf->next->next);
         return (struct order_place){leaf->next, 0};
     }
     if (place.at > 0) return (struct order_place){leaf, place.at - 1};
@@ -196,6 +216,7 @@ static uint32_t common_prefix(struct slice a, struct slice b, uint32_t most)
 static void set_prefix(struct state_node *node, uint32_t prefix)
 {
     node->prefix = prefix;
+    EXPECT_ITEMS(node);
     struct state_item **items = items_of(node);
     for (uint32_t i = 0; i < node->count; i++) node->heads[i] = head_of(item_bytes(items[i]), prefix);
 }
@@ -243,6 +264,12 @@ static uint32_t longest_prefix(const struct state_node *node)
     return common_prefix(item_bytes(items[0]), item_bytes(items[node->count - 1]), UINT32_MAX);
 }
 
+static void lengthen_prefix(struct state_node *node)
+{
+    uint32_t prefix = longest_prefix(node);
+    if (prefix != node->prefix) set_prefix(node, prefix);
+}
+
 static struct state_node *grow(struct state_node *node)
 {
     assert(node->height == 0 && !node->next && !node->previous);
@@ -250,7 +277,7 @@ static struct state_node *grow(struct state_node *node)
     larger->count = node->count;
     move_entries(larger, 0, node, 0, node->count);
     set_prefix(larger, longest_prefix(larger));
-    memory_free(node);
+    node_free(node);
     return larger;
 }
 
@@ -267,8 +294,9 @@ static struct state_node *split(struct state_node *node, unsigned keep)
     }
     right->count = (uint16_t)moved;
     node->count = (uint16_t)keep;
-    set_prefix(right, longest_prefix(right));
-    set_prefix(node, longest_prefix(node));
+    right->prefix = node->prefix;
+    lengthen_prefix(right);
+    lengthen_prefix(node);
     return right;
 }
 
@@ -294,6 +322,25 @@ static struct state_node *add_entry(struct state_node **at, uint32_t i, struct s
     return right;
 }
 
+/* Moves items from the full leaf i to a neighbour, until both have room. false: the neighbours are nearly full too. */
+static bool spill(struct state_node *node, uint32_t i)
+{
+    struct state_node **children = children_of(node), *full = children[i];
+    bool left = i > 0 && children[i - 1]->count <= NODE_MAX - SPILL_ROOM;
+    if (!left && (i + 1 == node->count || children[i + 1]->count > NODE_MAX - SPILL_ROOM)) return false;
+    struct state_node *other = children[left ? i - 1 : i + 1];
+    EXPECT_ITEMS(full);
+    uint32_t moved = (NODE_MAX - other->count) / 2u, kept = NODE_MAX - moved;
+    for (uint32_t j = 0; j < moved; j++)
+        place_entry(other, left ? other->count : j, items_of(full)[left ? j : kept + j], NULL);
+    if (left) move_entries(full, 0, full, moved, kept);
+    full->count = (uint16_t)kept;
+    lengthen_prefix(full);
+    uint32_t second = left ? i : i + 1;
+    set_item(node, second, items_of(children[second])[0]);
+    return true;
+}
+
 /* Returns the new right half if the node was split. */
 static struct state_node *insert_below(struct state_node **at, struct state_item *item)
 {
@@ -303,6 +350,8 @@ static struct state_node *insert_below(struct state_node **at, struct state_item
     assert(!exact);
     if (node->height == 0) return add_entry(at, i, item, NULL);
     if (i > 0) i--;
+    EXPECT_NODE(children_of(node)[i]);
+    if (node->height == 1 && children_of(node)[i]->count == NODE_MAX && spill(node, i)) return insert_below(at, item);
     struct state_node *right = insert_below(&children_of(node)[i], item);
     set_item(node, i, items_of(children_of(node)[i])[0]);
     if (!right) return NULL;
@@ -327,7 +376,23 @@ static struct state_node *append_below(struct state_node **at, struct state_item
 void order_append(struct state_node **root, struct state_item *item)
 {
     if (!*root) *root = node_new(0, NODE_FIRST);
-    raise_root(root, append_below(root, item));
+    struct state_node *leaf = *root;
+    while (leaf->height > 0) leaf = children_of(leaf)[leaf->count - 1];
+    if (leaf->count == leaf->capacity || leaf->prefix > 0) {
+        raise_root(root, append_below(root, item));
+        return;
+    }
+    leaf->heads[leaf->count] = head_of(item_bytes(item), 0);
+    items_of(leaf)[leaf->count++] = item;
+}
+
+void order_replace(struct state_node *root, struct state_item *item)
+{
+    bool exact;
+    uint32_t i = bound(root, item_bytes(item), &exact);
+    assert(exact || (root->height > 0 && i > 0));
+    if (exact) items_of(root)[i] = item;
+    if (root->height > 0) order_replace(children_of(root)[exact ? i : i - 1], item);
 }
 
 /* ---- removing ---- */
@@ -344,7 +409,7 @@ static void free_child(struct state_node *node, uint32_t i)
     struct state_node *child = children_of(node)[i];
     if (child->next) child->next->previous = child->previous;
     if (child->previous) child->previous->next = child->next;
-    memory_free(child);
+    node_free(child);
     remove_entry(node, i);
 }
 
@@ -389,11 +454,11 @@ struct state_item *order_remove(struct state_node **root, struct state_key key)
     struct state_item *item = remove_below(*root, key_bytes(key, integer));
     while ((*root)->height > 0 && (*root)->count == 1) {
         struct state_node *only = children_of(*root)[0];
-        memory_free(*root);
+        node_free(*root);
         *root = only;
     }
     if ((*root)->count == 0) {
-        memory_free(*root);
+        node_free(*root);
         *root = NULL;
     }
     return item;
@@ -403,12 +468,14 @@ struct state_item *order_remove(struct state_node **root, struct state_key key)
 void order_free(struct state_node *root, void (*each)(struct state_item *item))
 {
     if (!root) return;
+    EXPECT_ITEMS(root);
+    if (root->next) EXPECT_NODE(root->next);
     for (uint32_t i = 0; i < root->count; i++) {
         if (root->height > 0) {
             order_free(children_of(root)[i], each);
-        } else if (each) {
+        } else {
             each(items_of(root)[i]);
         }
     }
-    memory_free(root);
+    node_free(root);
 }

@@ -1,9 +1,9 @@
 /*
- * Builds a tree from bytes that arrive in pieces; each byte is read once.
+ * Builds a tree from bytes that arrive in pieces.
  *
  * Canonical bytes have their keys in order, so each key is added after the last one, without a search, and keys out of
  * order are refused. The tree's hash is computed meanwhile. An announced count gets no memory in advance (except in
- * points.c, up to a limit, and that memory is not touched). An incomplete element waits for the next piece.
+ * points.c, in proportion to the keys that have arrived). An incomplete element waits for the next piece.
  */
 #include "state/internal.h"
 
@@ -38,18 +38,24 @@ static enum error_code fail(struct state_restore *restore, const char *what)
     return error_set(&restore->failure, ERROR_CORRUPT, "the state's bytes: %s", what);
 }
 
+/* Copies a key that points into the current piece. */
+static void keep_key(struct reading *reading)
+{
+    if (!reading->key.is_string || reading->key.string.data == reading->key_bytes.data) return;
+    buffer_clear(&reading->key_bytes);
+    buffer_append_slice(&reading->key_bytes, reading->key.string);
+    reading->key.string = buffer_slice(&reading->key_bytes);
+}
+
 static enum error_code take_key(struct state_restore *restore, struct reading *reading, const struct mp_item *item)
 {
     struct state_key key;
     const char *wrong = key_of_item(item, &key);
     if (wrong) return fail(restore, wrong);
     if (reading->begun && state_key_compare(key, reading->key) <= 0) return fail(restore, "its keys are out of order");
-    if (key.is_string) {
-        buffer_clear(&reading->key_bytes);
-        buffer_append_slice(&reading->key_bytes, key.string);
-        key.string = buffer_slice(&reading->key_bytes);
-    }
+    if (key.is_string && reading->table->points) points_expect(reading->table->points, key.string);
     reading->key = key;
+    keep_key(reading);
     reading->begun = reading->has_key = true;
     return ERROR_OK;
 }
@@ -86,6 +92,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         struct state_key key = key_of(outer);
         table = table_new(item->type == MP_MAP);
         table->place = TABLE_ATTACHED;
+        table->notes = outer->table->notes;
         table->path = path_of(outer->table, key);
         table->depth = (uint8_t)(outer->table->depth + 1u);
         table_append(outer->table, key, slot_of(state_of_table(table)), outer->count);
@@ -104,10 +111,54 @@ static enum error_code take_scalar(struct state_restore *restore, struct state_v
     struct state_key key = key_of(reading);
     struct state_slot slot = slot_of(value);
     struct state_table *table = reading->table;
-    table->sum += term_of(table, key, &slot);
+    table->sum += term_of(table->path, &(struct state_field){key, value});
     table_append(table, key, slot, reading->count);
     close_tables(restore);
     return ERROR_OK;
+}
+
+/* Reads a record as the key's value. false, and nothing is read: not a record, incomplete in this piece, or wrong.
+ * The record is encoded anew, because its packed form must be canonical whatever these bytes are. */
+static bool take_record(struct state_restore *restore, struct reading *outer, const struct state_key *key,
+                        struct mp_reader *bytes)
+{
+    struct packed_reader reader = {.bytes = *bytes};
+    if (!mp_try_container(&reader.bytes, &reader.object, &reader.count) || reader.count > STATE_FIELDS_MAX)
+        return false;
+    struct state_field fields[STATE_FIELDS_MAX];
+    for (unsigned i = 0; i < reader.count; i++) {
+        if (!packed_next(&reader, &fields[i])) return false;
+        if (i > 0 && state_key_compare(fields[i - 1].key, fields[i].key) >= 0) return false;
+    }
+    struct packed *packed = packed_new(fields, reader.count, reader.object);
+    if (!packed) return false;
+    *bytes = reader.bytes;
+    restore->state->hash += terms_of_record(path_of(outer->table, *key), fields, reader.count, reader.object);
+    restore->state->bytes += packed->weight;
+    table_append(outer->table, *key, (struct state_slot){.type = SLOT_PACKED, .packed = packed}, outer->count);
+    outer->has_key = false;
+    outer->left--;
+    return true;
+}
+
+/* Reads the open table's next values while they are records, and the short string keys between them. This is the bulk
+ * of a large state. Everything else, and every mistake, is left to take. false: nothing was read. */
+static bool take_records(struct state_restore *restore, struct mp_reader *bytes)
+{
+    if (restore->depth == 0 || restore->depth == VALUE_DEPTH_MAX) return false;
+    struct reading *outer = &restore->stack[restore->depth - 1];
+    if (!outer->map) outer->key = state_key_integer((int64_t)outer->table->length + 1);
+    if ((outer->map && !outer->has_key) || !take_record(restore, outer, &outer->key, bytes)) return false;
+    struct state_key key = {.is_string = true};
+    for (struct mp_reader ahead = *bytes; outer->key.is_string && outer->left > 0; *bytes = ahead) {
+        if (!mp_try_string(&ahead, &key.string) || slice_compare(key.string, outer->key.string) <= 0) break;
+        if (outer->table->points) points_expect(outer->table->points, key.string);
+        if (!take_record(restore, outer, &key, &ahead)) break;
+        outer->key.string = key.string;
+    }
+    keep_key(outer);
+    close_tables(restore);
+    return true;
 }
 
 static enum error_code take(struct state_restore *restore, const struct mp_item *item)
@@ -166,7 +217,11 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     struct mp_item item;
     bool malformed = false;
     enum error_code code = restore->failure.code;
-    while (!code && !restore->whole && mp_read_some(&reader, &item, &malformed)) code = take(restore, &item);
+    while (!code && !restore->whole) {
+        if (take_records(restore, &reader)) continue;
+        if (!mp_read(&reader, &item) && !mp_read_some(&reader, &item, &malformed)) break; /* the second says why */
+        code = take(restore, &item);
+    }
     if (!code && malformed) code = fail(restore, "malformed msgpack");
     if (code) return error_set(error, code, "%s", restore->failure.text);
     size_t left = (size_t)(reader.end - reader.at);
@@ -194,6 +249,10 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     state->root = old->root;
     state->hash = old->hash;
     state->bytes = old->bytes;
+    state->notes = old->notes;
+    state->notes->state = state;
+    old->notes = before.notes;
+    old->notes->state = old;
     old->root = before.root;
     old->hash = before.hash;
     old->bytes = before.bytes;

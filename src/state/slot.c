@@ -1,10 +1,11 @@
 /* Stored values: a slot owns what it refers to. An item is a key and its slot in one allocation. See internal.h. */
 #include "state/internal.h"
 
-#include "base/memory.h"
-
 #include <assert.h>
 #include <string.h>
+
+#define INSIDE_MAX 384 /* bytes of a record in its item; the sizes of larger ones vary too much */
+#define UNUSED_MAX 128 /* bytes of an item's room beside a record */
 
 static const uint64_t sign_bit = (uint64_t)1 << 63;
 
@@ -16,9 +17,11 @@ struct state_slot slot_of(struct state_value value)
         memcpy(&slot.number, &one_nan, sizeof slot.number);
     } else if (value.type == STATE_STRING) {
         assert(value.string.size <= UINT32_MAX);
-        slot.text = memory_alloc(sizeof *slot.text + value.string.size);
+        slot.text = pool_alloc(sizeof *slot.text + value.string.size);
         slot.text->size = (uint32_t)value.string.size;
         if (value.string.size) memcpy(slot.text->bytes, value.string.data, value.string.size);
+    } else if (value.type == STATE_TABLE && value.table->is_view && value.table->place < TABLE_ATTACHED) {
+        return view_close(value.table); /* from state_build_record */
     }
     return slot;
 }
@@ -26,6 +29,7 @@ struct state_slot slot_of(struct state_value value)
 /* Except for strings, both unions have the same bits. */
 struct state_value slot_value(const struct state_slot *slot)
 {
+    assert(slot->type != SLOT_PACKED);
     struct state_value value = {.type = (enum state_type)slot->type, .integer = slot->integer};
     if (value.type == STATE_STRING) value.string = slice_of(slot->text->bytes, slot->text->size);
     return value;
@@ -33,44 +37,101 @@ struct state_value slot_value(const struct state_slot *slot)
 
 void slot_deinit(struct state_slot *slot)
 {
-    if (slot->type == STATE_STRING) memory_free(slot->text);
+    if (slot->type == STATE_STRING) text_free(slot->text);
+    if (slot->type == SLOT_PACKED) packed_free(slot->packed);
     if (slot->type == STATE_TABLE) table_free(slot->table);
     slot->type = STATE_NIL;
 }
 
-size_t slot_bytes(const struct state_slot *slot)
+uint64_t slot_bytes(const struct state_slot *slot)
 {
+    if (slot->type == SLOT_PACKED) return slot->packed->written;
+    if (slot->type == STATE_TABLE) return table_bytes(slot->table);
     return slot->type == STATE_STRING ? slot->text->size : 0;
+}
+
+struct state_slot slot_copy(const struct state_slot *slot)
+{
+    if (slot->type == SLOT_PACKED) return (struct state_slot){.type = SLOT_PACKED, .packed = packed_copy(slot->packed)};
+    return slot->type == STATE_STRING ? slot_of(slot_value(slot)) : *slot;
+}
+
+void text_free(struct state_text *text)
+{
+    pool_free(text, sizeof *text + text->size);
+}
+
+/* ---- items ---- */
+
+static size_t room_for(struct state_slot slot, bool is_string)
+{
+    size_t size = slot.type == SLOT_PACKED && is_string ? packed_size(slot.packed) : 0;
+    return size > sizeof slot.integer && size <= INSIDE_MAX ? size : sizeof slot.integer;
 }
 
 struct state_item *item_new(struct state_key key, struct state_slot slot)
 {
     size_t size = key.is_string ? key.string.size : sizeof(uint64_t);
     assert(size <= UINT32_MAX);
-    struct state_item *item = memory_alloc(sizeof *item + size);
-    item->slot = slot;
+    size_t room = pool_round(room_for(slot, key.is_string) + size) - size;
+    struct state_item *item = pool_alloc(sizeof *item + room + size);
     item->size = (uint32_t)size;
+    item->room = (uint16_t)room;
     item->is_string = key.is_string;
     if (!key.is_string) {
-        integer_key_write(item->key, key.integer);
+        integer_key_write(item->bytes + room, key.integer);
     } else if (size) {
-        memcpy(item->key, key.string.data, size);
+        memcpy(item->bytes + room, key.string.data, size);
     }
+    item_set(item, slot);
     return item;
 }
 
 void item_free(struct state_item *item)
 {
-    slot_deinit(&item->slot);
-    memory_free(item);
+    if (!item) return;
+    struct state_slot slot = item_slot(item);
+    if (item->type != ITEM_PACKED) slot_deinit(&slot);
+    pool_free(item, sizeof *item + item->room + item->size);
 }
 
-struct state_key item_key(const struct state_item *item)
+struct state_slot item_take(struct state_item *item)
 {
-    if (item->is_string) return state_key_string(slice_of(item->key, item->size));
+    struct state_slot slot = item_slot(item);
+    if (item->type == ITEM_PACKED) slot.packed = packed_copy(slot.packed);
+    item->type = STATE_NIL;
+    return slot;
+}
+
+void item_set(struct state_item *item, struct state_slot slot)
+{
+    if (slot.type == SLOT_PACKED && item->is_string && packed_size(slot.packed) <= item->room) {
+        item->type = ITEM_PACKED;
+        memcpy(item->bytes, slot.packed, packed_size(slot.packed));
+        packed_free(slot.packed);
+    } else {
+        item->type = slot.type;
+        memcpy(item->bytes, &slot.integer, sizeof slot.integer);
+    }
+}
+
+/* A table's note borrows the key, so that item must stay until state_pack. */
+bool item_fits(const struct state_item *item)
+{
+    struct state_slot slot = item_slot(item);
+    if (item->type == ITEM_PACKED) return item->room <= packed_size(slot.packed) + UNUSED_MAX;
+    if (slot.type == STATE_TABLE && slot.table->note) return true;
+    size_t room = room_for(slot, item->is_string);
+    return item->room >= room && item->room < room + POOL_STEP;
+}
+
+/* ---- keys ---- */
+
+int64_t integer_key_read(const uint8_t bytes[8])
+{
     uint64_t bits = 0;
-    for (int i = 0; i < 8; i++) bits = bits << 8 | item->key[i];
-    return state_key_integer((int64_t)(bits ^ sign_bit));
+    for (int i = 0; i < 8; i++) bits = bits << 8 | bytes[i];
+    return (int64_t)(bits ^ sign_bit);
 }
 
 /* Highest byte first, with the sign bit inverted: then the bytes sort like the integers. */
@@ -78,11 +139,4 @@ void integer_key_write(uint8_t bytes[8], int64_t integer)
 {
     uint64_t bits = (uint64_t)integer ^ sign_bit;
     for (int i = 7; i >= 0; i--, bits >>= 8) bytes[i] = (uint8_t)bits;
-}
-
-int state_key_compare(struct state_key a, struct state_key b)
-{
-    if (a.is_string != b.is_string) return a.is_string ? 1 : -1;
-    if (a.is_string) return slice_compare(a.string, b.string);
-    return (a.integer > b.integer) - (a.integer < b.integer);
 }

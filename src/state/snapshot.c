@@ -8,6 +8,7 @@
  *
  * Tables are never copied. A table that is not yet written is kept when a transaction frees it (snapshot_keeps), and an
  * overlay refers to it. `passed` marks tables that it does not need: they joined the tree later, or are written.
+ * A packed record is a value like a string. So is a view, which has not changed since it was packed.
  *
  * A long string is checked and copied in pieces, because it may be longer than a step.
  */
@@ -89,7 +90,7 @@ static struct overlay *make_overlay(struct state_snapshot *snapshot, struct stat
 
 static void free_saved(struct state_item *item)
 {
-    if (item->slot.type == STATE_TABLE) item->slot.type = STATE_NIL;
+    if (item->type == STATE_TABLE) item->type = STATE_NIL;
     item_free(item);
 }
 
@@ -131,15 +132,13 @@ static void keep_last_keys(struct state_snapshot *snapshot)
     }
 }
 
-/* Marks everything up to `key` as written, though the cursor did not reach it: the cursor continues after it. */
+/* Marks everything up to a saved key as written, though the cursor did not reach it: the cursor continues after it. */
 static void settle(struct open_table *open, struct state_key key)
 {
     if (key.is_string) {
-        struct buffer bytes = {0}; /* `key` may point into last_bytes */
-        buffer_append_slice(&bytes, key.string);
-        buffer_deinit(&open->last_bytes);
-        open->last_bytes = bytes;
-        key.string = buffer_slice(&bytes);
+        buffer_clear(&open->last_bytes);
+        buffer_append_slice(&open->last_bytes, key.string);
+        key.string = buffer_slice(&open->last_bytes);
     }
     open->begun = true;
     open->last = key;
@@ -181,14 +180,14 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
         ahead = open->cursor;
         cursor = &ahead;
     }
-    const struct state_slot *there = scan_next(cursor, key);
+    *slot = scan_next(cursor, key);
+    bool there = slot->type != STATE_NIL;
     if (!saved && !there) return false;
     int order = !saved ? 1 : there ? state_key_compare(item_key(saved), *key) : -1;
     if (order > 0) {
         if (saved) open->cursor = ahead;
         open->begun = true;
         open->last = *key;
-        *slot = *there;
         return true;
     }
     *key = item_key(saved);
@@ -200,31 +199,70 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
     *item = order_remove(tree_of(overlay, *key), *key);
     snapshot->saved--;
     *key = open->last;
-    *slot = (*item)->slot;
+    *slot = item_slot(*item);
     return true;
+}
+
+/* Takes a view for its packed record. The caller writes or copies that, so the table itself is no longer needed. */
+static void pass_view(const struct state_snapshot *snapshot, struct state_slot *slot)
+{
+    if (slot->type != STATE_TABLE || !slot->table->is_view) return;
+    slot->table->passed = snapshot->number;
+    *slot = (struct state_slot){.type = SLOT_PACKED, .packed = slot->table->packed};
 }
 
 static void write_value(struct state_snapshot *snapshot, struct state_slot *slot,
                         struct state_item *item, struct buffer *out)
 {
-    if (slot->type == STATE_TABLE) {
+    pass_view(snapshot, slot);
+    if (slot->type == SLOT_PACKED) {
+        buffer_append(out, slot->packed->bytes, slot->packed->size);
+    } else if (slot->type == STATE_TABLE) {
         open_table(snapshot, slot->table, out);
     } else if (slot->type == STATE_STRING && slot->text->size > LONG_STRING) {
         snapshot->string = (struct long_string){.text = slot->text, .valid = true};
         if (item) { /* takes the overlay's copy */
             snapshot->string.owned = true;
-            item->slot.type = STATE_NIL;
+            item->type = STATE_NIL;
         }
     } else {
         state_encode_value(slot_value(slot), out);
     }
 }
 
-/* Writes one key, or ends a table. Returns the work done. */
-static size_t write_next(struct state_snapshot *snapshot, struct buffer *out)
+/* A shortcut for the bulk of a large state: writes the records that follow the cursor's string key, up to the first
+ * saved key. Returns the work done; 0: the next key is not such a record. */
+static size_t write_records(struct open_table *open, size_t work_max, struct buffer *out)
+{
+    struct state_cursor *cursor = &open->cursor;
+    if (!cursor->leaf || !cursor->last.is_string || cursor->revision != open->table->revision) return 0;
+    const struct state_item *saved = open->table->overlay ? first_saved(open->table->overlay) : NULL, *last = NULL;
+    size_t work = 0;
+    while (work < work_max) {
+        struct order_place next = order_step((struct order_place){cursor->leaf, cursor->at}, false);
+        const struct state_item *item = order_item(next);
+        if (!item || item->type != ITEM_PACKED) break;
+        if (saved && slice_compare(item_bytes(saved), item_bytes(item)) <= 0) break;
+        const struct packed *packed = item_slot(item).packed;
+        mp_write_string_inline(out, item_bytes(item));
+        buffer_append(out, packed->bytes, packed->size);
+        work += (size_t)item->size + packed->size + ITEM_WORK;
+        assert(open->left > 0);
+        open->left--;
+        cursor->leaf = next.leaf;
+        cursor->at = next.at;
+        last = item;
+    }
+    if (last) open->last = cursor->last = item_key(last);
+    return work;
+}
+
+/* Writes some records or one other key, or ends a table. Returns the work done. */
+static size_t write_next(struct state_snapshot *snapshot, size_t work_max, struct buffer *out)
 {
     struct open_table *open = &snapshot->stack[snapshot->depth - 1];
-    size_t before = out->size;
+    size_t before = out->size, work = write_records(open, work_max, out);
+    if (work > 0) return work;
     struct state_key key;
     struct state_slot slot;
     struct state_item *item = NULL;
@@ -265,7 +303,7 @@ static size_t write_string(struct state_snapshot *snapshot, struct buffer *out)
     buffer_append(out, bytes + string->at, end - string->at);
     string->at = end;
     if (end < size) return work;
-    if (string->owned) memory_free(string->text);
+    if (string->owned) text_free(string->text);
     *string = (struct long_string){0};
     return work;
 }
@@ -302,7 +340,7 @@ bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struc
         open_table(snapshot, snapshot->stack[0].table, out);
     }
     for (size_t work = 0; work < work_max && snapshot->depth > 0;)
-        work += snapshot->string.text ? write_string(snapshot, out) : write_next(snapshot, out);
+        work += snapshot->string.text ? write_string(snapshot, out) : write_next(snapshot, work_max - work, out);
     if (snapshot->depth == 0) {
         snapshot->stack[0].table = NULL;
     } else {
@@ -315,7 +353,7 @@ void state_snapshot_end(struct state_snapshot *snapshot)
 {
     snapshot->state->snapshot = NULL;
     while (snapshot->depth > 0) buffer_deinit(&snapshot->stack[--snapshot->depth].last_bytes);
-    if (snapshot->string.owned) memory_free(snapshot->string.text);
+    if (snapshot->string.owned) text_free(snapshot->string.text);
     while (snapshot->overlays) drop_overlay(snapshot->overlays);
     while (free_one_kept(snapshot)) {}
     memory_free(snapshot->kept);
@@ -324,21 +362,30 @@ void state_snapshot_end(struct state_snapshot *snapshot)
 
 /* ---- called by the tree ---- */
 
-void snapshot_before(struct state_snapshot *snapshot, struct state_table *table, struct state_key key)
+bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_table *table, struct state_key key)
 {
-    if (table->passed == snapshot->number) return;
+    if (table->passed == snapshot->number) return false;
     for (unsigned i = 0; i < snapshot->depth; i++) {
         const struct open_table *open = &snapshot->stack[i];
         if (open->table != table) continue;
-        if (open->begun && state_key_compare(key, open->last) <= 0) return;
+        if (open->begun && state_key_compare(key, open->last) <= 0) return false;
     }
+    return !table->overlay || !order_find(*tree_of(table->overlay, key), key);
+}
+
+bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_table *table)
+{
+    return !table->is_view && table->passed != snapshot->number;
+}
+
+void snapshot_before(struct state_snapshot *snapshot, struct state_table *table, struct state_key key)
+{
+    if (!snapshot_needs(snapshot, table, key)) return;
     struct overlay *overlay = table->overlay ? table->overlay : make_overlay(snapshot, table);
-    struct state_node **tree = tree_of(overlay, key);
-    if (order_find(*tree, key)) return;
-    const struct state_slot *there = table_find(table, key);
-    struct state_slot copy = {.type = STATE_NIL};
-    if (there) copy = slot_of(slot_value(there));
-    order_insert(tree, item_new(key, copy));
+    struct state_item *item;
+    struct state_slot there = table_find(table, key, &item);
+    pass_view(snapshot, &there);
+    order_insert(tree_of(overlay, key), item_new(key, slot_copy(&there)));
     snapshot->saved++;
 }
 

@@ -22,18 +22,21 @@
 struct journal_record {
     enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_ROOT } kind;
     bool object;               /* the table's kind while it was empty */
+    bool given;                /* the table in `old` is back in the tree, or owned by another record */
+    bool returned;             /* PUT: of a table that an earlier record owned */
+    bool unfit;                /* PUT: the key's item does not fit the new value */
     struct state_table *table; /* ROOT: the root before */
     struct state_key key;
-    struct state_slot old;   /* the replaced value: of a PUT, or of the REMOVE of an integer */
-    struct state_item *item; /* REMOVE of a string */
-    bool given;              /* the table in `old` or `item` is back in the tree, or owned by another record */
-    bool returned;           /* PUT: of a table that an earlier record owned */
+    struct state_slot old;   /* the replaced or removed value */
+    struct state_item *item; /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
     uint32_t *from, count;   /* PERMUTE: the inverse */
 };
 
 struct state *state_new(void)
 {
     struct state *state = memory_zero(1, sizeof *state);
+    state->notes = memory_zero(1, sizeof *state->notes);
+    state->notes->state = state;
     state->root = table_new(false);
     terms_attach(state, state->root, ROOT_PATH, 1);
     return state;
@@ -45,6 +48,7 @@ void state_free(struct state *state)
     if (state->open) state_rollback(state);
     if (state->snapshot) state_snapshot_end(state->snapshot);
     table_free(state->root);
+    memory_free(state->notes);
     memory_free(state->journal);
     memory_free(state);
 }
@@ -84,10 +88,11 @@ uint64_t state_grown(const struct state *state)
 static void change_loose(struct state_table *table, struct state_key key, struct state_value value)
 {
     struct state_slot old = {.type = STATE_NIL};
+    struct state_item *item;
     uint64_t moved = 0;
     if (value.type == STATE_NIL) {
-        if (!table_find(table, key)) return;
-        memory_free(table_remove(table, key, &old, &moved));
+        if (table_find(table, key, &item).type == STATE_NIL) return;
+        item_free(table_remove(table, key, &old, &moved));
     } else {
         if (value.type == STATE_TABLE) value.table->place = TABLE_HELD;
         table_put(table, key, slot_of(value), &old, &moved);
@@ -112,14 +117,7 @@ static void weigh(struct state *state, const struct state_table *table, uint64_t
 static void terms_out(struct state *state, struct state_table *table, struct state_key key,
                       const struct state_slot *slot, enum table_place place)
 {
-    if (slot->type == STATE_NIL || table->place != TABLE_ATTACHED) return;
-    if (slot->type == STATE_TABLE) {
-        terms_detach(state, slot->table, place);
-        return;
-    }
-    uint64_t term = term_of(table, key, slot);
-    table->sum -= term;
-    state->hash -= term;
+    if (slot->type != STATE_NIL && table->place == TABLE_ATTACHED) terms_subtract(state, table, key, slot, place);
 }
 
 static struct state_item *remove_attached(struct state *state, struct state_table *table,
@@ -154,20 +152,14 @@ static void own(struct state *state, const struct state_slot *slot)
 static void terms_in(struct state *state, struct state_table *table, struct state_key key,
                      const struct state_slot *slot)
 {
-    if (table->place != TABLE_ATTACHED) {
-        if (slot->type == STATE_TABLE) {
-            state->grown += state_weight_deep(slot->table);
-            terms_follow(slot->table, table->depth + 1u);
-        }
-        return;
+    if (table->place == TABLE_ATTACHED) {
+        terms_add(state, table, key, slot);
+    } else if (slot->type == SLOT_PACKED) {
+        state->grown += slot->packed->weight;
+    } else if (slot->type == STATE_TABLE) {
+        state->grown += state_weight_deep(slot->table);
+        terms_follow(slot->table, table);
     }
-    if (slot->type == STATE_TABLE) {
-        terms_attach(state, slot->table, path_of(table, key), table->depth + 1u);
-        return;
-    }
-    uint64_t term = term_of(table, key, slot);
-    table->sum += term;
-    state->hash += term;
 }
 
 /* Puts a value, or puts back an old one; *gone is the previous value. A table's own hash term depends on whether it is
@@ -182,7 +174,8 @@ static void put_attached(struct state *state, struct state_table *table, struct 
     weigh(state, table, weight);
     if (was_empty) state->hash += own_term(table);
     terms_out(state, table, key, gone, TABLE_DELETED);
-    terms_in(state, table, key, &slot);
+    if (*item) slot = item_slot(*item); /* a record may have moved into the item */
+    terms_in(state, table, *item ? item_key(*item) : key, &slot);
     state->written += moved * MOVED_BYTES;
 }
 
@@ -197,27 +190,26 @@ static void change(struct state *state, struct state_table *table, struct state_
         if (value.type == STATE_TABLE && !owner) snapshot_joins(state->snapshot, value.table);
     }
     if (value.type == STATE_NIL) {
-        if (!table_find(table, key)) return;
+        if (table_find(table, key, &item).type == STATE_NIL) return;
         item = remove_attached(state, table, key, &old);
         struct journal_record *record = journal_add(state);
-        *record = (struct journal_record){.kind = RECORD_REMOVE, .table = table, .key = key, .item = item};
-        if (item) {
-            record->key = item_key(item);
-        } else {
-            record->old = old;
-        }
+        *record = (struct journal_record){.kind = RECORD_REMOVE, .table = table, .key = key, .old = old, .item = item};
+        if (item) record->key = item_key(item);
         own(state, &old);
         return;
     }
     struct state_slot slot = slot_of(value);
     state->written += ITEM_BYTES + (key.is_string ? key.string.size : 0) + slot_bytes(&slot);
-    if (slot.type == STATE_TABLE) state->written += table_bytes(slot.table);
     put_attached(state, table, key, slot, &old, &item);
     if (owner) state->journal[owner - 1].given = true;
     struct journal_record *record = journal_add(state);
-    *record = (struct journal_record){
-        .kind = RECORD_PUT, .object = object, .returned = owner > 0, .table = table, .key = key, .old = old};
-    if (item) record->key = item_key(item);
+    record->kind = RECORD_PUT;
+    record->object = object;
+    record->returned = owner > 0;
+    record->table = table;
+    record->key = item ? item_key(item) : key;
+    record->old = old;
+    record->unfit = item && !item_fits(item);
     own(state, &old);
 }
 
@@ -229,6 +221,7 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
         assert((value.table->place == TABLE_LOOSE && value.table != table) || returns);
         (void)returns;
     }
+    if (table->is_view) view_expand(table);
     if (table->place < TABLE_ATTACHED) {
         change_loose(table, key, value);
         return true;
@@ -253,6 +246,7 @@ bool state_put_root(struct state *state, struct state_table *built)
 {
     assert(state->open && built->place == TABLE_LOOSE);
     if (state_height(built) > VALUE_DEPTH_MAX) return false;
+    if (built->is_view) view_expand(built);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
     struct journal_record *record = journal_add(state);
     record->kind = RECORD_ROOT;
@@ -280,6 +274,7 @@ static void permute_attached(struct state *state, struct state_table *table, con
 void state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
 {
     assert(table->place <= TABLE_DELETED && count <= table->length);
+    if (table->is_view) view_expand(table);
     if (table->place < TABLE_ATTACHED) {
         table_permute(table, from, count);
         return;
@@ -318,7 +313,7 @@ static void undo_put(struct state *state, const struct journal_record *record)
     }
     item = remove_attached(state, table, record->key, &put);
     if (!record->returned) slot_deinit(&put);
-    memory_free(item);
+    item_free(item);
     if (table->count > 0) return;
     state->hash -= own_term(table);
     table->object = record->object;
@@ -337,10 +332,11 @@ static void undo_remove(struct state *state, const struct journal_record *record
     bool was_empty = table->count == 0;
     uint64_t weight = state_weight(table);
     if (was_empty) state->hash -= own_term(table);
-    table_restore_item(table, item);
+    table_restore_item(table, item, record->old);
     weigh(state, table, weight);
     if (was_empty) state->hash += own_term(table);
-    terms_in(state, table, record->key, &item->slot);
+    struct state_slot slot = item_slot(item);
+    terms_in(state, table, record->key, &slot);
 }
 
 static void undo(struct state *state, const struct journal_record *record)
@@ -374,10 +370,12 @@ void state_begin(struct state *state)
     state->written = state->grown = 0;
 }
 
-/* The value that a change replaced. */
-static struct state_slot *slot_of_record(struct journal_record *record)
+/* Items stay in place during a transaction, because cursors and the journal borrow their keys. */
+static void refit(struct journal_record *record)
 {
-    return record->item ? &record->item->slot : &record->old;
+    struct state_item *item;
+    table_find(record->table, record->key, &item);
+    if (item && !item_fits(item)) record->item = table_refit(record->table, item);
 }
 
 static void let_go(struct state *state, struct state_slot *slot)
@@ -401,14 +399,13 @@ void state_commit(struct state *state)
 {
     assert(state->open);
     for (size_t i = 0; i < state->journal_count; i++) {
+        if (state->journal[i].unfit) refit(&state->journal[i]);
+    }
+    for (size_t i = 0; i < state->journal_count; i++) {
         struct journal_record *record = &state->journal[i];
-        if (record->given) slot_of_record(record)->type = STATE_NIL;
-        let_go(state, &record->old);
-        if (record->item) {
-            let_go(state, &record->item->slot);
-            item_free(record->item);
-        }
-        memory_free(record->from);
+        if (!record->given) let_go(state, &record->old);
+        item_free(record->item);
+        if (record->kind == RECORD_PERMUTE) memory_free(record->from);
         if (record->kind == RECORD_ROOT)
             let_go(state, &(struct state_slot){.type = STATE_TABLE, .table = record->table});
     }

@@ -9,12 +9,12 @@
  * Tables are accessed by pointer. A table exists while it is in the tree or referenced (state_table_take);
  * state_table_alive says whether it is in the tree. A table that a transaction removes from the tree stays complete
  * until the transaction ends, because a rollback may restore it. It can be used as before, and state_put may put it
- * back.
+ * back. Only state_pack invalidates pointers to tables that are in the tree.
  *
  * An empty table has a kind, array or object, which its msgpack encoding preserves. A table that loses its last key
  * keeps the kind it had: {1: x} was an array, {"a": x} an object. So a decoded tree behaves like the encoded one.
  *
- * Single-threaded. Memory comes from base/memory.h.
+ * All trees of a process share their memory pool: use them on one thread.
  */
 #ifndef MOONCLAVE_STATE_STATE_H
 #define MOONCLAVE_STATE_STATE_H
@@ -94,7 +94,13 @@ static inline struct state_value state_of_table(struct state_table *table)
 {
     return (struct state_value){.type = STATE_TABLE, .table = table};
 }
-int state_key_compare(struct state_key a, struct state_key b); /* below, at or above 0 */
+static inline int state_key_compare(struct state_key a, struct state_key b) /* below, at or above 0 */
+{
+    if (a.is_string != b.is_string) return a.is_string ? 1 : -1;
+    if (!a.is_string) return (a.integer > b.integer) - (a.integer < b.integer);
+    if (a.string.size && b.string.size && *a.string.data != *b.string.data) return *a.string.data - *b.string.data;
+    return slice_compare(a.string, b.string);
+}
 
 /* ---- the tree and its transactions ---- */
 struct state *state_new(void); /* with an empty root */
@@ -108,11 +114,14 @@ void state_rollback(struct state *state);
 bool state_is_open(const struct state *state); /* between begin and commit or rollback */
 /* The work since begin, in bytes: keys, values, 32 for each item, 64 for each element moved. */
 uint64_t state_written(const struct state *state);
-/* The tree's approximate memory in bytes (README.md has the accuracy). It depends on the content alone, so it is equal
+/* The tree's size in bytes (README.md compares it with real memory). It depends on the content alone, so it is equal
  * on every node and platform. O(1). */
 uint64_t state_bytes(const struct state *state);
 /* What was added to that since begin, without subtracting removals: the transaction needs this memory until its end. */
 uint64_t state_grown(const struct state *state);
+/* Returns the records that were read or changed to their compact form, if there are more than `spared`. Invalidates
+ * cursors, borrowed strings, and the pointers and tags of tables without a reference. Does nothing in a transaction. */
+void state_pack(struct state *state, size_t spared);
 
 /* ---- reading ---- */
 /* NIL, or null, if there is none. */
@@ -129,6 +138,11 @@ bool state_equal(const struct state_table *one, const struct state_table *other)
 bool state_value_equal(struct state_value one, struct state_value other);
 /* Is there another key with the same text in JSON: 1 and "1"? O(1), and free while all keys are of one type. */
 bool state_has_twin(const struct state_table *table, struct state_key key);
+
+/* Hints that let a large table's cache misses overlap with other work. Before a command or query: a string in its
+ * arguments (msgpack) is probably a key of the large table that was used last. Later: this key will soon be needed. */
+void state_expect_among(const struct state *state, struct slice arguments);
+void state_expect(const struct state_table *table, struct state_key key);
 
 /* ---- writing: in a transaction, or to a table that is being built ---- */
 /* NIL deletes. A table must come from state_build, state_copy or state_decode, and then belongs to the tree; or, if
@@ -149,6 +163,16 @@ uint64_t state_weight_deep(const struct state_table *table);
 struct state_table *state_build(bool object);
 struct state_table *state_copy(const struct state_table *table); /* with all its content */
 void state_discard(struct state_table *built);
+
+/* The fast way to build a record: a small table without tables in it, whose keys are all strings, or 1..n. Sorts the
+ * fields, whose keys must differ. `object`: its kind if empty. Null: not a record. The pointer is invalid after
+ * the record was put into a table. */
+#define STATE_FIELDS_MAX 15
+struct state_field {
+    struct state_key key;
+    struct state_value value;
+};
+struct state_table *state_build_record(struct state_field *fields, unsigned count, bool object);
 
 /* ---- pointers that outlive a call ---- */
 struct state_table *state_table_take(struct state_table *table);

@@ -12,51 +12,27 @@
 #define ARRAY_FIRST 4
 
 static const struct state_slot nothing = {.type = STATE_NIL};
-
-/* Weights in bytes: approximate memory on a 64-bit machine, measured (README.md). Frozen: every node uses these numbers
- * to decide whether the state may grow. */
-#define TABLE_WEIGHT 112 /* a table, empty */
-#define RUN_WEIGHT   24  /* an element of the run: its slot, and the array's reserve */
-#define ITEM_WEIGHT  72  /* any other element: its item with a short key, and its place in the tree */
-#define TREE_WEIGHT  64  /* the first node of a tree, beyond what its items count */
-#define POINT_WEIGHT 40  /* a string key's place among the points, which exist ... */
-#define FEW          32  /* ... with more strings than this */
-#define SHORT_KEY    16  /* bytes of a key that are part of an item's weight */
+static const struct state_table empty_table = {.place = TABLE_LOOSE};
 
 /* ---- weights ---- */
-
-/* What a long key adds to an item's weight. */
-static uint64_t key_weight(const struct state_item *item)
-{
-    return item->size <= SHORT_KEY ? 0 : (item->size - SHORT_KEY + 15) / 16 * 16;
-}
 
 static void count_key(struct state_table *table, const struct state_item *item)
 {
     if (!item->is_string) return;
-    table->texts += key_weight(item);
+    table->texts += key_weight(item->size);
     table->string_keys++;
 }
 
 uint64_t state_weight(const struct state_table *table)
 {
-    uint64_t items = table->count - table->length, strings = table->string_keys;
-    uint64_t weight = TABLE_WEIGHT + table->length * (uint64_t)RUN_WEIGHT + items * ITEM_WEIGHT + table->texts;
-    if (strings > 0) weight += TREE_WEIGHT;
-    if (items > strings) weight += TREE_WEIGHT;
-    return strings > FEW ? weight + strings * POINT_WEIGHT : weight;
-}
-
-/* Of a string on the heap: allocations are multiples of 16, with a header. */
-static uint64_t text_weight(uint64_t size)
-{
-    return size <= 20 ? 32 : (size + 27) / 16 * 16;
+    if (table->is_view) return table->packed->weight;
+    return keys_weight(table->length, table->count - table->length, table->string_keys) + table->texts;
 }
 
 static void visit_height(struct state_key key, struct state_slot *slot, void *context)
 {
     (void)key;
-    unsigned *most = context, below = slot->type == STATE_TABLE ? state_height(slot->table) : 0;
+    unsigned *most = context, below = slot->type == STATE_TABLE ? state_height(slot->table) : slot->type == SLOT_PACKED;
     if (below > *most) *most = below;
 }
 
@@ -69,13 +45,16 @@ unsigned state_height(const struct state_table *table)
 
 void table_each(const struct state_table *table, table_visit *visit, void *context)
 {
+    assert(!table->is_view);
     for (uint32_t i = 0; i < table->length; i++) visit(state_key_integer((int64_t)i + 1), &table->array[i], context);
     const struct state_node *trees[] = {table->integers, table->strings};
     for (int t = 0; t < 2; t++) {
         struct order_place place = order_seek(trees[t], NULL, false, false);
         for (; place.leaf; place = order_step(place, false)) {
             struct state_item *item = order_item(place);
-            visit(item_key(item), &item->slot, context);
+            struct state_slot slot = item_slot(item);
+            visit(item_key(item), &slot, context);
+            if (slot.type == STATE_NIL) item->type = STATE_NIL;
         }
     }
 }
@@ -89,9 +68,9 @@ static bool in_run(const struct state_table *table, struct state_key key)
 static void note_point(struct state_table *table, struct state_item *item, uint32_t announced)
 {
     if (table->points) {
-        points_insert(table->points, item);
+        points_insert(table->points, item, announced);
     } else if (table->strings->height > 0) {
-        table->points = points_new(table->strings, announced);
+        table->points = points_new(table->strings);
     }
 }
 
@@ -113,8 +92,8 @@ static void forget_point(struct state_table *table, const struct state_item *ite
 
 static void count_values(struct state_table *table, const struct state_slot *gone, const struct state_slot *come)
 {
-    if (gone->type == STATE_TABLE) table->nested--;
-    if (come->type == STATE_TABLE) table->nested++;
+    if (gone->type == STATE_TABLE || gone->type == SLOT_PACKED) table->nested--;
+    if (come->type == STATE_TABLE || come->type == SLOT_PACKED) table->nested++;
     if (gone->type == STATE_STRING) table->texts -= text_weight(gone->text->size);
     if (come->type == STATE_STRING) table->texts += text_weight(come->text->size);
 }
@@ -136,8 +115,8 @@ static void extend_run(struct state_table *table, uint64_t *moved)
         struct state_key next = state_key_integer((int64_t)table->length + 1);
         if (!order_find(table->integers, next)) break;
         struct state_item *item = order_remove(&table->integers, next);
-        append_to_run(table, item->slot);
-        memory_free(item);
+        append_to_run(table, item_take(item));
+        item_free(item);
         ++*moved;
     }
 }
@@ -165,8 +144,8 @@ static void cut_run(struct state_table *table, uint32_t length, uint64_t *moved)
 
 struct state_table *table_new(bool object)
 {
-    struct state_table *table = memory_zero(1, sizeof *table);
-    table->place = TABLE_LOOSE;
+    struct state_table *table = pool_alloc(sizeof *table);
+    *table = empty_table;
     table->object = object;
     return table;
 }
@@ -174,7 +153,10 @@ struct state_table *table_new(bool object)
 /* Recursion is bounded by VALUE_DEPTH_MAX. */
 void table_free(struct state_table *table)
 {
-    for (uint32_t i = 0; i < table->length; i++) slot_deinit(&table->array[i]);
+    note_remove(table);
+    if (table->notes && table->notes->large == table) table->notes->large = NULL;
+    packed_free(table->packed);
+    for (uint32_t i = 0; table->array && i < table->length; i++) slot_deinit(&table->array[i]);
     memory_free(table->array);
     order_free(table->integers, item_free);
     order_free(table->strings, item_free);
@@ -182,32 +164,54 @@ void table_free(struct state_table *table)
     if (table->references > 0) {
         *table = (struct state_table){.references = table->references, .tag = table->tag, .place = TABLE_GONE};
     } else {
-        memory_free(table);
+        pool_free(table, sizeof *table);
     }
 }
 
-struct state_slot *table_find(const struct state_table *table, struct state_key key)
+struct state_slot table_find(const struct state_table *table, struct state_key key, struct state_item **item)
 {
-    if (in_run(table, key)) return &table->array[key.integer - 1];
-    struct state_item *item;
+    assert(!table->is_view);
+    *item = NULL;
+    if (in_run(table, key)) return table->array[key.integer - 1];
     if (table->points && key.is_string) {
-        item = points_find(table->points, key.string);
+        struct state_item **place = points_find(table->points, key.string);
+        if (place) *item = *place;
+        if (table->string_keys >= LARGE_TABLE && table->notes) table->notes->large = table;
     } else {
-        item = order_find(key.is_string ? table->strings : table->integers, key);
+        *item = order_find(key.is_string ? table->strings : table->integers, key);
     }
-    return item ? &item->slot : NULL;
+    return *item ? item_slot(*item) : nothing;
+}
+
+void table_set(struct state_table *table, struct state_key key, struct state_item *item, struct state_slot slot)
+{
+    if (item) {
+        item_set(item, slot);
+    } else {
+        table->array[key.integer - 1] = slot;
+    }
+}
+
+struct state_item *table_refit(struct state_table *table, struct state_item *item)
+{
+    assert(item->is_string);
+    struct state_item *fitting = item_new(item_key(item), item_take(item));
+    order_replace(table->strings, fitting);
+    if (table->points) *points_find(table->points, item_bytes(item)) = fitting;
+    return item;
 }
 
 struct state_item *table_put(struct state_table *table, struct state_key key,
                              struct state_slot slot, struct state_slot *old, uint64_t *moved)
 {
     assert(slot.type != STATE_NIL);
-    struct state_slot *there = table_find(table, key);
-    *old = there ? *there : nothing;
+    struct state_item *item;
+    *old = table_find(table, key, &item);
     count_values(table, old, &slot);
-    if (there) {
-        *there = slot;
-        return key.is_string ? (struct state_item *)there : NULL; /* a slot is the first member of its item */
+    if (old->type != STATE_NIL) {
+        if (item) *old = item_take(item);
+        table_set(table, key, item, slot);
+        return key.is_string ? item : NULL;
     }
     table->count++;
     table->revision++;
@@ -216,7 +220,7 @@ struct state_item *table_put(struct state_table *table, struct state_key key,
         extend_run(table, moved);
         return NULL;
     }
-    struct state_item *item = item_new(key, slot);
+    item = item_new(key, slot);
     if (key.is_string) {
         insert_string(table, item);
         return item;
@@ -237,13 +241,13 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
         cut_run(table, (uint32_t)(key.integer - 1), moved);
     } else {
         item = order_remove(key.is_string ? &table->strings : &table->integers, key);
-        *old = item->slot;
+        *old = item_take(item);
         if (key.is_string) {
-            table->texts -= key_weight(item);
+            table->texts -= key_weight(item->size);
             table->string_keys--;
             forget_point(table, item);
         } else {
-            memory_free(item);
+            item_free(item);
             item = NULL;
         }
     }
@@ -251,12 +255,13 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
     return item;
 }
 
-void table_restore_item(struct state_table *table, struct state_item *item)
+void table_restore_item(struct state_table *table, struct state_item *item, struct state_slot slot)
 {
     insert_string(table, item);
     table->count++;
     table->revision++;
-    count_values(table, &nothing, &item->slot);
+    count_values(table, &nothing, &slot);
+    item_set(item, slot);
 }
 
 void table_append(struct state_table *table, struct state_key key, struct state_slot slot, uint32_t announced)
@@ -290,11 +295,11 @@ static void visit_bytes(struct state_key key, struct state_slot *slot, void *con
 {
     uint64_t *bytes = context;
     *bytes += ITEM_BYTES + (key.is_string ? key.string.size : 0) + slot_bytes(slot);
-    if (slot->type == STATE_TABLE) *bytes += table_bytes(slot->table);
 }
 
 uint64_t table_bytes(const struct state_table *table)
 {
+    if (table->is_view) return table->packed->written;
     uint64_t bytes = 0;
     table_each(table, visit_bytes, &bytes);
     return bytes;

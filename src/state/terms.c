@@ -8,7 +8,6 @@
 #include "base/hash.h"
 
 #include <assert.h>
-#include <string.h>
 
 /* Arbitrary odd numbers that separate the types. */
 #define INTEGER_KEY 0x9e3779b97f4a7c15u
@@ -23,29 +22,30 @@ static const uint64_t type_marks[] = {
     [STATE_NULL] = 0xff51afd7ed558ccdu,
 };
 
-static uint64_t place_of(const struct state_table *table, struct state_key key)
+static uint64_t place_of(uint64_t path, const struct state_key *key)
 {
-    if (key.is_string) return hash_seeded(key.string.data, key.string.size, table->path);
-    return hash_pair(table->path ^ INTEGER_KEY, (uint64_t)key.integer);
+    if (key->is_string) return hash_seeded(key->string.data, key->string.size, path);
+    return hash_pair(path ^ INTEGER_KEY, (uint64_t)key->integer);
 }
 
-uint64_t term_of(const struct state_table *table, struct state_key key, const struct state_slot *slot)
+uint64_t term_of(uint64_t path, const struct state_field *field)
 {
-    assert(slot->type != STATE_NIL && slot->type != STATE_TABLE);
-    uint64_t mark = place_of(table, key) ^ type_marks[slot->type];
+    const struct state_value *value = &field->value;
+    assert(value->type != STATE_NIL && value->type != STATE_TABLE);
+    uint64_t mark = place_of(path, &field->key) ^ type_marks[value->type];
     uint64_t bits = 0;
-    switch ((enum state_type)slot->type) {
+    switch (value->type) {
     case STATE_BOOLEAN:
-        bits = slot->boolean;
+        bits = value->boolean;
         break;
     case STATE_INTEGER:
-        bits = (uint64_t)slot->integer;
+        bits = (uint64_t)value->integer;
         break;
     case STATE_FLOAT:
-        memcpy(&bits, &slot->number, sizeof bits);
+        bits = (uint64_t)slot_of(*value).integer; /* as stored: with the one NaN */
         break;
     case STATE_STRING:
-        return hash_seeded(slot->text->bytes, slot->text->size, mark);
+        return hash_seeded(value->string.data, value->string.size, mark);
     case STATE_NIL:
     case STATE_TABLE:
     case STATE_NULL:
@@ -54,34 +54,78 @@ uint64_t term_of(const struct state_table *table, struct state_key key, const st
     return hash_pair(mark, bits);
 }
 
+static uint64_t term_of_kind(uint64_t path, uint32_t count, bool object)
+{
+    return hash_pair(path ^ type_marks[STATE_TABLE], count > 0 ? 0 : object ? 1 : 2);
+}
+
 uint64_t term_of_table(const struct state_table *table)
 {
-    uint64_t kind = table->count > 0 ? 0 : table->object ? 1 : 2;
-    return hash_pair(table->path ^ type_marks[STATE_TABLE], kind);
+    return term_of_kind(table->path, table->count, table->object);
 }
 
 uint64_t path_of(const struct state_table *table, struct state_key key)
 {
-    return place_of(table, key) * TABLE_PATH;
+    return place_of(table->path, &key) * TABLE_PATH;
+}
+
+__attribute__((flatten))
+uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object)
+{
+    uint64_t sum = term_of_kind(path, count, object);
+    for (unsigned i = 0; i < count; i++) sum += term_of(path, &fields[i]);
+    return sum;
+}
+
+__attribute__((flatten))
+static uint64_t terms_of_packed(uint64_t path, const struct packed *packed)
+{
+    struct state_field field;
+    struct packed_reader reader = packed_read(packed);
+    uint64_t sum = term_of_kind(path, reader.count, reader.object);
+    while (packed_next(&reader, &field)) sum += term_of(path, &field);
+    return sum;
+}
+
+/* ---- values of any type ---- */
+
+void terms_add(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot)
+{
+    if (slot->type == SLOT_PACKED) {
+        state->hash += terms_of_packed(path_of(table, key), slot->packed);
+        state->bytes += slot->packed->weight;
+        state->grown += slot->packed->weight;
+    } else if (slot->type == STATE_TABLE) {
+        terms_attach(state, slot->table, path_of(table, key), table->depth + 1u);
+        note_add(table, key, slot->table);
+    } else {
+        uint64_t term = term_of(table->path, &(struct state_field){key, slot_value(slot)});
+        table->sum += term;
+        state->hash += term;
+    }
+}
+
+void terms_subtract(struct state *state, struct state_table *table, struct state_key key,
+                    const struct state_slot *slot, enum table_place place)
+{
+    if (slot->type == SLOT_PACKED) {
+        state->hash -= terms_of_packed(path_of(table, key), slot->packed);
+        state->bytes -= slot->packed->weight;
+    } else if (slot->type == STATE_TABLE) {
+        terms_detach(state, slot->table, place);
+    } else {
+        uint64_t term = term_of(table->path, &(struct state_field){key, slot_value(slot)});
+        table->sum -= term;
+        state->hash -= term;
+    }
 }
 
 /* ---- whole subtrees ---- */
 
-struct walk {
-    struct state *state;
-    struct state_table *table;
-    enum table_place place;
-};
-
 static void visit_attach(struct state_key key, struct state_slot *slot, void *context)
 {
-    struct walk *walk = context;
-    struct state_table *table = walk->table;
-    if (slot->type == STATE_TABLE) {
-        terms_attach(walk->state, slot->table, path_of(table, key), table->depth + 1u);
-    } else {
-        table->sum += term_of(table, key, slot);
-    }
+    struct state_table *table = context;
+    terms_add(table->notes->state, table, key, slot);
 }
 
 void terms_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth)
@@ -90,44 +134,45 @@ void terms_attach(struct state *state, struct state_table *table, uint64_t path,
     table->path = path;
     table->depth = (uint8_t)depth;
     table->place = TABLE_ATTACHED;
+    table->notes = state->notes;
     table->sum = 0;
-    struct walk walk = {.state = state, .table = table};
-    table_each(table, visit_attach, &walk);
-    state->hash += table->sum + term_of_table(table);
+    if (!table->is_view) table_each(table, visit_attach, table);
+    state->hash += table->is_view ? terms_of_packed(path, table->packed) : term_of_table(table);
     state->bytes += state_weight(table);
     state->grown += state_weight(table);
 }
 
 static void visit_detach(struct state_key key, struct state_slot *slot, void *context)
 {
-    (void)key;
-    struct walk *walk = context;
-    if (slot->type == STATE_TABLE) terms_detach(walk->state, slot->table, walk->place);
+    struct state_table *table = context;
+    if (slot->type != STATE_TABLE && slot->type != SLOT_PACKED) return;
+    terms_subtract(table->notes->state, table, key, slot, (enum table_place)table->place);
 }
 
-/* Visits only tables: each one stores the sum of its other terms. */
+/* Visits only tables and packed records: a table stores the sum of its other terms. */
 void terms_detach(struct state *state, struct state_table *table, enum table_place place)
 {
     assert(table->place == TABLE_ATTACHED);
-    state->hash -= table->sum + term_of_table(table);
+    state->hash -= table->is_view ? terms_of_packed(table->path, table->packed) : table->sum + term_of_table(table);
     state->bytes -= state_weight(table);
     table->place = (uint8_t)place;
+    note_remove(table);
+    if (table->nested > 0) table_each(table, visit_detach, table);
     table->path = 0;
-    struct walk walk = {.state = state, .place = place};
-    if (table->nested > 0) table_each(table, visit_detach, &walk);
 }
 
 static void visit_follow(struct state_key key, struct state_slot *slot, void *context)
 {
     (void)key;
-    if (slot->type == STATE_TABLE) terms_follow(slot->table, *(const unsigned *)context + 1);
+    if (slot->type == STATE_TABLE) terms_follow(slot->table, context);
 }
 
-void terms_follow(struct state_table *table, unsigned depth)
+void terms_follow(struct state_table *table, const struct state_table *parent)
 {
-    assert(depth <= VALUE_DEPTH_MAX);
+    assert(parent->depth < VALUE_DEPTH_MAX);
     table->place = TABLE_DELETED;
     table->path = 0;
-    table->depth = (uint8_t)depth;
-    if (table->nested > 0) table_each(table, visit_follow, &depth);
+    table->depth = (uint8_t)(parent->depth + 1u);
+    table->notes = parent->notes;
+    if (table->nested > 0) table_each(table, visit_follow, table);
 }

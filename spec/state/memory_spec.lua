@@ -1,0 +1,31 @@
+-- The real memory of the tree, measured in a process of its own.
+local PROGRAM = [[
+  local tree, count, stride = require "native.state".new(), 300000, %d
+  local function resident() return io.open "/proc/self/status":read "a":match "VmRSS:%%s+(%%d+)" * 1024 end
+  local root, before = tree:root(), resident()
+  local function each(change, value)
+    for i = 1, count do
+      tree:begin()
+      change(root, ("key/%%08d"):format(i * stride %% count), value)
+      tree:commit()
+    end
+    print((resident() - before) / count)
+  end
+  each(root.put_record, { value = ("v"):rep(16), revision = 1000000 })
+  each(root.put, nil)
+]]
+
+describe("an item of the kv example", function()
+  local sanitized = require "support.shell".read "/proc/self/maps":find "asan"
+
+  for order, stride in pairs { descending = -1, scattered = 104729 } do
+    it("takes at most 96 bytes beyond its own, and returns most of them: " .. order .. " keys", function()
+      local pipe = assert(io.popen("lua5.4 -e '" .. PROGRAM:format(stride) .. "'"))
+      local full, emptied = pipe:read("n", "n")
+      assert(pipe:close())
+      if sanitized then return end -- the sanitizer has an allocator of its own
+      assert(full <= 12 + 16 + 96, full)
+      assert(emptied < full / 2, emptied)
+    end)
+  end
+end)
