@@ -321,6 +321,8 @@ static void check_event(lua_State *L, int table, struct raft_event *event)
         {"log_read", RAFT_EVENT_LOG_READ, check_log_read},
         {"applied", RAFT_EVENT_APPLIED, check_applied},
         {"unreachable", RAFT_EVENT_UNREACHABLE, check_unreachable},
+        {"gone", RAFT_EVENT_GONE, check_unreachable},
+        {"reached", RAFT_EVENT_REACHED, check_unreachable},
         {"configure", RAFT_EVENT_CONFIGURE, check_configure},
         {"transfer", RAFT_EVENT_TRANSFER, check_transfer},
         {"snapshot_taken", RAFT_EVENT_SNAPSHOT_TAKEN, check_taken},

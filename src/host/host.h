@@ -193,6 +193,9 @@ void host_receive(struct host *host, const struct identity *from, const struct r
 void host_forwarded(struct host *host, const struct identity *from, uint64_t ticket, const struct request *request);
 void host_forward_reply(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply);
 void host_peer_lost(struct host *host, const struct raft_id *id); /* the connection to it broke */
+/* No connection to or from that node is left, and its address refuses a new one: its process seems to have ended. */
+void host_peer_gone(struct host *host, const struct raft_id *id);
+void host_peer_reached(struct host *host, const struct raft_id *id); /* a new connection to it takes messages */
 
 /* ---- clients ---- */
 /* Answered exactly once through ports.reply with this ticket, never from within this call. The caller chooses the

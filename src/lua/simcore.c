@@ -231,6 +231,7 @@ static const struct order {
     {"pause", .length = sim_pause},        {"disk_full", .length = sim_disk_full},
     {"disk_slow", .length = sim_disk_slow}, {"disk_stall", .length = sim_disk_stall},
     {"cut", .pair = sim_cut},              {"mend", .pair = sim_mend},
+    {"refuse", .pair = sim_refuse},
 };
 
 static int box_order(lua_State *L)

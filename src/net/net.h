@@ -157,6 +157,8 @@ struct net_peer_events {
     void (*failed)(void *context, const char *why);
     /* The peer has been connected for a while without net_peer_good. Close the stream and call net_peer_lost. */
     void (*silent)(void *context);
+    /* After `failed`, if an address has refused the connection: no program listens there. May be null. */
+    void (*vacant)(void *context);
 };
 
 /* Keeps trying, with exponential backoff and jitter; the name is resolved again at every attempt, and each of its

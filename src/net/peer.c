@@ -4,7 +4,8 @@
  *
  * The wait doubles from 20 ms to 1 s and is shortened by a random part of its half, so that nodes that lost each
  * other at the same time do not reconnect at the same time. An address that does not answer within 2 s is given
- * up; the system would wait for minutes.
+ * up; the system would wait for minutes. After a connection that has worked for a while, the first attempt is made at
+ * once: a refusal tells the owner that the process has ended.
  *
  * A name may have several addresses, some of them dead (::1 and 127.0.0.1, an old line in the hosts file). They
  * are tried in the resolver's order, the next one after a quarter of a second (RFC 8305 §5) or as soon as the
@@ -35,6 +36,8 @@ struct net_peer {
     bool resolver_busy; /* its callback is still to come: the memory must stay */
     bool timer_closed;
     bool good; /* the connection that is given out has worked */
+    uint64_t up_ms; /* when it was given out */
+    bool refused;   /* by an address, in the current attempt */
     struct net_places places;                  /* of the current attempt */
     struct net_stream *streams[NET_PLACES_MAX]; /* connecting to each of them; null: not, or not any more */
     size_t tried;  /* how many, starting at `first` */
@@ -71,6 +74,7 @@ static void attempt_failed(struct net_peer *peer, const char *why)
 {
     wait_and_retry(peer);
     peer->events->failed(peer->context, why);
+    if (peer->refused && peer->state == PEER_WAITING && peer->events->vacant) peer->events->vacant(peer->context);
 }
 
 static void out_of_patience(uv_timer_t *timer)
@@ -102,6 +106,7 @@ static void connected(uv_connect_t *request, int status)
     if (status == 0) status = stream_begin(stream);
     if (status != 0) {
         net_stream_close(stream);
+        if (status == UV_ECONNREFUSED) peer->refused = true;
         connect_next(peer, status);
         return;
     }
@@ -110,6 +115,7 @@ static void connected(uv_connect_t *request, int status)
     peer->state = PEER_UP;
     peer->first = place;
     peer->good = false;
+    peer->up_ms = uv_now(peer->net->loop);
     peer->events->connected(peer->context, stream);
 }
 
@@ -183,6 +189,7 @@ static void attempt_now(struct net_peer *peer)
 {
     uv_timer_start(&peer->timer, out_of_patience, ATTEMPT_MS_MAX, 0);
     peer->tried = 0;
+    peer->refused = false;
     if (net_address_numeric(peer->host, peer->port, &peer->places.addresses[0])) {
         peer->places.count = 1;
         connect_next(peer, 0);
@@ -229,6 +236,7 @@ void net_peer_lost(struct net_peer *peer)
     assert(peer->state == PEER_UP);
     if (!peer->good) peer->first++;
     wait_and_retry(peer);
+    if (peer->good && uv_now(peer->net->loop) - peer->up_ms >= BACKOFF_MS_MIN) net_peer_hurry(peer);
 }
 
 void net_peer_good(struct net_peer *peer)

@@ -170,6 +170,14 @@ void peers_incoming(struct node *node, struct net_stream *stream)
     received(incoming);
 }
 
+bool incoming_from(const struct node *node, const struct raft_id *id)
+{
+    for (const struct incoming *at = node->peers->incoming; at != NULL; at = at->next) {
+        if (at->accepted && strcmp(at->from.id, id->text) == 0) return true;
+    }
+    return false;
+}
+
 void incoming_close_all(struct node *node)
 {
     while (node->peers->incoming != NULL) incoming_close(node->peers->incoming);

@@ -161,6 +161,13 @@ static void silent(void *context)
     give_up(context, LOG_LEVEL_WARN, "a program accepts connections there, but does not answer as a node");
 }
 
+/* A node that still has its own connection to this one is alive: it may have another address, or be stopping. */
+static void vacant(void *context)
+{
+    struct outgoing *peer = context;
+    if (!incoming_from(peer->node, &peer->id)) host_peer_gone(peer->node->host, &peer->id);
+}
+
 static void outgoing_free(struct outgoing *peer)
 {
     if (peer == NULL) return;
@@ -205,12 +212,13 @@ static void greeted(struct outgoing *peer, const struct hello *hello)
     }
     if (raft_id_none(&peer->id)) peer->id = raft_id_of(hello->identity.id);
     if (retire(peer)) return;
-    if (!peer->ready)
-        log_write(LOG_LEVEL_INFO, "net", "connected to %s at %s", peer->id.text, peer->address);
+    bool first = !peer->ready;
+    if (first) log_write(LOG_LEVEL_INFO, "net", "connected to %s at %s", peer->id.text, peer->address);
     peer->ready = true;
     peer->failed_before = false;
     net_peer_good(peer->connection);
     if (peer->former != NULL) take_place(peer);
+    if (first) host_peer_reached(node->host, &peer->id);
 }
 
 static void refused(struct outgoing *peer, const struct wire_frame *frame)
@@ -275,7 +283,7 @@ static void connected(void *context, struct net_stream *stream)
     peers_write_hello(node, net_stream_output(stream));
 }
 
-static const struct net_peer_events peer_events = {connected, attempt_failed, silent};
+static const struct net_peer_events peer_events = {connected, attempt_failed, silent, vacant};
 
 static struct outgoing *outgoing_new(struct node *node, const struct host_peer *wanted)
 {

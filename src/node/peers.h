@@ -42,6 +42,7 @@ struct peers {
 void peers_write_hello(struct node *node, struct buffer *out);
 void peers_hurry(struct node *node, const struct hello *hello); /* this node is there: connect now */
 
+bool incoming_from(const struct node *node, const struct raft_id *id); /* has that node a connection to this one? */
 void incoming_close_all(struct node *node);
 void incoming_hello_again(struct node *node);
 void incoming_dismiss(struct node *node);

@@ -49,6 +49,13 @@ struct raft_handover {
 };
 #define RAFT_HANDOVER_TIMEOUTS 4 /* election timeouts to lead before leadership is offered */
 
+/* A server has reason to believe that nobody leads, and does not wait for its election timeout (election.c). */
+struct raft_hurry {
+    bool just_started;    /* it has met neither a leader nor a candidate since its start */
+    uint64_t campaign_us; /* its turn to ask for pre-votes */
+    uint64_t until_us;    /* after that only the election timeout counts */
+};
+
 /* What a follower tracks about its leader, in the present term only. */
 struct raft_following {
     raft_index verified;   /* the leader's log and this one agree up to here */
@@ -124,6 +131,7 @@ struct raft {
     struct raft_snapshots snapshots;
     struct raft_incoming incoming;
     struct raft_asking asking;
+    struct raft_hurry hurry;
     bool own_vote;                /* its own vote counts: it is durable, or need not be */
     bool told_to_campaign;        /* candidate: the leader told it to, so voters accept its requests at once */
     uint64_t silent_until_us;     /* a promise made before a restart may bind it until then */
@@ -163,6 +171,7 @@ const struct raft_entry *raft_arena_entries(struct raft_arena *arena, const stru
 struct raft_payload raft_arena_chunk(struct raft_arena *arena, const struct raft_payload *bytes);
 
 /* ---- election.c ---- */
+raft_event_handler raft_gone, raft_reached;
 raft_message_handler raft_receive_request_vote, raft_receive_vote;
 /* `leader` null: unknown. The term is this server's or a higher one. */
 void raft_become_follower(struct raft *raft, raft_term term, const struct raft_id *leader);

@@ -18,14 +18,18 @@
  * - A server that hears a leader ignores other candidates (Ongaro §4.2.3), unless the leader has sent them (§3.10): a
  *   server that was removed, and does not know it, must not depose the leader of the others.
  * - With leases, a voter keeps its promise to a leader even after hearing of a later term, or after a restart (§6.4.1).
+ * - A server hurries when its leader's process seems to have ended, and after its own start: it asks for pre-votes
+ *   before its timeout. If it is wrong, the servers that hear the leader ignore it. A hurry raises one term at most.
  * - A vote request, like a vote, waits until term, vote *and log* are durable. A candidate that asks earlier can crash,
  *   come back with less of a log, campaign in the same term and use a vote that was given to what it has lost.
  */
 #include "raft/core.h"
 
 #include <assert.h>
+#include <string.h>
 
 #define PREFERRED_MAX 2 /* a server waits for at most this many voters of higher priority */
+#define HURRY_STEPS   5 /* in a heartbeat: a step should be long enough for a pre-vote and a write */
 
 const char *raft_role_name(enum raft_role role)
 {
@@ -128,6 +132,62 @@ void raft_become_follower(struct raft *raft, raft_term term, const struct raft_i
     raft->following = (struct raft_following){.verified = raft->commit_index};
 }
 
+/* ---- before the election timeout ---- */
+
+static bool hurries(const struct raft *raft)
+{
+    return raft->now_us < raft->hurry.until_us;
+}
+
+static uint64_t hurry_step_us(const struct raft *raft)
+{
+    return (raft->settings.heartbeat_us + HURRY_STEPS - 1) / HURRY_STEPS;
+}
+
+/* Servers hurry at the same moment, so an order keeps them from splitting the vote: by priority, then by id. */
+static bool goes_before(const struct raft *raft, const struct raft_id *one, const struct raft_id *other)
+{
+    const struct raft_server *a = raft_configuration_find(raft_effective(raft), one);
+    const struct raft_server *b = raft_configuration_find(raft_effective(raft), other);
+    if (!a || !b || a->role != RAFT_VOTER) return false;
+    return a->priority != b->priority ? a->priority > b->priority : strcmp(one->text, other->text) < 0;
+}
+
+/* How many voters go before this server. */
+static size_t rank(const struct raft *raft)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < raft->peers.count; i++) count += goes_before(raft, &raft->peers.peers[i].id, &raft->id);
+    return count;
+}
+
+/* The steps count from the end of every promise: the leader may be alive, and answer reads by its lease. */
+static void hurry(struct raft *raft, size_t steps)
+{
+    uint64_t free_us = raft_most(raft->silent_until_us, raft->heard_us + raft_lease_promised(raft));
+    raft->hurry.campaign_us = raft_most(raft->now_us, free_us) + steps * hurry_step_us(raft);
+    raft->hurry.until_us = raft->hurry.campaign_us + raft->settings.election_timeout_us;
+}
+
+/* A follower forgets a leader that is gone, and so answers other candidates, until it hears that leader again. */
+enum error_code raft_gone(struct raft *raft, const struct raft_event *event)
+{
+    if (raft->role != RAFT_FOLLOWER || !raft_id_equal(&raft->leader, &event->peer)) return ERROR_OK;
+    raft_become_follower(raft, raft->hard_state.term, NULL);
+    hurry(raft, rank(raft) - goes_before(raft, &event->peer, &raft->id));
+    raft_election_timer(raft);
+    return ERROR_OK;
+}
+
+/* A leader makes itself known at once. A server that has just started leaves it one step to do so. */
+enum error_code raft_reached(struct raft *raft, const struct raft_event *event)
+{
+    struct raft_peer *peer = raft_peers_find(&raft->peers, &event->peer);
+    if (peer && raft->role == RAFT_LEADER) peer->speak = true;
+    if (raft->hurry.just_started && !hurries(raft)) hurry(raft, rank(raft) + 1);
+    return ERROR_OK;
+}
+
 /* ---- the side that asks for votes ---- */
 
 static bool votes_in(const struct raft *raft, const struct raft_configuration *configuration)
@@ -163,13 +223,14 @@ static void ask(struct raft *raft, const struct raft_peer *peer)
 }
 
 /* Repeated until answered (§5.1): a request may be lost, or may arrive while a voter is still bound by its promise to
- * the old leader. A voter grants its vote again to the same candidate. */
+ * the old leader. A voter grants its vote again to the same candidate. In a hurry all voters are asked again, so that
+ * they keep giving way. */
 static void ask_for_votes(struct raft *raft)
 {
-    raft->ask_again_us = raft->now_us + raft->settings.heartbeat_us;
+    raft->ask_again_us = raft->now_us + (hurries(raft) ? hurry_step_us(raft) : raft->settings.heartbeat_us);
     for (size_t i = 0; i < raft->peers.count; i++) {
         const struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->voter && !peer->granted) ask(raft, peer);
+        if (peer->voter && (!peer->granted || hurries(raft))) ask(raft, peer);
     }
 }
 
@@ -179,6 +240,7 @@ static void campaign(struct raft *raft, enum raft_role role, bool told)
 {
     assign_role(raft, role);
     if (role == RAFT_CANDIDATE) enter_term(raft, raft->hard_state.term + 1, &raft->id);
+    if (role == RAFT_CANDIDATE) raft->hurry = (struct raft_hurry){0};
     raft->own_vote = role == RAFT_PRE_CANDIDATE;
     raft->told_to_campaign = told;
     raft->leader = (struct raft_id){{0}};
@@ -246,6 +308,7 @@ enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *
 /* A campaign is a vote for oneself: it too must wait while a promise to a leader may hold. */
 static uint64_t campaign_due(const struct raft *raft)
 {
+    if (raft->role == RAFT_FOLLOWER && hurries(raft)) return raft->hurry.campaign_us;
     return raft_most(raft->waiting_since_us + raft->election_timeout_us, raft->silent_until_us);
 }
 
@@ -302,6 +365,22 @@ static bool free_to_vote(const struct raft *raft, const struct raft_id *candidat
     return raft_id_none(vote) && raft_id_none(&raft->leader);
 }
 
+/* Of two servers that hurry with equal logs, only the first in the order gets the other's pre-vote. */
+static bool goes_first(const struct raft *raft, const struct raft_message *message)
+{
+    const struct raft_request_vote *request = &message->request_vote;
+    bool equal = request->last_index == raft->log.last_index && request->last_term == raft_log_last_term(&raft->log);
+    return equal && hurries(raft) && raft_may_campaign(raft) && goes_before(raft, &raft->id, &message->from);
+}
+
+/* A server that hurries does not compete with one that it has just given its pre-vote. */
+static void give_way(struct raft *raft)
+{
+    if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, raft->hard_state.term, NULL);
+    uint64_t later_us = raft->now_us + (rank(raft) + 2) * hurry_step_us(raft);
+    raft->hurry.campaign_us = raft_most(raft->hurry.campaign_us, later_us);
+}
+
 static void grant(struct raft *raft, const struct raft_message *message)
 {
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, message->term, NULL);
@@ -331,15 +410,18 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
     }
     if (true_to_leader(raft, message)) return ERROR_OK;
 
-    /* A pre-vote changes nothing here: no term, no vote, no timeout. */
+    /* A pre-vote changes neither term nor vote, and delays only a hurry. */
     if (request->pre) {
         bool free = message->term > raft->hard_state.term || free_to_vote(raft, &message->from);
-        answer(raft, message, free && up_to_date(raft, request));
+        bool could_win = free && up_to_date(raft, request) && !goes_first(raft, message);
+        if (could_win && hurries(raft)) give_way(raft);
+        answer(raft, message, could_win);
         return ERROR_OK;
     }
 
     /* 2. A candidate gets the vote if its log is at least as good, and this term's vote is free. */
     if (message->term > raft->hard_state.term) raft_become_follower(raft, message->term, NULL);
+    raft->hurry = (struct raft_hurry){0}; /* an election is under way */
     bool granted = free_to_vote(raft, &message->from) && up_to_date(raft, request);
     if (granted) grant(raft, message);
     answer(raft, message, granted);

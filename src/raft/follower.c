@@ -32,6 +32,7 @@ enum error_code raft_hear_leader(struct raft *raft, const struct raft_message *m
     }
     if (!present || !known) raft_become_follower(raft, message->term, &message->from);
     raft->heard_us = raft->waiting_since_us = raft->now_us;
+    raft->hurry = (struct raft_hurry){0};
     return ERROR_OK;
 }
 

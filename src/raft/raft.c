@@ -68,6 +68,8 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event, str
         [RAFT_EVENT_LOG_READ] = raft_log_was_read,
         [RAFT_EVENT_APPLIED] = on_applied,
         [RAFT_EVENT_UNREACHABLE] = raft_unreachable,
+        [RAFT_EVENT_GONE] = raft_gone,
+        [RAFT_EVENT_REACHED] = raft_reached,
         [RAFT_EVENT_CONFIGURE] = raft_configure,
         [RAFT_EVENT_TRANSFER] = raft_hand_over,
         [RAFT_EVENT_SNAPSHOT_TAKEN] = raft_snapshot_taken,
@@ -96,7 +98,7 @@ static enum error_code on_start(struct raft *raft, const struct raft_event *even
     const struct raft_durable *durable = event->start.durable;
     enum error_code code = raft_log_load(&raft->log, durable, raft->error);
     if (code) return code;
-    raft->started = true;
+    raft->started = raft->hurry.just_started = true;
     raft->incarnation = event->start.incarnation;
     random_init(&raft->random, event->start.seed);
     raft->hard_state = durable->hard_state;

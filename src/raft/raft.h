@@ -53,6 +53,8 @@ enum raft_event_type {
     RAFT_EVENT_LOG_READ,        /* answers READ_LOG */
     RAFT_EVENT_APPLIED,         /* the machine has applied up to index */
     RAFT_EVENT_UNREACHABLE,     /* the connection to a peer broke: messages may be lost */
+    RAFT_EVENT_GONE,            /* a peer has closed its connections and refuses new ones; it may still be alive */
+    RAFT_EVENT_REACHED,         /* a new connection to a peer takes messages */
     RAFT_EVENT_CONFIGURE,       /* a change of membership, at the leader */
     RAFT_EVENT_TRANSFER,        /* hand leadership over, at the leader */
     RAFT_EVENT_SNAPSHOT_TAKEN,  /* the owner's snapshot at an applied index is complete and synced, and the node would
@@ -133,7 +135,7 @@ struct raft_event {
             size_t entry_count;
         } log_read;
         raft_index applied;
-        struct raft_id peer;                      /* UNREACHABLE */
+        struct raft_id peer;                      /* UNREACHABLE, GONE, REACHED */
         struct raft_configure *configure;         /* CONFIGURE: written back */
         struct raft_id target;                    /* TRANSFER: a voter, or "" for the best one */
         const struct raft_snapshot_meta *snapshot; /* SNAPSHOT_TAKEN; raft_snapshot_prepare has begun it */

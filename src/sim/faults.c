@@ -315,6 +315,19 @@ void strike_reset(struct sim *sim)
     network_break(sim, a, b);
 }
 
+/* To some of the others, or to all, a node seems to have ended, as behind a firewall that rejects. Clients reach it. */
+void strike_refuse(struct sim *sim)
+{
+    struct sim_node *node = leader_or_any(sim);
+    uint64_t length_us = elections(sim, 3);
+    bool all = chance(sim, STREAM_FAULTS, 500);
+    says(sim, "%s to %s for %.3f s", node->id.text, all ? "all" : "some", (double)length_us / 1e6);
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        if (other != node->number && (all || chance(sim, STREAM_FAULTS, 500)))
+            network_refuse(sim, node->number, other, length_us);
+    }
+}
+
 /*
  * One node gets another address, or all of them do. Not before there is a cluster, because operators would have to
  * give all first members a new list. Nodes that are joining are started again with the present addresses.

@@ -137,7 +137,7 @@ bool chance(struct sim *sim, enum sim_stream stream, unsigned permille);
     X(disk_error, 150, 2) X(clock_jump, 200, 3) X(wipe, 80, 1) X(bit_rot, 200, 3) X(lost_tail, 100, 2) \
     X(clock_rate, 250, 4) X(no_memory, 200, 3) X(join, 800, 5) X(rejoin, 700, 3) X(remove, 600, 4) \
     X(promote, 500, 5) X(demote, 500, 5) X(replace, 500, 5) X(transfer, 800, 10) X(priority, 200, 3) \
-    X(forget, 400, 4) X(snapshot, 400, 6) X(move, 150, 4)
+    X(forget, 400, 4) X(snapshot, 400, 6) X(move, 150, 4) X(refuse, 300, 8)
 /* clang-format on */
 
 enum sim_fault {
@@ -302,6 +302,7 @@ struct sim_network {
     /* A connection between two processes, [lower][higher]: the death of either closes it. */
     bool open[SIM_NODES_MAX][SIM_NODES_MAX];
     bool blocked[SIM_NODES_MAX][SIM_NODES_MAX];          /* [from][to] */
+    uint64_t refused_until_us[SIM_NODES_MAX][SIM_NODES_MAX]; /* connections are refused, although both nodes live */
     unsigned stranded;        /* the node whose packets under way are delayed; NOBODY: none */
     uint64_t partition;       /* counts partitions, so that each heal ends its own */
     bool calm[SIM_NODES_MAX]; /* nothing is lost, duplicated or late between two calm nodes */
@@ -313,6 +314,7 @@ void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint
 void network_peers(struct sim_node *node, const struct host_peer *peers, size_t count);
 void network_packet_drop(void *packet);
 void network_break(struct sim *sim, unsigned a, unsigned b); /* both notice after a while */
+void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us); /* breaks, and refuses new ones */
 void network_node_died(struct sim_node *node);
 void network_heal(struct sim *sim, unsigned a, unsigned b); /* both ways */
 void network_move(struct sim_node *node); /* the node is down, and gets another address */
@@ -378,6 +380,7 @@ struct sim_watch { /* what the checks last saw in this lifetime */
     bool stays_voter;         /* in that configuration */
     bool configuration_known;
     uint64_t heard_us;   /* when its leader was last heard, on its own clock */
+    uint64_t bound_us;   /* its leader seems gone, but has its promise until then, on its own clock */
     raft_term pre_term;  /* the latest term it was granted a pre-vote for, and by whom */
     uint32_t pre_granted;
     uint64_t round;      /* the newest round sent */

@@ -108,6 +108,11 @@ void sim_cut(struct sim *sim, unsigned from, unsigned to)
     if (node_at(sim, from) != node_at(sim, to)) sim->network.blocked[from][to] = true;
 }
 
+void sim_refuse(struct sim *sim, unsigned a, unsigned b)
+{
+    if (node_at(sim, a) != node_at(sim, b)) network_refuse(sim, a, b, UINT64_MAX - sim->world.now_us);
+}
+
 void sim_mend(struct sim *sim, unsigned from, unsigned to)
 {
     assert(node_at(sim, from) && node_at(sim, to));
@@ -117,6 +122,7 @@ void sim_mend(struct sim *sim, unsigned from, unsigned to)
 void sim_mend_all(struct sim *sim)
 {
     memset(sim->network.blocked, 0, sizeof sim->network.blocked);
+    memset(sim->network.refused_until_us, 0, sizeof sim->network.refused_until_us);
     sim->plan.drop = 0;
 }
 

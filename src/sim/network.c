@@ -7,6 +7,8 @@
  * Forwarded requests and their replies are treated as by TCP: delivered at most once, and only to the process at the
  * other end.
  *
+ * The address of a process that has ended refuses connections, unless its machine has gone down with it.
+ *
  * A packet is a deep copy, except that payloads, which are immutable, are shared.
  */
 #include "sim/internal.h"
@@ -325,6 +327,33 @@ static void tell_lost(struct sim_node *node, unsigned other)
     node_leave(node);
 }
 
+static void tell_gone(struct sim_node *node, const struct sim_node *peer)
+{
+    struct sim *sim = node->sim;
+    tell_lost(node, peer->number);
+    if (!node_up(node) || !host_raft(node->host)) return;
+    struct raft_status status = node_status(node);
+    const struct settings *settings = host_settings(node->host);
+    if (!raft_id_equal(&status.leader, &peer->id)) return; /* saves the turn: the host would ignore it */
+    if (node_up(peer))
+        COVER(sim, leaders_thought_gone);
+    else
+        COVER(sim, leaders_gone);
+    if (settings->leases) node->watch.bound_us = node->watch.heard_us + settings->election_timeout_ms * 1000;
+    TRACE(sim, node, "is refused a connection by %s", peer->id.text);
+    node_enter(node);
+    host_peer_gone(node->host, &peer->id);
+    node_leave(node);
+}
+
+static void tell_reached(struct sim_node *node, const struct sim_node *peer)
+{
+    if (!node_up(node)) return;
+    node_enter(node);
+    host_peer_reached(node->host, &peer->id);
+    node_leave(node);
+}
+
 /* true: accepted. */
 static bool say_hello(struct sim_node *from, struct sim_node *to)
 {
@@ -382,6 +411,8 @@ static bool handshake(struct sim *sim, struct sim_node *a, struct sim_node *b)
     }
     if (!node_up(a) || !node_up(b)) return false;
     *connection(sim, a->number, b->number) = true;
+    tell_reached(a, b);
+    tell_reached(b, a);
     return true;
 }
 
@@ -390,6 +421,14 @@ static void dial(struct sim_node *node, unsigned to, uint64_t delay_us)
     if (node->dialing[to]) return;
     node->dialing[to] = true;
     world_push_to(node, delay_us, EVENT_CONNECT, to);
+}
+
+/* In a seed, every third death is that of the machine, which then answers nothing. */
+static bool refuses(const struct sim *sim, const struct sim_node *peer, unsigned caller)
+{
+    if (sim->world.now_us < sim->network.refused_until_us[peer->number][caller]) return true;
+    if (peer->host) return peer->stopping;
+    return sim->options.manual || (sim->options.seed + peer->number + peer->lifetime) % 3 != 0;
 }
 
 /* One attempt; repeated later if the other node cannot be reached now. */
@@ -401,8 +440,10 @@ void network_on_connect(struct sim *sim, struct sim_event *event)
     node->dialing[to] = false;
     if (!node->wants[to] || *connection(sim, node->number, to)) return;
     uint64_t again = draw_between(sim, STREAM_NETWORK, 3000, 3000 + sim->plan.election_us / 2);
-    bool reachable = node_up(peer) && !peer->stopping && !node_paused(peer) && !node_paused(node) &&
-                     !sim->network.blocked[node->number][to] && !sim->network.blocked[to][node->number];
+    bool way = !node_paused(node) && !sim->network.blocked[node->number][to] && !sim->network.blocked[to][node->number];
+    bool refused = way && refuses(sim, peer, node->number);
+    bool reachable = way && !refused && node_up(peer) && !node_paused(peer);
+    if (refused) tell_gone(node, peer);
     if (reachable && handshake(sim, node, peer)) return;
     if (node_up(node) && node->lifetime == event->lifetime) dial(node, to, reachable ? again * 4 : again);
 }
@@ -449,6 +490,12 @@ void network_break(struct sim *sim, unsigned a, unsigned b)
     owe_notice(sim, b, a);
     network_dial_soon(&sim->nodes[a]);
     network_dial_soon(&sim->nodes[b]);
+}
+
+void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us)
+{
+    sim->network.refused_until_us[a][b] = sim->network.refused_until_us[b][a] = sim->world.now_us + length_us;
+    network_break(sim, a, b);
 }
 
 void network_node_died(struct sim_node *node)

@@ -197,7 +197,7 @@ static void draw_faults(struct sim *sim, bool operated)
     plan->fault_least_us = plan->election_us / 8;
     plan->fault_most_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
     for (unsigned i = 0; i < FAULTS; i++) {
-        enum sim_stream stream = i == FAULT_snapshot ? STREAM_SNAPSHOTS : i == FAULT_move ? STREAM_MOVES : STREAM_PLAN;
+        enum sim_stream stream = i == FAULT_snapshot ? STREAM_SNAPSHOTS : i >= FAULT_move ? STREAM_MOVES : STREAM_PLAN;
         bool in = chance(sim, stream, faults[i].in_seed);
         uint64_t weight = draw_between(sim, stream, 1, faults[i].weight_most);
         bool by_operators = i >= FAULT_join && i <= FAULT_priority;

@@ -67,6 +67,9 @@ static void check_request_vote(struct sim_node *node, const struct raft_message 
     struct raft_status status = node_status(node);
     if (status.disk_full)
         breach(sim, node, "full_disk_waits", "asks for votes in term %" PRIu64 " with a full disk", message->term);
+    if (message->request_vote.transfer) node->watch.bound_us = 0; /* the leader has given up its lease */
+    if (!message->request_vote.pre && status.role == RAFT_CANDIDATE && node_clock_us(node) < node->watch.bound_us)
+        breach(sim, node, "promise_kept", "campaigns in term %" PRIu64 " while a lease may rely on it", message->term);
     if (message->request_vote.pre) {
         COVER(sim, pre_votes);
         operators_asks(node);

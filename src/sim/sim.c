@@ -209,6 +209,7 @@ static void begin_majority(struct sim *sim)
     for (unsigned n = 0; n < nodes; n++) sim->healthy[n] = sim->network.calm[n] = healthy >> n & 1;
 
     sim->phase = PHASE_MAJORITY;
+    memset(sim->network.refused_until_us, 0, sizeof sim->network.refused_until_us);
     sim->network.stranded = NOBODY;
     for (unsigned n = 0; n < nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
@@ -319,7 +320,21 @@ static void go_on_with_majority(struct sim *sim, bool late)
     if (sim->phase == PHASE_MAJORITY) poll_again(sim);
 }
 
-/* All nodes are healthy, and clients ask again: the leader must stay leader, whatever a wiped node does. */
+/* One node that the majority does not need is led to believe that the leader has ended. */
+static void mislead_one(struct sim *sim, const struct sim_node *leader)
+{
+    struct sim_electorates electorates;
+    unsigned misled = (unsigned)draw(sim, STREAM_FAULTS, sim->plan.nodes);
+    uint32_t rest = 0;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        if (n != misled && node_up(&sim->nodes[n]) && !sim->nodes[n].wiped) rest |= 1u << n;
+    }
+    electorates_draw_up(sim, NULL, &electorates);
+    if (misled != leader->number && electorates_have(&electorates, rest))
+        network_refuse(sim, leader->number, misled, sim->plan.election_us / 4);
+}
+
+/* All nodes are healthy, and clients ask again: the leader must stay leader, whatever a wiped or misled node does. */
 static void begin_calm(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);
@@ -327,6 +342,7 @@ static void begin_calm(struct sim *sim)
     sim->was_calm = true;
     TRACE(sim, leader, "--- calm phase");
     note_leader(sim, leader);
+    if (sim->plan.weight[FAULT_refuse] > 0) mislead_one(sim, leader);
     clients_resume(sim);
     sim->phase_deadline_us = sim->world.now_us + 8 * sim->plan.slowest_us;
     poll_again(sim);

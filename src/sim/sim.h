@@ -170,7 +170,7 @@ struct sim_options {
     X(persists) X(persisted_entries) X(truncations) X(log_reads) X(refusals) X(disk_errors) \
     X(lost_writes)      /* noted, not durable when the node crashed */ \
     X(kept_writes)      /* durable when the node crashed, not reported */ \
-    X(hellos) X(hellos_refused) X(resets) \
+    X(hellos) X(hellos_refused) X(resets) X(leaders_gone) X(leaders_thought_gone) \
     X(starts) X(crashes) X(crashes_midway) X(crashes_all) X(stops) X(pauses) X(wipes) X(clock_jumps) \
     X(partitions) X(one_way_partitions) X(bridges) X(stranded) X(slow_disks) X(full_disks) \
     X(joins) X(rejoins) X(retirements) X(lease_reads) \
@@ -274,6 +274,7 @@ void sim_stop(struct sim *sim, unsigned node);  /* gracefully; the node stays do
 void sim_start(struct sim *sim, unsigned node); /* if it is down */
 void sim_pause(struct sim *sim, unsigned node, uint64_t length_us);
 void sim_cut(struct sim *sim, unsigned from, unsigned to); /* one way */
+void sim_refuse(struct sim *sim, unsigned a, unsigned b); /* closes and refuses their connections until sim_mend_all */
 void sim_mend(struct sim *sim, unsigned from, unsigned to);
 void sim_mend_all(struct sim *sim);
 void sim_disk_full(struct sim *sim, unsigned node, uint64_t length_us);

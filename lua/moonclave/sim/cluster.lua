@@ -275,6 +275,11 @@ function cluster:pause(node, seconds) self.box:pause(node_number(self, node), le
 ---@param to string
 function cluster:cut(from, to) self.box:cut(node_number(self, from), node_number(self, to)) end
 
+---Closes the connection between two nodes and refuses new ones, until `heal`. To each, the other seems to have ended.
+---@param a string
+---@param b string
+function cluster:refuse(a, b) self.box:refuse(node_number(self, a), node_number(self, b)) end
+
 ---Ends a `cut` in one direction.
 ---@param from string
 ---@param to string

@@ -171,6 +171,21 @@ return function(bug)
     assert.equal("leader", (c.b:role() == "leader" and c.b or c.c):role())
   end)
 
+  bug(nil, "a follower whose leader seems gone neither campaigns nor votes while a lease may rest on it",
+    { "hurry_breaks_lease", "gone_ends_promise" }, function()
+    local c = led { leases = true }
+    c:cut("a", "c")
+    c:cut("c", "a")
+    c:advance(3 * T) -- c is free of its promise, and asks for votes
+    c:isolate "a"
+    c.b:gone "a"
+    c:advance(T - 2 * HEARTBEAT)
+    assert.is_true(c.a:status().lease_until_us > c.now_us)
+    assert.same({ 1, 1 }, { c.b:status().term, c.c:status().term })
+    c:advance(2 * HEARTBEAT)
+    assert.equal("leader", c.b:role())
+  end)
+
   bug(nil, "the only voter that is left keeps the word it gave before its restart, too",
     { "word_forgotten" }, function()
     local c = Cluster.new { ids = { "a", "b" }, settings = { leases = true } }

@@ -250,6 +250,23 @@ void host_peer_lost(struct host *host, const struct raft_id *id)
     leave(host);
 }
 
+void host_peer_gone(struct host *host, const struct raft_id *id)
+{
+    if (!enter(host)) return;
+    if (host_runs(host) && !raft_id_none(id) && raft_id_equal(id, &host->leader)) {
+        host_log(host, LOG_LEVEL_INFO, "the leader, %s, refuses connections: it seems to have ended", id->text);
+        host_step(host, &(struct raft_event){.type = RAFT_EVENT_GONE, .peer = *id});
+    }
+    leave(host);
+}
+
+void host_peer_reached(struct host *host, const struct raft_id *id)
+{
+    if (!enter(host)) return;
+    if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_REACHED, .peer = *id});
+    leave(host);
+}
+
 /* ---- clients ---- */
 
 void host_submit(struct host *host, uint64_t ticket, const struct request *request)
