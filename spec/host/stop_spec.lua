@@ -79,6 +79,18 @@ describe("stopping", function()
     assert.are.equal(1, w.n2.stopped)
   end)
 
+  it("does not wait to hand leadership over when all others have ended", function()
+    local w <close> = world.cluster()
+    w.n1.host:stop()
+    w.n1:turn()
+    w:kill "n2"
+    w.n1:turn()
+    assert.are_not.equal(1, w.n1.stopped)
+    w:kill "n3"
+    w:settle()
+    assert.are.equal(1, w.n1.stopped)
+  end)
+
   it("refuses at once what was never proposed", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()

@@ -34,6 +34,7 @@
     X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, "how far any node's clock rate may be off: shortens leases") \
     X(follower_reads,          0, 0, 1, "0 or 1", NODE, true, "1: a follower asks the leader for an index and answers queries itself") \
     X(snapshot_log_bytes,      67108864, 1, 1099511627776, "bytes", NODE, true, "a snapshot is taken when the log since the last one is this large, and as large as that snapshot") \
+    X(snapshot_idle_entries,   10000, 1, 1000000000, "entries", NODE, true, "an idle or stopping node takes a snapshot when a start would replay this many entries, and one per 2 KiB of the last snapshot") \
     X(trailing_entries,        10000, 0, 1000000000, "entries", NODE, true, "kept in the log before a snapshot's end, so that a slow follower needs no snapshot") \
     X(trailing_bytes,          67108864, 0, 1099511627776, "bytes", NODE, true, "about the most that those entries may take") \
     X(snapshot_chunk_bytes,    262144, 1, 8388608, "bytes", NODE, true, "snapshot data in one message to a follower") \

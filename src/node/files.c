@@ -61,7 +61,7 @@ struct files {
     struct files_counters counters;
     raft_index pins[FILES_PINS_MAX];
     size_t pin_count;
-    bool stopping;
+    bool hurried, stopping;
 };
 
 typedef enum error_code step_here(struct files *files, struct work *work);
@@ -268,7 +268,7 @@ static struct work *take(struct files *files)
     while (!files->stopping) {
         const struct work *next = files->queue.first;
         uint64_t rest_ns = next != NULL && next->job.kind == HOST_SNAPSHOT_WRITE ? rest_left_ns(files) : 0;
-        if (rest_ns > 0)
+        if (rest_ns > 0 && !files->hurried)
             uv_cond_timedwait(&files->given, &files->mutex, rest_ns);
         else if (next == NULL)
             uv_cond_wait(&files->given, &files->mutex);
@@ -380,6 +380,14 @@ struct files *files_start(struct store *store, struct disk *disk, const struct f
     assert(status == 0);
     (void)status;
     return files;
+}
+
+void files_hurry(struct files *files)
+{
+    uv_mutex_lock(&files->mutex);
+    files->hurried = true;
+    uv_cond_signal(&files->given);
+    uv_mutex_unlock(&files->mutex);
 }
 
 void files_stop(struct files *files)

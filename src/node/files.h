@@ -24,6 +24,7 @@ struct files_events {
 /* Owns the store's snapshots until files_stop. The thread calls `wake` when there are reports to gather. */
 struct files *files_start(struct store *store, struct disk *disk, const struct files_events *events,
                           void (*wake)(void *context), void *wake_context);
+void files_hurry(struct files *files); /* the node stops: writes no longer pause for the sake of the log */
 /* Completes all jobs and ends the thread. Call it before disk_stop, which completes the steps handed to the disk
  * thread. Older snapshots that would be deleted after that are left for the next start. */
 void files_stop(struct files *files);

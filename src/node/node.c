@@ -32,6 +32,8 @@
 #define FORMER_BYTES      (4u << 20)
 #define LATER_ROUNDS      4 /* of answers that ask again within one turn */
 
+void __lsan_do_leak_check(void) __attribute__((weak)); /* null unless the program is linked with a leak checker */
+
 /* ---- small things ---- */
 
 /* What the node itself does not need. */
@@ -179,6 +181,7 @@ static void node_stop(struct node *node, const char *why)
     log_write(LOG_LEVEL_INFO, "node", "%s", why);
     door_shut(node);
     web_shut(node);
+    files_hurry(node->files);
     host_stop(node->host);
     uv_timer_start(&node->stop_timer, stop_overdue, node->options->settings.stop_timeout_ms, 0);
     net_again(node->net);
@@ -305,7 +308,7 @@ static void close_all(struct node *node)
     host_free(node->host);
     files_free(node->files);
     disk_free(node->disk);
-    fsm_free(node->fsm);
+    if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* a large state takes seconds, and the process ends */
     deaths_close(node);
     events_close(node);
     run_later(node); /* answers without an owner: they free themselves */

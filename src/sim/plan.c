@@ -130,6 +130,7 @@ static void draw_snapshots(struct sim *sim)
     sim->plan.snapshot_block = (uint32_t)DRAW_ONE(sim, STREAM_SNAPSHOTS, 50, 300, 65536);
     sim->plan.snapshot_step = (size_t)DRAW_ONE(sim, STREAM_SNAPSHOTS, 8, 64, 64, 64, 1000);
     settings->snapshot_window = DRAW_ONE(sim, STREAM_SNAPSHOTS, 1, 2, 8);
+    settings->snapshot_idle_entries = DRAW_ONE(sim, STREAM_SNAPSHOTS, 5, 10000, 10000);
 }
 
 static void draw_network(struct sim *sim)

@@ -48,12 +48,11 @@ static enum error_code gather(struct snapshot_slot *slot, struct slice bytes, st
                 buffer_clear(&slot->rest);
             }
         }
-        if (!code) code = sync_if_due(slot, failure);
         if (code) return code;
         slot->size += taken;
         bytes = slice_of(bytes.data + taken, bytes.size - taken);
     }
-    return ERROR_OK;
+    return sync_if_due(slot, failure);
 }
 
 static enum error_code finish(struct snapshot_slot *slot, struct error *failure)

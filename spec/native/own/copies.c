@@ -43,6 +43,7 @@ void copies_plan(struct sim *sim)
     plan->weights = 0;
     for (unsigned i = 0; i < FAULTS; i++) plan->weights += plan->weight[i];
     plan->settings.snapshot_log_bytes = NEVER;
+    plan->settings.snapshot_idle_entries = 1000000000;
     plan->settings.leases = plan->settings.follower_reads = 0;
     plan->settings_us = plan->deploys_us = 0;
     plan->policy = SIM_POLICY_NONE;

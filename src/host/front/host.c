@@ -52,6 +52,7 @@ static void arm_timer(struct host *host)
     uint64_t at_us = sooner(host->members_wake_us, host->stop.deadline_us);
     if (due != NULL) at_us = sooner(at_us, due->wake_us);
     if (host_runs(host)) at_us = sooner(at_us, sooner(host->raft_deadline_us, watch_wakes_us(host)));
+    at_us = sooner(at_us, host->snapshots->look_us);
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->front->timer_us) return;
     host->front->timer_us = at_us;

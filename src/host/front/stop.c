@@ -4,15 +4,27 @@
  * answered as far as their outcome is known, and the disk finishes its writes.
  *
  * A leader first transfers leadership. Commands wait meanwhile, and go to the next leader.
+ *
+ * Within the first half of stop_timeout_ms, the node also writes a snapshot if that shortens its next start.
  */
 #include "host/front/front.h"
+
+/* When a whole cluster is stopped, the followers end first. */
+static bool left_alone(const struct host *host)
+{
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        if (member->lost_until_us == 0 && !is_self(host, member->id.text)) return false;
+    }
+    return true;
+}
 
 /* Tries to transfer leadership for an election timeout, because a new leader, or one whose followers lag, cannot do it
  * at once. If it fails, the others elect a leader without this node. */
 static void hand_over(struct host *host)
 {
     struct stop *stop = &host->stop;
-    if (host->role != RAFT_LEADER || host->roster->member_count == 1 || host->now_us >= stop->hand_over_until_us) {
+    if (host->role != RAFT_LEADER || left_alone(host) || host->now_us >= stop->hand_over_until_us) {
         stop->hands_over = false;
         return;
     }
@@ -48,11 +60,12 @@ void stop_turn(struct host *host)
         host->frozen = true;
         stop->hands_over = false;
         stop->stage = STOP_DRAINING;
-        stop->deadline_us = stop->last_us;
     }
+    bool saves = host->snapshots->stage != SNAPSHOT_NONE;
+    if (stop->stage == STOP_DRAINING) stop->deadline_us = saves ? stop->save_until_us : stop->last_us;
     bool drained = host->persist_done == host->persist_given && host->apply->token == 0 &&
-                   host->bootstrap->stage != BOOTSTRAP_STORING;
-    if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->deadline_us)) {
+                   host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
+    if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
         submit_tell(host);
         deploy_abandon(host); /* the next process starts it again; it has not killed this one */
         stop->stage = STOP_DONE;

@@ -167,6 +167,7 @@ void host_removed(struct host *host, const char *by)
              "this node, %s, was removed from the cluster (%s says so): it stops. To come back it joins with an empty "
              "data folder", host->identity.id, by);
     stop_begin(host);
+    host->stop.save_until_us = 0; /* it will not start from this folder again */
 }
 
 /*

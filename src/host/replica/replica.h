@@ -146,6 +146,8 @@ struct snapshots {
     struct buffer newest; /* encoded meta of the snapshot at `index`, with */
     uint64_t newest_app, newest_ms; /* the hash of its app and its replicated time */
     uint64_t again_us;  /* after a refusal: when to try again */
+    uint64_t look_us;   /* when to look whether the node has been idle; 0: no need */
+    raft_index looked;  /* the applied index at the last look */
 
     enum snapshot_stage stage;      /* of the snapshot being taken */
     struct raft_snapshot_meta meta; /* its configuration is stored in `configuration` */
@@ -242,7 +244,8 @@ static inline bool snapshot_due(const struct host *host)
 {
     const struct snapshots *snapshots = host->snapshots;
     return snapshots->stage != SNAPSHOT_NONE || host->waiters.lists[WAITER_SNAPSHOT].count > 0 ||
-           snapshots->long_deploy > snapshots->index || snapshots->log_bytes >= host->settings.snapshot_log_bytes;
+           snapshots->long_deploy > snapshots->index || snapshots->log_bytes >= host->settings.snapshot_log_bytes ||
+           snapshots->look_us != 0 || host->apply->applied >= snapshots->index + host->settings.snapshot_idle_entries;
 }
 
 #endif

@@ -5,6 +5,8 @@
  * A snapshot is due when the log since the last one is longer than a minimum and than the last snapshot. So writing
  * snapshots takes no more than writing the log, however large the state is. A snapshot has the state of one moment; its
  * bytes are made in slices, one per turn, while entries are applied, and only a few writes are pending at a time.
+ *
+ * An idle or stopping node has time to spare. It takes a snapshot as soon as that costs less than replaying the log.
  */
 #include "host/replica/replica.h"
 
@@ -17,6 +19,11 @@
 #define SLICE_WORK  32768 /* of one turn: about 0.2 ms */
 #define PIECE_BYTES 65536 /* of one write */
 #define AHEAD       4     /* writes under way */
+
+#define LAST_PIECE_BYTES (2u << 20) /* of one write of a stopping node, whose log no longer needs the disk */
+#define REPLAY_BYTES     2048       /* writing so much of a snapshot takes about as long as replaying one entry */
+#define IDLE_TIMEOUTS    5          /* a node is idle if in so many election timeouts ... */
+#define IDLE_ENTRIES     100        /* ... it has applied no more entries than this */
 
 /* ---- requests of operators ---- */
 
@@ -69,12 +76,42 @@ static void answer_all(struct host *host)
     while (asked->first != NULL) answer_snapshot(host, asked->first);
 }
 
-static bool is_due(const struct host *host)
+static bool shortens_start(const struct host *host)
+{
+    uint64_t least = host->snapshots->size / REPLAY_BYTES;
+    if (least < host->settings.snapshot_idle_entries) least = host->settings.snapshot_idle_entries;
+    return host->apply->applied >= host->snapshots->index + least;
+}
+
+/* Watches the load while a snapshot would shorten the next start. true: an idle period ends now. */
+static bool look_for_idle(struct host *host)
+{
+    struct snapshots *snapshots = host->snapshots;
+    if (!shortens_start(host)) {
+        snapshots->look_us = 0;
+        return false;
+    }
+    if (host->now_us < snapshots->look_us) return false;
+    bool idle = snapshots->look_us != 0 && host->apply->applied - snapshots->looked <= IDLE_ENTRIES;
+    snapshots->look_us = host->now_us + timeouts_us(host, IDLE_TIMEOUTS);
+    snapshots->looked = host->apply->applied;
+    return idle;
+}
+
+/* A stopping node does not wait for a DEPLOY, which holds up snapshots. */
+static bool may_write(const struct host *host)
+{
+    if (host->stop.stage == STOP_NONE) return host_runs(host);
+    return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !deploying(host);
+}
+
+static bool is_due(const struct host *host, bool idle)
 {
     const struct snapshots *snapshots = host->snapshots;
     if (host->waiters.lists[WAITER_SNAPSHOT].count > 0) return true;
     if (host->now_us < snapshots->again_us) return false;
     if (snapshots->long_deploy > snapshots->index) return true;
+    if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t least = host->settings.snapshot_log_bytes;
     if (least < snapshots->size) least = snapshots->size;
     return snapshots->log_bytes >= least;
@@ -165,7 +202,8 @@ static bool write_slice(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     bool more = step_part(host);
-    if (snapshots->piece.size >= PIECE_BYTES || !more) give_piece(host);
+    if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) || !more)
+        give_piece(host);
     if (!more) finish(host);
     return more && snapshots->given < AHEAD;
 }
@@ -174,7 +212,9 @@ static bool write_slice(struct host *host)
 bool snapshot_turn(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
-    if (!host_runs(host) || host->stop.stage != STOP_NONE) {
+    bool idle = look_for_idle(host);
+    if (!may_write(host)) {
+        host->stop.save_until_us = 0; /* for good: the disk may still finish what is abandoned */
         snapshot_abandon(host);
         return false;
     }
@@ -182,7 +222,7 @@ bool snapshot_turn(struct host *host)
     if (snapshots->stage == SNAPSHOT_NONE && may_take(host)) {
         if (host->apply->applied <= snapshots->index)
             answer_all(host);
-        else if (is_due(host))
+        else if (is_due(host, idle))
             begin(host);
     }
     return snapshots->stage == SNAPSHOT_WRITING && snapshots->given < AHEAD && write_slice(host);
@@ -328,8 +368,17 @@ static void refused(struct host *host, enum error_code code)
     if (code == ERROR_DISK_FULL)
         host_log(host, LOG_LEVEL_WARN, "no room for a snapshot at index %" PRIu64 ": retrying", snapshots->meta.index);
     snapshot_abandon(host);
+    host->stop.save_until_us = 0; /* a stopping node does not try again */
     snapshots->again_us = host_now(host) + host->settings.disk_retry_ms * 1000;
     tell_asked(host, code);
+}
+
+/* The core gets no more events, but the next start should not read the log that the last snapshot replaces. */
+static void compact_last(struct host *host)
+{
+    raft_index index = host->snapshots->index, trailing = host->settings.trailing_entries;
+    if (index <= trailing || host->dead) return;
+    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .up_to = index - trailing});
 }
 
 static void taken(struct host *host, uint64_t size)
@@ -350,7 +399,10 @@ static void taken(struct host *host, uint64_t size)
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_TAKEN,
                                .keep_from = keep_from(host),
                                .snapshot = &snapshots->meta};
-    host_step(host, &event);
+    if (host_runs(host))
+        host_step(host, &event);
+    else
+        compact_last(host);
 }
 
 /* Reports of an abandoned snapshot are ignored. */

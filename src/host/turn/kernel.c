@@ -127,7 +127,7 @@ void stop_begin(struct host *host)
     if (host->stop.stage != STOP_NONE) return;
     uint64_t now_us = host_now(host);
     host->stop.stage = STOP_ANSWERING;
-    host->stop.deadline_us = now_us + host->settings.stop_timeout_ms * 500;
+    host->stop.deadline_us = host->stop.save_until_us = now_us + host->settings.stop_timeout_ms * 500;
     host->stop.last_us = now_us + host->settings.stop_timeout_ms * 1000;
     host->members_us = 0;
     host->route_again = true; /* to refuse the parked requests */

@@ -66,6 +66,7 @@ struct stop {
     enum stop_stage stage;
     uint64_t deadline_us; /* of the stage */
     uint64_t last_us;     /* of stopping as a whole */
+    uint64_t save_until_us; /* a last snapshot may be written until then */
     bool hands_over;      /* try to transfer leadership until then, next at again_us */
     uint64_t hand_over_until_us, again_us;
 };
