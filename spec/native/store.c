@@ -1,8 +1,8 @@
 /*
  * native.store: the store and its lossy disk, for the specs.
  *
- *   store.open{folder=, id=, incarnation=, disk=, page_size=, checkpoint_pages=, snapshot_block=}
- *                                                                                   -> a store
+ *   store.open{folder=, id=, incarnation=, disk=, page_size=, checkpoint_pages=, snapshot_block=,
+ *              segment_bytes=, journal_after_bytes=}                                -> a store
  *   store.disk(seed)                                                                -> a lossy disk
  *   store.now_us()                                a monotonic clock, for measuring
  *   store.inspect(folder)                         what is wrong there: a list of {part=, code=, index=, offset=, text=}
@@ -160,6 +160,8 @@ static int store_lua_open(lua_State *L)
         .page_size = (uint32_t)field_u64(L, 1, "page_size"),
         .checkpoint_pages = (uint32_t)field_u64(L, 1, "checkpoint_pages"),
         .snapshot_block = (uint32_t)field_u64(L, 1, "snapshot_block"),
+        .segment_bytes = (uint32_t)field_u64(L, 1, "segment_bytes"),
+        .journal_after_bytes = (uint32_t)field_u64(L, 1, "journal_after_bytes"),
     };
     if (options.id[0] == 0) options.id = NULL;
     struct store_box *box = lua_newuserdatauv(L, sizeof *box, 1);
@@ -200,6 +202,7 @@ static int store_lua_durable(lua_State *L)
     set_text(L, "vote", durable->hard_state.vote.text);
     set_u64(L, "promise_us", durable->hard_state.promise_us);
     set_u64(L, "last_index", durable->last_index);
+    set_u64(L, "committed", durable->committed);
     set_u64(L, "last_chain", durable->last_chain);
     set_u64(L, "last_time_ms", durable->last_time_ms);
     push_meta(L, &durable->snapshot);
@@ -242,6 +245,7 @@ static int store_lua_bootstrap(lua_State *L)
 static void check_write(lua_State *L, int table, struct raft_persist *write)
 {
     *write = (struct raft_persist){.truncate_from = field_u64(L, table, "truncate_from")};
+    write->committed = field_u64(L, table, "committed");
     if (lua_getfield(L, table, "hard_state") != LUA_TNIL) {
         int hard_state = lua_gettop(L);
         write->has_hard_state = true;
@@ -321,6 +325,7 @@ static int store_lua_counters(lua_State *L)
     set_u64(L, "refusals", counters.refusals);
     set_u64(L, "checkpoints", counters.checkpoints);
     set_u64(L, "trimmed", counters.trimmed);
+    set_u64(L, "inserted", counters.inserted);
     return 1;
 }
 

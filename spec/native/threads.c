@@ -3,6 +3,10 @@
  *
  *   threads.open{folder=, id=, incarnation=, lossy=seed}  -> threads; without lossy the real disk, by folder
  *   t:append(count, size [, term])  hands over one write of so many entries -> its sequence, the last index, its chain
+ *   t:vote(term) -> its sequence; t:read(first, last)  reported as {what="read", count=, chain= of the last}
+ *   t:flush()  ends a turn; so do t:collect and, without the port, t:append
+ *   With port=true (and perhaps segment_bytes=) the spec is the `write` port: t:asked() -> offset, size, whether the
+ *     descriptor is O_DSYNC; t:written([result [, bytes really written]]) -> reports
  *   t:snapshot{kind=, token=, meta=, offset=, max_bytes=, bytes=, up_to=}
  *   t:collect([seconds])  waits for something at most that long -> list of what was reported, in order:
  *     {what="persisted", sequence=, code=}, {what="snapshot", kind=, token=, code=, text=, offset=, bytes=},
@@ -23,10 +27,12 @@
 #include "raft/entry.h"
 #include "sim/vfs_lossy.h"
 
+#include <fcntl.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
+#include <unistd.h>
 
 #define TYPE "native.threads"
 
@@ -49,7 +55,8 @@ struct threads {
     struct store *store;
     struct disk *disk;
     struct files *files;
-    bool stopped;
+    bool stopped, port;
+    struct store_append asked; /* of the port; no bytes: nothing */
     struct held *held;
     uint64_t sequence;
     raft_index last;
@@ -110,7 +117,12 @@ static void bootstrapped(void *context, enum error_code code, const struct error
 static void log_read(void *context, uint64_t token, const struct raft_entry *entries, size_t count,
                      enum error_code code, const struct error *error)
 {
-    (void)context, (void)token, (void)entries, (void)count, (void)code, (void)error;
+    struct threads *t = context;
+    (void)token;
+    begin_report(t, "read", code, error);
+    set_u64(t->L, "count", count);
+    if (count > 0) set_u64(t->L, "chain", entries[count - 1].chain);
+    end_report(t);
 }
 
 static void failed(void *context, const struct error *error)
@@ -151,10 +163,66 @@ static int collect(lua_State *L)
     files_gather(t->files);
     disk_collect(t->disk);
     files_report(t->files);
+    disk_flush(t->disk);
     return 1;
 }
 
+/* ---- the port ---- */
+
+static void port_write(void *context, int descriptor, uint64_t offset, const void *data, size_t size)
+{
+    ((struct threads *)context)->asked = (struct store_append){descriptor, offset, slice_of(data, size)};
+}
+
+static int asked(lua_State *L)
+{
+    const struct store_append *write = &check(L)->asked;
+    if (write->bytes.size == 0) return lua_pushnil(L), 1;
+    lua_pushinteger(L, (lua_Integer)write->offset);
+    lua_pushinteger(L, (lua_Integer)write->bytes.size);
+    lua_pushboolean(L, fcntl(write->descriptor, F_GETFL) & O_DSYNC);
+    return 3;
+}
+
+static int written(lua_State *L)
+{
+    struct threads *t = check(L);
+    const struct store_append write = t->asked;
+    luaL_argcheck(L, write.bytes.size > 0, 1, "no write is under way");
+    lua_Integer result = luaL_optinteger(L, 2, (lua_Integer)write.bytes.size);
+    lua_Integer size = luaL_optinteger(L, 3, result > 0 ? result : 0);
+    if (pwrite(write.descriptor, write.bytes.data, (size_t)size, (off_t)write.offset) != size)
+        return luaL_error(L, "the write has failed");
+    t->asked.bytes.size = 0;
+    lua_newtable(L);
+    t->L = L;
+    disk_written(t->disk, result);
+    return 1;
+}
+
+static int flush(lua_State *L)
+{
+    disk_flush(check(L)->disk);
+    return 0;
+}
+
 /* ---- work ---- */
+
+static int vote(lua_State *L)
+{
+    struct threads *t = check(L);
+    struct raft_persist write = {.sequence = ++t->sequence, .has_hard_state = true};
+    write.hard_state.term = (raft_term)luaL_checkinteger(L, 2);
+    disk_persist(t->disk, &write);
+    lua_pushinteger(L, (lua_Integer)t->sequence);
+    return 1;
+}
+
+static int read_log(lua_State *L)
+{
+    disk_read(check(L)->disk, 0, (raft_index)luaL_checkinteger(L, 2), (raft_index)luaL_checkinteger(L, 3), SIZE_MAX);
+    return 0;
+}
 
 /* Each payload is `size` times a letter that goes by the index. */
 static int append(lua_State *L)
@@ -178,6 +246,7 @@ static int append(lua_State *L)
     struct raft_persist write = {
         .sequence = ++t->sequence, .entries = held->entries, .entry_count = count};
     disk_persist(t->disk, &write);
+    if (!t->port) disk_flush(t->disk);
     lua_pushinteger(L, (lua_Integer)t->sequence);
     lua_pushinteger(L, (lua_Integer)t->last);
     lua_pushinteger(L, (lua_Integer)t->chain);
@@ -216,6 +285,8 @@ static int counters(lua_State *L)
     set_u64(L, "read_bytes", files.read_bytes);
     set_u64(L, "waiting", files.waiting);
     set_u64(L, "trimmed", disk.store.trimmed);
+    set_u64(L, "entries", disk.store.entries);
+    set_u64(L, "inserted", disk.store.inserted);
     set_u64(L, "blobs", blob_count());
     return 1;
 }
@@ -260,7 +331,7 @@ static int durable(lua_State *L)
 
 static int start(lua_State *L, struct threads *t)
 {
-    const struct disk_events disk_events = {t, persisted, bootstrapped, log_read, failed};
+    const struct disk_events disk_events = {t, persisted, bootstrapped, log_read, failed, t->port ? port_write : NULL};
     const struct files_events files_events = {t, done, failed};
     struct error error;
     if (store_open(&t->options, &t->store, &error)) return push_failure(L, &error);
@@ -277,6 +348,8 @@ static int start(lua_State *L, struct threads *t)
 static void stop(struct threads *t)
 {
     if (t->stopped || t->store == NULL) return;
+    if (t->asked.bytes.size > 0) disk_written(t->disk, 0);
+    t->asked.bytes.size = 0;
     files_stop(t->files);
     disk_stop(t->disk);
     t->stopped = true;
@@ -338,6 +411,9 @@ static int threads_open(lua_State *L)
     t->id = memory_copy_text(field_text(L, 1, "id"));
     t->options = (struct store_options){
         .folder = t->folder, .id = t->id, .incarnation = field_u64(L, 1, "incarnation")};
+    t->options.segment_bytes = (uint32_t)field_u64(L, 1, "segment_bytes");
+    t->port = lua_getfield(L, 1, "port") != LUA_TNIL;
+    lua_pop(L, 1);
     uint64_t lossy = field_u64(L, 1, "lossy");
     if (lossy != 0) {
         snprintf(t->vfs_name, sizeof t->vfs_name, "threads-%p", (void *)t);
@@ -354,6 +430,8 @@ static const luaL_Reg methods[] = {
     {"counters", counters},     {"durable", durable},         {"fail", fail},
     {"calls", calls},           {"continue", continue_behind}, {"stop", threads_stop},
     {"restart", threads_restart}, {"close", threads_close},   {"__gc", threads_close},
+    {"vote", vote},             {"read", read_log},           {"flush", flush},
+    {"asked", asked},           {"written", written},
     {"__close", threads_close}, {NULL, NULL},
 };
 

@@ -8,7 +8,7 @@
 #include <string.h>
 #include <uv.h>
 
-#define TIDY_RETRY_NS 500000000u /* after tidying has deleted nothing: the disk is full */
+#define TIDY_RETRY_NS 500000000u /* after a full disk has refused a slice of tidying */
 #define LOOK_NS       UINT64_C(1000000000)
 
 enum job_kind { JOB_PERSIST, JOB_BOOTSTRAP, JOB_READ, JOB_TASK, JOB_TIDY /* the thread's own: see tend */ };
@@ -49,6 +49,12 @@ struct completions {
     size_t count, capacity;
 };
 
+/* The writes of one commit. */
+struct group {
+    const struct raft_persist **writes;
+    size_t count, capacity, entries;
+};
+
 struct disk {
     struct store *store;
     struct disk_events events;
@@ -56,18 +62,25 @@ struct disk {
     void *wake_context;
     uv_thread_t thread;
     bool stopped;
-    const struct raft_persist **group; /* the thread's: the writes of one commit */
-    size_t group_capacity;
+    struct group group;           /* the thread's */
     struct jobs taken;            /* the thread's */
     uint64_t commit_us;           /* the thread's: how long the last commit took */
-    bool stuck;                   /* the thread's: the last slice of tidying deleted nothing */
+    bool stuck;                   /* the thread's: the last slice of tidying has failed */
     uint64_t look_ns;             /* the thread's: when the files are next looked at */
     _Atomic raft_index committed; /* the loop's, for the thread to note */
     struct completions collected; /* the loop's */
+    struct group appending;       /* the loop's, like the next two: the write through the port */
+    uint64_t appending_since_ns;
+    struct store_counters appended;
 
     uv_mutex_t mutex;
     uv_cond_t work;
-    struct jobs queue;
+    struct jobs waiting; /* handed over, but not yet given to the thread or written through the port */
+    struct jobs queue;   /* given to the thread */
+    size_t changes;      /* jobs other than reads that the thread has not finished: the journal is the thread's */
+    bool writing;        /* the first jobs of `waiting` are being written through the port: the journal is the loop's */
+    bool task_waits;     /* for that write */
+    bool broken;         /* the store has failed */
     struct completions done;
     struct disk_counters counters;
     bool refused; /* a refusal is not collected yet: writes handed over meanwhile are void */
@@ -77,21 +90,50 @@ struct disk {
 
 /* ---- the loop's side ---- */
 
-/* Returns with the mutex held: fill the job in, then call job_added. */
+static struct job *push_job(struct jobs *jobs)
+{
+    jobs->items = memory_room(jobs->items, jobs->count, &jobs->capacity, sizeof *jobs->items);
+    return &jobs->items[jobs->count++];
+}
+
+static void drop_jobs(struct jobs *jobs, size_t count)
+{
+    jobs->count -= count;
+    if (count > 0) memmove(jobs->items, jobs->items + count, jobs->count * sizeof *jobs->items);
+}
+
+/* Groups the writes of this epoch from `at` up to the next job of another kind, whose position is returned. */
+static size_t gather(struct group *group, const struct jobs *jobs, size_t at, uint64_t epoch)
+{
+    group->count = group->entries = 0;
+    for (; at < jobs->count && jobs->items[at].kind == JOB_PERSIST; at++) {
+        if (jobs->items[at].epoch != epoch) continue;
+        group->writes = memory_room(group->writes, group->count, &group->capacity, sizeof *group->writes);
+        group->writes[group->count++] = &jobs->items[at].persist;
+        group->entries += jobs->items[at].persist.entry_count;
+    }
+    return at;
+}
+
+/* Returns with the mutex held: fill the job in, then unlock. */
 static struct job *add_job(struct disk *disk, enum job_kind kind)
 {
     uv_mutex_lock(&disk->mutex);
-    struct jobs *queue = &disk->queue;
-    queue->items = memory_room(queue->items, queue->count, &queue->capacity, sizeof *queue->items);
-    struct job *job = &queue->items[queue->count++];
+    struct job *job = push_job(&disk->waiting);
     job->kind = kind;
     job->epoch = disk->epoch;
     return job;
 }
 
-static void job_added(struct disk *disk)
+/* Gives the first waiting jobs to the thread, and unlocks the mutex. */
+static void release(struct disk *disk, size_t count)
 {
-    bool first = disk->queue.count == 1;
+    bool first = count > 0 && disk->queue.count == 0;
+    for (size_t i = 0; i < count; i++) {
+        *push_job(&disk->queue) = disk->waiting.items[i];
+        disk->changes += disk->waiting.items[i].kind != JOB_READ;
+    }
+    drop_jobs(&disk->waiting, count);
     uv_mutex_unlock(&disk->mutex);
     if (first) uv_cond_signal(&disk->work);
 }
@@ -99,7 +141,7 @@ static void job_added(struct disk *disk)
 void disk_persist(struct disk *disk, const struct raft_persist *persist)
 {
     add_job(disk, JOB_PERSIST)->persist = *persist;
-    job_added(disk);
+    uv_mutex_unlock(&disk->mutex);
 }
 
 void disk_bootstrap(struct disk *disk, struct slice configuration, uint64_t cluster)
@@ -108,7 +150,7 @@ void disk_bootstrap(struct disk *disk, struct slice configuration, uint64_t clus
     job->bootstrap.configuration = (struct buffer){0};
     buffer_append_slice(&job->bootstrap.configuration, configuration);
     job->bootstrap.cluster = cluster;
-    job_added(disk);
+    uv_mutex_unlock(&disk->mutex);
 }
 
 void disk_read(struct disk *disk, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
@@ -118,14 +160,62 @@ void disk_read(struct disk *disk, uint64_t token, raft_index first, raft_index l
     job->read.first = first;
     job->read.last = last;
     job->read.max_bytes = max_bytes;
-    job_added(disk);
+    uv_mutex_unlock(&disk->mutex);
 }
 
+/* A task needs no disk_flush: the loop may be asleep, or waiting for the task. */
 void disk_run(struct disk *disk, struct disk_task *task)
 {
     add_job(disk, JOB_TASK)->task = task;
     assert(!disk->stopping);
-    job_added(disk);
+    disk->task_waits = disk->writing;
+    release(disk, disk->writing ? 0 : disk->waiting.count);
+}
+
+/* Returns how many of the waiting jobs are for the thread now. Sets `writing` if the next ones are for the port. */
+static size_t choose(struct disk *disk, struct store_append *append)
+{
+    const struct jobs *waiting = &disk->waiting;
+    struct group *group = &disk->appending;
+    size_t reads = 0;
+    while (reads < waiting->count && waiting->items[reads].kind == JOB_READ) reads++;
+    /* Completions are reported in order, so the thread's come first. It wakes the loop in both cases. */
+    if (reads == waiting->count || disk->changes > 0 || disk->done.count > 0) return reads;
+    bool none_void = gather(group, waiting, reads, disk->epoch) - reads == group->count;
+    disk->writing = none_void && !disk->broken && store_append_begin(disk->store, group->writes, group->count, append);
+    return disk->writing ? reads : waiting->count;
+}
+
+void disk_flush(struct disk *disk)
+{
+    struct store_append append = {0};
+    if (disk->writing) return; /* only the loop changes it */
+    uv_mutex_lock(&disk->mutex);
+    release(disk, disk->events.write ? choose(disk, &append) : disk->waiting.count);
+    if (!disk->writing) return;
+    disk->appending_since_ns = uv_hrtime();
+    disk->events.write(disk->events.context, append.descriptor, append.offset, append.bytes.data, append.bytes.size);
+}
+
+/* After a failure the writes go to the thread, where the store decides what the failure means. */
+void disk_written(struct disk *disk, int64_t result)
+{
+    static const struct error none;
+    const struct group *group = &disk->appending;
+    uv_mutex_lock(&disk->mutex);
+    assert(disk->writing);
+    uint64_t sequence = disk->waiting.items[group->count - 1].persist.sequence;
+    bool durable = store_append_end(disk->store, result, &disk->appended);
+    if (durable) {
+        drop_jobs(&disk->waiting, group->count);
+        disk->counters.batches++;
+        if (group->entries > disk->counters.entries_max) disk->counters.entries_max = group->entries;
+        histogram_observe(&disk->counters.persist, (uv_hrtime() - disk->appending_since_ns) / 1000);
+    }
+    size_t count = !durable || disk->task_waits ? disk->waiting.count : 0;
+    disk->writing = disk->task_waits = false;
+    release(disk, count);
+    if (durable) disk->events.persisted(disk->events.context, sequence, ERROR_OK, &none);
 }
 
 /* The loop is about to learn of the refusal: writes handed over until now are void, later ones count. */
@@ -182,6 +272,10 @@ struct disk_counters disk_counters(struct disk *disk)
     uv_mutex_lock(&disk->mutex);
     struct disk_counters counters = disk->counters;
     uv_mutex_unlock(&disk->mutex);
+    counters.store.commits += disk->appended.commits;
+    counters.store.writes += disk->appended.writes;
+    counters.store.entries += disk->appended.entries;
+    counters.store.bytes += disk->appended.bytes;
     return counters;
 }
 
@@ -199,6 +293,7 @@ static void complete(struct disk *disk, struct completion *completion, size_t en
     if (completion->kind == JOB_PERSIST) histogram_observe(&disk->counters.persist, disk->commit_us);
     if (completion->kind == JOB_PERSIST && completion->code == ERROR_DISK_FULL)
         disk->refused = true;
+    if (completion->code != ERROR_OK && completion->code != ERROR_DISK_FULL) disk->broken = true;
     bool first = done->count == 1;
     uv_mutex_unlock(&disk->mutex);
     if (first) disk->wake(disk->wake_context);
@@ -209,9 +304,9 @@ static void complete(struct disk *disk, struct completion *completion, size_t en
 static void tend(struct disk *disk)
 {
     struct completion completion = {.kind = JOB_TIDY};
-    uint64_t trimmed = store_counters(disk->store).trimmed, now_ns = uv_hrtime();
+    uint64_t refusals = store_counters(disk->store).refusals, now_ns = uv_hrtime();
     completion.code = store_tidy(disk->store, &completion.error);
-    disk->stuck = store_counters(disk->store).trimmed == trimmed;
+    disk->stuck = completion.code != ERROR_OK || store_counters(disk->store).refusals > refusals;
     if (completion.code == ERROR_OK && now_ns >= disk->look_ns) {
         disk->look_ns = now_ns + LOOK_NS;
         store_note_committed(disk->store, atomic_load(&disk->committed));
@@ -238,6 +333,7 @@ static bool take_queue(struct disk *disk)
 {
     uv_mutex_lock(&disk->mutex);
     wait_for_work(disk);
+    store_catch_up(disk->store);
     struct jobs taken = disk->queue;
     disk->queue = disk->taken;
     disk->queue.count = 0;
@@ -248,37 +344,27 @@ static bool take_queue(struct disk *disk)
     return goes_on;
 }
 
-static void commit_group(struct disk *disk, size_t count, size_t entries)
+static void commit_group(struct disk *disk, const struct group *group)
 {
     struct completion completion = {.kind = JOB_PERSIST};
     uint64_t began_ns = uv_hrtime();
-    completion.code = store_persist(disk->store, disk->group, count, &completion.error);
+    completion.code = store_persist(disk->store, group->writes, group->count, &completion.error);
     disk->commit_us = (uv_hrtime() - began_ns) / 1000;
     /* OK: all writes up to the last. Refused: the first, and so every later one. */
-    size_t named = completion.code == ERROR_DISK_FULL ? 0 : count - 1;
-    completion.number = disk->group[named]->sequence;
-    complete(disk, &completion, entries);
+    size_t named = completion.code == ERROR_DISK_FULL ? 0 : group->count - 1;
+    completion.number = group->writes[named]->sequence;
+    complete(disk, &completion, group->entries);
 }
 
 /* Commits all writes from `at` up to the next job of another kind, whose position is returned. */
 static size_t persist_group(struct disk *disk, size_t at)
 {
-    const struct jobs *taken = &disk->taken;
-    if (disk->group_capacity < taken->count) {
-        disk->group_capacity = taken->capacity;
-        disk->group = memory_resize(disk->group, disk->group_capacity, sizeof *disk->group);
-    }
     uv_mutex_lock(&disk->mutex);
     bool refused = disk->refused;
     uint64_t epoch = disk->epoch;
     uv_mutex_unlock(&disk->mutex);
-    size_t count = 0, entries = 0;
-    for (; at < taken->count && taken->items[at].kind == JOB_PERSIST; at++) {
-        if (refused || taken->items[at].epoch != epoch) continue;
-        entries += taken->items[at].persist.entry_count;
-        disk->group[count++] = &taken->items[at].persist;
-    }
-    if (count > 0) commit_group(disk, count, entries);
+    at = gather(&disk->group, &disk->taken, at, epoch);
+    if (!refused && disk->group.count > 0) commit_group(disk, &disk->group);
     return at;
 }
 
@@ -323,11 +409,26 @@ static void carry_out(struct disk *disk)
     }
 }
 
+/* The journal is free for the loop again, unless a task has broken the store. */
+static void finish(struct disk *disk)
+{
+    size_t changes = 0;
+    for (size_t i = 0; i < disk->taken.count; i++) changes += disk->taken.items[i].kind != JOB_READ;
+    if (changes == 0) return;
+    uv_mutex_lock(&disk->mutex);
+    disk->changes -= changes;
+    disk->broken = store_check(disk->store, NULL) != ERROR_OK;
+    bool awaited = disk->events.write && disk->waiting.count > 0;
+    uv_mutex_unlock(&disk->mutex);
+    if (awaited) disk->wake(disk->wake_context);
+}
+
 static void thread_main(void *argument)
 {
     struct disk *disk = argument;
     while (take_queue(disk)) {
         carry_out(disk);
+        finish(disk);
         tend(disk);
     }
     store_note_committed(disk->store, atomic_load(&disk->committed));
@@ -355,9 +456,10 @@ void disk_stop(struct disk *disk)
 {
     if (disk->stopped) return;
     uv_mutex_lock(&disk->mutex);
+    assert(!disk->writing);
     disk->stopping = true;
+    release(disk, disk->waiting.count);
     uv_cond_signal(&disk->work);
-    uv_mutex_unlock(&disk->mutex);
     uv_thread_join(&disk->thread);
     disk->stopped = true;
 }
@@ -369,7 +471,9 @@ void disk_free(struct disk *disk)
     for (size_t i = 0; i < disk->done.count; i++) store_entries_free(&disk->done.items[i].entries);
     uv_mutex_destroy(&disk->mutex);
     uv_cond_destroy(&disk->work);
-    memory_free(disk->group);
+    memory_free(disk->group.writes);
+    memory_free(disk->appending.writes);
+    memory_free(disk->waiting.items);
     memory_free(disk->queue.items);
     memory_free(disk->taken.items);
     memory_free(disk->done.items);

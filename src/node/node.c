@@ -95,6 +95,7 @@ static bool turn(void *context)
     disk_committed(node->disk, host_committed(node->host));
     if (node->load_due) app_load(node);
     if (!node->caught_up) guard_catch_up(node);
+    disk_flush(node->disk);
     return more || node->later != NULL;
 }
 

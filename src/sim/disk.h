@@ -115,6 +115,8 @@ struct sim_real {
     struct sim_damage damage;
     struct buffer tail; /* what a truncated WAL has lost */
     uint32_t vouched; /* frames of the WAL that the mark vouched for, before the last open */
+    uint32_t sealed;  /* likewise, bytes of the journal's open segment */
+    char segment[24]; /* the name of a damaged file of the journal */
 };
 
 struct sim_real *real_new(uint64_t seed);
@@ -145,6 +147,7 @@ void real_forget_doubt(struct sim_real *real); /* the transaction in doubt at th
 bool rot_untold(const struct sim_node *node, const struct sim_print *found);
 /* The frames that the mark (store/mark.h) vouches for now; 0: none of this WAL. */
 uint32_t rot_vouched(const struct sim_real *real);
+uint32_t rot_sealed(const struct sim_real *real); /* likewise, the bytes of the open segment */
 bool print_equal(const struct sim_print *a, const struct sim_print *b);
 
 #endif

@@ -274,6 +274,9 @@ bool real_begin(struct sim_node *node, bool faults)
         .page_size = sim->plan.page_size,
         .checkpoint_pages = sim->plan.checkpoint_pages,
         .snapshot_block = sim->plan.snapshot_block,
+        /* Some nodes have a journal from their first append, others never. */
+        .segment_bytes = sim->plan.page_size * (4u << (node->disk.incarnation >> 1) % 4),
+        .journal_after_bytes = (node->disk.incarnation >> 3) % 3 ? 1 : UINT32_MAX,
     };
     limit(node);
     if (faults && chance(sim, STREAM_DISK, sim->plan.open_fails)) {
@@ -285,6 +288,7 @@ bool real_begin(struct sim_node *node, bool faults)
     struct error error;
     real->failed = real->hurt = false;
     real->vouched = rot_vouched(real);
+    real->sealed = rot_sealed(real);
     vfs_lossy_chance(real->vfs);
     enum error_code code = store_open(&options, &real->open, &error);
     trace_event(sim, TRACE_STORE, node->number, (uint64_t)code, vfs_lossy_counts(real->vfs).calls);

@@ -12,11 +12,13 @@
 #include "base/hash.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <string.h>
 
 #define DATABASE "/data/moonclave.db"
 #define WAL      "/data/moonclave.db-wal"
 #define MARK     "/data/acknowledged"
+#define JOURNAL  "/data/journal-"
 
 /* Any snapshot's file: the node's own, an incoming one, or an obsolete one. Null: there is none. */
 static const char *any_snapshot(struct sim_node *node)
@@ -33,6 +35,19 @@ static const char *any_snapshot(struct sim_node *node)
         if (is) there[count++] = files[i];
     }
     return count > 0 ? there[draw(node->sim, STREAM_SNAPSHOTS, count)] : NULL;
+}
+
+/* Any file of the journal, in use or not. Null: there is none. */
+static const char *any_segment(struct sim_node *node)
+{
+    struct sim_real *real = node->disk.real;
+    const char *name;
+    uint64_t count = 0;
+    for (size_t i = 0; (name = vfs_lossy_file_name(real->vfs, i)); i++) {
+        if (strncmp(name, JOURNAL, strlen(JOURNAL)) == 0 && draw(node->sim, STREAM_FAULTS, ++count) == 0)
+            snprintf(real->segment, sizeof real->segment, "%s", name);
+    }
+    return count > 0 ? real->segment : NULL;
 }
 
 /* false: the file is empty, or the damage would change nothing. */
@@ -89,7 +104,8 @@ static bool damage_file(struct sim_node *node)
     static const char *const files[] = {DATABASE, DATABASE, WAL, WAL, WAL, MARK};
     damage.file = files[draw(sim, STREAM_FAULTS, sizeof files / sizeof *files)];
     struct slice content;
-    const char *snapshot = any_snapshot(node);
+    const char *snapshot = any_snapshot(node), *segment = any_segment(node);
+    if (segment && chance(sim, STREAM_FAULTS, 400)) damage.file = segment;
     if (snapshot && chance(sim, STREAM_SNAPSHOTS, 300)) damage.file = snapshot;
     if (!vfs_lossy_file_read(real->vfs, damage.file, &content)) return false;
     if (strcmp(damage.file, WAL) == 0) wal_read(content, &damage.wal);
@@ -233,7 +249,14 @@ bool rot_untold(const struct sim_node *node, const struct sim_print *found)
     const struct sim_real *real = node->disk.real;
     if (strcmp(real->damage.file, WAL) == 0) return untold_in_wal(node, found);
     if (strcmp(real->damage.file, DATABASE) == 0) return untold_in_database(real, found);
-    return false;
+    /* Of the journal only the last batch may be missing, and only if the mark is older than it. */
+    return real->damage.file == real->segment && real->damage.at >= real->sealed && allows(real, found, 1);
+}
+
+uint32_t rot_sealed(const struct sim_real *real)
+{
+    struct slice mark;
+    return vfs_lossy_file_read(real->vfs, MARK, &mark) && mark.size >= 80 ? get_u32(mark.data + 72) : 0;
 }
 
 uint32_t rot_vouched(const struct sim_real *real)

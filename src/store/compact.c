@@ -28,15 +28,18 @@ static enum error_code switch_to(struct store *store, const struct raft_snapshot
     struct store_meta rows = {0};
     if (meta) rows.snapshot = *meta;
     if (base) rows.base = *base;
-    int result = store_run(store, STORE_BEGIN);
+    int result = store_begin(store);
     if (result == SQLITE_OK)
         result = store_set_meta(store, (meta ? STORE_ROW(SNAPSHOT) : 0) | (base ? STORE_ROW(BASE) : 0), &rows);
     if (result == SQLITE_OK && replace_log) {
         sqlite3_bind_int64(store->statements[STORE_TRUNCATE], 1, (sqlite3_int64)base->index + 1);
         result = store_run(store, STORE_TRUNCATE);
     }
+    if (replace_log) journal_end_at(&store->journal, base->index);
+    uint64_t dropped = base ? journal_begin_at(&store->journal, base->index + 1) : 0;
     enum error_code code = store_commit(store, result, error);
     if (code) return code;
+    store->counters.trimmed += dropped;
     if (base) store->durable.base = *base;
     if (meta) store_keep_snapshot(store, meta);
     if (replace_log) store->tail = (struct store_tail){meta->index, meta->chain};
@@ -94,7 +97,7 @@ enum error_code store_compact(struct store *store, raft_index index, struct erro
 
 bool store_is_tidy(const struct store *store)
 {
-    return store->garbage == 0;
+    return store->garbage == 0 && journal_is_tidy(&store->journal);
 }
 
 /* ---- rows before the base ---- */
@@ -104,6 +107,7 @@ enum error_code store_find_garbage(struct store *store, struct error *error)
     int64_t first; /* without rows: the largest integer */
     enum error_code code =
         store_ask_number(store, "SELECT ifnull(min(idx), 9223372036854775807) FROM log", &first, error);
+    store->garbage = 0;
     if (code || first > (int64_t)store->durable.base.index) return code;
     if (first > 0) {
         store->garbage = (raft_index)first;
@@ -117,16 +121,19 @@ enum error_code store_find_garbage(struct store *store, struct error *error)
 enum error_code store_trim(struct store *store, struct error *error)
 {
     if (store->garbage == 0) return ERROR_OK;
+    struct error failure; /* entries that were in the journal have left gaps between the rows */
+    if (store_find_garbage(store, &failure)) return store_fail(store, &failure, error);
+    if (store->garbage == 0) return ERROR_OK;
     raft_index end = store->garbage + STORE_TRIM_ROWS;
     if (end > store->durable.base.index + 1) end = store->durable.base.index + 1;
-    int result = store_run(store, STORE_BEGIN);
+    int result = store_begin(store);
     sqlite3_bind_int64(store->statements[STORE_TRIM], 1, (sqlite3_int64)end);
     if (result == SQLITE_OK) result = store_run(store, STORE_TRIM);
     int removed = result == SQLITE_OK ? sqlite3_changes(store->db) : 0;
     enum error_code code = store_commit(store, result, error);
     if (code == ERROR_DISK_FULL) return ERROR_OK;
     if (code) return code;
-    store_acknowledge(store);
+    store_mark_commit(store);
     store->counters.trimmed += (uint64_t)removed;
     store->garbage = end > store->durable.base.index ? 0 : end;
     return ERROR_OK;

@@ -27,7 +27,7 @@ static char *resolve(sqlite3_vfs *vfs, const char *folder)
     return NULL;
 }
 
-static const char *name_in(const char *folder, const char *file)
+const char *store_name_in(const char *folder, const char *file)
 {
     struct buffer name = {0}, journal = {0}, wal = {0};
     buffer_append_format(&name, "%s/%s%c", folder, file, 0);
@@ -67,22 +67,35 @@ enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, co
     *names = (struct store_names){0};
     names->folder = resolve(vfs, folder);
     if (!names->folder) return error_set(error, ERROR_IO, "%s: this path cannot be resolved", folder);
-    names->database = name_in(names->folder, "moonclave.db");
-    names->lock = name_in(names->folder, "lock");
-    names->mark = name_in(names->folder, "acknowledged");
+    names->database = store_name_in(names->folder, "moonclave.db");
+    names->lock = store_name_in(names->folder, "lock");
+    names->mark = store_name_in(names->folder, "acknowledged");
     names->wal = sqlite3_filename_wal(names->database);
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
         char name[] = "snapshot-0";
         name[sizeof name - 2] = (char)('0' + i);
-        names->snapshots[i] = name_in(names->folder, name);
+        names->snapshots[i] = store_name_in(names->folder, name);
     }
     return ERROR_OK;
+}
+
+const char *store_text_without(const char *text, const char *name)
+{
+    size_t size = strlen(name);
+    return strncmp(text, name, size) == 0 && strncmp(text + size, ": ", 2) == 0 ? text + size + 2 : text;
+}
+
+struct store_file_number store_file_number(const char *name)
+{
+    struct stat found;
+    if (stat(name, &found) != 0) return (struct store_file_number){0};
+    return (struct store_file_number){(uint64_t)found.st_dev, (uint64_t)found.st_ino};
 }
 
 bool store_is_exposed(const char *folder)
 {
     struct stat outer, inner;
-    const char *database = name_in(folder, "moonclave.db");
+    const char *database = store_name_in(folder, "moonclave.db");
     bool found = stat(folder, &outer) == 0 && stat(database, &inner) == 0;
     sqlite3_free_filename((char *)(uintptr_t)database);
     return found && (outer.st_mode & (S_IXGRP | S_IXOTH)) != 0 && (inner.st_mode & (S_IRGRP | S_IROTH)) != 0;

@@ -29,6 +29,15 @@ struct store_names {
     const char *snapshots[STORE_SNAPSHOT_SLOTS]; /* FOLDER/snapshot-0 ... */
 };
 
+const char *store_name_in(const char *folder, const char *file); /* free it with sqlite3_free_filename */
+const char *store_text_without(const char *text, const char *name); /* an error's text after "NAME: " */
+
+/* A file's identity in the file system; number 0: unknown. */
+struct store_file_number {
+    uint64_t device, number;
+};
+struct store_file_number store_file_number(const char *name);
+
 /* OK, or IO when the folder cannot be resolved. */
 enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, const char *folder, struct error *error);
 void store_names_deinit(struct store_names *names);

@@ -50,9 +50,7 @@ static void open_database(struct store_inspection *inspection, bool hide_wal)
     enum error_code code = store_schema_open(store, &options, &error);
     store->failure.code = ERROR_OK;
     inspection->readable = code == ERROR_OK;
-    size_t name = strlen(store->names.database); /* the finding has the name in a field */
-    bool named = strncmp(error.text, store->names.database, name) == 0 && error.text[name] == ':';
-    if (code) error_set(&inspection->database, code, "%s", error.text + (named ? name + 2 : 0));
+    if (code) error_set(&inspection->database, code, "%s", store_text_without(error.text, store->names.database));
 }
 
 static void read_meta(struct store_inspection *inspection)
@@ -112,6 +110,15 @@ static void open_best(struct store_inspection *inspection)
     if (inspection->readable) read_meta(inspection);
 }
 
+static void read_journal(struct store_inspection *inspection)
+{
+    struct store *store = inspection->store;
+    journal_load_map(store, &inspection->map);
+    journal_find_end(store, &inspection->journal_end);
+    for (size_t i = 0; i < store->journal.map.count; i++)
+        inspection->overview.bytes += store->journal.map.segments[i].end;
+}
+
 static bool note_last(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
 {
     struct store_overview *overview = context;
@@ -134,6 +141,9 @@ static void read_ends(struct store_inspection *inspection)
     int64_t first;
     if (store_ask_number(inspection->store, "SELECT min(idx) FROM log", &first, NULL) == ERROR_OK)
         overview->first_index = (raft_index)first;
+    const struct journal_map *map = &inspection->store->journal.map;
+    if (map->count > 0 && (overview->first_index == 0 || map->segments[0].first < overview->first_index))
+        overview->first_index = map->segments[0].first;
 }
 
 static enum error_code open_parts(struct store_inspection *inspection, const char *folder, struct error *error)
@@ -142,6 +152,7 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
     bool snapshot = false;
     store->vfs = store_overlay();
     store->checkpoint_pages = STORE_CHECKPOINT_PAGES;
+    journal_init(&store->journal, &(struct store_options){.vfs = store->vfs->zName});
     enum error_code code = store_names_init(&store->names, store->vfs, folder, error);
     if (code) return code;
     inspection->overview.folder = store->names.folder;
@@ -170,6 +181,7 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
         return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
     look_at_wal(inspection);
     open_best(inspection);
+    if (inspection->readable) read_journal(inspection);
     if (inspection->readable) read_ends(inspection);
     struct store_overview *overview = &inspection->overview;
     bool further = overview->has[STORE_META_SNAPSHOT] && overview->meta.snapshot.index > store->mark.committed;
@@ -219,6 +231,65 @@ const struct store_overview *store_inspect_overview(const struct store_inspectio
 
 /* ---- what it holds ---- */
 
+struct visit {
+    store_inspect_row *row;
+    void *context;
+    bool descending, goes_on;
+};
+
+static enum error_code visit_rows(struct store *store, raft_index first, raft_index last, struct visit *visit,
+                                  struct error *error)
+{
+    const char *sql = visit->descending ? "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx DESC"
+                                        : "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx";
+    sqlite3_stmt *rows = NULL;
+    int result = sqlite3_prepare_v2(store->db, sql, -1, &rows, NULL);
+    if (result == SQLITE_OK) result = sqlite3_bind_int64(rows, 1, (int64_t)first);
+    if (result == SQLITE_OK) result = sqlite3_bind_int64(rows, 2, (int64_t)last);
+    visit->goes_on = result == SQLITE_OK;
+    while (visit->goes_on && (result = sqlite3_step(rows)) == SQLITE_ROW) {
+        struct raft_entry entry;
+        struct error damage = {0};
+        size_t size;
+        raft_index index = (raft_index)sqlite3_column_int64(rows, 0);
+        enum error_code code = store_row_decode(rows, index, &entry, &size, &damage);
+        visit->goes_on = visit->row(visit->context, index, code ? NULL : &entry, &damage);
+    }
+    enum error_code code = ERROR_OK;
+    if (result != SQLITE_DONE && result != SQLITE_ROW && result != SQLITE_OK) {
+        code = error_set(error, store_error_of(result), "%s: its log cannot be read: %s (SQLite's code %d)",
+                         store->names.database, sqlite3_errmsg(store->db), sqlite3_extended_errcode(store->db));
+    }
+    sqlite3_finalize(rows);
+    return code;
+}
+
+struct gathered {
+    struct store_entries entries; /* a damaged one has index 0 */
+    struct error damage;          /* the last */
+};
+
+static bool gather(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+{
+    struct gathered *gathered = context;
+    (void)index;
+    store_entries_keep(&gathered->entries, entry ? entry : &(struct raft_entry){0});
+    if (!entry) gathered->damage = *damage;
+    return true;
+}
+
+/* A segment can only be read forwards. */
+static void visit_backwards(struct store *store, const struct journal_span *span, struct visit *visit)
+{
+    struct gathered gathered = {0};
+    journal_walk(store, span->segment, span->first, span->last, gather, &gathered);
+    for (size_t i = gathered.entries.count; i-- > 0 && visit->goes_on;) {
+        const struct raft_entry *entry = &gathered.entries.entries[i];
+        visit->goes_on = visit->row(visit->context, span->first + i, entry->index ? entry : NULL, &gathered.damage);
+    }
+    store_entries_free(&gathered.entries);
+}
+
 enum error_code store_inspect_rows(struct store_inspection *inspection, raft_index first, raft_index last,
                                    bool descending, store_inspect_row *row, void *context, struct error *error)
 {
@@ -227,27 +298,24 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
         return error_set(error, inspection->database.code, "%s: %.400s", store->names.database,
                          inspection->database.text);
     }
-    const char *sql = descending ? "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx DESC"
-                                 : "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx";
-    sqlite3_stmt *rows = NULL;
-    int result = sqlite3_prepare_v2(store->db, sql, -1, &rows, NULL);
-    if (result == SQLITE_OK) result = sqlite3_bind_int64(rows, 1, first > INT64_MAX ? INT64_MAX : (int64_t)first);
-    if (result == SQLITE_OK) result = sqlite3_bind_int64(rows, 2, last > INT64_MAX ? INT64_MAX : (int64_t)last);
-    bool goes_on = result == SQLITE_OK;
-    while (goes_on && (result = sqlite3_step(rows)) == SQLITE_ROW) {
-        struct raft_entry entry;
-        struct error damage = {0};
-        size_t size;
-        raft_index index = (raft_index)sqlite3_column_int64(rows, 0);
-        enum error_code code = store_row_decode(rows, index, &entry, &size, &damage);
-        goes_on = row(context, index, code ? NULL : &entry, &damage);
-    }
+    struct visit visit = {row, context, descending, true};
     enum error_code code = ERROR_OK;
-    if (result != SQLITE_DONE && result != SQLITE_ROW && result != SQLITE_OK) {
-        code = error_set(error, store_error_of(result), "%s: its log cannot be read: %s (SQLite's code %d)",
-                         store->names.database, sqlite3_errmsg(store->db), sqlite3_extended_errcode(store->db));
+    if (last > INT64_MAX) last = INT64_MAX;
+    while (!code && visit.goes_on && first <= last) {
+        struct journal_span span = journal_span(store, descending ? last : first);
+        if (span.first < first) span.first = first;
+        if (span.last > last) span.last = last;
+        if (!span.segment)
+            code = visit_rows(store, span.first, span.last, &visit, error);
+        else if (descending)
+            visit_backwards(store, &span, &visit);
+        else
+            visit.goes_on = journal_walk(store, span.segment, span.first, span.last, row, context);
+        if (span.first == first)
+            first = span.last + 1;
+        else
+            last = span.first - 1;
     }
-    sqlite3_finalize(rows);
     return code;
 }
 

@@ -53,7 +53,7 @@ struct store_overview {
     raft_index first_index, last_index; /* rows of the log; 0: there are none */
     raft_term last_term;                /* of the last one that can be read, or of the snapshot */
     raft_index committed;               /* the log up to here was known to be committed: a lower bound */
-    uint64_t bytes;                     /* of database, WAL and the snapshot */
+    uint64_t bytes;                     /* of database, WAL, journal and the snapshot */
 };
 
 /* Opens a folder. OK even if everything in it is damaged. UNAVAILABLE: a process uses the folder; NOT_FOUND: it holds

@@ -25,6 +25,7 @@ struct check {
     bool chained;        /* `before` is the previous entry's */
     struct raft_log_base before;
     size_t alike;
+    const char *file; /* of the last damaged entry */
 };
 
 /* ---- reporting ---- */
@@ -48,8 +49,8 @@ static void find_row(struct check *check, enum error_code code, raft_index index
     char name[40];
     int size = snprintf(name, sizeof name, "entry %" PRIu64 ": ", index);
     if (strncmp(text, name, (size_t)size) == 0) text += size;
-    if (check->alike++ < STORE_FINDINGS_ALIKE)
-        find(check, STORE_PART_LOG, code, check->inspection->store->names.database, index, 0, "%s", text);
+    check->file = journal_span(check->inspection->store, index).file;
+    if (check->alike++ < STORE_FINDINGS_ALIKE) find(check, STORE_PART_LOG, code, check->file, index, 0, "%s", text);
 }
 
 static void find_rest(struct check *check, enum store_part part, const char *file, const char *things)
@@ -104,7 +105,8 @@ static void check_mark_agrees(struct check *check, const struct store_tail *tail
     const struct store_overview *overview = &check->inspection->overview;
     const struct store_mark *mark = &check->inspection->store->mark;
     const struct store_meta *meta = &overview->meta;
-    uint64_t print = store_print(meta->identity.cluster, &meta->hard_state, tail, &meta->snapshot, meta->base.index);
+    uint64_t print = store_print(&check->inspection->store->journal, meta->identity.cluster, &meta->hard_state, *tail,
+                                 &meta->snapshot, meta->base.index);
     if (tail->index >= mark->committed && (mark->print == 0 || mark->print == print)) return;
     find(check, STORE_PART_LOG, ERROR_CORRUPT, check->inspection->store->names.database, tail->index, 0,
          STORE_OLDER ": its log ends here, and it had reached %" PRIu64, mark->print ? mark->last : mark->committed);
@@ -114,7 +116,17 @@ static void check_end(struct check *check)
 {
     const struct store_overview *overview = &check->inspection->overview;
     raft_index end = overview->last_index > 0 ? overview->last_index : overview->meta.base.index;
-    if (overview->has[STORE_META_BASE] && overview->has[STORE_META_SNAPSHOT] && end < overview->meta.snapshot.index)
+    struct store *store = check->inspection->store;
+    const struct journal_segment *open = journal_open_segment(&store->journal);
+    const struct error *map = &check->inspection->map, *torn = &check->inspection->journal_end;
+    if (map->code)
+        find(check, STORE_PART_LOG, map->code, store->names.database, 0, 0, "%s", map->text);
+    else if (torn->code)
+        find(check, STORE_PART_LOG, torn->code, journal_slot(store, open->slot)->name, end + 1, 0, "%s", torn->text);
+    else if (open && overview->has[STORE_META_BASE] && open->last != end)
+        find(check, STORE_PART_LOG, ERROR_CORRUPT, store->names.database, end + 1, 0, STORE_OTHER_END);
+    else if (overview->has[STORE_META_BASE] && overview->has[STORE_META_SNAPSHOT] &&
+             end < overview->meta.snapshot.index)
         find(check, STORE_PART_LOG, ERROR_CORRUPT, check->inspection->store->names.database, end + 1, 0,
              "the log ends before its snapshot, which is at %" PRIu64, overview->meta.snapshot.index);
     else if (check->chained && overview->has[STORE_META_IDENTITY] && overview->has[STORE_META_HARD_STATE] &&
@@ -137,7 +149,7 @@ static void check_log(struct check *check)
     if (code)
         find(check, STORE_PART_LOG, code, inspection->store->names.database, check->expected, 0,
              "from here on the log cannot be read: %s", error.text);
-    find_rest(check, STORE_PART_LOG, inspection->store->names.database, "entries");
+    find_rest(check, STORE_PART_LOG, check->file, "entries");
     check_end(check);
 }
 

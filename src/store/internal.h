@@ -6,15 +6,17 @@
  *   log(idx INTEGER PRIMARY KEY, bytes BLOB)   an entry's bytes: raft/entry.h. Rows up to the base
  *                                              are garbage that waits to be removed (compact.c)
  *   meta(key INTEGER PRIMARY KEY, bytes BLOB)  identity, hard state, snapshot meta, base of the log,
- *                                              first configuration: meta.h; always all five
+ *                                              first configuration: meta.h; always all five;
+ *                                              in format 2 also the journal's map
  *
- * Snapshots are files beside it: snapshot_file.h.
+ * Snapshots and the journal are files beside it: snapshot_file.h, journal.h.
  */
 #ifndef MOONCLAVE_STORE_INTERNAL_H
 #define MOONCLAVE_STORE_INTERNAL_H
 
 #include "store/file.h"
 #include "store/inspect.h"
+#include "store/journal.h"
 #include "store/mark.h"
 #include "store/meta.h"
 #include "store/snapshot.h"
@@ -22,12 +24,14 @@
 
 #define STORE_APPLICATION_ID   0x4d434c56 /* "MCLV" */
 #define STORE_FORMAT           1
+#define STORE_FORMAT_JOURNAL   2 /* while the journal holds a part of the log */
 #define STORE_PAGE_SIZE        4096
 #define STORE_CHECKPOINT_PAGES 1000
 /* store_persist checkpoints by itself at this many times checkpoint_pages. */
 #define STORE_CHECKPOINT_PATIENCE 4
 /* For an undamaged database that does not match the mark. */
 #define STORE_OLDER "the file is older than what this node has acknowledged"
+#define STORE_OTHER_END "the log does not end where the journal does"
 /* Rows that one call of store_tidy removes from the log. */
 #define STORE_TRIM_ROWS 500
 
@@ -49,10 +53,6 @@ struct store_tail {
     uint64_t chain;
 };
 
-/* A file's identity in the file system; number 0: unknown. */
-struct store_file_number {
-    uint64_t device, number;
-};
 #define STORE_LOOKED_AT 4
 
 struct store {
@@ -63,6 +63,8 @@ struct store {
     struct store_file_number files[STORE_LOOKED_AT]; /* when opened: look.c; only for the system's own file system */
     sqlite3 *db;
     sqlite3_stmt *statements[STORE_STATEMENTS];
+    int64_t format; /* as found at open */
+    struct journal journal;
 
     struct identity identity;
     struct raft_durable durable; /* as found at open */
@@ -92,8 +94,9 @@ struct store {
 enum error_code store_fail(struct store *store, const struct error *failure, struct error *error);
 /* The same for SQLite's last error; the text is "FILE: `doing`: what SQLite says". */
 enum error_code store_fail_sql(struct store *store, const char *doing, int result, struct error *error);
-/* OK, or the failure that broke the store earlier. */
-enum error_code store_check(const struct store *store, struct error *error);
+/* The same for an entry that cannot be read. */
+enum error_code store_fail_entry(struct store *store, raft_index index, const struct error *damage,
+                                 struct error *error);
 
 /* ---- opening (store.c, schema.c, load.c) ---- */
 
@@ -106,6 +109,7 @@ enum error_code store_load(struct store *store, const struct store_options *opti
 
 /* Replaces rows of `meta`, within a transaction. `keys` is a set of STORE_ROW(KEY). Returns SQLite's result. */
 int store_set_meta(struct store *store, unsigned keys, const struct store_meta *meta);
+int store_set_row(struct store *store, int key); /* one row, to store->scratch */
 #define STORE_ROW(key) (1u << STORE_META_##key)
 /* Reads one. Its configuration points into store->rows. The text of an error names the row, not the file. */
 enum error_code store_read_meta(struct store *store, enum store_meta_key key, struct store_meta *meta,
@@ -144,18 +148,21 @@ void store_remember_files(struct store *store);
 
 /* ---- committing (persist.c) ---- */
 
-/* Commits and syncs the changes since STORE_BEGIN if `result`, SQLite's for all of them, is OK. DISK_FULL leaves the
- * store as before STORE_BEGIN; any other error breaks it. Then update the store's fields and call store_acknowledge. */
+int store_begin(struct store *store);                                 /* SQLite's result, like the next */
+int store_insert(struct store *store, const struct raft_entry *entry); /* one row of the log */
+/* Commits and syncs the changes since store_begin if `result`, SQLite's for all of them, is OK. DISK_FULL leaves the
+ * store as before store_begin; any other error breaks it. Then update the store's fields and call store_acknowledge. */
 enum error_code store_commit(struct store *store, int result, struct error *error);
 /* Writes the mark, before the caller reports the commit. A failure does not undo the commit, which is durable. */
 void store_acknowledge(struct store *store);
+void store_mark_commit(struct store *store); /* the same for a commit that only tidies */
 /* Reads the WAL's generation, which changes with the first commit after a checkpoint. CORRUPT: no valid header. */
 enum error_code store_read_generation(struct store *store, struct error *error);
 /* Sets the mark's description of the database from the store's fields. */
 void store_describe(struct store *store);
 /* A hash of the database's content except the entries, which are chained. Never 0. */
-uint64_t store_print(uint64_t cluster, const struct raft_hard_state *hard_state, const struct store_tail *tail,
-                     const struct raft_snapshot_meta *snapshot, raft_index base);
+uint64_t store_print(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
+                     struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base);
 void store_checkpoint(struct store *store); /* a failure breaks the store */
 /* SQLite's WAL hook: notes the length after a commit. */
 int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames);
@@ -172,6 +179,7 @@ struct store_inspection {
     bool readable;                        /* the database is open and its schema is right */
     struct error database;                /* why not */
     struct error meta[STORE_META_ROWS];      /* by key; code OK: it is sound */
+    struct error map, journal_end;           /* likewise: the journal's map, and its open segment */
     bool looked_for_snapshots;
     struct error snapshots; /* why the one that is needed was not found */
 };

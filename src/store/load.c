@@ -15,10 +15,15 @@
 
 /* ---- the log ---- */
 
+static enum error_code refuse_file(const char *file, enum error_code code, const char *what, struct error *error)
+{
+    if (code != ERROR_CORRUPT) return error_set(error, code, "%s: %s", file, what);
+    return error_set(error, code, "%s: the file is damaged: %.250s: " STORE_REBUILD, file, what);
+}
+
 static enum error_code refuse(const struct store *store, enum error_code code, const char *what, struct error *error)
 {
-    if (code != ERROR_CORRUPT) return error_set(error, code, "%s: %s", store->names.database, what);
-    return error_set(error, code, "%s: the file is damaged: %.250s: " STORE_REBUILD, store->names.database, what);
+    return refuse_file(store->names.database, code, what, error);
 }
 
 static void note_run(struct store *store, const struct raft_entry *entry)
@@ -27,29 +32,80 @@ static void note_run(struct store *store, const struct raft_entry *entry)
     store->runs[store->durable.run_count++] = (struct raft_term_run){entry->index, entry->term};
 }
 
-static enum error_code load_entry(struct store *store, sqlite3_stmt *row, struct error *error)
+struct loading {
+    struct store *store;
+    enum error_code code;
+    struct error *error;
+};
+
+static bool refuse_entry(struct loading *loading, raft_index index, enum error_code code, const char *text)
 {
+    char what[400];
+    snprintf(what, sizeof what, "entry %llu: %.300s", (unsigned long long)index, text);
+    loading->code = refuse_file(journal_span(loading->store, index).file, code, what, loading->error);
+    return false;
+}
+
+static bool load_entry(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+{
+    struct loading *loading = context;
+    struct store *store = loading->store;
     struct raft_durable *durable = &store->durable;
-    struct raft_entry entry;
-    struct error failure;
-    size_t size;
-    raft_index index = store->tail.index + 1;
+    if (!entry) return refuse_entry(loading, index, damage->code, damage->text);
     raft_term before = durable->run_count ? store->runs[durable->run_count - 1].term : durable->base.term;
-    enum error_code code = store_row_decode(row, index, &entry, &size, &failure);
     const struct raft_log_base last = {store->tail.index, before, store->tail.chain};
-    const char *wrong = code ? NULL : store_entry_objection(&entry, &last, &durable->snapshot);
-    if (wrong) code = error_set(&failure, ERROR_CORRUPT, "%s", wrong);
-    if (code) {
-        char what[400];
-        snprintf(what, sizeof what, "entry %llu: %.300s", (unsigned long long)index, failure.text);
-        return refuse(store, code, what, error);
+    const char *wrong = store_entry_objection(entry, &last, &durable->snapshot);
+    if (wrong) return refuse_entry(loading, index, ERROR_CORRUPT, wrong);
+    if (entry->term != before || durable->run_count == 0) note_run(store, entry);
+    if (entry->type == RAFT_CONFIGURATION) store_entries_keep(&store->configurations, entry);
+    if (entry->type == RAFT_SKIP) store_entries_keep(&store->skips, entry);
+    durable->last_time_ms = entry->time_ms;
+    store->tail = (struct store_tail){index, entry->chain};
+    return true;
+}
+
+static void load_rows(struct loading *loading, raft_index last)
+{
+    struct store *store = loading->store;
+    sqlite3_stmt *row = store->statements[STORE_READ];
+    sqlite3_bind_int64(row, 1, (sqlite3_int64)store->tail.index + 1);
+    sqlite3_bind_int64(row, 2, (sqlite3_int64)last);
+    struct raft_entry entry;
+    struct error damage;
+    size_t size;
+    int result = SQLITE_DONE;
+    while (!loading->code && (result = sqlite3_step(row)) == SQLITE_ROW) {
+        raft_index index = store->tail.index + 1;
+        load_entry(loading, index, store_row_decode(row, index, &entry, &size, &damage) ? NULL : &entry, &damage);
     }
-    if (entry.term != before || durable->run_count == 0) note_run(store, &entry);
-    if (entry.type == RAFT_CONFIGURATION) store_entries_keep(&store->configurations, &entry);
-    if (entry.type == RAFT_SKIP) store_entries_keep(&store->skips, &entry);
-    durable->last_time_ms = entry.time_ms;
-    store->tail = (struct store_tail){index, entry.chain};
-    return ERROR_OK;
+    if (!loading->code && result != SQLITE_DONE)
+        loading->code = store_fail_sql(store, "cannot be read", result, loading->error);
+    sqlite3_reset(row);
+}
+
+static enum error_code load_entries(struct store *store, struct error *error)
+{
+    struct loading loading = {store, ERROR_OK, error};
+    for (size_t i = 0; i < store->journal.map.count && !loading.code; i++) {
+        struct journal_segment *segment = &store->journal.map.segments[i];
+        load_rows(&loading, segment->first - 1);
+        if (!loading.code && store->tail.index + 1 != segment->first)
+            refuse_entry(&loading, store->tail.index + 1, ERROR_CORRUPT, "missing");
+        if (!loading.code) journal_walk(store, segment, segment->first, segment->last, load_entry, &loading);
+    }
+    load_rows(&loading, INT64_MAX);
+    if (!loading.code && store->journal.map.open && journal_open_segment(&store->journal)->last != store->tail.index)
+        return refuse(store, ERROR_CORRUPT, STORE_OTHER_END, error);
+    return loading.code;
+}
+
+static enum error_code load_journal(struct store *store, struct error *error)
+{
+    struct error failure;
+    if (journal_load_map(store, &failure)) return refuse(store, failure.code, failure.text, error);
+    if (journal_find_end(store, &failure) == ERROR_OK) return ERROR_OK;
+    const char *file = journal_slot(store, journal_open_segment(&store->journal)->slot)->name;
+    return refuse_file(file, failure.code, failure.text, error);
 }
 
 static enum error_code load_log(struct store *store, struct error *error)
@@ -58,14 +114,7 @@ static enum error_code load_log(struct store *store, struct error *error)
     if (durable->base.index > durable->snapshot.index)
         return refuse(store, ERROR_CORRUPT, "the log begins after its snapshot", error);
     store->tail = (struct store_tail){durable->base.index, durable->base.chain};
-    sqlite3_stmt *row = store->statements[STORE_READ];
-    sqlite3_bind_int64(row, 1, (sqlite3_int64)durable->base.index + 1);
-    sqlite3_bind_int64(row, 2, INT64_MAX);
-    enum error_code code = ERROR_OK;
-    int result = SQLITE_DONE;
-    while (!code && (result = sqlite3_step(row)) == SQLITE_ROW) code = load_entry(store, row, error);
-    if (!code && result != SQLITE_DONE) code = store_fail_sql(store, "cannot be read", result, error);
-    sqlite3_reset(row);
+    enum error_code code = load_entries(store, error);
     if (!code && store->tail.index < durable->snapshot.index)
         code = refuse(store, ERROR_CORRUPT, "the log ends before its snapshot", error);
     store->hard_state = durable->hard_state;
@@ -162,7 +211,12 @@ enum error_code store_load(struct store *store, const struct store_options *opti
 {
     enum error_code code = load_meta(store, error);
     if (!code) code = check_owner(store, options, error);
+    if (!code) code = load_journal(store, error);
     if (!code) code = load_log(store, error);
     if (!code) code = store_find_garbage(store, error);
-    return code ? code : check_shape(store, error);
+    if (code) return code;
+    /* Only quick_check reads the free list. Damage is still there at a second look. */
+    code = check_shape(store, error);
+    if (code != ERROR_CORRUPT || store->failure.code || check_shape(store, NULL)) return code;
+    return refuse(store, ERROR_IO, "a page could not be read: check the system log, then start the node again", error);
 }

@@ -15,15 +15,15 @@ static const char *name_of(const struct store *store, size_t i)
 {
     const char *const names[STORE_LOOKED_AT] = {store->names.database, store->names.wal, store->names.lock,
                                                 store->names.mark};
-    return names[i];
+    return i < STORE_LOOKED_AT ? names[i] : store->journal.slots[i - STORE_LOOKED_AT].name;
 }
 
 void store_remember_files(struct store *store)
 {
-    struct stat found;
-    for (size_t i = 0; i < STORE_LOOKED_AT; i++) {
-        if (stat(name_of(store, i), &found) != 0) continue;
-        store->files[i] = (struct store_file_number){(uint64_t)found.st_dev, (uint64_t)found.st_ino};
+    for (size_t i = 0; i < STORE_LOOKED_AT; i++) store->files[i] = store_file_number(name_of(store, i));
+    for (size_t i = 0; i < JOURNAL_SLOTS; i++) {
+        struct journal_slot *slot = &store->journal.slots[i];
+        if (slot->size > 0) slot->number = store_file_number(slot->name);
     }
 }
 
@@ -41,8 +41,9 @@ static enum error_code gone(struct store *store, const char *name, const char *w
 enum error_code store_look(struct store *store, struct error *error)
 {
     enum error_code code = store_check(store, error);
-    for (size_t i = 0; i < STORE_LOOKED_AT && !code; i++) {
-        const struct store_file_number *file = &store->files[i];
+    for (size_t i = 0; i < STORE_LOOKED_AT + JOURNAL_SLOTS && !code; i++) {
+        const struct store_file_number *file =
+            i < STORE_LOOKED_AT ? &store->files[i] : &store->journal.slots[i - STORE_LOOKED_AT].number;
         const char *name = name_of(store, i);
         struct stat found;
         if (file->number == 0) continue;

@@ -2,7 +2,7 @@
  * The mark: a small file that says up to where the WAL has been acknowledged, and what the database then holds.
  *
  * A torn last transaction and a damaged last transaction look the same in a WAL. The mark tells them apart: it is
- * written after a commit is synced and before it is reported. The mark itself is not synced. So it is exact after a
+ * written after a commit is synced and before it is reported. The mark is not always synced. So it is exact after a
  * clean stop or a killed process, and after a power loss it may be older than the WAL, but never newer. This folder's
  * README lists what is not detected then.
  *
@@ -19,6 +19,8 @@
  *   36  u32  1: stopped       56  u64  print of what the database holds (store_print); 0: not known
  *   40  u64  committed index  64  u64  XXH3(bytes 0..63)
  *
+ * The journal's seal may follow at 72 (journal_format.c).
+ *
  * A node that stops copies the WAL into the database file, records that here (stopped; synced), and then empties the
  * WAL. From then on the first `frames` is 0: the WAL is not needed.
  *
@@ -28,6 +30,8 @@
 #define MOONCLAVE_STORE_MARK_H
 
 #include "store/file.h"
+
+#define STORE_MARK_SEAL_AT 72
 
 /* One generation of the WAL: it is filled, checkpointed, and then filled again from its start. */
 struct store_wal_generation {

@@ -1,5 +1,5 @@
 /*
- * Writing: any number of raft_persist in one transaction, one sync.
+ * Writing: any number of raft_persist in one transaction, one sync, unless the journal takes them (journal_append.c).
  *
  * A vote becomes durable with the one COMMIT of the store_persist that carries it, together with every entry of that
  * call. After "disk full" nothing was written: frames go to the WAL only at COMMIT, and SQLite rolls the transaction
@@ -46,10 +46,22 @@ static int truncate_from(struct store *store, raft_index from, struct store_tail
         left.chain = found.entries[0].chain;
         store_entries_free(&found);
     }
+    journal_end_at(&store->journal, left.index);
     sqlite3_bind_int64(store->statements[STORE_TRUNCATE], 1, (sqlite3_int64)from);
     int result = store_run(store, STORE_TRUNCATE);
     if (result == SQLITE_OK) *tail = left;
     return result;
+}
+
+int store_insert(struct store *store, const struct raft_entry *entry)
+{
+    buffer_clear(&store->scratch);
+    raft_entry_encode(entry, &store->scratch);
+    sqlite3_stmt *statement = store->statements[STORE_APPEND];
+    sqlite3_bind_int64(statement, 1, (sqlite3_int64)entry->index);
+    sqlite3_bind_blob64(statement, 2, store->scratch.data, store->scratch.size, SQLITE_STATIC);
+    store->counters.inserted++;
+    return store_run(store, STORE_APPEND);
 }
 
 /* The next start would refuse an entry that does not continue the log, so it is refused now. */
@@ -61,12 +73,8 @@ static int append(struct store *store, const struct raft_entry *entry, struct st
                   (unsigned long long)entry->index, (unsigned long long)tail->index);
         return SQLITE_OK;
     }
-    buffer_clear(&store->scratch);
-    raft_entry_encode(entry, &store->scratch);
-    sqlite3_stmt *statement = store->statements[STORE_APPEND];
-    sqlite3_bind_int64(statement, 1, (sqlite3_int64)entry->index);
-    sqlite3_bind_blob64(statement, 2, store->scratch.data, store->scratch.size, SQLITE_STATIC);
-    int result = store_run(store, STORE_APPEND);
+    if (store->journal.map.open) journal_end_at(&store->journal, tail->index);
+    int result = store_insert(store, entry);
     if (result == SQLITE_OK) *tail = (struct store_tail){entry->index, entry->chain};
     return result;
 }
@@ -89,18 +97,23 @@ static int carry_out(struct store *store, const struct raft_persist *write, stru
 
 int store_set_meta(struct store *store, unsigned keys, const struct store_meta *meta)
 {
-    sqlite3_stmt *statement = store->statements[STORE_SET_META];
     int result = SQLITE_OK;
     for (int key = STORE_META_IDENTITY; key < STORE_META_ROWS && result == SQLITE_OK; key++) {
         if ((keys >> key & 1) == 0) continue;
         buffer_clear(&store->scratch);
         store_meta_encode(meta, (enum store_meta_key)key, &store->scratch);
-        sqlite3_bind_int64(statement, 1, key);
-        sqlite3_bind_blob64(statement, 2, store->scratch.data, store->scratch.size, SQLITE_STATIC);
-        result = store_run(store, STORE_SET_META);
-        if (result == SQLITE_OK && sqlite3_changes(store->db) != 1) result = SQLITE_CORRUPT;
+        result = store_set_row(store, key);
     }
     return result;
+}
+
+int store_set_row(struct store *store, int key)
+{
+    sqlite3_stmt *statement = store->statements[STORE_SET_META];
+    sqlite3_bind_int64(statement, 1, key);
+    sqlite3_bind_blob64(statement, 2, store->scratch.data, store->scratch.size, SQLITE_STATIC);
+    int result = store_run(store, STORE_SET_META);
+    return result == SQLITE_OK && sqlite3_changes(store->db) != 1 ? SQLITE_CORRUPT : result;
 }
 
 /* ---- transactions ---- */
@@ -110,9 +123,11 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
 {
     enum error_code code = store_check(store, error);
     if (code || write_count == 0) return code;
+    bool done;
+    if ((code = journal_persist(store, writes, write_count, &done, error)) || done) return code;
     struct store_tail tail = store->tail;
     struct error broken = {0};
-    int result = store_run(store, STORE_BEGIN);
+    int result = store_begin(store);
     for (size_t i = 0; i < write_count && result == SQLITE_OK && !broken.code; i++)
         result = carry_out(store, writes[i], &tail, &broken);
     if (broken.code) return store_fail(store, &broken, error);
@@ -136,7 +151,7 @@ enum error_code store_bootstrap(struct store *store, struct slice configuration,
     struct store_meta rows = {.identity = store->identity, .snapshot = store->durable.snapshot, .first = configuration};
     rows.identity.cluster = cluster;
     rows.snapshot.configuration = configuration;
-    int result = store_run(store, STORE_BEGIN);
+    int result = store_begin(store);
     if (result == SQLITE_OK)
         result = store_set_meta(store, STORE_ROW(IDENTITY) | STORE_ROW(SNAPSHOT) | STORE_ROW(FIRST), &rows);
     if ((code = store_commit(store, result, error))) return code;
@@ -157,7 +172,7 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
     struct raft_persist write = {.has_hard_state = true, .hard_state = recovery->hard_state,
                                  .entries = recovery->entry, .entry_count = 1};
     store->identity.cluster = recovery->cluster;
-    int result = store_run(store, STORE_BEGIN);
+    int result = store_begin(store);
     const struct store_meta rows = {.identity = store->identity, .first = recovery->first_configuration};
     if (result == SQLITE_OK) result = store_set_meta(store, STORE_ROW(IDENTITY) | STORE_ROW(FIRST), &rows);
     if (result == SQLITE_OK) result = carry_out(store, &write, &tail, &broken);
@@ -170,9 +185,16 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
     return ERROR_OK;
 }
 
+int store_begin(struct store *store)
+{
+    store->journal.before = store->journal.map;
+    return store_run(store, STORE_BEGIN);
+}
+
 enum error_code store_commit(struct store *store, int result, struct error *error)
 {
     const char *doing = "cannot be written";
+    if (result == SQLITE_OK) result = journal_save_map(store);
     if (result == SQLITE_OK) {
         doing = "cannot be committed";
         result = store_run(store, STORE_COMMIT);
@@ -186,6 +208,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
         int undone = store_run(store, STORE_ROLLBACK);
         if (undone != SQLITE_OK) return store_fail_sql(store, "cannot be rolled back", undone, error);
     }
+    store->journal.map = store->journal.before;
     store->counters.refusals++;
     return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written",
                      store->names.database);
@@ -198,6 +221,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
 enum error_code store_tidy(struct store *store, struct error *error)
 {
     enum error_code code = store_check(store, error);
+    if (!code) code = journal_tidy(store, error);
     if (!code) code = store_trim(store, error);
     if (code || store->frames < store->checkpoint_pages) return code;
     store_checkpoint(store);
@@ -231,7 +255,7 @@ int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames
 /* ---- the mark ---- */
 
 /* Disk full: the mark stays old, as after a power loss. Any other failure breaks the store; the commit is valid. */
-void store_acknowledge(struct store *store)
+void store_mark_commit(struct store *store)
 {
     if (store->frames == 0) return; /* the commit changed nothing, and the WAL is empty */
     struct error failure = {0};
@@ -242,20 +266,31 @@ void store_acknowledge(struct store *store)
     if (code) store_fail(store, &failure, NULL);
 }
 
+/* While appends go to the journal, no later commit in the WAL proves this one (walscan.h). So the mark must. */
+void store_acknowledge(struct store *store)
+{
+    struct error failure;
+    store_mark_commit(store);
+    if (!store->journal.map.open || store->failure.code != ERROR_OK) return;
+    if (store_file_sync(&store->mark_file, &failure)) store_fail(store, &failure, NULL);
+}
+
 void store_describe(struct store *store)
 {
     const struct raft_durable *durable = &store->durable;
     struct store_mark *mark = &store->mark;
     if (durable->snapshot.index > mark->committed) mark->committed = durable->snapshot.index;
     mark->last = store->tail.index;
-    mark->print = store_print(store->identity.cluster, &store->hard_state, &store->tail, &durable->snapshot,
-                              durable->base.index);
+    mark->print = store_print(&store->journal, store->identity.cluster, &store->hard_state, store->tail,
+                              &durable->snapshot, durable->base.index);
 }
 
-uint64_t store_print(uint64_t cluster, const struct raft_hard_state *hard_state, const struct store_tail *tail,
-                     const struct raft_snapshot_meta *snapshot, raft_index base)
+/* The database does not know where an open segment ends: the segment's salt stands for the end of the log. */
+uint64_t store_print(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
+                     struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base)
 {
-    const uint64_t numbers[] = {cluster,     hard_state->term, tail->index, tail->chain, snapshot->index,
+    if (journal->map.open) tail = (struct store_tail){0, journal_open_segment(journal)->salt};
+    const uint64_t numbers[] = {cluster,     hard_state->term, tail.index, tail.chain, snapshot->index,
                                 snapshot->chain, base};
     uint8_t bytes[sizeof numbers];
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) put_u64(bytes + 8 * i, numbers[i]);

@@ -1,23 +1,10 @@
-/* Reading entries, for followers and for applying after a restart. Every row is verified. */
+/* Reading entries, for followers and for applying after a restart. Every entry is verified. */
 #include "store/internal.h"
 
 #include "base/memory.h"
 #include "raft/entry.h"
 
 #include <string.h>
-
-/* The payload points into SQLite's row. */
-static enum error_code decode_row(struct store *store, sqlite3_stmt *row, raft_index expected,
-                                  struct raft_entry *entry, size_t *size, struct error *error)
-{
-    struct error failure;
-    enum error_code code = store_row_decode(row, expected, entry, size, &failure);
-    if (!code) return ERROR_OK;
-    struct error broken;
-    error_set(&broken, code, "%s: entry %llu: %.250s: " STORE_REBUILD, store->names.database,
-              (unsigned long long)expected, failure.text);
-    return store_fail(store, &broken, error);
-}
 
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry)
 {
@@ -31,31 +18,60 @@ void store_entries_keep(struct store_entries *entries, const struct raft_entry *
     kept->payload = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
 }
 
+struct reading {
+    struct store *store;
+    struct store_entries *entries;
+    size_t bytes, max_bytes;
+};
+
+static bool take(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+{
+    struct reading *reading = context;
+    if (!entry) {
+        store_fail_entry(reading->store, index, damage, NULL);
+        return false;
+    }
+    reading->bytes += raft_entry_size(entry);
+    if (reading->entries->count > 0 && reading->bytes > reading->max_bytes) return false;
+    store_entries_keep(reading->entries, entry);
+    return reading->bytes < reading->max_bytes;
+}
+
+/* true: all of them were there, and more are wanted. */
+static bool read_rows(struct reading *reading, raft_index index, raft_index last)
+{
+    sqlite3_stmt *row = reading->store->statements[STORE_READ];
+    sqlite3_bind_int64(row, 1, (sqlite3_int64)index);
+    sqlite3_bind_int64(row, 2, (sqlite3_int64)last);
+    struct raft_entry entry;
+    struct error damage;
+    size_t size;
+    int result;
+    for (; (result = sqlite3_step(row)) == SQLITE_ROW; index++) {
+        bool begins_later = reading->entries->count == 0 && sqlite3_column_int64(row, 0) != (sqlite3_int64)index;
+        if (begins_later) break;
+        if (!take(reading, index, store_row_decode(row, index, &entry, &size, &damage) ? NULL : &entry, &damage)) break;
+    }
+    if (result != SQLITE_ROW && result != SQLITE_DONE) store_fail_sql(reading->store, "cannot be read", result, NULL);
+    sqlite3_reset(row);
+    return result == SQLITE_DONE && index > last;
+}
+
 enum error_code store_read(struct store *store, raft_index first, raft_index last, size_t max_bytes,
                            struct store_entries *entries, struct error *error)
 {
     *entries = (struct store_entries){0};
-    enum error_code code = store_check(store, error);
-    if (code || first > last || first > INT64_MAX) return code;
-    if (first <= store->durable.base.index) return ERROR_OK; /* waiting to be deleted, or deleted */
-    sqlite3_stmt *row = store->statements[STORE_READ];
-    sqlite3_bind_int64(row, 1, (sqlite3_int64)first);
-    sqlite3_bind_int64(row, 2, last > INT64_MAX ? INT64_MAX : (sqlite3_int64)last);
-    size_t bytes = 0, size;
-    struct raft_entry entry;
-    int result;
-    while ((result = sqlite3_step(row)) == SQLITE_ROW) {
-        if (entries->count == 0 && sqlite3_column_int64(row, 0) != (sqlite3_int64)first) break; /* it begins later */
-        if ((code = decode_row(store, row, first + entries->count, &entry, &size, error))) break;
-        bytes += size;
-        if (entries->count > 0 && bytes > max_bytes) break;
-        store_entries_keep(entries, &entry);
-        if (bytes >= max_bytes) break;
+    struct reading reading = {store, entries, 0, max_bytes};
+    bool more = !store->failure.code && first > store->durable.base.index; /* or else deleted, or waiting for that */
+    while (more && first <= last && first <= INT64_MAX) {
+        struct journal_span span = journal_span(store, first);
+        if (span.last > last) span.last = last;
+        more = span.segment ? journal_walk(store, span.segment, first, span.last, take, &reading)
+                            : read_rows(&reading, first, span.last);
+        first = span.last + 1;
     }
-    if (result != SQLITE_ROW && result != SQLITE_DONE) code = store_fail_sql(store, "cannot be read", result, error);
-    sqlite3_reset(row);
-    if (code) store_entries_free(entries);
-    return code;
+    if (store->failure.code) store_entries_free(entries);
+    return store_check(store, error);
 }
 
 void store_entries_free(struct store_entries *entries)

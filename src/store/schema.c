@@ -22,7 +22,8 @@ static const char *const statement_texts[STORE_STATEMENTS] = {
     [STORE_BEGIN] = "BEGIN IMMEDIATE",
     [STORE_COMMIT] = "COMMIT",
     [STORE_ROLLBACK] = "ROLLBACK",
-    [STORE_APPEND] = "INSERT INTO log(idx, bytes) VALUES(?1, ?2)",
+    /* A move from the journal is repeated if the WAL has lost it, and a checkpoint may have kept some of its rows. */
+    [STORE_APPEND] = "INSERT OR REPLACE INTO log(idx, bytes) VALUES(?1, ?2)",
     [STORE_TRUNCATE] = "DELETE FROM log WHERE idx >= ?1",
     [STORE_READ] = "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx",
     [STORE_TRIM] = "DELETE FROM log WHERE idx < ?1",
@@ -121,13 +122,14 @@ static enum error_code check_magic(struct store *store, struct error *error)
                          ", not 0x%08x): another program wrote it, or its header is damaged",
                          store->names.database, (uint32_t)id, STORE_APPLICATION_ID);
     }
-    if (format != STORE_FORMAT) {
+    if (format != STORE_FORMAT && format != STORE_FORMAT_JOURNAL) {
         return error_set(error, ERROR_VERSION,
                          "%s: written in store format %" PRId64
                          ", but this program (moonclave %s) knows format %d: use the release "
                          "that wrote it, or a later one",
-                         store->names.database, format, MOONCLAVE_VERSION, STORE_FORMAT);
+                         store->names.database, format, MOONCLAVE_VERSION, STORE_FORMAT_JOURNAL);
     }
+    store->format = format;
     return ERROR_OK;
 }
 

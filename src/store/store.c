@@ -8,7 +8,7 @@
  *   1. the lock, so that no other process writes
  *   2. the mark and the WAL, before SQLite sees them (walscan.h)
  *   3. SQLite, its settings, the schema (schema.c)
- *   4. the owner, then every row (load.c)
+ *   4. the owner, then every row and every entry of the journal (load.c)
  *   5. whether the mark agrees: one file may be older than the others
  *   6. the snapshots' files (snapshot.c)
  */
@@ -87,7 +87,8 @@ static enum error_code check_mark(struct store *store, struct error *error)
     store->durable.committed = mark->committed;
     mark->stopped = false;
     if (store->frames == 0) mark->frames = 0;
-    enum error_code code = store_mark_write(&store->mark_file, mark, error);
+    enum error_code code = journal_adopt(store, error);
+    if (!code) code = store_mark_write(&store->mark_file, mark, error);
     return code ? code : store_file_sync(&store->mark_file, error);
 }
 
@@ -110,6 +111,7 @@ static enum error_code open_parts(struct store *store, const struct store_option
     if ((code = store_schema_open(store, options, error))) return code;
     if ((code = store_load(store, options, error))) return code;
     if ((code = check_mark(store, error))) return code;
+    if ((code = journal_delete_unused(store, error))) return code;
     if (!options->vfs) store_remember_files(store);
     return store_snapshots_open(store, options, error);
 }
@@ -128,7 +130,8 @@ enum error_code store_take_lock(struct store *store, struct error *error)
  * Before that the mark says so, durably. A failure here loses nothing: the next open finds the WAL unchanged. */
 static void close_cleanly(struct store *store)
 {
-    if (store->frames) store_checkpoint(store);
+    journal_stop(store);
+    if (store->frames && store->failure.code == ERROR_OK) store_checkpoint(store);
     if (store->failure.code != ERROR_OK || store->frames != 0) return;
     struct store_wal_generation acknowledged = store->mark.generation;
     store->mark.generation = (struct store_wal_generation){0};
@@ -149,6 +152,7 @@ enum error_code store_open(const struct store_options *options, struct store **o
     *out = NULL;
     struct store *store = memory_zero(1, sizeof *store);
     store->checkpoint_pages = options->checkpoint_pages ? options->checkpoint_pages : STORE_CHECKPOINT_PAGES;
+    journal_init(&store->journal, options);
     struct error failure = {0};
     enum error_code code = open_parts(store, options, &failure);
     if (code == ERROR_OK) {
@@ -167,6 +171,7 @@ void store_close(struct store *store)
     if (store->db && store->failure.code == ERROR_OK) close_cleanly(store);
     for (int i = 0; i < STORE_STATEMENTS; i++) sqlite3_finalize(store->statements[i]);
     sqlite3_close(store->db);
+    journal_deinit(&store->journal);
     store_file_close(&store->mark_file);
     store_file_close(&store->lock_file);
     store_snapshots_close(store->snapshots);
@@ -214,6 +219,16 @@ enum error_code store_fail_sql(struct store *store, const char *doing, int resul
     error_set(&failure, store_error_of(result), "%s: %s: %s (SQLite's code %d)", store->names.database, doing,
               store->db ? sqlite3_errmsg(store->db) : sqlite3_errstr(result), extended);
     return store_fail(store, &failure, error);
+}
+
+enum error_code store_fail_entry(struct store *store, raft_index index, const struct error *damage,
+                                 struct error *error)
+{
+    struct error failure;
+    error_set(&failure, damage->code, "%s: entry %llu: %.250s%s", journal_span(store, index).file,
+              (unsigned long long)index, damage->text, damage->code == ERROR_IO ? "" : ": " STORE_REBUILD);
+    store_fail(store, &failure, NULL);
+    return store_check(store, error);
 }
 
 enum error_code store_check(const struct store *store, struct error *error)

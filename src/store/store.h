@@ -1,9 +1,9 @@
 /*
  * The disk: the Raft log, the hard state, the identity and the snapshot meta in one SQLite file. All calls are
  * synchronous. One thread at a time uses a store; the node has a thread for it. Each file has exactly one connection.
- * Snapshots are separate files: snapshot.h.
+ * Snapshots are separate files: snapshot.h. Under load, plain appends go to a journal beside the database: journal.h.
  *
- * Durability: store_persist returns OK only after the transaction that holds everything given is synced (WAL,
+ * Durability: store_persist returns OK only after the batch or transaction that holds everything given is synced (WAL,
  * synchronous=FULL, EXTRA where the first use creates the file). After DISK_FULL nothing was done, and the store is
  * still usable. After any other error every further call returns the same error, and the process must stop: a failed
  * write or sync is never tried again.
@@ -25,6 +25,8 @@ struct store_options {
     uint32_t page_size;        /* of a new file; 0: 4096. The specs shrink this and the next */
     uint32_t checkpoint_pages; /* the WAL's length at which store_tidy checkpoints; 0: 1000 */
     uint32_t snapshot_block;   /* bytes under one checksum in a new snapshot's file; 0: 65536 */
+    uint32_t segment_bytes;    /* of the journal's largest file; 0: 16 MiB */
+    uint32_t journal_after_bytes; /* plain appends, in whole blocks, before a journal is made; 0: 128 KiB */
 };
 
 /*
@@ -36,6 +38,8 @@ struct store_options {
 enum error_code store_open(const struct store_options *options, struct store **store, struct error *error);
 /* Null is allowed. Call it on the thread that uses what store_durable returned: blobs are not counted atomically. */
 void store_close(struct store *store);
+/* OK, or the failure that broke the store earlier. */
+enum error_code store_check(const struct store *store, struct error *error);
 /* Can other users of this machine read the database in this folder? Only for the system's own file system. */
 bool store_is_exposed(const char *folder);
 
@@ -48,7 +52,7 @@ struct slice store_first_configuration(const struct store *store);
 /* Makes a blank node a member: the first configuration at index 0 and the cluster's id, in one transaction. */
 enum error_code store_bootstrap(struct store *store, struct slice configuration, uint64_t cluster, struct error *error);
 
-/* Carries out the writes given, in order, in one transaction. */
+/* Carries out the writes given, in order: all of them or none. */
 enum error_code store_persist(struct store *store, const struct raft_persist *const *writes,
                               size_t count, struct error *error);
 
@@ -58,11 +62,12 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
  * about once per thousand pages). Call it after each store_persist and, when idle, until store_is_tidy. Without it
  * store_persist checkpoints itself, later. OK, or the failure that has broken the store since: after a failed
  * checkpoint all that store_persist reported is still durable, but the process must stop. A full disk is not an error
- * here: the WAL and the rows wait.
+ * here: the WAL and the rows wait. It also prepares a part of the journal's next file, or moves some of the journal's
+ * entries into the database.
  */
 enum error_code store_tidy(struct store *store, struct error *error);
 
-bool store_is_tidy(const struct store *store); /* no rows are waiting to be deleted */
+bool store_is_tidy(const struct store *store); /* nothing is waiting to be deleted, prepared or moved */
 
 /* Do the files' names still lead to the open files, and may they be written? Call it about once a second. IO, which
  * breaks the store: the folder was deleted, moved or replaced, and further writes would be lost. */
@@ -107,14 +112,33 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
 
 /* Counters since open, for specs and metrics. */
 struct store_counters {
-    uint64_t commits;  /* transactions that were synced */
+    uint64_t commits;  /* transactions and batches that were synced */
     uint64_t writes;   /* raft_persist done */
     uint64_t entries;  /* entries appended */
     uint64_t bytes;    /* entry bytes appended */
     uint64_t refusals; /* transactions that a full disk refused */
     uint64_t checkpoints;
-    uint64_t trimmed;  /* rows deleted after a snapshot */
+    uint64_t trimmed;  /* entries deleted after a snapshot */
+    uint64_t inserted; /* entries that became rows of the database */
 };
 struct store_counters store_counters(const struct store *store);
+
+/*
+ * A plain append whose write is done by the caller, on another thread than the store's. From _begin to _end the store's
+ * thread may only read, tidy, look and note what is committed. It learns of the new entries by store_catch_up, which it
+ * must call before any other work. The caller keeps these three calls from overlapping. None makes a system call.
+ */
+struct store_append {
+    int descriptor; /* O_DSYNC: a completed write is durable */
+    uint64_t offset;
+    struct slice bytes; /* the store's, until store_append_end */
+};
+/* false: nothing has happened; give the writes to store_persist. */
+bool store_append_begin(struct store *store, const struct raft_persist *const *writes, size_t count,
+                        struct store_append *append);
+/* `result` is the bytes written, or -errno. true: the writes are durable, and were added to *counters. false: give them
+ * to store_persist next, which knows of the failure. */
+bool store_append_end(struct store *store, int64_t result, struct store_counters *counters);
+void store_catch_up(struct store *store);
 
 #endif

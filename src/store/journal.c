@@ -1,0 +1,274 @@
+/*
+ * The life of a segment: its file is prepared, it is opened and closed, and its entries are dropped after a snapshot or
+ * moved into the database. Sizes are fractions of the largest segment, so that specs shrink all of them at once.
+ */
+#include "store/internal.h"
+
+#include "raft/entry.h"
+
+#include <stdio.h>
+
+#define SMALLEST_PART 64 /* 256 KiB: the first segment */
+#define STEP_PART     16 /* 1 MiB: prepared at a time */
+#define MOVE_PART     128 /* 128 KiB of entries: moved at a time */
+#define STOP_PART     4  /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
+#define SLACK_TIMES   4  /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
+
+void journal_init(struct journal *journal, const struct store_options *options)
+{
+    journal->system = !options->vfs;
+    journal->block = options->vfs && options->page_size ? options->page_size : JOURNAL_ALIGNMENT;
+    journal->segment_bytes = options->segment_bytes ? options->segment_bytes : JOURNAL_SEGMENT_BYTES;
+    journal->after_bytes = options->journal_after_bytes ? options->journal_after_bytes : JOURNAL_AFTER_BYTES;
+}
+
+/* ---- the map ---- */
+
+struct journal_segment *journal_open_segment(struct journal *journal)
+{
+    return journal->map.open ? &journal->map.segments[journal->map.count - 1] : NULL;
+}
+
+static void drop_empty(struct journal_map *map)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < map->count; i++) {
+        bool open = map->open && i == map->count - 1;
+        if (open || map->segments[i].first <= map->segments[i].last) map->segments[kept++] = map->segments[i];
+    }
+    map->count = kept;
+}
+
+/* The writer stays closed even if the transaction is refused: the next append opens another segment. */
+void journal_end_at(struct journal *journal, raft_index last)
+{
+    journal_file_close(&journal->writer.file);
+    journal->map.open = false;
+    for (size_t i = 0; i < journal->map.count; i++) {
+        if (journal->map.segments[i].last > last) journal->map.segments[i].last = last;
+    }
+    drop_empty(&journal->map);
+}
+
+uint64_t journal_begin_at(struct journal *journal, raft_index first)
+{
+    uint64_t dropped = 0;
+    for (size_t i = 0; i < journal->map.count && journal->map.segments[i].first < first; i++) {
+        struct journal_segment *segment = &journal->map.segments[i];
+        dropped += (first <= segment->last ? first : segment->last + 1) - segment->first;
+        segment->first = first;
+    }
+    drop_empty(&journal->map);
+    return dropped;
+}
+
+/* The file's format changes with the map: a release without a journal refuses the folder just while there is one. */
+int journal_save_map(struct store *store)
+{
+    struct journal_map *map = &store->journal.map;
+    bool had = store->journal.before.count > 0, has = map->count > 0;
+    int result = SQLITE_OK;
+    if (had != has) {
+        char sql[96];
+        snprintf(sql, sizeof sql,
+                 has ? "PRAGMA user_version = %d; INSERT INTO meta VALUES(%d, x'')"
+                     : "PRAGMA user_version = %d; DELETE FROM meta WHERE key = %d",
+                 has ? STORE_FORMAT_JOURNAL : STORE_FORMAT, JOURNAL_MAP_KEY);
+        result = sqlite3_exec(store->db, sql, NULL, NULL, NULL);
+    }
+    if (!has || result != SQLITE_OK) return result;
+    for (size_t i = 0; i < map->count; i++)
+        map->segments[i].start = journal_stop_before(store, &map->segments[i], map->segments[i].first);
+    buffer_clear(&store->scratch);
+    journal_map_encode(map, &store->scratch);
+    return store_set_row(store, JOURNAL_MAP_KEY);
+}
+
+/* ---- the next segment ---- */
+
+static uint64_t used_slots(const struct journal *journal)
+{
+    uint64_t used = 0;
+    for (size_t i = 0; i < journal->map.count; i++) used |= UINT64_C(1) << journal->map.segments[i].slot;
+    return used;
+}
+
+/* The unused slot with the largest file; JOURNAL_SLOTS: all are in use. */
+static uint32_t spare_slot(const struct journal *journal)
+{
+    uint64_t used = used_slots(journal);
+    uint32_t best = JOURNAL_SLOTS;
+    for (uint32_t i = 0; i < JOURNAL_SLOTS; i++) {
+        if (used >> i & 1) continue;
+        if (best == JOURNAL_SLOTS || journal->slots[i].size > journal->slots[best].size) best = i;
+    }
+    return best;
+}
+
+/* Whole blocks, from a part of the largest segment to all of it. */
+static uint32_t bounded(const struct journal *journal, uint64_t bytes, uint32_t part)
+{
+    if (bytes < journal->segment_bytes / part) bytes = journal->segment_bytes / part;
+    if (bytes > journal->segment_bytes) bytes = journal->segment_bytes;
+    return (uint32_t)(bytes + journal->block - 1) / journal->block * journal->block;
+}
+
+/* Segments double as long as they fill before a snapshot reaches them. */
+static void plan(struct journal *journal, uint64_t size)
+{
+    const struct journal_writer *writer = &journal->writer;
+    journal->demand += size;
+    if (journal->demand < journal->after_bytes) return;
+    uint64_t wanted = journal->wanted;
+    if (writer->file.file.name && journal_open_segment(journal)->first == writer->segment.first) wanted *= 2;
+    journal->wanted = bounded(journal, wanted > 4 * size ? wanted : 4 * size, SMALLEST_PART);
+    journal->step = bounded(journal, 4 * size, STEP_PART);
+}
+
+enum error_code journal_advance(struct store *store, uint64_t size, struct error *error)
+{
+    struct journal *journal = &store->journal;
+    struct journal_writer *writer = &journal->writer;
+    if (size > journal->segment_bytes) return ERROR_OK;
+    plan(journal, size);
+    uint32_t slot = spare_slot(journal);
+    if (slot == JOURNAL_SLOTS || journal->slots[slot].size < size) return ERROR_OK;
+    struct journal_segment segment = {
+        .first = store->tail.index + 1, .last = store->tail.index, .slot = slot, .size = journal->slots[slot].size};
+    sqlite3_randomness(sizeof segment.salt, &segment.salt);
+    int result = store_begin(store);
+    journal_end_at(journal, store->tail.index);
+    journal->map.segments[journal->map.count++] = segment;
+    journal->map.open = true;
+    enum error_code code = store_commit(store, result, error);
+    if (code) return code;
+    journal_seal(store);
+    if (!store->failure.code) store_acknowledge(store);
+    writer->segment = segment;
+    writer->stops = journal_slot(store, slot)->stops;
+    writer->chain = store->tail.chain;
+    struct error failure;
+    if (journal_file_open(store, slot, true, &writer->file, &failure)) return store_fail(store, &failure, error);
+    return ERROR_OK;
+}
+
+static bool lacks_spare(const struct journal *journal)
+{
+    if (journal->wanted == 0) return false;
+    uint32_t slot = spare_slot(journal);
+    return slot < JOURNAL_SLOTS && journal->slots[slot].size < journal->wanted;
+}
+
+/* On a full disk the database needs the room more: the journal starts small again, later. */
+static enum error_code prepare(struct store *store, struct error *error)
+{
+    struct journal *journal = &store->journal;
+    struct error failure;
+    uint32_t slot = spare_slot(journal), size = journal->slots[slot].size + journal->step;
+    enum error_code code = journal_file_grow(store, slot, size < journal->wanted ? size : journal->wanted, &failure);
+    if (code == ERROR_DISK_FULL) {
+        journal->demand = journal->wanted = 0;
+        code = journal_delete_unused(store, &failure);
+    }
+    return code ? store_fail(store, &failure, error) : ERROR_OK;
+}
+
+enum error_code journal_delete_unused(struct store *store, struct error *error)
+{
+    uint64_t used = used_slots(&store->journal);
+    enum error_code code = ERROR_OK;
+    for (uint32_t slot = 0; slot < JOURNAL_SLOTS && !code; slot++) {
+        if (!(used >> slot & 1)) code = journal_file_delete(store, slot, error);
+    }
+    return code;
+}
+
+/* ---- moving entries into the database ---- */
+
+/* An estimate, from the mean size of the segment's entries. */
+static uint64_t live_bytes(const struct journal_segment *segment)
+{
+    return segment->entries ? (segment->last + 1 - segment->first) * segment->bytes / segment->entries : 0;
+}
+
+/* The closed segment that is cheapest to empty, if slots run out or the journal is mostly padding. Otherwise -1. */
+static int segment_to_move(const struct journal *journal)
+{
+    const struct journal_map *map = &journal->map;
+    uint64_t taken = 0, allowed = (uint64_t)SLACK_TIMES * journal->segment_bytes, least = UINT64_MAX;
+    int cheapest = -1;
+    for (size_t i = 0; i + map->open < map->count; i++) {
+        uint64_t bytes = live_bytes(&map->segments[i]);
+        taken += map->segments[i].size;
+        allowed += 2 * bytes;
+        if (bytes >= least) continue;
+        least = bytes;
+        cheapest = (int)i;
+    }
+    return taken > allowed || map->count >= JOURNAL_SLOTS - 1 ? cheapest : -1;
+}
+
+struct move {
+    struct store *store;
+    int64_t bytes_left;
+    int result;
+    raft_index next;
+};
+
+static bool move_entry(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
+{
+    struct move *move = context;
+    if (!entry) {
+        store_fail_entry(move->store, index, damage, NULL);
+        return false;
+    }
+    move->result = store_insert(move->store, entry);
+    move->bytes_left -= (int64_t)raft_entry_size(entry);
+    move->next = index + 1;
+    return move->result == SQLITE_OK && move->bytes_left > 0;
+}
+
+/* Ends a transaction by moving about so many bytes from the segments `from` up to `to`. A full disk is no error. */
+static enum error_code move_and_commit(struct move *move, size_t from, size_t to, struct error *error)
+{
+    struct store *store = move->store;
+    for (bool more = move->result == SQLITE_OK; more && from < to; from++) {
+        struct journal_segment *segment = &store->journal.map.segments[from];
+        move->next = segment->first;
+        more = journal_walk(store, segment, segment->first, segment->last, move_entry, move);
+        segment->first = move->next;
+    }
+    drop_empty(&store->journal.map);
+    enum error_code code = store_check(store, error);
+    if (!code) code = store_commit(store, move->result, error);
+    if (!code) store_mark_commit(store);
+    return code == ERROR_DISK_FULL ? ERROR_OK : store_check(store, error);
+}
+
+bool journal_is_tidy(const struct journal *journal)
+{
+    return !lacks_spare(journal) && segment_to_move(journal) < 0;
+}
+
+enum error_code journal_tidy(struct store *store, struct error *error)
+{
+    if (lacks_spare(&store->journal)) return prepare(store, error);
+    int which = segment_to_move(&store->journal);
+    if (which < 0) return ERROR_OK;
+    struct move move = {store, store->journal.segment_bytes / MOVE_PART, store_begin(store), 0};
+    return move_and_commit(&move, (size_t)which, (size_t)which + 1, error);
+}
+
+/* A long journal stays, so that the stop is quick. */
+void journal_stop(struct store *store)
+{
+    struct journal *journal = &store->journal;
+    if ((journal->map.count == 0 && journal->wanted == 0) || store_look(store, NULL)) return;
+    store_catch_up(store);
+    struct move move = {store, INT64_MAX, store_begin(store), 0};
+    journal_end_at(journal, store->tail.index);
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < journal->map.count; i++) bytes += live_bytes(&journal->map.segments[i]);
+    size_t count = bytes <= journal->segment_bytes / STOP_PART ? journal->map.count : 0;
+    if (move_and_commit(&move, 0, count, NULL) == ERROR_OK) journal_delete_unused(store, NULL);
+}

@@ -1,0 +1,240 @@
+/*
+ * Reading the journal, and finding its end after a crash.
+ *
+ * A batch is written only after the one before is durable, and nothing is written to a segment after a failure or a
+ * restart. So only the last batch that has a head may be torn, and whatever is wrong before it is damage. The seal
+ * covers the last batch, as the mark covers the WAL's last transaction.
+ */
+#include "store/internal.h"
+
+#include "raft/entry.h"
+
+#include <assert.h>
+#include <string.h>
+
+/* ---- where an entry is ---- */
+
+struct journal_span journal_span(struct store *store, raft_index index)
+{
+    struct journal_map *map = &store->journal.map;
+    struct journal_span rows = {NULL, 0, INT64_MAX, store->names.database};
+    for (size_t i = 0; i < map->count; i++) {
+        struct journal_segment *its = &map->segments[i];
+        if (index < its->first) {
+            rows.last = its->first - 1;
+            break;
+        }
+        if (index <= its->last)
+            return (struct journal_span){its, its->first, its->last, journal_slot(store, its->slot)->name};
+        rows.first = its->last + 1;
+    }
+    return rows;
+}
+
+/* A batch that has been noted before changes nothing, so readers never write the stops of the writer's segment. */
+void journal_note_stop(struct journal_segment *segment, struct journal_stop *stops, const struct journal_batch *batch)
+{
+    uint32_t count = segment->stop_count;
+    if (count > 0 && batch->offset < stops[count - 1].offset + segment->size / JOURNAL_STOPS) return;
+    assert(count < JOURNAL_STOPS);
+    stops[segment->stop_count++] = (struct journal_stop){batch->first, batch->offset};
+}
+
+uint32_t journal_stop_before(struct store *store, const struct journal_segment *segment, raft_index index)
+{
+    const struct journal_stop *stops = journal_slot(store, segment->slot)->stops;
+    uint32_t offset = segment->start;
+    for (uint32_t i = 0; i < segment->stop_count && stops[i].first <= index; i++) offset = stops[i].offset;
+    return offset;
+}
+
+/* ---- batches ---- */
+
+struct reader {
+    struct store *store;
+    const struct journal_segment *segment;
+    uint32_t limit;     /* nothing is read ahead beyond this: it may be being written */
+    struct error error; /* of the file, without its name */
+};
+
+static void keep_error(struct reader *reader, const struct error *error)
+{
+    const char *name = journal_slot(reader->store, reader->segment->slot)->name;
+    error_set(&reader->error, error->code, "%s", store_text_without(error->text, name));
+}
+
+/* Valid until the next call. Null: reader->error. */
+static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size)
+{
+    struct journal *journal = &reader->store->journal;
+    if (journal->window.salt == reader->segment->salt && at >= journal->window.from && at + size <= journal->window.to)
+        return journal->window.data + (at - journal->window.from);
+    uint32_t from = at - at % journal->block, to = from + journal->segment_bytes / 32;
+    if (to > reader->limit) to = reader->limit;
+    if (to < at + size) to = at + size;
+    uint8_t *data = journal_aligned(&journal->window.memory, to - from);
+    struct journal_file file;
+    struct error error;
+    enum error_code code = journal_file_open(reader->store, reader->segment->slot, false, &file, &error);
+    if (!code) code = journal_file_read(reader->store, &file, from, data, to - from, &error);
+    journal_file_close(&file);
+    if (code) keep_error(reader, &error);
+    journal->window.data = data;
+    journal->window.salt = reader->segment->salt;
+    journal->window.from = from;
+    journal->window.to = code ? from : to;
+    return code ? NULL : data + (at - from);
+}
+
+/* Finds the first head at or after `at`. */
+static bool next_head(struct reader *reader, uint32_t at, struct journal_batch *batch)
+{
+    for (; at < reader->limit && !reader->error.code; at += JOURNAL_SECTOR) {
+        const uint8_t *bytes = bytes_at(reader, at, JOURNAL_SECTOR);
+        if (bytes && journal_head_decode(bytes, reader->segment, at, batch)) return true;
+    }
+    return false;
+}
+
+/* Null: it is torn or damaged, or reader->error. */
+static const uint8_t *whole_batch(struct reader *reader, const struct journal_batch *batch)
+{
+    const uint8_t *bytes = bytes_at(reader, batch->offset, batch->size);
+    return bytes && journal_batch_is_whole(batch, reader->segment->salt, bytes) ? bytes : NULL;
+}
+
+/* ---- entries ---- */
+
+struct walk {
+    raft_index next, last;
+    store_inspect_row *row;
+    void *context;
+};
+
+/* The entries before `end` that have not been found are damaged. */
+static bool tell_lost(struct walk *walk, raft_index end, uint32_t at, const struct error *cause)
+{
+    if (walk->next >= end) return true;
+    struct error damage = *cause;
+    if (!damage.code) error_set(&damage, ERROR_CORRUPT, "offset %u: its batch's checksum does not match", at);
+    while (walk->next < end && walk->next <= walk->last) {
+        if (!walk->row(walk->context, walk->next++, NULL, &damage)) return false;
+    }
+    return true;
+}
+
+static bool tell_batch(struct walk *walk, struct reader *reader, const struct journal_batch *batch)
+{
+    raft_index end = batch->first + batch->entries;
+    if (end <= walk->next || walk->next > walk->last) return true;
+    const uint8_t *bytes = whole_batch(reader, batch);
+    if (!bytes) return tell_lost(walk, end, batch->offset, &reader->error);
+    struct slice rest = {bytes + JOURNAL_HEAD_SIZE, batch->bytes};
+    struct error damage = {0};
+    for (raft_index index = batch->first; index < end && index <= walk->last; index++) {
+        struct raft_entry entry;
+        size_t size;
+        if (raft_entry_decode(rest, &entry, &size, &damage) || entry.index != index)
+            return tell_lost(walk, end, batch->offset, &damage);
+        rest = slice_of(rest.data + size, rest.size - size);
+        if (index == walk->next && !walk->row(walk->context, walk->next++, &entry, &damage)) return false;
+    }
+    return true;
+}
+
+bool journal_walk(struct store *store, struct journal_segment *segment, raft_index first, raft_index last,
+                  store_inspect_row *row, void *context)
+{
+    assert(first >= segment->first && last <= segment->last);
+    struct reader reader = {store, segment, segment->end, {0}};
+    struct walk walk = {first, last, row, context};
+    struct journal_batch batch;
+    uint32_t at = journal_stop_before(store, segment, first);
+    for (; walk.next <= last && next_head(&reader, at, &batch); at = batch.offset + batch.size) {
+        journal_note_stop(segment, journal_slot(store, segment->slot)->stops, &batch);
+        if (!tell_lost(&walk, batch.first, at, &reader.error) || !tell_batch(&walk, &reader, &batch)) return false;
+    }
+    return tell_lost(&walk, last + 1, at, &reader.error);
+}
+
+bool journal_has_failed_batch(struct store *store)
+{
+    const struct journal_writer *writer = &store->journal.writer;
+    struct reader reader = {store, &writer->segment, writer->segment.end, {0}};
+    return whole_batch(&reader, &writer->batch) || reader.error.code;
+}
+
+/* ---- at open ---- */
+
+enum error_code journal_load_map(struct store *store, struct error *error)
+{
+    struct journal *journal = &store->journal;
+    sqlite3_stmt *row = NULL;
+    int result = sqlite3_prepare_v2(store->db, "SELECT bytes FROM meta WHERE key = ?1", -1, &row, NULL);
+    if (result == SQLITE_OK) result = sqlite3_bind_int64(row, 1, JOURNAL_MAP_KEY);
+    if (result == SQLITE_OK) result = sqlite3_step(row);
+    enum error_code code = store_error_of(result);
+    if (code)
+        error_set(error, code, "the journal's map: its row cannot be read: %s", sqlite3_errmsg(store->db));
+    else if (result == SQLITE_ROW && !journal_map_decode(store_column(row, 0), &journal->map))
+        code = error_set(error, ERROR_CORRUPT, "the journal's map: its checksum does not match");
+    else if ((result == SQLITE_ROW) != (store->format == STORE_FORMAT_JOURNAL))
+        code = error_set(error, ERROR_CORRUPT, "the journal's map: its row is missing, or the file's format is wrong");
+    sqlite3_finalize(row);
+    for (size_t i = 0; i < journal->map.count; i++)
+        journal_slot(store, journal->map.segments[i].slot)->size = journal->map.segments[i].size;
+    return code;
+}
+
+/* Returns the last batch after the segment's known end that has a head (size 0: none), and counts those before it. */
+static struct journal_batch last_head(struct reader *reader, struct journal_segment *segment)
+{
+    struct journal_batch last = {.offset = segment->end}, batch;
+    for (; next_head(reader, last.offset + last.size, &batch); last = batch) {
+        segment->end = batch.offset;
+        segment->last = batch.first - 1;
+        segment->entries += batch.entries;
+        segment->bytes += batch.bytes;
+    }
+    return last;
+}
+
+enum error_code journal_find_end(struct store *store, struct error *error)
+{
+    struct journal_segment *segment = journal_open_segment(&store->journal);
+    if (!segment) return ERROR_OK;
+    struct reader reader = {store, segment, segment->size, {0}};
+    uint8_t seal[8] = {0};
+    uint64_t size = 0;
+    if (store_file_measure(store->vfs, journal_slot(store, segment->slot)->name, STORE_PLAIN_FILE, &size, error) ||
+        store_file_read(&store->mark_file, STORE_MARK_SEAL_AT, seal, sizeof seal, error))
+        keep_error(&reader, error);
+    uint32_t sealed = journal_seal_decode(seal, segment->salt);
+    struct journal_batch last = last_head(&reader, segment);
+    if (last.size > 0 && whole_batch(&reader, &last)) {
+        segment->end += last.size;
+        segment->last += last.entries;
+        if (segment->end > sealed) store->journal.unsealed = last;
+    }
+    if (last.committed > store->mark.committed) store->mark.committed = last.committed;
+    if (reader.error.code) return error_set(error, reader.error.code, "%s", reader.error.text);
+    if (size < segment->size)
+        return error_set(error, ERROR_CORRUPT, "offset %u: the file is cut short there", (uint32_t)size);
+    if (segment->end >= sealed) return ERROR_OK;
+    return error_set(error, ERROR_CORRUPT, "offset %u: what follows was acknowledged, but is damaged or missing",
+                     segment->end);
+}
+
+enum error_code journal_adopt(struct store *store, struct error *error)
+{
+    const struct journal_segment *segment = journal_open_segment(&store->journal);
+    const struct journal_batch *batch = &store->journal.unsealed;
+    if (batch->size == 0) return ERROR_OK;
+    struct reader reader = {store, segment, segment->end, {0}};
+    const uint8_t *bytes = whole_batch(&reader, batch);
+    if (!bytes) return error_set(error, ERROR_IO, "%s: cannot be read again", journal_slot(store, segment->slot)->name);
+    enum error_code code = journal_file_adopt(store, segment->slot, batch->offset, slice_of(bytes, batch->size), error);
+    if (code) return code;
+    journal_seal(store);
+    return store_check(store, error);
+}
