@@ -2,7 +2,7 @@
 -- every few thousand entries, and keys that are overwritten all the time.
 --   make bench-level BENCH="[MINUTES] [FLAGS]"
 -- The default is ten minutes. Every thirty seconds it prints each node's figures: resident memory, size of its folder
--- and of the log's database with its WAL, open descriptors, snapshots taken, entries applied.
+-- and of the log's database with its WAL and journal, open descriptors, snapshots taken, entries applied.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
@@ -28,7 +28,7 @@ local function figures(c, name)
     local stat = uv.fs_stat(node.data .. "/" .. file)
     local size = stat and stat.size or 0
     all = all + size
-    if file:match "^moonclave%.db" then log = log + size end
+    if file:match "^moonclave%.db" or file:match "^journal%-" then log = log + size end
   end
   local status = c:status(name)
   local memory = cluster.read_file("/proc/" .. node.process.pid .. "/status"):match "VmRSS:%s*(%d+) kB"

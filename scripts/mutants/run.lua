@@ -19,7 +19,7 @@ local SLOWER = 5         -- times as many conditions met as without a mutant: an
 local WANTED = 0.95
 local NAMED_SEEDS, HARM_SEEDS, STORE_SEEDS = 2000, 800, 100
 local STORIES = "spec/raft/bugs_spec.lua spec/host/sessions_spec.lua spec/host/retry_spec.lua " ..
-  "spec/store/snapshot_spec.lua"
+  "spec/store/snapshot_spec.lua spec/store/journal_spec.lua"
 local SPECS = { "spec/raft", "spec/host", "spec/formats" }
 
 -- ---- options ----

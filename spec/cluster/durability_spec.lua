@@ -1,5 +1,5 @@
--- An ack leaves a node only after its fdatasync. The system calls of three real nodes are recorded; each acknowledged
--- value is then followed through them: written into the WAL, synced, and only then vouched for.
+-- An ack leaves a node only after its sync. The system calls of three real nodes are recorded; each acknowledged
+-- value is then followed through them: written into the WAL or the journal, synced, and only then vouched for.
 local cluster = require "support.cluster"
 local strace = require "support.strace"
 local wire = require "native.wire"
@@ -37,28 +37,35 @@ local function frames_of(calls)
   return frames
 end
 
--- When was `text` certainly on the disk? The end of the first fdatasync of its file that began after it was written.
+-- When was `text` certainly on the disk, and where? At the end of its write if the file was opened with O_DSYNC;
+-- otherwise at the end of the first fdatasync of its file that began after it was written.
 local function synced_at(calls, text)
   local written
+  local dsync = {} -- by descriptor
   for _, call in ipairs(calls) do
-    if not written then
-      if WRITES[call.name] and call.path and call.path:find("-wal", 1, true) and call.data:find(text, 1, true) then
+    if call.name == "openat" and call.result then
+      dsync[call.result] = call.arguments:find("O_DSYNC", 1, true)
+    elseif not written then
+      local of_log = call.path and (call.path:find "%-wal$" or call.path:find "/journal%-%d+$")
+      if WRITES[call.name] and of_log and call.data:find(text, 1, true) then
         written = call
+        if dsync[call.fd] and call.result == #call.data then return call.ended, "journal" end
       end
     elseif (call.name == "fdatasync" or call.name == "fsync") and call.path == written.path
       and call.began >= written.ended and call.result == 0 then
-      return call.ended
+      return call.ended, "wal"
     end
   end
   return nil
 end
 
 describe("a node's ack", function()
-  cluster.it("leaves after the fdatasync that makes the entry durable, on every node", function()
+  cluster.it("leaves after the sync that makes the entry durable, on every node", function()
     local c <close> = cluster.new {
+      flags = { "--io-uring=0" },
       wrap = function(self, name, program, arguments)
         local traced = { "-D", "-f", "-ttt", "-xx", "-s", "1000000", "-y", "-e", "signal=none", "-e",
-          "trace=write,writev,sendto,sendmsg,pwrite64,pwritev,fdatasync,fsync",
+          "trace=openat,write,writev,sendto,sendmsg,pwrite64,pwritev,fdatasync,fsync",
           "-o", self.folder .. "/" .. name .. ".strace", program }
         for _, argument in ipairs(arguments) do traced[#traced + 1] = argument end
         return "/usr/bin/strace", traced
@@ -67,7 +74,8 @@ describe("a node's ack", function()
     c:start()
     local leader = c:leader()
     local acknowledged = {}
-    for i = 1, 15 do
+    for i = 1, 30 do
+      if i == 16 then assert(c:http(leader, "PUT", "/kv/load", ("l"):rep(100000))) end -- enough for a journal
       local text = ("durable-value-%04d-%s"):format(i, ("x"):rep(i))
       local answer = assert(c:http(leader, "PUT", "/kv/d" .. i, text))
       assert.are.equal(200, answer.status, answer.body)
@@ -75,7 +83,7 @@ describe("a node's ack", function()
     end
     c:stop(table.unpack(c.names))
 
-    local acks, durable = 0, {}
+    local acks, durable, places = 0, {}, { wal = 0, journal = 0 }
     for _, name in ipairs(c.names) do
       local path = c.folder .. "/" .. name .. ".strace"
       cluster.eventually("the record is complete", function()
@@ -84,7 +92,8 @@ describe("a node's ack", function()
       local calls = strace.read(path)
       local frames = frames_of(calls)
       for _, value in ipairs(acknowledged) do
-        local synced = synced_at(calls, value.text)
+        local synced, place = synced_at(calls, value.text)
+        if place then places[place] = places[place] + 1 end
         durable[value] = durable[value] or 0
         if synced then durable[value] = durable[value] + 1 end
         for _, frame in ipairs(frames) do
@@ -98,7 +107,8 @@ describe("a node's ack", function()
         end
       end
     end
-    assert.is_true(acks >= 15, "only " .. acks .. " acks were seen")
+    assert.is_true(places.wal >= 15 and places.journal >= 15, places.wal .. " and " .. places.journal)
+    assert.is_true(acks >= 30, "only " .. acks .. " acks were seen")
     for _, value in ipairs(acknowledged) do
       assert.is_true(durable[value] >= 2, value.index .. " was acknowledged with too few copies synced")
     end

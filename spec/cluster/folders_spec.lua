@@ -26,6 +26,36 @@ describe("a data folder", function()
     has(c, "n1", 1, 60)
   end)
 
+  cluster.it("whose journal holds entries is read by log, doctor and recover", function()
+    local c <close> = cluster.started { nodes = 2 }
+    put(c, "n1", 1, 60)
+    c:kill("n1", "n2")
+    local data = c.nodes.n1.data
+    local bytes = cluster.read_file(data .. "/journal-0")
+    local at = assert(bytes:find("v60", 1, true))
+    assert.matches('"v1".*"v59".*"v60"', expect.exit(0, run("log", data)))
+    expect.exit(0, run("doctor", data, "--alone"))
+
+    cluster.write_file(data .. "/journal-0", bytes:sub(1, at) .. "7" .. bytes:sub(at + 2)) -- in the last batch
+    assert.matches("journal%-0: .*offset %d+", expect.exit(70, run("doctor", data, "--alone")))
+    c:launch "n1"
+    assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
+
+    cluster.write_file(data .. "/journal-0", bytes)
+    expect.exit(0, run("recover", data, "--yes"))
+    assert.matches('"v60"', expect.exit(0, run("log", data .. ".before-recovery")))
+    c:start "n1"
+    has(c, "n1", 1, 60)
+  end)
+
+  cluster.it("whose journal is deleted under a running node stops it", function()
+    local c <close> = cluster.started { nodes = 1 }
+    put(c, "n1", 1, 60)
+    assert(os.remove(c.nodes.n1.data .. "/journal-0"))
+    assert.are.equal(74, (cluster.wait(c.nodes.n1.process)))
+    assert.matches("journal-0: the file was deleted", c:log "n1", 1, true)
+  end)
+
   cluster.it("that has what a majority lost with older copies is not cut: the node stops, and it is brought back",
       function()
     local c <close> = cluster.started()

@@ -113,6 +113,9 @@ describe("snapshots of real nodes", function()
       assert.is_true(number(c, name, "snapshots_taken") >= 10)
       local database = size_of(c.nodes[name].data .. "/moonclave.db")
       assert.is_true(database < 2 * 1024 * 1024, name .. "'s log has " .. database .. " bytes")
+      local journal = 0
+      for slot = 0, 63 do journal = journal + size_of(c.nodes[name].data .. "/journal-" .. slot) end
+      assert.is_true(journal < 16 * 1024 * 1024, name .. "'s journal has " .. journal .. " bytes")
       local files = 0
       for slot = 0, 7 do
         if size_of(c.nodes[name].data .. "/snapshot-" .. slot) > 0 then files = files + 1 end

@@ -25,10 +25,23 @@ local function health(c, name)
   return cluster.execute(cluster.program, { "health", "--addr", c:address(name) })
 end
 
+-- Writes until every node appends to its journal.
+local function warm(c)
+  local leader = c:leader()
+  for _, name in ipairs(c.names) do
+    cluster.eventually(name .. " has a journal", function()
+      c:http(leader, "PUT", "/kv/warm", ("w"):rep(50000))
+      local status = c:status(name)
+      return number(status, "disk_entries") > number(status, "disk_rows_inserted"), status
+    end)
+  end
+end
+
 local function started()
   local c = cluster.new { wrap = shim.wrap, flags = { "--election-timeout-ms=" .. ELECTION_MS,
     "--request-timeout-ms=2500", "--log-level=info" } }
   c:start()
+  warm(c)
   return c
 end
 
@@ -114,6 +127,7 @@ describe("on a worst day", function()
 
   cluster.it("full disks everywhere are told at once, with 507", function()
     local c <close> = cluster.started { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
+    warm(c)
     local leader = c:leader()
     local function put(name)
       local answer = assert(c:http(name, "PUT", "/kv/a", "1"))
@@ -125,6 +139,17 @@ describe("on a worst day", function()
     for _, name in ipairs(c.names) do assert.same({ 507, "disk_full" }, { put(name) }) end
     for _, name in ipairs(c.names) do shim.set(c, name, {}) end
     cluster.eventually("there is room again", function() return put(leader) == 200 end)
+  end)
+
+  cluster.it("a file system that refuses O_DIRECT has a journal all the same", function()
+    local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
+    shim.set(c, "n1", { no_direct = true })
+    c:start()
+    warm(c)
+    assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/a", "kept")).status)
+    c:kill "n1"
+    c:start()
+    assert.are.equal("kept", assert(c:http("n1", "GET", "/kv/a")).body)
   end)
 
   cluster.it("clocks that jump by hours, days and years disturb nobody, and health names them", function()

@@ -6,8 +6,8 @@ local bugs = require "raft.bugs.all"
 local NUMBERS = 39
 local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
 
--- Those of exactly-once, of settings, of disks that do not answer and of the replicated time: mutant, file, how its
--- story's title begins.
+-- Those of exactly-once, of settings, of disks that do not answer, of the replicated time and of the journal:
+-- mutant, file, how its story's title begins.
 local once = {
   { "stalled_disk_leads", "host/watch", "hands leadership over after" },
   { "stalled_disk_campaigns", "host/watch", "does not follow an order to campaign" },
@@ -25,6 +25,11 @@ local once = {
   { "clock_stands", "host/clock", "moves on at full speed" },
   { "clock_jumps", "host/clock", "follows clocks that jump" },
   { "stamped_unheard", "host/clock", "stamps nothing before" },
+  { "store_unsealed", "store/journal", "is refused, with file and offset" },
+  { "store_vote_unproven", "store/journal", "does not hide the loss of a vote" },
+  { "store_batch_unadopted", "store/journal", "makes a batch durable that a kill" },
+  { "store_journal_uncut", "store/journal", "is cut by a truncation" },
+  { "store_map_kept", "store/journal", "is cut by a truncation" },
 }
 
 -- How many passed and failed; nothing when the process died before it could count. The filter has a dot for each blank:
@@ -74,7 +79,8 @@ describe("a guard that is off", function()
   local known, killed, noticed = known_mutants(), {}, {}
 
   it("is what makes the stories fail: with all of them on they pass in the same build", function()
-    for _, file in ipairs { "raft/bugs", "host/sessions", "host/retry", "host/settings", "host/watch", "host/clock" } do
+    for _, file in ipairs { "raft/bugs", "host/sessions", "host/retry", "host/settings", "host/watch", "host/clock",
+      "store/journal" } do
       local passed, failed, said = tell(file)
       assert(passed and passed > (file == "raft/bugs" and #bugs.stories or 5) and failed == 0, said)
     end

@@ -1,6 +1,7 @@
 -- The disk that loses what was not synced: a crash at every call in turn.
 local expect = require "support.expect"
 local support = require "store.support"
+local both = support.both(describe, setup, teardown)
 
 -- Plays the story with a fault at each call in turn; `after` looks at what is there then.
 local function at_every_call(kind, seed, after)
@@ -17,7 +18,7 @@ local function at_every_call(kind, seed, after)
   return call
 end
 
-describe("a power cut at every write, sync, truncate and delete call", function()
+both("a power cut at every write, sync, truncate and delete call", function()
   local function check(loss)
     return function(disk, story, done, s, _, context)
       disk:power_cut(loss)
@@ -70,7 +71,7 @@ describe("a power cut at every write, sync, truncate and delete call", function(
 
   it("survives a second crash at every call of the recovery", function()
     local story = support.story()
-    for call = 5, 150, 7 do
+    for call = 5, 6 * #story, 7 do
       local recovery = 0
       repeat
         recovery = recovery + 1
@@ -111,7 +112,7 @@ describe("a power cut at every write, sync, truncate and delete call", function(
   end)
 end)
 
-describe("an I/O error at every call", function()
+both("an I/O error at every call", function()
   local function check(loss)
     return function(disk, story, done, s, code, context)
       if s and code then
@@ -163,9 +164,9 @@ describe("an I/O error at every call", function()
       read = read + 1
       local disk = support.disk(read)
       disk:fail("read_error", read)
-      local done, s, code = support.play(disk, story)
+      local done, s, code, text = support.play(disk, story)
       local _, reads = disk:counts()
-      if done < #story then assert.are.equal("io_error", code, "read " .. read) end
+      if done < #story then assert.are.equal("io_error", code, "read " .. read .. ": " .. text) end
       disk:power_cut("all")
       if s then s:close() end
       local again = assert(support.open(disk))
@@ -284,7 +285,7 @@ describe("an I/O error after the commit is durable", function()
   end)
 end)
 
-describe("a full disk at every write", function()
+both("a full disk at every write", function()
   it("refuses, has done nothing of it, and goes on when there is room", function()
     local story = support.story()
     local call, refused = 0, 0

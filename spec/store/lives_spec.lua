@@ -1,5 +1,6 @@
 -- Long lives on bad disks: everything that can go wrong, in any order, many times over on the same files.
 local support = require "store.support"
+local both = support.both(describe, setup, teardown)
 
 local SEEDS = tonumber(os.getenv("MOONCLAVE_STORE_LIVES") or "100")
 local ROUNDS = 80
@@ -97,7 +98,7 @@ local function live(seed)
   return seen
 end
 
-describe("a store that lives long on a bad disk", function()
+both("a store that lives long on a bad disk", function()
   it("always has what it acknowledged, and never takes a torn write for damage", function()
     local total = {}
     for seed = 1, SEEDS do

@@ -125,6 +125,7 @@ local function make_story()
   receive(23, 300) -- ends where the log does, and replaces it
   tidy()
   persist(9, { 1, 2, 3 })
+  tidy()
   return steps
 end
 
@@ -206,7 +207,7 @@ local function at_every_call(kind, seed, after)
   return call
 end
 
-describe("a story of snapshots", function()
+support.both(describe, setup, teardown)("a story of snapshots", function()
   it("is told as it should be", function()
     local disk, story = support.disk(1), make_story()
     local s = assert(open(disk))

@@ -156,10 +156,10 @@ describe("a store refuses", function()
 
   it("a file of a later format, and says which programs are meant", function()
     local disk, image = closed_image()
-    disk:restore(patched(image, 60, string.pack(">I4", 2)))
+    disk:restore(patched(image, 60, string.pack(">I4", 3)))
     local _, code, text = support.open(disk)
     assert.are.equal("version", code)
-    assert.is_truthy(text:find("format 2", 1, true) and text:find("format 1", 1, true), text)
+    assert.is_truthy(text:find("format 3", 1, true) and text:find("format 2", 1, true), text)
   end)
 
   it("a database of another program", function()

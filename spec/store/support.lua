@@ -13,9 +13,26 @@ M.WAL = M.FOLDER .. "/moonclave.db-wal"
 M.MARK = M.FOLDER .. "/acknowledged"
 M.CONFIGURATION_BYTES = string.rep("c", 300)
 
+-- A journal from the first append on, in segments of four batches.
+M.JOURNAL = {segment_bytes = 2048, journal_after_bytes = 1}
+local journal = false
+
+-- Returns a `describe` that runs its specs twice: on the database alone, and with a journal.
+function M.both(describe, setup, teardown)
+  return function(name, body)
+    describe(name, body)
+    describe(name .. ", with a journal,", function()
+      setup(function() journal = true end)
+      teardown(function() journal = false end)
+      body()
+    end)
+  end
+end
+
 -- Pages of 512 bytes and a checkpoint at every eighth: the edges come all the time.
 function M.open(disk, changes)
   local options = {folder = M.FOLDER, id = "n1", incarnation = 77, disk = disk, page_size = 512, checkpoint_pages = 8}
+  for name, value in pairs(journal and M.JOURNAL or {journal_after_bytes = 1 << 31}) do options[name] = value end
   for name, value in pairs(changes or {}) do options[name] = value end
   return store.open(options)
 end
@@ -91,6 +108,15 @@ function M.story()
     add({tidy = true}, state)
   end
   persist{hard_state = {term = 4, vote = "n3"}, entries = M.entries(state, 3, {9})}
+  if not journal then return steps end
+  -- Batches of several sectors, so much padding that entries are moved, files used again, a stop with a long journal.
+  for i = 1, 16 do
+    persist{entries = M.entries(state, 4, i % 5 == 0 and {600, 500} or {1})}
+    if i % 2 == 0 then persist{hard_state = {term = 4, vote = "n3"}, entries = M.entries(state, 4, {2})} end
+    add({tidy = true}, state)
+  end
+  add({reopen = true}, state)
+  persist{truncate_from = #state.log - 2}
   return steps
 end
 

@@ -4,6 +4,8 @@
  * to the node's database are refused with "no space left", how many milliseconds a sync of it takes, and how many
  * milliseconds the wall clock is ahead (or, with a minus, behind). It is read before each call that it bears on.
  *
+ * With a fourth number, 1, writes with O_DIRECT are refused as invalid.
+ *
  * MOONCLAVE_SHIM_HOSTS is a line of a hosts file with any number of addresses: "name=address,address".
  */
 #define _GNU_SOURCE
@@ -19,7 +21,7 @@
 #include <unistd.h>
 
 struct orders {
-    int full;
+    int full, no_direct;
     long sync_ms, clock_ms;
 };
 
@@ -33,7 +35,7 @@ static struct orders read_orders(void)
     ssize_t size = read(file, text, sizeof text - 1);
     close(file);
     text[size > 0 ? size : 0] = 0;
-    sscanf(text, "%d %ld %ld", &orders.full, &orders.sync_ms, &orders.clock_ms);
+    sscanf(text, "%d %ld %ld %d", &orders.full, &orders.sync_ms, &orders.clock_ms, &orders.no_direct);
     return orders;
 }
 
@@ -45,36 +47,17 @@ static int is_database(int file)
     ssize_t size = readlink(link, path, sizeof path - 1);
     if (size <= 0) return 0;
     path[size] = 0;
-    return strstr(path, "/moonclave.db") != NULL || strstr(path, "/snapshot-") != NULL;
+    return strstr(path, "/moonclave.db") != NULL || strstr(path, "/journal-") != NULL ||
+           strstr(path, "/snapshot-") != NULL;
 }
 
 static int refuses(int file)
 {
     int kept = errno;
     int full = is_database(file) && read_orders().full;
-    errno = full ? ENOSPC : kept;
-    return full;
-}
-
-ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset)
-{
-    static ssize_t (*next)(int, const void *, size_t, off64_t);
-    if (!next) next = (ssize_t(*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");
-    return refuses(file) ? -1 : next(file, data, size, offset);
-}
-
-ssize_t pwrite(int file, const void *data, size_t size, off_t offset)
-{
-    static ssize_t (*next)(int, const void *, size_t, off_t);
-    if (!next) next = (ssize_t(*)(int, const void *, size_t, off_t))dlsym(RTLD_NEXT, "pwrite");
-    return refuses(file) ? -1 : next(file, data, size, offset);
-}
-
-ssize_t write(int file, const void *data, size_t size)
-{
-    static ssize_t (*next)(int, const void *, size_t);
-    if (!next) next = (ssize_t(*)(int, const void *, size_t))dlsym(RTLD_NEXT, "write");
-    return refuses(file) ? -1 : next(file, data, size);
+    int invalid = fcntl(file, F_GETFL) & O_DIRECT && read_orders().no_direct;
+    errno = full ? ENOSPC : invalid ? EINVAL : kept;
+    return full || invalid;
 }
 
 /* Slept in pieces, so that a stall ends soon after it is ordered to. */
@@ -87,6 +70,29 @@ static void stall(int file)
         slept_ms += 10;
     }
     errno = kept;
+}
+
+ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset)
+{
+    static ssize_t (*next)(int, const void *, size_t, off64_t);
+    if (!next) next = (ssize_t(*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");
+    if (fcntl(file, F_GETFL) & O_DSYNC) stall(file);
+    return refuses(file) ? -1 : next(file, data, size, offset);
+}
+
+ssize_t pwrite(int file, const void *data, size_t size, off_t offset)
+{
+    static ssize_t (*next)(int, const void *, size_t, off_t);
+    if (!next) next = (ssize_t(*)(int, const void *, size_t, off_t))dlsym(RTLD_NEXT, "pwrite");
+    if (fcntl(file, F_GETFL) & O_DSYNC) stall(file);
+    return refuses(file) ? -1 : next(file, data, size, offset);
+}
+
+ssize_t write(int file, const void *data, size_t size)
+{
+    static ssize_t (*next)(int, const void *, size_t);
+    if (!next) next = (ssize_t(*)(int, const void *, size_t))dlsym(RTLD_NEXT, "write");
+    return refuses(file) ? -1 : next(file, data, size);
 }
 
 int fdatasync(int file)
