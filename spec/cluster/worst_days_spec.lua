@@ -141,6 +141,39 @@ describe("on a worst day", function()
     cluster.eventually("there is room again", function() return put(leader) == 200 end)
   end)
 
+  -- strace cannot see these writes (durability_spec.lua). The shim holds one back only if its file has O_DSYNC.
+  cluster.it("a write through io_uring is not acknowledged before it is synced", function()
+    local c <close> = cluster.started { nodes = 1, wrap = shim.wrap, flags = { "--election-timeout-ms=60000" } }
+    if c:log("n1"):find "io_uring is not available" then return pending "this kernel forbids io_uring" end
+    warm(c)
+    local before = c:status "n1"
+    shim.set(c, "n1", { sync_ms = 600000 })
+    assert.same({ nil, "timeout" }, { c:http("n1", "PUT", "/kv/a", "late", { limit_ms = 500 }) })
+    cluster.eventually("the write is in the ring", function()
+      return number(c:status "n1", "ring_file_writes") > number(before, "ring_file_writes")
+    end)
+    assert.equal(number(before, "commit_index"), number(c:status "n1", "commit_index"))
+    shim.set(c, "n1", {})
+    cluster.eventually("it is committed", function() return assert(c:http("n1", "GET", "/kv/a")).body == "late" end)
+  end)
+
+  cluster.it("a node waits for a write to its journal that the process before it has left behind", function()
+    local c <close> = cluster.started { nodes = 1 }
+    local journal, held = c.nodes.n1.data .. "/journal-0", c.folder .. "/held"
+    warm(c)
+    assert.equal(1, (cluster.execute("/usr/bin/flock", { "-n", journal, "true" })), "the writer has no lock")
+    c:kill "n1"
+    local holder <close> = io.popen(("flock '%s' sh -c 'echo >%s; read -r _'"):format(journal, held), "w")
+    cluster.eventually("the lock is held", function() return cluster.read_file(held) ~= "" end)
+    c:launch()
+    cluster.eventually("the node waits", function()
+      return cluster.read_file("/proc/locks"):find("%-> FLOCK[%u ]+" .. c.nodes.n1.process.pid .. " ")
+    end)
+    holder:write "\n"
+    holder:flush()
+    cluster.eventually("it goes on", function() return c:ready "n1" end)
+  end)
+
   cluster.it("a file system that refuses O_DIRECT has a journal all the same", function()
     local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
     shim.set(c, "n1", { no_direct = true })

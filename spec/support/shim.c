@@ -12,10 +12,14 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <liburing.h>
 #include <netdb.h>
+#include <poll.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/eventfd.h>
 #include <sys/types.h>
 #include <time.h>
 #include <unistd.h>
@@ -109,6 +113,44 @@ int fsync(int file)
     if (!next) next = (int (*)(int))dlsym(RTLD_NEXT, "fsync");
     stall(file);
     return next(file);
+}
+
+static int gate = -1;
+
+static void *open_gate(void *file)
+{
+    stall((int)(intptr_t)file);
+    eventfd_write(gate, 1);
+    return NULL;
+}
+
+/* Puts a request before the write that waits for the end of the stall. */
+static void hold_back(struct io_uring *ring, struct io_uring_sqe *request)
+{
+    pthread_t thread;
+    close(gate);
+    gate = eventfd(0, EFD_CLOEXEC);
+    pthread_create(&thread, NULL, open_gate, (void *)(intptr_t)request->fd);
+    pthread_detach(thread);
+    *io_uring_get_sqe(ring) = *request;
+    io_uring_prep_poll_add(request, gate, POLLIN);
+    request->flags = IOSQE_IO_LINK | IOSQE_CQE_SKIP_SUCCESS;
+}
+
+/* A write that goes through io_uring is refused or stalled, too. */
+int io_uring_submit_and_wait(struct io_uring *ring, unsigned count)
+{
+    static int (*next)(struct io_uring *, unsigned), full;
+    if (!next) next = (int (*)(struct io_uring *, unsigned))dlsym(RTLD_NEXT, "io_uring_submit_and_wait");
+    if (!full) full = open("/dev/full", O_WRONLY | O_CLOEXEC);
+    struct io_uring_sqe *request = &ring->sq.sqes[ring->sq.sqe_head & *ring->sq.kring_mask];
+    if (io_uring_sq_ready(ring) == 1 && request->opcode == IORING_OP_WRITE) {
+        if (refuses(request->fd))
+            request->fd = full;
+        else if (fcntl(request->fd, F_GETFL) & O_DSYNC && read_orders().sync_ms > 0)
+            hold_back(ring, request);
+    }
+    return next(ring, count);
 }
 
 /* Each address is resolved by itself, and the answers are put in a row: glibc frees them one by one. */

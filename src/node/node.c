@@ -152,6 +152,11 @@ static void woken(void *context)
     files_report(node->files);
 }
 
+static void written(void *context, int64_t result)
+{
+    disk_written(((struct node *)context)->disk, result);
+}
+
 void node_settings(void *context, const struct settings *settings)
 {
     struct node *node = context;
@@ -297,6 +302,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
  * thread before the disk thread, to which it hands steps on. */
 static void close_all(struct node *node)
 {
+    net_file_wait(node->net);
     places_close(node);
     web_shut(node);
     local_close(node);
@@ -329,6 +335,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     struct files_events files_events = ports_files_events;
     struct error error;
     events.context = files_events.context = node;
+    if (!net_has_ring(node->net)) events.write = NULL;
     node->started_ms = net_turn_ms(node->net);
     events_open(node);
     peers_open(node);
@@ -366,7 +373,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
 
 static enum exit_status run(struct node *node, struct slice bundle)
 {
-    const struct net_hooks hooks = {.context = node, .turn = turn, .woken = woken};
+    const struct net_hooks hooks = {.context = node, .turn = turn, .woken = woken, .written = written};
     if (uv_loop_init(&node->loop) != 0)
         return say(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
     node->net = net_new(&node->loop, &hooks);

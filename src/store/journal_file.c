@@ -11,6 +11,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -51,10 +52,14 @@ enum error_code journal_file_error(const char *name, const char *doing, int reas
 
 /* ---- an open file ---- */
 
+/* A write through io_uring may outlive a killed process, and the folder's lock. But it keeps its file open, and so
+ * locked: the next process waits here until that write has ended. */
 static enum error_code open_descriptor(struct store *store, int flags, struct journal_file *file, struct error *error)
 {
     file->descriptor = open(file->file.name, flags | O_CLOEXEC | O_NOFOLLOW, 0600);
     if (file->descriptor < 0) return journal_file_error(file->file.name, "cannot be opened", errno, error);
+    bool locks = flags != O_RDONLY || !store->journal.writer.file.file.name;
+    while (locks && flock(file->descriptor, flags == O_RDONLY ? LOCK_SH : LOCK_EX) != 0 && errno == EINTR) continue;
     if (!store->journal.buffered) store->journal.buffered = fcntl(file->descriptor, F_SETFL, O_DIRECT) != 0;
     return ERROR_OK;
 }
