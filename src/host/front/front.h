@@ -20,8 +20,11 @@ bool reads_run(struct host *host, uint64_t until_us); /* true: more to do */
 void reads_abandon(struct host *host);                /* refuses all, because this node stops */
 void reads_deinit(struct host *host);
 
+#define APPLY_BATCH_MIN 8 /* entries that take much longer to apply than an extra turn does */
+
 struct front {
     size_t apply_slice_us;
+    bool applies;         /* the last turn has left entries to apply */
     uint64_t arrivals_us; /* of the first request in this turn; 0: none yet */
     uint64_t timer_us;    /* as last passed to ports.timer */
     struct blob *intake;  /* holds small bodies */

@@ -389,6 +389,16 @@ void host_start(struct host *host, const struct raft_durable *durable)
  * The order is for speed. Writes and messages go out before the time is spent on applying, and durable writes are
  * reported first, so that messages have the newest commit index.
  */
+/* Messages and writes leave when a turn ends. So a batch of entries is applied one turn later, while the disk and the
+ * other nodes work. true: more to do. */
+static bool apply_turn(struct host *host, uint64_t until_us)
+{
+    struct front *front = host->front;
+    bool batch = until_us > 0 && host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
+    front->applies = (batch && !front->applies) || apply_run(host, until_us);
+    return front->applies;
+}
+
 bool host_turn(struct host *host)
 {
     if (!enter(host)) return false;
@@ -405,7 +415,7 @@ bool host_turn(struct host *host)
     if (propose_due(host)) propose_turn(host);
     if (members_due(host)) members_act(host);
     if (host->waiters.lists[WAITER_QUERY].first != NULL) reads_ask(host);
-    if (apply_due(host)) more |= apply_run(host, until_us);
+    if (apply_due(host)) more |= apply_turn(host, until_us);
     if (reads_due(host)) more |= reads_run(host, until_us);
     if (snapshot_due(host)) more |= snapshot_turn(host);
     if (host->apply->sweeps) more |= restore_sweep(host);
