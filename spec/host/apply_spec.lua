@@ -184,6 +184,8 @@ describe("committed entries", function()
     w.n1.host:turn()
     w.n1:flush()
     assert.is_true(w.n1.host:turn())
+    assert.are.equal(0, #w.n1.machine.commands) -- messages and writes leave first
+    assert.is_true(w.n1.host:turn())
     assert.are.equal(4, #w.n1.machine.commands) -- 120 us
     assert.are.equal("ok done 4 c4", w.n1:answer(tickets[4]))
     assert.is_nil(w.n1:answer(tickets[5]))

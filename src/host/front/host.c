@@ -383,12 +383,6 @@ void host_start(struct host *host, const struct raft_durable *durable)
     leave(host);
 }
 
-/*
- * Each room's header says when its parts are due.
- *
- * The order is for speed. Writes and messages go out before the time is spent on applying, and durable writes are
- * reported first, so that messages have the newest commit index.
- */
 /* Messages and writes leave when a turn ends. So a batch of entries is applied one turn later, while the disk and the
  * other nodes work. true: more to do. */
 static bool apply_turn(struct host *host, uint64_t until_us)
@@ -399,6 +393,12 @@ static bool apply_turn(struct host *host, uint64_t until_us)
     return front->applies;
 }
 
+/*
+ * Each room's header says when its parts are due.
+ *
+ * The order is for speed. Writes and messages go out before the time is spent on applying, and durable writes are
+ * reported first, so that messages have the newest commit index.
+ */
 bool host_turn(struct host *host)
 {
     if (!enter(host)) return false;
