@@ -159,17 +159,20 @@ static bool lacks_spare(const struct journal *journal)
     return slot < JOURNAL_SLOTS && journal->slots[slot].size < journal->wanted;
 }
 
-/* On a full disk the database needs the room more: the journal starts small again, later. */
+enum error_code journal_make_room(struct store *store, struct error *error)
+{
+    if (store->journal.wanted == 0) return ERROR_OK;
+    store->journal.demand = store->journal.wanted = 0;
+    return journal_delete_unused(store, error);
+}
+
 static enum error_code prepare(struct store *store, struct error *error)
 {
     struct journal *journal = &store->journal;
     struct error failure;
     uint32_t slot = spare_slot(journal), size = journal->slots[slot].size + journal->step;
     enum error_code code = journal_file_grow(store, slot, size < journal->wanted ? size : journal->wanted, &failure);
-    if (code == ERROR_DISK_FULL) {
-        journal->demand = journal->wanted = 0;
-        code = journal_delete_unused(store, &failure);
-    }
+    if (code == ERROR_DISK_FULL) code = journal_make_room(store, &failure);
     return code ? store_fail(store, &failure, error) : ERROR_OK;
 }
 

@@ -178,6 +178,8 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
 bool journal_is_tidy(const struct journal *journal);
 enum error_code journal_tidy(struct store *store, struct error *error);
 enum error_code journal_delete_unused(struct store *store, struct error *error);
+/* On a full disk the database needs the room more: deletes unused files. The journal starts small again, later. */
+enum error_code journal_make_room(struct store *store, struct error *error);
 void journal_stop(struct store *store); /* at a clean stop */
 
 #endif

@@ -210,6 +210,8 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
     }
     store->journal.map = store->journal.before;
     store->counters.refusals++;
+    struct error failure;
+    if (journal_make_room(store, &failure)) return store_fail(store, &failure, error);
     return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written",
                      store->names.database);
 }
