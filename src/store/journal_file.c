@@ -4,6 +4,7 @@
  */
 #include "store/internal.h"
 
+#include "base/log.h"
 #include "base/memory.h"
 #include "store/copy.h"
 
@@ -54,12 +55,18 @@ enum error_code journal_file_error(const char *name, const char *doing, int reas
 
 /* A write through io_uring may outlive a killed process, and the folder's lock. But it keeps its file open, and so
  * locked: the next process waits here until that write has ended. */
+static void lock(const struct journal_file *file, int kind)
+{
+    if (flock(file->descriptor, kind | LOCK_NB) == 0 || errno != EWOULDBLOCK) return;
+    log_write(LOG_LEVEL_WARN, "store", "%s: another process still writes it: waiting for that", file->file.name);
+    while (flock(file->descriptor, kind) != 0 && errno == EINTR) continue;
+}
+
 static enum error_code open_descriptor(struct store *store, int flags, struct journal_file *file, struct error *error)
 {
     file->descriptor = open(file->file.name, flags | O_CLOEXEC | O_NOFOLLOW, 0600);
     if (file->descriptor < 0) return journal_file_error(file->file.name, "cannot be opened", errno, error);
-    bool locks = flags != O_RDONLY || !store->journal.writer.file.file.name;
-    while (locks && flock(file->descriptor, flags == O_RDONLY ? LOCK_SH : LOCK_EX) != 0 && errno == EINTR) continue;
+    if (flags != O_RDONLY || !store->journal.writer.file.file.name) lock(file, flags == O_RDONLY ? LOCK_SH : LOCK_EX);
     if (!store->journal.buffered) store->journal.buffered = fcntl(file->descriptor, F_SETFL, O_DIRECT) != 0;
     return ERROR_OK;
 }
