@@ -54,6 +54,14 @@ describe("a stopping node", function()
     assert.same({ 1, 32, 30 }, { w.n1.stopped, w.n1.disk.snapshot.index, w.n1.disk.base.index })
   end)
 
+  it("keeps about trailing_bytes of large entries", function()
+    local w <close> = support.lone { snapshot_idle_entries = 20, trailing_bytes = 20000 }
+    write(w, 30, 4096)
+    w.n1.host:stop()
+    w:settle()
+    assert.near(27, w.n1.disk.base.index, 2)
+  end)
+
   it("writes no snapshot for a few entries", function()
     local w <close> = lone(10)
     w.n1.host:stop()

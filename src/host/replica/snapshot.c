@@ -377,8 +377,9 @@ static void refused(struct host *host, enum error_code code)
 static void compact_last(struct host *host)
 {
     raft_index index = host->snapshots->index, trailing = host->settings.trailing_entries;
-    if (index <= trailing || host->dead) return;
-    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .up_to = index - trailing});
+    raft_index up_to = index > trailing ? index - trailing : 0, from = keep_from(host);
+    if (from > up_to + 1) up_to = from <= index ? from - 1 : index;
+    if (up_to > 0 && !host->dead) job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .up_to = up_to});
 }
 
 static void taken(struct host *host, uint64_t size)
