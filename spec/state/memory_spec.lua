@@ -23,7 +23,7 @@ describe("an item of the kv example", function()
       local pipe = assert(io.popen("lua5.4 -e '" .. PROGRAM:format(stride) .. "'"))
       local full, emptied = pipe:read("n", "n")
       assert(pipe:close())
-      if sanitized then return end -- the sanitizer has an allocator of its own
+      if sanitized then return pending "the sanitizer has an allocator of its own" end
       assert(full <= 12 + 16 + 96, full)
       assert(emptied < full / 2, emptied)
     end)

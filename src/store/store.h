@@ -2,6 +2,7 @@
  * The disk: the Raft log, the hard state, the identity and the snapshot meta in one SQLite file. All calls are
  * synchronous. One thread at a time uses a store; the node has a thread for it. Each file has exactly one connection.
  * Snapshots are separate files: snapshot.h. Under load, plain appends go to a journal beside the database: journal.h.
+ * Another thread may append to it: see store_append_begin.
  *
  * Durability: store_persist returns OK only after the batch or transaction that holds everything given is synced (WAL,
  * synchronous=FULL, EXTRA where the first use creates the file). After DISK_FULL nothing was done, and the store is

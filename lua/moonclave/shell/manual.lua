@@ -61,7 +61,7 @@ local function program_page()
 .RI [ flags ]
 .SH DESCRIPTION
 Moonclave makes an ordinary Lua module a linearizable service that survives the loss of machines:
-it runs the Raft protocol, keeps its log in SQLite, and loads the replicated state machine and the
+it runs the Raft protocol, keeps its log in SQLite and a journal, and loads the replicated state machine and the
 API for clients from Lua scripts.
 .SH COMMANDS]] }
   for _, name in ipairs(commands.names()) do
