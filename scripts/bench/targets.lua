@@ -176,13 +176,15 @@ local function curves()
   kit.say("the plot is in %s", options.plot)
 end
 
+-- Redis asks no other node and no disk for a get. So it shows what the sockets of this machine allow.
 local function gets()
-  local group <close> = start "now,libuv,old,etcd"
+  local group <close> = start "now,libuv,old,etcd,redis"
   fill(group, KEYS, SIZE)
   for _, clients in ipairs { 64, 256 } do
     local title = ("linearizable gets, %d clients"):format(clients)
     local results = compare(title, group, { clients = clients, size = SIZE, gets = true })
     ratio_row(title .. ", against etcd", { least = 15 }, results, "rate", "etcd")
+    ratio_row(title .. ", against one Redis", nil, results, "rate", "redis")
   end
 end
 
