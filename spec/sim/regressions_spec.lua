@@ -66,6 +66,11 @@ describe("found by a seed", function()
     sound_runs(583, 2, function(coverage) return coverage.rejoins > 0 and coverage.retirements > 1 end)
   end)
 
+  it("the simulator moved nodes before any had stored the first configuration, and blamed them for another", function()
+    local result = sim.run { seed = 14745 }
+    assert.is_true(result.ok, sim.report(result))
+  end)
+
   it("a leader that had slept removed a dead learner, which takes no vote, and was judged as if it did", function()
     sound_runs(883, 3, function(coverage) return coverage.pauses > 0 and coverage.retirements > 0 end,
       { policy = "script" })

@@ -336,7 +336,9 @@ void strike_move(struct sim *sim)
 {
     struct sim_node *one = leader_or_any(sim);
     bool all = chance(sim, STREAM_FAULTS, 400);
-    if (sim->ledger.configuration_hash == 0) return;
+    bool founded = false;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) founded |= sim->nodes[n].disk.configuration != NULL;
+    if (!founded) return;
     COVER(sim, moves);
     if (all) COVER(sim, moves_all);
     says(sim, "%s", all ? "all" : one->id.text);
