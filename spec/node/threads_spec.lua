@@ -415,7 +415,7 @@ describe("a node's threads under load", function()
 end)
 
 describe("appends through the write port", function()
-  local EIO, ENOSPC = -5, -28
+  local EIO, ENOSPC, ECANCELED = -5, -28, -125
 
   -- Appends until the port is asked to write. Returns that write's sequence, last index and chain.
   local function until_asked(t)
@@ -510,6 +510,12 @@ describe("appends through the write port", function()
       assert.are.equal(last, assert(t:restart()):durable().last_index)
     end))
   end
+
+  it("are left to the thread when the kernel cannot begin them", with_write(function(t, sequence, last)
+    assert.are.same({}, t:written(ECANCELED))
+    assert.are.same(persisted(sequence), collect(t, 1))
+    assert.are.equal(last, assert(t:restart()):durable().last_index)
+  end))
 
   for what, answer in pairs { ["an I/O error"] = { EIO }, ["a sync that found no room"] = { ENOSPC, 4096 } } do
     it("end for good after " .. what, with_write(function(t)

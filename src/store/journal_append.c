@@ -3,6 +3,7 @@
 
 #include "raft/entry.h"
 
+#include <errno.h>
 #include <stdatomic.h>
 
 /* The bytes of the entries; 0: these writes are not a plain append. */
@@ -110,6 +111,7 @@ enum error_code journal_persist(struct store *store, const struct raft_persist *
     struct journal_writer *writer = &journal->writer;
     struct store_append append;
     *done = false;
+    if (writer->failure == ECANCELED) writer->failure = 0; /* io_uring could not start a thread for the write */
     if (writer->failure) return give_up_segment(store, error);
     uint64_t bytes = plain_bytes(writes, count), size = journal_batch_size(bytes, journal->block);
     enum error_code code = bytes == 0 || has_room(writer, size) ? ERROR_OK : journal_advance(store, size, error);
