@@ -174,6 +174,20 @@ describe("on a worst day", function()
     cluster.eventually("it goes on", function() return c:ready "n1" end)
   end)
 
+  cluster.it("the journal leaves the last of a disk to the database and the snapshots", function()
+    local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
+    local function has(file) return cluster.read_file(c.nodes.n1.data .. "/" .. file) ~= "" end
+    shim.set(c, "n1", { free_mib = 255 })
+    c:start()
+    for _ = 1, 80 do assert.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status) end
+    assert.is_false(has "journal-0")
+    shim.set(c, "n1", { free_mib = 256 })
+    warm(c)
+    cluster.eventually("there is a spare file", function() return has "journal-1" end)
+    shim.set(c, "n1", { free_mib = 255 })
+    cluster.eventually("the spare file is deleted", function() return not has "journal-1" end)
+  end)
+
   cluster.it("a file system that refuses O_DIRECT has a journal all the same", function()
     local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
     shim.set(c, "n1", { no_direct = true })

@@ -251,15 +251,47 @@ describe("a damaged journal", function()
 end)
 
 describe("a journal on a real disk", function()
+  local function open_in(folder)
+    return assert(store.open { folder = folder, id = "n1", incarnation = 1, segment_bytes = 65536,
+      journal_after_bytes = 1 })
+  end
+
+  for what, harm in pairs { deleted = os.remove, truncated = function(path) cluster.write_file(path, "") end } do
+    it("stops before it uses a spare file that was " .. what .. ", and starts again", function()
+      cluster.in_folder(function(folder)
+        local s, state = open_in(folder), support.blank()
+        for _ = 1, 5 do append(s, state, { 10 }) end -- journal-0 is full
+        harm(folder .. "/journal-1")
+        local text = expect.failure("io_error", s:persist { { entries = support.entries(state, 1, { 10 }) } })
+        assert.matches("journal-1: the file was " .. what, text, 1, true)
+        s:close()
+        s = open_in(folder)
+        support.assert_one_of(s, "again", state)
+        s:close()
+      end)
+    end)
+  end
+
+  it("goes on if a closed segment has lost only its unused end", function()
+    cluster.in_folder(function(folder)
+      local s, state = open_in(folder), support.blank()
+      for _ = 1, 2 do append(s, state, { 20000 }) end
+      s:close()
+      cluster.write_file(folder .. "/journal-0", cluster.read_file(folder .. "/journal-0"):sub(1, 30000))
+      s = open_in(folder)
+      for _ = 1, 2 do append(s, state, { 20000 }) end
+      s:close()
+    end)
+  end)
+
   it("is for its owner alone, and is read again", function()
     cluster.in_folder(function(folder)
-      local options = { folder = folder, id = "n1", incarnation = 1, segment_bytes = 65536, journal_after_bytes = 1 }
-      local s, state = assert(store.open(options)), support.blank()
+      local s, state = open_in(folder), support.blank()
       for _ = 1, 20 do append(s, state, { 5000, 10 }) end
       s:close()
       local file = assert(uv.fs_stat(folder .. "/journal-0"))
       assert.are.equal(tonumber("600", 8), file.mode & 511)
-      s = assert(store.open(options))
+      s = open_in(folder)
       support.assert_one_of(s, "again", state)
       s:close()
     end)

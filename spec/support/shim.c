@@ -4,7 +4,7 @@
  * to the node's database are refused with "no space left", how many milliseconds a sync of it takes, and how many
  * milliseconds the wall clock is ahead (or, with a minus, behind). It is read before each call that it bears on.
  *
- * With a fourth number, 1, writes with O_DIRECT are refused as invalid.
+ * With a fourth number, 1, writes with O_DIRECT are refused as invalid. A fifth is the free space in MiB.
  *
  * MOONCLAVE_SHIM_HOSTS is a line of a hosts file with any number of addresses: "name=address,address".
  */
@@ -20,13 +20,14 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
+#include <sys/statvfs.h>
 #include <sys/types.h>
 #include <time.h>
 #include <unistd.h>
 
 struct orders {
     int full, no_direct;
-    long sync_ms, clock_ms;
+    long sync_ms, clock_ms, free_mib;
 };
 
 static struct orders read_orders(void)
@@ -39,7 +40,8 @@ static struct orders read_orders(void)
     ssize_t size = read(file, text, sizeof text - 1);
     close(file);
     text[size > 0 ? size : 0] = 0;
-    sscanf(text, "%d %ld %ld %d", &orders.full, &orders.sync_ms, &orders.clock_ms, &orders.no_direct);
+    sscanf(text, "%d %ld %ld %d %ld", &orders.full, &orders.sync_ms, &orders.clock_ms, &orders.no_direct,
+           &orders.free_mib);
     return orders;
 }
 
@@ -113,6 +115,14 @@ int fsync(int file)
     if (!next) next = (int (*)(int))dlsym(RTLD_NEXT, "fsync");
     stall(file);
     return next(file);
+}
+
+int statvfs(const char *path, struct statvfs *found)
+{
+    int status = ((int (*)(const char *, struct statvfs *))dlsym(RTLD_NEXT, "statvfs"))(path, found);
+    long free_mib = read_orders().free_mib;
+    if (status == 0 && free_mib > 0) found->f_bavail = ((fsblkcnt_t)free_mib << 20) / found->f_frsize;
+    return status;
 }
 
 static int gate = -1;

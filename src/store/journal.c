@@ -7,12 +7,14 @@
 #include "raft/entry.h"
 
 #include <stdio.h>
+#include <sys/statvfs.h>
 
 #define SMALLEST_PART 64 /* 256 KiB: the first segment */
 #define STEP_PART     16 /* 1 MiB: prepared at a time */
 #define MOVE_PART     128 /* 128 KiB of entries: moved at a time */
 #define STOP_PART     4  /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
 #define SLACK_TIMES   4  /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
+#define ROOM_TIMES    16 /* 256 MiB: the journal takes no more of a disk that has less free */
 
 void journal_init(struct journal *journal, const struct store_options *options)
 {
@@ -133,6 +135,8 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     plan(journal, size);
     uint32_t slot = spare_slot(journal);
     if (slot == JOURNAL_SLOTS || journal->slots[slot].size < size) return ERROR_OK;
+    enum error_code code = store_look(store, error); /* once the map names a lost file, no start accepts the folder */
+    if (code) return code;
     struct journal_segment segment = {
         .first = store->tail.index + 1, .last = store->tail.index, .slot = slot, .size = journal->slots[slot].size};
     sqlite3_randomness(sizeof segment.salt, &segment.salt);
@@ -140,8 +144,7 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     journal_end_at(journal, store->tail.index);
     journal->map.segments[journal->map.count++] = segment;
     journal->map.open = true;
-    enum error_code code = store_commit(store, result, error);
-    if (code) return code;
+    if ((code = store_commit(store, result, error))) return code;
     journal_seal(store);
     if (!store->failure.code) store_acknowledge(store);
     writer->segment = segment;
@@ -164,6 +167,24 @@ enum error_code journal_make_room(struct store *store, struct error *error)
     if (store->journal.wanted == 0) return ERROR_OK;
     store->journal.demand = store->journal.wanted = 0;
     return journal_delete_unused(store, error);
+}
+
+/* A disk that padding has filled would stay full: moving entries and taking a snapshot both need room first. */
+void journal_check_room(struct store *store)
+{
+    struct journal *journal = &store->journal;
+    struct statvfs disk;
+    if (!journal->system || journal->wanted == 0) return;
+    if (statvfs(store->names.folder, &disk) != 0 || disk.f_blocks == 0) return; /* its size is unknown */
+    if ((uint64_t)disk.f_bavail * disk.f_frsize < (uint64_t)ROOM_TIMES * journal->segment_bytes)
+        journal->demand = journal->wanted = 0;
+}
+
+static bool has_unwanted_file(const struct journal *journal)
+{
+    if (journal->wanted > 0) return false;
+    uint32_t slot = spare_slot(journal);
+    return slot < JOURNAL_SLOTS && journal->slots[slot].size > 0;
 }
 
 static enum error_code prepare(struct store *store, struct error *error)
@@ -250,12 +271,16 @@ static enum error_code move_and_commit(struct move *move, size_t from, size_t to
 
 bool journal_is_tidy(const struct journal *journal)
 {
-    return !lacks_spare(journal) && segment_to_move(journal) < 0;
+    return !lacks_spare(journal) && !has_unwanted_file(journal) && segment_to_move(journal) < 0;
 }
 
 enum error_code journal_tidy(struct store *store, struct error *error)
 {
+    struct error failure;
+    if (lacks_spare(&store->journal)) journal_check_room(store);
     if (lacks_spare(&store->journal)) return prepare(store, error);
+    if (has_unwanted_file(&store->journal) && journal_delete_unused(store, &failure))
+        return store_fail(store, &failure, error);
     int which = segment_to_move(&store->journal);
     if (which < 0) return ERROR_OK;
     struct move move = {store, store->journal.segment_bytes / MOVE_PART, store_begin(store), 0};

@@ -180,6 +180,7 @@ enum error_code journal_tidy(struct store *store, struct error *error);
 enum error_code journal_delete_unused(struct store *store, struct error *error);
 /* On a full disk the database needs the room more: deletes unused files. The journal starts small again, later. */
 enum error_code journal_make_room(struct store *store, struct error *error);
+void journal_check_room(struct store *store); /* on a nearly full disk, has journal_tidy do the same */
 void journal_stop(struct store *store); /* at a clean stop */
 
 #endif

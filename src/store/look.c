@@ -23,7 +23,12 @@ void store_remember_files(struct store *store)
     for (size_t i = 0; i < STORE_LOOKED_AT; i++) store->files[i] = store_file_number(name_of(store, i));
     for (size_t i = 0; i < JOURNAL_SLOTS; i++) {
         struct journal_slot *slot = &store->journal.slots[i];
-        if (slot->size > 0) slot->number = store_file_number(slot->name);
+        struct stat found;
+        if (slot->size == 0 || stat(slot->name, &found) != 0) continue;
+        slot->number = store_file_number(slot->name);
+        /* A closed segment may have lost its unused end. */
+        if ((uint64_t)found.st_size < slot->size)
+            slot->size = (uint32_t)found.st_size / JOURNAL_ALIGNMENT * JOURNAL_ALIGNMENT;
     }
 }
 
@@ -42,19 +47,22 @@ enum error_code store_look(struct store *store, struct error *error)
 {
     enum error_code code = store_check(store, error);
     for (size_t i = 0; i < STORE_LOOKED_AT + JOURNAL_SLOTS && !code; i++) {
-        const struct store_file_number *file =
-            i < STORE_LOOKED_AT ? &store->files[i] : &store->journal.slots[i - STORE_LOOKED_AT].number;
+        const struct journal_slot *slot = i < STORE_LOOKED_AT ? NULL : &store->journal.slots[i - STORE_LOOKED_AT];
+        const struct store_file_number *file = slot ? &slot->number : &store->files[i];
         const char *name = name_of(store, i);
         struct stat found;
         if (file->number == 0) continue;
         if (stat(name, &found) == 0) {
             if ((uint64_t)found.st_dev != file->device || (uint64_t)found.st_ino != file->number)
                 code = gone(store, name, "another file has taken its place", error);
+            else if (slot && (uint64_t)found.st_size < slot->size)
+                code = gone(store, name, "the file was truncated", error);
         } else if (errno == ENOENT || errno == ENOTDIR || errno == ESTALE) {
             code = gone(store, name, "the file was deleted, or its folder was moved or unmounted", error);
         }
     }
     if (code || store->files[0].number == 0) return code;
+    journal_check_room(store);
     if (access(store->names.database, W_OK) == 0 || errno != EROFS) return ERROR_OK;
     struct error failure;
     error_set(&failure, ERROR_IO, "%s: its file system has become read-only: check the system log, and start "
