@@ -77,6 +77,27 @@ describe("a node that was let in and removed before it heard of either", functio
   end)
 end)
 
+describe("a node that was let in, and removed before it stored a term", function()
+  local function hello(w)
+    local ok, code = greets(w.n1, "n4", { cluster = w.n1.disk.cluster, joining = false, term = 0, leads_until = 0 })
+    w:settle()
+    return ok or code
+  end
+
+  it("is told by a leader that has committed an entry since its hello", function()
+    local w <close> = cluster()
+    assert.same({ true, "removed" }, { hello(w), hello(w) })
+  end)
+
+  it("is not told by a leader that may have been replaced, and costs it one entry", function()
+    local w <close> = cluster()
+    local entries = #w.n1.disk.entries
+    w:isolate "n1"
+    assert.same({ true, true, true }, { hello(w), hello(w), hello(w) })
+    assert.equal(entries + 1, #w.n1.disk.entries)
+  end)
+end)
+
 describe("a guest", function()
   it("is called at the address it says: told to the transport once, and again when that or its data change", function()
     local w <close> = cluster()

@@ -53,6 +53,7 @@ void contact_note(struct host *host, const struct hello *hello)
     bool same = contact != NULL && contact->incarnation == hello->identity.incarnation &&
                 strcmp(contact->address, hello->address) == 0;
     if (contact == NULL) contact = room_for(host, hello->identity.id, hello->joining);
+    if (!same) contact->proof_term = 0;
     contact->incarnation = hello->identity.incarnation;
     contact->life = hello->life;
     contact->guest = hello->joining;
@@ -60,6 +61,27 @@ void contact_note(struct host *host, const struct hello *hello)
     contact->until_us = host_now(host) + CONTACT_US;
     memcpy(contact->address, hello->address, sizeof contact->address);
     if (!same && host->identity.cluster != 0) members_tell(host); /* a blank node connects to candidates anyway */
+}
+
+/* A node that was added, and restarted before it stored anything, cannot say which leader added it. A leader that
+ * commits an entry after that node's hello is that leader or a later one, and so can tell whether it was removed. */
+void contact_prove_lead(struct host *host, const struct hello *hello)
+{
+    const char *id = hello->identity.id;
+    if (hello->identity.cluster == 0 || hello->member_until > 0 || hello->term > 0) return;
+    if (!host_runs(host) || host->role != RAFT_LEADER || contact_find(host, id)->proof_term == host->term) return;
+    if (propose_one(host, RAFT_NOOP, slice_text("")) != ERROR_OK) return; /* the node will say hello again */
+    struct contact *contact = contact_find(host, id); /* the core's step may have changed the contacts */
+    if (contact == NULL) return;
+    contact->proof = host->batch->entries[0].index;
+    contact->proof_term = host->batch->entries[0].term;
+}
+
+bool contact_lead_is_proven(struct host *host, const struct identity *to)
+{
+    const struct contact *contact = contact_find(host, to->id);
+    return contact != NULL && contact->incarnation == to->incarnation && contact->proof_term == host->term &&
+           contact->proof <= host->apply->committed;
 }
 
 /* Expects a node that an operator wants to add: connects to the address, and its hello says who it is. */

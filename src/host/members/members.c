@@ -284,7 +284,8 @@ static enum error_code check_removed(struct host *host, const struct hello *hell
     if (host->raft == NULL) return ERROR_OK;
     raft_status(host->raft, &host->status);
     raft_index index = host->status.configuration_index;
-    bool knows = host->role == RAFT_LEADER && hello->term > 0 && hello->term <= host->term;
+    bool knows = host->role == RAFT_LEADER &&
+                 (hello->term > 0 ? hello->term <= host->term : contact_lead_is_proven(host, &hello->identity));
     bool newer = hello->member_until > 0 ? hello->member_until <= index + 1 : knows;
     if (index > host->status.commit_index || !newer) return ERROR_OK;
     return error_set(error, ERROR_REMOVED,

@@ -109,11 +109,15 @@ struct contact {
     uint64_t life; /* as in struct member */
     uint64_t until_us;
     bool guest, left; /* blank and asks to join; a former member that has said nothing since */
+    raft_index proof;     /* the entry that this node proposed after the contact's hello */
+    raft_term proof_term; /* 0: none */
     struct said said;
 };
 
 struct contact *contact_find(struct host *host, const char *id); /* null: none */
 void contact_note(struct host *host, const struct hello *hello);
+void contact_prove_lead(struct host *host, const struct hello *hello); /* after contact_note */
+bool contact_lead_is_proven(struct host *host, const struct identity *to);
 void contact_keep(struct host *host, const struct member *left);
 void contact_heard(struct host *host, const char *id);
 bool contacts_prune(struct host *host);
