@@ -39,7 +39,9 @@ describe("queries of one turn", function()
     w.n1.host:turn()
     w.n1:flush()
     local q = w.n1:query "q"
-    assert.is_true(w.n1.host:turn()) -- all ten are committed, a slice of four is applied
+    assert.is_true(w.n1.host:turn()) -- all ten are committed, and messages leave
+    assert.is_nil(w.n1:answer(q))
+    assert.is_true(w.n1.host:turn()) -- a slice of four is applied
     assert.are.equal(4, #w.n1.machine.commands)
     assert.is_nil(w.n1:answer(q))
     assert.is_true(w.n1.host:turn())
