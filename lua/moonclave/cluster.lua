@@ -51,11 +51,10 @@ end
 function cluster:ask_leader(method, always)
   if self.target and not always then return self:call(method) end
   for _ = 1, 2 do
-    local _, address = self.client:leader()
+    local address = self.client:members() and select(2, self.client:leader()) -- there may be a new leader
     local result = address and self.client:call(method, nil, { address = address, timeout = LEADER_S })
     if result then return result end
     if not address then break end
-    self.client:members() -- there may be a new leader
   end
   return self:call(method)
 end

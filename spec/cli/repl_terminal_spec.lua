@@ -195,8 +195,10 @@ n1 leader t1 #7> transfer "n4"
 n4 leader t2 #8>]]
     screen:type 'put{ key = "b", '
     shows 'n4 leader t2 #8> put{ key = "b",'
+    c:signal("n3", "sigstop") -- otherwise the election is over before the prompt can show it
     c:kill "n4"
     shows 'n2 no leader t2 #8> put{ key = "b",'
+    c:signal("n3", "sigcont")
     lead(c, "n2", "n4") -- if another one of the three has taken over
     shows 'n2 leader t3 #9> put{ key = "b",'
     screen:type 'value = "2" }\n'
