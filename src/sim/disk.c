@@ -283,7 +283,10 @@ static size_t model_batch(struct sim_node *node, struct disk_report *told)
     bool over_rot = disk->rotten && disk->rot_index >= first->first && disk->rot_index <= first->last;
     if (writes && sim->world.now_us < disk->full_until_us) {
         told->code = ERROR_DISK_FULL;
-        COVER(sim, refusals);
+        if (told->kind < DISK_TIDY)
+            COVER(sim, refusals);
+        else
+            COVER(sim, snapshot_refusals);
         return 0;
     }
     if (disk->fail_next) {

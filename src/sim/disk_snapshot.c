@@ -110,7 +110,7 @@ static enum error_code verdict(struct sim_node *node, const struct host_snapshot
     bool reads = job->kind == HOST_SNAPSHOT_READ;
     if (frees) return ERROR_OK;
     if (!reads && sim->world.now_us < disk->full_until_us) {
-        COVER(sim, refusals);
+        COVER(sim, snapshot_refusals);
         return ERROR_DISK_FULL;
     }
     if (disk->fail_next || (reads && over_rot(&disk->snapshots, job))) {

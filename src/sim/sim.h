@@ -167,7 +167,7 @@ struct sim_options {
     X(forwards) X(forward_replies) \
     X(request_votes) X(pre_votes) X(votes_granted) X(votes_refused) X(appends) X(heartbeats) \
     X(append_ok) X(append_conflicts) \
-    X(persists) X(persisted_entries) X(truncations) X(log_reads) X(refusals) X(disk_errors) \
+    X(persists) X(persisted_entries) X(truncations) X(log_reads) X(refusals) X(snapshot_refusals) X(disk_errors) \
     X(lost_writes)      /* noted, not durable when the node crashed */ \
     X(kept_writes)      /* durable when the node crashed, not reported */ \
     X(hellos) X(hellos_refused) X(resets) X(leaders_gone) X(leaders_thought_gone) \
