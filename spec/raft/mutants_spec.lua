@@ -97,7 +97,7 @@ describe("a guard that is off", function()
   end
 
   it("unsynced_snapshot is noticed at every call of the store's file system", function()
-    assert_noticed("store/snapshot", "29: survives a power cut", "unsynced_snapshot")
+    assert_noticed("store/snapshot", "snapshots 29: survives a power cut", "unsynced_snapshot")
   end)
 
   for _, story in ipairs(once) do
