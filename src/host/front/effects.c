@@ -65,6 +65,7 @@ static void on_role(struct host *host, const struct raft_effect *effect)
     host->route_again = true;
     if (host->role == RAFT_LEADER && !was_leader) {
         host->led_us = host->now_us;
+        host->roster->resumed = false; /* its log has every committed configuration */
         clock_begin(host);
         host_log(host, LOG_LEVEL_INFO, "leads in term %" PRIu64, host->term);
     } else if (was_leader && host->role != RAFT_LEADER) {

@@ -76,7 +76,7 @@ struct roster {
     bool places_differ;      /* a member has another address than in the configuration */
     bool named;              /* this node is in the effective configuration */
     raft_index member_until; /* index of the newest configuration with this node, + 1; 0: none */
-    bool resumed;            /* started with a log, so it does not know if it was removed since */
+    bool resumed;            /* started with a log and has not led, so it may not know its newest membership */
     bool asks_place;         /* has asked if it is still a member */
     uint64_t introduce_us;   /* when to say hello again without a leader; 0: not planned */
 };
