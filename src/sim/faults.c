@@ -330,7 +330,8 @@ void strike_refuse(struct sim *sim)
 
 /*
  * One node gets another address, or all of them do. Not before there is a cluster, because operators would have to
- * give all first members a new list. Nodes that are joining are started again with the present addresses.
+ * give all first members a new list. Nodes that are joining or leaving are started again with the present addresses,
+ * because no member calls them.
  */
 void strike_move(struct sim *sim)
 {
@@ -342,10 +343,13 @@ void strike_move(struct sim *sim)
     COVER(sim, moves);
     if (all) COVER(sim, moves_all);
     says(sim, "%s", all ? "all" : one->id.text);
+    uint32_t unknown = 0;
+    for (unsigned n = 0; n < sim->plan.nodes && node_up(one) && host_raft(one->host); n++)
+        unknown |= configuration_names(node_status(one).configuration, &sim->nodes[n]) ? 0 : 1u << n;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         bool moves = all || node == one;
-        if (moves || !node->disk.configuration) node_crash(node);
+        if (moves || !node->disk.configuration || unknown >> n & 1) node_crash(node);
         if (moves) network_move(node);
     }
 }
