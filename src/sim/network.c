@@ -327,6 +327,12 @@ static void tell_lost(struct sim_node *node, unsigned other)
     node_leave(node);
 }
 
+/* Nodes that hurry seldom compete for votes. So in a third of the seeds only the election timeouts decide. */
+static bool hides_ends(const struct sim *sim)
+{
+    return !sim->options.manual && sim->plan.weight[FAULT_refuse] == 0 && sim->options.seed % 2 == 1;
+}
+
 static void tell_gone(struct sim_node *node, const struct sim_node *peer)
 {
     struct sim *sim = node->sim;
@@ -348,7 +354,7 @@ static void tell_gone(struct sim_node *node, const struct sim_node *peer)
 
 static void tell_reached(struct sim_node *node, const struct sim_node *peer)
 {
-    if (!node_up(node)) return;
+    if (!node_up(node) || hides_ends(node->sim)) return;
     node_enter(node);
     host_peer_reached(node->host, &peer->id);
     node_leave(node);
@@ -443,7 +449,7 @@ void network_on_connect(struct sim *sim, struct sim_event *event)
     bool way = !node_paused(node) && !sim->network.blocked[node->number][to] && !sim->network.blocked[to][node->number];
     bool refused = way && refuses(sim, peer, node->number);
     bool reachable = way && !refused && node_up(peer) && !node_paused(peer);
-    if (refused) tell_gone(node, peer);
+    if (refused && !hides_ends(sim)) tell_gone(node, peer);
     if (reachable && handshake(sim, node, peer)) return;
     if (node_up(node) && node->lifetime == event->lifetime) dial(node, to, reachable ? again * 4 : again);
 }
