@@ -249,6 +249,18 @@ describe("an operator", function()
     assert.are.equal("n2 voter, n3 voter", roles(leader))
   end)
 
+  it("removes a leader that was restarted once, which need not ask the others about it", function()
+    local w <close> = cluster()
+    w:kill "n2"
+    w.n2:start()
+    w:connect_all()
+    w:advance(500)
+    assert.are.equal("ok", (done(w, w.n1, w.n1:admin("transfer", { id = "n2" }))))
+    assert.are.equal("ok", (done(w, w.n2, w.n2:admin("remove", { id = "n2" }))))
+    w:advance(4000)
+    assert.are.equal(1, w.n2.stopped)
+  end)
+
   it("replaces several at once, through a joint configuration", function()
     local w <close> = cluster()
     for _, id in ipairs { "n4", "n5" } do
