@@ -9,6 +9,9 @@ local search = require "sim.search"
 local BUDGET = 800
 -- Rare ones: Figure 8 takes three leaders, few strangers have a higher term.
 local LONGER = { counted_prior_term = 3000, stranger_heeded = 3000 }
+-- Late seeds that killed these when last looked at. They are tried first, which saves minutes while they still do.
+local LIKELY = { counted_prior_term = 740, ungated_vote = 482, no_check_quorum = 441, lease_after_transfer = 726,
+  stranger_heeded = 321, rejoined_trusted = 478, keys_by_clock = 138, settings_checked_once = 221 }
 
 -- Those that only break a rule in so many seeds, and why: another guard backs them up, or they cost time.
 local RULE_ONLY = {
@@ -56,14 +59,15 @@ local unreached = {
 }
 local OF_THE_STORE = { unsynced_snapshot = true } -- as those called store_...: disk_spec.lua
 
--- The first seed that kills it: by any rule, or (outcome_only) by harm.
+-- A seed that kills it: by any rule, or (outcome_only) by harm.
 local function kill(cpath, mutant, outcome_only)
   local options = merged({
     first = 1, last = LONGER[mutant] or BUDGET, cpath = cpath, mutant = mutant, stop = true,
     outcome_only = outcome_only,
   }, need[mutant])
-  local found = search.seeds(options)
-  local first = found.violations[1]
+  local likely = LIKELY[mutant]
+  local first = likely and search.seeds(merged(options, { first = likely, last = likely })).violations[1] or
+    search.seeds(options).violations[1]
   return first and ("seed %d %s"):format(first.seed or 0, first.invariant)
 end
 
