@@ -283,7 +283,7 @@ describe("the house rules", function()
   it("hold in every file: no tabs, no blanks at ends, no unfinished words, nothing endless", function()
     local list = {}
     local found = lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
-    for _, path in ipairs(lines_of "find scripts .ci -type f ! -name '*.go' | sort") do found[#found + 1] = path end
+    for _, path in ipairs(lines_of "find scripts .ci -type f | sort") do found[#found + 1] = path end
     for _, path in ipairs(found) do
       for _, one in ipairs(text_objections(path, read(path))) do list[#list + 1] = one end
     end

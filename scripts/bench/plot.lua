@@ -25,7 +25,7 @@ return function(curves, title, footer)
   local lines = {}
   local function add(format, ...) lines[#lines + 1] = format:format(...) end
   local function text(at_x, at_y, words, attributes)
-    add('<text x="%.0f" y="%.0f" %s>%s</text>', at_x, at_y, attributes,
+    add('<text x="%.0f" y="%.0f" %s>\n%s</text>', at_x, at_y, attributes,
       (words:gsub("[&<]", { ["&"] = "&amp;", ["<"] = "&lt;" })))
   end
   local function grid(path, ...) add('<path d="%s" stroke="%s" opacity=".25"/>', path:format(...), GREY) end
