@@ -63,12 +63,7 @@ local function look(disk, image)
   return found
 end
 
-local function with(image, name, content)
-  local changed = {}
-  for file, bytes in pairs(image) do changed[file] = bytes end
-  changed[name] = content
-  return changed
-end
+local with = support.with
 
 describe("a damaged WAL", function()
   local image, states = recycled_wal()

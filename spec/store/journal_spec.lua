@@ -38,12 +38,7 @@ local function flip(bytes, at)
   return bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ 1 << at % 8) .. bytes:sub(at + 2)
 end
 
-local function with(image, name, content)
-  local changed = {}
-  for file, bytes in pairs(image) do changed[file] = bytes end
-  changed[name] = content
-  return changed
-end
+local with = support.with
 
 -- The last index of a store on these files; or nil and why it is refused.
 local function last_of(image)

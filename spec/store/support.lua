@@ -214,4 +214,12 @@ end
 
 M.disk = store.disk
 
+-- A copy of a disk's image in which one file has other content; nil: it is missing.
+function M.with(image, name, content)
+  local changed = {}
+  for file, bytes in pairs(image) do changed[file] = bytes end
+  changed[name] = content
+  return changed
+end
+
 return M
