@@ -349,9 +349,13 @@ enum error_code fsm_load_again(struct fsm *fsm, const struct machine_entry *entr
     uint64_t level = fsm->settings.script_level;
     enum error_code code = fsm_load(fsm, entry, bundle, config, error);
     if (code != ERROR_SCRIPT) return code;
-    fsm_reset(fsm);
-    fsm->settings.script_level = level == 0;
-    enum error_code other = fsm_load(fsm, entry, bundle, config, &ignored);
+    enum error_code other = ERROR_SCRIPT;
+    for (uint64_t older = 0; older <= SCRIPT_LEVEL && other == ERROR_SCRIPT; older++) {
+        fsm->settings.script_level = SCRIPT_LEVEL - older;
+        if (fsm->settings.script_level == level) continue;
+        fsm_reset(fsm);
+        other = fsm_load(fsm, entry, bundle, config, &ignored);
+    }
     fsm->settings.script_level = level;
     return other == ERROR_OK || other == ERROR_INTERNAL ? other : code;
 }
@@ -459,7 +463,7 @@ enum error_code fsm_check(struct slice bundle, struct slice config, const struct
                           struct error *error)
 {
     struct settings newest = *settings;
-    newest.script_level = 1; /* that of a new cluster; fsm_load_again tries the rules of older ones */
+    newest.script_level = SCRIPT_LEVEL; /* that of a new cluster; fsm_load_again tries the rules of older ones */
     struct fsm *fsm = fsm_new(&newest, NULL, NULL);
     const struct machine_entry entry = {.index = 1, .term = 1};
     enum error_code code = fsm_load_again(fsm, &entry, bundle, &config, error);

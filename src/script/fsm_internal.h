@@ -106,7 +106,7 @@ void fsm_reset(struct fsm *fsm); /* a new VM and an empty state, with the same l
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                          const struct slice *config, struct error *error);
 /* For an app that may have been loaded before script_level changed: if it does not load under the current rules, loads
- * it under the old ones. So all nodes use the same rules, also those that start from a snapshot. */
+ * it under others, newest first. So all nodes use the same rules, also those started from a snapshot. */
 enum error_code fsm_load_again(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                                const struct slice *config, struct error *error);
 

@@ -55,7 +55,7 @@ void room_choose(const struct host *host, struct settings *settings)
         if (said->memory_bytes != 0 && (least == 0 || said->memory_bytes < least)) least = said->memory_bytes;
     }
     if (older) return; /* later settings stay 0, because that node would stop */
-    if (host->sources.of[SETTING_PLACE_script_level] == SETTING_DEFAULT) settings->script_level = 1;
+    if (host->sources.of[SETTING_PLACE_script_level] == SETTING_DEFAULT) settings->script_level = SCRIPT_LEVEL;
     if (given || least == 0) return;
     uint64_t room = (least / 2 > kept ? least - kept : least / 2) / 5 * 2;
     settings->state_bytes_max = room > ROUND ? room / ROUND * ROUND : room;
