@@ -41,6 +41,7 @@ local DOORS = {
   ["luaconf.h"] = { "script/", "lua/", "native/", "node/luv.c" },
   ["uv.h"] = { "net/", "node/", "cli/" },
   ["liburing.h"] = { "net/ring.c" },
+  ["sys/platform/x86.h"] = { "node/platform.c" },
   ["msgpack.h"] = { "base/mp.c" },
   ["xxhash.h"] = { "base/hash.c" },
   ["jansson.h"] = { "http/json.c" },

@@ -77,6 +77,21 @@ describe("script_level of a new cluster", function()
     local w <close> = cluster { GIB, false, GIB }
     assert.equal(0, value(w.n3))
   end)
+
+  it("is 1 where a member's program knows no more, and can be raised once that member is upgraded", function()
+    local w <close> = world.new { nodes = 3 }
+    w.n3.options.script_level = 0
+    for _, node in ipairs(w.nodes) do node:start() end
+    w:connect_all()
+    w:elect "n1"
+    w:advance(150)
+    assert.equal(1, value(w.n3))
+    assert.equal("ok", (w.n1:order("config", { script_level = 1, state_bytes_max = MIB })))
+    local _, body = w.n1:order("config", { script_level = 2 })
+    assert.matches("^n3 runs an older program, which does not know this script_level", body.message)
+    assert(w:hello("n3", "n1", { script_level = 2 }))
+    assert.equal("ok", (w.n1:order("config", { script_level = 2 })))
+  end)
 end)
 
 describe("state_bytes_max", function()

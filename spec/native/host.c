@@ -78,6 +78,13 @@ static bool has_function(lua_State *L, const char *table, const char *name)
     return has;
 }
 
+static struct platform check_platform(lua_State *L, int table)
+{
+    struct platform platform = {.script_level = field_u64(L, table, "script_level")};
+    field_copy_text(L, table, "lua_release", platform.lua, sizeof platform.lua);
+    return platform;
+}
+
 static int new(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
@@ -94,7 +101,7 @@ static int new(lua_State *L)
         .config = field_slice(L, 1, "config"),
         .labels = field_slice(L, 1, "labels"),
         .first_configuration = field_slice(L, 1, "first_configuration"),
-        .lua_release = field_text(L, 1, "lua_release"),
+        .platform = check_platform(L, 1),
         .seed = field_u64(L, 1, "seed"),
         .memory_bytes = field_u64(L, 1, "memory_bytes"),
         .apply_slice_us = (size_t)field_u64(L, 1, "apply_slice_us"),
@@ -317,7 +324,8 @@ static int hello(lua_State *L)
     set_u64(L, "protocol_min", said.protocol_min);
     set_u64(L, "protocol_max", said.protocol_max);
     set_u64(L, "format_level", said.format_level);
-    set_text(L, "lua_release", said.lua_release);
+    set_text(L, "lua_release", said.platform.lua);
+    set_u64(L, "script_level", said.platform.script_level);
     set_u64(L, "peers_hash", said.peers_hash);
     set_boolean(L, "joining", said.joining);
     set_u64(L, "member_until", said.member_until);
@@ -352,6 +360,7 @@ static int receive_hello(lua_State *L)
     struct error error = {.text = ""};
     struct hello said = {
         .identity = check_identity(L, 2),
+        .platform = check_platform(L, 2),
         .protocol_min = (uint32_t)field_u64(L, 2, "protocol_min"),
         .protocol_max = (uint32_t)field_u64(L, 2, "protocol_max"),
         .format_level = (uint32_t)field_u64(L, 2, "format_level"),
@@ -367,7 +376,6 @@ static int receive_hello(lua_State *L)
         .configuration = field_slice(L, 2, "configuration"),
     };
     field_copy_text(L, 2, "address", said.address, sizeof said.address);
-    field_copy_text(L, 2, "lua_release", said.lua_release, sizeof said.lua_release);
     enum error_code code = host_receive_hello(box->host, &said, &error);
     return push_code(box, code, &error);
 }

@@ -29,17 +29,17 @@ local golden = {
   { "hello", { type = "hello", id = "n1", incarnation = -1, cluster = 0x1122334455667788, address = "127.0.0.1:5001",
     protocol_min = 1, protocol_max = 1, format_level = 1, lua_release = "5.4.4", peers_hash = 7,
     joining = false, member_until = 12, life = 300, memory_bytes = 5, term = 9, committed = 70000, committed_term = 8,
-    leads_until = 71000,
+    leads_until = 71000, libc = "musl", processor = "aarch64", version = "1.0", script_level = 2,
     configuration = "CONFIG" },
-    [[49000000 40 00 0000 d38e0c81ec78ab21
-      dc0011a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a35303031010101a5352e342e3407c20ccd
-      012c0509ce0001117008ce00011558434f4e464947]] },
+    [[5b000000 40 00 0000 9b503af98728e049
+      dc0015a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a35303031010101a5352e342e3407c20ccd
+      012c0509ce0001117008ce00011558a46d75736ca761617263683634a3312e3002434f4e464947]] },
   { "hello of a blank node", { type = "hello", id = "n1", incarnation = 1, cluster = 0, address = "[::1]:1",
     protocol_min = 1, protocol_max = 3, format_level = 2, lua_release = "5.4.6", peers_hash = 0, joining = true,
     member_until = 0, life = 0, memory_bytes = 0, term = 0, committed = 0, committed_term = 0,
-    leads_until = 0, configuration = "" },
-    [[22000000 40 00 0000 18cc6617917dfffd
-      dc0011a26e310100a75b3a3a315d3a31010302a5352e342e3600c300000000000000]] },
+    leads_until = 0, libc = "", processor = "", version = "", script_level = 0, configuration = "" },
+    [[26000000 40 00 0000 f376f7b0243fc3e6
+      dc0015a26e310100a75b3a3a315d3a31010302a5352e342e3600c300000000000000a0a0a000]] },
   { "hello_refused", { type = "hello_refused", code = 17, text = "another cluster" },
     [[12000000 41 00 0000 74db54c139503386
       9211af616e6f7468657220636c7573746572]] },
@@ -121,8 +121,8 @@ local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, tim
   forward = 66, forward_reply = 67 }
 
 -- Elements that the first programs did not write.
-local LATER = { hello = { "life", "memory_bytes", "term", "committed", "committed_term", "leads_until" },
-  append_result = { "promise_us", "clock_ms" } }
+local LATER = { hello = { "life", "memory_bytes", "term", "committed", "committed_term", "leads_until", "libc",
+  "processor", "version", "script_level" }, append_result = { "promise_us", "clock_ms" } }
 
 -- A frame around a body, by the page in wire.h.
 local function framed(type, body, covered)
@@ -260,8 +260,8 @@ describe("a body", function()
       local values, behind = elements(body_of(frame))
       local read = wire.decode(framed(NUMBERS[type], array { table.unpack(values, 1, #values - #later) } .. behind))
       for _, name in ipairs(later) do
-        assert.equal(0, read[name])
-        assert.not_equal(0, frame[name])
+        assert.equal(math.type(frame[name]) and 0 or "", read[name])
+        assert.not_equal(read[name], frame[name])
         read[name] = frame[name]
       end
       assert.same(frame, read)

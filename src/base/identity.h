@@ -26,13 +26,22 @@ struct identity {
     uint64_t cluster;      /* hash of the first configuration; 0 while blank */
 };
 
+/* What a node runs on. An older program tells only `lua`: the rest is empty. */
+struct platform {
+    char lua[16];          /* "5.4.4": another minor is refused, another patch is a warning */
+    char libc[32];         /* "glibc 2.36" */
+    char processor[32];    /* "x86_64 without FMA" */
+    char version[32];      /* of the program */
+    uint64_t script_level; /* the newest that the program knows */
+};
+
 /* The first message on every connection between nodes, in both directions. Slices are borrowed for the call. */
 struct hello {
     struct identity identity;
     char address[ADDRESS_MAX + 1];   /* advertised */
     uint32_t protocol_min, protocol_max;
     uint32_t format_level;
-    char lua_release[16];            /* "5.4.4": another minor is refused, another patch is a warning */
+    struct platform platform;
     uint64_t peers_hash;             /* hash of the sorted list of addresses given at the start; 0: none */
     bool joining;                    /* blank, and wants to join the other node's cluster */
     uint64_t member_until;           /* index + 1 of the newest configuration in its log that contains it; 0: none */

@@ -148,7 +148,7 @@ struct host_options {
     struct slice labels; /* for --join: a msgpack map of texts, or empty. Copied */
     struct slice bundle; /* the local app (script/bundle.h), or empty. Copied */
     struct slice config; /* the app's config: one msgpack value. Copied */
-    const char *lua_release; /* "5.4.4" */
+    struct platform platform;
     uint64_t memory_bytes;   /* that this node may use; 0: not known */
     uint64_t seed;           /* of all randomness in the host */
     struct host_deaths deaths;
@@ -225,6 +225,8 @@ const char *host_place(const struct host *host, const char *id);
 /* The address of another process that was refused in the last minute because it used the same id; null: none.
  * Borrowed. */
 const char *host_rival(const struct host *host, const char *id);
+/* What another member runs on, from its last hello; null: not known. Borrowed. */
+const struct platform *host_platform(struct host *host, const char *id);
 /* The entry at which this node has halted, because it died of it repeatedly (replica/skip.c); 0: it has not halted. */
 raft_index host_halted(const struct host *host);
 /* The status as one msgpack map, the members as an array of maps (README of this folder). */
@@ -296,6 +298,7 @@ struct host_load {
     uint64_t waiting, waiting_bytes;  /* requests */
     uint64_t state_bytes, state_bytes_max; /* the app's state and its limit; 0: no limit */
     uint64_t memory_bytes;            /* that this node may use; 0: not known */
+    uint64_t script_level;
     uint64_t apply_pending;           /* entries */
     uint64_t sessions, session_bytes, keys, key_bytes;
     uint64_t snapshot_bytes, log_bytes; /* of the newest snapshot; applied since then */

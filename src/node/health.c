@@ -238,6 +238,7 @@ bool tell_health(struct node *node, struct buffer *out)
     add_room(&load, verdict);
     for (size_t i = 0; verdict->leads && i < status.peer_count; i++) add_peer(node, &status, &status.peers[i], verdict);
     if (verdict->leads) add_clocks(node, verdict);
+    if (verdict->leads) platform_compare(node, verdict);
     verdict_judge(verdict);
     verdict_write(verdict, out);
     bool serves = verdict->health != HEALTH_UNAVAILABLE;

@@ -264,4 +264,11 @@ void web_reply(void *connection, const struct reply *reply);
 enum error_code web_may_order(void *node, uint64_t exchange, struct slice action, struct error *error);
 void web_respond(void *node, uint64_t exchange, const struct http_response *response);
 
+/* ---- platform.c ---- */
+
+struct verdict;
+struct platform platform_own(void);
+/* Adds a problem for each server that differs from this node in a way that matters. */
+void platform_compare(struct node *node, struct verdict *verdict);
+
 #endif

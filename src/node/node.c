@@ -284,7 +284,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .labels = options->labels,
         .bundle = bundle,
         .config = options->config,
-        .lua_release = library_lua_release(),
+        .platform = platform_own(),
         .memory_bytes = allowance_memory(""),
         .seed = random_number(),
         .deaths = deaths_open(node),

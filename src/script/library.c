@@ -247,7 +247,9 @@ static int open_module(lua_State *L)
 
 const char *library_lua_release(void)
 {
-    return LUA_VERSION_MAJOR "." LUA_VERSION_MINOR "." LUA_VERSION_RELEASE;
+    static char release[16]; /* of the library that is loaded, which may be newer than the headers */
+    if (release[0] == 0) sscanf(lua_ident, "$LuaVersion: Lua %15s", release);
+    return release;
 }
 
 /* ---- for other programs ---- */

@@ -370,7 +370,7 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         .first_configuration = node->disk.configuration
                                    ? slice_of(node->disk.configuration->data, node->disk.configuration->size)
                                    : (struct slice){0},
-        .lua_release = "5.4.4",
+        .platform = {.lua = "5.4.4", .script_level = SCRIPT_LEVEL},
         .seed = random_next(&sim->world.random[STREAM_NODES]),
         .deaths = sim->own ? sim->own->deaths(node) : (struct host_deaths){0},
         .apply_slice_us = (size_t)sim->plan.apply_slice_us,

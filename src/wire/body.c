@@ -12,7 +12,7 @@
 #define PLAIN(member) AT(member), .kind = FIELD_KIND(struct wire_frame, member)
 
 /* New fields go to the end of an array, marked as `later`. */
-static const struct field control_fields[][19] = {
+static const struct field control_fields[][23] = {
     [WIRE_HELLO - WIRE_HELLO] = {
         {.name = "id", AT(hello.identity.id), .kind = FIELD_ID},
         {.name = "incarnation", PLAIN(hello.identity.incarnation)},
@@ -21,7 +21,7 @@ static const struct field control_fields[][19] = {
         {.name = "protocol_min", PLAIN(hello.protocol_min)},
         {.name = "protocol_max", PLAIN(hello.protocol_max)},
         {.name = "format_level", PLAIN(hello.format_level)},
-        {.name = "lua_release", PLAIN(hello.lua_release)},
+        {.name = "lua_release", PLAIN(hello.platform.lua)},
         {.name = "peers_hash", PLAIN(hello.peers_hash)},
         {.name = "joining", PLAIN(hello.joining)},
         {.name = "member_until", PLAIN(hello.member_until)},
@@ -31,6 +31,10 @@ static const struct field control_fields[][19] = {
         {.name = "committed", PLAIN(hello.committed), .later = true},
         {.name = "committed_term", PLAIN(hello.committed_term), .later = true},
         {.name = "leads_until", PLAIN(hello.leads_until), .later = true},
+        {.name = "libc", PLAIN(hello.platform.libc), .later = true},
+        {.name = "processor", PLAIN(hello.platform.processor), .later = true},
+        {.name = "version", PLAIN(hello.platform.version), .later = true},
+        {.name = "script_level", PLAIN(hello.platform.script_level), .later = true},
         {.name = "configuration", AT(hello.configuration), .kind = FIELD_REST},
     },
     [WIRE_HELLO_REFUSED - WIRE_HELLO] = {

@@ -40,20 +40,7 @@ local function ask_leader(cluster, verdict)
   return verdict
 end
 
--- Notes differences between a node and the leader. Different versions are normal during an upgrade; different Lua
--- releases are a problem.
-local function compare(verdict, other)
-  if other.version ~= verdict.version then
-    add(verdict, { code = "version", id = other.id, note = true,
-      text = ("runs version %s, %s runs %s"):format(other.version, verdict.id, verdict.version) })
-  end
-  if other.lua ~= verdict.lua then
-    add(verdict, { code = "lua", id = other.id,
-      text = ("has Lua %s, %s has %s"):format(other.lua, verdict.id, verdict.lua) })
-  end
-end
-
--- Asks each member about its problems, and compares it with the leader.
+-- Asks each member about its problems.
 local function ask_members(cluster, verdict)
   local servers, addresses = {}, {}
   for _, server in ipairs(verdict.servers) do
@@ -67,7 +54,6 @@ local function ask_members(cluster, verdict)
       for _, problem in ipairs(other.problems) do
         if problem.id == server.id or problem.id == "" then add(verdict, problem) end
       end
-      compare(verdict, other)
     elseif not known(verdict, nil, server.id) then
       silent(verdict, "no_answer", server.id, not verdict.leads, "does not answer here", answer.err)
     end

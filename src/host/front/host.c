@@ -160,10 +160,10 @@ void host_hello(struct host *host, struct hello *hello)
         .joining = host->bootstrap->joining && host->identity.cluster == 0,
         .member_until = host->roster->member_until,
         .life = host->life,
+        .platform = host->platform,
         .memory_bytes = host->memory_bytes,
     };
     memcpy(hello->address, host->address, sizeof hello->address);
-    memcpy(hello->lua_release, host->lua_release, sizeof hello->lua_release);
     if (host->identity.cluster != 0)
         hello->configuration = buffer_slice(&host->first_configuration);
     if (host->raft != NULL) loss_tell(host, hello);
@@ -313,10 +313,10 @@ struct host *host_new(const struct host_options *options, const struct settings 
     PARTS
 #undef X
     assert(id_valid(options->identity.id) && options->identity.incarnation != 0);
-    assert(options->address != NULL && options->lua_release != NULL);
+    assert(options->address != NULL);
     host->identity = options->identity;
     snprintf(host->address, sizeof host->address, "%s", options->address);
-    snprintf(host->lua_release, sizeof host->lua_release, "%s", options->lua_release);
+    host->platform = options->platform;
     buffer_append_slice(&host->first_configuration, options->first_configuration);
     buffer_append_slice(&host->bundle, options->bundle);
     buffer_append_slice(&host->config, options->config);

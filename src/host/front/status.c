@@ -151,7 +151,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "leader", host->leader.text);
     mp_put_text(&map, "leader_address", leader != NULL ? member_place(leader) : "");
     mp_put_u64(&map, "lost_index", host_lost(host, &by));
-    mp_put_text(&map, "lua", host->lua_release);
+    mp_put_text(&map, "lua", host->platform.lua);
     mp_put_u64(&map, "num_peers", stats_other_voters(host, &status));
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
@@ -228,6 +228,7 @@ struct host_load host_load(const struct host *host)
         .state_bytes = bytes_held(host),
         .state_bytes_max = host->settings.state_bytes_max,
         .memory_bytes = host->memory_bytes,
+        .script_level = host->settings.script_level,
         .apply_pending = host->apply->committed - host->apply->applied,
         .sessions = sessions->count,
         .session_bytes = sessions->bytes,

@@ -216,15 +216,15 @@ static enum error_code check_program(struct host *host, const struct hello *hell
     if (hello->format_level > FORMAT_LEVEL)
         return error_set(error, ERROR_VERSION, "%s writes format level %u, %s reads up to %u", hello->identity.id,
                          (unsigned)hello->format_level, host->identity.id, (unsigned)FORMAT_LEVEL);
-    size_t minor = minor_length(host->lua_release);
-    if (minor != minor_length(hello->lua_release) || strncmp(host->lua_release, hello->lua_release, minor) != 0)
+    size_t minor = minor_length(host->platform.lua);
+    if (minor != minor_length(hello->platform.lua) || strncmp(host->platform.lua, hello->platform.lua, minor) != 0)
         return error_set(error, ERROR_VERSION, "%s runs Lua %s, %s runs Lua %s: results may differ", hello->identity.id,
-                         hello->lua_release, host->identity.id, host->lua_release);
+                         hello->platform.lua, host->identity.id, host->platform.lua);
     struct member *member = member_find(host, hello->identity.id);
-    if (strcmp(host->lua_release, hello->lua_release) != 0 && member != NULL && !member->release_warned) {
+    if (strcmp(host->platform.lua, hello->platform.lua) != 0 && member != NULL && !member->release_warned) {
         member->release_warned = true;
         host_log(host, LOG_LEVEL_WARN, "%s runs Lua %s, this node runs Lua %s: finish the upgrade soon",
-                 member->id.text, hello->lua_release, host->lua_release);
+                 member->id.text, hello->platform.lua, host->platform.lua);
     }
     return ERROR_OK;
 }

@@ -29,6 +29,7 @@ struct clock_reading {
 struct said {
     uint64_t memory_bytes; /* 0: not known */
     bool older;            /* its program does not know the later settings (base/settings.h) */
+    struct platform platform;
 };
 
 /* A server of the effective configuration, this node included. */

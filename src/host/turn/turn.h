@@ -75,7 +75,7 @@ struct host {
     struct identity identity;
     uint64_t life; /* of this process */
     char address[ADDRESS_MAX + 1];
-    char lua_release[16];
+    struct platform platform;
     uint64_t memory_bytes; /* that this node may use; 0: not known */
     struct buffer bundle, config; /* the local app's */
     struct buffer first_configuration; /* at index 0, encoded */
