@@ -2,6 +2,7 @@
 --   lua5.4 scripts/mutants/run.lua [OPTION ...]
 --     --named, --generated   only these (default: both)
 --     --only TEXT            generated mutants in files whose name contains TEXT
+--     --since COMMIT         generated mutants in the functions that have changed since COMMIT
 --     --survivors            generated mutants that the last run did not kill, and new ones
 --     --listed               generated mutants that equivalent.lua lists: they must survive
 --     --deep                 all profiled seeds for each mutant that the first few do not kill, even where a spec would
@@ -34,7 +35,7 @@ do
       table.insert(options, arg[i])
     elseif flags[name] then
       options[name] = true
-    elseif name == "only" or name == "build" or name == "worker" then
+    elseif name == "only" or name == "since" or name == "build" or name == "worker" then
       i = i + 1
       options[name] = assert(arg[i], arg[i - 1] .. " needs a word")
     elseif name == "profile" or name == "jobs" then
@@ -377,11 +378,25 @@ local function take_profile()
   write(generated_build .. "/profile", table.concat(lines, "\n") .. "\n")
 end
 
+-- The lines of the functions that differ from a commit, as a set of "file:line".
+local function changed_since(commit)
+  local diff, ok = lines_of("git diff --function-context --unified=0 --relative=src/ " .. quote(commit) .. " -- src")
+  assert(ok, "--since needs a commit")
+  local changed, file = {}, nil
+  for _, line in ipairs(diff) do
+    file = line:match "^%+%+%+ b/(.*)" or file
+    local first, count = line:match "^@@ %S+ %+(%d+),?(%d*)"
+    for i = 1, first and (tonumber(count) or 1) or 0 do changed[file .. ":" .. first + i - 1] = true end
+  end
+  return changed
+end
+
 local function chosen(mutants, before, equivalent)
-  local tasks = {}
+  local tasks, changed = {}, options.since and changed_since(options.since)
   for _, m in ipairs(mutants) do
     local listed = equivalent[m.key] ~= nil
     local wanted = (not options.only or m.file:find(options.only, 1, true)) and
+      (not changed or changed[m.file .. ":" .. m.line]) and
       (options.listed and listed or not options.listed and (options.deep or not listed))
     if wanted and not (options.survivors and (before[m.key] or "-") ~= "-") then
       tasks[#tasks + 1] = m
@@ -406,7 +421,7 @@ local function generated()
   take_profile()
   local tasks = chosen(mutants, before, equivalent)
   local results, alive, began = {}, 0, os.time()
-  if options.survivors or options.only or options.listed then
+  if options.survivors or options.only or options.since or options.listed then
     for key, how in pairs(before) do results[key] = how end
   end
   for key in pairs(equivalent) do results[key] = results[key] or "-" end
