@@ -26,10 +26,10 @@ INCLUDE_DIRS ?=
 LIBRARY_DIRS ?=
 PKG_CONFIG ?= pkg-config
 LUA_PKG    ?= $(shell for p in lua5.4 lua-5.4 lua54 lua; do $(PKG_CONFIG) --exists "$$p" 2>/dev/null && { echo $$p; break; }; done)
-PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv liburing sqlite3 jansson libxxhash openssl 2>/dev/null)
+PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv liburing sqlite3 jansson libxxhash openssl mpfr 2>/dev/null)
 LUA_LIBS   := $(shell $(PKG_CONFIG) --libs $(LUA_PKG) 2>/dev/null)
-LIBS       := $(shell $(PKG_CONFIG) --libs libuv liburing sqlite3 jansson openssl 2>/dev/null) -lhttp_parser -lz -lm -lpthread
-STATIC_LIBS = $(shell $(PKG_CONFIG) --static --libs $(LUA_PKG) libuv-static liburing sqlite3 jansson openssl) -lhttp_parser
+LIBS       := $(shell $(PKG_CONFIG) --libs libuv liburing sqlite3 jansson openssl 2>/dev/null) -lhttp_parser -lz -lmpfr -lm -lpthread
+STATIC_LIBS = $(shell $(PKG_CONFIG) --static --libs $(LUA_PKG) libuv-static liburing sqlite3 jansson openssl mpfr) -lhttp_parser
 
 SEARCHED   := $(patsubst %,-isystem %,$(filter-out /usr/include,$(sort $(INCLUDE_DIRS))))
 override LDFLAGS += $(patsubst %,-L%,$(filter-out /usr/lib,$(sort $(LIBRARY_DIRS))))
@@ -38,7 +38,7 @@ WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -
             -Wvla -Wformat=2 -Wundef
 CFLAGS   ?= -g
 override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(SEARCHED) $(OPTIMIZE) $(WARNINGS) -fPIC -fvisibility=hidden \
-            -fno-omit-frame-pointer -fno-plt -DMOONCLAVE_VERSION='"$(VERSION)"'
+            -fno-omit-frame-pointer -fno-plt -ffp-contract=off -fsigned-char -DMOONCLAVE_VERSION='"$(VERSION)"'
 ifneq ($(SANITIZE),)
 override CFLAGS  += -fsanitize=address,undefined -fno-sanitize-recover=undefined
 override LDFLAGS += -fsanitize=address,undefined
@@ -86,11 +86,11 @@ $(BUILD)/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 
 # The same for a system without any package: all libraries are linked in, from the .a files of Debian's -dev packages.
 # It cannot load modules in C. ld warns about getaddrinfo (DNS and /etc/hosts work; other name services need glibc's
-# files) and about dlopen and getpwuid_r, which are not called.
+# files) and about dlopen and getpwuid_r, which are not called. src/script/numbers_bind.c explains --wrap and nodelete.
 static: $(BUILD)/static/moonclave
 $(BUILD)/static/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS) -static -s -o $@ $^ $(STATIC_LIBS)
+	$(CC) $(LDFLAGS) -static -s -Wl,--wrap=pow,--wrap=snprintf,--wrap=__snprintf_chk,-u,pow -o $@ $^ $(STATIC_LIBS)
 
 # src/script/library.c reads it, and describes the format.
 $(BUILD)/embedded.s: $(EMBEDDED) Makefile
@@ -107,15 +107,15 @@ $(BUILD)/embedded.o: $(BUILD)/embedded.s
 # The modules find Lua in the interpreter that loads them: they are never linked with liblua.
 $(BUILD)/lua/moonclave/%.so: $(BUILD)/lua/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
+	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
 $(BUILD)/spec/native/%.so: $(BUILD)/native/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
+	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
 $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/lua/simcore.o $(OWN_OBJ) $(ARCHIVE)
 	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
+	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,allowance.o disk.o files.o)

@@ -27,6 +27,7 @@ external_dependencies = {
   JANSSON = { header = "jansson.h", library = "jansson" },
   OPENSSL = { header = "openssl/ssl.h", library = "ssl" },
   CRYPTO = { header = "openssl/crypto.h", library = "crypto" },
+  MPFR = { header = "mpfr.h", library = "mpfr" },
   ZLIB = { header = "zlib.h", library = "z" },
   XXHASH = { header = "xxhash.h" },
 }
@@ -36,9 +37,10 @@ build = {
   build_variables = {
     CFLAGS = "$(CFLAGS)",
     INCLUDE_DIRS = "$(LUA_INCDIR) $(UV_INCDIR) $(SQLITE_INCDIR) $(MSGPACK_INCDIR) $(HTTP_PARSER_INCDIR) "
-      .. "$(JANSSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) $(URING_INCDIR)",
+      .. "$(JANSSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) $(URING_INCDIR) "
+      .. "$(MPFR_INCDIR)",
     LIBRARY_DIRS = "$(UV_LIBDIR) $(SQLITE_LIBDIR) $(HTTP_PARSER_LIBDIR) $(JANSSON_LIBDIR) $(OPENSSL_LIBDIR) "
-      .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(URING_LIBDIR)",
+      .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(URING_LIBDIR) $(MPFR_LIBDIR)",
   },
   -- Manual pages, completion and the unit are for systems: `moonclave help --man` and `--completion` print them.
   install_variables = {

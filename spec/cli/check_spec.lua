@@ -31,11 +31,12 @@ describe("moonclave check", function()
 
   -- a command's body, the line where something is found, the rule, words of it
   for _, row in ipairs {
-    { "return 2 ^ 3", 1, "power", "multiply instead" },
+    { "local m = { __lt = rawequal }", 1, "order", "define __le too" },
+    { "local m = {} function m.__lt() end", 1, "order", "define __le too" },
     { "\n\nreturn os.time()", 3, "not there", "os.time is not available in a state machine: use ctx.time" },
     { "return io.open 'x'", 1, "not there", "io.open is not available in a state machine: a state machine touches no" },
     { "print(1)", 1, "not there", "print is not available in a state machine: use log(...)" },
-    { "return math.sin(1)", 1, "not there", "math.sin is not available" },
+    { "return math.pow(1, 2)", 1, "not there", "math.pow is not available" },
     { "return coroutine.wrap(1)", 1, "not there", "coroutine.wrap is not available" },
     { "return stat.list", 1, "not there", "stat does not exist in a state machine" },
     { "return nothing", 1, "not there", "nothing does not exist in a state machine" },
@@ -83,6 +84,7 @@ describe("moonclave check", function()
     { "return step[command.kind]", "local step = {} for i = 1, 3 do step[i] = i end step.x = function() end\n" },
     { "return scan(state.items), count(state.items), log 'x', math.floor(1.5), string.rep('x', 3), ctx.time" },
     { "return pairs, ipairs, next, tostring, utf8.char(65), table.unpack, setmetatable, moonclave.object {}" },
+    { "local m = { __lt = rawequal, __le = rawequal } return math.sin(2 ^ 0.3)" },
     { "return '2 ^ 3', [[os.time()]] -- x ^ y\n" },
     { "goto done ::done:: return 1 << 2 | 3 // 2 ~ 1" },
     { "last = last + 1 -- check: ignore\n", "local last = 0\n" },
@@ -196,9 +198,9 @@ return fsm]]
   end)
 
   it("is JSON with --json, and the same for the same seed", function()
-    local _, text = expect.exit(1, check({ ["fsm.lua"] = machine "return 2 ^ 3" }, "--json --entries 10"))
-    assert.matches('^{"entries":10,"files":1,"findings":%[{"file":"fsm.lua","line":1,"rule":"power","text":"`^`', text)
-    assert.equal(text, select(3, check({ ["fsm.lua"] = machine "return 2 ^ 3" }, "--json --entries 10")))
+    local _, text = expect.exit(1, check({ ["fsm.lua"] = machine "local m = { __lt = 1 }" }, "--json --entries 10"))
+    assert.matches('^{"entries":10,"files":1,"findings":%[{"file":"fsm.lua","line":1,"rule":"order","text":"only', text)
+    assert.equal(text, select(3, check({ ["fsm.lua"] = machine "local m = { __lt = 1 }" }, "--json --entries 10")))
     assert.same({ 0, '{"entries":0,"files":1,"findings":[]}\n' },
       { shell.run("'%s' check examples/counter.lua --json --entries 0", shell.program) })
   end)

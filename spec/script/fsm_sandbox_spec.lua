@@ -22,9 +22,7 @@ describe("what a state machine does not have", function()
       ["('x'):dump()"] = "string.dump is not available in a state machine: code is replicated as text",
       ["math.randomseed(1)"] =
         "math.randomseed is not available in a state machine: math.random is seeded for every entry",
-      ["math.sin(1)"] = "math.sin is not available in a state machine: its result differs between machines",
-      ["math.exp(1)"] = "math.exp is not available in a state machine: its result differs between machines",
-      ["math.log(1)"] = "math.log is not available in a state machine: its result differs between machines",
+      ["math.pow(1, 2)"] = "math.pow is not available in a state machine: use x ^ y or math.log(x, 10)",
     } do
       assert.equal("fsm.lua:3: " .. message, (failure(code)))
     end

@@ -10,6 +10,7 @@
 #include "base/memory.h"
 #include "base/request.h"
 #include "script/bundle.h"
+#include "script/numbers.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -216,6 +217,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     lua_pushcfunction(L, fsm_trace);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, call);
+    struct budget *outer = numbers_use(fsm->budget.script_level > 1 ? &fsm->budget : NULL);
     int status = lua_pcall(L, 1, 0, 1);
     if (status == LUA_ERRRUN && call->reply && fsm->budget.stop == BUDGET_RUNS && lua_istable(L, -1) &&
         fsm->budget.script_level > 0) {
@@ -224,6 +226,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
         lua_pushlightuserdata(L, call);
         status = lua_pcall(L, 2, 0, 0); /* without the handler, which would replace the script's traceback */
     }
+    numbers_use(outer);
     enum error_code code = fsm_run_ended(fsm, status);
     return code == ERROR_OK ? call->code : code;
 }

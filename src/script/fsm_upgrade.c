@@ -14,6 +14,7 @@
 #include "script/fsm_internal.h"
 
 #include "base/memory.h"
+#include "script/numbers.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -145,7 +146,9 @@ static enum error_code step_migrate(struct fsm_upgrade *upgrade, uint64_t work_m
     next->L = co;
     next->mode = FSM_COMMAND;
     budget_slice(&next->budget, work_max);
+    struct budget *outer = numbers_use(next->budget.script_level > 1 ? &next->budget : NULL);
     int status = lua_resume(co, upgrade->main, lua_status(co) == LUA_OK ? 1 : 0, &results);
+    numbers_use(outer);
     next->L = upgrade->main;
     next->mode = FSM_IDLE;
     *more = status == LUA_YIELD;

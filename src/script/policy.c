@@ -8,6 +8,7 @@
 #include "script/bundle.h"
 #include "script/fsm_internal.h" /* the language: sandbox_*, budget */
 #include "script/library.h"
+#include "script/numbers.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -93,6 +94,8 @@ static int open_vm(lua_State *L)
     sandbox_table_functions(L);
     lua_getfield(L, globals, LUA_UTF8LIBNAME);
     sandbox_charged_functions(L, LUA_UTF8LIBNAME);
+    lua_getfield(L, globals, LUA_MATHLIBNAME);
+    numbers_functions(L);
     lua_pushcfunction(L, place);
     run_library(L, "moonclave/policy/run.lua", 1, 2);
     vm->decide = luaL_ref(L, LUA_REGISTRYINDEX);
@@ -144,7 +147,9 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, (void *)(uintptr_t)view);
     budget_begin(&vm->budget);
+    struct budget *outer = numbers_use(&vm->budget);
     int status = lua_pcall(L, 1, 0, 0);
+    numbers_use(outer);
     budget_pause(&vm->budget);
     if (status == LUA_OK) return ERROR_OK;
     enum budget_stop stop = vm->budget.stop;

@@ -9,6 +9,7 @@
 #include "script/fsm_internal.h"
 
 #include "script/library.h"
+#include "script/numbers.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -23,6 +24,8 @@ struct absent {
     const char *instead;
 };
 
+static const char differs[] = "its result differs between machines"; /* below script_level 2 */
+
 /* The first row that matches counts. */
 static const struct absent absent[] = {
     {"os", "time, clock, date", "use ctx.time"},
@@ -34,7 +37,7 @@ static const struct absent absent[] = {
     {"coroutine", NULL, "a command runs from beginning to end"},
     {"string", "dump", "code is replicated as text"},
     {"math", "randomseed", "math.random is seeded for every entry"},
-    {"math", "sin, cos, tan, asin, acos, atan, exp, log, log10, pow", "its result differs between machines"},
+    {"math", "sin, cos, tan, asin, acos, atan, exp, log, log10, pow", differs},
     {NULL, "print, warn", "use log(...)"},
     {NULL, "dofile, loadfile", "use require"},
     {NULL, "loadstring", "use load"},
@@ -83,6 +86,27 @@ void sandbox_charged_functions(lua_State *L, const char *library)
     sandbox_keep(L, library, strcmp(library, LUA_UTF8LIBNAME) == 0 ? of_utf8 : of_string, charged);
 }
 
+/* utf8.codes refuses a stray continuation byte, as Lua does from 5.4.5 on. The upvalues are the stock functions. */
+static int codes_next(lua_State *L)
+{
+    const uint8_t *text = (const uint8_t *)luaL_checkstring(L, 1);
+    if (lua_tointeger(L, 2) < 0 || lua_tocfunction(L, lua_upvalueindex(1))(L) == 0) return 0;
+    const uint8_t *first = text + lua_tointeger(L, -2) - 1;
+    int size = 1;
+    while (*first >= 0xC0 && (*first << size & 0x80)) size++;
+    return (first[size] & 0xC0) == 0x80 ? luaL_error(L, "invalid UTF-8 code") : 2;
+}
+
+static int codes(lua_State *L)
+{
+    luaL_argcheck(L, (*luaL_checkstring(L, 1) & 0xC0) != 0x80, 1, "invalid UTF-8 code");
+    lua_tocfunction(L, lua_upvalueindex(1))(L);
+    lua_pushvalue(L, -3);
+    lua_pushcclosure(L, codes_next, 1);
+    lua_replace(L, -4);
+    return 3;
+}
+
 /* ---- what is not there ---- */
 
 /* __index of a library (its name is the upvalue; nil: the globals): a missing function raises an error. For modules
@@ -98,8 +122,9 @@ static int touch(lua_State *L)
         if ((row->library == NULL) != (library == NULL)) continue;
         if (library && strcmp(row->library, library) != 0) continue;
         if (row->names && !slice_is_listed(slice_text(name), row->names)) continue;
+        bool has_other = budget_of(L)->script_level > 1 && row->instead == differs;
         return luaL_error(L, "%s%s%s is not available in a state machine: %s", library ? library : "",
-                          library ? "." : "", name, row->instead);
+                          library ? "." : "", name, has_other ? "use x ^ y or math.log(x, 10)" : row->instead);
     }
     return 0;
 }
@@ -289,5 +314,13 @@ void sandbox_add_later(lua_State *L)
     push_shown(L, "package");
     lua_pushliteral(L, "/\n;\n?\n!\n-\n"); /* libraries read the form of paths there */
     lua_setfield(L, -2, "config");
+    if (budget_of(L)->script_level > 1) {
+        lua_settop(L, top);
+        push_shown(L, "math");
+        numbers_functions(L);
+        sandbox_keep(L, LUA_MATHLIBNAME, (const char *const[]){"deg", "rad", NULL}, NULL);
+        push_shown(L, "utf8");
+        sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"codes", NULL}, codes);
+    }
     lua_settop(L, top);
 }

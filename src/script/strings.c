@@ -5,6 +5,7 @@
 #include "script/fsm_internal.h"
 #include "script/pattern.h"
 
+#include <ctype.h>
 #include <lauxlib.h>
 #include <lualib.h>
 #include <string.h>
@@ -254,6 +255,25 @@ static void make_printable(lua_State *L, int at, int conversion)
     }
 }
 
+/* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl prints. `from` is
+ * behind the percent sign, `letter` at the conversion. */
+static void check_conversion(lua_State *L, const char *from, const char *letter)
+{
+    const char *flags = strchr("cs", *letter)    ? "-"
+                      : strchr("digG", *letter)  ? "-+ 0"
+                      : strchr("oxX", *letter)   ? "-#0"
+                      : *letter == 'u'           ? "-0" : "-+ #0";
+    const char *at = from + strspn(from, flags);
+    bool valid = at - from <= 5 && *at != '0';
+    for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++) at++;
+    if (*at == '.' && *letter != 'c') {
+        at++;
+        for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++) at++;
+    }
+    if (valid && at == letter) return;
+    luaL_error(L, "invalid conversion specification: '%%%s'", lua_pushlstring(L, from, (size_t)(letter - from) + 1));
+}
+
 /* Checks the conversions, then calls the stock function: the upvalue, in this frame, so that its errors name the
  * script's line. */
 static int string_format(lua_State *L)
@@ -263,15 +283,31 @@ static int string_format(lua_State *L)
     for (size_t i = 0; i < format.size; i++) {
         if (format.data[i] != '%') continue;
         if (++i < format.size && format.data[i] == '%') continue;
+        const char *from = (const char *)format.data + i;
         while (i < format.size && format.data[i] && strchr("-+ #0123456789.", format.data[i])) i++;
         int conversion = i < format.size ? format.data[i] : 0;
         if (conversion == 'p' || conversion == 'a' || conversion == 'A') {
             return luaL_error(L, "string.format: %%%c is not available in a state machine: "
                                  "it differs between nodes", conversion);
         }
+        if (budget_of(L)->script_level > 1) check_conversion(L, from, (const char *)format.data + i);
         if (++at <= arguments) make_printable(L, at, conversion);
     }
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
+}
+
+/* Gives "native" options of the format at 1 their meaning on x86-64, and the values one NaN. */
+static void make_portable(lua_State *L)
+{
+    for (int at = lua_gettop(L); at > 1; at--) make_printable(L, at, 'g');
+    luaL_Buffer out;
+    luaL_buffinit(L, &out);
+    for (const char *at = lua_tostring(L, 1); *at; at++) {
+        luaL_addchar(&out, *at == '=' ? '<' : *at == 'l' ? 'j' : *at == 'L' || *at == 'T' ? 'J' : *at);
+        if ((*at == '!' || *at == 's') && !isdigit((uint8_t)at[1])) luaL_addchar(&out, '8');
+    }
+    luaL_pushresult(&out);
+    lua_replace(L, 1);
 }
 
 /* pack, packsize, unpack: little-endian on every machine, unless the format says otherwise. */
@@ -279,6 +315,7 @@ static int string_packed(lua_State *L)
 {
     check_slice(L, 1);
     if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
+    if (budget_of(L)->script_level > 1) make_portable(L);
     lua_pushliteral(L, "<");
     lua_pushvalue(L, 1);
     lua_concat(L, 2);

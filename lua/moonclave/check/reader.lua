@@ -1,5 +1,5 @@
 -- Parses Lua source and reports to a listener, in the order of the text: names and their variables, assignments, calls
--- and operators. Only for text that compiles; Lua itself has refused everything else.
+-- and fields. Only for text that compiles; Lua itself has refused everything else.
 --
 -- An expression is { kind =, line = } with kind "name" (name, variable: nil for a global), "index" (base, key: the text
 -- of a constant key, or nil), "call" (target, arguments, method), "table", "function" (scope), "value", "other".
@@ -174,6 +174,7 @@ local function constructor(self)
       take(self, "]")
       take(self, "=")
     end
+    if key then say(self, "field", key, self.tokens[self.at].line) end
     self.naming = key
     expression(self)
     self.naming = nil
@@ -265,7 +266,6 @@ function expression(self, limit)
   local operator = self.tokens[self.at]
   while BINARY[operator.type] and BINARY[operator.type][1] > limit do
     take(self)
-    say(self, "operator", operator.type, operator.line)
     local right = expression(self, BINARY[operator.type][2])
     -- `a or {}` may be either
     node = { kind = "other", line = token.line, left = node, right = right, operator = operator.type }
@@ -412,7 +412,7 @@ function statements(self)
   end
 end
 
----Parses `text` and calls the listener's methods: name(node), index(node), call(node), operator(text, line),
+---Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key, line),
 ---declare(variable, scope), assign(target, value, scope), enter(scope).
 ---@param text string
 ---@param listener table

@@ -99,16 +99,14 @@ function listener:name(node)
   if not node.variable then note_global(self, node, node.name) end
 end
 
+function listener:field(key, line)
+  if key == "__lt" then self.less_line = line end
+  if key == "__le" then self.has_less_equal = true end
+end
+
 function listener:index(node)
   if node.base.kind == "name" and not node.base.variable and node.key then
     note_global(self, node.base, node.base.name .. "." .. node.key)
-  end
-end
-
-function listener:operator(text, line)
-  if text == "^" then
-    find(self, line, "power", "`^` is computed by the system's math library, and the last digit can differ between " ..
-      "machines: multiply instead")
   end
 end
 
@@ -139,6 +137,7 @@ local function changes(self, node, root, what)
 end
 
 function listener:assign(target, value)
+  self:field(target.key, target.line)
   if target.kind == "name" then
     if not target.variable then
       self.written[#self.written + 1] = target
@@ -223,6 +222,9 @@ function M.check(file, text, sandbox)
     if comment:find "check: ignore file" then return {} end
   end
   check_globals(self, sandbox)
+  if self.less_line and not self.has_less_equal then
+    find(self, self.less_line, "order", "only some builds of Lua use __lt for `<=` and `>=`: define __le too")
+  end
   return tidy(self.findings, comments)
 end
 

@@ -1,0 +1,20 @@
+/*
+ * The same numbers on every machine: correctly rounded mathematics (numbers.c), also within Lua's own operators
+ * (numbers_bind.c).
+ */
+#ifndef MOONCLAVE_SCRIPT_NUMBERS_H
+#define MOONCLAVE_SCRIPT_NUMBERS_H
+
+#include "script/budget.h"
+
+void numbers_functions(lua_State *L); /* adds sin, cos, tan, asin, acos, atan, exp and log to the table on top */
+double numbers_power(struct budget *budget, double x, double y);
+
+/* From now on, in this thread, `^` is numbers_power and a NaN becomes "nan" as text. Null: both are the C library's.
+ * Returns the budget before: restore it when the script has returned or yielded. */
+struct budget *numbers_use(struct budget *budget);
+/* Ends the process with a message if numbers_use has no effect on this Lua. An error would not do: the app would fail
+ * on this node alone. */
+void numbers_verify(void);
+
+#endif
