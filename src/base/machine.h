@@ -78,6 +78,9 @@ struct machine {
     uint64_t (*snapshot_begin)(void *context);
     bool (*snapshot_step)(void *context, size_t work_max, struct buffer *out);
     void (*snapshot_end)(void *context);
+    /* After the last step: the hash computed from what was written. It differs from begin's if memory was damaged. May
+     * be null. */
+    uint64_t (*snapshot_sum)(void *context);
 
     /* Restores a snapshot, whether an app is loaded or not. begin drops app and state and loads the app's code without
      * its init; `entry` is as in load. SCRIPT, with the reason: it does not load. Present limits do not apply, because

@@ -23,6 +23,11 @@ static bool snapshot_step(void *context, size_t work_max, struct buffer *out)
     return state_snapshot_step(((struct fsm *)context)->snapshot, work_max, out);
 }
 
+static uint64_t snapshot_sum(void *context)
+{
+    return state_snapshot_sum(((struct fsm *)context)->snapshot);
+}
+
 static void snapshot_end(void *context)
 {
     struct fsm *fsm = context;
@@ -178,6 +183,7 @@ void fsm_machine_snapshots(struct machine *machine)
 {
     machine->snapshot_begin = snapshot_begin;
     machine->snapshot_step = snapshot_step;
+    machine->snapshot_sum = snapshot_sum;
     machine->snapshot_end = snapshot_end;
     machine->restore_begin = fsm_restore_begin;
     machine->restore_feed = restore_feed;

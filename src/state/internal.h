@@ -307,6 +307,9 @@ uint64_t term_of(uint64_t path, const struct state_field *field);
 uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object);
 /* Of a table itself: that it exists, and its kind while empty. */
 uint64_t term_of_table(const struct state_table *table);
+uint64_t term_of_kind(uint64_t path, uint32_t count, bool object);
+uint64_t terms_of_packed(uint64_t path, const struct packed *packed);
+uint64_t path_below(uint64_t path, struct state_key key);
 uint64_t path_of(const struct state_table *table, struct state_key key);
 /* Attach: adds the table and its content to hash and bytes. Detach: subtracts them. */
 void terms_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth);

@@ -35,6 +35,7 @@ struct overlay {
 struct open_table {
     struct state_table *table;
     struct state_cursor cursor; /* over the current keys */
+    uint64_t path;              /* at the beginning: the table may have moved since */
     uint64_t left;              /* keys still to be written */
     bool object;
     bool begun;
@@ -54,6 +55,7 @@ struct state_snapshot {
     struct state *state;
     uint32_t number;
     uint64_t hash;
+    uint64_t sum; /* of the terms of what is written */
     struct open_table stack[VALUE_DEPTH_MAX];
     unsigned depth;
     struct long_string string;
@@ -147,15 +149,16 @@ static void settle(struct open_table *open, struct state_key key)
 
 /* ---- writing ---- */
 
-static void open_table(struct state_snapshot *snapshot, struct state_table *table, struct buffer *out)
+static void open_table(struct state_snapshot *snapshot, struct state_table *table, uint64_t path, struct buffer *out)
 {
     assert(snapshot->depth < VALUE_DEPTH_MAX && table->passed != snapshot->number);
     struct open_table *open = &snapshot->stack[snapshot->depth++];
     const struct overlay *overlay = table->overlay;
-    *open = (struct open_table){.table = table};
+    *open = (struct open_table){.table = table, .path = path};
     open->left = overlay ? overlay->count : table->count;
     open->object = overlay ? overlay->object : state_is_object(table);
     state_scan(&open->cursor, table, NULL);
+    snapshot->sum += term_of_kind(path, (uint32_t)open->left, open->object);
     encode_head(open->object, open->left, out);
 }
 
@@ -211,14 +214,17 @@ static void pass_view(const struct state_snapshot *snapshot, struct state_slot *
     *slot = (struct state_slot){.type = SLOT_PACKED, .packed = slot->table->packed};
 }
 
-static void write_value(struct state_snapshot *snapshot, struct state_slot *slot,
+static void write_value(struct state_snapshot *snapshot, uint64_t path, struct state_key key, struct state_slot *slot,
                         struct state_item *item, struct buffer *out)
 {
     pass_view(snapshot, slot);
+    if (slot->type != SLOT_PACKED && slot->type != STATE_TABLE)
+        snapshot->sum += term_of(path, &(struct state_field){key, slot_value(slot)});
     if (slot->type == SLOT_PACKED) {
+        snapshot->sum += terms_of_packed(path_below(path, key), slot->packed);
         buffer_append(out, slot->packed->bytes, slot->packed->size);
     } else if (slot->type == STATE_TABLE) {
-        open_table(snapshot, slot->table, out);
+        open_table(snapshot, slot->table, path_below(path, key), out);
     } else if (slot->type == STATE_STRING && slot->text->size > LONG_STRING) {
         snapshot->string = (struct long_string){.text = slot->text, .valid = true};
         if (item) { /* takes the overlay's copy */
@@ -232,7 +238,7 @@ static void write_value(struct state_snapshot *snapshot, struct state_slot *slot
 
 /* A shortcut for the bulk of a large state: writes the records that follow the cursor's string key, up to the first
  * saved key. Returns the work done; 0: the next key is not such a record. */
-static size_t write_records(struct open_table *open, size_t work_max, struct buffer *out)
+static size_t write_records(struct open_table *open, uint64_t *sum, size_t work_max, struct buffer *out)
 {
     struct state_cursor *cursor = &open->cursor;
     if (!cursor->leaf || !cursor->last.is_string || cursor->revision != open->table->revision) return 0;
@@ -244,6 +250,7 @@ static size_t write_records(struct open_table *open, size_t work_max, struct buf
         if (!item || item->type != ITEM_PACKED) break;
         if (saved && slice_compare(item_bytes(saved), item_bytes(item)) <= 0) break;
         const struct packed *packed = item_slot(item).packed;
+        *sum += terms_of_packed(path_below(open->path, item_key(item)), packed);
         mp_write_string_inline(out, item_bytes(item));
         buffer_append(out, packed->bytes, packed->size);
         work += (size_t)item->size + packed->size + ITEM_WORK;
@@ -261,7 +268,7 @@ static size_t write_records(struct open_table *open, size_t work_max, struct buf
 static size_t write_next(struct state_snapshot *snapshot, size_t work_max, struct buffer *out)
 {
     struct open_table *open = &snapshot->stack[snapshot->depth - 1];
-    size_t before = out->size, work = write_records(open, work_max, out);
+    size_t before = out->size, work = write_records(open, &snapshot->sum, work_max, out);
     if (work > 0) return work;
     struct state_key key;
     struct state_slot slot;
@@ -275,7 +282,7 @@ static size_t write_next(struct state_snapshot *snapshot, size_t work_max, struc
         assert(open->left > 0);
         open->left--;
         if (open->object) encode_key(key, out);
-        write_value(snapshot, &slot, item, out);
+        write_value(snapshot, open->path, key, &slot, item, out);
     }
     if (item) free_saved(item);
     return out->size - before + ITEM_WORK;
@@ -327,6 +334,11 @@ uint64_t state_snapshot_hash(const struct state_snapshot *snapshot)
     return snapshot->hash;
 }
 
+uint64_t state_snapshot_sum(const struct state_snapshot *snapshot)
+{
+    return snapshot->sum;
+}
+
 size_t state_snapshot_saved(const struct state_snapshot *snapshot)
 {
     return snapshot->saved;
@@ -337,7 +349,7 @@ bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struc
     assert(!snapshot->state->open);
     if (snapshot->depth == 0) {
         if (!snapshot->stack[0].table) return free_one_kept(snapshot);
-        open_table(snapshot, snapshot->stack[0].table, out);
+        open_table(snapshot, snapshot->stack[0].table, ROOT_PATH, out);
     }
     for (size_t work = 0; work < work_max && snapshot->depth > 0;)
         work += snapshot->string.text ? write_string(snapshot, out) : write_next(snapshot, work_max - work, out);

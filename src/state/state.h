@@ -219,6 +219,7 @@ uint64_t state_snapshot_hash(const struct state_snapshot *snapshot); /* the tree
 /* Appends to *out until about work_max bytes of work are done (keys, values, 32 for each item, freeing saved values).
  * false: complete. With 32768 a step takes about 0.2 ms. */
 bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struct buffer *out);
+uint64_t state_snapshot_sum(const struct state_snapshot *snapshot); /* the hash, computed from what was written */
 size_t state_snapshot_saved(const struct state_snapshot *snapshot); /* keys saved and not yet written */
 void state_snapshot_end(struct state_snapshot *snapshot);            /* complete or not */
 

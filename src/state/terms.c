@@ -54,7 +54,7 @@ uint64_t term_of(uint64_t path, const struct state_field *field)
     return hash_pair(mark, bits);
 }
 
-static uint64_t term_of_kind(uint64_t path, uint32_t count, bool object)
+uint64_t term_of_kind(uint64_t path, uint32_t count, bool object)
 {
     return hash_pair(path ^ type_marks[STATE_TABLE], count > 0 ? 0 : object ? 1 : 2);
 }
@@ -64,9 +64,14 @@ uint64_t term_of_table(const struct state_table *table)
     return term_of_kind(table->path, table->count, table->object);
 }
 
+uint64_t path_below(uint64_t path, struct state_key key)
+{
+    return place_of(path, &key) * TABLE_PATH;
+}
+
 uint64_t path_of(const struct state_table *table, struct state_key key)
 {
-    return place_of(table->path, &key) * TABLE_PATH;
+    return path_below(table->path, key);
 }
 
 __attribute__((flatten))
@@ -78,7 +83,7 @@ uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsign
 }
 
 __attribute__((flatten))
-static uint64_t terms_of_packed(uint64_t path, const struct packed *packed)
+uint64_t terms_of_packed(uint64_t path, const struct packed *packed)
 {
     struct state_field field;
     struct packed_reader reader = packed_read(packed);
