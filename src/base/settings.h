@@ -43,6 +43,7 @@
     X(disk_retry_ms,           500, 1, 60000, "ms", NODE, true, "how often a write refused by a full disk is tried again") \
     X(slow_disk_ms,            250, 1, 600000, "ms", NODE, true, "a disk write that takes this long causes an event; a leader with such writes may hand over leadership") \
     X(slow_apply_ms,           100, 1, 600000, "ms", NODE, true, "applying an entry that takes this long causes an event") \
+    X(compare_states,          1, 0, 1, "0 or 1", NODE, true, "1: check this node's state against its hash and against the other nodes, and repair it if it differs") \
     X(events_max,              1024, 16, 65536, "events", NODE, false, "newest events kept for clients that listen") \
     X(request_timeout_ms,      5000, 1, 600000, "ms", NODE, true, "how long a request waits before its outcome is reported as unknown") \
     X(stop_timeout_ms,         10000, 1, 600000, "ms", NODE, true, "how long a graceful stop may take") \

@@ -80,6 +80,22 @@ struct host_snapshot_report {
     struct raft_payload bytes; /* READ: 1 to max_bytes; owned by the caller */
 };
 
+/* What the comparison of states has shown (README of this folder). Only a sound node answers from its state. */
+enum host_standing {
+    HOST_SOUND,
+    HOST_DISPUTED, /* a voter has another state, and no majority agrees */
+    HOST_DRIFTED,  /* the state is wrong */
+    HOST_REPAIRED, /* the state was replaced, and is not compared yet */
+};
+
+/* A wrong state that is about to be replaced. Borrowed for the call. */
+struct host_evidence {
+    struct raft_snapshot_meta meta;
+    uint64_t cluster, time_ms, app_hash;
+    struct buffer *state;  /* a snapshot's bytes; the port may take them */
+    struct slice commands; /* host_last_commands, from when the difference was found; may be empty */
+};
+
 struct host_ports {
     void *context;
 
@@ -107,6 +123,11 @@ struct host_ports {
      * is the entry that killed it, and the next process passes it as host_options.deaths. Called for every command, so
      * it must be cheap. Null: not recorded. */
     void (*applying)(void *context, raft_index index);
+
+    /* The standing of the state on the disk: SOUND, DISPUTED or DRIFTED. Durable on return: the next process passes it
+     * as host_options.standing. Both may be null. */
+    void (*mark)(void *context, enum host_standing standing);
+    void (*evidence)(void *context, const struct host_evidence *evidence);
 
     /* Call host_timer at that time. Replaces the last one; 0: none. */
     void (*timer)(void *context, uint64_t at_us);
@@ -152,6 +173,8 @@ struct host_options {
     uint64_t memory_bytes;   /* that this node may use; 0: not known */
     uint64_t seed;           /* of all randomness in the host */
     struct host_deaths deaths;
+    enum host_standing standing; /* as last told to ports.mark */
+    bool discreet;           /* keys and values of the state appear only in the log, not in events or host_drift */
     size_t apply_slice_us;   /* time limit for applying in one turn; 0: none */
     const struct setting_sources *sources; /* where each setting came from. Null: every setting that is not the default
                                               came from a flag. Copied */
@@ -260,6 +283,24 @@ struct host_applied {
     uint64_t state_hash; /* of the user's state */
 };
 struct host_applied host_applied(const struct host *host);
+
+/* The last difference in this node's state, for operators. */
+#define HOST_SHOWN_MAX 112
+struct host_difference {
+    char key[HOST_SHOWN_MAX]; /* "prices.7"; "": not known */
+    char ours[HOST_SHOWN_MAX], theirs[HOST_SHOWN_MAX];
+};
+struct host_drift {
+    enum host_standing standing;
+    raft_index agreed; /* a majority last had this node's state at this index */
+    raft_index index;  /* of the last difference */
+    char cause[64];    /* "at entry 7" */
+    struct host_difference difference;
+    uint64_t audits, found, repairs; /* since the start */
+};
+const struct host_drift *host_drift(const struct host *host);
+const char *host_standing_name(enum host_standing standing);
+bool host_member_drifted(const struct host *host, const char *id); /* another member says so of itself */
 
 /* How far the wall clock of member `id` is ahead of the clocks of a majority, in ms; with `id` null: how far the
  * replicated time is ahead. Where a majority allows a range of times, clocks are compared with the replicated time if

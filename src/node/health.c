@@ -106,6 +106,27 @@ static void add_loss(struct node *node, struct verdict *verdict)
                         verdict->leads ? "leads without" : "has led without", by, index, by);
 }
 
+/* A repaired difference stays as a note until the node restarts, because its cause may still be there. */
+static void add_drift(struct node *node, struct verdict *verdict)
+{
+    const struct host_drift *drift = host_drift(node->host);
+    const struct host_difference *found = &drift->difference;
+    if (drift->standing == HOST_DISPUTED)
+        verdict_add_problem(verdict, "disputed", verdict->id, true, false,
+                            "refuses requests: states differ at entry %" PRIu64 " and no majority agrees "
+                            "(`moonclave help choose`)", drift->index);
+    else if (drift->standing != HOST_SOUND)
+        verdict_add_problem(verdict, "drifted", verdict->id, true, false,
+                            "drifted %s: it does not serve until it is repaired", drift->cause);
+    else if (found->key[0] != 0)
+        verdict_add_problem(verdict, "repaired", verdict->id, false, true,
+                            "drifted %s, now repaired: %s was %s, not %s", drift->cause, found->key, found->ours,
+                            found->theirs);
+    else if (drift->repairs > 0)
+        verdict_add_problem(verdict, "repaired", verdict->id, false, true, "drifted %s, now repaired: see its log",
+                            drift->cause);
+}
+
 /* Slow disk, slow scripts, and what this node is catching up with. */
 static void add_waits(struct node *node, const struct host_load *load, uint64_t installing_index,
                       struct verdict *verdict)
@@ -178,6 +199,8 @@ static void add_peer(struct node *node, const struct raft_status *status, const 
         verdict_add_problem(verdict, "silent", id, true, false, "has not answered in this term");
     } else if (silent_us >= SILENT_TIMEOUTS * timeout_us) {
         verdict_add_problem(verdict, "silent", id, true, false, "silent for %.1f s", (double)silent_us / 1e6);
+    } else if (host_member_drifted(node->host, id)) {
+        verdict_add_problem(verdict, "drifted", id, true, false, "has a wrong state and waits for its repair");
     } else if (peer->snapshot_index != 0) {
         verdict_add_problem(verdict, "snapshot", id, true, false,
                             "gets a snapshot: %" PRIu64 " of %" PRIu64 " bytes", peer->snapshot_offset,
@@ -233,6 +256,7 @@ bool tell_health(struct node *node, struct buffer *out)
                             "is not a member yet: it waits for the other nodes of --peers, or to be let in");
     add_own_problems(node, verdict);
     add_loss(node, verdict);
+    add_drift(node, verdict);
     const struct host_load load = host_load(node->host);
     add_waits(node, &load, status.installing_index, verdict);
     add_room(&load, verdict);

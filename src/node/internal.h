@@ -117,6 +117,7 @@ struct node {
     bool stopping, stopped;
     enum exit_status status;
     uint64_t started_ms;
+    struct evidence *evidence; /* being written, or the last one; null: none */
     struct backup *backups; /* in progress */
     uint64_t backup_token;  /* the last one given out */
     struct log_gate bad_client;
@@ -157,6 +158,12 @@ struct host_deaths deaths_open(struct node *node);
 void deaths_applying(void *node, raft_index index); /* host_ports.applying */
 /* After a graceful stop the next process may once more try an entry that this one has halted at. */
 void deaths_close(struct node *node);
+
+/* ---- evidence.c ---- */
+enum host_standing evidence_marked(const struct node *node);
+void evidence_mark(void *node, enum host_standing standing); /* these two are ports of the host */
+void evidence_keep(void *node, const struct host_evidence *evidence);
+void evidence_wait(struct node *node); /* until the files are written */
 
 /* ---- door.c: the node's address, where nodes and RPC clients connect ---- */
 enum error_code door_open(struct node *node, struct error *error);

@@ -180,6 +180,7 @@ static void write_host(struct node *node, struct buffer *out)
 {
     struct host_load load = host_load(node->host);
     struct host_counters host = host_counters(node->host);
+    const struct host_drift *drift = host_drift(node->host);
     const struct row rows[] = {
         {"ready", "1: it can serve requests", node->loaded && !node->stopping && host_ready(node->host)},
         {"waiting_requests", "not answered yet", load.waiting},
@@ -206,6 +207,11 @@ static void write_host(struct node *node, struct buffer *out)
         {"handovers_total", "of leadership, because the disk did not answer", host.handovers},
         {"slow_writes_total", "that took slow_disk_ms or longer", host.slow_writes},
         {"slow_applies_total", "entries that took slow_apply_ms or longer", host.slow_applies},
+        {"state_trusted", "1 while this node answers from its state", drift->standing == HOST_SOUND},
+        {"state_agreed_index", "where a majority last had this node's state", drift->agreed},
+        {"state_audits_total", "checks of the state's contents against its hash", drift->audits},
+        {"state_drifts_total", "times that this node's state was found wrong", drift->found},
+        {"state_repairs_total", "times that it was replaced by the leader's", drift->repairs},
         {"disk_waits_seconds", "how long the disk has completed nothing while a write waits", load.disk_waits_us},
         {"leaderless_seconds", "how long it has known no leader", load.leaderless_us},
         {"replicated_clock_seconds", "the clock that state machines see", load.clock_ms * 1000},

@@ -288,6 +288,8 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .memory_bytes = allowance_memory(""),
         .seed = random_number(),
         .deaths = deaths_open(node),
+        .standing = evidence_marked(node),
+        .discreet = options->secret_file != NULL,
         .apply_slice_us = APPLY_SLICE_US,
         .sources = &options->sources,
     };
@@ -316,6 +318,7 @@ static void close_all(struct node *node)
     files_free(node->files);
     disk_free(node->disk);
     if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* a large state takes seconds, and the process ends */
+    evidence_wait(node);
     deaths_close(node);
     events_close(node);
     run_later(node); /* answers without an owner: they free themselves */

@@ -66,6 +66,7 @@ static const struct operation operations[] = {
     {ROLE_OPERATE, "admin/snapshot", "POST", "/v1/snapshot", .asks = REQUEST_ADMIN},
     {ROLE_READ, "config", "GET, HEAD", "/v1/config", .does = OPERATION_TELLS, .tell = tell_config},
     {ROLE_OPERATE, "admin/config", "PATCH, PUT", "/v1/config", .asks = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/choose", "POST", "/v1/admin/choose", .asks = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/deploy", "POST", "/v1/admin/deploy", .asks = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/restore", "POST", "/v1/admin/restore", .asks = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/revoke", "POST", "/v1/admin/revoke", .asks = REQUEST_ADMIN},

@@ -164,6 +164,8 @@ void ports_fill(struct node *node, struct host_ports *ports)
         .forward_reply = peers_forward_reply,
         .peers = peers_want,
         .applying = deaths_applying,
+        .mark = evidence_mark,
+        .evidence = evidence_keep,
         .timer = timer,
         .reply = reply,
         .role = role,

@@ -17,6 +17,8 @@
  * for the others. Raw bytes are HELLO's encoded configuration, the body of a FORWARD or a FORWARD_REPLY, the entries of
  * an APPEND (raft/entry.h), whose last element is their count, and the chunk of an INSTALL_SNAPSHOT.
  *
+ * A FORWARD_REPLY with the ticket 0 answers no request: it is a note about states (host/replica/drift.h).
+ *
  * Later protocols may add elements at the end of an array: readers skip what they do not know. Writers send every
  * element that their protocol lists. An element added later (`later`) may be missing, and is then 0.
  *

@@ -34,6 +34,8 @@ local function add_warnings(lines, status)
   warn(status.role == "blank", " waits until every node of its --peers has answered, or one of --join lets it in: " ..
     "start them")
   warn((app.error or "") ~= "", " cannot run the app: %s", app.error)
+  warn((status.standing or "sound") ~= "sound", " does not serve from its state: %s (`%s health`)", status.standing,
+    arg[0])
   warn((status.halted_at or 0) > 0, " has stopped applying entries: it crashed twice on entry %d (`%s help skip`)",
     status.halted_at, arg[0])
   warn((status.deploying_at or 0) > 0, " is upgrading the app (entry %d): requests wait until it is done",

@@ -166,6 +166,8 @@ function M.install(session, env)
 
   function env.transfer(id) return session:transfer(id and check_id("transfer", id)) end
 
+  function env.choose(id) return session:order("choose", { id = check_id("choose", id) }) end
+
   function env.priority(id, number) return session:priority(check_id("priority", id), number) end
 
   function env.snapshot() return session:snapshot() end

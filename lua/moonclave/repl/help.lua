@@ -28,6 +28,8 @@ M.functions = {
     { 'voters{ "n1", "n4", "n5" }' } },
   { "transfer", 'transfer "n2"', "hand leadership over", "Without a name: to the server that is most up to date.",
     { 'transfer "n2"', "transfer()" } },
+  { "choose", 'choose "n2"', "pick the right state when nodes disagree",
+    "Only when no majority agrees. Every node with another state takes that server's.", { 'choose "n2"' } },
   { "priority", 'priority("n2", 5)', "set which server should lead: the one with the highest priority", nil,
     { 'priority("n2", 5)' } },
   { "snapshot", "snapshot()", "take a snapshot now, on the leader or the node chosen with `\\use`",

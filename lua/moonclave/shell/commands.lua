@@ -24,7 +24,7 @@ local M = {}
 local NAMES = {
   "new", "start", "cluster", "status", "top", "members", "add", "remove", "promote", "demote", "priority", "address",
   "label", "transfer", "snapshot", "deploy", "backup", "restore", "config", "health", "events", "skip", "log", "doctor",
-  "recover", "secret", "token", "repl", "check", "sim", "bench", "env", "help", "version",
+  "choose", "recover", "secret", "token", "repl", "check", "sim", "bench", "env", "help", "version",
 }
 
 local CONNECTS = {

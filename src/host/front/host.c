@@ -11,7 +11,7 @@
 /* The state of all rooms, in one allocation. */
 #define PARTS                                                                                                          \
     X(apply) X(batch) X(bootstrap) X(clock) X(deploy) X(front) X(policy) X(restore) X(roster) X(skips) X(snapshots)    \
-    X(staged) X(system)
+    X(staged) X(system) X(drift)
 struct whole {
     struct host host; /* first, so that host_free can free it */
 #define X(part) struct part part;
@@ -39,7 +39,7 @@ static void leave(struct host *host)
 static void update_ready(struct host *host)
 {
     bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded &&
-                host->roster->named && host->stop.stage == STOP_NONE && !host->skips->halted;
+                host->roster->named && host->stop.stage == STOP_NONE && !host->skips->halted && state_trusted(host);
     if (able && !host->front->ready_armed) host->front->ready_floor = host->apply->committed;
     host->front->ready_armed = able;
     host->ready = able && host->apply->applied >= host->front->ready_floor;
@@ -52,6 +52,7 @@ static void arm_timer(struct host *host)
     uint64_t at_us = sooner(host->members_wake_us, host->stop.deadline_us);
     if (due != NULL) at_us = sooner(at_us, due->wake_us);
     if (host_runs(host)) at_us = sooner(at_us, sooner(host->raft_deadline_us, watch_wakes_us(host)));
+    if (host_runs(host)) at_us = sooner(at_us, host->drift->wake_us);
     at_us = sooner(at_us, host->snapshots->look_us);
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->front->timer_us) return;
@@ -209,6 +210,7 @@ void host_receive(struct host *host, const struct identity *from, const struct r
 {
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
+    if (message->type == RAFT_TIMEOUT_NOW && state_drifted(host)) for_us = false; /* this node does not take over */
     if (for_us && host_runs(host) && member_says(host, from, message->type)) {
         contact_heard(host, from->id);
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_RECEIVE, .message = message});
@@ -233,7 +235,10 @@ void host_forward_reply(struct host *host, const struct identity *from, uint64_t
 {
     if (!enter(host)) return;
     host_now(host); /* retries are timed from now, even if this node was idle */
-    if (!bootstrap_answered(host, from, ticket, reply)) forward_answered(host, from, ticket, reply);
+    if (ticket == NOTE_TICKET)
+        compare_hear(host, from, reply->body);
+    else if (!bootstrap_answered(host, from, ticket, reply))
+        forward_answered(host, from, ticket, reply);
     leave(host);
 }
 
@@ -333,6 +338,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
     waiters_init(&host->waiters);
     system_init(host->system);
     skips_init(host, &options->deaths);
+    drift_init(host, options);
     bootstrap_init(host, options);
     return host;
 }
@@ -417,6 +423,7 @@ bool host_turn(struct host *host)
     if (members_due(host)) members_act(host);
     if (host->waiters.lists[WAITER_QUERY].first != NULL) reads_ask(host);
     if (apply_due(host)) more |= apply_turn(host, until_us);
+    if (compare_due(host)) more |= compare_turn(host);
     if (reads_due(host)) more |= reads_run(host, until_us);
     if (snapshot_due(host)) more |= snapshot_turn(host);
     if (host->apply->sweeps) more |= restore_sweep(host);

@@ -112,6 +112,10 @@ static void run_query(struct host *host, struct waiter *waiter)
         snapshot_ask(host, waiter);
         return;
     }
+    if (!state_trusted(host)) { /* another node may answer it */
+        arrive_again(host, waiter);
+        return;
+    }
     if (!host->apply->app_loaded) {
         answer_error(host, waiter, ERROR_SCRIPT, NULL);
         return;
@@ -181,7 +185,7 @@ bool reads_run(struct host *host, uint64_t until_us)
         if (round->answered && round->index <= host->apply->applied)
             more = run_list(host, &round->waiters, until_us);
     }
-    bool behind = host->role != RAFT_LEADER && disk_stands(host);
+    bool behind = host->role != RAFT_LEADER && (disk_stands(host) || state_drifted(host));
     if (host->skips->halted || behind) leave_unreachable(host);
     rounds_sweep(&host->front->reads);
     return more;

@@ -160,6 +160,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "blank");
     write_sessions(&host->system->sessions, mp_put(&map, "sessions"));
     write_snapshot(host, &status, mp_put(&map, "snapshot"));
+    mp_put_text(&map, "standing", host_standing_name(host->drift->told.standing));
     mp_put_u64(&map, "state_bytes", bytes_held(host));
     mp_put_u64(&map, "state_bytes_max", host->settings.state_bytes_max);
     mp_put_hex(&map, "state_hash", host_applied(host).state_hash);

@@ -223,6 +223,18 @@ static bool route_own_order(struct host *host, struct waiter *waiter)
     return true;
 }
 
+/* This node does not answer from its state. A leader is about to hand over, or to be sound again. */
+static void route_distrusted(struct host *host, struct waiter *waiter)
+{
+    bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
+    if (stale || host->drift->told.standing == HOST_DISPUTED)
+        drift_refuse(host, waiter);
+    else if (waiter->remote && host->role != RAFT_LEADER)
+        answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
+    else
+        forward_or_park(host, waiter);
+}
+
 /* Always moves the waiter out of ARRIVED. */
 static void route(struct host *host, struct waiter *waiter)
 {
@@ -231,6 +243,8 @@ static void route(struct host *host, struct waiter *waiter)
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
         park(host, waiter, waiter->deadline_us);
+    } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {
+        route_distrusted(host, waiter);
     } else if (waiter->kind == REQUEST_QUERY && waiter->consistency == CONSISTENCY_STALE) {
         route_stale(host, waiter);
     } else if (waiter->kind == REQUEST_ADMIN && route_own_order(host, waiter)) {

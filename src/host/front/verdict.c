@@ -63,7 +63,9 @@ static void judge_text(struct verdict *verdict)
 {
     struct buffer text = {0};
     buffer_append_format(&text, "%s: ", health_name(verdict->health));
-    if (verdict->health == HEALTH_UNAVAILABLE) {
+    if (verdict->health == HEALTH_UNAVAILABLE && verdict->leader[0] != 0) {
+        buffer_append_text(&text, "the nodes disagree");
+    } else if (verdict->health == HEALTH_UNAVAILABLE) {
         buffer_append_text(&text, "no leader");
         if (verdict->leaderless_ms > 0)
             buffer_append_format(&text, " since %.1f s", (double)verdict->leaderless_ms / 1000);
@@ -102,6 +104,11 @@ void verdict_judge(struct verdict *verdict)
     bool reasons = false;
     for (size_t i = 0; i < verdict->problem_count; i++) reasons = reasons || !verdict->problems[i].notes;
     verdict->health = verdict->leader[0] == 0 ? HEALTH_UNAVAILABLE : whole && !reasons ? HEALTH_OK : HEALTH_DEGRADED;
+    for (size_t i = 0; i < verdict->problem_count; i++) {
+        const struct verdict_problem *problem = &verdict->problems[i];
+        if (strcmp(problem->code, "disputed") == 0 && strcmp(problem->id, verdict->leader) == 0)
+            verdict->health = HEALTH_UNAVAILABLE;
+    }
     judge_text(verdict);
 }
 

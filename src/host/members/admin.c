@@ -283,6 +283,11 @@ static void run_skip(struct task *task)
         answer_error(task->host, task->waiter, ERROR_BAD_REQUEST, "`index` is that of the entry to skip: from 1 on");
 }
 
+static void run_choose(struct task *task)
+{
+    compare_choose(task->host, task->waiter, task->id);
+}
+
 /* ---- carrying out a request ---- */
 
 static const struct {
@@ -302,6 +307,7 @@ static const struct {
     {"priority", edit_priority, NULL, NULL, true, "priority"},
     {"set", edit_set, NULL, NULL, false, "force, voters"},
     {"labels", edit_labels, NULL, NULL, true, "labels"},
+    {"choose", NULL, run_choose, NULL, true, ""},
     {"transfer", NULL, run_transfer, NULL, false, ""},
     {"config", NULL, NULL, settings_propose, false, NULL},
     {"revoke", NULL, NULL, revoke_propose, false, NULL},

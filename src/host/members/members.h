@@ -32,6 +32,19 @@ struct said {
     struct platform platform;
 };
 
+/* What a member says about its state (compare.c). */
+struct witness {
+    uint64_t heard_us;    /* its last note; 0: none */
+    bool drifted;
+    uint64_t round, hash; /* its question; round 0: none */
+    raft_index index;
+    uint64_t answered;    /* the round of this node that it has answered last ... */
+    bool knows;           /* ... with a hash: */
+    uint64_t answer;
+    raft_index differs;   /* its state differs from this node's since that entry; 0: not as far as is known */
+    bool exact;           /* ... and did not before it */
+};
+
 /* A server of the effective configuration, this node included. */
 struct member {
     struct raft_id id;
@@ -62,6 +75,7 @@ struct member {
     bool votes;          /* in the newest configuration, not only in the outgoing one */
     bool clock_off;      /* a warning was logged */
     struct clock_reading clock;
+    struct witness witness;
 };
 
 /* The members, and other nodes that this one communicates with. */
@@ -151,6 +165,15 @@ void loss_look(struct host *host); /* this node has begun to lead */
 void clocks_turn(struct host *host);
 void clock_begin(struct host *host); /* a reign */
 void clock_hear(struct host *host, const struct raft_message *message); /* an APPEND_RESULT */
+
+/* ---- compare.c ---- */
+static inline bool compare_due(const struct host *host)
+{
+    return host->now_us >= host->drift->beat_us || host->drift->auditing || state_drifted(host);
+}
+bool compare_turn(struct host *host); /* true: more to do */
+void compare_hear(struct host *host, const struct identity *from, struct slice note);
+void compare_choose(struct host *host, struct waiter *waiter, const char *id); /* on the leader */
 
 /* ---- room.c ---- */
 void room_heard(struct host *host, const struct hello *hello); /* of a node that was accepted */

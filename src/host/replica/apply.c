@@ -298,7 +298,9 @@ static void answer_index(struct host *host, const struct raft_entry *entry, enum
     if (host->waiters.lists[WAITER_PROPOSED].count == 0) return;
     struct waiter *waiter;
     while ((waiter = waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, entry->index, WAITER_PROPOSED)) != NULL) {
-        if (waiter->term == entry->term) {
+        if (!state_trusted(host) && waiter->term == entry->term && depends_on_state(entry->type)) {
+            answer_unknown(host, waiter);
+        } else if (waiter->term == entry->term) {
             answer(host, waiter, code, buffer_slice(&host->apply->reply));
         } else if (waiter_is_deduplicated(waiter)) {
             arrive_again(host, waiter); /* certainly not done: send it to the new leader */
@@ -313,6 +315,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     struct apply *apply = host->apply;
     uint64_t state_hash = apply->app_loaded ? host->machine.hash(host->machine.context) : 0;
     system_chain(host->system, entry->index, code, buffer_slice(&apply->reply), state_hash);
+    hash_keep(host->drift, entry->index, state_hash);
     apply->term = entry->term;
     apply->applied = entry->index;
     skip_passed(host, entry->index);
@@ -340,7 +343,7 @@ bool apply_run(struct host *host, uint64_t until_us)
     bool timed = until_us > 0;
     if (timed && apply->applied < apply->committed) host_now(host);
     while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
-           host->stop.stage < STOP_DRAINING) {
+           host->stop.stage < STOP_DRAINING && apply->applied < host->drift->hold) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;

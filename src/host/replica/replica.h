@@ -5,6 +5,7 @@
 #ifndef MOONCLAVE_HOST_REPLICA_REPLICA_H
 #define MOONCLAVE_HOST_REPLICA_REPLICA_H
 
+#include "host/replica/drift.h"
 #include "host/replica/system.h"
 #include "host/turn/turn.h"
 
@@ -167,7 +168,14 @@ struct snapshots {
 
 bool snapshot_turn(struct host *host); /* true: more to do */
 void snapshot_note(struct host *host, const struct raft_entry *entry); /* after it was applied */
-void snapshot_abandon(struct host *host); /* deletes an unfinished snapshot; harmless without one */
+void snapshot_abandon(struct host *host); /* ends an unfinished snapshot, audit or repair; harmless without one */
+bool snapshots_rest(const struct host *host); /* none is being taken, installed or restored */
+/* For a repair, in this order. open begins a snapshot at the applied index. encode makes a slice of its bytes; false:
+ * all are in `out`, and none in the file. store writes another node's bytes there, the last ones with their meta. */
+void snapshot_open(struct host *host);
+bool snapshot_encode(struct host *host, struct buffer *out);
+bool snapshot_has_room(const struct host *host); /* for another write */
+void snapshot_store(struct host *host, struct slice bytes, const struct raft_snapshot_meta *last);
 void snapshot_deinit(struct host *host);
 void host_snapshot_reported(struct host *host, const struct host_snapshot_report *report);
 void snapshot_chunk(struct host *host, const struct raft_effect *effect);
@@ -245,6 +253,7 @@ static inline bool snapshot_due(const struct host *host)
     const struct snapshots *snapshots = host->snapshots;
     return snapshots->stage != SNAPSHOT_NONE || host->waiters.lists[WAITER_SNAPSHOT].count > 0 ||
            snapshots->long_deploy > snapshots->index || snapshots->log_bytes >= host->settings.snapshot_log_bytes ||
+           host->drift->loan.least > snapshots->index ||
            snapshots->look_us != 0 || host->apply->applied >= snapshots->index + host->settings.snapshot_idle_entries;
 }
 

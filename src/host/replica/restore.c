@@ -34,7 +34,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct restore *restore = host->restore;
     struct apply *apply = host->apply;
-    assert(meta->index > 0 && meta->index >= apply->committed);
+    assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->drift->mended));
     restore_deinit(host);
     deploy_abandon(host);
     restore_drop(host); /* the log after the snapshot has it from its beginning */
@@ -52,11 +52,12 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     host->snapshots->size = meta->size;
     host->snapshots->log_bytes = 0;
     backup_noted(host, meta);
+    host->drift->round = 0; /* that question is about the former state */
     apply->app_loaded = false;
     host->app_error.code = ERROR_OK;
     apply->term = 0;
     apply->token = 0; /* ignores a pending read of the former log */
-    apply->committed = meta->index;
+    if (apply->committed < meta->index) apply->committed = meta->index;
     apply_forget(host);
     system_deinit(host->system);
     system_init(host->system);
@@ -121,13 +122,7 @@ static void settle_waiters(struct host *host, raft_index index)
     struct waiter *next;
     for (struct waiter *waiter = host->waiters.lists[WAITER_PROPOSED].first; waiter != NULL; waiter = next) {
         next = waiter->next;
-        if (waiter->number > index) continue;
-        if (waiter_is_deduplicated(waiter)) {
-            waiter->uncertain = true;
-            arrive_again(host, waiter);
-        } else {
-            answer_error(host, waiter, ERROR_TIMEOUT, NULL);
-        }
+        if (waiter->number <= index) answer_unknown(host, waiter);
     }
 }
 
@@ -138,6 +133,8 @@ static void restored(struct host *host)
     restore->stage = RESTORE_NONE;
     apply->applied = apply->reported = restore->index;
     apply->term = restore->term;
+    host->drift->first = restore->index;
+    hash_keep(host->drift, restore->index, restore->state_hash);
     apply->log_chain = restore->chain;
     host->snapshots->newest_app = host->system->app_hash;
     host->snapshots->newest_ms = host->system->clock_ms;

@@ -30,7 +30,9 @@
 /* Any node can take one. */
 void snapshot_ask(struct host *host, struct waiter *waiter)
 {
-    if (!host->system->initialised && !restoring(host)) {
+    if (state_drifted(host)) {
+        drift_refuse(host, waiter);
+    } else if (!host->system->initialised && !restoring(host)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE, "there is nothing to save on this node yet");
     } else if (restore_is_staged(host)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE,
@@ -102,6 +104,7 @@ static bool look_for_idle(struct host *host)
 static bool may_write(const struct host *host)
 {
     if (host->stop.stage == STOP_NONE) return host_runs(host);
+    if (state_drifted(host)) return false;
     return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !deploying(host);
 }
 
@@ -110,6 +113,8 @@ static bool is_due(const struct host *host, bool idle)
     const struct snapshots *snapshots = host->snapshots;
     if (host->waiters.lists[WAITER_SNAPSHOT].count > 0) return true;
     if (host->now_us < snapshots->again_us) return false;
+    if (host->now_us < host->drift->loan.until_us) return false; /* another node is fetching the newest one */
+    if (host->drift->loan.least > snapshots->index && host->apply->applied >= host->drift->loan.least) return true;
     if (snapshots->long_deploy > snapshots->index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t least = host->settings.snapshot_log_bytes;
@@ -126,10 +131,11 @@ static void write_system(struct host *host)
     state_encode(state_root(host->system->tree), &snapshots->piece);
 }
 
-static void begin(struct host *host)
+void snapshot_open(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     struct apply *apply = host->apply;
+    audit_abandon(host);
     raft_snapshot_prepare(host->raft, apply->applied, &snapshots->meta, &snapshots->configuration);
     assert(snapshots->meta.chain == 0 || snapshots->meta.chain == apply->log_chain);
     snapshots->meta.chain = apply->log_chain;
@@ -202,6 +208,11 @@ static bool write_slice(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     bool more = step_part(host);
+    uint64_t hash = snapshots->meta.state_hash;
+    if (!more && snapshots->machine_open && audit_sum(host, hash) != hash) {
+        drift_damaged(host);
+        return false;
+    }
     if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) || !more)
         give_piece(host);
     if (!more) finish(host);
@@ -213,6 +224,7 @@ bool snapshot_turn(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     bool idle = look_for_idle(host);
+    if (state_drifted(host) && host->stop.stage == STOP_NONE) return false; /* repair.c writes the next snapshot */
     if (!may_write(host)) {
         host->stop.save_until_us = 0; /* for good: the disk may still finish what is abandoned */
         snapshot_abandon(host);
@@ -223,7 +235,7 @@ bool snapshot_turn(struct host *host)
         if (host->apply->applied <= snapshots->index)
             answer_all(host);
         else if (is_due(host, idle))
-            begin(host);
+            snapshot_open(host);
     }
     return snapshots->stage == SNAPSHOT_WRITING && snapshots->given < AHEAD && write_slice(host);
 }
@@ -258,6 +270,8 @@ static raft_index keep_from(const struct host *host)
 void snapshot_abandon(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
+    audit_abandon(host);
+    repair_end(host);
     if (snapshots->stage == SNAPSHOT_NONE) return;
     end_parts(host);
     if (snapshots->stage == SNAPSHOT_WRITING)
@@ -274,7 +288,45 @@ void snapshot_deinit(struct host *host)
     buffer_deinit(&snapshots->configuration);
     buffer_deinit(&snapshots->newest);
     buffer_deinit(&snapshots->incoming_configuration);
+    buffer_deinit(&host->drift->commands);
+    repair_end(host);
     restore_deinit(host);
+}
+
+/* ---- for audits and repairs ---- */
+
+bool snapshots_rest(const struct host *host)
+{
+    return host->snapshots->stage == SNAPSHOT_NONE && host->snapshots->installing == 0 && !restoring(host);
+}
+
+/* The meta gets the hash of the contents, so that tools can read even a damaged state. */
+bool snapshot_encode(struct host *host, struct buffer *out)
+{
+    struct snapshots *snapshots = host->snapshots;
+    bool more = step_part(host);
+    buffer_append_slice(out, buffer_slice(&snapshots->piece));
+    buffer_clear(&snapshots->piece);
+    if (more) return true;
+    if (snapshots->machine_open) snapshots->meta.state_hash = audit_sum(host, snapshots->meta.state_hash);
+    end_parts(host);
+    return false;
+}
+
+bool snapshot_has_room(const struct host *host)
+{
+    return host->snapshots->stage == SNAPSHOT_NONE || host->snapshots->given < AHEAD;
+}
+
+void snapshot_store(struct host *host, struct slice bytes, const struct raft_snapshot_meta *last)
+{
+    struct snapshots *snapshots = host->snapshots;
+    buffer_append_slice(&snapshots->piece, bytes);
+    give_piece(host);
+    if (last == NULL) return;
+    snapshots->meta.system_hash = last->system_hash;
+    snapshots->meta.state_hash = last->state_hash;
+    finish(host);
 }
 
 /* ---- requests of the core ---- */
@@ -291,6 +343,7 @@ void snapshot_chunk(struct host *host, const struct raft_effect *effect)
         chunk.max_bytes = effect->chunk.max_bytes;
     else
         chunk.bytes = effect->chunk.bytes;
+    if (reads && !drift_lets_send(host, chunk.meta.index)) chunk.meta.index = UINT64_MAX; /* not found: tried again */
     job(host, &chunk);
 }
 
@@ -322,7 +375,7 @@ static void chunk_reported(struct host *host, const struct host_snapshot_report 
     if (!host_runs(host)) return;
     struct raft_event event = {.type = type};
     event.chunk.token = report->token;
-    event.chunk.bytes = report->code == ERROR_OK ? report->bytes : (struct raft_payload){0};
+    event.chunk.bytes = report->code == ERROR_OK && state_trusted(host) ? report->bytes : (struct raft_payload){0};
     event.chunk.offset = report->offset;
     host_step(host, &event);
 }
@@ -417,6 +470,7 @@ static void own_reported(struct host *host, const struct host_snapshot_report *r
         snapshots->given--;
     } else if (report->kind == HOST_SNAPSHOT_FINISH) {
         taken(host, report->offset);
+        if (host->drift->stage == REPAIR_FETCHING && host_runs(host)) repair_stored(host);
     }
 }
 
@@ -434,7 +488,9 @@ void host_snapshot_reported(struct host *host, const struct host_snapshot_report
         own_reported(host, report);
         break;
     case HOST_SNAPSHOT_READ:
-        if (report->token & APPLY_TOKEN)
+        if (report->token == LEND_TOKEN)
+            repair_read(host, report);
+        else if (report->token & APPLY_TOKEN)
             restore_read(host, report);
         else
             chunk_reported(host, report, RAFT_EVENT_CHUNK_READ);

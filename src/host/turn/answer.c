@@ -101,6 +101,16 @@ void answer_error(struct host *host, struct waiter *waiter, enum error_code code
     answer(host, waiter, code, buffer_slice(&host->scratch));
 }
 
+void answer_unknown(struct host *host, struct waiter *waiter)
+{
+    if (waiter_is_deduplicated(waiter)) {
+        waiter->uncertain = true;
+        arrive_again(host, waiter);
+    } else {
+        answer_error(host, waiter, ERROR_TIMEOUT, NULL);
+    }
+}
+
 void answer_number(struct host *host, struct waiter *waiter, const char *key, uint64_t number)
 {
     buffer_clear(&host->scratch);

@@ -129,6 +129,7 @@ struct host {
     struct batch *batch;
     struct clock *clock;
     struct deploy *deploy;
+    struct drift *drift;
     struct restore *restore;
     struct skips *skips;
     struct snapshots *snapshots;
@@ -185,6 +186,7 @@ bool may_ask_again(const struct host *host, const struct waiter *waiter);
 /* Answers now, and frees the waiter. */
 void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body);
 void answer_error(struct host *host, struct waiter *waiter, enum error_code code, const char *message);
+void answer_unknown(struct host *host, struct waiter *waiter); /* TIMEOUT; if it is done only once, it is sent again */
 void answer_number(struct host *host, struct waiter *waiter, const char *key, uint64_t number); /* {key: number} */
 void answer_text(struct host *host, struct waiter *waiter, const char *key, const char *text);
 /* Answers at the end of the turn: for use within effects and host_submit. `message` is a literal or null. */

@@ -1,0 +1,143 @@
+-- States that differ, on real processes: a debugger changes a byte, or a C library computes another power.
+local cluster = require "support.cluster"
+local run = cluster.moonclave
+
+local APP = [[
+  return {
+    init = function() return { count = 0, prices = {} } end,
+    commands = {
+      count = function(state) state.count = state.count + 1 return state.count end,
+      name = function(state) state.owner = { name = ("needle"):upper() .. "-0" } end,
+      price = function(state, c) state.prices[7] = c.x ^ 1.5 end,
+    },
+    queries = {
+      owner = function(state) return state.owner.name end,
+      cost = function(state) return state.prices[7] end,
+    },
+  }]]
+
+local function has(text, part) assert.is_truthy(text:find(part, 1, true), text) end
+local function post(c, name, command, body) return c:http(name, "POST", "/v1/command/" .. command, body or "{}") end
+local function stale(c, name, query) return c:http(name, "GET", "/v1/query/" .. query .. "?consistency=stale") end
+
+local function logs(c, name, part)
+  cluster.eventually(name .. " logs " .. part, function() return c:log(name):find(part, 1, true), c:log(name) end)
+end
+
+local function answers(c, name, query, body)
+  cluster.eventually(name .. " answers " .. body, function() return stale(c, name, query).body == body, c:log(name) end)
+end
+
+-- `powers`: what pow returns on some nodes. Level 1 uses the C library's.
+local function start(nodes, powers)
+  local c = cluster.new { nodes = nodes, app = false,
+    flags = { "--script-level=1", "--heartbeat-ms=20", "--election-timeout-ms=400" },
+    wrap = function(c, name, program, arguments)
+      if not (powers and powers[name]) then return program, arguments end
+      local path = c.folder .. "/pow-" .. name
+      cluster.write_file(path .. ".c", ("double pow(double x, double y) { return %s; }"):format(powers[name]))
+      assert(os.execute(("env -u LD_PRELOAD cc -shared -fPIC -o %s.so %s.c"):format(path, path)))
+      return "env", { "ASAN_OPTIONS=verify_asan_link_order=0", "LD_PRELOAD=" .. path .. ".so", program,
+        table.unpack(arguments) }
+    end }
+  c.app = c.folder .. "/app.lua"
+  cluster.write_file(c.app, APP)
+  return c
+end
+
+-- Changes the owner's name in the memory of a node. false: this system forbids that.
+local function overwrite(c, name)
+  local folder = "/proc/" .. c.nodes[name].process.pid
+  local memory <close> = io.open(folder .. "/mem", "r+b")
+  if not memory then return false end
+  memory:setvbuf "no"
+  c:signal(name, "sigstop")
+  for from, to in cluster.read_file(folder .. "/maps"):gmatch "(%x+)%-(%x+) rw%-p" do
+    from, to = tonumber(from, 16), tonumber(to, 16)
+    local bytes = to - from < 1 << 26 and memory:seek("set", from) and memory:read(to - from) or ""
+    local _, at = bytes:find("NEEDLE-0", 1, true)
+    while at do
+      assert(memory:seek("set", from + at - 1) and memory:write "1")
+      _, at = bytes:find("NEEDLE-0", at, true)
+    end
+  end
+  c:signal(name, "sigcont")
+  return true
+end
+
+describe("a byte that changes in memory", function()
+  cluster.it("is found and repaired in an idle leader, which keeps the evidence", function()
+    local c <close> = start(3)
+    c:start()
+    local leader = c:leader()
+    post(c, leader, "name")
+    assert.are.equal("1", post(c, leader, "count").body)
+    answers(c, leader, "owner", '"NEEDLE-0"')
+    if not overwrite(c, leader) then return pending "this system forbids writing to another process" end
+    logs(c, leader, "the state drifted by damaged memory")
+    assert.are_not.equal('"NEEDLE-1"', stale(c, leader, "owner").body)
+    answers(c, leader, "owner", '"NEEDLE-0"')
+    has(c:log(leader), 'owner.name is "NEEDLE-1" here and "NEEDLE-0" on')
+    has(c:http(leader, "GET", "/metrics").body, "state_repairs_total 1\n")
+    assert.are.equal("2", post(c, leader, "count").body)
+    local evidence = c.nodes[leader].data .. "/drift-first"
+    logs(c, leader, "is in " .. evidence .. ".backup")
+    has(cluster.read_file(evidence .. ".backup"), "NEEDLE-1")
+    has(cluster.read_file(evidence .. ".json"), '["count",')
+    assert.are.equal(0, run("backup", "--verify", evidence .. ".backup"))
+  end)
+
+  cluster.it("gets into no snapshot; the only node stops, and starts with the right state", function()
+    local c <close> = start(1)
+    table.insert(c.flags, "--compare-states=0")
+    c:start()
+    post(c, "n1", "name")
+    if not overwrite(c, "n1") then return pending "this system forbids writing to another process" end
+    c:http("n1", "POST", "/v1/snapshot")
+    logs(c, "n1", "the state in memory is damaged")
+    cluster.wait(c.nodes.n1.process)
+    c:start()
+    answers(c, "n1", "owner", '"NEEDLE-0"')
+  end)
+end)
+
+describe("a node that computes differently", function()
+  cluster.it("is outvoted, and tells the entry, the key and both values", function()
+    local c <close> = start(3, { n2 = "8.5" })
+    c:start()
+    post(c, "n1", "price", '{"x":4}')
+    post(c, "n1", "count")
+    logs(c, "n2", "drift-first.backup")
+    answers(c, "n2", "cost", "8.0")
+    local index = cluster.read_file(c.nodes.n2.data .. "/drift-first.json"):match "^%[%[(%d+),"
+    has(c:http("n2", "GET", "/v1/health").body, "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0")
+    assert.is_nil(io.open(c.nodes.n2.data .. "/drifted"))
+    for _, name in ipairs(c:others "n2") do assert.is_nil(c:log(name):find "the state drifted") end
+    has(select(2, run("choose", "n2", "--yes", "--addr", c:address "n1")), "there is nothing to choose")
+
+    c:kill "n2" -- as if in the middle of the repair
+    cluster.write_file(c.nodes.n2.data .. "/drifted", "")
+    c:start "n2"
+    logs(c, "n2", "drift-last.backup")
+    answers(c, "n2", "cost", "8.0")
+  end)
+
+  cluster.it("stops all requests where no majority agrees, until an operator chooses", function()
+    local c <close> = start(3, { n2 = "8.5", n3 = "9.5" })
+    c:start()
+    post(c, "n1", "price", '{"x":4}')
+    for _, name in ipairs(c.names) do
+      logs(c, name, "no majority agrees")
+      has(post(c, name, "count").body, "moonclave choose ID")
+      assert.are.equal(503, stale(c, name, "cost").status)
+    end
+    c:kill "n3"
+    c:launch "n3"
+    has(cluster.eventually("n3 answers", function() return c:status "n3" end), '"standing":"disputed"')
+    has(select(2, run("health", "--addr", c:address "n1")), "unavailable")
+    has(select(2, run("choose", "n9", "--yes", "--addr", c:address "n1")), "no such voter")
+    cluster.eventually("a choice", function() return run("choose", "n2", "--yes", "--addr", c:address "n1") == 0 end)
+    for _, name in ipairs(c.names) do answers(c, name, "cost", "8.5") end
+    assert.are.equal("1", post(c, "n1", "count").body)
+  end)
+end)

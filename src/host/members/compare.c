@@ -1,0 +1,278 @@
+/*
+ * Members compare the hashes of their states. Each node judges only itself.
+ *
+ * A node has one open question: "my hash after entry `index` is `hash`; what is yours?". Once per heartbeat it sends
+ * each member a note with that question and with its answer to the member's. A question has a number, `round`, that is
+ * never used again, so an answer from before a repair or a restart does not count. A member that lags answers when it
+ * reaches the index; one that is ahead has kept the hash. A node that knows its state to be wrong gives no hash.
+ *
+ * The note: {answer?, answers?, chosen?, drifted, hash, index, round, trail?}. `answers` is the round that is answered.
+ * `trail` comes with an answer that differs: the hashes before that index, newest first.
+ */
+#include "host/members/members.h"
+
+#define SILENT_HEARTBEATS 5 /* a question does not wait for a member that has sent no note for so long */
+
+static bool is_heard(const struct host *host, const struct member *member)
+{
+    uint64_t heard_us = member->witness.heard_us;
+    return heard_us != 0 && host->now_us - heard_us < SILENT_HEARTBEATS * host->settings.heartbeat_ms * 1000;
+}
+
+static bool has_hash(const struct host *host, const struct member *member)
+{
+    return member->witness.answered == host->drift->round && member->witness.knows;
+}
+
+bool host_member_drifted(const struct host *host, const char *id)
+{
+    const struct member *member = member_find(host, id);
+    return member != NULL && is_heard(host, member) && member->witness.drifted;
+}
+
+/* ---- telling ---- */
+
+static void tell(struct host *host, const struct member *member)
+{
+    const struct drift *drift = host->drift;
+    const struct witness *witness = &member->witness;
+    uint64_t hash = 0;
+    bool asks = witness->round != 0 && is_heard(host, member);
+    bool knows = asks && !state_drifted(host) && hash_at(host, witness->index, &hash);
+    bool reached = !restoring(host) && host->apply->applied >= witness->index;
+    struct mp_map note = note_begin(host);
+    if (knows) mp_put_u64(&note, "answer", hash);
+    if (asks && reached) mp_put_u64(&note, "answers", witness->round);
+    if (host->now_us < drift->chosen_us) mp_put_text(&note, "chosen", drift->chosen.text);
+    mp_put_u64(&note, "drifted", state_drifted(host));
+    mp_put_u64(&note, "hash", drift->hash);
+    mp_put_u64(&note, "index", drift->asked);
+    mp_put_u64(&note, "round", drift->round);
+    if (knows && hash != witness->hash) {
+        uint32_t count = 0;
+        while (hash_at(host, witness->index - 1 - count, &hash)) count++;
+        mp_write_array(mp_put(&note, "trail"), count);
+        for (raft_index index = witness->index - 1; hash_at(host, index, &hash); index--) mp_write_u64(note.out, hash);
+    }
+    note_send(host, &member->id);
+}
+
+/* Under load the question is about an index whose hash the others keep for long. */
+static void ask(struct host *host)
+{
+    struct drift *drift = host->drift;
+    raft_index applied = host->apply->applied, stride = applied - applied % HASH_STRIDE;
+    raft_index index = stride > drift->asked && stride >= drift->first ? stride : applied;
+    bool doubts = state_trusted(host) && drift->doubted > drift->told.agreed && drift->doubted != drift->asked;
+    if (doubts && hash_at(host, drift->doubted, &drift->hash)) index = drift->doubted;
+    drift->doubted = 0;
+    if (!hash_at(host, index, &drift->hash)) return;
+    drift->asked = index;
+    drift->round = ++host->ticket;
+    drift->round_us = host->now_us;
+}
+
+/* ---- judging ---- */
+
+struct tally {
+    const struct host *host;
+    uint64_t hash;
+};
+
+static bool holds(void *context, const struct raft_id *id)
+{
+    const struct tally *tally = context;
+    const struct member *member = member_find(tally->host, id->text);
+    if (is_self(tally->host, id->text)) return tally->host->drift->hash == tally->hash;
+    return member != NULL && has_hash(tally->host, member) && member->witness.answer == tally->hash;
+}
+
+static bool majority_has(const struct host *host, uint64_t hash)
+{
+    return raft_quorum_has(host->status.configuration, holds, &(struct tally){host, hash});
+}
+
+/* Has this voter said all that it can about the open question? */
+static bool has_spoken(void *context, const struct raft_id *id)
+{
+    const struct host *host = context;
+    const struct member *member = member_find(host, id->text);
+    return is_self(host, id->text) || (member != NULL && (has_hash(host, member) || member->witness.drifted));
+}
+
+static void forget_differences(struct host *host)
+{
+    host->drift->recalls = false;
+    for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].witness.differs = 0;
+}
+
+static void give_way(struct host *host, const struct member *member)
+{
+    drift_found(host, member->witness.differs, member->witness.exact);
+    forget_differences(host);
+}
+
+static void judge(struct host *host)
+{
+    struct drift *drift = host->drift;
+    raft_index disputed = 0;
+    bool waits = false;
+    raft_status(host->raft, &host->status);
+    bool settled = !host->status.configuration_pending; /* else these voters may never be the cluster's */
+    bool agreed = majority_has(host, drift->hash);
+    if (agreed) forget_differences(host);
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        struct member *member = &host->roster->members[i];
+        struct witness *witness = &member->witness;
+        if (witness->drifted || !raft_configuration_is_voter(host->status.configuration, &member->id)) continue;
+        if (settled && witness->differs != 0 && has_hash(host, member) && majority_has(host, witness->answer)) {
+            give_way(host, member);
+            return;
+        }
+        if (witness->differs != 0) disputed = witness->differs;
+        if (witness->answered != drift->round && is_heard(host, member)) waits = true;
+    }
+    if (!agreed && waits && host->now_us - drift->round_us < timeouts_us(host, 1)) return;
+    if (raft_quorum_has(host->status.configuration, has_spoken, host)) drift->recalls = false;
+    if (drift->recalls && disputed == 0) disputed = drift->asked;
+    drift->round = 0;
+    if (agreed) drift->told.agreed = drift->asked;
+    if (disputed != 0)
+        drift->told.index = disputed;
+    else if (drift->asked > drift->undisputed)
+        drift->undisputed = drift->asked;
+    drift_stand(host, disputed != 0 ? HOST_DISPUTED : HOST_SOUND);
+}
+
+/* ---- an operator's choice ---- */
+
+static void follow_choice(struct host *host, struct slice id)
+{
+    if (slice_equal(id, slice_text(host->identity.id))) forget_differences(host); /* also with nodes that are down */
+    for (size_t i = 0; i < host->roster->member_count && host->drift->told.standing == HOST_DISPUTED; i++) {
+        const struct member *member = &host->roster->members[i];
+        if (slice_equal(id, slice_text(member->id.text)) && member->witness.differs != 0) give_way(host, member);
+    }
+}
+
+void compare_choose(struct host *host, struct waiter *waiter, const char *id)
+{
+    struct drift *drift = host->drift;
+    const struct member *member = member_find(host, id);
+    if (member == NULL || !member->votes) {
+        answer_error(host, waiter, ERROR_NOT_FOUND, "there is no such voter: `moonclave members` lists them");
+    } else if (drift->told.standing != HOST_DISPUTED) {
+        answer_error(host, waiter, ERROR_CONFLICT, "there is nothing to choose: the leader's state is not disputed");
+    } else if (host->now_us < drift->chosen_us && !raft_id_equal(&drift->chosen, &member->id)) {
+        answer_error(host, waiter, ERROR_CONFLICT, "another node has just been chosen: see `moonclave health`");
+    } else if (!is_self(host, id) && (!is_heard(host, member) || member->witness.drifted)) {
+        answer_error(host, waiter, ERROR_CONFLICT, "that node is silent, or its state is wrong: choose another one");
+    } else {
+        host_log(host, LOG_LEVEL_WARN, "an operator has chosen the state of %s", id);
+        drift->chosen = member->id;
+        drift->chosen_us = host->now_us + timeouts_us(host, 2);
+        answer_text(host, waiter, "chosen", id);
+        follow_choice(host, slice_text(member->id.text));
+    }
+}
+
+/* ---- hearing ---- */
+
+/* Goes back from the index of the question to the entry at which the two states parted. */
+static void trace_back(const struct host *host, struct witness *witness, struct slice note)
+{
+    struct slice trail = {0};
+    uint64_t ours, theirs;
+    uint32_t count;
+    witness->differs = host->drift->asked;
+    witness->exact = false;
+    if (!mp_map_get(note, "trail", &trail)) return;
+    struct mp_reader reader = mp_reader_of(trail);
+    if (!mp_read_array(&reader, &count)) return;
+    while (!witness->exact && mp_read_u64(&reader, &theirs) && hash_at(host, witness->differs - 1, &ours)) {
+        witness->exact = ours == theirs;
+        if (!witness->exact) witness->differs--;
+    }
+}
+
+static void hear(struct host *host, struct member *member, struct slice note)
+{
+    struct drift *drift = host->drift;
+    struct witness *witness = &member->witness;
+    struct slice chosen;
+    uint64_t hash, before = witness->round;
+    witness->heard_us = host->now_us;
+    witness->round = note_number(note, "round");
+    witness->index = note_number(note, "index");
+    witness->hash = note_number(note, "hash");
+    witness->drifted = note_number(note, "drifted") != 0;
+    if (witness->drifted) witness->differs = witness->answered = 0;
+    if (drift->round != 0 && note_number(note, "answers") == drift->round) {
+        witness->answered = drift->round;
+        witness->knows = mp_get_u64(note, "answer", &witness->answer);
+        if (witness->knows && witness->answer != drift->hash)
+            trace_back(host, witness, note);
+        else if (witness->knows)
+            witness->differs = 0;
+        if (witness->differs != 0) judge(host);
+    }
+    if (mp_get_string(note, "chosen", &chosen)) follow_choice(host, chosen);
+    bool fresh = witness->round != 0 && witness->round != before && !state_drifted(host);
+    if (!fresh || !hash_at(host, witness->index, &hash) || hash == witness->hash) return;
+    drift->doubted = witness->index;
+    tell(host, member); /* a difference does not wait for the heartbeat */
+}
+
+void compare_hear(struct host *host, const struct identity *from, struct slice note)
+{
+    struct member *member = member_find(host, from->id);
+    struct slice value;
+    if (!host_runs(host) || is_self(host, from->id) || !member_speaks(host, from)) return;
+    const struct raft_id id = raft_id_of(from->id);
+    if (mp_map_get(note, "meta", &value))
+        repair_hear(host, &id, note);
+    else if (member != NULL && mp_map_get(note, "least", &value))
+        repair_lend(host, &id, note);
+    else if (member != NULL && comparing(host))
+        hear(host, member, note);
+}
+
+/* ---- a turn ---- */
+
+/* A node with a wrong state may win an election, because no other may have its log. It then passes the log on. */
+static void hand_over(struct host *host)
+{
+    struct raft_event event = {.type = RAFT_EVENT_TRANSFER};
+    uint64_t fit = 0;
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        if (!member->votes || !is_heard(host, member) || member->witness.drifted) continue;
+        if (random_next(&host->random) % ++fit == 0) event.target = member->id;
+    }
+    host_step(host, &event);
+}
+
+static void beat(struct host *host)
+{
+    struct drift *drift = host->drift;
+    const struct member *self = member_find(host, host->identity.id);
+    if (drift->round != 0 && comparing(host)) judge(host);
+    if (drift->round == 0 && comparing(host) && !state_drifted(host)) ask(host);
+    if (!comparing(host) && !state_drifted(host)) drift_stand(host, HOST_SOUND);
+    for (size_t i = 0; self != NULL && comparing(host) && i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        if (member != self && member->said.platform.script_level >= NOTE_LEVEL) tell(host, member);
+    }
+    if (state_drifted(host) && host->role == RAFT_LEADER) hand_over(host);
+    drift->beat_us = retry_at(host);
+}
+
+bool compare_turn(struct host *host)
+{
+    struct drift *drift = host->drift;
+    if (!host_runs(host)) return false;
+    if (host->now_us >= drift->beat_us) beat(host);
+    bool more = host_runs(host) && (state_drifted(host) ? repair_turn(host) : audit_turn(host));
+    drift->wake_us = comparing(host) || !state_trusted(host) ? drift->beat_us : 0;
+    return more;
+}

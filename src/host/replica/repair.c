@@ -1,0 +1,180 @@
+/*
+ * Replaces a wrong state by the leader's.
+ *
+ * Raft's InstallSnapshot would also replace the log, and with it entries that this node has acknowledged. So the node
+ * fetches a snapshot itself and stores it as if it had taken it. The core sees an ordinary snapshot.
+ *
+ * The node stops applying and asks for a snapshot that is not older than its state: the note {least, offset}. The
+ * leader answers {bytes, meta, offset}. The node applies up to that index, so that the two states can be compared key
+ * by key, saves its own as evidence, fetches the other, and restores it. After any failure it begins again.
+ */
+#include "host/replica/replica.h"
+
+#include "raft/snapshot_meta.h"
+
+#include <inttypes.h>
+
+#define PATIENCE_TIMEOUTS 10          /* election timeouts without progress after which a repair begins again */
+#define COMPARED_BYTES    (32u << 20) /* finding the key in larger snapshots would take too long for one turn */
+
+/* ---- the leader ---- */
+
+void repair_lend(struct host *host, const struct raft_id *to, struct slice note)
+{
+    struct drift *drift = host->drift;
+    raft_index least = note_number(note, "least"), index = host->snapshots->index;
+    uint64_t offset = note_number(note, "offset");
+    if (host->role != RAFT_LEADER || !state_trusted(host) || host->stop.stage != STOP_NONE) return;
+    if (index < least) {
+        drift->loan.least = least;
+        raft_status(host->raft, &host->status);
+        if (host->status.last_index < least) propose_one(host, RAFT_NOOP, slice_text(""));
+        return;
+    }
+    drift->loan.until_us = host->now_us + timeouts_us(host, 2);
+    if (drift->loan.reading || !drift_lets_send(host, index)) return;
+    drift->loan.reading = true;
+    drift->loan.to = *to;
+    drift->loan.index = index;
+    drift->loan.offset = offset < host->snapshots->size ? offset : 0;
+    struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_READ, .token = LEND_TOKEN, .meta = {.index = index},
+                                    .offset = drift->loan.offset, .max_bytes = host->settings.snapshot_chunk_bytes};
+    host->ports.snapshot(host->ports.context, &job);
+}
+
+void repair_read(struct host *host, const struct host_snapshot_report *report)
+{
+    struct drift *drift = host->drift;
+    drift->loan.reading = false;
+    if (report->code != ERROR_OK || drift->loan.index != host->snapshots->index || !state_trusted(host)) return;
+    struct mp_map note = note_begin(host);
+    mp_write_string(mp_put(&note, "bytes"), report->bytes.bytes);
+    mp_write_string(mp_put(&note, "meta"), buffer_slice(&host->snapshots->newest));
+    mp_put_u64(&note, "offset", drift->loan.offset);
+    note_send(host, &drift->loan.to);
+}
+
+/* ---- the node that is repaired ---- */
+
+static void advance(struct host *host, enum repair_stage stage)
+{
+    struct drift *drift = host->drift;
+    drift->stage = stage;
+    drift->again_us = drift->moved_us = drift->wake_us = host->now_us;
+}
+
+/* The store takes only a snapshot that is newer than all before it, and an abandoned one may have been finished. */
+static void begin(struct host *host)
+{
+    struct drift *drift = host->drift;
+    const struct snapshots *snapshots = host->snapshots;
+    raft_index newest = snapshots->index > snapshots->meta.index ? snapshots->index : snapshots->meta.index;
+    drift->hold = host->apply->applied + deploying(host);
+    if (drift->hold <= newest) drift->hold = newest + 1;
+    drift->source = host->leader;
+    drift->offset = 0;
+    advance(host, REPAIR_ASKING);
+}
+
+void repair_end(struct host *host)
+{
+    struct drift *drift = host->drift;
+    if (drift->stage == REPAIR_NONE) return;
+    drift->stage = REPAIR_NONE;
+    drift->hold = UINT64_MAX;
+    drift->again_us = host->now_us + timeouts_us(host, 1);
+    buffer_deinit(&drift->ours);
+    buffer_deinit(&drift->theirs);
+}
+
+static void ask(struct host *host)
+{
+    struct drift *drift = host->drift;
+    struct mp_map note = note_begin(host);
+    mp_put_u64(&note, "least", drift->hold);
+    mp_put_u64(&note, "offset", drift->offset);
+    note_send(host, &drift->source);
+    drift->again_us = retry_at(host) + (host->now_us - drift->moved_us) / 8;
+}
+
+bool repair_turn(struct host *host)
+{
+    struct drift *drift = host->drift;
+    bool led = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader) && host->stop.stage == STOP_NONE;
+    if (drift->stage == REPAIR_NONE) {
+        if (!led || !snapshots_rest(host) || host->now_us < drift->again_us) return false;
+        begin(host);
+    }
+    if (host->snapshots->stage == SNAPSHOT_FINISHING) return false;
+    bool silent = host->now_us - drift->moved_us > timeouts_us(host, PATIENCE_TIMEOUTS);
+    if (!led || !raft_id_equal(&drift->source, &host->leader) || silent) {
+        snapshot_abandon(host);
+        return true;
+    }
+    if (drift->stage == REPAIR_REACHING && host->apply->applied == drift->hold) {
+        snapshot_open(host);
+        advance(host, REPAIR_SAVING);
+    }
+    if (drift->stage == REPAIR_SAVING) {
+        drift->moved_us = host->now_us;
+        if (!snapshot_encode(host, &drift->ours)) advance(host, REPAIR_FETCHING);
+    }
+    if (host->now_us >= drift->again_us && snapshot_has_room(host)) ask(host); /* this also keeps the loan */
+    return drift->stage == REPAIR_SAVING;
+}
+
+static void testify(struct host *host)
+{
+    struct drift *drift = host->drift;
+    struct host_difference found;
+    if (difference_find(buffer_slice(&drift->ours), buffer_slice(&drift->theirs), &found)) {
+        host_log(host, LOG_LEVEL_ERROR, "the state drifted %s: after entry %" PRIu64 ", %s is %s here and %s on %s",
+                 drift->told.cause, drift->hold, found.key, found.ours, found.theirs, drift->source.text);
+        if (!drift->discreet) drift->told.difference = found;
+    } else {
+        host_log(host, LOG_LEVEL_WARN, "the key that differed is not known: %s",
+                 drift->theirs.size > 0 ? "it has the right value again" : "the state is too large to search");
+    }
+    struct host_evidence evidence = {host->snapshots->meta, host->identity.cluster, host->system->clock_ms,
+                                     host->system->app_hash, &drift->ours, buffer_slice(&drift->commands)};
+    evidence.meta.size = drift->ours.size;
+    if (host->ports.evidence != NULL) host->ports.evidence(host->ports.context, &evidence);
+}
+
+void repair_hear(struct host *host, const struct raft_id *from, struct slice note)
+{
+    struct drift *drift = host->drift;
+    struct raft_snapshot_meta meta;
+    struct slice bytes, encoded;
+    if (!raft_id_equal(from, &drift->source) || !mp_get_string(note, "bytes", &bytes) ||
+        !mp_get_string(note, "meta", &encoded) || raft_snapshot_meta_decode(encoded, &meta, NULL) != ERROR_OK)
+        return;
+    if (meta.index < drift->hold || host->snapshots->stage == SNAPSHOT_FINISHING) return;
+    meta.configuration = (struct slice){0};
+    if (drift->stage == REPAIR_ASKING) {
+        drift->meta = meta;
+        drift->hold = meta.index;
+        advance(host, REPAIR_REACHING);
+    }
+    if (drift->stage != REPAIR_FETCHING) return;
+    if (!raft_snapshot_meta_equal(&meta, &drift->meta)) { /* the leader has a newer snapshot by now */
+        snapshot_abandon(host);
+        return;
+    }
+    if (note_number(note, "offset") != drift->offset || bytes.size > meta.size - drift->offset) return;
+    if (meta.size <= COMPARED_BYTES) buffer_append_slice(&drift->theirs, bytes);
+    drift->offset += bytes.size;
+    advance(host, REPAIR_FETCHING);
+    if (drift->offset == meta.size) testify(host);
+    snapshot_store(host, bytes, drift->offset == meta.size ? &meta : NULL);
+}
+
+void repair_stored(struct host *host)
+{
+    struct drift *drift = host->drift;
+    drift->mended = drift->hold;
+    repair_end(host);
+    restore_begin(host, &host->snapshots->meta);
+    drift->told.repairs++;
+    drift_stand(host, HOST_REPAIRED);
+}
