@@ -33,6 +33,7 @@ local M = {}
 ---@field poison? boolean    * a command crashes every node that applies it, until it is skipped (only without an app)
 ---@field restores? boolean  * operators restore backups through the log, too
 ---@field copies? boolean    * the data folders of a majority are replaced by older copies, which ends the run
+---@field drift? boolean     * nodes compare their states, and some drift; default: in a fifth of the seeds
 ---@field late? boolean      * half of the messages between nodes are late
 ---@field deploys? boolean   * operators deploy other versions of the app: always or never; default: random
 ---@field disk? "model"|"sqlite"  a model of the store (default, fast), or the real store on the lossy VFS
@@ -65,7 +66,7 @@ M.null = core.null
 
 local known = {}
 for name in ("seed nodes duration steps machine app deploy replay disk policy outcome_only poison " ..
-  "restores copies late deploys trace record record_rows"):gmatch "%S+" do
+  "restores copies late drift deploys trace record record_rows"):gmatch "%S+" do
   known[name] = true
 end
 
@@ -128,6 +129,7 @@ function M.run(options)
     restores = options.restores,
     copies = options.copies,
     late = options.late,
+    drift = options.drift,
     deploys = options.deploys,
     app = options.app,
     trace = not page and options.trace or nil,
@@ -145,7 +147,7 @@ function M.states() return core.states() end
 function M.replay_command(options)
   local fields = {}
   local names = "seed nodes duration steps machine app outcome_only poison " ..
-    "restores copies late deploys disk policy"
+    "restores copies late drift deploys disk policy"
   for name in names:gmatch "%S+" do
     if options[name] ~= nil then fields[#fields + 1] = ("%s = %q"):format(name, options[name]) end
   end

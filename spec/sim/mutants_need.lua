@@ -1,6 +1,14 @@
 -- What the seeds of some mutants need to have, as options of sim.run: for mutants_spec.lua and scripts/mutants/run.lua.
 return {
   committed_cut = { copies = true },
+  drift_unseen = { drift = true },
+  drift_by_one = { drift = true },
+  drift_old_answer = { drift = true },
+  drift_served = { drift = true },
+  drift_replied = { drift = true },
+  drift_forgotten = { drift = true },
+  damage_unseen = { drift = true },
+  damage_saved = { drift = true },
   old_vote_counted = { late = true },
   rejoined_trusted = { nodes = 5 },
   deploy_over_restore = { restores = true },

@@ -298,7 +298,7 @@ static inline void box_read_numbers(lua_State *L, struct sim_options *options)
     static const struct field fields[] = {
         ROW("seed", seed), ROW("nodes", nodes), ROW("clients", clients), ROW("duration_us", safety_us),
         ROW("state_bytes_max", state_bytes_max), ROW("steps", steps_max), ROW("outcome_only", outcome_only),
-        ROW("poison", poison), ROW("copies", copies), ROW("late", late), ROW("manual", manual),
+        ROW("poison", poison), ROW("copies", copies), ROW("late", late), ROW("drift", drift), ROW("manual", manual),
         ROW("restores", restores), ROW("kinds", trim.kinds), ROW("calm", trim.calm),
         ROW("only_faults", trim.only_faults), ROW("only_asks", trim.only_asks), ROW("next_bundle", next), {0},
     };

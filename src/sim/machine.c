@@ -141,6 +141,7 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
                 machine->inner.hash(machine->inner.context));
     machine->applied = entry->index;
     machine->time_ms = entry->time_ms;
+    drift_spoil(machine->node, reply);
     return code;
 }
 
@@ -157,6 +158,7 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
         violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
     struct slice told = slice_of(reply->data + size, reply->size - size);
     clients_queried(machine->node, number, machine_reply_hash(code, told));
+    drift_spoil(machine->node, reply);
     return code;
 }
 
@@ -173,7 +175,15 @@ static uint64_t watch_snapshot_begin(void *context)
     uint64_t hash = machine->inner.hash(machine->inner.context);
     if (machine->inner.snapshot_begin(machine->inner.context) != hash)
         violate(machine->node->sim, machine->node, "state_agrees", "begins a snapshot of another state than it has");
-    return hash;
+    drift_see_snapshot(machine->node, hash ^ machine->skew);
+    machine->sum ^= machine->inner.snapshot_sum ? hash : 0; /* the machine's own sum takes its place */
+    return hash ^ machine->skew;
+}
+
+static uint64_t watch_snapshot_sum(void *context)
+{
+    struct sim_machine *machine = context;
+    return machine->sum ^ (machine->inner.snapshot_sum ? machine->inner.snapshot_sum(machine->inner.context) : 0);
 }
 
 static bool watch_snapshot_step(void *context, size_t work_max, struct buffer *out)
@@ -213,7 +223,10 @@ static enum error_code watch_restore_finish(void *context, const struct machine_
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
-    enum error_code code = machine->inner.restore_finish(machine->inner.context, entry, hash, error);
+    machine->skew = drift_taints(sim, hash) ? SIM_SKEW : 0;
+    machine->damaged = false;
+    if (!machine->skew) machine->node->disk.convicted = false;
+    enum error_code code = machine->inner.restore_finish(machine->inner.context, entry, hash ^ machine->skew, error);
     machine->restoring = false;
     if (code != ERROR_OK) return code;
     machine->loaded = true;
@@ -231,7 +244,7 @@ static enum error_code watch_restore_finish(void *context, const struct machine_
 static uint64_t watch_hash(void *context)
 {
     struct sim_machine *machine = context;
-    return machine->inner.hash(machine->inner.context);
+    return machine->inner.hash(machine->inner.context) ^ machine->skew;
 }
 
 static uint64_t watch_bytes(void *context)
@@ -269,6 +282,7 @@ void machine_begin(struct sim_machine *machine, struct sim_node *node, struct ma
         .bytes = machine->inner.bytes ? watch_bytes : NULL,
         .snapshot_begin = watch_snapshot_begin,
         .snapshot_step = watch_snapshot_step,
+        .snapshot_sum = watch_snapshot_sum,
         .snapshot_end = watch_snapshot_end,
         .restore_begin = watch_restore_begin,
         .restore_feed = watch_restore_feed,

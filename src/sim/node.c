@@ -174,7 +174,7 @@ static void port_snapshot(void *context, const struct host_snapshot_job *job)
 static void port_send(void *context, const struct raft_message *message)
 {
     struct sim_node *node = port(context);
-    if (!node) return;
+    if (!node || !drift_may_send(node, message)) return;
     check_send(node, message);
     network_send(node, message);
 }
@@ -203,6 +203,12 @@ static void port_applying(void *context, raft_index index)
     if (!node->dying) node->sim->own->applying(node, index);
 }
 
+static void port_mark(void *context, enum host_standing standing)
+{
+    struct sim_node *node = port(context);
+    if (node) node->disk.standing = standing;
+}
+
 static void set_timer(struct sim_node *node)
 {
     node->timer_generation++;
@@ -224,7 +230,7 @@ static void port_timer(void *context, uint64_t at_us)
 static void port_reply(void *context, uint64_t ticket, const struct reply *reply)
 {
     struct sim_node *node = port(context);
-    if (!node) return;
+    if (!node || ticket >= SIM_CHOICES) return;
     if (ticket >= SIM_SKIPS)
         node->sim->own->reply(node, ticket, reply);
     else if (ticket >= SIM_ORDERS)
@@ -287,10 +293,11 @@ static void port_fatal(void *context, const struct error *error)
     if (error->code == ERROR_CORRUPT) node->refused = true;
     bool exhausted = node->machine.fsm && fsm_exhausted(node->machine.fsm);
     if (exhausted) COVER(node->sim, fsm_exhausted);
+    bool damaged = error->code == ERROR_INTERNAL && node->machine.damaged; /* the only voter */
     bool turned_away = error->code == ERROR_WIPED && node->spare && node->former_count > 0 && !node->disk.configuration;
     bool refused = error->code == ERROR_REFUSED && node->spare && !node->disk.configuration &&
                    node->sim->plan.policy != SIM_POLICY_NONE;
-    if (!node->expects_fatal && !exhausted && !turned_away && !refused)
+    if (!node->expects_fatal && !damaged && !exhausted && !turned_away && !refused)
         violate(node->sim, node, "fatal", "%s: %s", error_name(error->code), error->text);
     node->dying = true;
 }
@@ -317,6 +324,8 @@ static void make_ports(struct sim_node *node, struct host_ports *ports)
         .forward_reply = port_forward_reply,
         .peers = port_peers,
         .applying = node->sim->own ? port_applying : NULL,
+        .mark = port_mark,
+        .event = drift_see_event,
         .timer = port_timer,
         .reply = port_reply,
         .role = port_role,
@@ -373,6 +382,7 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         .platform = {.lua = "5.4.4", .script_level = SCRIPT_LEVEL},
         .seed = random_next(&sim->world.random[STREAM_NODES]),
         .deaths = sim->own ? sim->own->deaths(node) : (struct host_deaths){0},
+        .standing = node->disk.standing,
         .apply_slice_us = (size_t)sim->plan.apply_slice_us,
     };
     memcpy(options.identity.id, node->id.text, sizeof options.identity.id);

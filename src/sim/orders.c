@@ -165,6 +165,7 @@ static void judge_snapshot(struct sim_node *node, struct sim_order *order, const
 {
     uint64_t index = 0, size = 0;
     bool told = mp_get_u64(reply->body, "index", &index) && mp_get_u64(reply->body, "size", &size);
+    if (drift_taints(node->sim, node->disk.snapshots.meta.state_hash)) return; /* the ledger has only right ones */
     order->taken_index = index;
     order->taken_size = size;
     const struct sim_taken *taken = told ? ledger_taken(&node->sim->ledger, index) : NULL;

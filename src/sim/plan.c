@@ -274,6 +274,7 @@ void plan_draw(struct sim *sim)
     draw_sluggish(sim);
     draw_clocks(sim);
     calm_down(plan, sim->options.trim.calm);
+    drift_draw(sim);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
     plan->settings.script_level = SCRIPT_LEVEL; /* as INIT brings it */
 }

@@ -144,6 +144,7 @@ struct sim_options {
     void *deployed_context;
     bool restores; /* operators also restore backups; only with the own workload */
     bool copies;   /* the data folders of a majority are replaced by former copies, which ends the run (own.h) */
+    bool drift;  /* nodes compare their states, and some drift (drift.c); false: drawn */
     bool late;   /* half of the messages between nodes are late, so that elections meet many old ones */
     bool manual; /* no faults, clients or phases: everything comes from the calls below */
     uint64_t steps_max;  /* the run ends after so many core steps, without a verdict on progress; 0: never */
@@ -179,6 +180,7 @@ struct sim_options {
     X(snapshot_offers) X(chunks) X(chunks_lost) X(snapshots_resumed) /* part of it was there */ X(compactions) \
     X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ X(wrecks) /* nodes that stay down for that */ \
     X(clock_rates) X(clocks_set) /* to another day or year */ \
+    X(drifts) X(drifts_found) X(drifts_repaired) X(drifts_disputed) X(drifts_chosen) \
     X(moves) X(moves_all) /* to other addresses */ \
     X(poison_strikes) X(poison_deaths) X(poison_skips) X(poison_deploys) /* with the option `poison` only */ \
     X(retries) X(retries_answered) X(retries_past_leader) /* after the first leader has died */ \

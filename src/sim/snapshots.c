@@ -25,6 +25,7 @@ static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *
 static void check_complete(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     const struct sim_record *record = ledger_record(&node->sim->ledger, meta->index);
+    if (drift_taints(node->sim, meta->state_hash)) return;
     if (record->host_chain == 0 || record->host_state == meta->state_hash) return;
     violate(node->sim, node, "snapshot_true", "says the state at %" PRIu64 " is %016" PRIx64 "; it was %016" PRIx64,
             meta->index, meta->state_hash, record->host_state);
@@ -70,6 +71,7 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
     case HOST_SNAPSHOT_BEGIN:
         check_begun(node, &job->meta);
         snapshots->taking = true;
+        snapshots->damaged = node->machine.damaged && host_drift(node->host)->standing != HOST_DRIFTED;
         break;
     case HOST_SNAPSHOT_FINISH:
         snapshots->taking = false;
@@ -78,6 +80,7 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
                     "finishes its snapshot at %" PRIu64 ", and has installed the one at %" PRIu64, index,
                     snapshots->installing);
         }
+        if (snapshots->damaged) violate(node->sim, node, "drift_contained", "finishes a snapshot of a damaged state");
         check_complete(node, &job->meta);
         break;
     case HOST_SNAPSHOT_ABORT:
@@ -153,6 +156,7 @@ void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta
     struct sim_ledger *ledger = &node->sim->ledger;
     const struct sim_taken *taken = ledger_taken(ledger, meta->index);
     check_true(node, meta);
+    if (drift_taints(node->sim, meta->state_hash)) return;
     if (!taken) {
         keep(ledger, meta, bytes);
         return;
@@ -222,6 +226,7 @@ raft_index check_restored(struct sim_node *node, const struct machine_entry *ent
     raft_index index = node->disk.snapshots.meta.index, last = index;
     const struct sim_taken *taken = ledger_taken(&sim->ledger, index);
     while (last > 0 && ledger_record(&sim->ledger, last)->applied_term == 0) last--;
+    if (node->machine.skew) return last;
     if (!taken || (last > 0 && entry->index != last)) {
         violate(sim, node, "restores_own",
                 "restores its machine as after command %" PRIu64 "; its snapshot at %" PRIu64 " follows %" PRIu64,

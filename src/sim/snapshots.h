@@ -35,6 +35,7 @@ struct sim_snapshots {
     raft_index installing; /* the newest one whose install the node has asked for */
     bool received;         /* an incoming one has been asked about */
     bool taking;           /* the node is taking one */
+    bool damaged; /* the one being taken is of a damaged state */
     /* faults */
     raft_index rot_index; /* of the model: the snapshot that has a damaged byte; 0: none */
     uint64_t rot_at;
