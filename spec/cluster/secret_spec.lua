@@ -27,6 +27,7 @@ local OPERATIONS = {
   { "operate", "admin/snapshot", "POST", "/v1/snapshot" },
   { "read", "config", "GET, HEAD", "/v1/config" },
   { "operate", "admin/config", "PATCH, PUT", "/v1/config" },
+  { "admin", "admin/choose", "POST", "/v1/admin/choose" },
   { "admin", "admin/deploy", "POST", "/v1/admin/deploy" },
   { "admin", "admin/restore", "POST", "/v1/admin/restore" },
   { "admin", "admin/revoke", "POST", "/v1/admin/revoke" },

@@ -529,7 +529,7 @@ function World:deliver(p)
     assert(to.host:receive(identity, p.frame))
   elseif p.kind == "forward" then
     to.host:forwarded(identity, p.ticket, p.request)
-  else
+  elseif identity or p.ticket ~= 0 then -- a note about states may be sent before the hello is accepted
     to.host:forward_reply(identity, p.ticket, p.code, p.body)
   end
 end

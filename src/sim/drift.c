@@ -11,14 +11,14 @@
 #include "base/memory.h"
 #include "base/mp.h"
 
-#define COMPARING      200 /* permille of the seeds */
+#define COMPARING      5 /* one seed in so many */
 #define STRIKES_MAX    4
 #define FOUND_TIMEOUTS 8 /* election timeouts, in a cluster that is otherwise in order */
 
 void drift_draw(struct sim *sim)
 {
     const struct sim_options *options = &sim->options;
-    bool drawn = chance(sim, STREAM_DRIFT, COMPARING) && !options->workload && !options->copies && !options->manual;
+    bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload && !options->copies && !options->manual;
     sim->plan.settings.compare_states = drawn || options->drift;
     sim->drift.strikes = (unsigned)draw(sim, STREAM_DRIFT, STRIKES_MAX + 1);
 }
@@ -139,6 +139,7 @@ static void strike(struct sim *sim)
     sim->drift.strikes--;
     node->machine.damaged = chance(sim, STREAM_DRIFT, 300);
     node->machine.skew = node->machine.damaged ? 0 : SIM_SKEW;
+    node->machine.audits = host_drift(node->host)->audits;
     COVER(sim, drifts);
     TRACE(sim, node, "its state %s", node->machine.damaged ? "is damaged" : "drifts");
     drift_see_node(node);
@@ -162,6 +163,8 @@ static const struct sim_node *right_voter(struct sim_node *node)
 void drift_see_node(struct sim_node *node)
 {
     struct sim *sim = node->sim;
+    if (node->machine.damaged && !is_known(node) && host_drift(node->host)->audits > node->machine.audits + 1)
+        violate(sim, node, "drift_found", "has audited a damaged state, and still serves from it");
     if (sim->result->coverage.drifts == 0 || node != afflicted(sim) || right_voter(node)) return;
     sim->result->cut = sim->over = true;
 }

@@ -346,6 +346,7 @@ struct sim_machine {
     bool restoring;
     uint64_t skew, sum;   /* drift.c: what its hashes are off by; the hash of the open snapshot's contents */
     bool damaged;         /* its contents do not match its hash */
+    uint64_t audits;      /* by its host, before the damage */
     uint64_t unseen_us;   /* since then the node could have noticed that; 0: not yet */
     size_t told_size;    /* size of the reply given there */
     bool told_full;      /* the command was refused because the state is full, and may be sent again */
