@@ -33,6 +33,9 @@ int fsm_raise(lua_State *L, const char *text)
 static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
 {
     lua_getinfo(L, "Snl", frame);
+    bool is_guard = slice_equal(slice_text(frame->namewhat), slice_text("metamethod")) &&
+                    slice_equal(slice_text(frame->name), slice_text("mode")); /* see bytecode.c */
+    if (is_guard) return;
     if (frame->currentline > 0)
         buffer_append_format(out, "\n%s:%d: in ", frame->short_src, frame->currentline);
     else

@@ -6,6 +6,7 @@
 
 #include "base/mp.h"
 #include "script/bundle.h"
+#include "script/bytecode.h"
 #include "script/values.h"
 
 #include <assert.h>
@@ -141,6 +142,7 @@ int fsm_load_app(lua_State *L)
     assert(found); /* bundle_verify has checked */
     (void)found;
     if (fsm->budget.script_level > 0) sandbox_add_later(L);
+    if (fsm->budget.script_level > 1) frozen_open(L);
     sandbox_run_file(L, "fsm.lua", source);
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
@@ -157,6 +159,7 @@ int fsm_load_app(lua_State *L)
     write_names(fsm, fsm->queries);
     fsm_take_arguments(L, module);
     sandbox_freeze(fsm);
+    if (fsm->budget.script_level > 1) frozen_close(L, module);
     if (call->config) make_first_state(L, module, *call->config);
     return 0;
 }

@@ -8,6 +8,7 @@
  */
 #include "script/fsm_internal.h"
 
+#include "script/bytecode.h"
 #include "script/library.h"
 #include "script/numbers.h"
 #include "script/values.h"
@@ -204,6 +205,13 @@ static void replace_string_metatable(lua_State *L, int string_library)
     lua_pop(L, 2);
 }
 
+/* moonclave.object, the upvalue, sets a metatable. */
+static int mark_object(lua_State *L)
+{
+    if (!value_is_object(L, 1)) frozen_check_raw(L, 1);
+    return lua_tocfunction(L, lua_upvalueindex(1))(L);
+}
+
 static void add_libraries(lua_State *L)
 {
     lua_newtable(L);
@@ -231,6 +239,7 @@ static void add_libraries(lua_State *L)
 
     lua_newtable(L);
     value_push_object_function(L);
+    lua_pushcclosure(L, mark_object, 1);
     lua_setfield(L, -2, "object");
     add_guarded(L, "moonclave");
 

@@ -4,6 +4,7 @@
  */
 #include "script/fsm_internal.h"
 
+#include "script/bytecode.h"
 #include "script/library.h"
 #include "script/values.h"
 
@@ -114,7 +115,7 @@ static void sort_list(lua_State *L, lua_Integer count)
 /* Upvalues: the table, its keys, the place of the last one. Skips keys that have been deleted since. */
 static int pairs_step(lua_State *L)
 {
-    lua_Integer at = lua_tointeger(L, lua_upvalueindex(3));
+    lua_Integer at = frozen_position(L);
     for (;;) {
         if (lua_rawgeti(L, lua_upvalueindex(2), ++at) == LUA_TNIL) return 1;
         lua_pushvalue(L, -1);
@@ -254,6 +255,7 @@ static int base_rawset(lua_State *L)
     } else if (sandbox_sealed(L, 1)) {
         lua_settable(L, 1);
     } else {
+        frozen_check_raw(L, 1);
         lua_rawset(L, 1);
     }
     lua_settop(L, 1);
@@ -272,7 +274,8 @@ static int base_rawlen(lua_State *L)
 static int base_getmetatable(lua_State *L)
 {
     luaL_checkany(L, 1);
-    if ((fsm_is_handle(L, 1) && budget_of(L)->script_level > 0) || !lua_getmetatable(L, 1))
+    bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* frozen.c gives numbers a metatable */
+    if (hidden || (fsm_is_handle(L, 1) && budget_of(L)->script_level > 0) || !lua_getmetatable(L, 1))
         lua_pushnil(L);
     else
         luaL_getmetafield(L, 1, "__metatable");
@@ -289,6 +292,7 @@ static int base_setmetatable(lua_State *L)
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
     if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL)
         return luaL_error(L, "cannot change a protected metatable");
+    frozen_check_raw(L, 1);
     lua_settop(L, 2);
     if (lua_istable(L, 2)) {
         for (int i = 0; i < (former ? 2 : 1); i++) {
@@ -382,7 +386,7 @@ static int base_load(lua_State *L)
     const char *text = lua_tolstring(L, 1, &size);
     const char *name = luaL_optstring(L, 2, is_string ? text : "=(load)");
     budget_charge(L, size);
-    int status = luaL_loadbufferx(L, text, size, name, "t");
+    int status = bytecode_load(L, slice_of(text, size), name);
     budget_rethrow(L, status);
     if (status != LUA_OK) {
         lua_pushnil(L);
@@ -401,7 +405,8 @@ int sandbox_run_file(lua_State *L, const char *path, struct slice source)
     budget_charge(L, source.size);
     if (source.size > 0 && source.data[0] == LUA_SIGNATURE[0])
         return luaL_error(L, "%s is compiled code: an app's files are text", path);
-    library_load(L, path, source);
+    if (bytecode_load(L, source, lua_pushfstring(L, "@%s", path)) != LUA_OK) return lua_error(L);
+    lua_remove(L, -2);
     lua_call(L, 0, 1);
     return 1;
 }
@@ -438,7 +443,7 @@ static int base_require(lua_State *L)
 {
     static const char libraries[] = "moonclave, string, table, math, utf8, os, io, package, debug, coroutine";
     const struct fsm *fsm = fsm_of(L);
-    bool loads = fsm->mode == FSM_LOADING;
+    bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
     struct slice source;
     const char *name = luaL_checkstring(L, 1);
     bool named = slice_is_listed(slice_text(name), libraries); /* as in `local string = require "string"` */

@@ -5,6 +5,8 @@
  */
 #include "script/fsm_internal.h"
 
+#include "script/bytecode.h"
+
 #include <lauxlib.h>
 #include <string.h>
 
@@ -16,6 +18,13 @@ static lua_Integer check_list(lua_State *L, int at)
     if (fsm_is_handle(L, at)) return state_length(fsm_check_table(L, at));
     luaL_checktype(L, at, LUA_TTABLE);
     return luaL_len(L, at);
+}
+
+/* Checks every element: a metamethod may have changed where the assignment goes. */
+static void set(lua_State *L, int list, lua_Integer index)
+{
+    frozen_check(L, list);
+    lua_seti(L, list, index);
 }
 
 /* ---- insert and remove ---- */
@@ -59,9 +68,9 @@ static int table_insert(lua_State *L)
     budget_charge(L, (uint64_t)(length + 1 - at));
     for (lua_Integer i = length + 1; i > at; i--) {
         lua_geti(L, 1, i - 1);
-        lua_seti(L, 1, i);
+        set(L, 1, i);
     }
-    lua_seti(L, 1, at);
+    set(L, 1, at);
     return 0;
 }
 
@@ -93,10 +102,10 @@ static int table_remove(lua_State *L)
     if (at < length) budget_charge(L, (uint64_t)(length - at));
     for (; at < length; at++) {
         lua_geti(L, 1, at + 1);
-        lua_seti(L, 1, at);
+        set(L, 1, at);
     }
     lua_pushnil(L);
-    lua_seti(L, 1, at);
+    set(L, 1, at);
     return 1;
 }
 
@@ -165,7 +174,7 @@ static int table_move(lua_State *L)
             lua_Integer at = backward ? count - 1 - i : i;
             budget_charge(L, 2);
             lua_geti(L, 1, first + at);
-            lua_seti(L, target, to + at);
+            set(L, target, to + at);
         }
     }
     lua_pushvalue(L, target);
@@ -238,7 +247,7 @@ static int table_sort(lua_State *L)
     }
     for (uint32_t i = 0; i < count; i++) {
         lua_rawgeti(L, 3, (lua_Integer)order[i] + 1);
-        lua_seti(L, 1, (lua_Integer)i + 1);
+        set(L, 1, (lua_Integer)i + 1);
     }
     return 0;
 }

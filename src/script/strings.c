@@ -3,6 +3,7 @@
  * work), rep, format and pack. Strings are charged when their blocks are allocated (budget.h).
  */
 #include "script/fsm_internal.h"
+#include "script/bytecode.h"
 #include "script/pattern.h"
 
 #include <ctype.h>
@@ -93,7 +94,7 @@ static int string_match(lua_State *L)
 static int gmatch_next(lua_State *L)
 {
     struct slice subject = check_slice(L, lua_upvalueindex(1)), text = check_slice(L, lua_upvalueindex(2));
-    const uint8_t *at = subject.data + lua_tointeger(L, lua_upvalueindex(3));
+    const uint8_t *at = subject.data + frozen_position(L);
     lua_Integer last_end = lua_tointeger(L, lua_upvalueindex(4));
     const uint8_t *last = last_end < 0 ? NULL : subject.data + last_end;
     struct pattern pattern;

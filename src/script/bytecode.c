@@ -1,0 +1,373 @@
+/*
+ * Compiles scripts. From script_level 2 on, a chunk is dumped, changed, and loaded again. The format of a dump and the
+ * instructions are the same in all releases of Lua 5.4. Only dumps that Lua has just written are read here.
+ *
+ * Repairs: where older releases generate wrong code, it is put in the order that newer ones generate.
+ *
+ * Guards: two instructions go before every assignment to an upvalue or into a table. The first loads the table, or the
+ * number of the upvalue, into an extra register. The second, MMBINI, calls the metamethod __mode of numbers with it
+ * (frozen.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
+ */
+#include "script/bytecode.h"
+
+#include "base/buffer.h"
+#include "base/memory.h"
+#include "script/budget.h"
+
+#include <lauxlib.h>
+#include <stdlib.h>
+#include <string.h>
+
+_Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
+
+enum {
+    MOVE = 0, LOADI = 1, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, SETTABUP = 15, SETFIELD = 18,
+    NEWTABLE = 19, BAND = 41, BXOR = 43, MMBIN = 46, MMBINI = 47, MMBINK = 48, CLOSE = 54, JMP = 56, FORLOOP = 73,
+    FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, CLOSURE = 79, EXTRAARG = 82,
+};
+
+#define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
+#define JUMP_ZERO     0xffffff /* signed operands are stored with these added */
+#define LOADI_ZERO    0xffff
+#define MMBINI_ZERO   0x7f
+#define LOOP_MAX      0x1ffff
+#define EVENT_MODE    3u
+#define LINE_ABSOLUTE 0x80
+#define LINES_BETWEEN 100 /* Lua expects an absolute line at least every 120 instructions */
+
+struct instruction {
+    uint32_t word;
+    int line;
+    int locals;  /* the registers from this one on are temporary */
+    int reached; /* 1 + the first instruction that jumps here; 0: none does */
+    int place;   /* in the new code: of its guard, if it has one */
+};
+
+struct function {
+    struct slice head, constants; /* copied as they are */
+    struct buffer inner;          /* the functions within, already changed */
+    const uint8_t *locals, *end;  /* the names of its variables */
+    struct instruction *code;     /* one more than count */
+    int count, line, registers;
+};
+
+struct pass {
+    const uint8_t *at;
+    bool guards;
+    int too_long; /* the line of a loop that has no room for guards; 0: none */
+};
+
+static int op_of(struct instruction i) { return i.word & 0x7f; }
+static int a_of(struct instruction i) { return i.word >> 7 & 0xff; }
+static int b_of(struct instruction i) { return i.word >> 16 & 0xff; }
+static int c_of(struct instruction i) { return (int)(i.word >> 24); }
+
+/* Where the instruction at pc jumps to; -1: it is not a jump. */
+static int target_of(const struct instruction *code, int pc)
+{
+    int op = op_of(code[pc]), far = (int)(code[pc].word >> 15);
+    if (op == JMP) return pc + 1 + (int)(code[pc].word >> 7) - JUMP_ZERO;
+    if (op == FORPREP || op == TFORPREP) return pc + 1 + far;
+    return op == FORLOOP || op == TFORLOOP ? pc + 1 - far : -1;
+}
+
+/* ---- reading a dump ---- */
+
+static int read_number(const uint8_t **at)
+{
+    int number = 0;
+    do number = number << 7 | (**at & 0x7f);
+    while (*(*at)++ < 0x80);
+    return number;
+}
+
+static struct slice since(const uint8_t *start, const uint8_t *at)
+{
+    return slice_of(start, (size_t)(at - start));
+}
+
+/* Returns the string with its size in front. */
+static struct slice read_string(const uint8_t **at)
+{
+    const uint8_t *start = *at;
+    int size = read_number(at);
+    if (size > 0) *at += size - 1;
+    return since(start, *at);
+}
+
+/* Includes the upvalues that follow them. */
+static void skip_constants(const uint8_t **at)
+{
+    for (int left = read_number(at); left > 0; left--) {
+        int tag = *(*at)++;
+        if (tag % 16 == LUA_TSTRING) read_string(at);
+        if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
+    }
+    int upvalues = read_number(at);
+    *at += 3 * upvalues;
+}
+
+static void read_debug(const uint8_t **at, struct function *f)
+{
+    read_number(at);
+    const uint8_t *steps = *at;
+    *at += f->count;
+    read_number(at);
+    for (int pc = 0, line = f->line; pc < f->count; pc++) {
+        if (steps[pc] == LINE_ABSOLUTE) read_number(at);
+        f->code[pc].line = line = steps[pc] == LINE_ABSOLUTE ? read_number(at) : line + (int8_t)steps[pc];
+    }
+    f->locals = *at;
+    for (int left = read_number(at); left > 0; left--) {
+        read_string(at);
+        f->code[read_number(at)].locals++;
+        f->code[read_number(at)].locals--;
+    }
+    for (int pc = 1; pc < f->count; pc++) f->code[pc].locals += f->code[pc - 1].locals;
+    for (int left = read_number(at); left > 0; left--) read_string(at);
+    f->end = *at;
+}
+
+static void change_function(struct pass *pass, struct buffer *out);
+
+static struct function read_function(struct pass *pass)
+{
+    struct function f = {0};
+    const uint8_t **at = &pass->at, *start = *at;
+    read_string(at);
+    f.line = read_number(at);
+    read_number(at);
+    *at += 2;
+    f.head = since(start, *at);
+    f.registers = *(*at)++;
+    f.count = read_number(at);
+    f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
+    for (int pc = 0; pc < f.count; pc++, *at += 4) memcpy(&f.code[pc].word, *at, 4);
+    start = *at;
+    skip_constants(at);
+    int inner = read_number(at);
+    f.constants = since(start, *at);
+    for (; inner > 0; inner--) change_function(pass, &f.inner);
+    read_debug(at, &f);
+    return f;
+}
+
+static void function_deinit(struct function *f)
+{
+    memory_free(f->code);
+    buffer_deinit(&f->inner);
+}
+
+/* ---- repairs ---- */
+
+static void find_targets(struct function *f)
+{
+    for (int pc = 0; pc < f->count; pc++) f->code[pc].reached = 0;
+    for (int pc = f->count - 1; pc >= 0; pc--) {
+        int target = target_of(f->code, pc);
+        if (target >= 0) f->code[target].reached = pc + 1;
+    }
+}
+
+/* If jumps skip the instruction at `load` and land from `first` to `use`, moves it to just before `use`. */
+static void sink(struct instruction *code, int load, int first, int use)
+{
+    int from = load;
+    for (int pc = first; pc <= use; pc++) {
+        if (code[pc].reached && code[pc].reached <= from) from = code[pc].reached - 1;
+    }
+    if (from == load) return;
+    for (; from < load; from++) {
+        int target = target_of(code, from);
+        if (target > load && target <= use) code[from].word -= 1 << 7;
+    }
+    uint32_t word = code[load].word;
+    for (int pc = load; pc < use - 1; pc++) code[pc].word = code[pc + 1].word;
+    code[use - 1].word = word;
+}
+
+/* Up to 5.4.4, with over 255 constants, `1 | (a or b)` loads the 1 only on the path of b. At most four instructions
+ * finish the right operand after that. */
+static void repair_bitwise(struct instruction *code, int pc)
+{
+    int left = b_of(code[pc]);
+    if (pc < 2 || left < code[pc].locals || c_of(code[pc]) < code[pc].locals) return;
+    for (int load = pc - 1; load >= 0 && load >= pc - 5; load--) {
+        int op = op_of(code[load]);
+        if (op == JMP || a_of(code[load]) != left) continue;
+        if (op == LOADI || op == LOADK) sink(code, load, op_of(code[pc - 2]) == LFALSESKIP ? pc - 2 : pc, pc);
+        return;
+    }
+}
+
+static void repair(struct function *f)
+{
+    struct instruction *code = f->code;
+    find_targets(f);
+    for (int pc = 0; pc < f->count; pc++) {
+        int op = op_of(code[pc]), next = op_of(code[pc + 1]);
+        if (op >= BAND && op <= BXOR) repair_bitwise(code, pc);
+        /* Up to 5.4.7, `upvalue[a > b]` loads the upvalue only if the comparison is false. */
+        if (op == GETUPVAL && next == LFALSESKIP) sink(code, pc, pc + 2, pc + 3);
+        /* Up to 5.4.4, a `for` with a `break` may leave its closing value open. */
+        if (op == TFORLOOP && next == CLOSE) code[pc + 1].word = (uint32_t)(CLOSE | a_of(code[pc]) << 7);
+    }
+}
+
+/* ---- guards ---- */
+
+/* Leaves room for guards. A register needs none while it certainly holds a table that this call has made. */
+static void place_code(struct function *f, bool guards)
+{
+    uint64_t fresh = 0;
+    find_targets(f);
+    for (int pc = 0; pc < f->count; pc++) {
+        int op = op_of(f->code[pc]), a = a_of(f->code[pc]);
+        uint64_t bit = a < 64 ? (uint64_t)1 << a : 0;
+        if (f->code[pc].reached || op == CLOSURE) fresh = 0;
+        bool guarded = op == SETUPVAL || op == SETTABUP;
+        if (op > SETTABUP && op <= SETFIELD)
+            guarded = !(fresh & bit);
+        else if (op != EXTRAARG && (op < MMBIN || op > MMBINK))
+            fresh &= bit - 1; /* an instruction writes no register below its A */
+        if (op == NEWTABLE) fresh |= bit;
+        f->code[pc + 1].place = f->code[pc].place + (guards && guarded ? 3 : 1);
+    }
+}
+
+/* MMBINI puts its result into the register A of the instruction before it. */
+static void write_guard(struct buffer *out, struct instruction write, uint32_t spare)
+{
+    uint32_t is_upvalue = op_of(write) == SETUPVAL, flipped = 1 << 15;
+    uint32_t load = is_upvalue ? LOADI | (uint32_t)(LOADI_ZERO + b_of(write) + 1) << 15
+                               : (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
+    uint32_t call = MMBINI | flipped | (MMBINI_ZERO + is_upvalue) << 16 | EVENT_MODE << 24;
+    const uint32_t words[] = {load | spare << 7, call | spare << 7};
+    buffer_append(out, words, sizeof words);
+}
+
+/* ---- writing a dump ---- */
+
+static void write_byte(struct buffer *out, int byte)
+{
+    buffer_append(out, &(uint8_t){(uint8_t)byte}, 1);
+}
+
+static void write_number(struct buffer *out, int number)
+{
+    for (int shift = 28; shift > 0; shift -= 7) {
+        if (number >> shift) write_byte(out, number >> shift & 0x7f);
+    }
+    write_byte(out, number | 0x80);
+}
+
+static void write_code(struct pass *pass, const struct function *f, struct buffer *out)
+{
+    const struct instruction *code = f->code;
+    write_number(out, code[f->count].place);
+    for (int pc = 0; pc < f->count; pc++) {
+        uint32_t word = code[pc].word;
+        int target = target_of(code, pc), next = code[pc + 1].place;
+        if (next > code[pc].place + 1) write_guard(out, code[pc], (uint32_t)f->registers);
+        if (op_of(code[pc]) == JMP) {
+            word = JMP | (uint32_t)(JUMP_ZERO + code[target].place - next) << 7;
+        } else if (target >= 0) {
+            uint32_t far = (uint32_t)abs(code[target].place - next);
+            if (far > LOOP_MAX) pass->too_long = code[pc].line;
+            word = (word & 0x7fff) | far << 15;
+        }
+        buffer_append(out, &word, sizeof word);
+    }
+}
+
+static void write_debug(const struct function *f, struct buffer *out)
+{
+    struct buffer absolute = {0};
+    int count = 0, line = f->line;
+    write_number(out, f->code[f->count].place);
+    for (int pc = 0, place = 0; place < f->code[f->count].place; place++) {
+        if (place == f->code[pc + 1].place) pc++;
+        int step = f->code[pc].line - line;
+        bool near = abs(step) < LINE_ABSOLUTE && (place + 1) % LINES_BETWEEN != 0;
+        line += step;
+        write_byte(out, near ? step : LINE_ABSOLUTE);
+        if (near) continue;
+        write_number(&absolute, place);
+        write_number(&absolute, line);
+        count++;
+    }
+    write_number(out, count);
+    buffer_append_slice(out, buffer_slice(&absolute));
+    buffer_deinit(&absolute);
+    const uint8_t *at = f->locals;
+    for (write_number(out, count = read_number(&at)); count > 0; count--) {
+        buffer_append_slice(out, read_string(&at));
+        for (int i = 0; i < 2; i++) write_number(out, f->code[read_number(&at)].place);
+    }
+    buffer_append_slice(out, since(at, f->end));
+}
+
+static void change_function(struct pass *pass, struct buffer *out)
+{
+    struct function f = read_function(pass);
+    repair(&f);
+    place_code(&f, pass->guards);
+    if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
+    buffer_append_slice(out, f.head);
+    write_byte(out, f.registers + 1); /* the compiler uses at most 254 */
+    write_code(pass, &f, out);
+    buffer_append_slice(out, f.constants);
+    buffer_append_slice(out, buffer_slice(&f.inner));
+    write_debug(&f, out);
+    function_deinit(&f);
+}
+
+/* ---- chunks: nothing raises while a buffer is held ---- */
+
+static int collect(lua_State *L, const void *bytes, size_t size, void *dump)
+{
+    (void)L;
+    buffer_append(dump, bytes, size);
+    return 0;
+}
+
+int bytecode_load(lua_State *L, struct slice text, const char *name)
+{
+    int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
+    if (status != LUA_OK || budget_of(L)->script_level < 2) return status;
+    struct buffer dump = {0}, changed = {0};
+    int below = lua_gettop(L) - 1;
+    lua_dump(L, collect, &dump, false);
+    lua_pushinteger(L, 0);
+    struct pass pass = {.at = dump.data + HEADER_BYTES, .guards = lua_getmetatable(L, -1)};
+    lua_settop(L, below);
+    buffer_append(&changed, dump.data, HEADER_BYTES);
+    change_function(&pass, &changed);
+    if (!pass.too_long) status = luaL_loadbufferx(L, (const char *)changed.data, changed.size, name, "b");
+    buffer_deinit(&dump);
+    buffer_deinit(&changed);
+    if (!pass.too_long) return status;
+    lua_pushfstring(L, "%s:%d: this block is too long: move parts of it into functions",
+                    *name == '@' ? name + 1 : "load", pass.too_long);
+    return LUA_ERRSYNTAX;
+}
+
+int bytecode_find_write(lua_State *L, int *upvalue)
+{
+    struct buffer dump = {0};
+    if (lua_iscfunction(L, -1)) return 0;
+    lua_dump(L, collect, &dump, false);
+    struct function f = read_function(&(struct pass){.at = dump.data + HEADER_BYTES});
+    int line = 0;
+    for (int pc = 0; pc < f.count && line == 0; pc++) {
+        int op = op_of(f.code[pc]), top = lua_gettop(L);
+        if (op != SETUPVAL && op != SETTABUP) continue;
+        *upvalue = 1 + (op == SETUPVAL ? b_of(f.code[pc]) : a_of(f.code[pc]));
+        lua_getupvalue(L, top, *upvalue);
+        if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1))) line = f.code[pc].line;
+        lua_settop(L, top);
+    }
+    function_deinit(&f);
+    buffer_deinit(&dump);
+    return line;
+}
