@@ -6,7 +6,6 @@
 #include "script/fsm_internal.h"
 
 #include "script/bytecode.h"
-#include "script/values.h"
 
 #include <lauxlib.h>
 
@@ -166,9 +165,8 @@ void frozen_close(lua_State *L, int module)
     refuse_writers(L, fsm->commands);
     refuse_writers(L, fsm->queries);
     struct walk walk = {.set = lua_gettop(L) + 1, .queue = lua_gettop(L) + 2};
-    for (int i = 0; i < 3; i++) lua_newtable(L);
-    value_mark_object(L, -1); /* all objects share a metatable */
-    reach(L, &walk);
+    lua_newtable(L);
+    lua_newtable(L);
     lua_pushvalue(L, module);
     reach(L, &walk);
     for (size_t i = 0; i < sizeof roots / sizeof *roots; i++) {

@@ -463,13 +463,11 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
 }
 
 enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,
-                          struct error *error)
+                          bool is_new, struct error *error)
 {
-    struct settings newest = *settings;
-    newest.script_level = SCRIPT_LEVEL; /* that of a new cluster; fsm_load_again tries the rules of older ones */
-    struct fsm *fsm = fsm_new(&newest, NULL, NULL);
+    struct fsm *fsm = fsm_new(settings, NULL, NULL);
     const struct machine_entry entry = {.index = 1, .term = 1};
-    enum error_code code = fsm_load_again(fsm, &entry, bundle, &config, error);
+    enum error_code code = (is_new ? fsm_load : fsm_load_again)(fsm, &entry, bundle, &config, error);
     fsm_free(fsm);
     return code;
 }

@@ -41,8 +41,9 @@ void fsm_fail_allocation(struct fsm *fsm, uint64_t nth);
 bool fsm_exhausted(const struct fsm *fsm);
 
 /* Loads the app in a temporary VM and makes its first state from config: `start` does this before it opens anything.
- * SCRIPT with file, line and reason. */
+ * SCRIPT with file, line and reason. The app of a new cluster must load at the script_level of `settings`. Any level
+ * will do for another app, because its cluster may be older. */
 enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,
-                          struct error *error);
+                          bool is_new, struct error *error);
 
 #endif

@@ -14,6 +14,8 @@
  *   sandbox_base.c   pairs, next, type, tostring, pcall, load, require ...
  *   sandbox_table.c  the table library, over Lua tables and state tables alike
  *   strings.c        the string library; pattern.c its matcher
+ *   bytecode.c       repairs and guards in compiled code
+ *   frozen.c         no changes to what the app made while it loaded
  *   budget.c         steps and memory
  *
  * The only userdata that a script can hold is a handle, so a value of that type is always a handle.

@@ -301,6 +301,12 @@ void fsm_upgrade_rules(struct fsm *fsm)
     fsm_restore_abandon(next);
     next->log = fsm->log;
     next->entry = fsm->entry;
+    if (code == ERROR_OK && next->budget.script_level != fsm->settings.script_level && fsm->log) {
+        char text[FSM_MESSAGE_MAX];
+        snprintf(text, sizeof text, "the app runs at script_level %u until a deploy corrects this: %s",
+                 next->budget.script_level, error.text);
+        fsm->log(fsm->log_context, text);
+    }
     if (code == ERROR_OK) change_places(fsm, next);
     if (code == ERROR_INTERNAL) fsm->budget.exhausted = true;
     fsm_free(next);

@@ -47,12 +47,23 @@ local function check_fields(files, findings)
   end
 end
 
+-- Adds the sandbox's refusal of a change outside the state, once for each line. false: the error is another one.
+local function kept_outside(text, findings)
+  if not text:find " outside the state" then return false end
+  local finding = finding_of("fsm.lua", "kept outside", text)
+  for _, one in ipairs(findings) do
+    if one.rule == finding.rule and one.file == finding.file and one.line == finding.line then return true end
+  end
+  findings[#findings + 1] = finding
+  return true
+end
+
 -- Loads each file in the VM that runs it on a node.
 local function check_loading(bundle, files, findings)
   local code, text = fsm.new():load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
     check_fields(files, findings)
-  else
+  elseif not kept_outside(text, findings) then
     findings[#findings + 1] = finding_of("fsm.lua", "loading", text)
   end
   local function log(_, line)
@@ -71,7 +82,7 @@ local function check_done(app, tally, findings)
     finding.text = ("every %s %s, %d of %d: %s%s"):format(one.what, one.raised and "fails" or "is refused", one.tried,
       one.tried, finding.text, app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua")
     finding.note = not one.raised and not app.scenario_path -- refusing made-up arguments may be right
-    findings[#findings + 1] = finding
+    if not kept_outside(one.text, findings) then findings[#findings + 1] = finding end
   end
 end
 
@@ -101,8 +112,10 @@ local function check_replay(path, options, findings)
   end
   if differs then findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "diverges", text = differs } end
   -- Without a sim.lua the arguments are guessed, and raising may be right, though not every time.
-  for _, name in ipairs(app.scenario_path and names.of(failures) or {}) do
-    findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])
+  for _, name in ipairs(names.of(failures)) do
+    if not kept_outside(failures[name], findings) and app.scenario_path then
+      findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])
+    end
   end
   check_done(app, tally, findings)
   check_statuses(tally, findings)

@@ -97,6 +97,11 @@ end
 
 function listener:name(node)
   if not node.variable then note_global(self, node, node.name) end
+  local named = node.variable and node.variable.value and node.variable.value.scope
+  if named then
+    named.uses = named.uses or {}
+    named.uses[node] = reader.scope(self)
+  end
 end
 
 function listener:field(key, line)
@@ -111,8 +116,19 @@ function listener:index(node)
 end
 
 local function kept_outside(self, node, variable, what)
-  find(self, node.line, "kept outside", "%s changes %s, which is not in the state. It is lost at a restart, is not " ..
-    "in snapshots, and so differs between nodes: keep it in the state", what, variable.name)
+  find(self, node.line, "kept outside", "%s changes %s, which is not in the state. Nodes refuse that after " ..
+    "loading. Keep the value in `state`, or in a local of the command", what, variable.name)
+  self.findings[#self.findings].scope = reader.scope(self)
+end
+
+-- Does a function run only while its file loads? Then its name is only called, and only by such functions.
+local function only_loads(scope, seen)
+  if not scope.parent or seen[scope] then return true end
+  seen[scope] = true
+  for node, user in pairs(scope.uses or {}) do
+    if not node.called or not only_loads(user, seen) then return false end
+  end
+  return scope.uses ~= nil
 end
 
 -- `state.x = t`, table.insert(state.list, t): t is copied there.
@@ -162,6 +178,7 @@ end
 -- table.insert(t, ...) changes t; a table that is inserted into the state is copied.
 function listener:call(node)
   local target = node.target
+  target.called = true
   if node.method or target.kind ~= "index" or target.base.kind ~= "name" or target.base.variable then return end
   if target.base.name ~= "table" or not WRITERS[target.key or ""] then return end
   local changed = node.arguments[target.key == "move" and #node.arguments or 1]
@@ -186,7 +203,8 @@ local function tidy(findings, comments)
   local list, seen = {}, {}
   for _, one in ipairs(findings) do
     local key = one.line .. one.text
-    if not seen[key] and not (comments[one.line] or ""):find "check: ignore" then list[#list + 1] = one end
+    local legal = one.scope and only_loads(one.scope, {})
+    if not (legal or seen[key] or (comments[one.line] or ""):find "check: ignore") then list[#list + 1] = one end
     seen[key] = true
   end
   return list
