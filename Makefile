@@ -182,6 +182,12 @@ fuzz:
 	    FUZZER="-u LLVMFuzzerRunDriver $$(clang -print-file-name=libclang_rt.fuzzer_no_main-$$(uname -m).a) -lstdc++"
 	BUILD=$(BUILD)/fuzz ./scripts/fuzz $(MINUTES)
 
+# Random scripts on two releases of Lua (scripts/differ/README.md).
+PROGRAMS ?= 1000000
+.PHONY: differ
+differ: $(BUILD)/lua/moonclave/fsm.so $(BUILD)/spec/native/machine.so
+	BUILD=$(BUILD) ./scripts/differ/run 2 $(PROGRAMS)
+
 # Simulated clusters for a given time: make soak MINUTES=60
 MINUTES ?= 10
 soak: natives
@@ -214,6 +220,7 @@ help:
 	@echo 'make bench-failover, bench-snapshots, bench-level  writes during failover; snapshot cost; long-run resource use'
 	@echo 'make bench-client  the cost of the client library, compared with the load generator'
 	@echo 'make fuzz       libFuzzer on HTTP, RPC, frames and hellos for MINUTES=$(MINUTES) (spec/fuzz/README.md)'
+	@echo 'make differ     random scripts in the sandbox, on two releases of Lua: no outcome may differ'
 	@echo 'make soak       simulated clusters for MINUTES=$(MINUTES), on the disk model and on the real store'
 	@echo 'make lint       luacheck and cppcheck'
 	@echo 'make static     one program that needs no packages: $(BUILD)/static/moonclave'

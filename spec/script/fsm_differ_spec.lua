@@ -1,0 +1,34 @@
+-- The part of scripts/differ that needs no download.
+local support = require "script.fsm_support"
+
+local function output(command)
+  local pipe <close> = io.popen(command)
+  return pipe:read "a"
+end
+
+describe("random programs", function()
+  -- After a change to the grammar: scripts/differ/run 2 5000 && cksum <build/differ/2.there
+  it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
+    assert.equal("289534107 851387\n",
+      output 'LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua 2 5000 | cksum')
+  end)
+
+  -- A script cannot list a library, so it tries every name that the sandbox's source has in quotes.
+  it("use every function of the sandbox", function()
+    local names = {}
+    for name in output("cat src/script/*.c"):gmatch '"([%w_]+)"' do names[name] = true end
+    local found = support.value([[
+      local found = {}
+      for _, library in ipairs { _G, math, string, table, utf8, moonclave, os, io, package, debug, coroutine } do
+        for name in pairs(command) do
+          if type(rawget(library, name)) == "function" then found[#found + 1] = name end
+        end
+      end
+      return found]], { arguments = names, settings = { script_level = 2 } })
+    assert.is_true(#found > 70)
+    local generate, texts = dofile "scripts/differ/generate.lua", { "setmetatable(" } -- object() in side.lua calls it
+    for seed = 1, 5000 do texts[#texts + 1] = generate(seed) end
+    local all = table.concat(texts)
+    for _, name in ipairs(found) do assert(all:find("%f[%w]" .. name .. "[(,]"), "no program uses " .. name) end
+  end)
+end)
