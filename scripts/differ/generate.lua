@@ -35,7 +35,8 @@ local rules = {
     for k,v in utf8.codes($s) do out(k,v) end;for v in string.gmatch($s,$p) do out(v) end;
     local t={$i,$i} table.insert(t,$i) table.sort(t) out(table.remove(t),t[1]);out(pcall(error,$v));
     out(xpcall(function() $x end,type));out(load("return " .. $i)());do local c <close> = object() $x end;
-    for _ in next,{1},nil,object() do $x break end out(0);out(object()+$v,object()[$v],object() .. $v)]],
+    for k in next,{1},nil,object() do local function f() return k end $x break end out(0);
+    out(object()+$v,object()[$v],object() .. $v)]],
 }
 local constants = {}
 for i = 1, 260 do constants[i] = i .. ".5" end
