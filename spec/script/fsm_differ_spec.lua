@@ -31,4 +31,8 @@ describe("random programs", function()
     local all = table.concat(texts)
     for _, name in ipairs(found) do assert(all:find("%f[%w]" .. name .. "[(,]"), "no program uses " .. name) end
   end)
+
+  it("are told the first of two bad arguments of math.fmod", function()
+    assert.matches("bad argument #1 to 'fmod'", (support.failure "math.fmod(nil, nil)"))
+  end)
 end)

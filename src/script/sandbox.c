@@ -87,6 +87,13 @@ void sandbox_charged_functions(lua_State *L, const char *library)
     sandbox_keep(L, library, strcmp(library, LUA_UTF8LIBNAME) == 0 ? of_utf8 : of_string, charged);
 }
 
+/* In Lua's math.fmod, the C compiler chooses which of two bad arguments the error names. */
+static int first_checked(lua_State *L)
+{
+    luaL_checknumber(L, 1);
+    return lua_tocfunction(L, lua_upvalueindex(1))(L);
+}
+
 /* utf8.codes refuses a stray continuation byte, as Lua does from 5.4.5 on. The upvalues are the stock functions. */
 static int codes_next(lua_State *L)
 {
@@ -327,6 +334,7 @@ void sandbox_add_later(lua_State *L)
         lua_settop(L, top);
         push_shown(L, "math");
         numbers_functions(L);
+        sandbox_keep(L, LUA_MATHLIBNAME, (const char *const[]){"fmod", NULL}, first_checked);
         sandbox_keep(L, LUA_MATHLIBNAME, (const char *const[]){"deg", "rad", NULL}, NULL);
         push_shown(L, "utf8");
         sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"codes", NULL}, codes);
