@@ -87,7 +87,7 @@ describe("moonclave check", function()
     { "local m = { __lt = rawequal, __le = rawequal } return math.sin(2 ^ 0.3)" },
     { "return '2 ^ 3', [[os.time()]] -- x ^ y\n" },
     { "goto done ::done:: return 1 << 2 | 3 // 2 ~ 1" },
-    { "last = last + 1 -- check: ignore\n", "local last = 0\n" },
+    { "return os.time() -- check: ignore\n" },
   } do
     it(("leaves alone: %s"):format(row[1]), function()
       local code, _, text = check { ["fsm.lua"] = machine(row[1], row[2]) }
@@ -145,7 +145,7 @@ return {
   commands = { sell = function(state) state.n = state.n + 1 return last end },
   queries = { next = function() last = last + 1 -- check: ignore
     return last end },
-}]] }, "--entries 50")
+}]] }, "--entries 50 --script-level 1")
     assert.equal(2, #lines, text)
     assert.matches("^app/fsm.lua: entry %d+, sell {}: it answers 0, but 1 on a node that answers queries", lines[1])
     assert.equal("check: 1 file, 1 finding; machines differ", lines[2])
@@ -157,7 +157,7 @@ return {
     last = last + 1 -- check: ignore
     state.n = last
   end },
-}]] }, "--entries 50")
+}]] }, "--entries 50 --script-level 1")
     assert.equal(2, #lines, text)
     assert.matches("^app/fsm.lua: entry %d+, sell {}: its state differs on a node that was restored", lines[1])
   end)

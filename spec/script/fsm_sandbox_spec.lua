@@ -101,7 +101,8 @@ describe("a module of the app", function()
         local slash, known = package.config:sub(1, 1), setmetatable({}, { __mode = "k" })
         local List = {}
         List.__index = List
-        function List.new(...) local made = setmetatable({ ... }, List) known[made] = slash return made end
+        known[List] = slash
+        function List.new(...) return setmetatable({ ... }, known[List] and List) end
         function List:get() return rawget(self, 1) + (meta(self) == List and 0 or 1) end
         function List.sum(t) local a, b, c = unpack(t) return a + b + c end
         return List]],

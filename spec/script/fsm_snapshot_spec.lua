@@ -129,7 +129,7 @@ describe("a state machine's snapshot", function()
     local code = [[
       local text = ("x"):rep(200000)
       for _ = 1, 20000 do text = text end
-      local function spin() for _ = 1, 20000 do text = text end end
+      local function spin() for _ = 1, 20000 do local _ = text end end
       return { commands = { spin = spin, idle = function() return #text end } }]]
     local machine = support.machine(code)
     local bytes, hash = written(machine, 100)

@@ -154,13 +154,13 @@ end)
 
 describe("a handle", function()
   it("is dead after its command", function()
-    local machine = support.machine [[
+    local machine = support.machine([[
       local kept
       return { commands = {
         keep = function(state) state.t = {} kept = state.t end,
         use = function(state) return kept.x end,
         put = function(state) state.y = kept end,
-      } }]]
+      } }]], { settings = { script_level = 1 } }) -- level 2 refuses to keep it
     assert.equal("ok", (machine:apply({ index = 1 }, "keep")))
     local _, reply = machine:apply({ index = 2 }, "use")
     assert.equal("fsm.lua:4: a table of the state was kept after its command had ended", reply.message)

@@ -83,7 +83,9 @@ function fsm.migrate(state) kept = "by migrate" math.random() log "migrates" ret
 function fsm.queries.kept() return kept end
 function fsm.commands.keep(state) state.kept = kept end
 log "loads"]])
+    assert.matches("'kept' is outside the state", (select(2, machine_with(app(1), 2):upgrade(young, DEPLOY))))
     local machine = machine_with(app(1), 2)
+    machine:configure { script_level = 1 }
     assert.equal("ok", (machine:upgrade(young, DEPLOY)))
     local other = restored(machine, young, DEPLOY, DEPLOY)
     assert.equal("as loaded", (select(2, machine:query "kept")))

@@ -51,7 +51,7 @@ local function is_found(folder, invariant, most_lines)
   assert.matches("seed %d+: " .. invariant .. " does not hold", text)
   local schedule, count = steps(text)
   assert.is_true(count >= 1 and count <= most_lines, text)
-  local seed, replay = text:match "replay: %S+ sim %S+ %-%-seed (%d+) %-%-replay '([^']*)'"
+  local seed, replay = text:match "replay: %S+ sim [^\n]-%-%-seed (%d+) [^\n]-%-%-replay '([^']*)'"
   assert.is_truthy(replay, text)
   assert.matches("sim: %d+ seeds?, 1 violation, [%d.]+ simulated hours, [%d.]+ s, %d+ events/s\n$", text)
   for _ = 1, 2 do
@@ -87,7 +87,7 @@ function fsm.queries.get(state, query)
 end]])
       end,
     }
-    local text = is_found(folder, "state_agrees", 12)
+    local text = is_found(folder .. " --script-level 1", "state_agrees", 12)
     assert.matches("index %d+ is put {", text)
   end)
 
@@ -178,7 +178,8 @@ return {
   queries = { sum = function(state, query) n = n + 1 return state.sum end },
 }]],
     }
-    is_found(folder, "state_agrees", 12)
+    assert.matches("fsm.lua:4: 'n' is outside the state", (select(2, run(folder))))
+    assert.matches("replay: [^\n]*%-%-script%-level 1", is_found(folder .. " --script-level 1", "state_agrees", 12))
   end)
 end)
 

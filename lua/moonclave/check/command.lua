@@ -33,10 +33,10 @@ end } }]]
 local READ = { version = true, init = true, migrate = true, arguments = true, commands = true, queries = true }
 
 -- Finds mistyped fields: `querys` would be ignored.
-local function check_fields(files, findings)
+local function check_fields(files, level, findings)
   local around = { ["fsm.lua"] = FIELDS, ["the app.lua"] = files["fsm.lua"] }
   for path, text in pairs(files) do around[path] = around[path] or text end
-  local machine = fsm.new()
+  local machine = fsm.new { script_level = level }
   if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return end
   local _, fields = machine:query "fields"
   for _, name in ipairs(fields) do
@@ -59,10 +59,10 @@ local function kept_outside(text, findings)
 end
 
 -- Loads each file in the VM that runs it on a node.
-local function check_loading(bundle, files, findings)
-  local code, text = fsm.new():load(bundle, {}, { index = 1, term = 1 })
+local function check_loading(bundle, files, level, findings)
+  local code, text = fsm.new { script_level = level }:load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
-    check_fields(files, findings)
+    check_fields(files, level, findings)
   elseif not kept_outside(text, findings) then
     findings[#findings + 1] = finding_of("fsm.lua", "loading", text)
   end
@@ -98,7 +98,7 @@ local function check_statuses(tally, findings)
 end
 
 local function check_replay(path, options, findings)
-  local app, problem = apps.load(path)
+  local app, problem = apps.load(path, options.script_level)
   if not app then
     local file = path:match "%.lua$" and "fsm.lua" or "sim.lua"
     if problem:sub(1, #path + 2) == path .. ": " then problem = problem:sub(#path + 3) end
@@ -159,8 +159,8 @@ function M.main(options)
   local bundle, _, problem = fsm.bundle(options.app)
   if not bundle then return fail(problem) end
   local files = fsm.files(bundle)
-  local findings, entries = {}, 0
-  if source.check(files, findings) and check_loading(bundle, files, findings) and options.entries > 0 then
+  local findings, entries, level = {}, 0, options.script_level
+  if source.check(files, findings) and check_loading(bundle, files, level, findings) and options.entries > 0 then
     entries = check_replay(options.app, options, findings)
   end
   return report(options.app, options, findings, files, entries)

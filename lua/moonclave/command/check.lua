@@ -1,6 +1,6 @@
 return {
   summary = "find mistakes in an app",
-  usage = "APP [--entries N] [--seed S] [--json]",
+  usage = "APP [flags]",
   help = [[
 Reads the app's files, loads them as a node does, and replays commands. Prints each finding with its file and line, and
 what to do about it:
@@ -29,6 +29,7 @@ bundled library. Exits with 1 if there are findings.
     { "entries", "how many commands to replay (2000; 0: none)", value = "N", least = 0, most = 10000000,
       default = 2000 },
     { "seed", "the seed they are drawn from (1)", value = "S", least = 0, most = math.maxinteger, default = 1 },
+    { "script-level", "the rules of a cluster that has this script_level (2)", value = "N", least = 1, most = 2 },
     { "json", "one JSON object: {files, entries, findings}" },
   },
   run = function(options)
