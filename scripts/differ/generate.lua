@@ -30,7 +30,7 @@ local rules = {
   y = list [[out(count(state.t),#copy(state.t));for k,v in scan(state.t,{from=$i}) do out(k,v) end;
     out(math.random($i));out(require("moonclave").object());log($v)]], -- only the sandbox has these
   x = list [[out($v);out($f);out($s);out($i);state.x=$v out(state.x);if $v then $x else $x end;for n=1,3 do $x end;
-    if null then state.t=$t $y end;
+    if null then state.t=$t $y end;for i=1,16 do out(($d.$d$d+i/97)^$d.$d$d) end;
     for k,v in pairs({$v,$v}) do out(k,v) end;for k,v in ipairs($t) do out(k,v) end;
     for k,v in utf8.codes($s) do out(k,v) end;for v in string.gmatch($s,$p) do out(v) end;
     local t={$i,$i} table.insert(t,$i) table.sort(t) out(table.remove(t),t[1]);out(pcall(error,$v));

@@ -9,7 +9,7 @@ end
 describe("random programs", function()
   -- After a change to the grammar: scripts/differ/run 2 5000 && cksum <build/differ/2.there
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
-    assert.equal("1656375288 863067\n",
+    assert.equal("190064176 959704\n",
       output 'LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua 2 5000 | cksum')
   end)
 
