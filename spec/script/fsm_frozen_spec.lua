@@ -18,6 +18,7 @@ describe("what an app makes while it loads", function()
     "tick()", "note(2)", "word()", "pair()", "watched.n = 2", "load('x = 1', '=fsm.lua', 't', empty)()",
     "local t = {} for _ = 1, 2 do t.x = 1 t = empty end", "local t = empty or {} t.x = 1",
     "local t = {} t = empty t.x = 1", "local t = {} local function f() t = empty end f() t.x = 1",
+    "local t = {} setmetatable(t, { __newindex = empty }) t.x = 1",
     "pcall(error) local function f() keyed = nil end f()",
   } do
     it("cannot be changed by " .. body, function()

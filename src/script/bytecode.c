@@ -23,7 +23,7 @@ _Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 enum {
     MOVE = 0, LOADI = 1, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, SETTABUP = 15, SETFIELD = 18,
     NEWTABLE = 19, BAND = 41, BXOR = 43, MMBIN = 46, MMBINI = 47, MMBINK = 48, CLOSE = 54, JMP = 56, FORLOOP = 73,
-    FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, CLOSURE = 79, EXTRAARG = 82,
+    FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, EXTRAARG = 82,
 };
 
 #define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
@@ -216,7 +216,7 @@ static void repair(struct function *f)
 
 /* ---- guards ---- */
 
-/* Leaves room for guards. A register needs none while it certainly holds a table that this call has made. */
+/* Leaves room for guards. A table needs none while its constructor runs: it cannot have a metatable yet. */
 static void place_code(struct function *f, bool guards)
 {
     uint64_t fresh = 0;
@@ -224,10 +224,10 @@ static void place_code(struct function *f, bool guards)
     for (int pc = 0; pc < f->count; pc++) {
         int op = op_of(f->code[pc]), a = a_of(f->code[pc]);
         uint64_t bit = a < 64 ? (uint64_t)1 << a : 0;
-        if (f->code[pc].reached || op == CLOSURE) fresh = 0;
+        if (f->code[pc].reached) fresh = 0;
         bool guarded = op == SETUPVAL || op == SETTABUP;
         if (op > SETTABUP && op <= SETFIELD)
-            guarded = !(fresh & bit);
+            guarded = !(fresh & bit) || a < f->code[pc].locals;
         else if (op != EXTRAARG && (op < MMBIN || op > MMBINK))
             fresh &= bit - 1; /* an instruction writes no register below its A */
         if (op == NEWTABLE) fresh |= bit;
