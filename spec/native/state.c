@@ -387,8 +387,11 @@ static int snapshot_step(lua_State *L)
 {
     struct buffer out = {0};
     size_t work = (size_t)luaL_optinteger(L, 2, 65536);
-    bool more = state_snapshot_step(to_snapshot(L), work, &out);
+    struct state_snapshot *snapshot = to_snapshot(L);
+    bool more = state_snapshot_step(snapshot, work, &out);
     push_buffer(L, &out);
+    if (!more && state_snapshot_sum(snapshot) != state_snapshot_hash(snapshot))
+        return luaL_error(L, "a node would take this snapshot for damaged memory");
     lua_pushboolean(L, more);
     return 2;
 }
