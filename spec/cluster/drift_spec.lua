@@ -136,6 +136,8 @@ describe("a node that computes differently", function()
     has(cluster.eventually("n3 answers", function() return c:status "n3" end), '"standing":"disputed"')
     has(select(2, run("health", "--addr", c:address "n1")), "unavailable")
     has(select(2, run("choose", "n9", "--yes", "--addr", c:address "n1")), "no such voter")
+    has(select(2, run("repl", c:address "n1", "-e", 'choose "n3"')), "add -y to confirm")
+    has(select(2, run("repl", c:address "n1", "-y", "-e", 'choose "n9"')), "no such voter")
     cluster.eventually("a choice", function() return run("choose", "n2", "--yes", "--addr", c:address "n1") == 0 end)
     for _, name in ipairs(c.names) do answers(c, name, "cost", "8.5") end
     assert.are.equal("1", post(c, "n1", "count").body)

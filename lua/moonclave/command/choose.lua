@@ -18,7 +18,7 @@ Every node with another state saves it in its data folder and takes the chosen o
   },
   run = function(options, cluster)
     local id = options[1]
-    if not options.yes then cluster:confirm(("the state of %s will replace every state that differs."):format(id)) end
+    if not options.yes then cluster:confirm(("the state of %s will replace every state that differs"):format(id)) end
     return cluster:order("choose", { id = id }), ("the state of %s is chosen: the other nodes take it"):format(id)
   end,
 }

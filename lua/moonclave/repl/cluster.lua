@@ -166,7 +166,10 @@ function M.install(session, env)
 
   function env.transfer(id) return session:transfer(id and check_id("transfer", id)) end
 
-  function env.choose(id) return session:order("choose", { id = check_id("choose", id) }) end
+  function env.choose(id)
+    session:confirm(("the state of %s will replace every state that differs"):format(check_id("choose", id)))
+    return session:order("choose", { id = id })
+  end
 
   function env.priority(id, number) return session:priority(check_id("priority", id), number) end
 
