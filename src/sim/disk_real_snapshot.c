@@ -63,6 +63,18 @@ enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_
     return real_failing(node, code, &error);
 }
 
+/* The ledger has no snapshots of drifted states: those are only in the model of the node's disk. Null: none. */
+static const struct buffer *bytes_taken(const struct sim_node *node, raft_index index)
+{
+    for (size_t i = 0; i < SIM_FILES; i++) {
+        const struct sim_file *file = &node->disk.snapshots.files[i];
+        if (file->use == FILE_COMPLETE && file->meta.index == index && drift_taints(node->sim, file->meta.state_hash))
+            return &file->bytes;
+    }
+    const struct sim_taken *taken = ledger_taken(&node->sim->ledger, index);
+    return taken ? &taken->bytes : NULL;
+}
+
 /*
  * After an open: the snapshot that the node starts from has the bytes that were taken. If the store finds the file
  * damaged, the node will find the same when it reads the file, and is lost then. false: the bytes differ without a
@@ -76,8 +88,8 @@ bool real_own_snapshot(struct sim_node *node)
     raft_index index = store_durable(disk->real->open)->snapshot.index;
     if (index == 0) return true;
     enum error_code code = store_snapshot_read(store_snapshots(disk->real->open), index, 0, SIZE_MAX, &out, &error);
-    const struct sim_taken *taken = ledger_taken(&node->sim->ledger, index);
-    bool same = code == ERROR_OK && taken && slice_equal(buffer_slice(&out), buffer_slice(&taken->bytes));
+    const struct buffer *taken = bytes_taken(node, index);
+    bool same = code == ERROR_OK && taken && slice_equal(buffer_slice(&out), buffer_slice(taken));
     buffer_deinit(&out);
     if (code == ERROR_CORRUPT && disk->rotten) disk->snapshots.lost = true;
     return same || disk->snapshots.lost;
