@@ -41,12 +41,10 @@ local DOORS = {
   ["luaconf.h"] = { "script/", "lua/", "native/", "node/luv.c" },
   ["uv.h"] = { "net/", "node/", "cli/" },
   ["liburing.h"] = { "net/ring.c" },
-  ["sys/platform/x86.h"] = { "node/platform.c" },
   ["msgpack.h"] = { "base/mp.c" },
   ["xxhash.h"] = { "base/hash.c" },
   ["jansson.h"] = { "http/json.c" },
   ["mpfr.h"] = { "script/numbers.c" },
-  ["link.h"] = { "script/numbers_bind.c" },
   ["zlib.h"] = { "http/gzip.c" },
   ["http_parser.h"] = { "http/parser.c" },
   ["llhttp.h"] = { "http/parser.c" },
@@ -65,8 +63,9 @@ end
 local PURE = { raft = true, state = true, wire = true, host = true }
 -- And the rest of the system, for everyone else.
 local SYSTEM = {}
-for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob libgen locale malloc netdb netinet/in netinet/tcp " ..
+for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob libgen link locale malloc netdb netinet/in " ..
   "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl sys/mman sys/prctl sys/random " ..
+  "netinet/tcp sys/platform/x86 " ..
   "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un sys/utsname sys/wait termios " ..
   "threads time unistd wchar"):gmatch "%S+" do
   SYSTEM[name .. ".h"] = true
