@@ -10,7 +10,7 @@ local options = kit.options {
   { "rounds", 5, "how often each figure is measured" },
   { "kills", 30, "how many leaders of this build are killed; the others get one kill per round" },
   { "old", "b4bacf7f", "the older build: a commit, or the path of a program" },
-  { "without", "", "leave these out: old,libuv,secret,etcd,redis" },
+  { "without", "", "leave these out: old,libuv,secret,blind,etcd,redis" },
   { "slow", false, "run large restarts and all kills for the others too" },
   { "plot", kit.folder .. "/puts.svg", "where the plot is written" },
 }
@@ -37,6 +37,7 @@ local VARIANTS = {
   now = { title = "Moonclave", flags = options.flags },
   libuv = { title = "without io_uring", flags = options.flags .. ",--io-uring=0" },
   secret = { title = "with a secret", flags = options.flags, secret = true },
+  blind = { title = "without comparing states", flags = options.flags .. ",--compare-states=0" },
   old = { title = "old build", flags = "", program = old_program },
   etcd = { title = "etcd, 3 nodes", version = "etcd --version" },
   redis = { title = "Redis, 1 node", version = "redis-server --version" },
@@ -142,7 +143,7 @@ local function measure_puts(group, clients, seconds)
 end
 
 local function puts()
-  local group <close> = start "now,libuv,secret,old,etcd,redis"
+  local group <close> = start "now,libuv,secret,blind,old,etcd,redis"
   fill(group, KEYS, SIZE)
   for _, goal in ipairs { { clients = 64, etcd = 9, redis = 0.9 }, { clients = 256, etcd = 10, redis = 1.2 } } do
     local results, title = measure_puts(group, goal.clients)
@@ -151,6 +152,10 @@ local function puts()
     ratio_row(title .. ", against one Redis", { least = goal.redis }, results, "rate", "redis")
     ratio_row(title .. ", against the old build", { least = 2.2 }, results, "rate", "old")
     ratio_row(title .. ", processor time against the old build", { most = 0.5 }, results, "server_us", "old")
+    if results.blind then
+      row(title .. ", comparing states against not", "x", { least = 0.98 }, {},
+        function() return kit.median(results.now, "rate", results.blind) end)
+    end
     if results.secret then
       row(title .. ", with a secret against without", "x", nil, {},
         function() return kit.median(results.secret, "rate", results.now) end)
@@ -320,7 +325,7 @@ kit.main({
 }, function()
   print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,
     options.leader and "connected to the leader" or "spread over the nodes"))
-  for _, name in ipairs(kit.split "now,libuv,secret,old,etcd,redis") do
+  for _, name in ipairs(kit.split "now,libuv,secret,blind,old,etcd,redis") do
     local variant = VARIANTS[name]
     if variant and variant.uses then
       print(("- %s: %s%s"):format(variant.title, name == "old" and options.old .. ", " or "", variant.uses))
