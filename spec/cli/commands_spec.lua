@@ -65,7 +65,7 @@ describe("the command line", function()
   cluster.it("explains itself", function()
     local text = expect.exit(0, run "help")
     for _, name in ipairs {
-      "start", "cluster", "status", "snapshot", "bench", "log", "doctor", "recover", "skip",
+      "start", "cluster", "status", "snapshot", "bench", "log", "replay", "doctor", "recover", "skip",
     } do
       assert.is_truthy(text:find("\n  " .. name .. " ", 1, true), text)
       local help_code, help = run("help", name)

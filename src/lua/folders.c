@@ -6,13 +6,15 @@
  *   folder:about() -> table   A field that cannot be read is nil. folder (its path), id, incarnation, cluster; term,
  *                             voted_for; first_entry, last_entry: of the log, nil if it is empty; committed: an index
  *                             that is committed for sure; last_index, last_term: the end of log and snapshot;
- *                             snapshot = { index, term, size }; servers, outgoing, servers_index: the newest
- *                             configuration; exposed: other users can read the data
- *   folder:entries(first, last, take, backwards)
+ *                             snapshot = { index, term, size, state_hash }; servers, outgoing, servers_index: the
+ *                             newest configuration; exposed: other users can read the data
+ *   folder:entries(first, last, take, backwards, with_bytes)
  *                             Calls take(entry) for each entry of the log, until it returns true. An entry has index,
  *                             term, type, time_ms, chain; session and sequence, or key; payload, of a command
  *                             { command, arguments }; a configuration also has servers and outgoing. If the payload is
  *                             not a value, it is a string, and raw is true. A damaged entry: { index, damaged = text }
+ *                             with_bytes: an entry also has its encoding, as `bytes`.
+ *   folder:snapshot() -> meta, pieces    The snapshot's encoded meta, and a list of its bytes.
  *   folder:check(progress) -> findings
  *                             All damage: a list of { part, code, file, index, offset, text }. Calls
  *                             progress(done, total) meanwhile, unless that is nil.
@@ -30,6 +32,7 @@
 #include "lua/trees.h"
 #include "raft/configuration.h"
 #include "raft/entry.h"
+#include "raft/snapshot_meta.h"
 #include "script/values.h"
 #include "store/copy.h"
 #include "store/inspect.h"
@@ -191,6 +194,7 @@ static int about(lua_State *L)
         set_u64(L, "index", overview->meta.snapshot.index);
         set_u64(L, "term", overview->meta.snapshot.term);
         set_u64(L, "size", overview->meta.snapshot.size);
+        set_hex(L, "state_hash", overview->meta.snapshot.state_hash);
         lua_setfield(L, -2, "snapshot");
     }
     set_configuration(L, &folder->members);
@@ -267,6 +271,7 @@ static void push_entry(lua_State *L, const struct raft_entry *entry)
 struct reading {
     lua_State *L; /* `take` is at index 4 */
     int result;   /* of calling it; not LUA_OK: the error is on top */
+    bool with_bytes;
 };
 
 static bool take_entry(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
@@ -276,6 +281,12 @@ static bool take_entry(void *context, raft_index index, const struct raft_entry 
     lua_pushvalue(L, 4);
     if (entry != NULL) {
         push_entry(L, entry);
+        if (reading->with_bytes) {
+            struct buffer bytes = {0};
+            raft_entry_encode(entry, &bytes);
+            push_buffer(L, &bytes);
+            lua_setfield(L, -2, "bytes");
+        }
     } else {
         lua_createtable(L, 0, 2);
         set_u64(L, "index", index);
@@ -294,7 +305,7 @@ static int entries(lua_State *L)
     const struct folder *folder = check_folder(L);
     const struct store_overview *overview = folder->overview;
     raft_index first = (raft_index)luaL_checkinteger(L, 2), last = (raft_index)luaL_checkinteger(L, 3);
-    struct reading reading = {.L = L};
+    struct reading reading = {.L = L, .with_bytes = lua_toboolean(L, 6)};
     struct error error;
     luaL_checktype(L, 4, LUA_TFUNCTION);
     if (overview->has[STORE_META_BASE] && first <= overview->meta.base.index) first = overview->meta.base.index + 1;
@@ -302,6 +313,27 @@ static int entries(lua_State *L)
         store_inspect_rows(folder->inspection, first, last, lua_toboolean(L, 5), take_entry, &reading, &error);
     if (reading.result != LUA_OK) return lua_error(L);
     return code == ERROR_OK ? 0 : fail(L, &error);
+}
+
+/* ---- the snapshot ---- */
+
+static bool add_piece(void *context, struct slice bytes)
+{
+    lua_State *L = context;
+    push_slice(L, bytes);
+    lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
+    return true;
+}
+
+static int read_snapshot(lua_State *L)
+{
+    const struct folder *folder = check_folder(L);
+    struct buffer meta = {0};
+    struct error error;
+    raft_snapshot_meta_encode(&folder->overview->meta.snapshot, &meta);
+    push_buffer(L, &meta);
+    lua_newtable(L);
+    return store_inspect_snapshot(folder->inspection, add_piece, L, &error) == ERROR_OK ? 2 : fail(L, &error);
 }
 
 /* ---- damage ---- */
@@ -500,7 +532,7 @@ int luaopen_moonclave_folders(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"open", open_folder}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"about", about}, {"entries", entries}, {"check", check}, {"recover", recover},
+        {"about", about}, {"entries", entries}, {"snapshot", read_snapshot}, {"check", check}, {"recover", recover},
         {"close", close_folder}, {"__gc", close_folder}, {"__close", close_folder}, {NULL, NULL},
     };
     define_type(L, FOLDER, methods);

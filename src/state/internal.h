@@ -349,6 +349,7 @@ struct state {
     bool open;
     struct journal_record *journal;
     size_t journal_count, journal_capacity;
+    const struct state_observer *observer; /* null: none */
 };
 
 #endif

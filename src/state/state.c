@@ -13,6 +13,7 @@
 #include "state/internal.h"
 
 #include "base/memory.h"
+#include "state/observer.h"
 
 #include <assert.h>
 #include <string.h>
@@ -395,9 +396,31 @@ static void end(struct state *state)
     }
 }
 
+void state_observe(const struct state *state, const struct state_observer *observer)
+{
+    ((struct state *)state)->observer = observer; /* its content stays the same */
+}
+
+uint64_t state_place(uint64_t parent, const struct state_key *key)
+{
+    return key ? path_below(parent, *key) : ROOT_PATH;
+}
+
+static void tell_observer(const struct state *state)
+{
+    for (size_t i = 0; i < state->journal_count; i++) {
+        const struct journal_record *record = &state->journal[i];
+        const struct state_table *table = record->kind == RECORD_ROOT ? state->root : record->table;
+        bool keyed = record->kind == RECORD_PUT || record->kind == RECORD_REMOVE;
+        if (table->place == TABLE_ATTACHED)
+            state->observer->wrote(state->observer->context, table->path, keyed ? &record->key : NULL);
+    }
+}
+
 void state_commit(struct state *state)
 {
     assert(state->open);
+    if (state->observer) tell_observer(state);
     for (size_t i = 0; i < state->journal_count; i++) {
         if (state->journal[i].unfit) refit(&state->journal[i]);
     }

@@ -114,6 +114,7 @@ gone. The folder of one node does not tell whether its newest entries are commit
     { "all", "print everything in full; with --json also the text of the app's files" },
     { "json", "one JSON object a line" },
   },
+  line_of = line_of, -- for replay
   run = function(options)
     if options.last and options.first < math.maxinteger then
       fail("usage", "--first and --last cannot be combined: --from and --to give a range")

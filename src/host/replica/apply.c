@@ -334,6 +334,16 @@ static void apply_entry(struct host *host, const struct raft_entry *entry)
     if (!host->dead && !deploying(host)) applied(host, entry, code);
 }
 
+/* Flattened, so that apply_run stays the only caller of these functions, and keeps them inline. */
+__attribute__((flatten))
+enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
+{
+    enum error_code code = apply_new(host, entry);
+    while (deploying(host)) code = deploy_step(host, entry);
+    if (!host->dead) applied(host, entry, code);
+    return code;
+}
+
 /* ---- a turn ---- */
 
 bool apply_run(struct host *host, uint64_t until_us)

@@ -29,6 +29,7 @@ struct apply {
 #define APPLY_TOKEN (UINT64_C(1) << 63) /* marks log reads of the host, to tell them from those of the core */
 
 bool apply_run(struct host *host, uint64_t until_us); /* true: more to do */
+enum error_code apply_whole(struct host *host, const struct raft_entry *entry); /* for a replay, without a core */
 void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
 void apply_forget(struct host *host); /* entries that were read ahead */
 void apply_deinit(struct host *host);

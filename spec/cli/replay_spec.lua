@@ -1,0 +1,165 @@
+-- `moonclave replay` on the folder of a real node.
+local base = require "native.base"
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local folders = require "moonclave.folders"
+local formats = require "native.formats"
+local fsm = require "moonclave.fsm"
+local mirror = require "moonclave.shell.mirror"
+local replicas = require "moonclave.replica"
+local shell = require "support.shell"
+local store = require "native.store"
+
+local run = cluster.moonclave
+
+local function has(text, ...) for _, part in ipairs { ... } do assert.is_truthy(text:find(part, 1, true), text) end end
+
+local FSM = [[
+local fsm = { version = %d, commands = {}, queries = {} }
+function fsm.init() return { prices = {}, list = { 3, 1, 2 }, box = { inner = { n = 1 } } } end
+function fsm.migrate(state, from) state.from = from return state end
+function fsm.commands.add(state, c)
+  state.prices[c.id] = math.min((state.prices[c.id] or 0) + c.by, %d)
+  return state.prices[c.id]
+end
+function fsm.commands.mix(state)
+  table.sort(state.list)
+  local box = state.box
+  box.inner.n, state.box = 2, nil
+  state.moved, state.luck = box, math.random(1 << 40)
+end
+function fsm.commands.shake(state)
+  local keys = { 1, 2, 3, "a", "b" }
+  for _ = 1, 4 do
+    local t, key, how = state, keys[math.random(5)], math.random(6)
+    while type(t[key]) == "table" and math.random(4) > 1 do t, key = t[key], keys[math.random(5)] end
+    if how == 1 then t[key], t.a = t.a, t[key]
+    elseif how == 2 then table.insert(t, 1, { a = { 1 }, b = false })
+    elseif how == 3 and #t > 0 then table.remove(t, 1)
+    else t[key] = ({ math.random(9), { { a = 1 }, 2 } })[how - 3] end
+  end
+end
+function fsm.commands.deep(state) state.moved.inner.n = 2.0 end
+function fsm.commands.refuse(state) state.undone = true return nil, "no" end
+return fsm
+]]
+
+describe("replay", function()
+  local folder, c, data, hash
+
+  local function app(version, most)
+    local path = folder .. "/v" .. version
+    shell.must("mkdir -p %s", path)
+    cluster.write_file(path .. "/fsm.lua", FSM:format(version, most))
+    return path
+  end
+
+  -- A node with a history, stopped. Returns its cluster and its state hash.
+  local function history(backup, flags)
+    local node = cluster.started { nodes = 1, app = app(1, 1000), flags = flags }
+    local function ask(command, ...) expect.exit(0, run(command, "--addr", node:address "n1", ...)) end
+    local function send(name, body, key)
+      node:http("n1", "POST", "/v1/command/" .. name, body or "{}", { headers = { ["Idempotency-Key"] = key } })
+    end
+    send("add", '{"id":7,"by":10}', "once")
+    ask("backup", folder .. backup)
+    send("add", '{"id":7,"by":10}', "once")
+    for _, name in ipairs { "mix", "deep", "refuse" } do send(name) end
+    ask("deploy", app(2, 1000), "--yes", "--no-dry-run")
+    send("add", '{"id":7,"by":90}')
+    ask("restore", folder .. backup, "--yes")
+    send "mix"
+    ask "snapshot"
+    send("add", '{"id":8,"by":1}')
+    local state_hash = assert(node:status "n1":match '"state_hash":"(%x+)"')
+    node:stop "n1"
+    return node, state_hash
+  end
+
+  lazy_setup(function()
+    cluster.run(function()
+      folder = cluster.folder()
+      c, hash = history "/backup"
+      data = c.nodes.n1.data
+    end)
+  end)
+
+  lazy_teardown(function()
+    cluster.run(function()
+      c:close()
+      cluster.remove(folder)
+    end)
+  end)
+
+  cluster.it("reaches the node's state through a duplicate, a deploy and a restore, and writes nothing", function()
+    local files = shell.must("cksum %s/*", data)
+    local text = expect.exit(0, run("replay", data))
+    has(text, "state hash " .. hash, "matches the node's snapshot", "=> 10  (not run", "prices[7]: 10 -> 100",
+      "list[1]: 3 -> 1", "box: { inner = { n = 1 } } -> (none)", "moved.inner.n: 2 -> 2.0", "from: (none) -> 1",
+      "prices[7]: 100 -> 10", "=> rejected")
+    assert.is_nil(text:find "undone")
+    assert.are.equal(files, (shell.must("cksum %s/*", data)))
+  end)
+
+  cluster.it("selects by key and by index", function()
+    has(expect.exit(0, run("replay", data, "--key", "prices.7")), ", 3 shown")
+    has(expect.exit(0, run("replay", data, "--key", "box.inner.n")), "box.inner.n: 1 -> (none)")
+    local index = expect.exit(0, run("replay", data)):match "\n(%d+) [^\n]*by = 90"
+    has(expect.exit(0, run("replay", data, "--from", index, "--to", index, "--json")), ", 1 shown",
+      '"changes":[{"after":100,"before":10,"keys":["prices",7],"path":"prices[7]"}]')
+    has(expect.exit(2, run("replay", data, "--key", "a..b")), "is not a path")
+  end)
+
+  cluster.it("shows what differs with the next app", function()
+    has(expect.exit(0, run("replay", data, "--app", app(3, 50))), "(version 1 to 3)", "=> 100, next app: 50",
+      "prices[7]: 100, next app: 50", ", 1 with differences")
+  end)
+
+  cluster.it("starts from a backup, with its idempotency keys", function()
+    has(expect.exit(0, run("replay", data, "--backup", folder .. "/backup")), "from the backup", "10  (not run", hash)
+    has(expect.exit(2, run("replay", folder .. "/backup")), "no entries")
+  end)
+
+  -- A folder whose log has an INIT, and then these entries: { type, payload }.
+  local function forged(name, list)
+    table.insert(list, 1, { 2, { bundle = fsm.bundle(app(1, 1000)), config = {}, format_level = 1,
+      settings = { script_level = 2 } } })
+    for i, given in ipairs(list) do
+      list[i] = { type = given[1], payload = base.pack(given[2]), flags = 0, term = 1, index = i, time_ms = i, seed = i,
+        session = 0, sequence = 0 }
+      list[i].chain = formats.entry_chain(list[i], i > 1 and list[i - 1].chain or 0)
+    end
+    local s = assert(store.open { folder = folder .. name, id = "n1", incarnation = 1 })
+    assert(s:persist { { hard_state = { term = 1, vote = "n1" }, entries = list } })
+    s:close()
+    return folder .. name
+  end
+
+  cluster.it("skips what a later entry skips, and marks entries that may not be committed", function()
+    local add = { 4, { "add", { id = 1, by = 5 } } }
+    local text = expect.exit(0, run("replay", forged("/skip", { add, add, { 7, { index = 2 } } }), "--to", "3"))
+    has(text, "had it skipped", "prices[1]: (none) -> 5", "does not tell whether")
+    assert.is_nil(text:find "5 %-> 10")
+  end)
+
+  cluster.it("misses no change of random writes, moves and shifts", function()
+    local list, replica, count = {}, replicas.new(), 0
+    for i = 1, 400 do list[i] = { 4, { "shake", {} } } end
+    local log <close>, copy = folders.open(forged("/random", list)), mirror.new(replica)
+    log:entries(1, #list, function(entry)
+      local outcome = replica:apply(entry.bytes)
+      count = count + #copy:update(not outcome.loaded and outcome.written or nil)
+      assert.are.same(replica:get {}, copy.root)
+    end, false, true)
+    assert.is_true(count > 1000, count)
+  end)
+
+  cluster.it("starts from the snapshot of a shortened log, and refuses backups that do not fit", function()
+    local other <close>, its_hash = history("/other", { "--trailing-entries=2" })
+    local short = other.nodes.n1.data
+    has(expect.exit(0, run("replay", short)), "from the snapshot", "give --backup", "prices[8]: (none) -> 1", its_hash)
+    has(expect.exit(1, run("replay", short, "--from", "1")), "cannot be replayed")
+    has(expect.exit(2, run("replay", short, "--backup", folder .. "/other")), "use a backup of index")
+    has(expect.exit(70, run("replay", data, "--backup", folder .. "/other")), "another history")
+  end)
+end)
