@@ -25,6 +25,7 @@ describe("the benchmarks", function()
         end
       end
       assert.matches("with a secret against without", text)
+      assert.matches("comparing states against not", text)
       assert.matches("- without io_uring: libuv\n", text, 1, true)
       assert.matches("linearizable gets, 256 clients", text)
       assert.equal(10, select(2, shell.read(folder .. "/puts.svg"):gsub("<circle", "")))
