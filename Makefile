@@ -39,6 +39,9 @@ WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -
 CFLAGS   ?= -g
 override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(SEARCHED) $(OPTIMIZE) $(WARNINGS) -fPIC -fvisibility=hidden \
             -fno-omit-frame-pointer -fno-plt -ffp-contract=off -fsigned-char -DMOONCLAVE_VERSION='"$(VERSION)"'
+# gcc on x86 clears a struct with `rep stos`, which is slow to start. With memset, seeds run 9% faster.
+CLEARING := $(shell $(CC) -mstringop-strategy=libcall -E - </dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
+override CFLAGS += $(CLEARING)
 ifneq ($(SANITIZE),)
 override CFLAGS  += -fsanitize=address,undefined -fno-sanitize-recover=undefined
 override LDFLAGS += -fsanitize=address,undefined

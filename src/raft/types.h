@@ -25,7 +25,9 @@ struct raft_id {
 
 static inline bool raft_id_equal(const struct raft_id *a, const struct raft_id *b)
 {
-    return strcmp(a->text, b->text) == 0;
+    size_t i = 0; /* ids are short: a call of strcmp costs more than this loop */
+    while (a->text[i] == b->text[i] && a->text[i] != '\0') i++;
+    return a->text[i] == b->text[i];
 }
 struct raft_id raft_id_of(const char *text); /* asserts id_valid or "" */
 static inline bool raft_id_none(const struct raft_id *id)
