@@ -42,6 +42,7 @@ describe("moonclave check", function()
     { "return nothing", 1, "not there", "nothing does not exist in a state machine" },
     { "count_of = 1", 1, "global", "count_of is a global here" },
     { "\nfunction helper() end", 2, "global", "helper is a global here" },
+    { "string.trim = 1", 1, "global", "string.trim cannot be set" },
     { "last = last + 1", 2, "kept outside", "this assignment changes last", "local last = 0\n" },
     { "cache[1] = 2", 2, "kept outside", "`cache[...] = ...` changes cache", "local cache = {}\n" },
     { "cache.a.b = 2", 2, "kept outside", "`cache.a.b = ...` changes cache", "local cache = { a = {} }\n" },

@@ -214,7 +214,10 @@ local function check_globals(self, sandbox)
   local written = {}
   for _, target in ipairs(self.written) do
     written[target.name] = true
-    if sandbox then
+    local library = target.name:match "^(%l%w*)%."
+    if sandbox and library and not sandbox(library) then
+      find(self, target.line, "global", "%s cannot be set: the libraries are read-only. Use a local", target.name)
+    elseif sandbox then
       find(self, target.line, "global", "%s is a global here. A state machine has no globals after loading: declare " ..
         "it `local`, or keep it in the state", target.name)
     end
