@@ -117,9 +117,37 @@ describe("a node that computes differently", function()
 
     c:kill "n2" -- as if in the middle of the repair
     cluster.write_file(c.nodes.n2.data .. "/drifted", "")
+    has(select(2, run("doctor", c.nodes.n2.data, "--alone")), "the state of n2 has drifted")
+    has(select(2, run("recover", c.nodes.n2.data, "--yes")), "/drifted to accept this state")
     c:start "n2"
     logs(c, "n2", "drift-last.backup")
     answers(c, "n2", "cost", "8.0")
+  end)
+
+  cluster.it("stops if it cannot record that on its disk", function()
+    local c <close> = start(3, { n2 = "8.5" })
+    c:start()
+    assert(os.execute(("ln -s missing/file %s/drifted"):format(c.nodes.n2.data)))
+    post(c, "n1", "price", '{"x":4}')
+    logs(c, "n2", "create that file in the data folder before the next start")
+    assert.are.equal(74, (cluster.wait(c.nodes.n2.process)))
+  end)
+
+  cluster.it("makes the cluster unavailable if no other voter can lead", function()
+    local c <close> = start(1)
+    c:start()
+    c:kill "n1"
+    cluster.write_file(c.nodes.n1.data .. "/drifted", "")
+    c:launch "n1"
+    cluster.eventually("health says why", function()
+      local status, text = run("health", "--addr", c:address "n1")
+      return status == 3 and text:find "no sound voter has taken over", text
+    end)
+    assert.are.equal(503, c:http("n1", "GET", "/v1/health").status)
+    c:kill "n1"
+    assert(os.remove(c.nodes.n1.data .. "/drifted"))
+    c:start()
+    assert.are.equal("1", post(c, "n1", "count").body)
   end)
 
   cluster.it("stops all requests where no majority agrees, until an operator chooses", function()

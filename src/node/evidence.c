@@ -55,8 +55,13 @@ void evidence_mark(void *context, enum host_standing standing)
     const char *folder = ((struct node *)context)->options->data;
     char path[PATH_MAX];
     path_in(path, folder, host_standing_name(standing), "");
-    if (standing != HOST_SOUND && !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY)))
-        log_write(LOG_LEVEL_WARN, "node", "%s cannot be written: %s", path, strerror(errno));
+    if (standing != HOST_SOUND && !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY))) {
+        struct error error;
+        error_set(&error, ERROR_IO, "its state differs from another node's, and the file `%s` cannot be written (%s): "
+                  "repair the disk, and create that file in the data folder before the next start",
+                  host_standing_name(standing), strerror(errno));
+        node_fatal(context, &error);
+    }
     if (standing != HOST_DRIFTED) unlink(path_in(path, folder, "drifted", ""));
     if (standing != HOST_DISPUTED) unlink(path_in(path, folder, "disputed", ""));
 }

@@ -115,6 +115,9 @@ static void add_drift(struct node *node, struct verdict *verdict)
         verdict_add_problem(verdict, "disputed", verdict->id, true, false,
                             "refuses requests: states differ at entry %" PRIu64 " and no majority agrees "
                             "(`moonclave help choose`)", drift->index);
+    else if (drift->standing == HOST_DRIFTED && verdict->leads)
+        verdict_add_problem(verdict, "drifted", verdict->id, true, false,
+                            "drifted %s, and no sound voter has taken over (`moonclave help choose`)", drift->cause);
     else if (drift->standing != HOST_SOUND)
         verdict_add_problem(verdict, "drifted", verdict->id, true, false,
                             "drifted %s: it does not serve until it is repaired", drift->cause);

@@ -127,6 +127,9 @@ local function explain(case)
     if found[row[1]] then say(row[2]) end
   end
   if case.newer then say "part of the data is damaged or from a later release: this program cannot tell which" end
+  if not case.damaged and view.drifted(case.about) then
+    say("the state of %s has drifted: after a start, it does not serve until it has the leader's state", case.id)
+  end
   if case.lost_from then
     say("entries %d to %d are committed here, and %s leads without them: acknowledged data is lost there",
       case.lost_from, case.about.committed, case.leader.id)

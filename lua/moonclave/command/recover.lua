@@ -17,6 +17,10 @@ local function check(folder, about, id)
   if about.cluster == view.BLANK then
     fail("unavailable", "%s: %s was never a member: there is nothing to recover", path, about.id)
   end
+  if view.drifted(about) then
+    fail("conflict", "%s: the state of %s has drifted, and a node cannot repair itself alone. Recover another " ..
+      "survivor, or delete %s/drifted to accept this state", path, about.id, path)
+  end
   local own = view.own(about)
   if not own then
     fail("unavailable", "%s: the newest configuration in its log does not name %s: that node was removed",

@@ -42,4 +42,10 @@ function M.describe(about)
   return table.concat(lines, "\n")
 end
 
+-- Was the node's state found wrong, and not repaired before the node stopped?
+function M.drifted(about)
+  local mark <close> = io.open(about.folder .. "/drifted")
+  return mark ~= nil
+end
+
 return M

@@ -106,8 +106,8 @@ void verdict_judge(struct verdict *verdict)
     verdict->health = verdict->leader[0] == 0 ? HEALTH_UNAVAILABLE : whole && !reasons ? HEALTH_OK : HEALTH_DEGRADED;
     for (size_t i = 0; i < verdict->problem_count; i++) {
         const struct verdict_problem *problem = &verdict->problems[i];
-        if (strcmp(problem->code, "disputed") == 0 && strcmp(problem->id, verdict->leader) == 0)
-            verdict->health = HEALTH_UNAVAILABLE;
+        bool distrusted = strcmp(problem->code, "disputed") == 0 || strcmp(problem->code, "drifted") == 0;
+        if (distrusted && strcmp(problem->id, verdict->leader) == 0) verdict->health = HEALTH_UNAVAILABLE;
     }
     judge_text(verdict);
 }
