@@ -121,7 +121,7 @@ $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/lua/simcore.o $(OWN_OBJ) $(ARCHIVE)
 	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
 # The node's threads, for their spec: all of the node that a module may know.
-$(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,allowance.o disk.o files.o)
+$(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,allowance.o disk.o files.o history.o)
 
 # The fuzz targets, around a whole node (spec/fuzz/README.md).
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum

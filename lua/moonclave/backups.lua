@@ -4,6 +4,7 @@ local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cluster".fail
 local fsm = require "moonclave.fsm"
+local history = require "moonclave.history"
 local program = require "moonclave.program"
 
 local M = {}
@@ -43,7 +44,7 @@ function M.progress(cluster, what, total)
 end
 
 -- The cluster with one fixed node: a node keeps the backup that it makes for one connection.
-local function one_node(cluster)
+function M.one_node(cluster)
   if cluster.address or cluster.target then return cluster end
   local _, address = cluster.client:leader()
   return setmetatable({ address = address or cluster.addresses[1] }, { __index = cluster })
@@ -52,7 +53,7 @@ end
 -- Fetches a node's current state. Returns the reader that holds it, what is in it, and the size in bytes. options: what
 -- (the progress bar's text), consistency, timeout (until the node begins), keep(bytes) (called for each checked piece).
 function M.fetch(cluster, options)
-  local node, timeout = one_node(cluster), options.timeout or 60
+  local node, timeout = M.one_node(cluster), options.timeout or 60
   local opened = node:call("backup/open", { channel.null,
     { consistency = options.consistency or "linearizable", timeout = timeout } }, timeout + 2)
   local reader, done = archive.reader(), 0
@@ -122,6 +123,8 @@ function M.verify(cluster, path)
   for i, member in ipairs(about.members) do
     members[i] = ("%s %s%s"):format(member.id, member.address, member.role == "learner" and " (learner)" or "")
   end
+  local past = reader:history()
+  about.history = past and history.decode(past):range(about.index)
   return about, table.concat({
     path .. ": a complete backup, all checksums and hashes match",
     ("index     %d, term %d, %s"):format(about.index, about.term,
@@ -134,6 +137,7 @@ function M.verify(cluster, path)
     ("sessions  %d open, %d idempotency keys"):format(about.sessions, about.keys),
     "settings  " .. changed_settings(about.settings),
     "members   " .. table.concat(members, ", "),
+    past and "history   " .. about.history,
   }, "\n  ")
 end
 

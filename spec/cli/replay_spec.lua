@@ -8,6 +8,7 @@ local fsm = require "moonclave.fsm"
 local mirror = require "moonclave.shell.mirror"
 local replicas = require "moonclave.replica"
 local shell = require "support.shell"
+local shim = require "support.shim"
 local store = require "native.store"
 
 local run = cluster.moonclave
@@ -117,7 +118,7 @@ describe("replay", function()
 
   cluster.it("starts from a backup, with its idempotency keys", function()
     has(expect.exit(0, run("replay", data, "--backup", folder .. "/backup")), "from the backup", "10  (not run", hash)
-    has(expect.exit(2, run("replay", folder .. "/backup")), "no entries")
+    has(expect.exit(2, run("replay", folder .. "/backup")), "no entries", "--history")
   end)
 
   -- A folder whose log has an INIT, and then these entries: { type, payload }.
@@ -157,9 +158,115 @@ describe("replay", function()
   cluster.it("starts from the snapshot of a shortened log, and refuses backups that do not fit", function()
     local other <close>, its_hash = history("/other", { "--trailing-entries=2" })
     local short = other.nodes.n1.data
-    has(expect.exit(0, run("replay", short)), "from the snapshot", "give --backup", "prices[8]: (none) -> 1", its_hash)
+    has(expect.exit(0, run("replay", short)), "from the snapshot", "prices[7]: 10 -> 100", "matches the node's",
+      "prices[8]: (none) -> 1", its_hash)
     has(expect.exit(1, run("replay", short, "--from", "1")), "cannot be replayed")
-    has(expect.exit(2, run("replay", short, "--backup", folder .. "/other")), "use a backup of index")
     has(expect.exit(70, run("replay", data, "--backup", folder .. "/other")), "another history")
+  end)
+
+  describe("of the history", function()
+    local node
+
+    local function ask(command, ...) return run(command, "--addr", node:address "n1", ...) end
+    local function eval(text) return run("repl", node:address "n1", "-e", text) end
+    local function applied() return tonumber(node:status "n1":match '"applied_index":(%d+)') end
+    local function files() return tonumber((shell.must("ls %s | grep -c snapshot-", node.nodes.n1.data))) end
+
+    -- Adds 1 so many times, with entries that are large enough for several reads and for the journal.
+    local function add(count)
+      local body = ('{"id":1,"by":1,"pad":"%s"}'):format(("x"):rep(20000))
+      for _ = 1, count do assert.are.equal(200, node:http("n1", "POST", "/v1/command/add", body).status) end
+    end
+
+    -- Takes a snapshot after each count. Returns the index at which the price was 0.
+    local function start(counts)
+      node = cluster.started { nodes = 1, app = app(1, 1000), wrap = shim.library() and shim.wrap or nil,
+        flags = { "--trailing-entries=5" } }
+      local sum = 0
+      for _, count in ipairs(counts) do
+        add(count)
+        sum = sum + count
+        expect.exit(0, ask "snapshot")
+      end
+      return applied() - sum
+    end
+
+    local function restart()
+      node:start "n1"
+      expect.exit(0, eval "command.add{ id = 2, by = 1 }")
+    end
+
+    cluster.it("outlasts a stop with a snapshot, a start and a kill, and Raft does not load it", function()
+      local zero, _ <close> = start { 10, 10 }, node
+      add(30)
+      expect.exit(0, ask("config", "set", "snapshot_idle_entries=20"))
+      node:stop "n1"
+      has(expect.exit(0, run("replay", node.nodes.n1.data)), "prices[1]: 20 -> 21", ", 30 shown",
+        ("index %d matches"):format(zero + 50))
+      restart()
+      has(node:status "n1", ('"first_index":%d,'):format(zero + 46))
+      add(60)
+      expect.exit(0, ask "snapshot")
+      node:kill "n1"
+      restart()
+      has(expect.exit(0, eval(("at(%d).prices[1] == 50"):format(zero + 50))), "true")
+      has(expect.exit(1, eval "at(1)"), ("from %d to %d"):format(zero + 50, applied()))
+      cluster.eventually("two snapshots are left", function() return files() == 2 end)
+    end)
+
+    cluster.it("gives every state to at(), however often snapshots are taken", function()
+      local zero, _ <close> = start { 10, 1, 1, 1, 1 }, node
+      local every = "for i = %d, %d do assert(at(%d + i).prices[1] == i) end"
+      expect.exit(0, eval(every:format(1, 14, zero) .. " command.add{ id = 1, by = 1 } snapshot() " ..
+        every:format(1, 15, zero)))
+      has(expect.exit(1, eval(("at(%d)"):format(zero + 16))), ("from %d to %d"):format(zero + 10, zero + 15))
+      cluster.eventually("three snapshots are left", function() return files() == 3 end)
+      has(select(2, eval "at(1.5)"), "takes an index")
+      has(expect.exit(0, run("repl", node.nodes.n1.data, "-e", ("at(%d).prices[1] == 12"):format(zero + 12))), "true")
+    end)
+
+    cluster.it("is in a backup, which is checked and restored like any other", function()
+      local zero, path, _ <close> = start { 10 }, folder .. "/past", node
+      add(20)
+      local range = ("entries %d to %d"):format(zero + 11, zero + 30)
+      has(expect.exit(0, ask("backup", path, "--history")), range)
+      has(expect.exit(0, run("backup", "--verify", path)), range)
+      has(expect.exit(0, run("replay", path)), range, "prices[1]: 29 -> 30", ", 20 shown", "matches the node's")
+      has(expect.exit(0, run("replay", path, "--app", app(3, 29))), "=> 30, next app: 29")
+      add(1)
+      expect.exit(0, ask("restore", path, "--yes"))
+      has(expect.exit(0, eval "at(status().applied_index).prices[1] == 30"), "true")
+      local file <close> = assert(io.open(path, "rb"))
+      local bytes = file:read "a"
+      local past = require "moonclave.history".decode(bytes:match "mcH1........(.*)")
+      past.state_hash = ("0"):rep(16)
+      has(select(2, pcall(past.state, past, zero + 11)).message, "ask another node")
+      for _, damaged in ipairs { bytes:sub(1, -2), (bytes:gsub("xxxxxx", "xxxxxy", 1)) } do
+        cluster.write_file(path, damaged)
+        has(expect.exit(70, run("backup", "--verify", path)), "its history is damaged")
+      end
+    end)
+
+    for what, orders in pairs { ["is nearly full"] = { free_mib = 400 }, ["refuses a write"] = { full = true } } do
+      (shim.library() and cluster.it or pending)("is given up when the disk " .. what, function()
+        local zero, _ <close> = start { 10 }, node
+        expect.exit(0, ask("backup", folder .. "/early"))
+        add(10)
+        expect.exit(0, ask "snapshot")
+        add(1)
+        assert.are.equal(2, files())
+        shim.set(node, "n1", orders)
+        if orders.full then assert.are_not.equal(0, (ask "snapshot")) end
+        cluster.eventually("one snapshot is left", function() return files() == 1 end)
+        shim.set(node, "n1", {})
+        cluster.eventually("the log is cut", function()
+          return tonumber(node:status "n1":match '"disk_rows_trimmed":(%d+)') == zero + 15
+        end)
+        node:stop "n1"
+        local its = node.nodes.n1.data
+        has(expect.exit(0, run("replay", its)), "give --backup", ", 1 shown")
+        has(expect.exit(2, run("replay", its, "--backup", folder .. "/early")), "use a backup of index")
+      end)
+    end
   end)
 end)

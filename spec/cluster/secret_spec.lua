@@ -40,6 +40,7 @@ local OPERATIONS = {
   { "read", "events", "GET", "/v1/events" },
   { "operate", "backup/open", "GET", "/v1/backup" },
   { "operate", "backup/read" },
+  { "operate", "backup/history" },
   { "admin", "console/eval" },
   { "admin", "console/cancel" },
   { "anybody", "auth" },

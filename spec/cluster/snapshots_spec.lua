@@ -116,11 +116,13 @@ describe("snapshots of real nodes", function()
       local journal = 0
       for slot = 0, 63 do journal = journal + size_of(c.nodes[name].data .. "/journal-" .. slot) end
       assert.is_true(journal < 16 * 1024 * 1024, name .. "'s journal has " .. journal .. " bytes")
-      local files = 0
-      for slot = 0, 7 do
-        if size_of(c.nodes[name].data .. "/snapshot-" .. slot) > 0 then files = files + 1 end
-      end
-      assert.is_true(files >= 1 and files <= 3, files .. " snapshots are kept")
+      cluster.eventually(name .. " keeps its newest snapshot, and at most two for the history", function()
+        local files = 0
+        for slot = 0, 7 do
+          if size_of(c.nodes[name].data .. "/snapshot-" .. slot) > 0 then files = files + 1 end
+        end
+        return files >= 1 and files <= 3, files
+      end)
     end
     for _, name in ipairs(c.names) do
       c:kill(name)

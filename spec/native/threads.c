@@ -340,7 +340,7 @@ static int start(lua_State *L, struct threads *t)
     t->chain = store_durable(t->store)->last_chain;
     t->stopped = false;
     t->disk = disk_start(t->store, &disk_events, wake, t);
-    t->files = files_start(t->store, t->disk, &files_events, wake, t);
+    t->files = files_start(t->store, t->disk, NULL, &files_events, wake, t);
     lua_pushvalue(L, 1);
     return 1;
 }

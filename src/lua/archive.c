@@ -10,15 +10,18 @@
  *                             error = why the app does not load, or nil }
  *   reader:state(take) -> hash    Calls take(bytes) for each piece of the app's state, as a state machine restores it.
  *   reader:origin() -> cluster, meta    The first step of a restore (host/replica/restore_log.c).
+ *   reader:history() -> bytes The history after the backup, or nil.
  *   reader:close()
  *
  *   write(path) -> file       Writes PATH.partial until keep() renames it; "-" is standard output. A signal that ends
  *                             the program removes the partial file.
  *   file:write(bytes);  file:keep()    Makes the file durable and gives it its name.
+ *   history_head(bytes) -> head    What is written between a backup and this history.
  *   file:close()              Removes the file unless it was kept.
  *
  * Functions that fail return nil, the error's code and its text.
  */
+#include "base/hash.h"
 #include "lua/machine.h"
 #include "lua/modules.h"
 #include "lua/trees.h"
@@ -31,6 +34,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
@@ -41,11 +45,15 @@
 #define PATH_SIZE   4096
 #define PIECE_BYTES (1u << 20)
 
+#define HISTORY_MAGIC 0x3148636d /* "mcH1" */
+#define HISTORY_HEAD  12
+
 /* ---- reading ---- */
 
 struct reader {
     struct backup_reader backup;
     struct trees trees;
+    struct buffer rest; /* after the backup's end */
     bool closed;
 };
 
@@ -65,6 +73,7 @@ static int close_reader(lua_State *L)
     if (reader->closed) return 0;
     trees_deinit(&reader->trees);
     backup_reader_deinit(&reader->backup);
+    buffer_deinit(&reader->rest);
     reader->closed = true;
     return 0;
 }
@@ -83,7 +92,7 @@ static int feed(lua_State *L)
     struct buffer all = {0};
     struct error error;
     enum error_code code = ERROR_OK;
-    while (code == ERROR_OK && bytes.size > 0) {
+    while (code == ERROR_OK && bytes.size > 0 && reader->backup.stage != BACKUP_WHOLE) {
         struct slice data;
         size_t used;
         code = backup_reader_feed(&reader->backup, bytes, &used, &data, &error);
@@ -91,6 +100,7 @@ static int feed(lua_State *L)
         if (code == ERROR_OK) buffer_append_slice(&all, data);
         bytes = slice_of(bytes.data + used, bytes.size - used);
     }
+    if (code == ERROR_OK) buffer_append_slice(&reader->rest, bytes);
     if (code == ERROR_OK) return push_buffer(L, &all);
     buffer_deinit(&all);
     return push_failure(L, &error);
@@ -139,6 +149,17 @@ static void set_settings(lua_State *L, const struct settings *settings)
     lua_setfield(L, -2, "settings");
 }
 
+static enum error_code check_history(const struct reader *reader, struct error *error)
+{
+    const struct buffer *rest = &reader->rest;
+    bool begins = rest->size >= HISTORY_HEAD && get_u32(rest->data) == HISTORY_MAGIC;
+    if (begins && get_u64(rest->data + 4) == hash_bytes(rest->data + HISTORY_HEAD, rest->size - HISTORY_HEAD))
+        return ERROR_OK;
+    return error_set(error, ERROR_CORRUPT, "at byte %" PRIu64 ": %s", reader->backup.position,
+                     begins ? "its history is damaged or cut short; the bytes before it are a complete backup"
+                            : "there are bytes after its end");
+}
+
 static enum error_code check_whole(const struct reader *reader, struct error *error)
 {
     const struct system *system = &reader->trees.system;
@@ -148,6 +169,7 @@ static enum error_code check_whole(const struct reader *reader, struct error *er
         code = error_set(error, ERROR_CORRUPT, "its app is not the one named in its head");
     if (code == ERROR_OK && reader->trees.restored.app_error.size == 0)
         code = bundle_verify(system_bundle(system), error);
+    if (code == ERROR_OK && reader->rest.size > 0) code = check_history(reader, error);
     return code;
 }
 
@@ -228,7 +250,25 @@ static int origin(lua_State *L)
     return 1 + push_buffer(L, &meta);
 }
 
+static int history(lua_State *L)
+{
+    const struct buffer *rest = &check_reader(L)->rest;
+    if (rest->size < HISTORY_HEAD) return 0;
+    push_slice(L, slice_of(rest->data + HISTORY_HEAD, rest->size - HISTORY_HEAD));
+    return 1;
+}
+
 /* ---- writing ---- */
+
+static int history_head(lua_State *L)
+{
+    struct slice bytes = check_slice(L, 1);
+    uint8_t head[HISTORY_HEAD];
+    put_u32(head, HISTORY_MAGIC);
+    put_u64(head + 4, hash_bytes(bytes.data, bytes.size));
+    push_slice(L, slice_of(head, sizeof head));
+    return 1;
+}
 
 struct file {
     int descriptor; /* -1: closed */
@@ -337,14 +377,14 @@ int luaopen_moonclave_archive(lua_State *L)
 {
     static const luaL_Reg reader[] = {
         {"feed", feed}, {"finish", finish}, {"system", get_system}, {"state", read_state}, {"origin", origin},
-        {"close", close_reader}, {"__gc", close_reader}, {"__close", close_reader}, {NULL, NULL},
+        {"history", history}, {"close", close_reader}, {"__gc", close_reader}, {"__close", close_reader}, {NULL, NULL},
     };
     static const luaL_Reg file[] = {
         {"write", write_bytes}, {"keep", keep}, {"close", close_file}, {"__gc", close_file}, {"__close", close_file},
         {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"reader", new_reader}, {"write", write_file}, {NULL, NULL},
+        {"reader", new_reader}, {"write", write_file}, {"history_head", history_head}, {NULL, NULL},
     };
     define_type(L, READER, reader);
     define_type(L, FILE_TYPE, file);

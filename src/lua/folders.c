@@ -2,6 +2,7 @@
  * moonclave.folders: the data folders of stopped nodes, for the commands that look into them or recover from one.
  *
  *   open(path) -> folder      Holds the folder's lock until it is closed. Refuses the folder of a running node.
+ *   entry(bytes) -> entry     Decodes an entry, as folder:entries does.
  *
  *   folder:about() -> table   A field that cannot be read is nil. folder (its path), id, incarnation, cluster; term,
  *                             voted_for; first_entry, last_entry: of the log, nil if it is empty; committed: an index
@@ -14,7 +15,8 @@
  *                             { command, arguments }; a configuration also has servers and outgoing. If the payload is
  *                             not a value, it is a string, and raw is true. A damaged entry: { index, damaged = text }
  *                             with_bytes: an entry also has its encoding, as `bytes`.
- *   folder:snapshot() -> meta, pieces    The snapshot's encoded meta, and a list of its bytes.
+ *   folder:snapshot(oldest) -> index, meta, pieces
+ *                             The newest snapshot, or the oldest: its encoded meta, and a list of its bytes.
  *   folder:check(progress) -> findings
  *                             All damage: a list of { part, code, file, index, offset, text }. Calls
  *                             progress(done, total) meanwhile, unless that is nil.
@@ -268,6 +270,17 @@ static void push_entry(lua_State *L, const struct raft_entry *entry)
     raft_configuration_deinit(&configuration);
 }
 
+static int decode_entry(lua_State *L)
+{
+    struct raft_entry entry;
+    struct error error;
+    size_t size;
+    if (raft_entry_decode(check_slice(L, 1), &entry, &size, &error) != ERROR_OK) return fail(L, &error);
+    push_entry(L, &entry);
+    set_slice(L, "bytes", check_slice(L, 1));
+    return 1;
+}
+
 struct reading {
     lua_State *L; /* `take` is at index 4 */
     int result;   /* of calling it; not LUA_OK: the error is on top */
@@ -330,10 +343,14 @@ static int read_snapshot(lua_State *L)
     const struct folder *folder = check_folder(L);
     struct buffer meta = {0};
     struct error error;
-    raft_snapshot_meta_encode(&folder->overview->meta.snapshot, &meta);
+    bool oldest = lua_toboolean(L, 2);
+    const struct raft_snapshot_meta *snapshot =
+        oldest ? store_inspect_oldest(folder->inspection) : &folder->overview->meta.snapshot;
+    lua_pushinteger(L, (lua_Integer)snapshot->index);
+    raft_snapshot_meta_encode(snapshot, &meta);
     push_buffer(L, &meta);
     lua_newtable(L);
-    return store_inspect_snapshot(folder->inspection, add_piece, L, &error) == ERROR_OK ? 2 : fail(L, &error);
+    return store_inspect_snapshot(folder->inspection, oldest, add_piece, L, &error) == ERROR_OK ? 3 : fail(L, &error);
 }
 
 /* ---- damage ---- */
@@ -387,7 +404,7 @@ static void check_trees(const struct folder *folder, struct checking *checking)
     struct feeding feeding = {0};
     if (checking->snapshot || !overview->has[STORE_META_SNAPSHOT] || overview->meta.snapshot.index == 0) return;
     trees_init(&feeding.trees, &overview->meta.snapshot);
-    enum error_code code = store_inspect_snapshot(folder->inspection, feed, &feeding, &feeding.error);
+    enum error_code code = store_inspect_snapshot(folder->inspection, false, feed, &feeding, &feeding.error);
     if (code == ERROR_OK && feeding.error.code == ERROR_OK) trees_finish(&feeding.trees, &feeding.error);
     trees_deinit(&feeding.trees);
     finding.code = feeding.error.code;
@@ -530,7 +547,7 @@ static int recover(lua_State *L)
 
 int luaopen_moonclave_folders(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"open", open_folder}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"open", open_folder}, {"entry", decode_entry}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
         {"about", about}, {"entries", entries}, {"snapshot", read_snapshot}, {"check", check}, {"recover", recover},
         {"close", close_folder}, {"__gc", close_folder}, {"__close", close_folder}, {NULL, NULL},

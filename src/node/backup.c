@@ -2,6 +2,9 @@
  * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshots' thread reads it piece by
  * piece, whenever the client asks for the next one. What the client gets are a backup's bytes (store/backup.h).
  * Commands and later snapshots do not wait for a backup.
+ *
+ * The history (history.h) is read in the same way: the base's bytes, then the encoded entries up to the last one
+ * applied. It takes no snapshot and pins nothing, so a slow client cannot make the log grow.
  */
 #include "node/internal.h"
 
@@ -26,8 +29,9 @@ struct backup {
     void *context;
     struct ticket_list tickets;
     enum stage stage;
-    bool pinned;
+    bool pinned, history;
     raft_index index;
+    raft_index entry, last; /* of a history: the entries still to be read; entry 0: the base is not known yet */
     uint64_t token; /* of the read under way */
     uint64_t quiet_since_ms;
     struct backup_writer writer;
@@ -54,6 +58,12 @@ static bool has_room(struct node *node)
     return count < BACKUPS_MAX;
 }
 
+static uint64_t begin_read(struct backup *backup)
+{
+    backup->stage = READING;
+    return backup->token = OWN_TOKEN | ++backup->node->backup_token;
+}
+
 struct backup *backup_begin(struct node *node, const struct request *options, backup_answer *answer, void *context,
                             struct error *error)
 {
@@ -67,6 +77,11 @@ struct backup *backup_begin(struct node *node, const struct request *options, ba
     backup->context = context;
     backup->next = node->backups;
     node->backups = backup;
+    backup->history = options == NULL;
+    if (backup->history) {
+        files_read_base(node->files, begin_read(backup));
+        return backup;
+    }
     struct buffer body = {0};
     mp_write_array(&body, 2);
     mp_write_text(&body, "backup");
@@ -175,13 +190,57 @@ void backup_next(struct backup *backup)
         give(backup, FAILED, ERROR_UNAVAILABLE, "this backup has failed: open another one");
         return;
     }
-    backup->stage = READING;
-    backup->token = OWN_TOKEN | ++node->backup_token;
+    if (backup->history && backup->writer.offset == backup->writer.size) {
+        files_read_log(node->files, begin_read(backup), backup->entry, backup->last, PIECE_BYTES);
+        return;
+    }
     files_give(node->files, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
-                                                        .token = backup->token,
+                                                        .token = begin_read(backup),
                                                         .meta = {.index = backup->index},
                                                         .offset = backup->writer.offset,
                                                         .max_bytes = PIECE_BYTES});
+}
+
+static void open_history(struct backup *backup, struct slice meta)
+{
+    struct raft_snapshot_meta base = {0};
+    struct host_applied applied = host_applied(backup->node->host);
+    struct buffer body = {0};
+    if (meta.size > 0) raft_snapshot_meta_decode(meta, &base, NULL);
+    if (applied.index == 0 || applied.index < base.index) {
+        give(backup, FAILED, ERROR_UNAVAILABLE, "this node has not loaded its state yet: try again later");
+        return;
+    }
+    backup->index = base.index;
+    backup->writer.size = base.size;
+    backup->entry = base.index + 1;
+    backup->last = applied.index;
+    struct mp_map map = mp_map_begin(&body);
+    mp_put_u64(&map, "index", base.index);
+    mp_put_u64(&map, "last", applied.index);
+    mp_write_string(mp_put(&map, "meta"), meta);
+    mp_put_u64(&map, "size", base.size);
+    mp_put_hex(&map, "state_hash", applied.state_hash);
+    enter(backup, READY);
+    backup->answer(backup->context, &(struct reply){ERROR_OK, buffer_slice(&body)});
+    buffer_deinit(&body);
+}
+
+static void history_read(struct backup *backup, const struct host_snapshot_report *report)
+{
+    struct backup_writer *base = &backup->writer;
+    if (report->code != ERROR_OK) {
+        give(backup, FAILED, ERROR_NOT_FOUND, "the node has dropped this history while it was read: try again");
+    } else if (backup->entry == 0) {
+        open_history(backup, report->bytes.bytes);
+    } else {
+        buffer_append_slice(&backup->bytes, report->bytes.bytes);
+        if (base->offset < base->size)
+            base->offset += backup->bytes.size;
+        else
+            backup->entry = report->offset;
+        give(backup, base->offset == base->size && backup->entry > backup->last ? DONE : READY, ERROR_OK, NULL);
+    }
 }
 
 bool backups_own(uint64_t token)
@@ -195,6 +254,10 @@ void backups_read(struct node *node, const struct host_snapshot_report *report)
     struct backup *backup = node->backups;
     while (backup != NULL && (backup->stage != READING || backup->token != report->token)) backup = backup->next;
     if (backup == NULL) return;
+    if (backup->history) {
+        history_read(backup, report);
+        return;
+    }
     if (report->code != ERROR_OK) {
         give(backup, FAILED, report->code, report->error->text);
         return;

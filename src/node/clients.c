@@ -6,6 +6,7 @@
  *
  *   session/renew, session/close   params [{"session": n}]; renew also accepts "acknowledged": n
  *   backup/open    a backup of this node's state (store/backup.h), one per connection: {"bytes", "checksum", "index"}
+ *   backup/history the same for its history (backup.c): {"index", "last", "meta", "size", "state_hash"}
  *   backup/read    its next bytes; the empty string at the end
  *   auth           params [token]: for clients without TLS, where the node has a secret
  *   console/eval, console/cancel   Lua on this node, over its unix socket only (console.c)
@@ -121,9 +122,10 @@ static void backup_answered(void *context, const struct reply *reply)
     client_reply(client, client->backup_id, reply);
 }
 
-static enum error_code call_backup(struct client *client, uint64_t id, bool opens, struct slice params,
-                                   struct error *error)
+static enum error_code call_backup(struct client *client, uint64_t id, const struct operation *operation,
+                                   struct slice params, struct error *error)
 {
+    bool opens = operation->does != OPERATION_BACKUP_READ, history = operation->does == OPERATION_HISTORY;
     struct request options = {0};
     struct slice arguments;
     if (backup_is_busy(client->backup))
@@ -138,7 +140,7 @@ static enum error_code call_backup(struct client *client, uint64_t id, bool open
         return ERROR_OK;
     }
     backup_end(client->backup);
-    client->backup = backup_begin(client->node, &options, backup_answered, client, error);
+    client->backup = backup_begin(client->node, history ? NULL : &options, backup_answered, client, error);
     return client->backup != NULL ? ERROR_OK : error->code;
 }
 
@@ -187,8 +189,9 @@ static enum error_code serve(struct client *client, uint64_t id, const struct rp
     if (code != ERROR_OK) return code;
     switch (operation != NULL ? operation->does : OPERATION_ASKS) {
     case OPERATION_TELLS: return tell(client, id, operation);
-    case OPERATION_BACKUP: return call_backup(client, id, true, params, error);
-    case OPERATION_BACKUP_READ: return call_backup(client, id, false, params, error);
+    case OPERATION_BACKUP:
+    case OPERATION_HISTORY:
+    case OPERATION_BACKUP_READ: return call_backup(client, id, operation, params, error);
     case OPERATION_EVENTS: return poll_events(client, id, params, error);
     case OPERATION_EVAL: return eval(client, id, params, error);
     case OPERATION_CANCEL: return cancel(client, id);

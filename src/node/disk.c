@@ -279,6 +279,14 @@ struct disk_counters disk_counters(struct disk *disk)
     return counters;
 }
 
+uint64_t disk_refusals(struct disk *disk)
+{
+    uv_mutex_lock(&disk->mutex);
+    uint64_t refusals = disk->counters.store.refusals;
+    uv_mutex_unlock(&disk->mutex);
+    return refusals;
+}
+
 /* ---- the thread's side ---- */
 
 static void complete(struct disk *disk, struct completion *completion, size_t entries)

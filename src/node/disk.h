@@ -70,5 +70,6 @@ struct disk_counters {
     struct histogram persist; /* how long commits take */
 };
 struct disk_counters disk_counters(struct disk *disk);
+uint64_t disk_refusals(struct disk *disk); /* one of them, for any thread */
 
 #endif

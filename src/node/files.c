@@ -7,6 +7,8 @@
 #include "node/files.h"
 
 #include "base/memory.h"
+#include "node/history.h"
+#include "raft/entry.h"
 #include "raft/snapshot_meta.h"
 #include "store/snapshot.h"
 
@@ -20,9 +22,12 @@
 #define REST_TIMES   4
 #define REST_MOST_NS 200000000u
 
+#define LOOK_NS 1000000000u /* between two looks at the room for the history */
+
 struct work {
     struct work *next;
     struct files *files;
+    const struct steps *steps;
     struct disk_task task;           /* its step on the disk thread */
     struct host_snapshot_job job;    /* holds a reference to its bytes */
     struct buffer configuration;     /* of job.meta */
@@ -52,6 +57,9 @@ struct files {
     bool taking;
     struct error given_up; /* why `taking` is false: the answer to further work of that snapshot */
     raft_index newest; /* what the node starts from */
+    raft_index needed; /* Raft needs no snapshot before this one */
+    struct history history;
+    uint64_t refusals, look_ns;
     struct buffer scratch;
     uint64_t rest_until_ns; /* no write of an own snapshot before that */
 
@@ -175,6 +183,12 @@ static enum error_code install(struct store *store, struct work *work)
     return store_install(store, &work->job.meta, &work->error);
 }
 
+static enum error_code after_install(struct files *files, struct work *work)
+{
+    if (work->code == ERROR_OK) files->history.cut = work->job.meta.index;
+    return note_newest(files, work);
+}
+
 /* ---- reading and forgetting ---- */
 
 static enum error_code read_bytes(struct files *files, struct work *work)
@@ -191,6 +205,38 @@ static enum error_code read_bytes(struct files *files, struct work *work)
     return code;
 }
 
+static enum error_code read_base(struct files *files, struct work *work)
+{
+    if (files->history.cut == 0) return ERROR_OK;
+    buffer_clear(&files->scratch);
+    raft_snapshot_meta_encode(store_snapshot_from(files->snapshots, files->history.cut), &files->scratch);
+    work->found = blob_new(files->scratch.data, files->scratch.size);
+    return ERROR_OK;
+}
+
+static enum error_code read_log(struct store *store, struct work *work)
+{
+    const struct host_snapshot_job *job = &work->job;
+    struct store_entries read;
+    struct buffer bytes = {0};
+    enum error_code code = store_read(store, job->offset, job->up_to, job->max_bytes, &read, &work->error);
+    if (code != ERROR_OK) return code;
+    if (read.count == 0) return error_set(&work->error, ERROR_UNAVAILABLE, "the log no longer has those entries");
+    for (size_t i = 0; i < read.count; i++) raft_entry_encode(&read.entries[i], &bytes);
+    work->found = blob_new(bytes.data, bytes.size);
+    work->offset = job->offset + read.count;
+    buffer_deinit(&bytes);
+    store_entries_free(&read);
+    return ERROR_OK;
+}
+
+static enum error_code choose_cut(struct files *files, struct work *work)
+{
+    if (work->job.meta.index > files->needed) files->needed = work->job.meta.index;
+    work->job.up_to = history_cut(&files->history, work->job.up_to);
+    return ERROR_OK;
+}
+
 static enum error_code compact(struct store *store, struct work *work)
 {
     return store_compact(store, work->job.up_to, &work->error);
@@ -199,11 +245,12 @@ static enum error_code compact(struct store *store, struct work *work)
 /* Also after a full disk refused the compaction: deleting snapshots makes room. */
 static enum error_code forget_older(struct files *files, struct work *work)
 {
-    raft_index pins[FILES_PINS_MAX];
+    raft_index pins[FILES_PINS_MAX + HISTORY_KEPT];
     uv_mutex_lock(&files->mutex);
     size_t count = files->pin_count;
-    memcpy(pins, files->pins, sizeof pins);
+    memcpy(pins, files->pins, sizeof files->pins);
     uv_mutex_unlock(&files->mutex);
+    count += history_kept(&files->history, pins + count);
     return store_snapshots_forget(files->snapshots, work->job.meta.index, pins, count, &work->error);
 }
 
@@ -262,16 +309,33 @@ static uint64_t rest_left_ns(const struct files *files)
     return files->rest_until_ns > now_ns ? files->rest_until_ns - now_ns : 0;
 }
 
+static void compact_again(struct files *files)
+{
+    files_give(files, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_COMPACT, .meta = {.index = files->needed}});
+}
+
+/* Called with the mutex, which it leaves for a moment. */
+static void look_at_room(struct files *files)
+{
+    uv_mutex_unlock(&files->mutex);
+    files->look_ns = uv_hrtime() + LOOK_NS;
+    if (history_look(&files->history, files->newest, files->refusals + disk_refusals(files->disk)))
+        compact_again(files);
+    uv_mutex_lock(&files->mutex);
+}
+
 static struct work *take(struct files *files)
 {
     uv_mutex_lock(&files->mutex);
     while (!files->stopping) {
         const struct work *next = files->queue.first;
         uint64_t rest_ns = next != NULL && next->job.kind == HOST_SNAPSHOT_WRITE ? rest_left_ns(files) : 0;
-        if (rest_ns > 0 && !files->hurried)
+        if (uv_hrtime() >= files->look_ns)
+            look_at_room(files);
+        else if (rest_ns > 0 && !files->hurried)
             uv_cond_timedwait(&files->given, &files->mutex, rest_ns);
         else if (next == NULL)
-            uv_cond_wait(&files->given, &files->mutex);
+            uv_cond_timedwait(&files->given, &files->mutex, LOOK_NS);
         else
             break;
     }
@@ -292,8 +356,8 @@ static const struct steps {
     [HOST_SNAPSHOT_ABORT] = {abort_own, NULL, NULL},
     [HOST_SNAPSHOT_READ] = {read_bytes, NULL, NULL},
     [HOST_SNAPSHOT_RECEIVE] = {receive, NULL, NULL},
-    [HOST_SNAPSHOT_INSTALL] = {finish_incoming, install, note_newest},
-    [HOST_SNAPSHOT_COMPACT] = {NULL, compact, forget_older},
+    [HOST_SNAPSHOT_INSTALL] = {finish_incoming, install, after_install},
+    [HOST_SNAPSHOT_COMPACT] = {choose_cut, compact, forget_older},
 };
 
 static void settle(struct work *work, enum error_code code)
@@ -307,7 +371,7 @@ static void run_in_log(struct disk_task *task, struct store *store)
 {
     struct work *work = (struct work *)((char *)task - offsetof(struct work, task));
     struct files *files = work->files;
-    settle(work, steps[work->job.kind].in_log(store, work));
+    settle(work, work->steps->in_log(store, work));
     work->back = true;
     uv_mutex_lock(&files->mutex);
     line_add(&files->queue, work);
@@ -338,9 +402,9 @@ static void complete(struct files *files, struct work *work)
 
 static void carry_out(struct files *files, struct work *work)
 {
-    const struct steps *what = &steps[work->job.kind];
+    const struct steps *what = work->steps;
     if (work->back) {
-        if (!work->final) settle(work, what->after(files, work));
+        if (!work->final && what->after != NULL) settle(work, what->after(files, work));
     } else {
         if (what->first != NULL) settle(work, what->first(files, work));
         if (work->code == ERROR_OK && what->in_log != NULL) {
@@ -349,18 +413,21 @@ static void carry_out(struct files *files, struct work *work)
             return;
         }
     }
+    bool no_file = work->code == ERROR_UNAVAILABLE && work->job.kind == HOST_SNAPSHOT_BEGIN;
+    files->refusals += work->code == ERROR_DISK_FULL || no_file;
     complete(files, work);
 }
 
 static void thread_main(void *argument)
 {
     struct files *files = argument;
+    if (files->history.folder != NULL && files->newest > 0) compact_again(files); /* a stop deletes no snapshot */
     for (struct work *work; (work = take(files)) != NULL;) carry_out(files, work);
 }
 
 /* ---- the loop's side ---- */
 
-struct files *files_start(struct store *store, struct disk *disk, const struct files_events *events,
+struct files *files_start(struct store *store, struct disk *disk, const char *folder, const struct files_events *events,
                           void (*wake)(void *context), void *wake_context)
 {
     struct files *files = memory_zero(1, sizeof *files);
@@ -369,7 +436,9 @@ struct files *files_start(struct store *store, struct disk *disk, const struct f
     files->events = *events;
     files->wake = wake;
     files->wake_context = wake_context;
-    files->newest = store_durable(store)->snapshot.index;
+    files->newest = files->needed = store_durable(store)->snapshot.index;
+    files->history = (struct history){.snapshots = files->snapshots, .folder = folder, .room = folder != NULL,
+                                      .released = store_durable(store)->base.index, .cut = store_base(store)};
     nothing_taken(files);
     line_init(&files->gathered);
     line_init(&files->queue);
@@ -415,14 +484,33 @@ void files_free(struct files *files)
     memory_free(files);
 }
 
-void files_give(struct files *files, const struct host_snapshot_job *job)
+static void give(struct files *files, const struct steps *what, const struct host_snapshot_job *job)
 {
     struct work *work = work_new(files, job);
+    work->steps = what;
     uv_mutex_lock(&files->mutex);
     line_add(&files->queue, work);
     files->counters.waiting++;
     uv_cond_signal(&files->given);
     uv_mutex_unlock(&files->mutex);
+}
+
+void files_give(struct files *files, const struct host_snapshot_job *job)
+{
+    give(files, &steps[job->kind], job);
+}
+
+void files_read_base(struct files *files, uint64_t token)
+{
+    static const struct steps what = {.first = read_base};
+    give(files, &what, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ, .token = token});
+}
+
+void files_read_log(struct files *files, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
+{
+    static const struct steps what = {.in_log = read_log};
+    give(files, &what, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ, .token = token, .offset = first,
+                                                   .up_to = last, .max_bytes = max_bytes});
 }
 
 void files_pin(struct files *files, raft_index index)

@@ -21,8 +21,9 @@ struct files_events {
     void (*failed)(void *context, const struct error *error); /* the node must stop */
 };
 
-/* Owns the store's snapshots until files_stop. The thread calls `wake` when there are reports to gather. */
-struct files *files_start(struct store *store, struct disk *disk, const struct files_events *events,
+/* Owns the store's snapshots until files_stop. The thread calls `wake` when there are reports to gather.
+ * `folder`: where the room for a history is measured (history.h); null: none is kept. */
+struct files *files_start(struct store *store, struct disk *disk, const char *folder, const struct files_events *events,
                           void (*wake)(void *context), void *wake_context);
 void files_hurry(struct files *files); /* the node stops: writes no longer pause for the sake of the log */
 /* Completes all jobs and ends the thread. Call it before disk_stop, which completes the steps handed to the disk
@@ -32,6 +33,11 @@ void files_free(struct files *files); /* after disk_stop; drops what was not rep
 
 /* Copied; takes a reference to the bytes. */
 void files_give(struct files *files, const struct host_snapshot_job *job);
+
+/* These two are reported like a READ. The first gives the encoded meta of the history's base, or no bytes if the log
+ * begins at entry 1. The second gives encoded entries, and in `offset` the index after them; UNAVAILABLE: gone. */
+void files_read_base(struct files *files, uint64_t token);
+void files_read_log(struct files *files, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
 
 /* Keeps the snapshot at this index readable, however many newer ones are taken, until it is unpinned as often; the
  * next compaction then deletes it. At most FILES_PINS_MAX at once. Call it on the loop's thread, for a snapshot that

@@ -227,7 +227,7 @@ bool client_is_gone(const struct client *client);
  * empty after the end; or an error, after which nothing more can be read. */
 typedef void backup_answer(void *context, const struct reply *reply);
 /* Of the options: consistency, timeout_ms. Null, with OVERLOADED: too many are being made already. Always to be ended
- * with backup_end. */
+ * with backup_end. Without options it is the history. */
 struct backup *backup_begin(struct node *node, const struct request *options, backup_answer *answer, void *context,
                             struct error *error);
 bool backup_is_busy(const struct backup *backup); /* an answer is still to come; null is allowed */

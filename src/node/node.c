@@ -346,7 +346,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     tell_start(node);
     node->host = make_host(node, bundle);
     node->disk = disk_start(node->store, &events, net_wake, node->net);
-    node->files = files_start(node->store, node->disk, &files_events, net_wake, node->net);
+    node->files = files_start(node->store, node->disk, node->options->data, &files_events, net_wake, node->net);
     enum error_code code = ERROR_OK;
     /* All of them, also after a failure: all are closed in the end. */
     for (size_t i = 0; i < sizeof doors / sizeof *doors; i++) {
@@ -400,7 +400,8 @@ static enum exit_status run(struct node *node, struct slice bundle)
 static enum exit_status open_and_run(struct node *node, struct slice bundle)
 {
     const struct store_options options = {
-        .folder = node->options->data, .id = node->options->id, .incarnation = random_number() | 1};
+        .folder = node->options->data, .id = node->options->id, .incarnation = random_number() | 1,
+        .history = true, .trailing_entries = node->options->settings.trailing_entries};
     struct error error;
     enum error_code code = store_open(&options, &node->store, &error);
     if (code == ERROR_OK) code = read_former(node, &error);

@@ -79,6 +79,7 @@ static const struct operation operations[] = {
     {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
     {ROLE_OPERATE, "backup/open", "GET", "/v1/backup", .does = OPERATION_BACKUP},
     {ROLE_OPERATE, "backup/read", NULL, NULL, .does = OPERATION_BACKUP_READ},
+    {ROLE_OPERATE, "backup/history", NULL, NULL, .does = OPERATION_HISTORY},
     {ROLE_ADMIN, "console/eval", NULL, NULL, .does = OPERATION_EVAL},
     {ROLE_ADMIN, "console/cancel", NULL, NULL, .does = OPERATION_CANCEL},
     {ROLE_ANYBODY, "auth", NULL, NULL, .does = OPERATION_AUTH},

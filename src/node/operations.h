@@ -11,6 +11,7 @@ enum operation_does {
     OPERATION_ASKS,        /* the host: a request of the kind `asks` */
     OPERATION_TELLS,       /* answered at once by this node: `tell` */
     OPERATION_BACKUP,      /* backup.c */
+    OPERATION_HISTORY,     /* ... a history instead */
     OPERATION_BACKUP_READ, /* ... its next bytes, over msgpack-RPC */
     OPERATION_EVENTS,      /* events.c */
     OPERATION_METRICS,     /* the same as text, over HTTP */

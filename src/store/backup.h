@@ -16,6 +16,9 @@
  *       trailer: u32 "mcBE", u32 0, u64 checksum: the head's, then hash_pair(so far, the block's) for each block
  *
  * So every byte is covered, damage is located, and a truncated file is recognised.
+ *
+ * `moonclave backup --history` appends "mcH1", u64 XXH3 of the rest, and a history (lua/moonclave/history.lua).
+ * src/lua/archive.c reads that part.
  */
 #ifndef MOONCLAVE_STORE_BACKUP_H
 #define MOONCLAVE_STORE_BACKUP_H

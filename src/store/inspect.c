@@ -322,12 +322,13 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
 struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection, struct error *error)
 {
     struct store *store = inspection->store;
-    const struct store_options options = {.folder = store->names.folder};
+    const struct store_options options = {.folder = store->names.folder, .history = true};
+    store->durable.base = inspection->overview.meta.base;
     if (!inspection->looked_for_snapshots) {
         inspection->looked_for_snapshots = true;
         store_snapshots_open(store, &options, &inspection->snapshots);
     }
-    struct snapshot_slot *slot = snapshots_slot(store->snapshots, SLOT_COMPLETE);
+    struct snapshot_slot *slot = snapshots_from(store->snapshots, store->durable.snapshot.index);
     if (slot) return slot;
     if (inspection->snapshots.code)
         error_set(error, inspection->snapshots.code, "%s", inspection->snapshots.text);
@@ -336,12 +337,19 @@ struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection,
     return NULL;
 }
 
-enum error_code store_inspect_snapshot(struct store_inspection *inspection,
+const struct raft_snapshot_meta *store_inspect_oldest(struct store_inspection *inspection)
+{
+    if (!inspect_snapshot_slot(inspection, NULL)) return &inspection->overview.meta.snapshot;
+    return store_snapshot_from(inspection->store->snapshots, 0);
+}
+
+enum error_code store_inspect_snapshot(struct store_inspection *inspection, bool oldest,
                                        bool (*take)(void *context, struct slice bytes), void *context,
                                        struct error *error)
 {
     struct snapshot_slot *slot = inspect_snapshot_slot(inspection, error);
     if (!slot) return error ? error->code : ERROR_NOT_FOUND;
+    if (oldest) slot = snapshots_from(inspection->store->snapshots, 0);
     struct buffer block = {0};
     enum error_code code = ERROR_OK;
     bool goes_on = true;

@@ -84,8 +84,10 @@ typedef bool store_inspect_row(void *context, raft_index index, const struct raf
 enum error_code store_inspect_rows(struct store_inspection *inspection, raft_index first, raft_index last,
                                    bool descending, store_inspect_row *row, void *context, struct error *error);
 
-/* Reads the node's snapshot, in checked pieces, until `take` returns false. NOT_FOUND: there is none; CORRUPT. */
-enum error_code store_inspect_snapshot(struct store_inspection *inspection,
+/* The oldest snapshot that the log continues. */
+const struct raft_snapshot_meta *store_inspect_oldest(struct store_inspection *inspection);
+/* Reads that or the node's snapshot, in checked pieces, until `take` returns false. NOT_FOUND: none; CORRUPT. */
+enum error_code store_inspect_snapshot(struct store_inspection *inspection, bool oldest,
                                        bool (*take)(void *context, struct slice bytes), void *context,
                                        struct error *error);
 

@@ -68,6 +68,7 @@ struct store {
 
     struct identity identity;
     struct raft_durable durable; /* as found at open */
+    struct raft_durable loaded;  /* the same without the history; base 0: no entry was left out */
     struct raft_term_run *runs;  /* owned, like the next two; durable points to them */
     size_t run_capacity;
     struct store_entries configurations, skips;

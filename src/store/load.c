@@ -88,10 +88,11 @@ static enum error_code load_entries(struct store *store, struct error *error)
     struct loading loading = {store, ERROR_OK, error};
     for (size_t i = 0; i < store->journal.map.count && !loading.code; i++) {
         struct journal_segment *segment = &store->journal.map.segments[i];
-        load_rows(&loading, segment->first - 1);
-        if (!loading.code && store->tail.index + 1 != segment->first)
+        raft_index first = segment->first > store->loaded.base.index ? segment->first : store->loaded.base.index + 1;
+        load_rows(&loading, first - 1);
+        if (!loading.code && store->tail.index + 1 != first)
             refuse_entry(&loading, store->tail.index + 1, ERROR_CORRUPT, "missing");
-        if (!loading.code) journal_walk(store, segment, segment->first, segment->last, load_entry, &loading);
+        if (!loading.code) journal_walk(store, segment, first, segment->last, load_entry, &loading);
     }
     load_rows(&loading, INT64_MAX);
     if (!loading.code && store->journal.map.open && journal_open_segment(&store->journal)->last != store->tail.index)
@@ -108,13 +109,28 @@ static enum error_code load_journal(struct store *store, struct error *error)
     return refuse_file(file, failure.code, failure.text, error);
 }
 
-static enum error_code load_log(struct store *store, struct error *error)
+/* Raft does not need the history, so a start does not wait for it to be read. */
+static enum error_code skip_history(struct store *store, const struct store_options *options, struct error *error)
+{
+    raft_index snapshot = store->durable.snapshot.index, index = snapshot - options->trailing_entries;
+    struct store_entries found;
+    if (!options->history || snapshot <= store->durable.base.index + options->trailing_entries) return ERROR_OK;
+    enum error_code code = store_read(store, index, index, 0, &found, error);
+    if (found.count == 0) return code; /* loading all entries tells what is missing */
+    store->loaded.base = (struct raft_log_base){index, found.entries[0].term, found.entries[0].chain};
+    store->tail = (struct store_tail){index, found.entries[0].chain};
+    store_entries_free(&found);
+    return ERROR_OK;
+}
+
+static enum error_code load_log(struct store *store, const struct store_options *options, struct error *error)
 {
     struct raft_durable *durable = &store->durable;
     if (durable->base.index > durable->snapshot.index)
         return refuse(store, ERROR_CORRUPT, "the log begins after its snapshot", error);
     store->tail = (struct store_tail){durable->base.index, durable->base.chain};
-    enum error_code code = load_entries(store, error);
+    enum error_code code = skip_history(store, options, error);
+    if (!code) code = load_entries(store, error);
     if (!code && store->tail.index < durable->snapshot.index)
         code = refuse(store, ERROR_CORRUPT, "the log ends before its snapshot", error);
     store->hard_state = durable->hard_state;
@@ -212,7 +228,7 @@ enum error_code store_load(struct store *store, const struct store_options *opti
     enum error_code code = load_meta(store, error);
     if (!code) code = check_owner(store, options, error);
     if (!code) code = load_journal(store, error);
-    if (!code) code = load_log(store, error);
+    if (!code) code = load_log(store, options, error);
     if (!code) code = store_find_garbage(store, error);
     if (code) return code;
     /* Only quick_check reads the free list. Damage is still there at a second look. */

@@ -28,6 +28,23 @@ struct snapshot_slot *snapshots_slot(struct store_snapshots *snapshots, enum sna
     return NULL;
 }
 
+struct snapshot_slot *snapshots_from(struct store_snapshots *snapshots, raft_index index)
+{
+    struct snapshot_slot *oldest = NULL;
+    for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
+        struct snapshot_slot *slot = &snapshots->slots[i];
+        if (slot->use != SLOT_COMPLETE || slot->meta.index < index) continue;
+        if (!oldest || slot->meta.index <= oldest->meta.index) oldest = slot;
+    }
+    return oldest;
+}
+
+const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *snapshots, raft_index index)
+{
+    const struct snapshot_slot *slot = snapshots_from(snapshots, index);
+    return slot ? &slot->meta : NULL;
+}
+
 enum error_code snapshots_take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
                                     const struct raft_snapshot_meta *meta,
                                     struct snapshot_slot **out, struct error *error)
@@ -151,6 +168,17 @@ static enum error_code adopt_found(struct store *store, struct snapshot_slot *sl
     return ERROR_OK;
 }
 
+/* An older snapshot that the log continues. Only a valid head has given the slot a meta. */
+static void keep_history(struct store *store, struct snapshot_slot *slot)
+{
+    uint64_t size;
+    raft_index index = slot->meta.index;
+    if (index == 0 || index < store->durable.base.index || index >= store->durable.snapshot.index) return;
+    if (store_file_size(&slot->file, &size, NULL) || size < file_size_of(slot)) return;
+    slot->use = SLOT_COMPLETE;
+    slot->size = slot->meta.size;
+}
+
 static enum error_code look_at(struct store *store, struct snapshot_slot *slot, bool *found, struct error *error)
 {
     struct store_snapshots *snapshots = store->snapshots;
@@ -190,6 +218,7 @@ enum error_code store_snapshots_open(struct store *store, const struct store_opt
         snapshots->slots[i].name = store->names.snapshots[i];
         enum error_code code = look_at(store, &snapshots->slots[i], &found, error);
         if (code) return code;
+        if (options->history) keep_history(store, &snapshots->slots[i]);
     }
     if (found) return delete_orphans(snapshots, error);
     return error_set(error, ERROR_CORRUPT,
@@ -213,12 +242,9 @@ enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_inde
 {
     enum error_code code = snapshots_check(snapshots, error);
     if (code) return code;
-    struct snapshot_slot *slot = NULL;
-    for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
-        struct snapshot_slot *one = &snapshots->slots[i];
-        if (one->use == SLOT_COMPLETE && one->meta.index == index) slot = one;
-    }
-    if (!slot) return error_set(error, ERROR_NOT_FOUND, "there is no snapshot at %" PRIu64, index);
+    struct snapshot_slot *slot = snapshots_from(snapshots, index);
+    if (!slot || slot->meta.index != index)
+        return error_set(error, ERROR_NOT_FOUND, "there is no snapshot at %" PRIu64, index);
     while (max_bytes > 0 && offset < slot->meta.size) {
         struct buffer *block = &snapshots->scratch;
         struct error failure;

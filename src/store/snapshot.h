@@ -52,6 +52,8 @@ void store_incoming_abort(struct store_snapshots *snapshots); /* deletes what is
 
 /* ---- reading ---- */
 
+/* The oldest complete snapshot with at least this index, or null. Valid until that snapshot is deleted. */
+const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *snapshots, raft_index index);
 /* Appends a complete snapshot's verified bytes from offset on, at most max_bytes. NOT_FOUND: no such snapshot. */
 enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_index index, uint64_t offset,
                                     size_t max_bytes, struct buffer *out, struct error *error);

@@ -59,6 +59,7 @@ struct store_snapshots {
 enum error_code snapshots_fail(struct store_snapshots *snapshots, const struct error *failure, struct error *error);
 enum error_code snapshots_check(const struct store_snapshots *snapshots, struct error *error);
 struct snapshot_slot *snapshots_slot(struct store_snapshots *snapshots, enum snapshot_use use);
+struct snapshot_slot *snapshots_from(struct store_snapshots *snapshots, raft_index index); /* store_snapshot_from */
 /* Creates the file of a free slot, with its head in memory. UNAVAILABLE: no slot is free. */
 enum error_code snapshots_take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
                                     const struct raft_snapshot_meta *meta,

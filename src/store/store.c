@@ -17,6 +17,8 @@
 #include "base/memory.h"
 #include "store/walscan.h"
 
+#include <string.h>
+
 /* ---- opening ---- */
 
 static enum error_code refuse_missing(const char *name, const char *what, struct error *error)
@@ -156,11 +158,14 @@ enum error_code store_open(const struct store_options *options, struct store **o
     struct error failure = {0};
     enum error_code code = open_parts(store, options, &failure);
     if (code == ERROR_OK) {
+        struct raft_log_base base = store->loaded.base;
+        store->loaded = store->durable;
+        store->loaded.base = base;
         *out = store;
         return ERROR_OK;
     }
-    bool unadvised = store->failure.code == ERROR_CORRUPT; /* an error from SQLite, without advice */
-    store->failure = failure;                              /* closing then writes nothing */
+    bool unadvised = store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD); /* SQLite's */
+    store->failure = failure; /* closing then writes nothing */
     store_close(store);
     return error_set(error, code, "%s%s", failure.text, unadvised ? ": " STORE_REBUILD : "");
 }
@@ -186,7 +191,12 @@ void store_close(struct store *store)
 
 const struct raft_durable *store_durable(const struct store *store)
 {
-    return &store->durable;
+    return store->loaded.base.index > 0 ? &store->loaded : &store->durable;
+}
+
+raft_index store_base(const struct store *store)
+{
+    return store->durable.base.index;
 }
 
 struct slice store_first_configuration(const struct store *store)

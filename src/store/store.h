@@ -28,6 +28,8 @@ struct store_options {
     uint32_t snapshot_block;   /* bytes under one checksum in a new snapshot's file; 0: 65536 */
     uint32_t segment_bytes;    /* of the journal's largest file; 0: 16 MiB */
     uint32_t journal_after_bytes; /* plain appends, in whole blocks, before a journal is made; 0: 128 KiB */
+    bool history;                 /* older snapshots that the log continues are kept at open */
+    raft_index trailing_entries;  /* with history: only so many entries before the snapshot are loaded and verified */
 };
 
 /*
@@ -46,6 +48,8 @@ bool store_is_exposed(const char *folder);
 
 /* What was found at open; owned by the store. Valid until the first store_persist. */
 const struct raft_durable *store_durable(const struct store *store);
+/* The entry before the first one that store_read finds. With history it may be before the base of store_durable. */
+raft_index store_base(const struct store *store);
 const struct identity *store_identity(const struct store *store); /* kept current */
 /* The configuration given to store_bootstrap, as found at open: the cluster's id is its hash. Empty in a blank node. */
 struct slice store_first_configuration(const struct store *store);

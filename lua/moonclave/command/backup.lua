@@ -1,6 +1,7 @@
 local archive = require "moonclave.archive"
 local backups = require "moonclave.backups"
 local flags = require "moonclave.shell.flags"
+local history = require "moonclave.history"
 local program = require "moonclave.program"
 local terminal = require "moonclave.shell.terminal"
 local tty = require "moonclave.tty"
@@ -26,6 +27,7 @@ Exit code 70: the file is damaged.
   flags = {
     { "consistency", "linearizable: everything acknowledged before is in it (the default); stale: what the node " ..
       "has, even without a leader", value = "WORD", one_of = { "linearizable", "stale" }, default = "linearizable" },
+    { "history", "add an older state and the log since, for `moonclave replay FILE`" },
     { "json", "print what is in it as JSON" },
     { "timeout", "how long the node may take to begin (60)", value = "SECONDS", least = 1, most = 86400,
       default = 60 },
@@ -42,11 +44,19 @@ Exit code 70: the file is damaged.
   run = function(options, cluster)
     local path = options[1]
     local file <close> = check_written(archive.write(path))
-    local _ <close>, about, size = backups.fetch(cluster, { what = "backup", consistency = options.consistency,
+    local node, past = backups.one_node(cluster), nil
+    local _ <close>, about, size = backups.fetch(node, { what = "backup", consistency = options.consistency,
       timeout = options.timeout, keep = function(bytes) check_written(file:write(bytes)) end })
+    if options.history then
+      past = history.fetch(node)
+      local head = archive.history_head(past.bytes)
+      check_written(file:write(head))
+      check_written(file:write(past.bytes))
+      about.history, size = past:range(about.index), size + #head + #past.bytes
+    end
     check_written(file:keep())
     local text = ("%s: index %d, %s, %s"):format(path == "-" and "backup" or path, about.index, backups.items(about),
-      backups.bytes(size))
+      backups.bytes(size)) .. (past and "; history: " .. about.history or "")
     if path ~= "-" then return about, text end
     io.stderr:write(text, "\n") -- stdout is the file
   end,

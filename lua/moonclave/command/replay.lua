@@ -3,6 +3,7 @@ local backups = require "moonclave.backups"
 local fail = require "moonclave.cluster".fail
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
+local history = require "moonclave.history"
 local log = require "moonclave.command.log"
 local mirror = require "moonclave.shell.mirror"
 local printer = require "moonclave.printer"
@@ -54,11 +55,23 @@ local function find_base(folder, about, options)
   if options.backup then return read_backup(options.backup, first, about.last_entry) end
   local index = about.snapshot and about.snapshot.index
   if not index or first == 1 and (options.from or 1) <= index then return { name = "the start", index = 0 } end
-  local meta, pieces = folder:snapshot()
-  local more = first == 1 and "a lower --from replays the earlier ones" or first <= index and
+  local early, meta, pieces = (options.from or 1) <= index, nil, nil
+  index, meta, pieces = folder:snapshot(early)
+  local more = first <= index and (not early and "without --from the replay begins as early as it can" or
     ("entries %d to %d need an older state: give --backup FILE, of index %d to %d"):format(first, index, first - 1,
-      index - 1)
+      index - 1))
   return { name = "the snapshot", index = index, meta = meta, pieces = pieces, more = more }
+end
+
+-- The history in a backup, what a folder would tell about it, and its base.
+local function open_backup(path, options)
+  if options.backup then fail("usage", "--backup needs a data folder, and %s is a backup", path) end
+  local reader <close>, about = backups.read({ wait_text = function() end }, path)
+  local past = history.decode(reader:history() or
+    fail("usage", "%s holds a state and no entries: make a backup with `%s backup FILE --history`", path, arg[0]))
+  local index, meta, pieces = past:snapshot()
+  return past, { last_entry = about.index, committed = about.index, snapshot = about },
+    { name = meta and "the snapshot" or "the start", index = index, meta = meta, pieces = pieces }
 end
 
 -- The first and the last entry to show, and which ones could be shown, as text.
@@ -176,8 +189,8 @@ end
 function Run:check(snapshot)
   if self.real:hash() ~= snapshot.state_hash then
     fail("corrupt", "the replayed state at index %d has the hash %s, the node's snapshot has %s: the node computed " ..
-      "something else. --from %d starts from the snapshot", snapshot.index, self.real:hash(), snapshot.state_hash,
-      snapshot.index + 1)
+      "something else. In a data folder, --from %d starts from the snapshot", snapshot.index, self.real:hash(),
+      snapshot.state_hash, snapshot.index + 1)
   end
   self:note("the state at index %d matches the node's snapshot", snapshot.index)
 end
@@ -186,24 +199,25 @@ local function replay(options)
   local run = setmetatable({ options = options, shown = 0, key = options.key and parse_key(options.key),
     bundle = options.app and read_app(options.app), real = replicas.new(), next = options.app and replicas.new() }, Run)
   local file <close> = io.open(options[1], "rb")
-  if file and file:read(4) == "mcB1" then
-    fail("usage", "%s is a backup, which holds a state and no entries: use `%s replay DATA --backup %s`", options[1],
-      arg[0], options[1])
+  local folder <close> = not (file and file:read(1)) and folders.open(options[1])
+  local source, about, base = folder, folder and folder:about(), nil
+  if folder then
+    base = find_base(folder, about, options)
+  else
+    source, about, base = open_backup(options[1], options)
   end
-  local folder <close> = folders.open(options[1])
-  local about = folder:about()
-  local base, snapshot = find_base(folder, about, options), about.snapshot or { index = 0 }
+  local snapshot = about.snapshot or { index = 0 }
   local from, to, range = find_range(base, about.last_entry, options)
   run.from, run.committed = from, math.max(about.committed, snapshot.index)
   run:note("%s", range)
   for _, replica in ipairs { run.real, run.next } do
     if base.meta then replica:restore(base.meta, base.pieces) end
-    folder:entries(base.index + 1, about.last_entry, function(entry)
+    source:entries(base.index + 1, math.maxinteger, function(entry)
       if entry.type == "skip" then replica:skip(entry.bytes) end
     end, false, true)
   end
   base.pieces = nil
-  folder:entries(base.index + 1, to, function(entry)
+  source:entries(base.index + 1, to, function(entry)
     if entry.damaged then
       fail("corrupt", "entry %d is damaged: see `%s doctor %s`", entry.index, arg[0], options[1])
     end
@@ -216,13 +230,13 @@ local function replay(options)
 end
 
 return {
-  summary = "run the log of a stopped node again, and show what changed",
+  summary = "run the log of a stopped node or a backup again",
   usage = "DATA [--from INDEX] [--to INDEX] [--key PATH] [--app NEXT] [flags]",
   help = [[
 Applies the log of a stopped node again. Prints each command with its answer, the old and new values of
-what it changed, and the processor time that it takes here. DATA is the node's data folder; nothing in it
-is changed. If the log has lost its first entries, the replay starts at the node's snapshot, or at an older
-backup that the log continues. A backup alone holds no entries.
+what it changed, and the processor time that it takes here. DATA is the node's data folder, or a file
+from `moonclave backup --history`; nothing in it is changed. The replay starts at the oldest state that the
+node has kept. The first line tells which entries there are.
 
   moonclave replay data/n1 --key prices.7
   moonclave replay data/n1 --app shop-v2 --from 5000

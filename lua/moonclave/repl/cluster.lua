@@ -1,8 +1,10 @@
 -- The cluster's functions in the REPL's environment. They raise errors of the client library: tables with code and
 -- message.
+local backups = require "moonclave.backups"
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cluster"
 local help = require "moonclave.repl.help"
+local history = require "moonclave.history"
 local printer = require "moonclave.printer"
 local view = require "moonclave.shell.view"
 
@@ -115,6 +117,26 @@ local function run_command(session, name, options)
   if text then session:print(text) end
 end
 
+-- ---- the past ----
+
+-- The session keeps the history that it has fetched, so that it stays available when the node moves on.
+local function state_at(session, index)
+  local node, past = backups.one_node(session), session.past
+  local status = node:call "status"
+  local origin = status.cluster .. status.id
+  if not past or past.origin ~= origin or index < math.max(past.index, 1) or index > past.last then
+    past = history.fetch(node)
+  end
+  local first = math.max(past.index, 1)
+  if index < first or index > past.last then
+    fail("not_found", "%s has no state at index %d: choose an index from %d to %d", status.id, index, first, past.last)
+  end
+  collectgarbage() -- Lua does not see how large the last call's replica is
+  local state = past:state(index)
+  session.past, past.origin = past, origin
+  return state
+end
+
 -- ---- the functions ----
 
 -- Puts the functions into `env`. session: see session.lua.
@@ -210,9 +232,15 @@ function M.install(session, env)
     if answer then return answer end
   end
 
-  function env.backup(file)
+  function env.backup(file, options)
     if type(file) ~= "string" then fail("usage", 'backup takes the name of a file, as in backup "kv.backup"') end
-    return run_command(session, "backup", { file, json = session.look.format == "json" })
+    return run_command(session, "backup", { file, json = session.look.format == "json",
+      history = type(options) == "table" and options.history })
+  end
+
+  function env.at(index)
+    if type(index) == "number" and math.tointeger(index) then return state_at(session, math.tointeger(index)) end
+    fail("usage", "at takes an index of the log, as in at(120)")
   end
 
   function env.on(id, what)

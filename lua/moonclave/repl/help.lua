@@ -46,7 +46,11 @@ M.functions = {
     "dry_run = true only shows the changes. See `moonclave help deploy`.",
     { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' } },
   { "backup", 'backup "FILE"', "write the cluster's state to a file", "See `moonclave help backup`.",
-    { 'backup "kv.backup"' } },
+    { 'backup "kv.backup"', 'backup("kv.backup", { history = true })' } },
+  { "at", "at(INDEX)", "return the state as it was after that entry of the log",
+    "Fetches the recent history of the leader, or of the node chosen with `\\use`, and replays it here. The result " ..
+    "is a copy in plain tables. This needs the same role as a backup.",
+    { "at(120).items.a", "old = at(status().applied_index - 10)" } },
   { "on", 'on("n2", status)', "run a function or an expression on one node",
     "Commands still go through the log. Queries are linearizable; with { consistency = \"stale\" } they read what " ..
     "this node has.",

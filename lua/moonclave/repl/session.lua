@@ -206,15 +206,15 @@ function session:evaluate(text)
   self.inputs = self.inputs + 1
   local number = self.inputs
   self.sources[number], self.sources[number - SOURCES_KEPT] = text, nil
-  local f = self.inside
-  if not self.is_inside then
+  local f, inside = self.inside, self.is_inside and not text:find "^%s*at%s*%(%s*%d" -- a node replays nothing
+  if not inside then
     self:app()
     local whole, problem = pcall(newcomer.meant, self, text)
     if not whole then return false, { err = problem } end
     f, problem = reader.compile(problem, self.environment, number)
     if not f then return false, { err = problem } end
   end
-  local results = table.pack(xpcall(f, handler, self.is_inside and self or nil, self.is_inside and text or nil))
+  local results = table.pack(xpcall(f, handler, inside and self or nil, inside and text or nil))
   if not results[1] then return false, results[2] end
   if results.n > 1 and results[2] ~= nil then remember(self, results[2]) end
   return true, table.pack(table.unpack(results, 2, results.n))
