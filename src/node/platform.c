@@ -35,7 +35,9 @@ struct platform platform_own(void)
 void platform_compare(struct node *node, struct verdict *verdict)
 {
     const struct platform own = platform_own();
-    bool portable = host_load(node->host).script_level >= 2;
+    bool portable = fsm_level(node->fsm) >= 2;
+    const char *remedy = host_load(node->host).script_level < 2 ? "set script_level=2"
+                                                                : "deploy an app that loads at script_level 2";
     for (size_t i = 0; i < verdict->server_count; i++) {
         const char *id = verdict->servers[i].id;
         const struct platform *other = host_platform(node->host, id);
@@ -50,7 +52,7 @@ void platform_compare(struct node *node, struct verdict *verdict)
         if (portable || other->libc[0] == 0) continue;
         if (strcmp(other->libc, own.libc) != 0 || strcmp(other->processor, own.processor) != 0)
             verdict_add_problem(verdict, "platform", id, false, false,
-                                "has %s on %s, %s has %s on %s: numbers may differ; set script_level=2", other->libc,
-                                other->processor, verdict->id, own.libc, own.processor);
+                                "has %s on %s, %s has %s on %s: numbers may differ; %s", other->libc,
+                                other->processor, verdict->id, own.libc, own.processor, remedy);
     }
 }

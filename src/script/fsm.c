@@ -363,6 +363,11 @@ enum error_code fsm_load_again(struct fsm *fsm, const struct machine_entry *entr
     return other == ERROR_OK || other == ERROR_INTERNAL ? other : code;
 }
 
+uint64_t fsm_level(const struct fsm *fsm)
+{
+    return fsm->loaded ? fsm->budget.script_level : fsm->settings.script_level;
+}
+
 /* [name, arguments] */
 static bool read_body(struct slice body, struct fsm_call *call)
 {

@@ -16,6 +16,9 @@ struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, 
 void fsm_free(struct fsm *fsm);
 void fsm_machine(struct fsm *fsm, struct machine *machine); /* fills the table; context is the fsm */
 
+/* The script_level that the app runs at. It differs from the setting if the app does not load at that level. */
+uint64_t fsm_level(const struct fsm *fsm);
+
 /* Does the app have a command, or a query, of this name? false for both before it is loaded. */
 bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
