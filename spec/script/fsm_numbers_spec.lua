@@ -119,6 +119,11 @@ describe("the libraries", function()
     end
   end)
 
+  it("have one literal for a subnormal number", function()
+    assert.equal("0x0.0000000000001p-1022 -0x0.8p-1022 0x0.00abp-1022 0x1p-1022 0x0p+0",
+      value "return ('%q %q %q %q %q'):format(5e-324, -0x1p-1023, 0xabp-1038, 0x1p-1022, 0.0)")
+  end)
+
   it("pack with fixed sizes", function()
     assert.equal(string.pack("<!8 b i16 i8 I8 I8 s8 s1", 1, 2, -3, 4, 5, "a", "b"),
       value "return string.pack('>=! b i16 l L T s s1', 1, 2, -3, 4, 5, 'a', 'b')")

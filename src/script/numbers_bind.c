@@ -1,6 +1,7 @@
 /*
  * Lua's operators call the C library: `^` calls pow, and `..` calls snprintf, which prints the sign of a NaN. That sign
- * depends on the processor. This file steps between Lua and these functions.
+ * depends on the processor. "%q" calls snprintf too, whose form of a subnormal number depends on the C library. This
+ * file steps between Lua and these functions.
  *
  * Defining them would not reach a stock lua5.4, which has bound them before it loads our modules. So their addresses
  * are replaced in the table of imports of the file that contains Lua. Each module has a copy of this code, which passes
@@ -46,21 +47,32 @@ double __wrap_pow(double x, double y)
     return running ? numbers_power(running, x, y) : next_power(x, y);
 }
 
-static bool prints_nan(const char *format, va_list arguments)
+static bool text_may_differ(const char *format, va_list arguments)
 {
-    if (strcmp(format, LUA_NUMBER_FMT) != 0) return false;
+    bool hexadecimal = strcmp(format, "%a") == 0;
+    if (!hexadecimal && strcmp(format, LUA_NUMBER_FMT) != 0) return false;
     va_list copy;
     va_copy(copy, arguments);
     double number = va_arg(copy, double);
     va_end(copy);
-    return isnan(number);
+    return hexadecimal ? fpclassify(number) == FP_SUBNORMAL : isnan(number);
+}
+
+/* A NaN without its sign, or a subnormal number in glibc's form. */
+static int print_portable(char *out, size_t size, double number)
+{
+    if (isnan(number)) return snprintf(out, size, "nan");
+    unsigned long long fraction = (unsigned long long)ldexp(fabs(number), 1074);
+    int digits = 13;
+    for (; fraction % 16 == 0; fraction /= 16) digits--;
+    return snprintf(out, size, "%s0x0.%0*llxp-1022", number < 0 ? "-" : "", digits, fraction);
 }
 
 __attribute__((format(printf, 4, 0)))
 static int print_list(bool checked, char *out, size_t size, const char *format, va_list arguments)
 {
-    if (prints_nan(format, arguments)) {
-        if (running && size > 3) return (int)strlen(strcpy(out, "nan"));
+    if (text_may_differ(format, arguments)) {
+        if (running) return print_portable(out, size, va_arg(arguments, double));
         if (checked && next_checked) return next_checked(out, size, 1, size, format, va_arg(arguments, double));
         if (!checked && next_print) return next_print(out, size, format, va_arg(arguments, double));
     }
