@@ -2,9 +2,10 @@
 -- and fields. Only for text that compiles; Lua itself has refused everything else.
 --
 -- An expression is { kind =, line = } with kind "name" (name, variable: nil for a global), "index" (base, key: the text
--- of a constant key, or nil), "call" (target, arguments, method), "table", "function" (scope), "value", "other".
--- A variable is { name, line, scope, value: its first value }. A scope is a function: { parent, line, parameters,
--- name: as it is written }; parent is nil for the file itself.
+-- of a constant key, or nil), "call" (target, arguments, method), "table" (items, has_hole), "function" (scope),
+-- "value", "nil", "other" (operator, with left and right or with operand).
+-- A variable is { name, line, scope, attribute, value: its first value }. A scope is a function: { parent, line,
+-- parameters, name: as it is written }; parent is nil for the file itself.
 local keywords = require "moonclave.printer".keywords
 
 local M = {}
@@ -105,6 +106,8 @@ end
 local function say(self, what, ...)
   local heard = self.listener[what]
   if heard then heard(self.listener, ...) end
+  local second = self.listener.second
+  if second and second[what] then second[what](second, ...) end
 end
 
 local function declare(self, name, line, value)
@@ -125,7 +128,7 @@ local function find(self, name)
   return nil
 end
 
-local function open(self) self.block = { outer = self.block } end
+local function open(self) self.block = { outer = self.block, scope = self.scope, facts = {} } end
 local function close(self) self.block = self.block.outer end
 
 local expression, statements
@@ -162,9 +165,10 @@ end
 
 -- { ... }: functions in fields are named after their key.
 local function constructor(self)
-  local node = { kind = "table", line = take(self, "{").line }
+  local node = { kind = "table", line = take(self, "{").line, items = {} }
+  local after_nil = false
   while peek(self) ~= "}" do
-    local key
+    local key, start = nil, self.at
     if peek(self) == "name" and self.tokens[self.at + 1].type == "=" then
       key = take(self).text
       take(self, "=")
@@ -174,10 +178,13 @@ local function constructor(self)
       take(self, "]")
       take(self, "=")
     end
-    if key then say(self, "field", key, self.tokens[self.at].line) end
+    local listed, line = self.at == start, self.tokens[self.at].line
     self.naming = key
-    expression(self)
+    local item = expression(self)
     self.naming = nil
+    node.items[#node.items + 1] = item
+    if key then say(self, "field", key, line, item) end
+    if listed and item.kind == "nil" then after_nil = true elseif listed then node.has_hole = after_nil end
     if not (accept(self, ",") or accept(self, ";")) then break end
   end
   take(self, "}")
@@ -241,7 +248,7 @@ local function simple(self)
     return { kind = "value", value = token.text, line = token.line }
   elseif kind == "nil" or kind == "true" or kind == "false" or kind == "..." then
     take(self)
-    return { kind = "other", line = token.line }
+    return { kind = kind == "nil" and kind or "other", line = token.line }
   elseif kind == "{" then
     return constructor(self)
   elseif kind == "function" then
@@ -258,8 +265,8 @@ function expression(self, limit)
   local token, node = self.tokens[self.at]
   if UNARY[token.type] then
     take(self)
-    expression(self, UNARY_PRIORITY)
-    node = { kind = "other", line = token.line }
+    node = { kind = "other", line = token.line, operator = token.type, operand = expression(self, UNARY_PRIORITY) }
+    if token.type == "#" then say(self, "length", node.operand, token.line) end
   else
     node = simple(self)
   end
@@ -282,30 +289,36 @@ end
 
 local function block_until(self, ...)
   open(self)
+  local block = self.block
   statements(self)
   close(self)
   for _, word in ipairs { ... } do take(self, word) end
+  return block
 end
 
 local statement = {}
 
 statement["if"] = function(self)
-  take(self)
-  expression(self)
-  take(self, "then")
-  block_until(self)
-  while accept(self, "elseif") do
-    expression(self)
+  local after, all_return = self.block.facts, true
+  open(self)
+  repeat
+    take(self)
+    local condition = expression(self)
+    say(self, "test", condition)
     take(self, "then")
-    block_until(self)
-  end
+    self.block.facts[condition] = true
+    all_return = block_until(self).returns and all_return
+    self.block.facts[condition] = false
+    if all_return then after[condition] = false end
+  until peek(self) ~= "elseif"
   if accept(self, "else") then block_until(self) end
+  close(self)
   take(self, "end")
 end
 
 statement["while"] = function(self)
   take(self)
-  expression(self)
+  say(self, "test", expression(self))
   take(self, "do")
   block_until(self, "end")
 end
@@ -320,7 +333,7 @@ statement["repeat"] = function(self)
   open(self)
   statements(self)
   take(self, "until")
-  expression(self)
+  say(self, "test", expression(self))
   close(self)
 end
 
@@ -328,10 +341,11 @@ statement["for"] = function(self)
   take(self)
   local names = { take(self, "name") }
   while accept(self, ",") do names[#names + 1] = take(self, "name") end
-  if not accept(self, "=") then take(self, "in") end
+  local generic = take(self).type == "in"
   local values = expressions(self)
   take(self, "do")
   open(self)
+  self.block.loop = generic and values
   for _, token in ipairs(names) do declare(self, token.text, token.line, { kind = "walked", of = values[1] }) end
   statements(self)
   close(self)
@@ -365,20 +379,27 @@ statement["local"] = function(self)
   repeat
     names[#names + 1] = take(self, "name")
     if accept(self, "<") then
-      take(self, "name")
+      names[#names].attribute = take(self, "name").text
       take(self, ">")
     end
   until not accept(self, ",")
   local values = accept(self, "=") and expressions(self) or {}
   for i, token in ipairs(names) do
     local variable = declare(self, token.text, token.line, values[i])
+    variable.attribute = token.attribute
     say(self, "declare", variable, self.scope)
   end
 end
 
 statement["return"] = function(self)
   take(self)
-  if not BLOCK_ENDS[peek(self)] and peek(self) ~= ";" then expressions(self) end
+  local values = not BLOCK_ENDS[peek(self)] and peek(self) ~= ";" and expressions(self) or {}
+  local block = self.block
+  block.returns = true
+  while #values == 1 and values[1].kind == "call" and block and block.scope == self.scope do
+    if block.loop then say(self, "tail_call", values[1], block.loop) end
+    block = block.outer
+  end
   accept(self, ";")
 end
 
@@ -412,8 +433,9 @@ function statements(self)
   end
 end
 
----Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key, line),
----declare(variable, scope), assign(target, value, scope), enter(scope).
+---Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key, line, value),
+---declare(variable, scope), assign(target, value, scope), enter(scope), test(condition), length(node, line),
+---tail_call(node, the values of a generic `for` around it). Then it calls those of `listener.second`.
 ---@param text string
 ---@param listener table
 ---@return table<integer, string> comments  by line
@@ -430,5 +452,16 @@ end
 
 ---The function that is being read now, while the listener is called.
 function M.scope(listener) return listener.reader.scope end
+
+---The conditions of `if` whose outcome is known at the place that is being read now.
+---@return table<table, boolean>
+function M.facts(listener)
+  local facts, block = {}, listener.reader.block
+  while block do
+    for condition, outcome in pairs(block.facts) do facts[condition] = outcome end
+    block = block.outer
+  end
+  return facts
+end
 
 return M

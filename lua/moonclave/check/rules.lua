@@ -4,6 +4,7 @@
 -- fsm.lua and what it requires run in the sandbox. Which globals exist there, and what to use instead, is asked of the
 -- sandbox itself, so that the two cannot disagree.
 local reader = require "moonclave.check.reader"
+local releases = require "moonclave.check.releases"
 
 local M = {}
 
@@ -104,11 +105,6 @@ function listener:name(node)
   end
 end
 
-function listener:field(key, line)
-  if key == "__lt" then self.less_line = line end
-  if key == "__le" then self.has_less_equal = true end
-end
-
 function listener:index(node)
   if node.base.kind == "name" and not node.base.variable and node.key then
     note_global(self, node.base, node.base.name .. "." .. node.key)
@@ -133,6 +129,7 @@ end
 
 -- `state.x = t`, table.insert(state.list, t): t is copied there.
 local function note_copy(self, value, line)
+  self.second:store(value, line)
   local variable = value and value.kind == "name" and value.variable
   if variable and variable.value and variable.value.kind == "table" then
     self.copied[variable] = { line = line, scope = reader.scope(self) }
@@ -153,7 +150,6 @@ local function changes(self, node, root, what)
 end
 
 function listener:assign(target, value)
-  self:field(target.key, target.line)
   if target.kind == "name" then
     if not target.variable then
       self.written[#self.written + 1] = target
@@ -238,14 +234,13 @@ end
 ---@return moonclave.check.finding[]
 function M.check(file, text, sandbox)
   local self = setmetatable({ file = file, findings = {}, globals = {}, written = {}, copied = {} }, listener)
+  self.second = releases.new(self, function(line, rule, what) find(self, line, rule, "%s", what) end)
   local comments = reader.read(text, sandbox and self or { })
   for _, comment in pairs(comments) do
     if comment:find "check: ignore file" then return {} end
   end
   check_globals(self, sandbox)
-  if self.less_line and not self.has_less_equal then
-    find(self, self.less_line, "order", "only some builds of Lua use __lt for `<=` and `>=`: define __le too")
-  end
+  self.second:finish()
   return tidy(self.findings, comments)
 end
 

@@ -8,6 +8,8 @@ what to do about it:
   not there     a global that state machines do not have: os, io, print ...
   global        an assignment to a global
   order         __lt without __le: `<=` differs between builds of Lua
+  release       code whose outcome differs between releases of Lua: a caught error text in the state, a __close that
+                raises, the length of a list with a nil in it ...
   kept outside  a variable outside the state that a function changes after loading; script_level 2 refuses that
   lost write    a change to a table after it was copied into the state
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
