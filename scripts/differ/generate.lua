@@ -8,13 +8,14 @@ end
 local leaves = {
   i = list "0;1;2;3;(-1);7;64;255;n;math.maxinteger;math.mininteger",
   f = list "0.$d$d$d;$d$d.$d$d;$d.$d$de$d;(-0.0);1e308;5e-324;(0/0);math.huge;math.pi;999999.5",
-  s = list [["";"a b";"$d$d";"0x1p$d";"\u{20AC}x";"a\x80";"\0z";utf8.charpattern]],
+  s = list [["";"a b";"$d$d";"0x1p$d";"$d.$d$de-3$d$d";"0x$d.$d$dp-107$d";"\u{20AC}x";"a\x80";"\0z";utf8.charpattern]],
   t = list "{};{3,1,2};{1,nil,3};{a=1};word",
   v = list "nil;true;mode;$i;$f;$s",
 }
 local rules = {
   d = list "0;1;2;3;4;5;6;7;8;9", o = list "+;-;*;//;%", b = list "&;|;~;<<;>>", c = list "<;<=;==;>",
   p = list [["%a+";"(.)(.?)";"%d*$";"()";"[^a]-b";"%f[%w]";"("]], k = list [[">d";"<f";"l";"!j";"T";"i3";"n"]],
+  g = list "-;+;#;0;1", e = list "e;E;f;g;G;s", u = list "d;i;o;u;x;X",
   m = list "sin;cos;tan;asin;acos;atan;exp;log;sqrt;abs;ceil;floor;modf;deg;rad",
   i = list [[($i $o $i);($i $b $i);($d $b (mode or $d));#$s;#$t;rawlen($t);select("#",$v,$v);string.len($s);
     utf8.len($s);utf8.offset($s,$i);utf8.codepoint($s,$i);string.byte($s,$i);string.packsize($k);math.tointeger($v)]],
@@ -22,7 +23,8 @@ local rules = {
     tonumber($s)]],
   s = list [[($s .. $f);tostring($f);type($v);string.sub($s,$i,$i);string.rep($s,$d);string.upper($s);string.lower($s);
     string.reverse($s);string.char($i);utf8.char($i);string.gsub($s,$p,$s);string.pack($k,$f);table.concat($t,$s);
-    string.format("%.$df %#g %a %q",$f,$f,$f,$v);string.format("%$dd %x",$i,$i)]],
+    string.format("%#g %a",$f,$f);string.format("%q %q",$f,$v);string.format("%$g$d$e",$f);
+    string.format("%$g.$d$e %.$d$d$e",$f,$f);string.format("%$g$d.$d$u",$i);string.format("%$dd %x",$i,$i)]],
   t = list "{$v,$v,$v};table.pack($v,$v);table.move($t,1,$d,$d,{});rawset({},$i,$v)",
   v = list [[$i;$f;$s;($f $c $i);($s $c $s);($v and $v or $v);word[n $c $d];math.type($f);math.ult($i,$i);
     rawequal($v,$v);rawget($t,$v);string.find($s,$p);string.match($s,$p);string.unpack($k,$s);table.unpack($t);

@@ -1,5 +1,12 @@
-// wasm.js COUNT: side.lua in wasmoon's Lua, without the sandbox.
-const read = (name) => require("fs").readFileSync(`${__dirname}/${name}.lua`, "utf8");
-new (require("wasmoon").LuaFactory)().createEngine().then((lua) => lua.doStringSync(`
-  package.preload["differ.generate"] = function() ${read("generate")} end
-  return (function(...) ${read("side")} end)("bare", ${Number(process.argv[2])})`));
+// wasm.js LEVEL PROGRAMS: side.lua in wasmoon's Lua, which cannot load the sandbox.
+const fs = require("fs"), factory = new (require("wasmoon").LuaFactory)();
+const [level, programs] = process.argv.slice(2);
+(async () => {
+  for (const name of ["generate", "kinds", "side"])
+    await factory.mountFile(`scripts/differ/${name}.lua`, fs.readFileSync(`${__dirname}/${name}.lua`));
+  if (isNaN(programs)) await factory.mountFile(programs, fs.readFileSync(programs));
+  const lua = await factory.createEngine();
+  lua.global.set("emit", (text) => fs.writeFileSync(1, text));
+  lua.doStringSync(`package.path = "scripts/?.lua" io.write = emit
+    return loadfile "scripts/differ/side.lua"("${level}", [[${programs}]])`);
+})();
