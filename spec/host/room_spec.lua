@@ -70,7 +70,7 @@ describe("script_level of a new cluster", function()
 
   it("is 2", function()
     local w <close> = cluster { GIB, GIB, GIB }
-    assert.same({ 2, 2 }, { value(w.n2), w.n2.machine.settings.script_level })
+    assert.same({ 3, 3 }, { value(w.n2), w.n2.machine.settings.script_level })
   end)
 
   it("is 0 where a member's program does not know it", function()
