@@ -413,3 +413,58 @@ describe("a key", function()
     assert.are.same({ 4, 1, options.session, options.sequence }, { last.type, last.flags, last.session, last.sequence })
   end)
 end)
+
+describe("a command with a term", function()
+  -- Submits a plain command, one in a session and one under a key. Returns a function that gives their answers.
+  local function submit_each(node, session, term)
+    local tickets = {}
+    for i, options in ipairs { {}, { session = session, sequence = 1 }, keyed "key" } do
+      options.term, options.timeout_ms = term, 60000
+      tickets[i] = node:submit("x", options)
+    end
+    node.world:settle()
+    return function() return { node:answer(tickets[1]), node:answer(tickets[2]), node:answer(tickets[3]) } end
+  end
+  local DONE, REFUSED = { "ok done 1 x", "ok done 2 x", "ok done 3 x" }, { "not_leader", "not_leader", "not_leader" }
+
+  it("is done by the leader of that term, and is not forwarded to it", function()
+    local w <close> = cluster()
+    local s, term = open(w, "n1"), w.n1.host:status().term
+    assert.same(REFUSED, submit_each(w.n2, s, term)())
+    assert.same(DONE, submit_each(w.n1, s, term)())
+  end)
+
+  it("is refused after a stale leader has appended it", function()
+    local w <close> = cluster()
+    local s = open(w, "n1")
+    w:isolate "n1"
+    local answers = submit_each(w.n1, s, w.n1.host:status().term)
+    w:elect "n2"
+    for _ = 1, 3 do w.n2:request "y" end
+    w:heal "n1"
+    w:advance(300)
+    assert.same(REFUSED, answers())
+    assert.equal("ok done 4 y", w.n2:request "y")
+  end)
+
+  it("is refused by a node that leads again in a later term", function()
+    local w <close> = cluster()
+    local s, term = open(w, "n1"), w.n1.host:status().term
+    for _, id in ipairs { "n2", "n1" } do
+      w.n3:order("transfer", { id = id })
+      w:advance(300)
+    end
+    assert.equal("leader", w.n1.host:status().role)
+    assert.same(REFUSED, submit_each(w.n1, s, term)())
+  end)
+
+  it("is refused if it has waited for the end of a transfer", function()
+    local w <close> = cluster()
+    local s = open(w, "n1")
+    w.n1:admin("transfer", { id = "n2" })
+    w.n1:turn()
+    local answers = submit_each(w.n1, s, w.n1.host:status().term)
+    w:advance(300)
+    assert.same(REFUSED, answers())
+  end)
+end)

@@ -424,6 +424,7 @@ static struct request check_request(lua_State *L, int table)
         .session = field_u64(L, table, "session"),
         .sequence = field_u64(L, table, "sequence"),
         .timeout_ms = (uint32_t)field_u64(L, table, "timeout_ms"),
+        .term = field_u64(L, table, "term"),
         .body = field_slice(L, table, "body"),
     };
 }
@@ -458,7 +459,7 @@ static int peer_lost(lua_State *L)
 
 /* ---- in: clients ---- */
 
-/* host:submit(ticket, {kind=, stale=, lease=, session=, sequence=, timeout_ms=, body=}) */
+/* host:submit(ticket, {kind=, stale=, lease=, session=, sequence=, timeout_ms=, term=, body=}) */
 static int submit(lua_State *L)
 {
     struct box *box = check_box(L);

@@ -18,6 +18,8 @@ local once = {
   { "session_outlives", "host/sessions", "expires at the first entry" },
   { "keys_by_clock", "host/sessions", "survives a leader's clock" },
   { "refusal_for_all", "host/retry", "is unknown where its session is gone" },
+  { "fence_ignored", "host/retry", "is refused after a stale leader" },
+  { "fence_any_term", "host/retry", "is refused by a node that leads again" },
   { "settings_not_told", "host/settings", "change by an entry of these bytes" },
   { "settings_not_kept", "host/settings", "survive a restart" },
   { "settings_checked_once", "host/settings", "that were sound one by one" },

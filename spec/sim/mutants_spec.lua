@@ -47,6 +47,8 @@ local RULE_ONLY = {
 -- Those that the simulated hosts cannot show, and why. Each has its story in spec/raft or spec/host, and
 -- raft/mutants_spec.lua has it fail.
 local unreached = {
+  fence_ignored = "only tasks send a term, and the simulator does not run api.lua",
+  fence_any_term = "the same",
   proposed_too_late = "a host looks at its role in the very turn in which it proposes",
   transfer_to_learner = "the transfer is given up in the same step: only the refusal differs",
   forgetting_believed = "a node whose disk has lost its end, and cannot tell, stays down here (src/sim/README.md)",

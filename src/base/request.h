@@ -33,6 +33,7 @@ struct request {
     uint64_t sequence;   /* from 1 to INT64_MAX in a session: repeating it returns the first reply */
     uint32_t timeout_ms; /* 0: the setting request_timeout_ms */
     struct slice body;
+    uint64_t term; /* a fence: only this node may do the request, as the leader of this term. 0: any leader may */
 };
 
 /* `code` OK: body is the result, one msgpack value. Otherwise body is a msgpack map with at least "code" and "message";

@@ -122,6 +122,7 @@ struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct req
         waiter->remote = true;
         waiter->peer = *from;
     } else {
+        waiter->fence = request->term;
         assert(waiter_index_find(&host->waiters, WAITERS_BY_TICKET, ticket, WAITER_STATES) == NULL);
         waiter_index_add(&host->waiters, WAITERS_BY_TICKET, ticket, waiter);
     }
@@ -235,12 +236,20 @@ static void route_distrusted(struct host *host, struct waiter *waiter)
         forward_or_park(host, waiter);
 }
 
+/* Every attempt is routed, and a command is proposed in the turn that routes it. So its entry has the fence's term. */
+static bool fenced_off(const struct host *host, const struct waiter *waiter)
+{
+    return waiter->fence != 0 && (host->role != RAFT_LEADER || host->term != waiter->fence);
+}
+
 /* Always moves the waiter out of ARRIVED. */
 static void route(struct host *host, struct waiter *waiter)
 {
     waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
     if (host->stop.stage != STOP_NONE) {
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
+    } else if (fenced_off(host, waiter)) {
+        answer_later(host, waiter, ERROR_NOT_LEADER, "this node does not lead in the request's term: it was not done");
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
         park(host, waiter, waiter->deadline_us);
     } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {

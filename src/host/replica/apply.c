@@ -302,8 +302,8 @@ static void answer_index(struct host *host, const struct raft_entry *entry, enum
             answer_unknown(host, waiter);
         } else if (waiter->term == entry->term) {
             answer(host, waiter, code, buffer_slice(&host->apply->reply));
-        } else if (waiter_is_deduplicated(waiter)) {
-            arrive_again(host, waiter); /* certainly not done: send it to the new leader */
+        } else if (waiter_is_deduplicated(waiter) || waiter->fence != 0) {
+            arrive_again(host, waiter); /* certainly not done: it goes to the new leader, or its fence refuses it */
         } else {
             answer_error(host, waiter, ERROR_UNAVAILABLE, "another leader's entry took its place: it was not done");
         }

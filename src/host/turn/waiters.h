@@ -61,6 +61,7 @@ struct waiter {
     enum request_kind kind;
     enum consistency consistency;
     uint64_t session, sequence;
+    raft_term fence;          /* request.term */
     uint64_t again_until_us;  /* a command may be sent again until then; 0: never */
     uint8_t attempts;         /* number of forwards */
     bool uncertain;           /* an earlier attempt without an answer may have been proposed */
