@@ -151,6 +151,29 @@ describe("moonclave check", function()
     assert.equal("check: 3 files, 1 finding", lines[2])
   end)
 
+  it("finds the globals that handlers set, except those of api.globals", function()
+    local code, lines, text = check {
+      ["fsm.lua"] = machine "",
+      ["aid.lua"] = "Aid = {}\nreturn function() hits = 1\nlast = 1 end",
+      ["api.lua"] = [[local api = { routes = { ["GET /aid"] = require "aid" } } n = 0
+        local function connect() db = {} end
+        function api.start() connect() started = true end
+        api.routes["GET /n"] = function(request) hits = 1
+          n = tonumber(request.query.n) end
+        api.globals = { "hits" }
+        return api]],
+    }
+    assert.same({ 1, 3 }, { code, #lines }, text)
+    assert.matches("^app/aid.lua:3: last is a global", lines[1])
+    assert.matches("^app/api.lua:5: n is a global.*declare it `local`.*%[global%]$", lines[2])
+  end)
+
+  it("warns about ^ at script_level 1 only", function()
+    local files = { ["fsm.lua"] = machine "return 2\n^ 0.3" }
+    assert.matches("^app/fsm.lua:2: .*%[power%]", (select(3, check(files, "--entries 0 --script-level 1"))))
+    assert.equal(0, (check(files, "--entries 0 --script-level 2")))
+  end)
+
   it("lets a module look for what there is as it is loaded, and leaves a library alone that says so", function()
     local library = "local unpack = table.unpack or unpack\nlocal M, n = {}, 0\n" ..
       "function M.f() n = n + 1 return os.time(unpack {}) end\nreturn M"

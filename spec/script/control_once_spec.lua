@@ -4,7 +4,7 @@ local sessions = require "native.sessions"
 local support = require "script.control_support"
 
 local HEAD = [[
-local cluster = require "moonclave.cluster"
+local cluster = require "moonclave.cluster" local shared
 local function told(result, err)
   return 200, { result = result, code = err and err.code, message = err and err.message }
 end

@@ -141,14 +141,12 @@ static int load_app(lua_State *L)
     lua_call(L, 2, 1);
     bundle_file(buffer_slice(&vm->bundle), "api.lua", &text);
     library_load(L, "api.lua", text);
-    lua_call(L, 0, 1);
     lua_call(L, 1, 4);
     value_encode(L, -1, &vm->access);
     lua_pop(L, 1);
     routes_sort(&vm->routes);
     vm->on_event = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->stop = luaL_ref(L, LUA_REGISTRYINDEX);
-    if (lua_isnil(L, -1)) return 0;
     if (!value_push(L, &config)) lua_pushnil(L);
     lua_call(L, 1, 0);
     return 0;

@@ -1,6 +1,7 @@
 -- Checks the table that api.lua returns, and gives its routes to the node (src/script/control_vm.c), which loads this
 -- before api.lua. distance(a, b) is the number of characters that differ; add(pattern, handler) adds a route.
 local distance, add = ...
+local globals = require "moonclave.api.globals"
 local log = require("moonclave.cluster").log
 local SEGMENTS_MAX = 16
 
@@ -10,7 +11,7 @@ local function fail(format, ...) error(format:format(...), 0) end
 
 local fields = { -- name, type, how many characters may be mistyped
   { "routes", "table", 2 }, { "access", "table", 2 }, { "generic", "boolean", 2 }, { "public", "boolean", 2 },
-  { "on_event", "function", 2 }, { "start", "function", 1 }, { "stop", "function", 1 },
+  { "on_event", "function", 2 }, { "start", "function", 1 }, { "stop", "function", 1 }, { "globals", "table", 0 },
 }
 
 -- Nothing would read a mistyped field. Other unknown fields may be the app's own: they only get a warning.
@@ -22,8 +23,8 @@ local function check_field(name, value)
     if wrong <= field[3] and type(value) == field[2] then meant = field[1] end
   end
   if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
-  log("warn", ("api.lua: nothing reads `%s`: an api has routes, start, stop, on_event, access, generic and public")
-    :format(name))
+  log("warn", ("api.lua: nothing reads `%s`: an api has routes, start, stop, on_event, globals, access, "
+    .. "generic and public"):format(name))
 end
 
 -- ---- routes ----
@@ -97,21 +98,26 @@ local function access_of(api)
   return needed
 end
 
--- Returns the api's functions start, stop and on_event, and who may do what.
-return function(api)
+-- Runs api.lua. Returns the api's functions start, stop and on_event, and who may do what.
+return function(chunk)
+  local search_app = package.searchers[2]
+  package.searchers[2] = function(name) return globals.watch(search_app(name)) end
+  local api = globals.watch(chunk)()
   if type(api) ~= "table" then fail("api.lua must return a table, not a %s", type(api)) end
   for name, value in pairs(api) do
     if type(name) == "string" then check_field(name, value) end
   end
-  if api.routes ~= nil and type(api.routes) ~= "table" then
-    fail("api.routes must be a table, not a %s", type(api.routes))
+  for _, name in pairs { "routes", "access", "globals" } do
+    local kind = type(api[name])
+    if kind ~= "nil" and kind ~= "table" then fail("api.%s must be a table, not a %s", name, kind) end
   end
   add_routes(api.routes or {})
   for _, name in pairs { "stop", "on_event", "start" } do
     if api[name] ~= nil and type(api[name]) ~= "function" then fail("api.%s is not a function", name) end
   end
-  if api.access ~= nil and type(api.access) ~= "table" then
-    fail("api.access must be a table, not a %s", type(api.access))
+  local function start(config)
+    if api.start then api.start(config) end
+    globals.restrict(api.globals or {})
   end
-  return api.start, api.stop, api.on_event, access_of(api)
+  return start, api.stop, api.on_event, access_of(api)
 end

@@ -160,7 +160,7 @@ function M.main(options)
   if not bundle then return fail(problem) end
   local files = fsm.files(bundle)
   local findings, entries, level = {}, 0, options.script_level
-  if source.check(files, findings) and check_loading(bundle, files, level, findings) and options.entries > 0 then
+  if source.check(files, findings, level) and check_loading(bundle, files, level, findings) and options.entries > 0 then
     entries = check_replay(options.app, options, findings)
   end
   return report(options.app, options, findings, files, entries)

@@ -111,6 +111,12 @@ function listener:index(node)
   end
 end
 
+function listener:operator(text, line)
+  if text ~= "^" or self.level ~= 1 then return end
+  find(self, line, "power", "at script_level 1, the last digit of `^` can differ between machines: multiply " ..
+    "instead, or raise script_level")
+end
+
 local function kept_outside(self, node, variable, what)
   find(self, node.line, "kept outside", "%s changes %s, which is not in the state. Nodes refuse that after " ..
     "loading. Keep the value in `state`, or in a local of the command", what, variable.name)
@@ -119,7 +125,7 @@ end
 
 -- Does a function run only while its file loads? Then its name is only called, and only by such functions.
 local function only_loads(scope, seen)
-  if not scope.parent or seen[scope] then return true end
+  if not scope.parent or scope.is_hook or seen[scope] then return true end
   seen[scope] = true
   for node, user in pairs(scope.uses or {}) do
     if not node.called or not only_loads(user, seen) then return false end
@@ -192,6 +198,9 @@ end
 
 -- Sorts the findings; drops repeated and ignored ones.
 local function tidy(findings, comments)
+  for _, comment in pairs(comments) do
+    if comment:find "check: ignore file" then return {} end
+  end
   table.sort(findings, function(a, b)
     if a.line ~= b.line then return a.line < b.line end
     return a.text < b.text
@@ -211,9 +220,9 @@ local function check_globals(self, sandbox)
   for _, target in ipairs(self.written) do
     written[target.name] = true
     local library = target.name:match "^(%l%w*)%."
-    if sandbox and library and not sandbox(library) then
+    if library and not sandbox(library) then
       find(self, target.line, "global", "%s cannot be set: the libraries are read-only. Use a local", target.name)
-    elseif sandbox then
+    else
       find(self, target.line, "global", "%s is a global here. A state machine has no globals after loading: declare " ..
         "it `local`, or keep it in the state", target.name)
     end
@@ -221,26 +230,57 @@ local function check_globals(self, sandbox)
   for _, one in ipairs(self.globals) do
     -- a library's member, if the library is there at all
     local name = one.node.name
-    local problem = sandbox and not written[name] and (sandbox(name) or not written[one.path] and sandbox(one.path))
+    local problem = not written[name] and (sandbox(name) or not written[one.path] and sandbox(one.path))
     if problem then find(self, one.node.line, "not there", "%s", problem) end
   end
 end
 
----Finds mistakes in a file that compiles.
+---Finds mistakes in a file of the state machine. The file must compile.
 ---@param file string
 ---@param text string
----@param sandbox? fun(path: string): string?  what is wrong with a global or its member; nil: it exists. Absent: the
----                                            file does not run in the sandbox
+---@param sandbox fun(path: string): string?  what is wrong with a global or its member; nil: it exists
+---@param level? integer  script_level; nil: the newest
 ---@return moonclave.check.finding[]
-function M.check(file, text, sandbox)
+function M.check(file, text, sandbox, level)
   local self = setmetatable({ file = file, findings = {}, globals = {}, written = {}, copied = {} }, listener)
   self.second = releases.new(self, function(line, rule, what) find(self, line, rule, "%s", what) end)
-  local comments = reader.read(text, sandbox and self or { })
-  for _, comment in pairs(comments) do
-    if comment:find "check: ignore file" then return {} end
-  end
+  self.level = level
+  local comments = reader.read(text, self)
   check_globals(self, sandbox)
   self.second:finish()
+  return tidy(self.findings, comments)
+end
+
+-- ---- api.lua ----
+
+local HOOKS = { start = true, stop = true, on_event = true } -- they may set globals (api/globals.lua)
+local api_listener = { name = listener.name, call = function(_, node) node.target.called = true end }
+api_listener.__index = api_listener
+
+function api_listener:field(key, _, value)
+  value = value.variable and value.variable.value or value
+  if HOOKS[key] and value.scope then value.scope.is_hook = true end
+  for _, item in ipairs(key == "globals" and value.items or {}) do self.shared[item.value or ""] = true end
+end
+
+function api_listener:assign(target, value, scope)
+  if target.key and value then self:field(target.key, target.line, value) end
+  if target.kind ~= "name" or target.variable then return end
+  self.written[#self.written + 1] = { name = target.name, line = target.line, scope = scope }
+end
+
+---Finds the globals that handlers and tasks set, in api.lua or a file that it requires.
+---@param shared table<string, true>  the names of api.globals; those that this file lists are added
+---@return moonclave.check.finding[]
+function M.check_api(file, text, shared)
+  local self = setmetatable({ file = file, findings = {}, globals = {}, written = {}, shared = shared }, api_listener)
+  local comments = reader.read(text, self)
+  for _, one in ipairs(self.written) do
+    if not (shared[one.name] or only_loads(one.scope, {})) then
+      find(self, one.line, "global", "%s is a global, which all requests share: declare it `local`, or list it in " ..
+        "api.globals", one.name)
+    end
+  end
   return tidy(self.findings, comments)
 end
 

@@ -37,9 +37,9 @@ end
 
 -- ---- the files ----
 
--- The files that run in the sandbox: fsm.lua and everything that it requires, directly or not.
-local function replicated(files)
-  local set, rest = {}, { "fsm.lua" }
+-- A file and everything that it requires, directly or not.
+local function reached(files, first)
+  local set, rest = {}, { first }
   while #rest > 0 do
     local path = table.remove(rest)
     if files[path] and not set[path] then
@@ -61,15 +61,18 @@ function M.finding_of(file, rule, text)
 end
 
 -- files: contents by path. Adds to the findings. false: a file does not compile.
-function M.check(files, findings)
-  local ask, set, compiles = sandbox(), replicated(files), true
+function M.check(files, findings, level)
+  local ask, of_fsm, of_api, compiles = sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
+  local shared = {} -- api.globals, which the other files need first
+  if of_api["api.lua"] and load(files["api.lua"], "=", "t") then rules.check_api("", files["api.lua"], shared) end
   for _, path in ipairs(names.of(files)) do
     local chunk, problem = load(files[path], "@" .. path, "t")
     if not chunk then
       findings[#findings + 1] = M.finding_of(path, "syntax", problem)
       compiles = false
-    else
-      local found = rules.check(path, files[path], set[path] and ask or nil)
+    elseif of_fsm[path] or of_api[path] then
+      local text = files[path]
+      local found = of_fsm[path] and rules.check(path, text, ask, level) or rules.check_api(path, text, shared)
       table.move(found, 1, #found, #findings + 1, findings)
     end
   end

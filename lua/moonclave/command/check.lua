@@ -6,7 +6,8 @@ Reads the app's files, loads them as a node does, and replays commands. Prints e
 what to do about it:
 
   not there     a global that state machines do not have: os, io, print ...
-  global        an assignment to a global
+  global        an assignment to a global in the state machine, or in a handler or task of api.lua
+  power         `^` with --script-level 1: its last digit differs between machines
   order         __lt without __le: `<=` differs between builds of Lua
   release       code whose outcome differs between releases of Lua: a caught error text in the state, a __close that
                 raises, the length of a list with a nil in it ...

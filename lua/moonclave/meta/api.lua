@@ -10,6 +10,7 @@
 ---@field start? fun(config: table)  called once after loading, before the first request
 ---@field stop? fun()                called when a newer version takes over, or the node stops
 ---@field on_event? fun(event: moonclave.event)  called for events of this node, after loading. It cannot wait
+---@field globals? string[]  the globals that handlers and tasks may set. Setting another one raises an error
 ---@field access? table<string, moonclave.role>  the role that a command or query needs, if more than the usual one
 ---@field generic? boolean  false: only the roles operate and admin may use /v1/command and /v1/query
 ---@field public? boolean   true: clients without a token reach the routes. Handlers check request.identity
