@@ -14,6 +14,7 @@
  */
 #include "lua/fields.h"
 #include "script/tree.h"
+#include "state/ranks.h"
 #include "script/values.h"
 #include "state/state.h"
 
@@ -210,12 +211,27 @@ static int table_encode(lua_State *L)
     return push_buffer(L, &out);
 }
 
+/* below(key, including) */
+static int table_below(lua_State *L)
+{
+    struct state_key key;
+    luaL_argcheck(L, tree_to_key(L, 2, &key), 2, "not a key");
+    lua_pushinteger(L, (lua_Integer)state_keys_below(to_table(L, 1), key, lua_toboolean(L, 3)));
+    return 1;
+}
+
+/* key_at(position, from 1) */
+static int table_key_at(lua_State *L)
+{
+    tree_push_key(L, state_key_at(to_table(L, 1), (uint64_t)luaL_checkinteger(L, 2) - 1));
+    return 1;
+}
+
 /* scan({from=, to=, prefix=, reverse=, limit=}): an iterator. The options are a user value of the cursor, which borrows
  * their strings. */
 struct scan {
     struct state_cursor cursor;
-    struct state_key ends[2];
-    lua_Integer left;
+    struct tree_range options;
 };
 
 static int scan_next(lua_State *L)
@@ -223,7 +239,7 @@ static int scan_next(lua_State *L)
     struct scan *scan = lua_touserdata(L, lua_upvalueindex(1));
     struct state_key key;
     struct state_value value;
-    if (scan->left-- <= 0 || !state_scan_next(&scan->cursor, &key, &value)) return 0;
+    if (scan->options.limit-- <= 0 || !state_scan_next(&scan->cursor, &key, &value)) return 0;
     tree_push_key(L, key);
     push_value(L, lua_upvalueindex(2), value);
     return 2;
@@ -232,11 +248,10 @@ static int scan_next(lua_State *L)
 static int table_scan(lua_State *L)
 {
     struct state_table *table = to_table(L, 1);
-    struct state_range range;
-    tree_take_options(L, true);
+    tree_take_options(L, "scan", TREE_OPTIONS_NO_AFTER);
     struct scan *scan = lua_newuserdatauv(L, sizeof *scan, 1);
-    tree_read_range(L, 2, &range, scan->ends, &scan->left);
-    state_scan(&scan->cursor, table, &range);
+    tree_read_range(L, 2, "scan", &scan->options);
+    state_scan(&scan->cursor, table, &scan->options.range);
     lua_pushvalue(L, 2);
     lua_setiuservalue(L, 3, 1);
     lua_pushvalue(L, 3);
@@ -487,6 +502,7 @@ int luaopen_native_state(lua_State *L)
         {"permute", table_permute}, {"count", table_count}, {"length", table_length},
         {"depth", table_depth},     {"alive", table_alive}, {"is_object", table_is_object},
         {"encode", table_encode},   {"scan", table_scan},   {"tag", table_tag},
+        {"below", table_below},     {"key_at", table_key_at},
         {"put_record", table_put_record}, {"release", table_gc}, {"__gc", table_gc}, {NULL, NULL},
     };
     static const luaL_Reg tree_methods[] = {

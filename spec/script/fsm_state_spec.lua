@@ -42,9 +42,8 @@ describe("a table of the state", function()
       end
       return { keys { prefix = "a", from = "ab" }, keys { reverse = true, limit = 2 }, keys { prefix = "a" },
         keys { from = "ab", to = "b" } }]])
-    assert.matches("a table of the state expected, got table", (failure "scan({})"))
-    assert.matches("scan: from is a string or an integer, not a boolean", (failure "scan(state, { from = true })"))
-    assert.matches("scan: limit is an integer", (failure "scan(state, { limit = 'x' })"))
+    assert.matches("range: from is a string or an integer, not a boolean", (failure "scan(state, { from = true })"))
+    assert.matches("range: limit is an integer", (failure "scan(state, { limit = 'x' })"))
   end)
 
   it("works with the table library", function()
@@ -411,17 +410,6 @@ describe("keys that JSON cannot tell apart", function()
       (failure "state[math.maxinteger] = 1 state['9223372036854775807'] = 1"))
     assert.same({ [5] = 1, ["9223372036854775808"] = 1 },
       value "state[5] = 1 state['9223372036854775808'] = 1 return state")
-  end)
-end)
-
-describe("options", function()
-  it("of scan are known ones; count takes none", function()
-    assert.equal("fsm.lua:3: scan: there is no option 'limt': there are from, to, prefix, limit and reverse",
-      (failure "scan(state, { prefix = 'a', limt = 1, zzz = 2 })"))
-    assert.matches("scan: there is no option 'without a name'", (failure "scan(state, { 'a' })"))
-    assert.equal("fsm.lua:3: count: it takes a table and no options, and counts all keys: for a range, count what " ..
-      "scan gives",
-      (failure "count(state, { prefix = 'a' })"))
   end)
 end)
 

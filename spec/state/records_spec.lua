@@ -97,6 +97,8 @@ function History:read(table, node, may_write)
   for key, value in table:scan { from = keys[first], to = keys[last], reverse = reverse } do
     assert(key == keys[reverse and last - seen or first + seen], "a key differs")
     seen = seen + 1
+    if seen == 1 and first % 8 == 2 then assert(table:key_at(last) == keys[last]) end
+    if seen == 1 and first % 8 == 3 then assert(table:below(keys[last], true) == last) end
     self:compare(value, node.values[key])
     self:compare(table:get(key), node.values[key])
     if may_write and chance(10) then

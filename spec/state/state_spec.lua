@@ -41,6 +41,7 @@ local function assert_same(table, node)
     at = at + 1
     local expected = node.values[key]
     if keys[at] ~= key then error(("key %d is %s, not %s"):format(at, key, keys[at])) end
+    assert(table:key_at(at) == key and table:below(key) == at - 1 and table:below(key, true) == at, "a rank differs")
     if model.is_node(expected) then
       assert_same(value, expected)
     elseif not same_scalar(expected, value) then
@@ -512,6 +513,28 @@ describe("against the model", function()
     end
     for i = 1, 20000 do assert.equal(there["key " .. i], root:get("key " .. i)) end
     tree:commit()
+  end)
+
+  it("knows every position in trees of three levels, also after a rollback and a restore", function()
+    math.randomseed(3)
+    local tree, node = state.new(), { values = {} }
+    for round, puts in ipairs { 50, 90, 5, 60, 10, 1, 70 } do -- percent
+      local kept = round % 3 ~= 0
+      tree:begin()
+      local root = tree:root()
+      for _ = 1, 20000 do
+        local n, value = math.random(-2000, 2000), math.random(100) <= puts or nil
+        local key = math.random(2) == 1 and n or "k" .. n
+        root:put(key, value)
+        if kept then node.values[key] = value end
+      end
+      if kept then tree:commit() else tree:rollback() end
+      assert_same(root, node)
+      local restore = state.restore()
+      assert(restore:feed(root:encode()))
+      assert(restore:finish(tree:hash(), tree))
+      assert_same(tree:root(), node)
+    end
   end)
 
   it("has the same hash whatever the order of the changes", function()

@@ -1,11 +1,12 @@
 /*
  * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state machine logs is kept
- * until `logged` is called.
+ * until `logged` is called. `ranges` has the functions of script/ranges.h, for plain tables.
  */
 #include "lua/changes.h"
 #include "lua/machine.h"
 #include "lua/modules.h"
 #include "script/bundle.h"
+#include "script/ranges.h"
 
 #include <string.h>
 
@@ -262,6 +263,10 @@ int luaopen_moonclave_fsm(lua_State *L)
     };
     define_type(L, MACHINE, methods);
     luaL_newlib(L, functions);
+    static const struct ranges_host plain = {0};
+    lua_newtable(L);
+    ranges_functions(L, &plain);
+    lua_setfield(L, -2, "ranges");
     value_push_object_function(L);
     lua_setfield(L, -2, "object");
     value_push_null(L);

@@ -4,7 +4,7 @@
  * node works and the state may change: handles are looked up again in each slice.
  *
  * Scripts have Lua without access to files or processes (of os only the clocks); `state`, with pairs, #, count(t) and
- * scan(t, range); status() and members(). Globals last until the console is freed.
+ * the other functions of ranges.h; status() and members(). Globals last until the console is freed.
  *
  * Limits: CONSOLE_BUDGET_MS of processor time for each evaluation, CONSOLE_MEMORY_MAX, and the size of a result.
  */

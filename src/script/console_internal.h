@@ -28,7 +28,7 @@ static inline struct console *console_of(lua_State *L)
 }
 
 /* ---- console_state.c ---- */
-/* Sets the globals state, count and scan, and versions of next and type that know handles. */
+/* Sets the global state, the functions of ranges.h, and versions of next and type that know handles. */
 void console_state_open(lua_State *L);
 bool console_is_handle(lua_State *L, int at);
 const struct state_table *console_table(lua_State *L, int at); /* of a handle; raises if it no longer exists */

@@ -5,6 +5,7 @@
  */
 #include "script/console_internal.h"
 
+#include "script/ranges.h"
 #include "script/tree.h"
 
 #include <lauxlib.h>
@@ -178,42 +179,31 @@ static int type_of(lua_State *L)
     return 1;
 }
 
-static int count(lua_State *L)
-{
-    tree_refuse_options(L);
-    lua_pushinteger(L, console_is_handle(L, 1) ? (lua_Integer)state_count(console_table(L, 1)) : tree_count(L));
-    return 1;
-}
-
-/* ---- scan ---- */
+/* ---- range ---- */
 
 /* The iterator's upvalues: the handle, its options, how many more keys it may return. */
 enum { SCAN_HANDLE = 1, SCAN_OPTIONS, SCAN_LEFT };
 
 static int scan_next(lua_State *L)
 {
-    struct state_range range;
-    struct state_key ends[2];
-    lua_Integer left = lua_tointeger(L, lua_upvalueindex(SCAN_LEFT)), limit;
+    struct tree_range options;
+    lua_Integer left = lua_tointeger(L, lua_upvalueindex(SCAN_LEFT));
     if (left <= 0) return 0;
     lua_pushinteger(L, left - 1);
     lua_replace(L, lua_upvalueindex(SCAN_LEFT));
     lua_settop(L, 2); /* the invariant state, the last key */
     lua_pushvalue(L, lua_upvalueindex(SCAN_HANDLE));
     lua_replace(L, 1);
-    tree_read_range(L, lua_upvalueindex(SCAN_OPTIONS), &range, ends, &limit);
-    return push_next(L, 1, 2, range);
+    tree_read_range(L, lua_upvalueindex(SCAN_OPTIONS), "range", &options);
+    if (lua_isnil(L, 2) && options.after) tree_push_key(L, *options.after);
+    return push_next(L, 1, lua_gettop(L), options.range);
 }
 
 static int scan(lua_State *L)
 {
-    struct state_range range;
-    struct state_key ends[2];
-    lua_Integer limit;
-    console_table(L, 1);
-    tree_take_options(L, true);
-    tree_read_range(L, 2, &range, ends, &limit);
-    lua_pushinteger(L, limit);
+    struct tree_range options;
+    tree_read_range(L, 2, "range", &options);
+    lua_pushinteger(L, options.limit);
     lua_pushcclosure(L, scan_next, 3);
     return 1;
 }
@@ -224,9 +214,8 @@ void console_state_open(lua_State *L)
         {"__index", handle_index},  {"__newindex", handle_assign}, {"__len", handle_length}, {"__eq", handle_equal},
         {"__tostring", handle_text}, {"__pairs", handle_pairs},    {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {
-        {"next", next_key}, {"type", type_of}, {"count", count}, {"scan", scan}, {NULL, NULL},
-    };
+    static const luaL_Reg functions[] = {{"next", next_key}, {"type", type_of}, {NULL, NULL}};
+    static const struct ranges_host ranges = {.table = console_table, .range = scan};
     luaL_newmetatable(L, HANDLE);
     luaL_setfuncs(L, methods, 0);
     lua_pushliteral(L, "state");
@@ -234,6 +223,7 @@ void console_state_open(lua_State *L)
     lua_pop(L, 1);
     lua_pushglobaltable(L);
     luaL_setfuncs(L, functions, 0);
+    ranges_functions(L, &ranges);
     struct handle *root = lua_newuserdatauv(L, sizeof *root, 2);
     *root = (struct handle){0};
     luaL_setmetatable(L, HANDLE);

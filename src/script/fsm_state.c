@@ -7,6 +7,7 @@
 #include "script/fsm_internal.h"
 
 #include "base/memory.h"
+#include "script/ranges.h"
 #include "script/tree.h"
 #include "script/values.h"
 
@@ -219,9 +220,13 @@ int fsm_handle_length(lua_State *L)
     return 1;
 }
 
+/* Below script_level 3. */
 int fsm_count(lua_State *L)
 {
-    if (budget_of(L)->script_level > 0) tree_refuse_options(L);
+    if (budget_of(L)->script_level > 0 && !lua_isnoneornil(L, 2)) {
+        luaL_error(L, "count: it takes a table and no options, and counts all keys: "
+                      "for a range, count what scan gives");
+    }
     if (fsm_is_handle(L, 1)) {
         lua_pushinteger(L, (lua_Integer)state_count(fsm_check_table(L, 1)));
         return 1;
@@ -237,8 +242,7 @@ int fsm_count(lua_State *L)
 /* The iterator's upvalues are a walk, the handle, and the options, whose strings the walk borrows. */
 struct walk {
     struct state_cursor cursor;
-    struct state_key ends[2];
-    lua_Integer left;
+    struct tree_range options; /* its limit counts down */
 };
 
 static int walk_next(lua_State *L)
@@ -247,11 +251,12 @@ static int walk_next(lua_State *L)
     fsm_check_table(L, lua_upvalueindex(2));
     struct state_key key;
     struct state_value value;
-    if (walk->left <= 0 || !state_scan_next(&walk->cursor, &key, &value)) {
+    if (walk->options.limit <= 0 || !state_scan_next(&walk->cursor, &key, &value)) {
         lua_pushnil(L);
         return 1;
     }
-    walk->left--;
+    if (walk->options.after && state_key_compare(key, *walk->options.after) == 0) return walk_next(L);
+    walk->options.limit--;
     tree_push_key(L, key);
     fsm_push_value(fsm_of(L), value);
     return 2;
@@ -271,7 +276,7 @@ static int push_walk(lua_State *L, struct walk *walk, const struct state_range *
 static struct walk *new_walk(lua_State *L)
 {
     struct walk *walk = lua_newuserdatauv(L, sizeof *walk, 0);
-    *walk = (struct walk){.left = LUA_MAXINTEGER};
+    *walk = (struct walk){.options.limit = LUA_MAXINTEGER};
     return walk;
 }
 
@@ -300,12 +305,24 @@ int fsm_state_next(lua_State *L)
     return 2;
 }
 
+static int walk_range(lua_State *L)
+{
+    struct walk *walk = new_walk(L);
+    tree_read_range(L, 2, budget_of(L)->script_level > 2 ? "range" : "scan", &walk->options);
+    return push_walk(L, walk, &walk->options.range);
+}
+
+/* Below script_level 3. */
 int fsm_scan(lua_State *L)
 {
-    struct state_range range;
     fsm_check_table(L, 1);
-    tree_take_options(L, budget_of(L)->script_level > 0);
-    struct walk *walk = new_walk(L);
-    tree_read_range(L, 2, &range, walk->ends, &walk->left);
-    return push_walk(L, walk, &range);
+    tree_take_options(L, "scan", budget_of(L)->script_level > 0 ? TREE_OPTIONS_NO_AFTER : TREE_OPTIONS_UNCHECKED);
+    return walk_range(L);
 }
+
+static const struct state_table *ranked_table(lua_State *L, int at)
+{
+    return fsm_check_table(L, at);
+}
+
+const struct ranges_host fsm_ranges = {.table = ranked_table, .range = walk_range, .charge = budget_charge};

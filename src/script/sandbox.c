@@ -11,6 +11,7 @@
 #include "script/bytecode.h"
 #include "script/library.h"
 #include "script/numbers.h"
+#include "script/ranges.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -320,6 +321,7 @@ void sandbox_add_later(lua_State *L)
     int top = lua_gettop(L);
     push_shown(L, NULL);
     sandbox_raw_functions(L);
+    if (budget_of(L)->script_level > 2) ranges_functions(L, &fsm_ranges);
     lua_pushcfunction(L, fsm_copy);
     lua_setfield(L, -2, "copy");
     value_push_null(L);

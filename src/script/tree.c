@@ -88,7 +88,7 @@ bool tree_next(const struct state_table *table, struct state_range range, const 
     return found && last != NULL && state_key_compare(*key, *last) == 0 ? state_scan_next(&cursor, key, value) : found;
 }
 
-/* ---- count and scan ---- */
+/* ---- counts and ranges ---- */
 
 lua_Integer tree_count(lua_State *L)
 {
@@ -99,66 +99,68 @@ lua_Integer tree_count(lua_State *L)
     return count;
 }
 
-void tree_refuse_options(lua_State *L)
-{
-    if (lua_isnoneornil(L, 2)) return;
-    luaL_error(L, "count: it takes a table and no options, and counts all keys: for a range, count what scan gives");
-}
-
 /* Refuses unknown options, which would have no effect. Reports the first by name: Lua's tables have no order that is
  * the same on every node. */
-static void check_options(lua_State *L)
+static void check_options(lua_State *L, const char *function, const char *known)
 {
     const char *first = NULL;
     for (lua_pushnil(L); lua_next(L, 2); lua_pop(L, 1)) {
         const char *name = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : "";
-        if (slice_is_listed(slice_text(name), "from, to, prefix, limit, reverse")) continue;
+        if (slice_is_listed(slice_text(name), known) || strcmp(name, "reverse") == 0) continue;
         if (!first || strcmp(name, first) < 0) first = name;
     }
     if (!first) return;
-    luaL_error(L, "scan: there is no option '%s': there are from, to, prefix, limit and reverse",
-               *first ? first : "without a name");
+    luaL_error(L, "%s: there is no option '%s': there are %s and reverse", function,
+               *first ? first : "without a name", known);
 }
 
-void tree_take_options(lua_State *L, bool check)
+void tree_take_options(lua_State *L, const char *function, enum tree_options rules)
 {
-    static const char *const names[] = {"from", "to", "prefix", "reverse", "limit"};
+    static const char *const names[] = {"from", "to", "prefix", "reverse", "limit", "after"};
+    bool all = rules == TREE_OPTIONS_ALL;
     lua_settop(L, 2);
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
-    if (!lua_isnil(L, 2) && check) check_options(L);
+    if (!lua_isnil(L, 2) && rules != TREE_OPTIONS_UNCHECKED)
+        check_options(L, function, all ? "from, to, after, prefix, limit" : "from, to, prefix, limit");
     lua_newtable(L);
-    for (size_t i = 0; i < sizeof names / sizeof *names && !lua_isnil(L, 2); i++) {
+    for (size_t i = 0; i < sizeof names / sizeof *names - !all && !lua_isnil(L, 2); i++) {
         lua_getfield(L, 2, names[i]);
         lua_setfield(L, -2, names[i]);
     }
     lua_replace(L, 2);
 }
 
-static bool read_key(lua_State *L, int at, const char *name, struct state_key *key)
+/* Returns `key`, or null if the option is absent. */
+static const struct state_key *read_key(lua_State *L, int at, const char *function, const char *name,
+                                        struct state_key *key)
 {
-    if (lua_getfield(L, at, name) == LUA_TNIL) return false;
+    if (lua_getfield(L, at, name) == LUA_TNIL) return NULL;
     if (!tree_to_key(L, -1, key))
-        luaL_error(L, "scan: %s is a string or an integer, not a %s", name, luaL_typename(L, -1));
-    return true;
+        luaL_error(L, "%s: %s is a string or an integer, not a %s", function, name, luaL_typename(L, -1));
+    return key;
 }
 
-void tree_read_range(lua_State *L, int at, struct state_range *range, struct state_key ends[2], lua_Integer *limit)
+void tree_read_range(lua_State *L, int at, const char *function, struct tree_range *options)
 {
     int top = lua_gettop(L);
+    struct state_range *range = &options->range;
     struct state_key prefix;
-    *range = (struct state_range){0};
-    *limit = LUA_MAXINTEGER;
-    if (read_key(L, at, "from", &ends[0])) range->from = &ends[0];
-    if (read_key(L, at, "to", &ends[1])) range->to = &ends[1];
-    if (read_key(L, at, "prefix", &prefix)) {
-        if (!prefix.is_string) luaL_error(L, "scan: prefix is a string");
+    *options = (struct tree_range){.limit = LUA_MAXINTEGER};
+    range->from = read_key(L, at, function, "from", &options->keys[0]);
+    range->to = read_key(L, at, function, "to", &options->keys[1]);
+    if (read_key(L, at, function, "prefix", &prefix)) {
+        if (!prefix.is_string) luaL_error(L, "%s: prefix is a string", function);
         range->prefix = prefix.string;
     }
     lua_getfield(L, at, "reverse");
     range->reverse = lua_toboolean(L, -1);
     if (lua_getfield(L, at, "limit") != LUA_TNIL) {
-        if (!lua_isinteger(L, -1)) luaL_error(L, "scan: limit is an integer");
-        *limit = lua_tointeger(L, -1);
+        if (!lua_isinteger(L, -1)) luaL_error(L, "%s: limit is an integer", function);
+        options->limit = lua_tointeger(L, -1);
     }
+    const struct state_key *after = read_key(L, at, function, "after", &options->keys[2]);
+    const struct state_key **start = range->reverse ? &range->to : &range->from;
+    int order = after && *start ? state_key_compare(*after, **start) : 0;
+    if (after && (range->reverse ? order <= 0 : order >= 0)) *start = options->after = after;
     lua_settop(L, top);
 }

@@ -21,12 +21,23 @@ bool tree_next(const struct state_table *table, struct state_range range, const 
 
 /* count(t) of a plain Lua table at 1: how many keys. */
 lua_Integer tree_count(lua_State *L);
-void tree_refuse_options(lua_State *L); /* of count: raises if there is a second argument */
 
-/* scan(t, options): replaces the options at 2, or nil, by a private copy, which keeps their strings alive. Raises if
- * they are not a table or, with `check`, if a name is unknown. */
-void tree_take_options(lua_State *L, bool check);
-/* Reads that copy at `at`. The range borrows its ends from `ends`, and strings from the copy. Raises. */
-void tree_read_range(lua_State *L, int at, struct state_range *range, struct state_key ends[2], lua_Integer *limit);
+/* The rules for the options of a range. */
+enum tree_options {
+    TREE_OPTIONS_UNCHECKED, /* script_level 0: unknown names and `after` are ignored */
+    TREE_OPTIONS_NO_AFTER,  /* 1 and 2: both are refused */
+    TREE_OPTIONS_ALL,
+};
+/* Replaces the options at 2, or nil, by a private copy, which keeps their strings alive. Raises for `function`. */
+void tree_take_options(lua_State *L, const char *function, enum tree_options rules);
+
+/* Points into itself, and borrows strings from that copy. */
+struct tree_range {
+    struct state_range range;
+    const struct state_key *after; /* range.from or range.to, if that key itself is left out; else null */
+    lua_Integer limit;
+    struct state_key keys[3];
+};
+void tree_read_range(lua_State *L, int at, const char *function, struct tree_range *options); /* raises */
 
 #endif

@@ -7,6 +7,7 @@
 #include "state/internal.h"
 
 #include "base/memory.h"
+#include "state/ranks.h"
 
 #include <string.h>
 
@@ -176,4 +177,24 @@ bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct 
         *value = slot_value(&slot);
     }
     return slot.type != STATE_NIL;
+}
+
+/* ---- positions ---- */
+
+uint64_t state_keys_below(const struct state_table *table, struct state_key key, bool including)
+{
+    if (table->is_view) view_expand((struct state_table *)table);
+    if (key.is_string) return table->count - table->string_keys + order_below(table->strings, key, including);
+    uint64_t run = key.integer < 1 ? 0 : (uint64_t)key.integer - !including;
+    return (run < table->length ? run : table->length) + order_below(table->integers, key, including);
+}
+
+struct state_key state_key_at(const struct state_table *table, uint64_t below)
+{
+    if (table->is_view) view_expand((struct state_table *)table);
+    uint32_t at = (uint32_t)below, integers = table->count - table->string_keys;
+    if (at >= integers) return item_key(order_at(table->strings, at - integers));
+    uint32_t before_run = order_below(table->integers, state_key_integer(1), false);
+    if (at >= before_run && at - before_run < table->length) return state_key_integer(at - before_run + 1);
+    return item_key(order_at(table->integers, at < before_run ? at : at - table->length));
 }

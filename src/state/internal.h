@@ -173,6 +173,7 @@ struct state_node {
     uint16_t count, capacity;
     uint16_t height;                    /* 0: a leaf */
     uint32_t prefix;                    /* bytes */
+    uint32_t total;                     /* inner nodes: the items under it */
     struct state_node *next, *previous; /* leaves */
     uint64_t heads[];
 };
@@ -197,6 +198,8 @@ struct order_place {
 struct order_place order_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse);
 struct order_place order_step(struct order_place place, bool reverse);
 struct state_item *order_item(struct order_place place); /* null: past the end */
+uint32_t order_below(const struct state_node *root, struct state_key key, bool including); /* as in ranks.h */
+struct state_item *order_at(const struct state_node *root, uint32_t below);
 
 /* ---- items by hash (points.c) ---- */
 struct state_points;

@@ -1,6 +1,7 @@
 /*
  * Order: a B+tree of items. Leaves are linked. An inner node's entry i refers to the least item under its child i, so
- * there are no separate separator keys: after a change below, the entry is updated from the child.
+ * there are no separate separator keys: after a change below, the entry is updated from the child. An inner node
+ * also counts the items under it, which gives positions.
  *
  * A table with few keys is one small leaf that grows by doubling; only a root leaf is ever smaller than NODE_MAX. A
  * full node splits in two halves. If the new key goes to its end, the node stays full and a new one begins, so keys
@@ -202,6 +203,40 @@ struct state_item *order_item(struct order_place place)
     return place.leaf ? items_of(place.leaf)[place.at] : NULL;
 }
 
+/* ---- positions ---- */
+
+static uint32_t total_of(const struct state_node *node)
+{
+    return node->height > 0 ? node->total : node->count;
+}
+
+static uint32_t total_before(const struct state_node *node, uint32_t child)
+{
+    uint32_t total = 0;
+    for (uint32_t i = 0; i < child; i++) total += total_of(children_of(node)[i]);
+    return total;
+}
+
+uint32_t order_below(const struct state_node *root, struct state_key key, bool including)
+{
+    if (!root) return 0;
+    uint8_t integer[8];
+    bool exact;
+    uint32_t i = bound(root, key_bytes(key, integer), &exact);
+    if (root->height == 0) return i + (exact && including);
+    if (!exact && i > 0) i--;
+    return total_before(root, i) + order_below(children_of(root)[i], key, including);
+}
+
+struct state_item *order_at(const struct state_node *root, uint32_t below)
+{
+    assert(below < total_of(root));
+    if (root->height == 0) return items_of(root)[below];
+    struct state_node **child = children_of(root);
+    for (; below >= total_of(*child); child++) below -= total_of(*child);
+    return order_at(*child, below);
+}
+
 /* ---- inserting ---- */
 
 static uint32_t common_prefix(struct slice a, struct slice b, uint32_t most)
@@ -254,6 +289,7 @@ static void raise_root(struct state_node **root, struct state_node *right)
     *root = node_new(left->height + 1u, NODE_MAX);
     place_entry(*root, 0, items_of(left)[0], left);
     place_entry(*root, 1, items_of(right)[0], right);
+    (*root)->total = total_of(left) + total_of(right);
 }
 
 /* The keys are in order: a prefix shared by the first and the last is shared by all. */
@@ -319,6 +355,10 @@ static struct state_node *add_entry(struct state_node **at, uint32_t i, struct s
     } else {
         place_entry(right, i - node->count, item, child);
     }
+    if (node->height > 0) {
+        right->total = total_before(right, right->count);
+        node->total -= right->total;
+    }
     return right;
 }
 
@@ -352,6 +392,7 @@ static struct state_node *insert_below(struct state_node **at, struct state_item
     if (i > 0) i--;
     EXPECT_NODE(children_of(node)[i]);
     if (node->height == 1 && children_of(node)[i]->count == NODE_MAX && spill(node, i)) return insert_below(at, item);
+    node->total++;
     struct state_node *right = insert_below(&children_of(node)[i], item);
     set_item(node, i, items_of(children_of(node)[i])[0]);
     if (!right) return NULL;
@@ -377,7 +418,7 @@ void order_append(struct state_node **root, struct state_item *item)
 {
     if (!*root) *root = node_new(0, NODE_FIRST);
     struct state_node *leaf = *root;
-    while (leaf->height > 0) leaf = children_of(leaf)[leaf->count - 1];
+    for (; leaf->height > 0; leaf = children_of(leaf)[leaf->count - 1]) leaf->total++;
     if (leaf->count == leaf->capacity || leaf->prefix > 0) {
         raise_root(root, append_below(root, item));
         return;
@@ -422,6 +463,7 @@ static void merge_if_small(struct state_node *node, uint32_t i)
     if (left->count + right->count > NODE_MAX * 3 / 4) return;
     move_entries(left, left->count, right, 0, right->count);
     left->count = (uint16_t)(left->count + right->count);
+    left->total += right->total;
     set_prefix(left, longest_prefix(left));
     free_child(node, i);
 }
@@ -437,6 +479,7 @@ static struct state_item *remove_below(struct state_node *node, struct slice key
         return item;
     }
     if (!exact) i--;
+    node->total--;
     struct state_node *child = children_of(node)[i];
     struct state_item *item = remove_below(child, key);
     if (child->count == 0) {

@@ -1,0 +1,145 @@
+-- range, count, at, rank, key and unkey. spec/state has positions in large tables, after rollbacks and restores.
+local ranges = require("moonclave.fsm").ranges
+local support = require "script.fsm_support"
+local value, failure = support.value, support.failure
+local key, unkey, random = ranges.key, ranges.unkey, math.random
+
+describe("range, count, at and rank", function()
+  it("give what a filter over all keys gives, for the state and for plain tables", function()
+    local machine = support.machine(support.app [[
+      local all = { math.mininteger, -1, 0, 1, 2, 3, 4, 9, math.maxinteger, "", "a", "a\0", "ab", "a\255", "a\255b",
+        "b", "\255", "\255\255" }
+      local function maybe(low, high) return math.random(3) == 1 and math.random(low, high) or nil end
+      local from, to, after, prefix = maybe(1, #all), maybe(1, #all), maybe(1, #all), all[maybe(11, #all)]
+      local options = { from = all[from], to = all[to], after = all[after], prefix = prefix, limit = maybe(-1, 4),
+        reverse = math.random(2) == 1 }
+      local plain, keys, expected, least = {}, {}, {}, maybe(10, 10) or 1
+      for i, k in ipairs(all) do
+        if i >= least and math.random(4) > 1 then
+          keys[#keys + 1], plain[k] = k, #keys + 1
+          if i >= (from or i) and i <= (to or i) and (not after or i ~= after and (i < after) == options.reverse)
+            and (not prefix or i >= 10 and k:sub(1, #prefix) == prefix) then
+            table.insert(expected, options.reverse and 1 or #expected + 1, k)
+          end
+        end
+      end
+      state.t = plain
+      for _, t in ipairs { state.t, plain } do
+        local n = 0
+        for k, v in range(t, options) do
+          n = n + 1
+          assert(k == expected[n] and v == plain[k] and rank(t, k) == v)
+        end
+        assert(n == math.max(0, math.min(#expected, options.limit or 99)) and count(t, options) == n)
+        for i = 0, #keys + 1 do
+          local k, v = at(t, i)
+          assert(k == keys[i] and v == plain[k] and at(t, i - #keys - 1) == k)
+        end
+        for _, k in ipairs(all) do assert(rank(t, k) == plain[k]) end
+        assert(count(t) == #keys and not (rank(t, 0.5) or rank(t, nil) or at(t, math.mininteger)))
+      end
+      return true]])
+    for index = 2, 2000 do
+      local code, reply = machine:apply({ index = index, term = 1 }, "run")
+      assert.same({ "ok", true }, { code, reply })
+    end
+  end)
+
+  it("give the tables of the state themselves, and skip keys that are deleted meanwhile", function()
+    assert.same({ 2, "ac" }, value [[
+      state.t = { a = { n = 1 } }
+      select(2, at(state.t, 1)).n = 2
+      local t, seen = { a = 1, b = 2, c = 3 }, ""
+      for k in range(t) do seen, t.b = seen .. k, nil end
+      return { state.t.a.n, seen }]])
+  end)
+
+  it("cost steps for each key of a plain table, but not of the state", function()
+    for _, call in ipairs { "at(%s, 7)", "rank(%s, 7)", "count(%s, { to = 7 })", "range(%s)" } do
+      local body = "local t = {} for i = 1, 500 do t[-i] = i end state.t = t for _ = 1, 100 do " .. call .. " end"
+      local options = { settings = { command_steps_max = 100000 } }
+      value(body:format "state.t", options)
+      assert.matches("command_steps_max", (failure(body:format "t", options)))
+    end
+  end)
+
+  it("say what is wrong", function()
+    for body, text in pairs {
+      ["range(state, { limt = 1, zzz = 2 })"] =
+        "range: there is no option 'limt': there are from, to, after, prefix, limit and reverse",
+      ["count({}, { 'a' })"] = "count: there is no option 'without a name'",
+      ["count(state, { after = true })"] = "count: after is a string or an integer, not a boolean",
+      ["range(state.none)"] = "bad argument #1 to 'range' (table expected, got nil)",
+      ["at({ [0.5] = 1 }, 1)"] = "at: the table has a key that is not a string or an integer",
+      ["at(state, 1, { reverse = true })"] = "at: there are no options",
+      ["rank(state, 1, { reverse = true })"] = "rank: there are no options",
+      ["key(1, nil)"] = "key: part 2 must be a number or a string, got nil",
+      ["key(state)"] = "key: part 1 must be a number or a string, got table",
+      ["key(0 / 0)"] = "key: part 1 is NaN",
+      ["unkey 'a01!'"] = "unkey: this string was not made by key(...)",
+    } do
+      assert.matches("fsm.lua:3: " .. text, failure(body), 1, true)
+    end
+    assert.matches("outside the state", (failure("step()", { before = "local step = range { 1 }" })))
+  end)
+
+  it("do not exist below script_level 3, and give way to an app's own globals", function()
+    local old = { settings = { script_level = 2 } }
+    assert.is_nil(value("return range or at or rank or key or unkey", old))
+    assert.matches("scan: there is no option 'after'", (failure("scan(state, { after = 1 })", old)))
+    assert.matches("a table of the state expected", (failure("scan({})", old)))
+    assert.matches("no options", (failure("count(state, {})", old)))
+    assert.equal("a", value("state.a = 1 return (scan(state, { after = 'a' })())", { settings = { script_level = 0 } }))
+    assert.equal(3, value("return key + range()", { before = "key = 1 function range() return 2 end" }))
+  end)
+end)
+
+describe("key", function()
+  local EDGES = { 0, 1, 10, 0.1, 5e-324, 1 << 53, math.maxinteger, math.mininteger, 1e24, 1e25, 1e308, math.huge }
+  local PIECES = { "\0", " ", "!", "%", "&", "20", "_", "~", "é", "\255" }
+  local function piece() return PIECES[random(#PIECES)] end
+
+  local function part()
+    local kind, edge = random(6), EDGES[random(#EDGES)] * (random(2) * 2 - 3)
+    if kind == 1 then return (("."):rep(random(0, 3)):gsub(".", piece)) end
+    if kind == 2 then return edge + random(-2, 2) end
+    if kind == 3 then return random(-1200, 1200) / 100 end
+    if kind == 4 then return random(0) // (1 << random(0, 62)) end
+    local bits = kind == 5 and random(0) or string.unpack("j", string.pack("d", edge)) + random(-2, 2)
+    local number = string.unpack("d", string.pack("j", bits))
+    return number == number and number or 0
+  end
+
+  local function less(a, b)
+    local i = a[1] == b[1] and 2 or 1
+    if type(a[i]) ~= type(b[i]) then return type(a[i]) == "number" end
+    return a[i] < b[i]
+  end
+
+  it("has these bytes, which apps have stored", function()
+    assert.equal("b42!a0.25!Y57_a0!a2!a0.30000000000000004!z999!A000_~a%20b!~é%00!~!z0261" .. ("0"):rep(25) .. "!",
+      value [[return key(42, 0.25, -42, -0.0, 2.0, 0.1 + 0.2, 1 / 0, -1 / 0, "a b", "é\0", "", 1e25)]])
+  end)
+
+  it("sorts exactly as its parts do, and unkey gives them back", function()
+    math.randomseed(1)
+    local rows = {}
+    for i = 1, 10000 do rows[i] = { part(), part() } end
+    table.sort(rows, less)
+    for i, row in ipairs(rows) do
+      row.key = key(row[1], row[2])
+      local a, b, more = unkey(row.key)
+      assert(a == row[1] and b == row[2] and more == nil and row.key == key(a) .. key(b), row.key)
+      assert(utf8.len(row.key) or not utf8.len(a .. b), row.key)
+      local last = rows[i - 1] or row
+      assert(last.key <= row.key and less(last, row) == (last.key < row.key), row.key)
+    end
+  end)
+
+  it("is the only source of strings that unkey takes", function()
+    for _, text in ipairs { "bob", "!", "a1", "b1!", "a1.0!", "z!", "~a", "~%!", "~%41!", "~ !", "a1!\0", "Z9_",
+      ("9"):rep(999) } do
+      assert.error_matches(function() unkey(text) end, "was not made by key")
+    end
+  end)
+end)

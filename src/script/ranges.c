@@ -1,0 +1,198 @@
+/*
+ * range, count, at and rank. All follow from two questions: how many keys are below this one, and which key has that
+ * many below it. A table of the state answers in O(log n). The keys of a plain table are sorted in each call; what
+ * that costs depends on the keys alone, not on the order in which Lua keeps them.
+ */
+#include "script/ranges.h"
+
+#include "script/budget.h"
+#include "script/bytecode.h"
+#include "script/tree.h"
+#include "state/ranks.h"
+
+#include <lauxlib.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define SEARCH_STEPS 20
+#define SORT_STEPS   12 /* for each key */
+
+static const struct ranges_host *host_of(lua_State *L)
+{
+    return lua_touserdata(L, lua_upvalueindex(1));
+}
+
+void ranges_charge(lua_State *L, uint64_t steps)
+{
+    if (host_of(L)->charge) host_of(L)->charge(L, steps);
+}
+
+/* ---- the keys of the table at 1 ---- */
+
+struct keys {
+    const struct state_table *table; /* null: a plain table, which owns the strings of `sorted` */
+    struct state_key *sorted;
+    lua_Integer count;
+};
+
+/* Null: a plain table. */
+static const struct state_table *check_table(lua_State *L)
+{
+    if (lua_type(L, 1) == LUA_TUSERDATA && host_of(L)->table) return host_of(L)->table(L, 1);
+    luaL_checktype(L, 1, LUA_TTABLE);
+    return NULL;
+}
+
+static int compare(const void *a, const void *b)
+{
+    return state_key_compare(*(const struct state_key *)a, *(const struct state_key *)b);
+}
+
+/* May push values, which must stay while the keys are used. */
+static struct keys keys_of(lua_State *L, const char *name)
+{
+    struct keys keys = {.table = check_table(L)};
+    ranges_charge(L, SEARCH_STEPS);
+    if (keys.table) {
+        keys.count = (lua_Integer)state_count(keys.table);
+        return keys;
+    }
+    lua_newtable(L); /* keeps the strings, in case a weak table or a finalizer drops them */
+    for (lua_pushnil(L); lua_next(L, 1); lua_rawseti(L, -3, ++keys.count)) lua_copy(L, -2, -1);
+    ranges_charge(L, (uint64_t)keys.count * SORT_STEPS);
+    keys.sorted = lua_newuserdatauv(L, (size_t)keys.count * sizeof *keys.sorted, 0);
+    uint64_t bytes = 0;
+    for (lua_Integer i = 0; i < keys.count; i++, lua_pop(L, 1)) {
+        if (lua_rawgeti(L, -2, i + 1) == LUA_TSTRING) bytes += lua_rawlen(L, -1);
+        if (!tree_to_key(L, -1, &keys.sorted[i]))
+            luaL_error(L, "%s: the table has a key that is not a string or an integer: use pairs", name);
+    }
+    ranges_charge(L, bytes / BYTES_PER_STEP);
+    qsort(keys.sorted, (size_t)keys.count, sizeof *keys.sorted, compare);
+    return keys;
+}
+
+static lua_Integer below(const struct keys *keys, struct state_key key, bool including)
+{
+    if (keys->table) return (lua_Integer)state_keys_below(keys->table, key, including);
+    lua_Integer count = 0;
+    while (count < keys->count && state_key_compare(keys->sorted[count], key) < including) count++;
+    return count;
+}
+
+/* Counts up to the least string above all that have the prefix. */
+static lua_Integer through_prefix(lua_State *L, const struct keys *keys, struct slice prefix)
+{
+    ranges_charge(L, prefix.size / BYTES_PER_STEP);
+    while (prefix.size > 0 && prefix.data[prefix.size - 1] == 0xff) prefix.size--;
+    if (prefix.size == 0) return keys->count;
+    uint8_t *above = memcpy(lua_newuserdatauv(L, prefix.size, 0), prefix.data, prefix.size);
+    above[prefix.size - 1]++;
+    return below(keys, state_key_string(slice_of(above, prefix.size)), false);
+}
+
+/* The keys that the options at 2 select. `first` counts from 0. */
+struct span {
+    lua_Integer first, count, step;
+};
+
+static struct span span_of(lua_State *L, const struct keys *keys, const char *name)
+{
+    struct tree_range options;
+    tree_read_range(L, 2, name, &options);
+    const struct state_range *range = &options.range;
+    lua_Integer low = range->from ? below(keys, *range->from, range->from == options.after) : 0;
+    lua_Integer high = range->to ? below(keys, *range->to, range->to != options.after) : keys->count;
+    if (range->prefix.size > 0) {
+        lua_Integer begin = below(keys, state_key_string(range->prefix), false);
+        lua_Integer end = through_prefix(L, keys, range->prefix);
+        if (low < begin) low = begin;
+        if (high > end) high = end;
+    }
+    lua_Integer count = high - low < options.limit ? high - low : options.limit;
+    return (struct span){range->reverse ? high - 1 : low, count < 0 ? 0 : count, range->reverse ? -1 : 1};
+}
+
+/* ---- the functions ---- */
+
+/* Upvalues: the table, its selected keys, the place of the last one. Skips keys that have been deleted since. */
+static int range_step(lua_State *L)
+{
+    for (lua_Integer place = frozen_position(L) + 1; lua_rawgeti(L, lua_upvalueindex(2), place) != LUA_TNIL; place++) {
+        lua_pushinteger(L, place);
+        lua_replace(L, lua_upvalueindex(3));
+        lua_pushvalue(L, -1);
+        if (lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL) return 2;
+        lua_pop(L, 2);
+    }
+    return 1;
+}
+
+static int range(lua_State *L)
+{
+    tree_take_options(L, "range", TREE_OPTIONS_ALL);
+    if (check_table(L)) return host_of(L)->range(L);
+    struct keys keys = keys_of(L, "range");
+    struct span span = span_of(L, &keys, "range");
+    lua_pushvalue(L, 1);
+    lua_newtable(L);
+    for (lua_Integer i = 0; i < span.count; i++) {
+        tree_push_key(L, keys.sorted[span.first + i * span.step]);
+        lua_rawseti(L, -2, i + 1);
+    }
+    lua_pushinteger(L, 0);
+    lua_pushcclosure(L, range_step, 3);
+    return 1;
+}
+
+static int count(lua_State *L)
+{
+    if (lua_isnoneornil(L, 2)) {
+        const struct state_table *table = check_table(L);
+        lua_pushinteger(L, table ? (lua_Integer)state_count(table) : tree_count(L));
+        if (!table) ranges_charge(L, (uint64_t)lua_tointeger(L, -1));
+        return 1;
+    }
+    tree_take_options(L, "count", TREE_OPTIONS_ALL);
+    struct keys keys = keys_of(L, "count");
+    lua_pushinteger(L, span_of(L, &keys, "count").count);
+    return 1;
+}
+
+static int at(lua_State *L)
+{
+    check_table(L);
+    lua_Integer position = luaL_checkinteger(L, 2);
+    if (lua_istable(L, 3)) return luaL_error(L, "at: there are no options: a negative position counts from the end");
+    struct keys keys = keys_of(L, "at");
+    position += position < 0 ? keys.count : -1;
+    lua_pushnil(L);
+    if (position < 0 || position >= keys.count) return 1;
+    tree_push_key(L, keys.table ? state_key_at(keys.table, (uint64_t)position) : keys.sorted[position]);
+    lua_pushvalue(L, -1);
+    lua_gettable(L, 1);
+    return 2;
+}
+
+static int rank(lua_State *L)
+{
+    luaL_checkany(L, 2);
+    if (lua_istable(L, 3)) return luaL_error(L, "rank: there are no options: use count(t, { from = ..., to = ... })");
+    struct keys keys = keys_of(L, "rank");
+    struct state_key key;
+    lua_pushnil(L);
+    if (!tree_to_key(L, 2, &key)) return 1;
+    lua_Integer position = below(&keys, key, true);
+    if (position > below(&keys, key, false)) lua_pushinteger(L, position);
+    return 1;
+}
+
+void ranges_functions(lua_State *L, const struct ranges_host *host)
+{
+    static const luaL_Reg functions[] = {
+        {"range", range}, {"scan", range},     {"count", count},        {"at", at},
+        {"rank", rank},   {"key", ranges_key}, {"unkey", ranges_unkey}, {NULL, NULL},
+    };
+    lua_pushlightuserdata(L, (void *)host);
+    luaL_setfuncs(L, functions, 1);
+}

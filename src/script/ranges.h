@@ -1,0 +1,25 @@
+/* range, count, at and rank (ranges.c), key and unkey (keys.c), for any Lua state. meta/fsm.lua describes them. */
+#ifndef MOONCLAVE_SCRIPT_RANGES_H
+#define MOONCLAVE_SCRIPT_RANGES_H
+
+#include "state/state.h"
+
+#include <lua.h>
+
+/* What differs between Lua states. All null: only plain tables, and no budget. */
+struct ranges_host {
+    const struct state_table *(*table)(lua_State *L, int at); /* of a userdata; may raise */
+    lua_CFunction range; /* (such a userdata, what tree_take_options has left) -> an iterator */
+    void (*charge)(lua_State *L, uint64_t steps);
+};
+extern const struct ranges_host fsm_ranges; /* of commands and queries */
+
+/* Adds the six functions to the table on top, and scan, the old name of range. Keeps the pointer. */
+void ranges_functions(lua_State *L, const struct ranges_host *host);
+
+/* Between the two files. The host is each function's upvalue. */
+void ranges_charge(lua_State *L, uint64_t steps);
+int ranges_key(lua_State *L);
+int ranges_unkey(lua_State *L);
+
+#endif
