@@ -5,6 +5,7 @@ exclude_files = { "build", "build-*" }
 -- State machines run in a sandbox: no os, io, coroutine or debug, and a few functions of their own.
 stds.fsm = {
   read_globals = {
+    "range", "at", "rank", "key", "unkey",
     "assert", "error", "getmetatable", "ipairs", "log", "math", "next", "pairs", "pcall", "require",
     "select", "setmetatable", "string", "table", "tonumber", "tostring", "type", "utf8", "xpcall",
     "scan", "count", "copy", "load", "moonclave", "null", "rawequal", "rawget", "rawlen", "rawset",

@@ -31,6 +31,11 @@ describe("moonclave check", function()
 
   -- a command's body, the line where something is found, the rule, words of it
   for _, row in ipairs {
+    { "key = command.key return key", 1, "global", "key is a global here" },
+    { "count = 1", 1, "global", "count is a global here" },
+    { "return state.items[key]", 1, "not there", "there is no variable key here" },
+    { "return key:upper()", 1, "not there", "there is no variable key here" },
+    { "do local count = 1 end\nreturn count + 1", 2, "not there", "there is no variable count here" },
     { "local m = { __lt = rawequal }", 1, "order", "define __le too" },
     { "local m = {} function m.__lt() end", 1, "order", "define __le too" },
     { "\nlocal _ENV <const> = 'text'", 2, "release", "leave out `<const>`" },
@@ -100,6 +105,7 @@ describe("moonclave check", function()
     { "return scan(state.items), count(state.items), log 'x', math.floor(1.5), string.rep('x', 3), ctx.time" },
     { "return pairs, ipairs, next, tostring, utf8.char(65), table.unpack, setmetatable, moonclave.object {}" },
     { "local m = { __lt = rawequal, __le = rawequal } return math.sin(2 ^ 0.3)" },
+    { "return range(state), nth(state, 1), rank(state, 1), unkey(key 'a'), pcall(key, 1)", "local nth = at\n" },
     { "local _ENV <const> = {}" },
     { "for _ in ctx.each() do return type(1) end" },
     { "local m = { __close = function() end } for _ in pairs(m) do return error 'x' end" },

@@ -15,6 +15,7 @@ local M = {}
 ---@field text string
 
 local WRITERS = { insert = true, remove = true, sort = true, move = true } -- table.NAME(t, ...) changes t
+local NOUNS = { at = true, count = true, key = true, range = true, rank = true } -- functions named like variables
 
 -- ---- expressions ----
 
@@ -92,7 +93,7 @@ end
 -- Notes the use of a global. A required module may test for globals while it is loaded: missing ones are nil then.
 local function note_global(self, node, path)
   if self.file == "fsm.lua" or reader.scope(self).parent then
-    self.globals[#self.globals + 1] = { node = node, path = path }
+    self.globals[#self.globals + 1] = { node = node, path = path, nested = reader.scope(self).parent ~= nil }
   end
 end
 
@@ -181,6 +182,8 @@ end
 function listener:call(node)
   local target = node.target
   target.called = true
+  local callee = (target.name == "pcall" or target.name == "xpcall") and node.arguments[1] or target
+  callee.is_function = not node.method
   if node.method or target.kind ~= "index" or target.base.kind ~= "name" or target.base.variable then return end
   if target.base.name ~= "table" or not WRITERS[target.key or ""] then return end
   local changed = node.arguments[target.key == "move" and #node.arguments or 1]
@@ -232,6 +235,10 @@ local function check_globals(self, sandbox)
     local name = one.node.name
     local problem = not written[name] and (sandbox(name) or not written[one.path] and sandbox(one.path))
     if problem then find(self, one.node.line, "not there", "%s", problem) end
+    if NOUNS[name] and one.nested and not (problem or written[name] or one.node.is_function) then
+      find(self, one.node.line, "not there", "there is no variable %s here, only the function %s(...): declare it " ..
+        "`local`", name, name)
+    end
   end
 end
 

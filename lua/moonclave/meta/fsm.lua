@@ -48,8 +48,9 @@ local ctx = {}
 function ctx.random(m, n) end
 
 ---@class moonclave.range
----@field from? string|integer    the first key, inclusive
----@field to? string|integer
+---@field from? string|integer    the lowest key, inclusive; also with `reverse`
+---@field to? string|integer      the highest key, inclusive
+---@field after? string|integer   the last key of the previous page: only higher keys follow; with `reverse`, lower ones
 ---@field prefix? string
 ---@field limit? integer
 ---@field reverse? boolean
@@ -66,16 +67,45 @@ null = nil
 ---@return T
 function copy(value) end
 
----Iterates over a table of the state in the order of its keys. Unknown options raise an error.
+---Iterates over a table in the order of its keys: integers, then strings. Unknown options raise an error.
+---range, count, at and rank search a table of the state in O(log n). They sort a plain table's keys in each call.
 ---@param table table
----@param range? moonclave.range
+---@param options? moonclave.range
 ---@return fun(): any, any
-function scan(table, range) end
+function range(table, options) end
 
----The number of keys in a table.
+---The old name of range, and its only name below script_level 3.
+scan = range
+
+---The number of keys in a table, or of those that range gives.
 ---@param table table
+---@param options? moonclave.range
 ---@return integer
-function count(table) end
+function count(table, options) end
+
+---The nth key and its value; nil if there is none.
+---@param table table
+---@param n integer  1 is the first, -1 the last
+---@return string|integer|nil key, any value
+function at(table, n) end
+
+---The position of a key, from 1; nil if the table does not have the key.
+---@param table table
+---@param k string|integer
+---@return integer?
+function rank(table, k) end
+
+---A string that sorts as its parts do: numbers by value, then strings by bytes. It is valid UTF-8 if the parts are.
+---key(a, b) is key(a) .. key(b). So `prefix = key(a)` selects all keys that begin with the part a, and `to = key(a)`
+---ends before key(a, b).
+---@param ... number|string
+---@return string
+function key(...) end
+
+---The parts of a string that key has made. A float such as 2.0 comes back as an integer.
+---@param text string
+---@return number|string ...
+function unkey(text) end
 
 ---Writes to the node's log.
 ---@param ... any

@@ -47,8 +47,8 @@ end
 -- Up to `limit` items, in the order of their names, that follow the name `after`.
 function fsm.queries.list(state, query)
   local list = {}
-  local range = { from = query.after and query.after .. "\0", limit = query.limit or 100 }
-  for name, count in scan(state.items, range) do list[#list + 1] = { name = name, count = count } end
+  local page = { after = query.after, limit = query.limit or 100 }
+  for name, count in range(state.items, page) do list[#list + 1] = { name = name, count = count } end
   return list
 end
 

@@ -238,7 +238,8 @@ function M.install(session, env)
       history = type(options) == "table" and options.history })
   end
 
-  function env.at(index)
+  function env.at(index, ...)
+    if type(index) == "table" and ... then return require("moonclave.fsm").ranges.at(index, ...) end
     if type(index) == "number" and math.tointeger(index) then return state_at(session, math.tointeger(index)) end
     fail("usage", "at takes an index of the log, as in at(120)")
   end

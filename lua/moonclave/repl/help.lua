@@ -49,7 +49,8 @@ M.functions = {
     { 'backup "kv.backup"', 'backup("kv.backup", { history = true })' } },
   { "at", "at(INDEX)", "return the state as it was after that entry of the log",
     "Fetches the recent history of the leader, or of the node chosen with `\\use`, and replays it here. The result " ..
-    "is a copy in plain tables. This needs the same role as a backup.",
+    "is a copy in plain tables. This needs the same role as a backup. With a table, at(t, n) returns its nth key " ..
+    "and value; range, count, rank, key and unkey also work as in fsm.lua.",
     { "at(120).items.a", "old = at(status().applied_index - 10)" } },
   { "on", 'on("n2", status)', "run a function or an expression on one node",
     "Commands still go through the log. Queries are linearizable; with { consistency = \"stale\" } they read what " ..
@@ -65,7 +66,8 @@ M.functions = {
     "src/host/README.md lists the actions.", { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' } },
   { "inside", 'inside "count(state.items)"', "run Lua on a node whose control socket is attached",
     "The node runs it for a limited time, with a read-only view of its state. `state` is the root; pairs, #, " ..
-    "count(t) and scan(t, { from=, to=, prefix=, limit=, reverse= }) work on its tables; status() and members() are " ..
+    "range(t, { from=, to=, after=, prefix=, limit=, reverse= }), count(t [, range]), at(t, n) and rank(t, k) " ..
+    "work on its tables; key(...), unkey(s), status() and members() are " ..
     "available. Large results are cut.",
     { "\\attach data/n1", "state.items.a", "count(state.items)", "\\detach" } },
   { "sleep", "sleep(SECONDS)", "wait; Ctrl-C ends it", nil, { "sleep(0.5)" } },

@@ -36,7 +36,7 @@ local function new_environment()
     env[name] = _G[name]
   end
   env._G = env
-  return env
+  return setmetatable(env, { __index = require("moonclave.fsm").ranges }) -- an app's `rank` or `count` comes first
 end
 
 -- options: client; addresses; program: the program's name for messages that show a shell command; print(text);

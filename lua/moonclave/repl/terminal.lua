@@ -164,9 +164,9 @@ end
 -- ---- the editor ----
 
 -- The globals of Lua on a node (src/script/console.h).
-local INSIDE = { "state", "count", "scan", "status", "members", "print", "assert", "error", "getmetatable", "ipairs",
+local INSIDE = { "state", "count", "range", "status", "members", "print", "assert", "error", "getmetatable", "ipairs",
   "load", "next", "pairs", "pcall", "rawequal", "rawget", "rawlen", "rawset", "select", "setmetatable", "tonumber",
-  "tostring", "type", "xpcall", "string", "table", "math", "utf8", "coroutine", "os" }
+  "tostring", "type", "xpcall", "string", "table", "math", "utf8", "coroutine", "os", "at", "rank", "key", "unkey" }
 
 local function inside_context(session)
   local environment = {}

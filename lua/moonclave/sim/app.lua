@@ -10,6 +10,12 @@ local names = require "moonclave.sim.names"
 
 local M = {}
 
+-- sim.lua also has the range, count, at, rank, key and unkey of fsm.lua.
+local GLOBALS = setmetatable({}, { __newindex = _G, __index = function(_, name)
+  if _G[name] == nil then return fsm.ranges[name] end
+  return _G[name]
+end })
+
 ---What sim.lua returns. All fields are optional.
 ---@class moonclave.sim.scenario
 ---@field commands? table<string, fun(random: moonclave.sim.random): any>  name -> returns random arguments
@@ -86,7 +92,7 @@ function M.load(path, level)
     local file = assert(io.open(self.scenario_path, "rb"))
     local text = file:read "a"
     file:close()
-    local chunk, bad = load(text, "@" .. self.scenario_path, "t")
+    local chunk, bad = load(text, "@" .. self.scenario_path, "t", GLOBALS)
     if not chunk then return nil, bad end
     self.chunk = chunk
   end
