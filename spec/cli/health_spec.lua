@@ -144,6 +144,11 @@ describe("moonclave events", function()
       c:address(watched) })
     local new = cluster.process(cluster.program, { "events", "--new", "--addr", c:address(watched) })
     cluster.eventually("what was", function() return cluster.read_file(follower.log):match '"leader":"n' end)
+    cluster.eventually("--new listens", function() -- a failover can be over before the command has connected
+      c:http(watched, "PUT", "/kv/a", "1")
+      c:http(watched, "POST", "/v1/snapshot")
+      return cluster.read_file(new.log):find "snapshot_taken"
+    end)
     c:kill(leader)
     cluster.eventually("what happens", function()
       local said = cluster.read_file(follower.log)

@@ -152,7 +152,7 @@ describe("manual pages", function()
 
   it("keep an example as it is typed, and what man(7) would obey", function()
     if not has "man" then return pending "man is not installed" end
-    local _, text = sh(("'%s' help --man start | MANWIDTH=120 man -l - | col -b"):format(program))
+    local _, text = sh(("'%s' help --man start | LD_PRELOAD= MANWIDTH=120 man -l - | col -b"):format(program))
     assert.matches("moonclave start --join 127.0.0.1:5001 --id n4 --addr 127.0.0.1:5004", text, 1, true)
     local file = 'return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, app = "examples/kv" }'
     assert.matches(file, text, 1, true)

@@ -24,7 +24,8 @@ end
 -- Runs the test with a function that types text, or keys by tmux's names, and Enter: it returns what the editor does.
 local function edit(test)
   cluster.run(function()
-    local screen <close> = screens.open({ "lua5.4", "-e", PROGRAM }, { columns = 20, rows = 8 })
+    local sanitizers = "LD_PRELOAD=" .. (os.getenv "LD_PRELOAD" or "")
+    local screen <close> = screens.open({ "env", sanitizers, "lua5.4", "-e", PROGRAM }, { columns = 20, rows = 8 })
     local number = 0
     screen:expect "^>$"
     test(screen, function(...)
