@@ -70,7 +70,8 @@ return {
   ["host/replica/snapshot.c keep_from bound: snapshots->bytes - mark->bytes >= host->settings.trailing_bytes"] =
     "about so many bytes: a mark more or less",
   ["host/replica/snapshot.c keep_from bound: mark->index > 0"] = "a mark that is not there keeps from 1 on, as 0 does",
-  ["host/replica/snapshot.c write_slice bound: snapshots->piece.size >= PIECE_BYTES"] =
+  ["host/replica/snapshot.c write_slice bound: " ..
+    "snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] =
     "a piece of exactly that size, or one slice longer",
   ["host/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
   ["host/front/status.c write_member bound: status->last_index > match"] = EQUAL,

@@ -2,6 +2,7 @@
 -- nothing else missed (scripts/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
+local merged = require "support.merged"
 local world = require "host.world"
 
 local MINUTE = 60000
@@ -78,8 +79,9 @@ describe("a node that was let in and removed before it heard of either", functio
 end)
 
 describe("a node that was let in, and removed before it stored a term", function()
-  local function hello(w)
-    local ok, code = greets(w.n1, "n4", { cluster = w.n1.disk.cluster, joining = false, term = 0, leads_until = 0 })
+  local function hello(w, fields)
+    local said = { cluster = w.n1.disk.cluster, joining = false, term = 0, leads_until = 0 }
+    local ok, code = greets(w.n1, "n4", merged(said, fields))
     w:settle()
     return ok or code
   end
@@ -87,6 +89,23 @@ describe("a node that was let in, and removed before it stored a term", function
   it("is told by a leader that has committed an entry since its hello", function()
     local w <close> = cluster()
     assert.same({ true, "removed" }, { hello(w), hello(w) })
+  end)
+
+  it("is not told because of the hello of another node with its id", function()
+    local w <close> = cluster()
+    hello(w)
+    w:isolate "n1"
+    assert.same({ true, true }, { hello(w, { incarnation = 8 }), hello(w, { incarnation = 8 }) })
+  end)
+
+  it("is the only one whose hello costs an entry", function()
+    local w <close> = cluster()
+    local entries = #w.n1.disk.entries
+    hello(w, { lua_release = "5.3.0" })
+    hello(w, { id = "n2", incarnation = w.n2.disk.incarnation, address = w.peers[2] })
+    hello(w, { member_until = 99 })
+    hello(w, { term = 99 })
+    assert.equal(entries, #w.n1.disk.entries)
   end)
 
   it("is not told by a leader that may have been replaced, and costs it one entry", function()

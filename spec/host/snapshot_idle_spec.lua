@@ -23,6 +23,15 @@ describe("an idle node", function()
     assert.equal(1, taken(w))
   end)
 
+  it("needs exactly snapshot_idle_entries, and may apply 100 more meanwhile", function()
+    for _, more in ipairs { 0, 100 } do
+      local w <close> = lone(18)
+      write(w, more)
+      w:advance(5000)
+      assert.equal(1, taken(w))
+    end
+  end)
+
   it("is not one that keeps applying", function()
     local w <close> = lone(20)
     for _ = 1, 2 do
@@ -60,6 +69,17 @@ describe("a stopping node", function()
     w.n1.host:stop()
     w:settle()
     assert.near(27, w.n1.disk.base.index, 2)
+  end)
+
+  it("does not compact a log that is shorter than trailing_entries", function()
+    local w <close> = support.lone { snapshot_idle_entries = 20 }
+    write(w, 30)
+    w.n1.host:stop()
+    repeat
+      w.n1:turn()
+      assert.not_equal("compact", (w.n1.jobs[1] or {}).kind)
+    until not w.n1:work(1)
+    assert.equal(32, w.n1.disk.snapshot.index)
   end)
 
   it("writes no snapshot for a few entries", function()

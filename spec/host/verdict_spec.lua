@@ -18,6 +18,7 @@ local NOTE = { code = "joint", id = "", text = "changing", disables = false, not
 local SLOW = { code = "slow", id = "n1", text = "is slow", disables = false, note = false }
 local SILENT = { code = "silent", id = "n2", text = "is silent", disables = true, note = false }
 local LAG = { code = "lag", id = "n3", text = "lags", disables = true, note = false }
+local function disputed(id) return { code = "disputed", id = id, text = "differs" } end
 
 describe("a verdict", function()
   for text, case in pairs {
@@ -28,6 +29,8 @@ describe("a verdict", function()
     ["degraded: 3 of 3 voters, survives the loss of 1: n1 is slow (and 1 more)"] = { report "ggg", SLOW, NOTE },
     ["degraded: 1 of 3 voters, no further failure can be survived: n3 lags"] = { report "gbg", LAG },
     ["degraded: 2 of 2 voters, no failure can be survived: three voters survive the loss of one"] = { report "gg" },
+    ["unavailable: the nodes disagree: n1 differs"] = { report "ggg", disputed "n1" },
+    ["degraded: 3 of 3 voters, survives the loss of 1: n2 differs"] = { report "ggg", disputed "n2" },
     ["unavailable: no leader since 1.5 s"] = { { id = "n1", leaderless_ms = 1500 } },
     ["unavailable: no leader: n3 lags"] = { { id = "n1" }, LAG },
   } do

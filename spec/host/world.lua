@@ -110,11 +110,12 @@ local function machine_of(node)
     bytes = function() return 1000 * #machine.commands end,
     snapshot_begin = function() return files.machine_begin(machine) end,
     snapshot_step = function(work) return files.machine_step(machine, work) end,
+    snapshot_sum = function() return machine.damaged or machine.sum end, -- `damaged`: a wrong sum
     snapshot_end = function() machine.writing = nil end,
     restore_begin = function(entry, bundle)
       machine.bundle, machine.loaded_at, machine.commands, machine.hash_value = bundle, entry, {}, 0
       machine.load_count = (machine.load_count or 0) + 1
-      machine.reading = ""
+      machine.reading, machine.damaged = "", nil
       if node.on_load and node.on_load() then return "script_error", node.on_load() end
     end,
     restore_feed = function(bytes) return files.machine_feed(machine, bytes) end,
@@ -208,6 +209,8 @@ local function ports_of(node)
       if index == 0 and page.applying >= page.suspect then page.suspect, page.count = 0, 0 end
       page.applying = index
     end,
+    mark = not node.options.no_records and function(standing) node.disk.standing = standing end or nil,
+    evidence = not node.options.no_records and function(evidence) node.evidence = evidence end or nil,
     timer = function(at) node.timer = at end,
     reply = function(ticket, code, body)
       assert(not node.within_submit, "answered from within host_submit")
@@ -252,7 +255,7 @@ function Node:start(overrides)
   self.host = host.new {
     id = self.id, deadly = o.deadly or deadly, deaths = o.deaths or deaths,
     incarnation = self.disk.incarnation, cluster = self.disk.cluster,
-    first_configuration = self.disk.configuration,
+    first_configuration = self.disk.configuration, standing = self.disk.standing, discreet = o.discreet,
     address = o.address, peers = not o.join and (o.peers or world.peers) or nil, join = o.join,
     labels = o.labels, bundle = o.bundle or "BUNDLE", config = o.config or "\xC0",
     lua_release = o.lua_release or "5.4.4", script_level = o.script_level or 3, memory_bytes = o.memory_bytes,

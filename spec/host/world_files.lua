@@ -94,7 +94,8 @@ end
 function M.machine_begin(machine)
   assert(not machine.writing, "a snapshot begins before the last one was ended")
   machine.writing = encode(machine)
-  return base.hash(machine.writing)
+  machine.sum = base.hash(machine.writing)
+  return machine.sum
 end
 
 function M.machine_step(machine, work)

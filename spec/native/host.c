@@ -9,6 +9,7 @@
  */
 #include "base/memory.h"
 #include "host/host.h"
+#include "host/replica/drift.h"
 #include "lua/fields.h"
 #include "native/values.h"
 #include "native/host_measures.h"
@@ -105,15 +106,20 @@ static int new(lua_State *L)
         .seed = field_u64(L, 1, "seed"),
         .memory_bytes = field_u64(L, 1, "memory_bytes"),
         .apply_slice_us = (size_t)field_u64(L, 1, "apply_slice_us"),
+        .discreet = field_boolean(L, 1, "discreet"),
         .deaths = {field_u64(L, 1, "deadly"), (unsigned)field_u64(L, 1, "deaths")},
         .identity.incarnation = field_u64(L, 1, "incarnation"),
         .identity.cluster = field_u64(L, 1, "cluster"),
     };
     field_copy_text(L, 1, "id", options.identity.id, sizeof options.identity.id);
+    lua_getfield(L, 1, "standing");
+    options.standing = luaL_checkoption(L, -1, "sound", (const char *[]){"sound", "disputed", "drifted", NULL});
     options.peers = check_list(L, "peers", &options.peer_count);
     options.join = check_list(L, "join", &options.join_count);
     struct host_ports ports = world_ports;
     if (!has_function(L, "ports", "policy")) ports.policy = NULL;
+    if (!has_function(L, "ports", "mark")) ports.mark = NULL;
+    if (!has_function(L, "ports", "evidence")) ports.evidence = NULL;
     struct machine machine = world_machine;
     if (!has_function(L, "machine", "configure")) machine.configure = NULL;
     if (!has_function(L, "machine", "bytes")) machine.bytes = NULL;
@@ -449,12 +455,27 @@ static int forward_reply(lua_State *L)
     return finish(box, 0);
 }
 
-static int peer_lost(lua_State *L)
+static int tell_of_peer(lua_State *L, void (*tell)(struct host *, const struct raft_id *))
 {
     struct box *box = check_box(L);
     struct raft_id id = raft_id_of(luaL_checkstring(L, 2));
-    host_peer_lost(box->host, &id);
+    tell(box->host, &id);
     return finish(box, 0);
+}
+
+static int peer_lost(lua_State *L)
+{
+    return tell_of_peer(L, host_peer_lost);
+}
+
+static int peer_gone(lua_State *L)
+{
+    return tell_of_peer(L, host_peer_gone);
+}
+
+static int peer_reached(lua_State *L)
+{
+    return tell_of_peer(L, host_peer_reached);
 }
 
 /* ---- in: clients ---- */
@@ -585,6 +606,38 @@ static int applied(lua_State *L)
     return finish(box, 3);
 }
 
+static int drift(lua_State *L)
+{
+    const struct host_drift *told = host_drift(check_box(L)->host);
+    lua_createtable(L, 0, 2);
+    set_u64(L, "agreed", told->agreed);
+    set_u64(L, "audits", told->audits);
+    return 1;
+}
+
+/* host:said(id): what another member has said of itself */
+static int said(lua_State *L)
+{
+    struct host *host = check_box(L)->host;
+    const char *id = luaL_checkstring(L, 2);
+    const struct platform *platform = host_platform(host, id);
+    lua_createtable(L, 0, 2);
+    set_boolean(L, "drifted", host_member_drifted(host, id));
+    if (platform != NULL) set_text(L, "lua_release", platform->lua);
+    return 1;
+}
+
+/* host.difference(ours, theirs), of two snapshots: the key and the two values; nothing: none */
+static int difference(lua_State *L)
+{
+    struct host_difference found;
+    if (!difference_find(check_slice(L, 1), check_slice(L, 2), &found)) return 0;
+    lua_pushstring(L, found.key);
+    lua_pushstring(L, found.ours);
+    lua_pushstring(L, found.theirs);
+    return 3;
+}
+
 /* How many blobs are alive in the process: none may be left. */
 static int blobs(lua_State *L)
 {
@@ -606,6 +659,8 @@ int luaopen_native_host(lua_State *L)
         {"receive", receive},     {"forwarded", forwarded},
         {"cancel", cancel},       {"forward_reply", forward_reply},
         {"submit", submit},       {"peer_lost", peer_lost},
+        {"peer_gone", peer_gone}, {"peer_reached", peer_reached},
+        {"drift", drift},         {"said", said},
         {"status", status},       {"members", members}, {"config", config},
         {"load", load},           {"timings", timings},
         {"policy_decided", policy_decided},
@@ -616,7 +671,7 @@ int luaopen_native_host(lua_State *L)
         {"__gc", close}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"new", new}, {"blobs", blobs}, {NULL, NULL}};
+        {"new", new}, {"difference", difference}, {"blobs", blobs}, {NULL, NULL}};
     luaL_newmetatable(L, OBJECT_METATABLE);
     define_type(L, HOST_TYPE, methods);
     luaL_newlib(L, functions);

@@ -215,6 +215,22 @@ static inline void port_applying(void *context, raft_index index)
     call(context, 1, 0);
 }
 
+static inline void port_mark(void *context, enum host_standing standing)
+{
+    lua_pushstring(begin(context, PORTS, "mark"), host_standing_name(standing));
+    call(context, 1, 0);
+}
+
+static inline void port_evidence(void *context, const struct host_evidence *evidence)
+{
+    lua_State *L = begin(context, PORTS, "evidence");
+    lua_createtable(L, 0, 3);
+    set_u64(L, "index", evidence->meta.index);
+    set_u64(L, "state_hash", evidence->meta.state_hash);
+    set_slice(L, "state", buffer_slice(evidence->state));
+    call(context, 1, 0);
+}
+
 static inline void port_timer(void *context, uint64_t at_us)
 {
     lua_State *L = begin(context, PORTS, "timer");
@@ -390,6 +406,12 @@ static inline uint64_t machine_snapshot_begin(void *context)
     return call_for_number(context, 0);
 }
 
+static inline uint64_t machine_snapshot_sum(void *context)
+{
+    begin(context, MACHINE, "snapshot_sum");
+    return call_for_number(context, 0);
+}
+
 static inline bool machine_snapshot_step(void *context, size_t work_max, struct buffer *out)
 {
     lua_State *L = begin(context, MACHINE, "snapshot_step");
@@ -553,6 +575,8 @@ static const struct host_ports world_ports = {
     .forward_reply = port_forward_reply,
     .peers = port_peers,
     .applying = port_applying,
+    .mark = port_mark,
+    .evidence = port_evidence,
     .timer = port_timer,
     .reply = port_reply,
     .role = port_role,
@@ -575,6 +599,7 @@ static const struct machine world_machine = {
     .bytes = machine_bytes,
     .snapshot_begin = machine_snapshot_begin,
     .snapshot_step = machine_snapshot_step,
+    .snapshot_sum = machine_snapshot_sum,
     .snapshot_end = machine_snapshot_end,
     .restore_begin = machine_restore_begin,
     .restore_feed = machine_restore_feed,

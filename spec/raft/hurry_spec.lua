@@ -31,6 +31,19 @@ describe("a leader that is gone", function()
     assert_leads(c.c, 2)
   end)
 
+  it("is replaced without waiting for a learner", function()
+    local c = scenes.led { ids = { "a", "b", "c", "d" }, members = { voters = { "a", "c", "d" }, learners = { "b" } } }
+    kill_leader(c)
+    c:settle()
+    assert_leads(c.c, 2)
+  end)
+
+  it("is never the server itself", function()
+    local c = scenes.led {}
+    c.a:gone "a"
+    assert_leads(c.a, 1)
+  end)
+
   it("is replaced a step later by the second, if that has the better log", function()
     local c = scenes.led {}
     c:cut("a", "b")
@@ -118,6 +131,14 @@ describe("servers that have just started", function()
   it("elect a leader a step after they are connected", function()
     local c = restarted()
     c:advance(STEP)
+    assert_leads(c.a, 2)
+  end)
+
+  it("count that step from their first connection", function()
+    local c = restarted()
+    c:advance(STEP // 2)
+    c.a:reached "c"
+    c:advance(STEP // 2)
     assert_leads(c.a, 2)
   end)
 

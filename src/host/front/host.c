@@ -188,7 +188,7 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
     bool speaks = host->identity.cluster != 0 || hello->identity.cluster != 0; /* at least one of them is a member */
     if (code == ERROR_OK && !known && speaks) contact_note(host, hello);
     if (code == ERROR_OK) room_heard(host, hello);
-    if (code == ERROR_OK && member == NULL && speaks) contact_prove_lead(host, hello);
+    if (code == ERROR_OK && member == NULL) contact_prove_lead(host, hello);
     leave(host);
     return code;
 }
