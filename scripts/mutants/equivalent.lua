@@ -28,6 +28,16 @@ return {
   ["host/members/admin.c promote_one remove: host->roster->learner_count == 0"] = SPEED,
   ["host/members/admin.c read_address remove: raft_address_split(out, host, &port)"] =
     "where there is no address no port is read",
+  ["host/members/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
+  ["host/members/compare.c has_spoken remove: member != NULL"] = "every server of the configuration is a member",
+  ["host/members/compare.c beat remove: member != self"] = "a node hears no hello of its own, so its level there is 0",
+  ["host/members/compare.c beat remove: host->role == RAFT_LEADER"] = "the core refuses a transfer in any other role",
+  ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] =
+    "the core refuses a proposal in any other role",
+  ["host/replica/difference.c descend bound: order <= 0"] = EQUAL,
+  ["host/replica/snapshot.c compact_last bound: index > trailing"] = EQUAL,
+  ["host/replica/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
+  ["host/replica/replica.h snapshot_due bound: host->drift->loan.least > snapshots->index"] = SPEED,
   ["host/replica/apply.c hold never: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c let_go never: apply->held_count == 0"] = MEMORY,
   ["host/replica/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
@@ -281,6 +291,9 @@ return {
   ["raft/reads.c raft_advance_reads bound: reads->asked.count > 0"] = "where nothing is asked nothing is answered",
   ["raft/raft.c on_receive bound: (size_t)message->type >= sizeof rows / sizeof *rows"] =
     "wire decodes no such type; this guards the table",
+  ["raft/election.c goes_before bound: a->priority > b->priority"] = "the priorities differ here",
+  ["raft/election.c goes_before bound: strcmp(one->text, other->text) < 0"] = "no server is compared with itself",
+  ["raft/raft.c trim_unneeded bound: unneeded > SPARE_ENTRIES"] = EQUAL,
   ["raft/election.c up_to_date bound: request->last_term > last_term"] = "they differ here",
   ["raft/leader.c raft_advance_commit never: raft->role != RAFT_LEADER"] = CALLERS,
   ["raft/election.c has_granted remove: peer"] = "every voter but oneself is a peer",

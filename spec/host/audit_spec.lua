@@ -46,7 +46,9 @@ describe("an audit", function()
     local w <close> = cluster "n2"
     w.n3.muted, w.n3.machine.damaged = true, 77
     assert.equal("unavailable", w.n3:order "snapshot")
-    w:advance(200)
+    w:isolate "n3"
+    w:advance(500)
+    assert.is_true(#support.notes(w.n3, "least") > 2) -- it keeps asking, though it does not compare
     assert.same({ "drifted" }, { standing(w.n3), w.n3.disk.snapshot, w.n3.disk.standing })
     assert.equal("sound", standing(w.n3:restart()))
   end)

@@ -53,6 +53,15 @@ describe("a node that is asked for its hash", function()
     assert.same({ 1, 0, 1 }, { question(node).drifted, question(node).round, #support.notes(node, "round", "n3") })
   end)
 
+  it("does not answer while it restores a state", function()
+    local w <close>, node = cluster "n2"
+    node.held = true
+    support.outvote(node)
+    w:advance(200)
+    node:work(#node.jobs)
+    assert.same({ "repaired", {} }, { standing(node), reply(node, 5) })
+  end)
+
   it("knows none from before the snapshot that it started from", function()
     local w <close>, node = cluster "n2"
     node:order "snapshot"
@@ -98,6 +107,23 @@ describe("a question", function()
       w:advance(100)
       assert.same({ beat < 10, beat == 11 and 5 or 0 }, { question(node).round == round, node.host:drift().agreed })
     end
+  end)
+
+  it("is asked anew each heartbeat, without waiting for a voter that has drifted", function()
+    local w <close>, node = cluster "n2"
+    w:isolate "n2"
+    say(node, "n3", { drifted = 1 })
+    for _ = 1, 3 do
+      local round = question(node).round
+      w:advance(100)
+      assert.not_equal(round, question(node).round)
+    end
+  end)
+
+  it("of a disputed node is about its newest state", function()
+    local w <close>, node = cluster "n2"
+    answer(node, "n3", WRONG, { round = 1, index = 4, hash = WRONG })
+    assert.same({ "disputed", 5 }, { standing(w.n2), question(node).index })
   end)
 
   it("is not answered by an old note, a node without the hash, or a stranger", function()
@@ -163,11 +189,25 @@ describe("a node with another hash than a voter", function()
   end)
 
   it("is not outvoted during a change of membership", function()
-    local w <close>, node = cluster "n1"
+    local w <close>, node = cluster("n1", { nodes = 4 })
     w:isolate "n1"
     node:order("demote", { id = "n3", force = true })
     support.outvote(node)
     assert.equal("disputed", standing(node))
+  end)
+
+  it("counts voters that agree and voters that have drifted to end a dispute from before its start", function()
+    local w <close>, node = cluster("n2", { nodes = 5 })
+    answer(node, "n3", WRONG)
+    node:restart()
+    w:connect_all()
+    w:advance(500)
+    answer(node, "n3", WRONG, { trail = { 77, 4 } })
+    w:advance(100)
+    say(node, "n3", { drifted = 1 })
+    answer(node, "n4", RIGHT)
+    w:advance(100)
+    assert.same({ { standing = "sound", index = 4 } }, node:told_of "drift")
   end)
 
   it("stays disputed over a restart, until a majority has spoken or it compares no more", function()
@@ -268,6 +308,26 @@ describe("a node that does not trust its state", function()
     assert.equal("not_leader", w:take(function(p) return p.ticket == 77 end)[1].code)
     w.n1:order("transfer", { id = "n2" })
     assert.same({ "leader", 1 }, { w.n1.role, w.n1.term })
+  end)
+
+  it("sends a follower no snapshot, not even what it has begun to read", function()
+    local w <close>, node = cluster("n1", { settings = { trailing_entries = 0 } })
+    w:kill "n2"
+    write(w, 3)
+    w:advance(3000)
+    node:order "snapshot"
+    node.held = true
+    w.n2:start()
+    w:connect_all()
+    w:advance(300)
+    assert.equal("read", node.jobs[1].kind)
+    answer(node, "n3", WRONG)
+    node.held = false
+    w:advance(300)
+    assert.is_nil(w.n2.disk.snapshot)
+    answer(node, "n3", 9)
+    w:advance(2000)
+    assert.equal(8, w.n2.disk.snapshot.index)
   end)
 
   it("hands the lead to a voter that is heard and has not drifted", function()

@@ -15,6 +15,7 @@ describe("the difference of two states", function()
     ["shows a missing element"] = { { 1, true }, { 1 }, "2", "true", "missing" },
     ["ignores what follows the state"] = { "\x91\x01\x02", "\x91\x01\x03" },
     ["ends where a state is cut off"] = { "\x82\xa1a\x01\xa1b", { a = 1, b = 2 }, "b", "missing", "2" },
+    ["is not within two tables of the same contents"] = { "\x91\x90", "\x91\x80", "1", "an array", "an object" },
     ["tells floats from integers"] = { { 1.0 }, { 1 }, "1", "1.0", "1" },
     ["shows an array"] = { { { 1 } }, { 0.5 }, "1", "an array", "0.5" },
     ["shows an object"] = { { { a = 1 } }, { false }, "1", "an object", "false" },

@@ -31,6 +31,20 @@ describe("a repair", function()
     assert.equal(1, node:logged "it has the right value again")
   end)
 
+  it("does not begin while the node stops, or restores its own snapshot", function()
+    local w <close>, node = cluster "n2"
+    node:order "snapshot"
+    w:isolate "n2"
+    node:request "x"
+    node.host:stop()
+    outvote(node)
+    node:restart().held = true
+    w:heal "n2"
+    w:connect_all()
+    w:advance(300)
+    assert.same({ "drifted", "n1", {} }, { standing(node), node.leader, notes(node, "least") })
+  end)
+
   it("waits twice as long after each relapse within 600 election timeouts", function()
     local w <close>, node = cluster "n2"
     local function pass(ms)
@@ -110,6 +124,12 @@ describe("a node that fetches a snapshot", function()
       w.n1.muted = false
       w:advance(300)
     end,
+    ["another node leads before its next turn"] = function(w)
+      w:isolate "n2"
+      w.n1:order("transfer", { id = "n3" })
+      w:heal "n2"
+      w:advance(100)
+    end,
     ["another node leads"] = function(w) w.n1:order("transfer", { id = "n3" }) end,
   } do
     it("begins again when " .. name, function()
@@ -179,13 +199,22 @@ describe("a node that is asked for a snapshot", function()
     assert.equal(6, node.disk.snapshot.index)
   end)
 
-  it("takes none for a stranger, as a follower, or while it is disputed", function()
+  it("takes none as a follower, or while it is disputed", function()
     local w <close>, node = cluster "n1"
-    say(node, { id = "n9", incarnation = 7, cluster = node.disk.cluster }, ASK)
     support.answer(node, "n3", support.WRONG)
     say(node, "n2", ASK)
     say(w.n3, "n2", ASK)
     assert.same({}, { node.disk.snapshot, w.n3.disk.snapshot })
+  end)
+
+  it("reads none for a stranger, or while it stops", function()
+    local w <close>, node = cluster "n1"
+    node:order "snapshot"
+    w:advance(100)
+    support.hear(node, { id = "n9", incarnation = 7, cluster = node.disk.cluster }, ASK)
+    node.host:stop()
+    support.hear(node, "n2", ASK)
+    assert.same({}, node.jobs)
   end)
 
   for name, happen in pairs {

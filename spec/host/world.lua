@@ -110,7 +110,10 @@ local function machine_of(node)
     bytes = function() return 1000 * #machine.commands end,
     snapshot_begin = function() return files.machine_begin(machine) end,
     snapshot_step = function(work) return files.machine_step(machine, work) end,
-    snapshot_sum = function() return machine.damaged or machine.sum end, -- `damaged`: a wrong sum
+    snapshot_sum = function()
+      assert(machine.writing == "", "the sum of a snapshot that is not whole")
+      return machine.damaged or machine.sum -- `damaged`: a wrong sum
+    end,
     snapshot_end = function() machine.writing = nil end,
     restore_begin = function(entry, bundle)
       machine.bundle, machine.loaded_at, machine.commands, machine.hash_value = bundle, entry, {}, 0
