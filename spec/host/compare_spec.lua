@@ -180,6 +180,15 @@ describe("a node with another hash than a voter", function()
     end
   end)
 
+  it("does not answer a forwarded command as a leader that has drifted", function()
+    local w <close>, node = cluster "n1"
+    w:isolate "n1"
+    support.outvote(node)
+    node.host:forwarded(w.n3:identity(), 77, { kind = "command", body = "x", timeout_ms = 1000 })
+    node:turn()
+    assert.same({}, w:take(function(p) return p.ticket == 77 end))
+  end)
+
   it("is not outvoted by answers to different questions", function()
     local _ <close>, node = cluster "n2"
     answer(node, "n3", WRONG)
@@ -306,6 +315,7 @@ describe("a node that does not trust its state", function()
     node.host:forwarded(w.n3:identity(), 77, { kind = "command", body = "x", timeout_ms = 1000 })
     node:turn()
     assert.equal("not_leader", w:take(function(p) return p.ticket == 77 end)[1].code)
+    node.held = false
     w.n1:order("transfer", { id = "n2" })
     assert.same({ "leader", 1 }, { w.n1.role, w.n1.term })
   end)

@@ -98,8 +98,9 @@ describe("a node that fetches a snapshot", function()
 
   it("applies nothing meanwhile, and is at most four writes ahead of its disk", function()
     local w <close>, node = fetching()
-    w.n1.muted, node.held = false, true
     write(w, 1)
+    w.n1.muted, node.held = false, true
+    w:advance(200)
     assert.same({ 4, 6 }, { #node.jobs, (node.host:applied()) })
     node.held = false
     w:advance(300)
