@@ -189,7 +189,7 @@ fuzz:
 PROGRAMS ?= 1000000
 .PHONY: differ
 differ: $(BUILD)/lua/moonclave/fsm.so $(BUILD)/spec/native/machine.so
-	BUILD=$(BUILD) ./scripts/differ/run 2 $(PROGRAMS)
+	BUILD=$(BUILD) ./scripts/differ/run 3 $(PROGRAMS)
 
 # Simulated clusters for a given time: make soak MINUTES=60
 MINUTES ?= 10

@@ -1,6 +1,6 @@
 -- Snapshots of the state tree: lua5.4 scripts/bench-state.lua [ITEMS]
--- (after `make natives`, with LUA_CPATH="build/spec/?.so;;"). Measures how fast a tree of kv's items is written and
--- restored, the longest step, and the cost of a write meanwhile.
+-- (after `make natives`, with LUA_CPATH="build/spec/?.so;build/lua/?.so;;"). Measures how fast a tree of kv's items
+-- is written and restored, the longest step, and the cost of a write meanwhile. Then rank, at and count in a query.
 local state = require "native.state"
 
 local items = tonumber(arg[1] or "1000000")
@@ -96,4 +96,31 @@ for round = 1, 3 do
   local took = now() - started
   print(("read back in pieces of 1 MiB, round %d: %.0f ms (%.0f MiB/s), the longest piece %d us"):format(round,
     took / 1000, #encoded / 1.048576 / took, longest))
+end
+
+local fsm = require "moonclave.fsm"
+local APP = [[
+local function key_of(i) return "key/" .. i * 7919 % 100000007 end
+local calls = {
+  get = function(t, i) return t[key_of(i)] end,
+  rank = function(t, i) return rank(t, key_of(i)) end,
+  at = at,
+  count = function(t, i) return count(t, { from = "key/1", to = key_of(i) }) end,
+}
+local function fill(state, first) for i = first, first + 999 do state[key_of(i)] = i end end
+local function run(state, query)
+  local call, size = calls[query.call], count(state)
+  for i = query.first, query.first + 999 do assert(call(state, i * 104729 % size + 1)) end
+end
+return { commands = { fill = fill }, queries = { run = run } }]]
+
+for _, size in ipairs { 1000, items } do
+  local machine = fsm.new()
+  assert(machine:load(fsm.bundle { ["fsm.lua"] = APP }) == "ok")
+  for first = 1, size, 1000 do assert(machine:apply({ index = first + 1, term = 1 }, "fill", first) == "ok") end
+  for _, call in ipairs { "get", "rank", "at", "count" } do
+    local started = now()
+    for first = 1, 100000, 1000 do assert(machine:query("run", { call = call, first = first }) == "ok") end
+    print(("%s in a query, %d keys: %.0f ns"):format(call, size, (now() - started) / 100))
+  end
 end
