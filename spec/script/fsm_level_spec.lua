@@ -91,6 +91,25 @@ describe("script_level", function()
     end)
   end
 
+  it("3: refuses a mistyped field of fsm.lua, but not the app's own fields", function()
+    local source = "return { commands = {}, limits = {}, versions = {}, %s }"
+    support.machine(source:format "")
+    for _, field in ipairs { "querys = {}", "argument = {}", "Init = type", "migarte = type", "verison = 2" } do
+      support.machine(source:format(field), { settings = { script_level = 2 } })
+      assert.error_matches(function() support.machine(source:format(field)) end, "nothing reads `" .. field:match "%a+")
+    end
+  end)
+
+  it("3: pairs costs the same steps in whatever order Lua keeps the strings", function()
+    local rounds = {}
+    for i = 1, 40 do
+      local body = ("local t = { a%d = 1, b%d = 2 } while true do pairs(t) log '' end"):format(i, i * i)
+      local _, _, spent = support.failure(body, { settings = { command_steps_max = 10000 } })
+      rounds[i] = #spent:logged()
+      assert.equal(rounds[1], rounds[i])
+    end
+  end)
+
   -- Both nodes have to find the same things in the same places, also what modules took when they were loaded.
   it("counts for an app that is there already, as for a node that starts from a snapshot", function()
     for _, row in ipairs(commands) do

@@ -4,6 +4,7 @@
  */
 #include "script/fsm_internal.h"
 
+#include "base/guess.h"
 #include "base/mp.h"
 #include "script/bundle.h"
 #include "script/bytecode.h"
@@ -12,6 +13,7 @@
 #include <assert.h>
 #include <lauxlib.h>
 #include <stdlib.h>
+#include <string.h>
 
 /* ---- names, kept as the bytes that fsm_names gives ---- */
 
@@ -82,6 +84,20 @@ void fsm_clear_names(struct fsm *fsm)
 
 /* ---- the table that fsm.lua returns ---- */
 
+/* Nothing would read a mistyped field. Other fields may be the app's own. Reports the same one on every node. */
+static void refuse_mistyped(lua_State *L, int module, const char *name, int type)
+{
+    const char *first = NULL;
+    bool absent = lua_getfield(L, module, name) == LUA_TNIL;
+    for (lua_pushnil(L); absent && lua_next(L, module); lua_pop(L, 1)) {
+        if (lua_type(L, -1) != type || lua_type(L, -2) != LUA_TSTRING || lua_rawlen(L, -2) >= GUESS_NAME_MAX) continue;
+        const char *field = lua_tostring(L, -2);
+        if (guess_distance(field, name) <= strlen(name) / 3 && (!first || strcmp(field, first) < 0)) first = field;
+    }
+    if (first) luaL_error(L, "fsm.lua: nothing reads `%s`: write `%s`, or make it a local", first, name);
+    lua_settop(L, module);
+}
+
 static void take_version(lua_State *L, int module)
 {
     struct fsm *fsm = fsm_of(L);
@@ -148,6 +164,13 @@ int fsm_load_app(lua_State *L)
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
     lua_settop(L, module);
+    if (fsm->budget.script_level > 2) {
+        refuse_mistyped(L, module, "arguments", LUA_TTABLE);
+        refuse_mistyped(L, module, "init", LUA_TFUNCTION);
+        refuse_mistyped(L, module, "migrate", LUA_TFUNCTION);
+        refuse_mistyped(L, module, "queries", LUA_TTABLE);
+        refuse_mistyped(L, module, "version", LUA_TNUMBER);
+    }
     take_version(L, module);
     fsm->commands = take_functions(L, module, "commands");
     fsm->queries = take_functions(L, module, "queries");

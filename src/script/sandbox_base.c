@@ -69,11 +69,13 @@ static int compare_keys(const void *left, const void *right)
     return a->boolean - b->boolean;
 }
 
-/* Pushes a list of the keys of the table at 1. true: it is already in order. */
+/* Pushes a list of the keys of the table at 1. true: it is already in order. That differs between processes, so from
+ * script_level 3 on, every table whose keys are not 1..n pays for sorting. */
 static bool list_keys(lua_State *L, lua_Integer *count)
 {
     struct sort_key last = {.kind = SORT_NUMBER}, key = last;
     bool sorted = true;
+    uint64_t highest = 0;
     lua_newtable(L);
     int list = lua_gettop(L);
     *count = 0;
@@ -83,10 +85,12 @@ static bool list_keys(lua_State *L, lua_Integer *count)
         to_sort_key(L, -1, &key);
         if (*count > 0 && compare_keys(&last, &key) > 0) sorted = false;
         last = key;
+        uint64_t place = key.kind == SORT_NUMBER && key.integer > 0 ? (uint64_t)key.integer : UINT64_MAX;
+        if (place > highest) highest = place;
         lua_pushvalue(L, -1);
         lua_rawseti(L, list, ++*count);
     }
-    budget_charge(L, (uint64_t)*count * 4);
+    budget_charge(L, (uint64_t)*count * (budget_of(L)->script_level > 2 && highest > (uint64_t)*count ? 12 : 4));
     return sorted;
 }
 
@@ -102,7 +106,7 @@ static void sort_list(lua_State *L, lua_Integer count)
         lua_pop(L, 1);
     }
     qsort(keys, (size_t)count, sizeof *keys, compare_keys);
-    budget_charge(L, (uint64_t)count * 8);
+    if (budget_of(L)->script_level < 3) budget_charge(L, (uint64_t)count * 8);
     lua_createtable(L, count < INT32_MAX ? (int)count : 0, 0);
     for (lua_Integer i = 0; i < count; i++) {
         lua_rawgeti(L, list, keys[i].at);
