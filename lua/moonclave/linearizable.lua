@@ -9,6 +9,7 @@
 --
 -- For histories of other services, with a model: linearizable/model.lua.
 local expectations = require "moonclave.linearizable.expectations"
+local names = require "moonclave.sim.names"
 local searches = require "moonclave.linearizable.search"
 
 local M = {}
@@ -162,6 +163,7 @@ end
 ---@return boolean|nil answer  nil: undecided within steps_max
 ---@return string? explanation  of false and nil
 function M.check(history, options)
+  names.check("check", options, { "initial", "steps_max" }, 2)
   options = options or {}
   local keys, by_key = partition(history)
   for _, key in ipairs(keys) do

@@ -333,6 +333,9 @@ describe("moonclave repl", function()
         { "remove n3", 'write remove "n4"' }, { "use n2", "begins with a backslash: \\use" },
         { 'get{ kye = "a" }', "get has no argument 'kye': it takes key" },
         { 'put({ key = "a", value = "1" }, { timeuot = 1 })', "there is no option timeuot" },
+        { 'deploy("examples/kv", { dryrun = true })', "deploy has no option dryrun: did you mean dry_run" },
+        { 'backup("none/x", { histroy = true })', "backup has no option histroy" },
+        { 'remove("n9", { force = true })', "remove has no option force" },
       } do
         local code, _, complaint = run { address, "-e", row[1] }
         assert.equal(1, code, row[1])
@@ -483,6 +486,12 @@ error "not reached"
       assert.equal(0, code)
       assert.equal("n2\nvvv\ntrue\ntable\n0\nk2\tvv\nk3\tvvv\nk9\ntrue\n3\nstate.items.k1 (2 keys)\n" ..
         "nil\nnil\nnil\ntrue\n", text)
+      for place, items in pairs { [data] = "state.items", [address] = "at(status().applied_index).items" } do
+        assert.same({ 0, "k2\nk1\n7\tvvv\t-1\ta\n", "" }, { run { place, "-e", "t = " .. items, "-e",
+          'for k in range(t, { from = "k1", after = "k3", reverse = true }) do print(k) end', "-e",
+          'k, v = at(t, rank(t, "k3"))', "-e",
+          'print(count(t, { after = "k2", to = "k9" }), v.value, unkey(key(-1, "a")))' } })
+      end
     end)
 
     it("lets nothing be written there, and nothing run on for ever", function()

@@ -351,6 +351,7 @@ describe("misuse", function()
         function() client:propose("add", { a = { 1, print } }) end)
       raises("propose: the arguments: a table with a metatable is not plain data",
         function() client:propose("add", setmetatable({}, { __index = {} })) end)
+      raises("leader: there is no option id", function() client:leader { id = 3 } end)
       raises("members: there is no option id", function() client:members { id = 3 } end)
       raises("call: there is no option tiemout", function() client:status { tiemout = 3 } end)
       raises("events: types is a list of names", function() client:events { types = "role" } end)

@@ -252,6 +252,10 @@ describe("a cluster by hand", function()
 
   it("refuses misuse, and says what there is", function()
     assert.error_matches(function() sim.cluster { apps = "x" } end, "no option apps: did you mean app?", 1, true)
+    local one = sim.cluster { app = "examples/kv", nodes = 1 }
+    assert.error_matches(function() one:query("get", {}, { consistancy = "stale" }) end, "did you mean consistency")
+    assert.error_matches(function() one:propose("put", {}, { key = "a" }) end, "a command has no option key")
+    one:close()
     assert.error_matches(function() sim.cluster {} end, "needs an app")
     assert.error_matches(function() sim.cluster { app = "/nowhere" } end, "there is no app at /nowhere")
     assert.error_matches(function() kv { nodes = 9 } end, "1 to 7")

@@ -268,6 +268,7 @@ end
 ---@return string? address
 function client:leader(options)
   check.open(self)
+  check.options("leader", options, check.CALL)
   local known = self.book
   if not known.leader or channel.clock() - (known.learned_at or -math.huge) > LEADER_S then self:members(options) end
   if known.leader then return known.leader.id, known.leader.address end

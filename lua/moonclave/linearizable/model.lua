@@ -7,6 +7,7 @@
 -- there is no such order, or it fails, search.lua tries all orders. Three things keep that search short without losing
 -- a solution: queries and refusals change nothing, so one that fits is taken at once; an operation with an unknown
 -- outcome is taken last, and only if it changes something; and of several equal ones only the oldest is tried.
+local names = require "moonclave.sim.names"
 local searches = require "moonclave.linearizable.search"
 local values = require "moonclave.linearizable.values"
 
@@ -276,6 +277,7 @@ end
 function M.check(history, model, options)
   local objection = M.objection(model)
   if objection then error(objection, 2) end
+  names.check("check", options, { "steps_max" }, 2)
   local steps_max = options and options.steps_max or 10000000
   local keys, by_key = partition(history, model)
   for _, key in ipairs(keys) do

@@ -5,6 +5,7 @@ local channel = require "moonclave.channel"
 local cluster = require "moonclave.cluster"
 local help = require "moonclave.repl.help"
 local history = require "moonclave.history"
+local check_options = require("moonclave.sim.names").check
 local printer = require "moonclave.printer"
 local view = require "moonclave.shell.view"
 
@@ -175,10 +176,14 @@ function M.install(session, env)
   end
 
   for _, name in ipairs { "remove", "promote", "demote" } do
-    env[name] = function(id) return session[name](session, check_id(name, id)) end
+    env[name] = function(id, options)
+      check_options(name, options, {}, 0)
+      return session[name](session, check_id(name, id))
+    end
   end
 
-  function env.voters(ids)
+  function env.voters(ids, options)
+    check_options("voters", options, {}, 0)
     if type(ids) ~= "table" or #ids == 0 then
       fail("usage", 'voters takes a list of ids, as in voters{ "n1", "n4" }')
     end
@@ -222,7 +227,8 @@ function M.install(session, env)
 
   function env.deploy(app, options)
     if type(app) ~= "string" then fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"') end
-    local dry = type(options) == "table" and options.dry_run
+    check_options("deploy", options, { "dry_run" }, 0)
+    local dry = options and options.dry_run
     if not dry and not session.ask_person then
       session:confirm("all nodes will switch to the app in " .. app)
     end
@@ -234,8 +240,9 @@ function M.install(session, env)
 
   function env.backup(file, options)
     if type(file) ~= "string" then fail("usage", 'backup takes the name of a file, as in backup "kv.backup"') end
+    check_options("backup", options, { "history" }, 0)
     return run_command(session, "backup", { file, json = session.look.format == "json",
-      history = type(options) == "table" and options.history })
+      history = options and options.history })
   end
 
   function env.at(index, ...)

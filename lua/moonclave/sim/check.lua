@@ -15,11 +15,7 @@ local OPTIONS = { seeds = true, first = true, nodes = true, faults = true, disk 
 ---@param path string
 ---@param options moonclave.sim.check_options
 function M.run(path, options)
-  for name in pairs(options) do
-    if not OPTIONS[name] then
-      error(("sim.check has no option %s%s"):format(name, names.hint(name, names.of(OPTIONS))), 3)
-    end
-  end
+  names.check("sim.check", options, names.of(OPTIONS), 3)
   local app, problem = apps.load(path)
   if app and options.deploy then app, problem = app:followed_by(options.deploy) end
   if not app then error(problem, 3) end

@@ -44,10 +44,8 @@ end
 
 local function check_options(options)
   if type(options) ~= "table" then error("sim.cluster takes a table: sim.cluster { app = \"examples/kv\" }", 3) end
+  names.check("sim.cluster", options, names.of(OPTIONS), 3)
   for name, value in pairs(options) do
-    if not OPTIONS[name] then
-      error(("sim.cluster has no option %s%s"):format(tostring(name), names.hint(name, names.of(OPTIONS))), 3)
-    end
     if type(value) ~= OPTIONS[name] then
       error(("sim.cluster: %s must be a %s, not a %s"):format(name, OPTIONS[name], type(value)), 3)
     end
@@ -157,6 +155,7 @@ end
 
 local function start(self, kind, name, arguments, options)
   open_box(self)
+  names.check("a " .. kind, options, { "client", "node", "timeout", kind == "query" and "consistency" or nil }, 3)
   options = options or {}
   local node = options.node and node_number(self, options.node) or any_node(self)
   local timeout_ms = options.timeout and math.max(1, math.floor(options.timeout * 1000)) or 5000
