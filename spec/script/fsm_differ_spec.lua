@@ -7,10 +7,12 @@ local function output(command)
 end
 
 describe("random programs", function()
-  -- After a change to the grammar: scripts/differ/run 2 5000 && cksum <build/differ/2.there
+  -- After a change to the grammar: run the same command with build/differ/lua/bin/lua, as scripts/differ/run does.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
-    assert.equal("190064176 959704\n",
-      output 'LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua 2 5000 | cksum')
+    for level, sum in pairs { [2] = "3868465951 979260\n", [3] = "3772759610 976134\n" } do
+      assert.equal(sum,
+        output('LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua ' .. level .. " 5000 | cksum"))
+    end
   end)
 
   -- A script cannot list a library, so it tries every name that the sandbox's source has in quotes.
