@@ -63,7 +63,7 @@ end
 local PURE = { raft = true, state = true, wire = true, host = true }
 -- And the rest of the system, for everyone else.
 local SYSTEM = {}
-for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob libgen link locale malloc netdb netinet/in " ..
+for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob grp libgen link locale malloc netdb netinet/in " ..
   "poll pthread pwd setjmp signal spawn stdatomic sys/epoll sys/file sys/ioctl sys/mman sys/prctl sys/random " ..
   "netinet/tcp sys/platform/x86 " ..
   "sys/resource sys/socket sys/stat sys/statvfs sys/time sys/types sys/uio sys/un sys/utsname sys/wait termios " ..

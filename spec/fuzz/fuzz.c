@@ -8,7 +8,7 @@
 #include "base/memory.h"
 #include "base/mp.h"
 #include "http/json.h"
-#include "node/internal.h"
+#include "node/workers.h"
 #include "raft/configuration.h"
 #include "secure/records.h"
 #include "wire/rpc.h"
@@ -56,10 +56,10 @@ static void settle(int connection, struct buffer *answers)
         struct net_counters before = net_counters(node->net);
         __real_uv_run(&node->loop, UV_RUN_NOWAIT);
         struct net_counters after = net_counters(node->net);
-        bool waits = host_load(node->host).waiting > 0;
+        bool waits = host_load(node->host).waiting > 0 || workers_report(node).requests > 0;
         bool moved = after.reads + after.writes != before.reads + before.writes || node->later != NULL;
         quiet = waits || moved ? 0 : quiet + 1;
-        if (waits && !moved) usleep(1); /* for the disk thread */
+        if (waits && !moved) usleep(1); /* for the disk thread, or the worker */
         for (ssize_t size = after.writes != before.writes; size > 0 && answers != NULL;) {
             uint8_t bytes[16384];
             size = recv(connection, bytes, sizeof bytes, MSG_DONTWAIT);
@@ -262,8 +262,9 @@ static int one_input(const uint8_t *data, size_t size)
 
 int __wrap_uv_run(uv_loop_t *loop, uv_run_mode mode)
 {
+    if (target == NULL) return __real_uv_run(loop, mode); /* in a worker */
     node = (struct node *)((char *)loop - offsetof(struct node, loop));
-    if (!node->loaded || !host_ready(node->host)) return __real_uv_run(loop, mode);
+    if (!node->api_tried || !host_ready(node->host)) return __real_uv_run(loop, mode);
     signal(SIGINT, SIG_DFL);
     signal(SIGTERM, SIG_DFL);
     if (LLVMFuzzerRunDriver != NULL) exit(LLVMFuzzerRunDriver(&argument_count, &arguments, one_input));
@@ -295,6 +296,7 @@ int main(int count, char **words)
         const char *name;
         void (*run)(uint8_t how, struct slice bytes);
     } targets[] = {{"http", fuzz_http}, {"rpc", fuzz_rpc}, {"frames", fuzz_frames}, {"hello", fuzz_hello}};
+    if (count == 2 && strcmp(words[1], "worker") == 0) return (int)worker_run();
     for (size_t i = 0; count > 2 && i < sizeof targets / sizeof *targets; i++) {
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
     }

@@ -31,6 +31,7 @@
     X(SLOW_DISK,           "slow_disk",           "a write takes, or took, longer than slow_disk_ms; a second event follows once writes have been fast for a while: {count, longest_ms, slow}") \
     X(SLOW_APPLY,          "slow_apply",          "the same for applying an entry, with slow_apply_ms: {count, index, longest_ms, slow}") \
     X(DRIFT,               "drift",               "this node's state is disputed, has drifted, is repaired, or is sound again: {cause, index, key, ours, standing, theirs}") \
+    X(WORKER_FAILED,       "worker_failed",       "a process that runs api.lua has stalled, crashed or not started: {id, pause_ms, reason}") \
     X(DISK_FULL,           "disk_full",           "a write was refused because the disk is full: {}") \
     X(DISK_ROOM,           "disk_room",           "the disk has space again: {}")
 /* clang-format on */

@@ -62,6 +62,10 @@
     X(policy_dead_ms,          86400000, 1, 2592000000, "ms", NODE, false, "the default policy: a server that is silent for this long is removed, if enough healthy voters remain") \
     X(policy_voters_min,       3, 1, 100, "voters", NODE, false, "no policy removes a voter if fewer than this would remain") \
     X(http_idle_ms,            60000, 100, 3600000, "ms", NODE, true, "an HTTP connection that sends no request for this long is closed") \
+    X(api_workers,             1, 0, 32, "processes", NODE, false, "processes that run api.lua; 0: its routes are not served") \
+    X(api_stall_ms,            5000, 100, 600000, "ms", NODE, true, "a worker that computes or blocks for this long without a break is replaced") \
+    X(api_memory_max,          2147483648, 33554432, 1099511627776, "bytes", NODE, false, "memory of one worker; Lua may use half of it") \
+    X(api_files_max,           4096, 32, 1048576, "files", NODE, false, "open files and sockets of one worker") \
     X(command_steps_max,       50000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "budget of one command or query") \
     X(command_memory_max,      268435456, 1048576, 17179869184, "bytes", REPLICATED, true, "Lua memory that one command may use") \
     X(migrate_steps_max,       2000000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "budget of a new version's migrate") \

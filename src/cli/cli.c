@@ -36,6 +36,7 @@ int cli_main(int argc, char **argv)
     struct buffer options = {0}, next = {0};
     struct error error;
     int status = EXIT_DONE;
+    if (argc == 2 && strcmp(argv[1], "worker") == 0) return (int)worker_run();
     if (argc > 0) note_program(argv[0]);
     mp_write_map(&options, 1);
     mp_write_text(&options, "words");

@@ -128,7 +128,8 @@ static int control_open(lua_State *L)
     lua_pushvalue(L, 1);
     fixture->ports = luaL_ref(L, LUA_REGISTRYINDEX);
     const struct control_ports ports = {.context = fixture, .submit = submit, .respond = respond, .tell = tell,
-                                        .json_decode = json_to_data, .log = write_log};
+                                        .json_decode = json_to_data, .log = write_log,
+                                        .budget_ms = 50, .memory_max = (size_t)1 << 30};
     fixture->control = control_new(&ports);
     return 1;
 }

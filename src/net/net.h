@@ -92,6 +92,7 @@ struct net_stream_events {
     void (*closed)(void *context, const char *why);
 };
 
+struct net_stream *net_stream_open(struct net *net, int socket); /* takes one end of a socket pair; bind it now */
 void net_stream_bind(struct net_stream *stream, const struct net_stream_events *events, void *context);
 
 /* Switches the stream to TLS, including input that is not yet consumed. Takes ownership of `tls`. If the other side

@@ -397,6 +397,15 @@ int stream_begin(struct net_stream *stream)
     return uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, readable);
 }
 
+struct net_stream *net_stream_open(struct net *net, int socket)
+{
+    struct net_stream *stream = stream_new(net);
+    int status = uv_tcp_open(&stream->tcp, socket);
+    assert(status == 0);
+    net_stream_resume(stream);
+    return stream;
+}
+
 void net_stream_bind(struct net_stream *stream, const struct net_stream_events *events, void *context)
 {
     assert(events->received != NULL && events->closed != NULL);

@@ -1,27 +1,11 @@
 /*
- * The app's scripts: the machine that runs fsm.lua (the host calls it), the control VM with api.lua, and the VM of the
+ * The app's scripts: the machine that runs fsm.lua (the host calls it), the workers with api.lua, and the VM of the
  * membership policy. What the host asks the policy is answered at the end of the turn.
  */
 #include "base/memory.h"
-#include "http/json.h"
-#include "node/operations.h"
+#include "node/workers.h"
 #include "script/bundle.h"
 #include "script/policy.h"
-
-/* ---- the control VM's ports ---- */
-
-static void submit(void *context, uint64_t number, const struct request *request)
-{
-    struct node *node = context;
-    struct ticket ticket = {.kind = TICKET_CONTROL, .id = number};
-    host_submit(node->host, tickets_add(node->tickets, ticket, NULL), request);
-}
-
-static void log_line(void *context, enum log_level level, const char *text)
-{
-    (void)context;
-    log_write(level, "app", "%s", text);
-}
 
 static void script_says(void *component, const char *text)
 {
@@ -32,24 +16,14 @@ static void script_says(void *component, const char *text)
 
 void app_open(struct node *node)
 {
-    const struct control_ports ports = {
-        .context = node,
-        .submit = submit,
-        .respond = web_respond,
-        .may_order = web_may_order,
-        .tell = operation_tell,
-        .json_decode = json_to_data,
-        .log = log_line,
-    };
     node->fsm = fsm_new(&node->options->settings, script_says, "fsm");
-    node->control = control_new(&ports);
+    workers_open(node);
     node->policy = policy_vm_new(script_says, "policy");
 }
 
 void app_close(struct node *node)
 {
-    control_free(node->control);
-    node->control = NULL;
+    workers_close(node);
     policy_vm_free(node->policy);
     node->policy = NULL;
 }
@@ -74,27 +48,8 @@ void app_load(struct node *node)
      * is. */
     if (policy_vm_load(node->policy, buffer_slice(&node->bundle), &error) != ERROR_OK)
         log_write(LOG_LEVEL_ERROR, "policy", "%s: the membership stays as it is", error.text);
-    node->api_failed = control_load(node->control, buffer_slice(&node->bundle), buffer_slice(&node->config), &error);
-    if (!node->api_failed) {
-        log_write(LOG_LEVEL_INFO, "app", "the app is loaded");
-    } else {
-        log_write(LOG_LEVEL_ERROR, "app", "%s: its routes are not served%s", error.text,
-                  node->loaded ? "; those of the last app are, until a restart" : "");
-    }
+    workers_load(node);
     node->loaded = true;
-}
-
-static void give_answer(void *context)
-{
-    struct later_bytes *answer = context;
-    const struct reply reply = {answer->code, answer->bytes};
-    if (answer->node->control != NULL) control_reply(answer->node->control, answer->number, &reply);
-    memory_free(answer);
-}
-
-void app_reply(struct node *node, uint64_t number, const struct reply *reply)
-{
-    node_later_bytes(node, give_answer, number, reply->code, reply->body);
 }
 
 /* ---- the policy ---- */

@@ -9,7 +9,7 @@
 #include "base/uri.h"
 #include "http/json.h"
 #include "node/call.h"
-#include "node/web.h"
+#include "node/workers.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -169,14 +169,12 @@ static void write_event(const struct events *events, const struct kept *kept, ui
 
 static void tell_script(struct events *events)
 {
-    struct control *control = events->node->control;
     struct buffer value = {0};
     const struct kept *kept;
-    while (control != NULL && control_hears_events(control) &&
-           (kept = take_next(events, &events->script)) != NULL) {
+    while (workers_listen(events->node) && (kept = take_next(events, &events->script)) != NULL) {
         buffer_clear(&value);
         write_event(events, kept, events->script.after, &value);
-        control_event(control, buffer_slice(&value));
+        workers_event(events->node, buffer_slice(&value));
     }
     buffer_deinit(&value);
 }
@@ -319,7 +317,13 @@ void events_note(void *context, enum event_type type, struct slice data)
             log_write_event(event_name(type), (const char *)json.data, json.size);
         buffer_deinit(&json);
     }
-    bool heard = node->control != NULL && control_hears_events(node->control);
+    events_wake(node);
+}
+
+void events_wake(struct node *node)
+{
+    struct events *events = node->events;
+    bool heard = node->api_loading || outline_hears_events(node->outline);
     if (!heard) events->script.after = events->newest;
     if (heard || events->readers != NULL) node_later(node, &events->later);
 }

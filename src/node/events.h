@@ -30,6 +30,7 @@ void events_open(struct node *node);
 void events_close(struct node *node);
 /* host_ports.event: copies; listeners are served later. */
 void events_note(void *node, enum event_type type, struct slice data);
+void events_wake(struct node *node); /* a worker may listen now */
 uint64_t events_count(const struct node *node, enum event_type type);
 
 /* RPC: params are [] or [{"after", "life", "types", "wait_ms", "max"}]. BAD_REQUEST with a text. */

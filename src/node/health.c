@@ -5,7 +5,7 @@
  * The node's own problems are rows of a table over the status map: what the host adds to its status can become a
  * problem by one more row.
  */
-#include "node/operations.h"
+#include "node/workers.h"
 
 #include "base/memory.h"
 #include "base/mp.h"
@@ -237,6 +237,18 @@ static void add_clocks(struct node *node, struct verdict *verdict)
                                    : "it follows a majority's clocks once they have stayed there for a while");
 }
 
+/* Only a note once the worker is replaced. */
+static void add_workers(const struct node *node, struct verdict *verdict)
+{
+    struct workers_report workers = workers_report(node);
+    if (workers.fault != NULL)
+        verdict_add_problem(verdict, "worker", verdict->id, false,
+                            workers.serving >= workers.wanted && !node->api_failed, "had a worker that %s",
+                            workers.fault);
+    else if (node->api_failed && node->options->settings.api_workers > 0)
+        verdict_add_problem(verdict, "worker", verdict->id, false, false, "cannot load api.lua: see its log");
+}
+
 bool tell_health(struct node *node, struct buffer *out)
 {
     struct verdict *verdict = memory_zero(1, sizeof *verdict);
@@ -258,6 +270,7 @@ bool tell_health(struct node *node, struct buffer *out)
         verdict_add_problem(verdict, "blank", verdict->id, true, false,
                             "is not a member yet: it waits for the other nodes of --peers, or to be let in");
     add_own_problems(node, verdict);
+    add_workers(node, verdict);
     add_loss(node, verdict);
     add_drift(node, verdict);
     const struct host_load load = host_load(node->host);

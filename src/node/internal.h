@@ -87,7 +87,9 @@ struct node {
     volatile uint64_t *deaths; /* the page of deaths.c; null: there is none */
     struct fsm *fsm;
     struct host *host;
-    struct control *control;
+    struct workers *workers;
+    struct outline *outline;      /* of the last api.lua that has loaded; null: none */
+    uint64_t api_user, api_group; /* of --api-user; user 0: the node's */
     struct policy_vm *policy;
     struct tickets *tickets;
     struct peers *peers;
@@ -108,9 +110,11 @@ struct node {
 
     struct later *later, **later_end;
     struct buffer bundle, config; /* of the app, noted by ports.loaded */
-    bool load_due;                /* ... and not yet given to the control VM */
+    bool load_due;                /* ... and not yet given to the workers */
     bool loaded;                  /* the app is known: requests can be understood */
     bool api_failed;              /* ... but its api.lua does not load, so the required roles are unknown */
+    bool api_loading;             /* ... or that is not known yet */
+    bool api_tried;               /* loading has ended at least once */
     bool caught_up;               /* at least once since the start: revoked names and the app's roles are known */
     raft_index leader_commit;     /* as in the last hello of a leader */
     bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
@@ -145,8 +149,6 @@ extern const struct files_events ports_files_events;
 /* ---- app.c: the scripts ---- */
 void app_open(struct node *node);
 void app_load(struct node *node); /* what ports.loaded has noted */
-/* To the control VM, at the turn's end. */
-void app_reply(struct node *node, uint64_t ticket, const struct reply *reply);
 void app_close(struct node *node);
 /* host_ports.policy: who may be a member; answered at the end of the turn. */
 void policy_ask(void *node, uint64_t ticket, struct slice view);
@@ -268,8 +270,6 @@ void peers_incoming(struct node *node, struct net_stream *stream);
 enum error_code web_open(struct node *node, struct error *error);
 void web_shut(struct node *node);
 void web_reply(void *connection, const struct reply *reply);
-enum error_code web_may_order(void *node, uint64_t exchange, struct slice action, struct error *error);
-void web_respond(void *node, uint64_t exchange, const struct http_response *response);
 
 /* ---- platform.c ---- */
 

@@ -3,7 +3,7 @@
 
 #include "base/mp.h"
 #include "node/events.h"
-#include "node/operations.h"
+#include "node/workers.h"
 #include "script/library.h"
 
 #include <dirent.h>
@@ -180,9 +180,13 @@ static void write_host(struct node *node, struct buffer *out)
 {
     struct host_load load = host_load(node->host);
     struct host_counters host = host_counters(node->host);
+    struct workers_report workers = workers_report(node);
     const struct host_drift *drift = host_drift(node->host);
     const struct row rows[] = {
-        {"ready", "1: it can serve requests", node->loaded && !node->stopping && host_ready(node->host)},
+        {"ready", "1: it can serve requests", node->api_tried && !node->stopping && host_ready(node->host)},
+        {"api_workers", "processes that serve api.lua", workers.serving},
+        {"api_requests", "that wait for a handler's answer", workers.requests},
+        {"api_worker_faults_total", "workers that stalled, crashed or did not start", workers.faults},
         {"waiting_requests", "not answered yet", load.waiting},
         {"waiting_bytes", "of their bodies", load.waiting_bytes},
         {"apply_pending_entries", "committed and durable here, not yet applied", load.apply_pending},

@@ -10,13 +10,14 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/mp.h"
-#include "node/events.h"
+#include "node/workers.h"
 #include "script/bundle.h"
 #include "script/library.h"
 #include "script/policy.h"
 
 #include <assert.h>
 #include <inttypes.h>
+#include <pwd.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -88,7 +89,7 @@ static bool run_later(struct node *node)
 static bool turn(void *context)
 {
     struct node *node = context;
-    if (node->host == NULL || node->control == NULL) return false;
+    if (node->host == NULL || node->workers == NULL) return false;
     run_later(node);
     bool more = host_turn(node->host);
     for (int i = 0; i < LATER_ROUNDS && run_later(node); i++) more = host_turn(node->host);
@@ -366,6 +367,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
         host_start(node->host, store_durable(node->store));
         net_again(node->net);
         while (!node->stopped) uv_run(&node->loop, UV_RUN_ONCE);
+        workers_stop(node);
         log_write(LOG_LEVEL_INFO, "node", "%s: stopped", options->id);
     } else {
         node->status = say(&error);
@@ -445,6 +447,19 @@ static enum error_code check_app(const struct node_options *options, struct slic
     return fsm_check(bundle, options->config, &settings, is_new, error);
 }
 
+static enum error_code find_api_user(struct node *node, struct error *error)
+{
+    const char *name = node->options->api_user;
+    if (name == NULL) return ERROR_OK;
+    const struct passwd *user = getpwnam(name);
+    if (user == NULL) return error_set(error, ERROR_USAGE, "--api-user %s: there is no such user", name);
+    if (user->pw_uid == geteuid()) return ERROR_OK;
+    if (geteuid() != 0) return error_set(error, ERROR_USAGE, "--api-user %s: start the node as root for that", name);
+    node->api_user = user->pw_uid;
+    node->api_group = user->pw_gid;
+    return ERROR_OK;
+}
+
 enum exit_status node_run(const struct node_options *options)
 {
     umask(077); /* the data is for nobody else on this machine */
@@ -454,8 +469,8 @@ enum exit_status node_run(const struct node_options *options)
     struct error error;
     node.later_end = &node.later;
     open_log(options);
-    enum error_code code = ERROR_OK;
-    if (options->app != NULL) {
+    enum error_code code = find_api_user(&node, &error);
+    if (code == ERROR_OK && options->app != NULL) {
         code = bundle_read(options->app, &bundle, &error);
         if (code == ERROR_OK) {
             struct error reason;

@@ -38,6 +38,7 @@ struct node_options {
     const char *http;    /* host:port; null: no HTTP */
     const char *data;    /* the data folder */
     const char *secret_file; /* null: everybody who reaches the node may do everything */
+    const char *api_user;    /* that workers run as; null: the node's */
     const char *app;     /* a folder or a .lua file; null: none here */
     struct slice config; /* the app's: one msgpack value */
     struct settings settings;
@@ -52,5 +53,7 @@ struct node_options {
 
 /* Runs until the node is told to stop, or has to. Reports only to the log. */
 enum exit_status node_run(const struct node_options *options);
+/* `moonclave worker`. A node starts its own program with that one argument, so every main must lead here. */
+enum exit_status worker_run(void);
 
 #endif

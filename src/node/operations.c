@@ -49,7 +49,7 @@ static bool tell_alive(struct node *node, struct buffer *out)
 static bool tell_ready(struct node *node, struct buffer *out)
 {
     bool takes_tokens = node->caught_up || !guard_asks(node);
-    return tell_flag("ready", node->loaded && takes_tokens && !node->stopping && host_ready(node->host), out);
+    return tell_flag("ready", node->api_tried && takes_tokens && !node->stopping && host_ready(node->host), out);
 }
 
 /* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action (host/README.md). */

@@ -131,8 +131,11 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
     if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
     if (!called || !mp_read_array(&reader, &two) || !mp_read_string(&reader, &name)) return ERROR_OK;
+    if (node->api_loading)
+        return error_set(error, ERROR_UNAVAILABLE, "api.lua is loading, so the roles that it requires are not known "
+                                                   "yet: try again");
     if (node->api_failed)
         return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so the roles that it requires are "
                                               "not known: see the node's log");
-    return check_role(node, access, control_access(node->control, name), name, from, error);
+    return check_role(node, access, outline_access(node->outline, name), name, from, error);
 }

@@ -1,6 +1,5 @@
 /* struct host_ports on libuv: passes on what the host asks for. Nothing here calls the host back. */
-#include "node/events.h"
-#include "node/internal.h"
+#include "node/workers.h"
 
 #include <inttypes.h>
 
@@ -90,7 +89,7 @@ static void reply(void *context, uint64_t number, const struct reply *answer)
         web_reply(ticket.owner, answer);
         break;
     case TICKET_CONTROL:
-        app_reply(node, ticket.id, answer);
+        workers_reply(ticket.owner, ticket.id, answer);
         break;
     case TICKET_BACKUP:
         backup_reply(ticket.owner, answer);
@@ -109,7 +108,7 @@ void cancel_all(struct node *node, struct ticket_list *list)
         if (ticket.kind == TICKET_EVENTS)
             events_forget(node, number);
         else if (ticket.kind == TICKET_EXCHANGE)
-            control_cancel(node->control, number);
+            workers_cancel(node, &ticket);
         else
             host_cancel(node->host, number);
     }

@@ -4,7 +4,7 @@
 #include "http/http.h"
 #include "http/json.h"
 #include "node/call.h"
-#include "node/web.h"
+#include "node/workers.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -179,11 +179,11 @@ void route_request(struct node *node, struct web_connection *connection, const s
     const struct operation *asked = operation_with_verb(operation, http->method);
     struct error error;
     bool path_known = false;
-    uint64_t exchange = web_wait(connection, TICKET_EXCHANGE);
-    if (control_serve(node->control, exchange, http, segments_of(operation), &path_known)) return;
-    web_stop_waiting(connection, exchange);
-
-    if (asked != NULL) {
+    bool needs_roles = node->api_loading && http->access->role < ROLE_ADMIN && asked != NULL &&
+                       operation_access(asked) == ACCESS_CLIENTS;
+    if (needs_roles || outline_serves(node->outline, http, segments_of(operation), &path_known)) {
+        workers_serve(node, connection, http, segments_of(operation));
+    } else if (asked != NULL) {
         const struct call call = {node, connection, http, asked, rest};
         if (serve(&call, &error) != ERROR_OK) web_fail(connection, 0, NULL, error.code, error.text);
     } else if (operation != NULL) {

@@ -14,8 +14,8 @@
 enum ticket_kind {
     TICKET_RPC,      /* owner: a client; id: its message id */
     TICKET_HTTP,     /* owner: a web connection, waiting for a command or query */
-    TICKET_EXCHANGE, /* owner: a web connection, waiting for a handler of api.lua */
-    TICKET_CONTROL,  /* owner: none; id: the control VM's own number */
+    TICKET_EXCHANGE, /* owner: a job of workers.c */
+    TICKET_CONTROL,  /* owner: a worker; id: the control VM's own number */
     TICKET_BACKUP,   /* owner: a backup that waits for its snapshot */
     TICKET_EVENTS,   /* owner: a client that waits for events; id: its message id */
 };

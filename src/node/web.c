@@ -10,6 +10,7 @@
 #include "base/memory.h"
 #include "base/mp.h"
 #include "http/http.h"
+#include "node/workers.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -136,7 +137,7 @@ static enum error_code let_in(struct web_connection *connection, const struct ht
     struct slice from = slice_text(net_stream_name(connection->stream));
     /* The app's own routes need what their verb suggests. */
     enum role needed = asked != NULL ? asked->role
-                       : operation == NULL && control_public(node->control) ? ROLE_ANYBODY
+                       : operation == NULL && outline_is_public(node->outline) ? ROLE_ANYBODY
                        : slice_is_listed(http->method, "GET, HEAD") ? ROLE_READ : ROLE_WRITE;
     if (guard_identify(node, &connection->place, http, from, error) != ERROR_OK) return error->code;
     return place_admits(node, &connection->place, operation, needed, http->path, from, error);
@@ -164,12 +165,32 @@ static bool may_go_on(struct web_connection *connection, struct error *error)
 {
     const struct http_request *head = http_head(connection->parser);
     struct slice from = slice_text(net_stream_name(connection->stream));
-    if (head == NULL || control_public(connection->node->control)) return true;
+    if (head == NULL || outline_is_public(connection->node->outline)) return true;
     if (guard_identify(connection->node, &connection->place, head, from, error) != ERROR_OK) return false;
     if (connection->place.access.role > ROLE_ANYBODY) return true;
     guard_note(connection->node, EVENT_DENIED, "", head->path, from);
     error_set(error, ERROR_UNAUTHORIZED, "this needs a token: `moonclave token` makes one");
     return false;
+}
+
+void web_dispatch(struct web_connection *connection, const struct http_request *request)
+{
+    struct node *node = connection->node;
+    struct slice rest;
+    struct error error;
+    const struct operation *operation = operation_of_path(request->path, &rest);
+    connection->route = operation_route(operation);
+    struct http_request asked = *request;
+    asked.address = address_of(connection);
+    asked.access = &connection->place.access;
+    connection->origin = guard_origin(node, request);
+    if (answer_preflight(connection, request)) return;
+    if (operation == NULL && node->api_loading)
+        workers_serve(node, connection, &asked, 0); /* waits for the new routes */
+    else if (let_in(connection, &asked, operation, &error) == ERROR_OK)
+        route_request(node, connection, &asked, operation, rest);
+    else
+        web_fail(connection, error.code == ERROR_OVERLOADED ? 503 : 0, NULL, error.code, error.text);
 }
 
 /* Reads one request, or as much of it as has arrived. True: call again. */
@@ -197,18 +218,7 @@ static bool take_request(struct web_connection *connection)
     if (request != NULL) {
         connection->busy = true;
         connection->began_us = net_now_us();
-        struct slice rest;
-        const struct operation *operation = operation_of_path(request->path, &rest);
-        connection->route = operation_route(operation);
-        struct http_request asked = *request;
-        asked.address = address_of(connection);
-        asked.access = &connection->place.access;
-        connection->origin = guard_origin(connection->node, request);
-        bool done = answer_preflight(connection, request);
-        if (!done && let_in(connection, &asked, operation, &error) == ERROR_OK)
-            route_request(connection->node, connection, &asked, operation, rest);
-        else if (!done)
-            web_fail(connection, error.code == ERROR_OVERLOADED ? 503 : 0, NULL, error.code, error.text);
+        web_dispatch(connection, request);
     } else if (!may_go_on(connection, &error)) {
         refuse(connection, error.code, &error);
         return false;
@@ -376,28 +386,18 @@ void web_fail(struct web_connection *connection, int status, const char *allowed
 
 uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind)
 {
-    struct ticket ticket = {.kind = kind, .owner = connection};
-    return tickets_add(connection->node->tickets, ticket, &connection->tickets);
+    return web_wait_for(connection, kind, connection);
 }
 
-void web_stop_waiting(struct web_connection *connection, uint64_t number)
+uint64_t web_wait_for(struct web_connection *connection, enum ticket_kind kind, void *owner)
 {
-    struct ticket ticket;
-    tickets_take(connection->node->tickets, number, &ticket);
-}
-
-void web_respond(void *node, uint64_t exchange, const struct http_response *response)
-{
-    struct ticket ticket;
-    if (tickets_take(((struct node *)node)->tickets, exchange, &ticket)) web_send(ticket.owner, response);
+    return tickets_add(connection->node->tickets, (struct ticket){.kind = kind, .owner = owner}, &connection->tickets);
 }
 
 /* A route of the app must not lend a client more than its token allows. */
-enum error_code web_may_order(void *node, uint64_t exchange, struct slice action, struct error *error)
+enum error_code web_may_order(struct web_connection *connection, struct slice action, struct error *error)
 {
-    const struct ticket *ticket = tickets_find(((struct node *)node)->tickets, exchange);
-    assert(ticket != NULL); /* the handler ends with its connection */
-    struct web_connection *connection = ticket->owner;
+    struct node *node = connection->node;
     char method[64];
     struct slice rest;
     snprintf(method, sizeof method, "admin/%.*s", (int)(action.size < 50 ? action.size : 50), action.data);

@@ -38,6 +38,10 @@ struct buffer *web_body(struct web_connection *connection);
 void web_break(void *connection); /* closes it: the rest of the answer does not come */
 /* A ticket for the answer. */
 uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind);
-void web_stop_waiting(struct web_connection *connection, uint64_t ticket); /* the ticket was not needed */
+uint64_t web_wait_for(struct web_connection *connection, enum ticket_kind kind, void *owner);
+/* Checks the client's role, and routes its request. */
+void web_dispatch(struct web_connection *connection, const struct http_request *request);
+/* May the client have this action of cluster.admin done? */
+enum error_code web_may_order(struct web_connection *connection, struct slice action, struct error *error);
 
 #endif

@@ -108,7 +108,7 @@ static void finish(struct control *control, struct exchange *exchange)
     control->scratch = (struct buffer){0};
     const struct exchange ended = exchange_remove(&control->exchanges, exchange);
     response_read(ended.thread.L, &body, &headers, &response);
-    control->ports.respond(control->ports.context, ended.id, &response);
+    if (!ended.relayed) control->ports.respond(control->ports.context, ended.id, &response);
     vm_give_thread(ended.vm, ended.thread);
     leave(ended.vm);
     buffer_deinit(&control->scratch);
@@ -121,7 +121,7 @@ static void log_failure(struct exchange *exchange, bool interrupted)
 {
     struct vm *vm = exchange->vm;
     lua_State *L = vm->L;
-    const char *text = interrupted ? lua_pushfstring(L, VM_INTERRUPTED, CONTROL_BUDGET_MS)
+    const char *text = interrupted ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->control->ports.budget_ms)
                                    : vm_error_text(vm, exchange->thread.L);
     luaL_traceback(L, exchange->thread.L, text, 0);
     control_log_failure(L, exchange->route->pattern);
@@ -159,7 +159,7 @@ static void fail(struct control *control, struct exchange *exchange)
     struct buffer body = {0};
     struct http_response refusal;
     bool refused = !interrupted && refusal_read(exchange->vm, exchange->thread.L, &body, &refusal);
-    if (!refused) log_failure(exchange, interrupted);
+    if (!refused && exchange->vm->fault == NULL) log_failure(exchange, interrupted);
     uint64_t id = abandon(control, exchange, interrupted);
     if (refused)
         control->ports.respond(control->ports.context, id, &refusal);
@@ -175,9 +175,15 @@ static void run(struct control *control, struct exchange *exchange, int values)
     lua_State *L = exchange->thread.L;
     int results;
     control->running = exchange;
-    vm_enter(vm, CONTROL_BUDGET_MS);
+    if (control->ports.runs) control->ports.runs(control->ports.context, exchange->id);
+    vm_enter(vm, control->ports.budget_ms);
     int status = lua_resume(L, vm->L, values, &results);
     vm_leave(vm);
+    if (status == LUA_ERRMEM && control->ports.fault) {
+        vm->heap.max = control->ports.memory_max / 4 * 5; /* room for the handlers that wait */
+        vm_fault(L, "ran out of memory (api_memory_max)");
+    }
+    if (control->ports.runs) control->ports.runs(control->ports.context, 0);
     control->running = NULL;
     if (vm->exhausted) {
         fail(control, exchange);
@@ -280,38 +286,10 @@ void control_cancel(struct control *control, uint64_t id)
     if (exchange) abandon(control, exchange, false);
 }
 
-enum role control_access(const struct control *control, struct slice name)
-{
-    struct slice roles, key, role;
-    uint32_t count = 0;
-    enum role needed = ROLE_UNSET, its;
-    if (control->vm == NULL || !mp_map_get(buffer_slice(&control->vm->access), "commands", &roles)) return needed;
-    struct mp_reader reader = mp_reader_of(roles);
-    if (!mp_read_map(&reader, &count)) return needed; /* an empty table */
-    for (; count > 0 && mp_read_string(&reader, &key) && mp_read_string(&reader, &role); count--) {
-        if ((key.size == 0 || slice_equal(key, name)) && role_from_name(role, &its) && its > needed) needed = its;
-    }
-    return needed;
-}
-
-bool control_public(const struct control *control)
-{
-    struct slice value = {0};
-    bool public = false;
-    if (control->vm == NULL || !mp_map_get(buffer_slice(&control->vm->access), "public", &value)) return false;
-    struct mp_reader reader = mp_reader_of(value);
-    return mp_read_boolean(&reader, &public) && public;
-}
-
-bool control_hears_events(const struct control *control)
-{
-    return control->vm != NULL && control->vm->on_event != LUA_REFNIL;
-}
-
 void control_event(struct control *control, struct slice event)
 {
     assert(!control->running);
-    if (control_hears_events(control)) vm_event(control->vm, event);
+    if (control->vm != NULL && control->vm->on_event != LUA_REFNIL) vm_event(control->vm, event);
 }
 
 void control_log(struct control *control, enum log_level level, const char *text)

@@ -3,9 +3,8 @@
  * coroutine. cluster.propose and cluster.query submit a request through the ports and yield; the reply resumes the
  * coroutine.
  *
- * A coroutine that computes for more than 50 ms of processor time between two waits is interrupted. A pcall cannot
- * catch that, so a bad handler never stops the node. After an error in a handler the client gets status 500, and the
- * log the message.
+ * A node runs it in a worker process (node/worker.c). After an error in a handler the client gets status 500, and the
+ * log the message. A pcall cannot catch an interruption.
  *
  * Ports must not call functions of this file, except respond: it may call control_serve, control_reply, control_cancel.
  */
@@ -25,12 +24,20 @@ struct control_ports {
     void (*submit)(void *context, uint64_t ticket, const struct request *request);
     /* The one answer to an exchange that control_serve began; borrowed for the call. */
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
-    /* May the client of this exchange have that action of cluster.admin done? Null: every client may. */
-    enum error_code (*may_order)(void *context, uint64_t exchange, struct slice action, struct error *error);
     void (*tell)(void *context, const char *what, struct buffer *out); /* "status", "members", "config": a value */
     /* From JSON text to one msgpack value. BAD_REQUEST with the position. */
     enum error_code (*json_decode)(struct slice json, struct buffer *out, struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);
+    size_t memory_max;  /* of the Lua state */
+    unsigned budget_ms; /* a handler is interrupted after this much processor time without a wait; 0: never */
+
+    /* The others may be null. */
+    /* In place of submit and respond, for `return cluster.relay(...)`: the reply answers the running exchange. */
+    void (*relay)(void *context, const struct request *request);
+    void (*sleep)(void *context, uint64_t ticket, uint64_t ms); /* answered like submit, with nil */
+    void (*runs)(void *context, uint64_t exchange);             /* its handler runs from now on; 0: none does */
+    /* The running script is given up, and this VM should be replaced. The text has the traceback. */
+    void (*fault)(void *context, const char *text);
 };
 
 struct control *control_new(const struct control_ports *ports); /* copies */
@@ -53,13 +60,32 @@ void control_reply(struct control *control, uint64_t ticket, const struct reply 
 /* The client has disconnected: ends the handler without an answer. */
 void control_cancel(struct control *control, uint64_t exchange);
 
-/* The role that the app asks for, for a command or query that a client calls by its name; UNSET: none. */
-enum role control_access(const struct control *control, struct slice name);
-bool control_public(const struct control *control); /* its handlers decide for themselves who may call them */
-
 /* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's budget and cannot wait. Its
  * errors are logged. */
-bool control_hears_events(const struct control *control);
 void control_event(struct control *control, struct slice event);
+
+/* Runs the callbacks of luv that are due. Call it again after the returned milliseconds, or when *descriptor is
+ * readable. Either may be -1: none. */
+int control_turn(struct control *control, int *descriptor);
+
+/* For signal handlers; `what` must stay valid. control_interrupt ends the running script at its next instruction.
+ * control_escape reports the fault at once. With `go_on`, it then raises an error in the C function that the script has
+ * called. It returns if the script is elsewhere: then the process must end. */
+void control_interrupt(struct control *control, const char *what);
+void control_escape(struct control *control, const char *what, bool go_on);
+
+/* ---- what a node knows of an api.lua without running it; null stands for an app without one ---- */
+
+struct outline;
+void control_outline(const struct control *control, struct buffer *out); /* of a loaded api.lua */
+struct outline *outline_new(struct slice bytes);                         /* copies; null: they are not valid */
+void outline_free(struct outline *outline);
+/* Would control_serve find a route? */
+bool outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
+                    bool *path_known);
+/* The role that the app asks for, for a command or query that a client calls by its name; UNSET: none. */
+enum role outline_access(const struct outline *outline, struct slice name);
+bool outline_is_public(const struct outline *outline); /* its handlers decide for themselves who may call them */
+bool outline_hears_events(const struct outline *outline);
 
 #endif

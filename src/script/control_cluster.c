@@ -115,17 +115,18 @@ static bool read_once(lua_State *L, struct request *request)
     return false;
 }
 
-/* false: nil and an error are pushed. */
-static bool may_order(lua_State *L, struct slice action)
+/* Has the handler called this C function as `return f(...)`? Lua's interface reports only tail calls of Lua functions,
+ * so this reads the caller's instruction. A CallInfo begins alike in all releases of Lua 5.4. */
+static bool ends_handler(lua_State *L)
 {
-    const struct control *control = vm_of(L)->control;
-    struct error error;
-    if (control->ports.may_order == NULL ||
-        control->ports.may_order(control->ports.context, control->running->id, action, &error) == ERROR_OK)
-        return true;
-    lua_pushnil(L);
-    cluster_push_error(L, error.code, error.text);
-    return false;
+    enum { OPCODE_MASK = 0x7f, OP_TAILCALL = 69, SAVED_PC_OFFSET = 4 * sizeof(void *) };
+    const uint32_t *next;
+    lua_Debug caller;
+    if (L != vm_of(L)->control->running->thread.L || lua_getstack(L, 3, &caller) || !lua_getstack(L, 1, &caller) ||
+        !lua_getinfo(L, "S", &caller) || caller.what[0] != 'L')
+        return false;
+    memcpy(&next, (const char *)caller.i_ci + SAVED_PC_OFFSET, sizeof next);
+    return (next[-1] & OPCODE_MASK) == OP_TAILCALL;
 }
 
 /* Passes the request to the host and yields. The values of the reply become the results of the function. */
@@ -133,6 +134,12 @@ static int submit(lua_State *L, struct request *request, const char *name, bool 
 {
     struct control *control = vm_of(L)->control;
     check_waiting(L, name);
+    if (relays && control->ports.relay != NULL && ends_handler(L)) {
+        control->running->relayed = true;
+        control->ports.relay(control->ports.context, request);
+        lua_pushinteger(L, 200);
+        return 1;
+    }
     control->running->relays = relays;
     uint64_t ticket = exchange_wait(&control->exchanges, control->running);
     control->ports.submit(control->ports.context, ticket, request);
@@ -164,7 +171,6 @@ static int ask(lua_State *L)
     if (!lua_isnil(L, 3)) check_names(L, question);
     if (!read_options(L, &request) || (request.kind == REQUEST_COMMAND && !read_once(L, &request)))
         return failed(L, question->relays);
-    if (request.kind == REQUEST_ADMIN && !may_order(L, value_text(L, 1))) return 2;
     struct buffer *body = &vm_of(L)->control->scratch;
     buffer_clear(body);
     mp_write_array(body, 2);
@@ -264,6 +270,19 @@ static int http_status(lua_State *L)
 }
 
 /* ---- the rest ---- */
+
+int cluster_sleep(lua_State *L)
+{
+    struct control *control = vm_of(L)->control;
+    lua_Number ms = luaL_checknumber(L, 1);
+    luaL_argcheck(L, ms >= 0 && ms < 1e15, 1, "milliseconds, from 0");
+    if (!control->running || !lua_isyieldable(L) || !control->ports.sleep)
+        return luaL_error(L, "sleep waits: it can only be called in a handler or a task");
+    control->running->relays = false;
+    uint64_t ticket = exchange_wait(&control->exchanges, control->running);
+    control->ports.sleep(control->ports.context, ticket, (uint64_t)ceil(ms));
+    return vm_wait(L);
+}
 
 /* status(), members(), config() -> the same as GET /v1/status ... The upvalue is the name. */
 static int tell(lua_State *L)

@@ -4,7 +4,7 @@
  *   control.c           serving: an exchange's life from control_serve to its one answer
  *   control_vm.c        one loaded app: its Lua state, budgets, require, threads
  *   control_modules.c   modules in C
- *   control_routes.c    which route matches a request
+ *   control_routes.c    which route matches a request; outlines
  *   control_request.c   the request as a handler sees it, and what it returns
  *   control_cluster.c   moonclave.cluster
  *
@@ -21,9 +21,7 @@
 
 #include <stdint.h>
 
-#define CONTROL_BUDGET_MS      50   /* of processor time, between two waits of a handler */
 #define CONTROL_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
-#define CONTROL_MEMORY_MAX     ((size_t)1 << 30)
 #define CONTROL_HEADERS_MAX    64 /* in a response */
 #define IDLE_THREADS_MAX       64
 #define EXCHANGE_BUCKETS       1024
@@ -71,6 +69,7 @@ struct vm {
     struct buffer access; /* {"commands": {NAME: ROLE}, "public": boolean}, from api/load.lua */
     int stop, on_event;   /* references to the api's functions; LUA_REFNIL: it has none */
     size_t exchanges;     /* handlers under way */
+    bool has_luv;
     bool retired;         /* a newer app is loaded: to be freed after the last handler */
     struct thread idle[IDLE_THREADS_MAX];
     size_t idle_count;
@@ -78,7 +77,9 @@ struct vm {
     /* the budget of the running script */
     bool exhausted;      /* its time is up */
     uint64_t started_ns; /* CPU time at the first look; 0: not looked yet */
-    uint64_t budget_ns;
+    uint64_t budget_ns;  /* 0: no limit */
+    const char *volatile fault; /* why it is interrupted from outside; null: it is not */
+    size_t used_at_fault;       /* of the heap */
     struct heap heap;    /* limited while scripts run */
 };
 
@@ -92,6 +93,7 @@ struct exchange {
     size_t key_size;           /* 0: none */
     uint64_t keyed;            /* commands proposed under it so far */
     bool relays;               /* it waits in cluster.relay */
+    bool relayed;              /* the node answers it */
     uint32_t slot;
     struct exchange *next; /* in its bucket, or in the list of free exchanges */
 };
@@ -109,6 +111,7 @@ struct control {
     struct control_ports ports;
     struct vm *vm; /* null: no api.lua */
     struct exchanges exchanges;
+    struct vm *entered; /* in which a script runs; null: none */
     struct exchange *running;
     struct buffer scratch; /* for one call */
 };
@@ -135,6 +138,7 @@ void vm_event(struct vm *vm, struct slice event); /* the same for api.on_event(e
 void vm_free(struct vm *vm);
 void vm_enter(struct vm *vm, unsigned budget_ms); /* before scripts run */
 void vm_leave(struct vm *vm);
+void vm_fault(lua_State *L, const char *what); /* gives up the script of this thread, and tells ports.fault */
 struct thread vm_take_thread(struct vm *vm);
 /* Gives back a thread that has returned, to be used again; or closes one that has failed or was cancelled. */
 void vm_give_thread(struct vm *vm, struct thread thread);
@@ -174,6 +178,7 @@ void response_read(lua_State *L, const struct buffer *body, struct response_head
                    struct http_response *response);
 
 /* ---- control_cluster.c ---- */
+int cluster_sleep(lua_State *L); /* sleep(ms) */
 int cluster_open(lua_State *L); /* pushes the module */
 /* Pushes the values that propose, query or relay return for this reply; returns how many. */
 int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);

@@ -52,7 +52,9 @@ static void take_callbacks(lua_State *L, void *module)
 {
     void (*set)(lua_State *L, int (*call)(lua_State *L, int arguments, int results, int flags));
     *(void **)&set = module != NULL ? dlsym(module, "luv_set_callback") : NULL;
-    if (set != NULL) set(L, call_back);
+    if (set == NULL) return;
+    set(L, call_back);
+    vm_of(L)->has_luv = true;
 }
 
 /* The upvalue is Lua's own searcher, which returns a function and a path, or a text that says why not. */
@@ -80,4 +82,36 @@ void modules_open(lua_State *L, int searchers)
         lua_pushcclosure(L, search, 1);
         lua_rawseti(L, searchers, i);
     }
+}
+
+/* Returns the timeout and the descriptor of luv's loop, or nothing if the loop is empty. */
+static int turn(lua_State *L)
+{
+    lua_getfield(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
+    if (lua_getfield(L, 1, "luv") != LUA_TTABLE) return 0;
+    lua_getfield(L, 2, "run");
+    lua_pushliteral(L, "nowait");
+    lua_call(L, 1, 1);
+    if (!lua_toboolean(L, -1)) return 0;
+    lua_getfield(L, 2, "backend_timeout");
+    lua_call(L, 0, 1);
+    lua_getfield(L, 2, "backend_fd");
+    lua_call(L, 0, 1);
+    return 2;
+}
+
+int control_turn(struct control *control, int *descriptor)
+{
+    struct vm *vm = control->vm;
+    int wait_ms = *descriptor = -1;
+    if (vm == NULL || !vm->has_luv) return wait_ms;
+    lua_pushcfunction(vm->L, turn);
+    vm_enter(vm, control->ports.budget_ms);
+    if (lua_pcall(vm->L, 0, 2, 0) == LUA_OK && lua_isinteger(vm->L, -1)) {
+        wait_ms = (int)lua_tointeger(vm->L, -2);
+        *descriptor = (int)lua_tointeger(vm->L, -1);
+    }
+    vm_leave(vm);
+    lua_settop(vm->L, 0);
+    return wait_ms;
 }

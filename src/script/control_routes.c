@@ -5,8 +5,10 @@
 #include "script/control_internal.h"
 
 #include "base/memory.h"
+#include "base/mp.h"
 #include "base/uri.h"
 
+#include <lauxlib.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -126,4 +128,91 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
     }
     if (get) path_matches(get, path, params);
     return get;
+}
+
+/* ---- outlines: vm->access, whether it hears events, then the patterns in their order ---- */
+
+struct outline {
+    struct buffer access;
+    bool hears_events;
+    struct routes routes;
+};
+
+void control_outline(const struct control *control, struct buffer *out)
+{
+    const struct vm *vm = control->vm;
+    mp_write_raw(out, buffer_slice(&vm->access));
+    mp_write_boolean(out, vm->on_event != LUA_REFNIL);
+    for (size_t i = 0; i < vm->routes.count; i++) {
+        const char *pattern = vm->routes.list[i].pattern;
+        mp_write_string(out, slice_of(pattern, strlen(pattern) + 1));
+    }
+}
+
+static bool can_parse(struct slice pattern)
+{
+    size_t segments = 0;
+    for (size_t i = 0; i < pattern.size; i++) segments += pattern.data[i] == '/';
+    return segments <= ROUTE_SEGMENTS_MAX && memchr(pattern.data, 0, pattern.size) != NULL &&
+           strchr((const char *)pattern.data, ' ') != NULL;
+}
+
+struct outline *outline_new(struct slice bytes)
+{
+    struct outline *outline = memory_zero(1, sizeof *outline);
+    struct mp_reader reader = mp_reader_of(bytes);
+    struct slice part;
+    bool valid = bytes.size <= 1 << 20 && mp_skip(&reader, &part) && mp_read_boolean(&reader, &outline->hears_events);
+    if (valid) buffer_append_slice(&outline->access, part);
+    while (valid && !mp_at_end(&reader)) {
+        valid = mp_read_string(&reader, &part) && can_parse(part);
+        if (valid) routes_add(&outline->routes, (const char *)part.data, LUA_NOREF);
+    }
+    if (valid) return outline;
+    outline_free(outline);
+    return NULL;
+}
+
+void outline_free(struct outline *outline)
+{
+    if (outline == NULL) return;
+    buffer_deinit(&outline->access);
+    routes_deinit(&outline->routes);
+    memory_free(outline);
+}
+
+bool outline_serves(const struct outline *outline, const struct http_request *request, size_t literals,
+                    bool *path_known)
+{
+    struct slice params[ROUTE_SEGMENTS_MAX];
+    *path_known = false;
+    return outline && routes_match(&outline->routes, request->method, request->path, literals, params, path_known);
+}
+
+enum role outline_access(const struct outline *outline, struct slice name)
+{
+    struct slice roles, key, role;
+    uint32_t count = 0;
+    enum role needed = ROLE_UNSET, its;
+    if (outline == NULL || !mp_map_get(buffer_slice(&outline->access), "commands", &roles)) return needed;
+    struct mp_reader reader = mp_reader_of(roles);
+    if (!mp_read_map(&reader, &count)) return needed; /* an empty table */
+    for (; count > 0 && mp_read_string(&reader, &key) && mp_read_string(&reader, &role); count--) {
+        if ((key.size == 0 || slice_equal(key, name)) && role_from_name(role, &its) && its > needed) needed = its;
+    }
+    return needed;
+}
+
+bool outline_is_public(const struct outline *outline)
+{
+    struct slice value = {0};
+    bool public = false;
+    if (outline == NULL || !mp_map_get(buffer_slice(&outline->access), "public", &value)) return false;
+    struct mp_reader reader = mp_reader_of(value);
+    return mp_read_boolean(&reader, &public) && public;
+}
+
+bool outline_hears_events(const struct outline *outline)
+{
+    return outline != NULL && outline->hears_events;
 }

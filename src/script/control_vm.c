@@ -6,7 +6,7 @@
  * while the app loads) it raises an error instead, again at every instruction until it can. Processor time is used
  * because a node that was suspended must not blame the script.
  *
- * Memory: above CONTROL_MEMORY_MAX the allocations of scripts fail, and Lua raises an error. Allocations of the host
+ * Memory: above ports.memory_max the allocations of scripts fail, and Lua raises an error. Allocations of the host
  * itself succeed or stop the node.
  */
 #include "script/control_internal.h"
@@ -31,6 +31,8 @@ void vm_enter(struct vm *vm, unsigned budget_ms)
 {
     vm->heap.limited = true;
     vm->exhausted = false;
+    vm->fault = NULL;
+    vm->control->entered = vm;
     vm->started_ns = 0;
     vm->budget_ns = (uint64_t)budget_ms * 1000000;
 }
@@ -38,6 +40,24 @@ void vm_enter(struct vm *vm, unsigned budget_ms)
 void vm_leave(struct vm *vm)
 {
     vm->heap.limited = false;
+    vm->control->entered = NULL;
+}
+
+void vm_fault(lua_State *L, const char *what)
+{
+    struct vm *vm = vm_of(L);
+    const struct exchange *running = vm->control->running;
+    bool limited = vm->heap.limited;
+    if (vm->exhausted) return;
+    vm->exhausted = true;
+    vm->fault = what;
+    vm->heap.limited = false;
+    lua_checkstack(L, LUA_MINSTACK);
+    luaL_traceback(L, L, lua_pushfstring(L, "%s in %s", what, running ? running->route->pattern : "api.lua"), 0);
+    const char *line = luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | "), "\n", " | ");
+    vm->control->ports.fault(vm->control->ports.context, line);
+    lua_pop(L, 4);
+    vm->heap.limited = limited;
 }
 
 /* The first call only notes the time: most handlers end before it, and never read a clock. */
@@ -45,7 +65,8 @@ static void look_at_clock(lua_State *L, lua_Debug *where)
 {
     (void)where;
     struct vm *vm = vm_of(L);
-    if (!vm->heap.limited) return;
+    if (!vm->heap.limited || (vm->budget_ns == 0 && vm->fault == NULL)) return;
+    if (vm->fault != NULL) vm_fault(L, vm->fault);
     uint64_t now_ns = budget_cpu_ns();
     if (vm->started_ns == 0) vm->started_ns = now_ns;
     if (!vm->exhausted && now_ns - vm->started_ns <= vm->budget_ns) return;
@@ -53,8 +74,40 @@ static void look_at_clock(lua_State *L, lua_Debug *where)
     lua_sethook(L, look_at_clock, LUA_MASKCOUNT, 1);
     if (lua_isyieldable(L))
         lua_yield(L, 0);
+    else if (vm->fault != NULL)
+        luaL_error(L, "%s", vm->fault);
     else
         luaL_error(L, VM_INTERRUPTED, (int)(vm->budget_ns / 1000000));
+}
+
+static lua_State *hook_running(struct control *control)
+{
+    lua_State *L = control->running != NULL ? control->running->thread.L : control->entered->L;
+    lua_sethook(L, look_at_clock, LUA_MASKCOUNT, 1);
+    return L;
+}
+
+void control_interrupt(struct control *control, const char *what)
+{
+    struct vm *vm = control->entered;
+    if (vm == NULL) return;
+    vm->fault = what;
+    vm->used_at_fault = vm->heap.used;
+    hook_running(control);
+}
+
+/* Any C function may raise an error, but not from within Lua's allocator or collector. A function that has neither
+ * allocated nor freed since control_interrupt is taken to be outside them. */
+void control_escape(struct control *control, const char *what, bool go_on)
+{
+    struct vm *vm = control->entered;
+    lua_Debug frame;
+    if (vm == NULL) return;
+    lua_State *L = hook_running(control);
+    bool settled = !vm->exhausted && (vm->fault == NULL || vm->used_at_fault == vm->heap.used);
+    bool in_c = lua_getstack(L, 0, &frame) && lua_getinfo(L, "S", &frame) && frame.what[0] == 'C';
+    vm_fault(L, what);
+    if (go_on && settled && in_c) luaL_error(L, "%s", what);
 }
 
 /* ---- threads ---- */
@@ -81,7 +134,7 @@ void vm_give_thread(struct vm *vm, struct thread thread)
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted)
 {
     if (!interrupted) {
-        vm_enter(vm, CONTROL_BUDGET_MS);
+        vm_enter(vm, vm->control->ports.budget_ms);
         lua_resetthread(thread.L);
         vm_leave(vm);
     }
@@ -186,6 +239,7 @@ static void open_libraries(lua_State *L)
     luaL_openlibs(L);
     lua_pushcfunction(L, print);
     lua_setglobal(L, "print");
+    lua_register(L, "sleep", cluster_sleep);
     lua_createtable(L, 0, 1);
     value_push_object_function(L);
     lua_setfield(L, -2, "object");
@@ -213,7 +267,7 @@ struct vm *vm_new(struct control *control, struct slice bundle, struct slice con
 {
     struct vm *vm = memory_zero(1, sizeof *vm);
     vm->control = control;
-    vm->heap.max = CONTROL_MEMORY_MAX;
+    vm->heap.max = control->ports.memory_max;
     buffer_append_slice(&vm->bundle, bundle);
     vm->L = lua_newstate(heap_allocate, &vm->heap);
     *(struct vm **)lua_getextraspace(vm->L) = vm;
@@ -271,7 +325,7 @@ void vm_event(struct vm *vm, struct slice event)
     lua_pushcfunction(vm->L, to_text);
     lua_pushcfunction(vm->L, give_event);
     lua_pushlightuserdata(vm->L, &event);
-    run_hook(vm, 1, CONTROL_BUDGET_MS, "on_event");
+    run_hook(vm, 1, vm->control->ports.budget_ms, "on_event");
 }
 
 void vm_free(struct vm *vm)

@@ -167,6 +167,7 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
     { "tls-cert", "HTTPS: the HTTP port's certificate, PEM; read again when it changes", value = "FILE" },
     { "tls-key", "... and its private key, PEM", value = "FILE" },
     { "http-origins", "allow web pages from these sites, as in https://shop.example", value = "A,B,C" },
+    { "api-user", "run api.lua as this user, who cannot read the data or the secret", value = "NAME" },
     { "insecure", "give full control to every client, even from other machines" },
     { "log-level", "debug, info, warn or error (info)", value = "LEVEL",
       one_of = { "debug", "info", "warn", "error" } },
@@ -199,7 +200,7 @@ function start.run(options)
     insecure = options.insecure and not options.secret_file,
     data = options.data or "./data/" .. options.id, app = options[1] or not options.join and "examples/kv" or nil,
     origins = read_origins(options), config = options.app_config, log_level = options.log_level,
-    log_json = options.log_json, stop_with_stdin = options.stop_with_stdin,
+    log_json = options.log_json, stop_with_stdin = options.stop_with_stdin, api_user = options.api_user,
   } }
 end
 
