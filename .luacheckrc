@@ -8,6 +8,7 @@ stds.fsm = {
     "range", "at", "rank", "key", "unkey",
     "assert", "error", "getmetatable", "ipairs", "log", "math", "next", "pairs", "pcall", "require",
     "select", "setmetatable", "string", "table", "tonumber", "tostring", "type", "utf8", "xpcall",
+    "expire", "expires",
     "scan", "count", "copy", "load", "moonclave", "null", "rawequal", "rawget", "rawlen", "rawset",
   },
 }

@@ -87,9 +87,9 @@ local golden = {
     [[12000000 0b 00 0000 fa15909d0d7afa5e
       95a26e32a26e3106cffffffffffffffffdc3]] },
   { "read_index_result", { type = "read_index_result", from = "n1", to = "n2", term = 6, identity = -3,
-    success = true, index = 300 },
-    [[15000000 0c 00 0000 b26720f5f2724b02
-      96a26e31a26e3206cffffffffffffffffdc3cd012c]] },
+    success = true, index = 300, time_ms = 7 },
+    [[16000000 0c 00 0000 adea01c979751d44
+      97a26e31a26e3206cffffffffffffffffdc3cd012c07]] },
   { "install_snapshot, an offer", install_snapshot(0, ""),
     [[6c000000 09 00 0000 d4668c747eccd369
       98a26e31a26e32090300cf2d06800538d394c2c2c4560100000001000000e8030000000000000800000000000000fbffffffffff
@@ -122,7 +122,8 @@ local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, tim
 
 -- Elements that the first programs did not write.
 local LATER = { hello = { "life", "memory_bytes", "term", "committed", "committed_term", "leads_until", "libc",
-  "processor", "version", "script_level" }, append_result = { "promise_us", "clock_ms" } }
+  "processor", "version", "script_level" }, append_result = { "promise_us", "clock_ms" },
+  read_index_result = { "time_ms" } }
 
 -- A frame around a body, by the page in wire.h.
 local function framed(type, body, covered)

@@ -32,6 +32,7 @@
     X(SLOW_APPLY,          "slow_apply",          "the same for applying an entry, with slow_apply_ms: {count, index, longest_ms, slow}") \
     X(DRIFT,               "drift",               "this node's state is disputed, has drifted, is repaired, or is sound again: {cause, index, key, ours, standing, theirs}") \
     X(WORKER_FAILED,       "worker_failed",       "a process that runs api.lua has stalled, crashed or not started: {id, pause_ms, reason}") \
+    X(TIMER_FAILED,        "timer_failed",        "a timer's command has failed or refused; at most ten events a second: {code, command, due, index, message, timer}") \
     X(DISK_FULL,           "disk_full",           "a write was refused because the disk is full: {}") \
     X(DISK_ROOM,           "disk_room",           "the disk has space again: {}")
 /* clang-format on */

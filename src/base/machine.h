@@ -30,6 +30,20 @@ struct machine_versions {
     int64_t from, to;
 };
 
+#define TIMERS_LEVEL  3 /* the script_level from which there are timers */
+#define MACHINE_NEVER UINT64_MAX
+
+/* What has fired. The slices are borrowed until the next one fires. */
+struct machine_timer {
+    uint64_t id; /* 0: a key has expired */
+    uint64_t due_ms;
+    struct slice command, body; /* the name, and [name, argument] */
+};
+
+struct machine_pending {
+    uint64_t timers, expiries;
+};
+
 struct machine {
     void *context;
 
@@ -66,13 +80,24 @@ struct machine {
     /* Answers one query on the present state; never changes it. Replies like apply. */
     enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
 
+    /* Timers and expiries, which are part of the state. A machine without them leaves all four functions null.
+     *
+     * advance sets the time that queries see, and returns the time at which the first one is due, or MACHINE_NEVER.
+     * fire spends the first one, before `entry` is applied, and replies like apply. With `skip`, a timer's command
+     * fails without running. saw_time: has the last query looked at the time? */
+    uint64_t (*advance)(void *context, uint64_t time_ms);
+    enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip, struct machine_timer *timer,
+                            struct buffer *reply);
+    bool (*saw_time)(void *context);
+    struct machine_pending (*pending)(void *context);
+
     /* A hash of the whole state, updated with every change: cheap. */
     uint64_t (*hash)(void *context);
 
-    /* Appends the canonical encoding of the whole state: for tests. */
+    /* Appends the canonical encoding of the state without its timers: for tests. */
     void (*encode)(void *context, struct buffer *out);
 
-    /* A snapshot: the bytes that encode would give now, written in steps between other calls, even if these change the
+    /* A snapshot: the bytes of the whole state as it is, written in steps between other calls, even if these change the
      * state. One at a time. begin returns the hash of what will be written. step appends about work_max bytes, and
      * returns whether there is more. end is called once, complete or not. */
     uint64_t (*snapshot_begin)(void *context);

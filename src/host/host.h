@@ -123,6 +123,8 @@ struct host_ports {
      * is the entry that killed it, and the next process passes it as host_options.deaths. Called for every command, so
      * it must be cheap. Null: not recorded. */
     void (*applying)(void *context, raft_index index);
+    /* The command of a timer has run, with this reply: for a replay. May be null. */
+    void (*fired)(void *context, const struct machine_timer *timer, const struct reply *reply);
 
     /* The standing of the state on the disk: SOUND, DISPUTED or DRIFTED. Durable on return: the next process passes it
      * as host_options.standing. Both may be null. */
@@ -317,6 +319,7 @@ struct host_counters {
     uint64_t applied;
     uint64_t append_messages, append_entries; /* sent */
     uint64_t forwards;
+    uint64_t timers_run, timers_failed, keys_expired, clock_entries;
     uint64_t steps; /* events given to the core */
     uint64_t handovers;   /* started because the disk was stalled or slow */
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
@@ -339,6 +342,7 @@ struct host_load {
     uint64_t waiting, waiting_bytes;  /* requests */
     uint64_t state_bytes, state_bytes_max; /* the app's state and its limit; 0: no limit */
     uint64_t memory_bytes;            /* that this node may use; 0: not known */
+    struct machine_pending pending;
     uint64_t script_level;
     uint64_t apply_pending;           /* entries */
     uint64_t sessions, session_bytes, keys, key_bytes;

@@ -99,6 +99,29 @@ static int machine_apply(lua_State *L)
     return push_reply(L, box->machine.apply(box->fsm, &entry, body, &reply), &reply);
 }
 
+/* machine:advance(entry): fires what is due at the entry's time, as a node does before it applies the entry. Returns
+ * the timers, as a list of { command, code, reply }. */
+static int machine_advance(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct machine_entry entry = check_entry(L, 2);
+    lua_newtable(L);
+    while (entry.time_ms != MACHINE_NEVER && box->machine.advance(box->fsm, entry.time_ms) <= entry.time_ms) {
+        struct machine_timer timer;
+        struct buffer reply = {0};
+        enum error_code code = box->machine.fire(box->fsm, &entry, false, &timer, &reply);
+        if (timer.id == 0) continue;
+        lua_createtable(L, 0, 3);
+        set_slice(L, "command", timer.command);
+        push_reply(L, code, &reply);
+        lua_pop(L, 1);
+        lua_setfield(L, -3, "reply");
+        lua_setfield(L, -2, "code");
+        lua_rawseti(L, -2, luaL_len(L, -2) + 1);
+    }
+    return 1;
+}
+
 /* machine:query(name, arguments): code, reply, the reply's bytes */
 static int machine_query(lua_State *L)
 {
@@ -256,7 +279,7 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"snapshot_begin", machine_snapshot_begin}, {"snapshot_step", machine_snapshot_step},
         {"snapshot_end", machine_snapshot_end}, {"restore_begin", machine_restore_begin},
         {"restore_feed", machine_restore_feed}, {"restore_finish", machine_restore_finish},
-        {"upgrade", machine_upgrade_whole}, {"__gc", machine_gc}, {NULL, NULL},
+        {"upgrade", machine_upgrade_whole}, {"advance", machine_advance}, {"__gc", machine_gc}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"new", new_machine}, {"bundle", make_bundle}, {"verify", verify}, {"files", files}, {NULL, NULL},

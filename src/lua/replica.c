@@ -7,7 +7,8 @@
  *   replica:restore(meta, pieces)     Starts from a snapshot: its encoded meta, and a list of its bytes.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
  *   replica:apply(entry) -> outcome   { code, answer, bytes (of the answer), ran (the app was called), took_us,
- *                                     loaded (it brought an app), written = list of { place, key } for a command }
+ *                                     loaded (it brought an app), written = list of { place, key },
+ *                                     timers = list of { answer, body = { name, argument }, code, due, timer } }
  *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs. Nothing without an app.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
  *
@@ -33,6 +34,7 @@ struct replica {
     struct host *host;
     struct fsm *fsm;
     struct error error;
+    struct buffer fired;
     bool loaded, upgraded;
 };
 
@@ -66,6 +68,16 @@ static void on_loaded(void *context, struct slice bundle, struct slice config)
     ((struct replica *)context)->loaded = true;
 }
 
+static void on_fired(void *context, const struct machine_timer *timer, const struct reply *reply)
+{
+    struct mp_map map = mp_map_begin(&((struct replica *)context)->fired);
+    mp_write_raw(mp_put(&map, "answer"), reply->body);
+    mp_write_raw(mp_put(&map, "body"), timer->body);
+    mp_put_text(&map, "code", error_name(reply->code));
+    mp_put_u64(&map, "due", timer->due_ms);
+    mp_put_u64(&map, "timer", timer->id);
+}
+
 static void ignore_log(void *context, enum log_level level, const char *text)
 {
     (void)context, (void)level, (void)text;
@@ -83,7 +95,7 @@ static int new_replica(lua_State *L)
     struct replica *replica = lua_newuserdatauv(L, sizeof *replica, 0);
     const struct host_options options = {.identity = {.id = "replay", .incarnation = 1}, .address = ""};
     const struct host_ports ports = {.context = replica, .now_us = processor_us, .fatal = on_fatal,
-                                     .loaded = on_loaded, .log = ignore_log, .snapshot = ignore_job};
+                                     .loaded = on_loaded, .fired = on_fired, .log = ignore_log, .snapshot = ignore_job};
     struct settings settings;
     struct machine machine;
     settings_init(&settings);
@@ -99,6 +111,7 @@ static int free_replica(lua_State *L)
     struct replica *replica = luaL_checkudata(L, 1, REPLICA);
     host_free(replica->host);
     fsm_free(replica->fsm);
+    buffer_deinit(&replica->fired);
     return 0;
 }
 
@@ -164,14 +177,14 @@ static void wrote(void *context, uint64_t place, const struct state_key *key)
         state_encode_value(key->is_string ? state_string(key->string) : state_integer(key->integer), context);
 }
 
-static void set_written(lua_State *L, struct slice written)
+static void set_list(lua_State *L, const char *name, struct slice values)
 {
     lua_newtable(L);
-    if (written.size > 0) {
-        struct mp_reader reader = mp_reader_of(written);
+    if (values.size > 0) {
+        struct mp_reader reader = mp_reader_of(values);
         for (lua_Integer i = 1; !mp_at_end(&reader) && value_push_data(L, &reader); i++) lua_rawseti(L, -2, i);
     }
-    lua_setfield(L, -2, "written");
+    lua_setfield(L, -2, name);
 }
 
 static int apply(lua_State *L)
@@ -186,14 +199,16 @@ static int apply(lua_State *L)
                   ": the backup is of another history, or the log is damaged", entry.index, host->apply->applied);
     check_error(L, &replica->error);
     if (replica->upgraded && entry.type == RAFT_DEPLOY) entry.type = RAFT_NOOP;
-    if (entry.type == RAFT_COMMAND) state_observe(fsm_state(replica->fsm), &observer);
+    state_observe(fsm_state(replica->fsm), &observer);
     replica->loaded = false;
     uint64_t began_us = processor_us(NULL);
     enum error_code code = apply_whole(host, &entry);
     uint64_t took_us = processor_us(NULL) - began_us;
     state_observe(fsm_state(replica->fsm), NULL);
     lua_createtable(L, 0, 7);
-    set_written(L, buffer_slice(&written));
+    set_list(L, "written", buffer_slice(&written));
+    set_list(L, "timers", buffer_slice(&replica->fired));
+    buffer_clear(&replica->fired);
     buffer_deinit(&written);
     check_error(L, &replica->error);
     while (host->apply->sweeps) restore_sweep(host);

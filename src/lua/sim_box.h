@@ -137,6 +137,7 @@ static inline void box_push_operation(lua_State *L, const struct sim_operation *
     if (operation->reply.size > 0) set_value(L, operation->code == ERROR_OK ? "result" : "error", operation->reply);
     set_u64(L, "invoked_us", operation->invoked_us);
     set_u64(L, "returned_us", operation->returned_us);
+    if (query && operation->outcome == OUTCOME_ANSWERED) set_u64(L, "time", operation->time_ms);
     if (operation->index > 0 || (query && operation->consistency != CONSISTENCY_STALE))
         set_u64(L, "index", operation->index);
 }
@@ -179,9 +180,9 @@ static inline int box_call_news(lua_State *L)
     return 0;
 }
 
-static inline void box_applied(void *context, uint64_t number, uint64_t index)
+static inline void box_applied(void *context, uint64_t number, uint64_t index, uint64_t time_ms)
 {
-    struct box_news news = {"applied", 2, {{NULL, number}, {NULL, index}}};
+    struct box_news news = {"applied", 3, {{NULL, number}, {NULL, index}, {NULL, time_ms}}};
     box_protected(context, box_call_news, &news);
 }
 

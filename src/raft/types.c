@@ -98,6 +98,7 @@ static const struct field message_fields[][16] = {
         MESSAGE_FIELD(read_index_result, identity),
         MESSAGE_FIELD(read_index_result, success),
         MESSAGE_FIELD(read_index_result, index),
+        LATER_FIELD(read_index_result, time_ms),
     },
 };
 #define MESSAGE_TYPES (sizeof message_fields / sizeof *message_fields)

@@ -269,6 +269,7 @@ struct raft_read_index_result {
     uint64_t identity; /* echo */
     bool success;
     raft_index index;
+    uint64_t time_ms; /* the leader's replicated time, set and read by the core's owner; 0: unknown */
 };
 
 /* InstallSnapshot (§7): one chunk of a snapshot. A chunk without bytes is an offer: the receiver answers with the

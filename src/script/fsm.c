@@ -36,12 +36,14 @@ static int context_index(lua_State *L)
     const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : "";
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
         if (strcmp(fields[i].name, name) != 0) continue;
+        if (fields[i].offset == offsetof(struct machine_entry, time_ms)) fsm_of(L)->saw_time = true;
         uint64_t value;
         memcpy(&value, (const char *)&fsm_of(L)->entry + fields[i].offset, sizeof value);
         lua_pushinteger(L, (lua_Integer)value);
         return 1;
     }
-    if (strcmp(name, "random") != 0) return 0;
+    if (strcmp(name, "random") != 0)
+        return budget_of(L)->script_level >= TIMERS_LEVEL ? timers_context_field(L, name) : 0;
     lua_pushvalue(L, lua_upvalueindex(1));
     return 1;
 }
@@ -49,6 +51,13 @@ static int context_index(lua_State *L)
 static int context_newindex(lua_State *L)
 {
     return luaL_error(L, "ctx cannot be changed");
+}
+
+int fsm_push_context(lua_State *L)
+{
+    if (budget_of(L)->script_level < TIMERS_LEVEL) return 0;
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->context);
+    return 1;
 }
 
 /* ---- life ---- */
@@ -136,6 +145,9 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->names);
     buffer_deinit(&fsm->types);
     buffer_deinit(&fsm->app);
+    buffer_deinit(&fsm->fired);
+    buffer_deinit(&fsm->path);
+    buffer_deinit(&fsm->carried);
     memory_free(fsm->handles);
     memory_free(fsm->copies);
     memory_free(fsm);
@@ -173,7 +185,7 @@ void fsm_limit(struct fsm *fsm, const struct settings *settings)
 
 /* ---- one protected call ---- */
 
-static void encode_plain(lua_State *L, int at, struct buffer *out)
+void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
 {
     struct fsm *fsm = fsm_of(L);
     size_t before = out->size;
@@ -193,7 +205,7 @@ static void encode_refusal(lua_State *L, int at, struct buffer *out)
         luaL_error(L, "the error of a refused command is a string or a plain table, not a %s",
                    fsm_is_handle(L, at) ? "table of the state" : luaL_typename(L, at));
     value_push_refusal(L, at, error_help(ERROR_REJECTED));
-    encode_plain(L, lua_gettop(L), out);
+    fsm_encode_plain(L, lua_gettop(L), out);
 }
 
 /* (error, call): turns a raised table with a code or an HTTP status into a refusal, as `return nil, err` is. */
@@ -289,7 +301,7 @@ static int run_named(lua_State *L)
         call->code = ERROR_REJECTED;
         encode_refusal(L, lua_gettop(L), call->reply);
     } else {
-        encode_plain(L, lua_gettop(L) - 1, call->reply);
+        fsm_encode_plain(L, lua_gettop(L) - 1, call->reply);
     }
     return 0;
 }
@@ -399,13 +411,9 @@ static enum error_code answer(struct fsm *fsm, struct slice body, struct buffer 
     return code;
 }
 
-#define RECORDS_SPARED 64 /* a record that every command changes is seldom packed */
-
-static enum error_code machine_apply(void *context, const struct machine_entry *entry,
-                                     struct slice body, struct buffer *reply)
+enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
+                          struct buffer *reply)
 {
-    struct fsm *fsm = context;
-    uint64_t before = state_bytes(fsm->state);
     size_t told = reply->size;
     begin_entry(fsm, entry);
     state_begin(fsm->state);
@@ -425,11 +433,19 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
     return code;
 }
 
+static enum error_code machine_apply(void *context, const struct machine_entry *entry,
+                                     struct slice body, struct buffer *reply)
+{
+    struct fsm *fsm = context;
+    return fsm_apply(fsm, entry, body, state_bytes(fsm->state), reply);
+}
+
 /* Random numbers in a query have the seed of the last applied entry: the same query gives the same answer. */
 static enum error_code machine_query(void *context, struct slice body, struct buffer *reply)
 {
     struct fsm *fsm = context;
     random_init(&fsm->random, fsm->entry.seed);
+    fsm->saw_time = false;
     enum error_code code = answer(fsm, body, reply, FSM_QUERY);
     state_pack(fsm->state, RECORDS_SPARED);
     return code;
@@ -465,6 +481,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
     };
     fsm_machine_snapshots(machine);
     fsm_machine_upgrade(machine);
+    fsm_machine_timers(machine);
 }
 
 enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,

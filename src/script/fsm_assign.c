@@ -212,6 +212,7 @@ static void put(lua_State *L, struct state_table *table, struct state_key key, s
     struct fsm *fsm = fsm_of(L);
     uint64_t before = state_written(fsm->state);
     struct state_table *gone = fsm->copy_count > 0 ? state_get_table(table, key) : NULL;
+    if (expiry_exists(fsm)) expiry_leave(fsm, table, key);
     state_put(fsm->state, table, key, value);
     if (gone) follow_copy(fsm, gone);
     fsm_charge_written(L, before);
@@ -239,7 +240,10 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
     if (handle && fsm_check_table(L, at) == state_get_table(table, key)) return;
     refuse_twin(L, table, key);
     value = bring_table(L, table, at);
+    bool expiries = expiry_exists(fsm_of(L));
+    if (expiries) expiry_depart(L, at);
     put(L, table, key, value);
+    if (expiries) expiry_arrive(L, table, &key);
     if (handle && handle->table != value.table && budget_of(L)->script_level > 0)
         note_copy(fsm_of(L), handle, table, key, value.table);
 }

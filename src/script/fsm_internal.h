@@ -10,6 +10,8 @@
  *   fsm_failure.c    error replies; the limit of the state's size
  *   fsm_state.c      `state`: handles to tables of the tree
  *   fsm_assign.c     Lua values into the tree
+ *   fsm_timers.c     timers, and the queue of what is due
+ *   fsm_expiry.c     keys that expire
  *   sandbox.c        the globals and libraries of a state machine; hints for what is missing
  *   sandbox_base.c   pairs, next, type, tostring, pcall, load, require ...
  *   sandbox_table.c  the table library, over Lua tables and state tables alike
@@ -26,7 +28,7 @@
 #include "base/random.h"
 #include "script/budget.h"
 #include "script/fsm.h"
-#include "state/state.h"
+#include "state/annex.h"
 
 #include <lua.h>
 
@@ -74,6 +76,11 @@ struct fsm {
     struct fsm_copy *copies; /* of tables of the state, made by this command */
     uint32_t copy_count;
     size_t copy_capacity;
+    uint64_t timer, due_ms;      /* of the timer whose command runs; 0: none */
+    struct buffer fired;         /* that timer */
+    bool saw_time;               /* ctx.time was read since the last query began */
+    struct buffer path, carried; /* fsm_expiry.c */
+    struct state_table *aside;   /* the same; null: empty */
     /* References in the registry; 0: none. */
     int handle_anchors, handle_metatable, context, commands, queries, arguments, migrate, modules;
     int64_t version; /* of the app; 0: it has none */
@@ -103,6 +110,12 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
 enum error_code fsm_run_ended(struct fsm *fsm, int status); /* the second part of fsm_run, after the call */
 struct fsm *fsm_new_beside(const struct fsm *fsm); /* a new one with the same log and limits */
 void fsm_limit(struct fsm *fsm, const struct settings *settings); /* the budget of commands from now on */
+#define RECORDS_SPARED 64 /* for state_pack: a record that every command changes is seldom packed */
+/* One command in its own transaction. `before`: as for fsm_is_full. */
+enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
+                          struct buffer *reply);
+void fsm_encode_plain(lua_State *L, int at, struct buffer *out); /* raises */
+int fsm_push_context(lua_State *L); /* for init and migrate; returns 0 and pushes nothing below TIMERS_LEVEL */
 bool fsm_push_arguments(lua_State *L, struct slice bytes);
 void fsm_reset(struct fsm *fsm); /* a new VM and an empty state, with the same limits */
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
@@ -175,6 +188,29 @@ void fsm_charge_written(lua_State *L, uint64_t before); /* for the work since st
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key);
 /* Copies the table at `at` to one that is not in the tree yet, for a place at `depth`; raises. */
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
+
+/* ---- fsm_timers.c ---- */
+enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID };
+void fsm_machine_timers(struct machine *machine); /* fills its part of the table */
+void timers_prepare(struct fsm *fsm);             /* makes the annex, if there is none */
+struct state_table *timers_part(const struct fsm *fsm, enum timers_part part); /* null: there is no annex */
+uint64_t timers_check_ms(lua_State *L, int at);           /* rounded up, and at least 0; raises */
+int timers_context_field(lua_State *L, const char *name); /* pushes it and returns 1, or returns 0 */
+static inline void put_sorted(uint8_t *at, uint64_t number) /* big-endian */
+{
+    put_u64(at, __builtin_bswap64(number));
+}
+
+/* ---- fsm_expiry.c ---- */
+int fsm_expire(lua_State *L);
+int fsm_expires(lua_State *L);
+bool expiry_exists(const struct fsm *fsm); /* false: the next three need not be called */
+void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state_key key); /* before the key changes */
+/* The table at `at` was built: before it is put, and after. A null key: it has become the root. arrive raises. */
+void expiry_depart(lua_State *L, int at);
+void expiry_arrive(lua_State *L, const struct state_table *table, const struct state_key *key);
+void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count); /* raises */
+void expiry_happen(struct fsm *fsm, struct slice path); /* removes the key, in a transaction */
 
 /* ---- sandbox*.c ---- */
 void sandbox_open(struct fsm *fsm);   /* sets up the globals and libraries */

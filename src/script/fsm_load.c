@@ -143,7 +143,7 @@ static void make_first_state(lua_State *L, int module, struct slice config)
     if (type != LUA_TFUNCTION)
         luaL_error(L, "fsm.lua: `init` must be a function, it is a %s", luaL_typename(L, -1));
     if (!fsm_push_arguments(L, config)) luaL_error(L, "the config is no plain data");
-    lua_call(L, 1, 1);
+    lua_call(L, 1 + fsm_push_context(L), 1);
     if (!lua_istable(L, -1))
         luaL_error(L, "fsm.init must return a table, the first state; it returned %s", luaL_typename(L, -1));
     state_put_root(fsm->state, fsm_build(L, lua_gettop(L), 1));

@@ -7,6 +7,8 @@
  */
 #include "script/fsm_internal.h"
 
+#include "state/observer.h"
+
 #include <assert.h>
 #include <inttypes.h>
 
@@ -127,6 +129,8 @@ static enum error_code stage_take(void *context, const struct settings *settings
     struct fsm *fsm = context;
     struct state *next = state_new();
     enum error_code code = check_size(fsm->stage, settings->state_bytes_max, error); /* the limit may have changed */
+    if (settings->script_level < TIMERS_LEVEL && state_restore_has_annex(fsm->stage))
+        code = error_set(error, ERROR_CORRUPT, "its app uses timers: run `moonclave config set script_level=3` first");
     if (code == ERROR_OK) code = state_restore_finish(fsm->stage, hash, next, error);
     if (code != ERROR_OK) {
         state_free(next);
@@ -135,6 +139,7 @@ static enum error_code stage_take(void *context, const struct settings *settings
     stage_end(fsm);
     state_free(fsm->replaced);
     fsm->replaced = fsm->state;
+    state_observe(fsm->replaced, NULL);
     fsm->state = state_new();
     fsm_reset(fsm);
     fsm_limit(fsm, settings);
@@ -150,6 +155,7 @@ static enum error_code stage_take(void *context, const struct settings *settings
 static bool sweep_key(struct state *state)
 {
     struct state_table *table = state_root(state);
+    if (state_count(table) == 0 && state_annex(state)) table = state_annex(state);
     for (;;) {
         struct state_cursor cursor;
         struct state_key key;

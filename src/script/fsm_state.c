@@ -117,6 +117,8 @@ void fsm_end_handles(struct fsm *fsm)
         if (lua_pcall(fsm->L, 1, 0, 0) != LUA_OK) lua_pop(fsm->L, 1);
     }
     fsm->handle_count = fsm->copy_count = 0;
+    if (fsm->aside) state_discard(fsm->aside);
+    fsm->aside = NULL;
 }
 
 void fsm_push_value(struct fsm *fsm, struct state_value value)

@@ -42,8 +42,11 @@ static int take_result(lua_State *L)
                           luaL_typename(L, 1));
     }
     uint64_t before = state_written(fsm->state);
-    state_put_root(fsm->state, fsm_build(L, 1, 1));
+    struct state_table *root = fsm_build(L, 1, 1);
+    if (expiry_exists(fsm)) expiry_depart(L, 1);
+    state_put_root(fsm->state, root);
     fsm_charge_written(L, before);
+    if (expiry_exists(fsm)) expiry_arrive(L, root, NULL);
     return 0;
 }
 
@@ -68,7 +71,7 @@ static int run_migrate(lua_State *L)
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->migrate);
     fsm_push_table(fsm, state_root(fsm->state));
     lua_pushinteger(L, upgrade->from_version);
-    return migrate_returned(L, lua_pcallk(L, 2, 1, 2, 0, migrate_returned), 0);
+    return migrate_returned(L, lua_pcallk(L, 2 + fsm_push_context(L), 1, 2, 0, migrate_returned), 0);
 }
 
 /* ---- migrate ---- */
@@ -294,6 +297,11 @@ void fsm_upgrade_rules(struct fsm *fsm)
 {
     struct error error;
     if (fsm->upgrade) return;
+    if (fsm->settings.script_level < TIMERS_LEVEL) { /* nothing is pending, and older programs cannot read an annex */
+        state_begin(fsm->state);
+        state_put_annex(fsm->state, NULL);
+        state_commit(fsm->state);
+    }
     struct fsm *next = fsm_new_beside(fsm);
     next->log = NULL; /* it would repeat its lines */
     enum error_code code = fsm_restore_begin(next, &fsm->app_entry, buffer_slice(&fsm->app), &error);

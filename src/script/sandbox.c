@@ -324,6 +324,8 @@ void sandbox_add_later(lua_State *L)
     if (budget_of(L)->script_level > 2) ranges_functions(L, &fsm_ranges);
     lua_pushcfunction(L, fsm_copy);
     lua_setfield(L, -2, "copy");
+    if (budget_of(L)->script_level >= TIMERS_LEVEL)
+        luaL_setfuncs(L, (const luaL_Reg[]){{"expire", fsm_expire}, {"expires", fsm_expires}, {NULL, NULL}}, 0);
     value_push_null(L);
     lua_setfield(L, -2, "null");
     push_shown(L, "moonclave");

@@ -46,6 +46,7 @@ static void rotate(lua_State *L, struct state_table *table, lua_Integer from, lu
     uint64_t before = state_written(fsm_of(L)->state);
     state_permute(fsm_of(L)->state, table, order, count);
     budget_charge_bytes(L, state_written(fsm_of(L)->state) - before);
+    expiry_permute(L, table, order, count);
     lua_pop(L, 1);
 }
 
@@ -243,6 +244,7 @@ static int table_sort(lua_State *L)
         struct state_table *table = fsm_check_writable(L, 1);
         if (state_length(table) != length) return luaL_error(L, "the list changed while it was sorted");
         state_permute(fsm_of(L)->state, table, order, count);
+        expiry_permute(L, table, order, count);
         return 0;
     }
     for (uint32_t i = 0; i < count; i++) {

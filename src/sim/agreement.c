@@ -36,9 +36,32 @@ static bool stays_out(const struct sim_node *node, const struct raft_configurati
     return true;
 }
 
-static bool has_all(const struct sim_node *node, raft_index last)
+#define SOON_MS 50
+
+/* Timers may keep a cluster busy for ever. A cluster that is driven by hand is quick enough for all but fast ones. */
+static bool ticks(const struct sim_node *leader)
+{
+    const struct sim_machine *machine = &leader->machine;
+    bool soon = machine->fired > 0 && machine->due_ms < machine->clock_ms + SOON_MS;
+    return leader->sim->options.manual ? soon : machine->due_ms != MACHINE_NEVER;
+}
+
+/* The end of the leader's log without the clock entries there. */
+static raft_index before_ticks(const struct sim_node *leader, raft_index last)
+{
+    const struct sim_ledger *ledger = &leader->sim->ledger;
+    raft_term term = leader->watch.term;
+    for (; last > 1 && ledger_version(ledger, last - 1, term); last--) {
+        const struct sim_version *version = ledger_version(ledger, last, term);
+        if (version && version->type != RAFT_NOOP) break;
+    }
+    return last;
+}
+
+static bool has_all(const struct sim_node *node, raft_index last, bool or_more)
 {
     if (!node_up(node) || !host_raft(node->host) || node_paused(node)) return false;
+    if (or_more) return node->machine.loaded && host_applied(node->host).index >= last;
     struct raft_status status = node_status(node);
     return host_applied(node->host).index == last && status.commit_index == last && status.last_index == last;
 }
@@ -59,6 +82,7 @@ bool sim_agrees(struct sim *sim, bool all)
     if (all && status.configuration_pending) return missing(sim, leader, "has a configuration under way");
     if (all && !agreement_preferred(sim, leader, false))
         return missing(sim, leader, "leads, and another one is preferred");
+    if (ticks(leader)) last = before_ticks(leader, last);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
         const struct raft_server *server = configuration_names(now, node);
@@ -67,7 +91,8 @@ bool sim_agrees(struct sim *sim, bool all)
             continue;
         }
         if (!all && !node_up(node)) continue;
-        if (!has_all(node, last)) return missing(sim, node, "has not applied everything");
+        if (!has_all(node, last, ticks(leader))) return missing(sim, node, "has not applied everything");
+        if (all && ticks(leader) && !host_ready(node->host)) return missing(sim, node, "is not ready");
         if (all && !drift_settled(&sim->nodes[n])) return missing(sim, node, "has a wrong or disputed state");
         char address[ADDRESS_MAX + 1] = "";
         raft_server_address(server, "node", address);
@@ -121,7 +146,8 @@ void agreement_check_end(struct sim *sim)
             sim->result->state_hash = hash;
         }
         bool same = reference == node || slice_equal(buffer_slice(&first), buffer_slice(&other));
-        if (!same || hash != sim->result->state_hash)
+        /* Beside timers the nodes may be at different indexes. invariants.c has compared their hashes at each. */
+        if (!ticks(node_leading(sim)) && (!same || hash != sim->result->state_hash))
             violate(sim, node, "state_agrees", "its state differs from %s's at the end", reference->id.text);
         if (node->machine.applied < sim->ledger.applied) {
             violate(sim, node, "nothing_lost", "its last command is %" PRIu64 "; %" PRIu64 " was applied once",

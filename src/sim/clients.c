@@ -107,6 +107,7 @@ static void tell_workload(struct sim *sim, const struct sim_op *op, const struct
         .reply = reply ? reply->body : slice_of(NULL, 0),
         .invoked_us = op->invoked_us,
         .returned_us = sim->world.now_us,
+        .time_ms = sim->clients.shown_ms,
         .index = shown,
     };
     sim->options.workload->ended(sim->options.workload->context, &operation);
@@ -176,6 +177,9 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
         .body_size = envelope + ask->body.size,
         .body_hash = hash_bytes(ask->body.data, ask->body.size),
         .floor = clients->floor,
+        .floor_ms = clients->floor_ms,
+        .least_ms = clocks_least_ms(sim),
+        .least_term = sim->clocks.term,
     };
     uint64_t acknowledged;
     if (attempt) {
@@ -471,7 +475,8 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
     sim->clients.applied++;
     if (sim->own) sim->own->applied(sim, index, number, op->key);
     const struct sim_workload *workload = sim->options.workload;
-    if (workload && workload->applied) workload->applied(workload->context, number, index);
+    if (workload && workload->applied)
+        workload->applied(workload->context, number, index, sim->ledger.records[index].time_ms);
     if (workload && workload->state && workload->state_every > 0 && sim->clients.applied % workload->state_every == 0)
         look_at_state(node, index);
 }
@@ -482,6 +487,8 @@ void clients_look(struct sim_node *node, raft_index index)
     if (workload && workload->state) look_at_state(node, index);
 }
 
+#define SLACK_MS 10 /* by which a query may be behind the time */
+
 void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash)
 {
     struct sim_op *op = clients_find(node->sim, number);
@@ -489,7 +496,11 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
         violate(node->sim, node, "query_asked", "runs a query that nobody asked for");
         return;
     }
-    op->showings[op->showing++ % SIM_SHOWINGS] = (struct sim_showing){node->machine.applied, reply_hash};
+    const struct sim_machine *machine = &node->machine;
+    bool old = machine->fsm && node->watch.term == op->least_term && machine->clock_ms + SLACK_MS < op->least_ms;
+    bool behind = old && (machine->due_ms < op->least_ms - SLACK_MS || machine->inner.saw_time(machine->fsm));
+    op->showings[op->showing++ % SIM_SHOWINGS] =
+        (struct sim_showing){machine->applied, reply_hash, machine->clock_ms, behind};
 }
 
 /* Every acknowledged command is in the state. */

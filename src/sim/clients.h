@@ -45,6 +45,8 @@ struct sim_attempt { /* of a client that retries */
 struct sim_showing {
     raft_index version;  /* index of the last command in the state that it saw */
     uint64_t reply_hash; /* 0: none */
+    uint64_t time_ms;    /* of that state */
+    bool behind;         /* the state was too old for this query */
 };
 #define SIM_SHOWINGS 16 /* the newest ones: a query is retried when its leader is lost or silent */
 
@@ -64,6 +66,9 @@ struct sim_op { /* an attempt: ticket and number are its place in the array + 1 
     size_t body_size;
     uint64_t body_hash; /* without the envelope */
     raft_index floor;   /* newest index that had been shown to a client before */
+    uint64_t floor_ms;  /* the same for the time */
+    uint64_t least_ms;  /* the leader of least_term had reached this time before */
+    raft_term least_term;
     raft_index applied; /* a command: the index where it took effect; 0: not applied */
     union {
         struct sim_showing showings[SIM_SHOWINGS]; /* a query: a ring */
@@ -90,6 +95,7 @@ struct sim_clients {
     uint64_t applied;    /* commands that took effect */
     uint64_t drawn_key;  /* the own workload's: of the operation being made */
     raft_index shown_at; /* the applied index at the node whose query is being judged */
+    uint64_t shown_ms, floor_ms; /* the time there; the latest time that was shown to a client */
     struct buffer body, state;
 };
 

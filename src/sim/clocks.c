@@ -59,6 +59,14 @@ static uint64_t most_shown_ms(const struct sim *sim)
     return WALL_BEGAN_MS + sim->world.now_us / 1000 + (uint64_t)shown_ms;
 }
 
+uint64_t clocks_least_ms(struct sim *sim)
+{
+    const struct sim_clocks *clocks = &sim->clocks;
+    struct sim_node *leader = &sim->nodes[clocks->leader];
+    if (clocks->term == 0 || !leader->host || leader->lifetime != clocks->lifetime) return 0;
+    return clocks->last_ms + (node_clock_us(leader) - clocks->last_us) / 1000 * 98 / 100;
+}
+
 /* Entries that the core appends by itself take the time of the entry before them: a leader's first entry, which is not
  * judged, and the configuration that completes a membership change, which may lag. The next command has the right
  * time. */
@@ -73,6 +81,10 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
         clocks->first_ms = entry->time_ms;
         clocks->first_us = own_us;
     }
+    clocks->last_ms = entry->time_ms;
+    clocks->last_us = own_us;
+    clocks->leader = node->number;
+    clocks->lifetime = node->lifetime;
     uint64_t least_ms = clocks->first_ms + (own_us - clocks->first_us) / 1000 * 98 / 100;
     if (entry->time_ms + slack_ms < least_ms && entry->type != RAFT_CONFIGURATION) {
         violate(sim, node, "time_goes_on",

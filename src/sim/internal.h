@@ -351,6 +351,8 @@ struct sim_machine {
     size_t told_size;    /* size of the reply given there */
     bool told_full;      /* the command was refused because the state is full, and may be sent again */
     uint64_t time_ms;   /* time stamp of that entry */
+    raft_index fired;   /* the last entry before which a timer or an expiry fired */
+    uint64_t clock_ms, due_ms; /* the time that queries see, and that of the first timer or expiry */
     struct settings settings; /* the last that the host gave it */
 };
 
@@ -472,8 +474,11 @@ struct sim_clocks {
     uint64_t newest_ms, newest_us; /* the latest time stamp, and when it was given */
     raft_term term;                /* the term whose first time stamp is below */
     uint64_t first_ms, first_us;   /* ... by its leader's own monotonic clock */
+    uint64_t last_ms, last_us;     /* the same for its latest time stamp */
+    unsigned leader, lifetime;
 };
 
+uint64_t clocks_least_ms(struct sim *sim); /* the leader of clocks.term has at least this time now; 0: it has ended */
 void clocks_begin(struct sim *sim);
 void clocks_set(struct sim_node *node, int64_t ahead_ms);      /* its wall clock, relative to the right time */
 void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry); /* just made by this leader */

@@ -51,21 +51,36 @@ static void judge_error(struct sim_node *node, const struct sim_op *op, const st
     }
 }
 
+static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t number, bool behind)
+{
+    struct sim_clients *clients = &node->sim->clients;
+    if (behind || clients->shown_ms < op->floor_ms) {
+        violate(node->sim, node, behind ? "time_fresh" : "stale_read",
+                "query %" PRIu64 " shows the state at %" PRIu64 " ms; it was asked after %" PRIu64 " ms", number,
+                clients->shown_ms, behind ? op->least_ms : op->floor_ms);
+    }
+    if (clients->shown_ms > clients->floor_ms) clients->floor_ms = clients->shown_ms;
+}
+
 static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number,
                         uint64_t hash, raft_index *shown)
 {
     struct sim *sim = node->sim;
     const struct sim_showing *newest = NULL;
+    bool behind = true;
     for (unsigned i = 0; i < SIM_SHOWINGS; i++) {
         const struct sim_showing *showing = &op->showings[i];
-        if (i < op->showing && showing->reply_hash == hash && (!newest || showing->version > newest->version))
-            newest = showing;
+        if (i >= op->showing || showing->reply_hash != hash) continue;
+        if (!newest || showing->version > newest->version || showing->time_ms > newest->time_ms) newest = showing;
+        behind = behind && showing->behind;
     }
     if (!newest) {
         violate(sim, node, "reply_true", "query %" PRIu64 " is answered with what no machine gave", number);
         return false;
     }
     sim->clients.shown_at = newest->version;
+    sim->clients.shown_ms = newest->time_ms;
+    if (op->consistency != CONSISTENCY_STALE) judge_time(node, op, number, behind);
     *shown = op->consistency == CONSISTENCY_STALE ? 0 : newest->version;
     bool by_lease = op->consistency == CONSISTENCY_LEASE && sim->plan.settings.leases != 0;
     if (op->consistency != CONSISTENCY_STALE && !by_lease) check_read(node, op->invoked_us);

@@ -126,6 +126,8 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     check_alone(machine, "a command is applied");
     if (!machine->loaded) violate(sim, machine->node, "init_first", "a command is applied before INIT");
     uint64_t number = take_envelope(&body);
+    if (machine->due_ms <= entry->time_ms)
+        violate(sim, machine->node, "timer_on_time", "a command is applied before a timer that is due");
     uint64_t had = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
     if (code == ERROR_INTERNAL) return code;
@@ -150,6 +152,8 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
     struct sim_machine *machine = context;
     size_t size = reply->size;
     check_alone(machine, "a query is answered");
+    if (machine->fired > host_applied(machine->node->host).index)
+        violate(machine->node->sim, machine->node, "timers_whole", "a query runs between the timers of an entry");
     if (!machine->loaded) violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
     uint64_t before = machine->inner.hash(machine->inner.context);
     uint64_t number = take_envelope(&body);
@@ -165,6 +169,42 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
 uint64_t machine_reply_hash(enum error_code code, struct slice body)
 {
     return hash_seeded(body.data, body.size, (uint64_t)code);
+}
+
+/* ---- timers ---- */
+
+static uint64_t watch_advance(void *context, uint64_t time_ms)
+{
+    struct sim_machine *machine = context;
+    machine->clock_ms = time_ms;
+    return machine->due_ms = machine->inner.advance(machine->inner.context, time_ms);
+}
+
+static enum error_code watch_fire(void *context, const struct machine_entry *entry, bool skip,
+                                  struct machine_timer *timer, struct buffer *reply)
+{
+    struct sim_machine *machine = context;
+    struct sim_node *node = machine->node;
+    check_alone(machine, "a timer fires");
+    enum error_code code = machine->inner.fire(machine->inner.context, entry, skip, timer, reply);
+    machine->fired = entry->index;
+    TRACE(node->sim, node, "index %llu: timer %llu (0: an expiry) fires: %s", (unsigned long long)entry->index,
+          (unsigned long long)timer->id, error_name(code));
+    if (timer->due_ms > entry->time_ms)
+        violate(node->sim, node, "timer_on_time", "a timer fires early at %llu", (unsigned long long)entry->index);
+    return code;
+}
+
+static bool watch_saw_time(void *context)
+{
+    struct sim_machine *machine = context;
+    return machine->inner.saw_time(machine->inner.context);
+}
+
+static struct machine_pending watch_pending(void *context)
+{
+    struct sim_machine *machine = context;
+    return machine->inner.pending(machine->inner.context);
 }
 
 /* ---- snapshots ---- */
@@ -204,6 +244,7 @@ static enum error_code watch_restore_begin(void *context, const struct machine_e
 {
     struct sim_machine *machine = context;
     machine->restoring = true;
+    machine->fired = 0;
     machine->upgrade.version = 0;
     machine->loaded = false;
     machine->staging = false;
@@ -261,7 +302,7 @@ static void watch_encode(void *context, struct buffer *out)
 
 void machine_begin(struct sim_machine *machine, struct sim_node *node, struct machine *table)
 {
-    *machine = (struct sim_machine){.node = node};
+    *machine = (struct sim_machine){.node = node, .due_ms = MACHINE_NEVER};
     if (node->sim->options.bundle.size > 0) {
         machine->fsm = fsm_new(&node->sim->plan.settings, NULL, NULL);
         fsm_machine(machine->fsm, &machine->inner);
@@ -288,6 +329,12 @@ void machine_begin(struct sim_machine *machine, struct sim_node *node, struct ma
         .restore_feed = watch_restore_feed,
         .restore_finish = watch_restore_finish,
     };
+    if (machine->fsm) {
+        table->advance = watch_advance;
+        table->fire = watch_fire;
+        table->saw_time = watch_saw_time;
+        table->pending = watch_pending;
+    }
     if (node->sim->own) node->sim->own->restore_watch(table);
 }
 

@@ -48,6 +48,7 @@ struct sim_operation {
     struct slice reply;   /* its body */
     uint64_t invoked_us, returned_us;
     uint64_t index; /* where a command took effect, or whose state a query saw; 0: unknown */
+    uint64_t time_ms; /* of an answered query: the time of that state */
 };
 
 /*
@@ -62,7 +63,7 @@ struct sim_workload {
     /* Once for each request, when its outcome is known or the run is over (UNKNOWN). */
     void (*ended)(void *context, const struct sim_operation *operation);
     /* A command takes effect, on the first node that applies it; `ended` may come before or after. May be null. */
-    void (*applied)(void *context, uint64_t number, uint64_t index);
+    void (*applied)(void *context, uint64_t number, uint64_t index, uint64_t time_ms);
     /* The state after `index`, in canonical bytes: every `state_every` commands, on the first node that applies them,
      * and at the end. false: an invariant of the app is violated, and `why` ("name: text") names it. May be null. */
     bool (*state)(void *context, uint64_t index, struct slice state, char *why, size_t why_size);

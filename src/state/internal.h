@@ -12,7 +12,7 @@
 #define MOONCLAVE_STATE_INTERNAL_H
 
 #include "base/mp_inline.h"
-#include "state/state.h"
+#include "state/annex.h"
 
 #include <string.h>
 
@@ -234,6 +234,8 @@ struct state_table {
     struct packed *packed;       /* a view's content; after view_expand only kept for borrowed strings */
     struct notes *notes;         /* of its tree; null while it is being built */
     struct note *note;           /* null: none */
+    const struct state_table *parent; /* where it was put last, once it has been in the tree ... */
+    struct state_key key;             /* ... a string is borrowed from the parent's item */
     uint64_t texts;  /* the weight of its strings: values and long keys */
     uint32_t count;
     uint32_t string_keys;
@@ -304,6 +306,7 @@ const char *value_of_item(const struct mp_item *item, struct state_value *value)
 
 /* ---- hashes (terms.c) ---- */
 #define ROOT_PATH 0x6d6f6f6e636c6176u
+#define ANNEX_PATH 0x74696d6572733321u
 /* Of a value that is not a table, in the table with that path. */
 uint64_t term_of(uint64_t path, const struct state_field *field);
 /* All terms of the record with that path. */
@@ -318,7 +321,7 @@ uint64_t path_of(const struct state_table *table, struct state_key key);
 void terms_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth);
 void terms_detach(struct state *state, struct state_table *table, enum table_place place);
 /* For a table put into one that was taken out of the tree: marks it, and all in it, as out of the tree. */
-void terms_follow(struct state_table *table, const struct state_table *parent);
+void terms_follow(struct state_table *table, const struct state_table *parent, struct state_key key);
 /* Attach and detach for any value of a table in the tree. terms_add needs the key as note_add does. */
 void terms_add(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
 void terms_subtract(struct state *state, struct state_table *table, struct state_key key,
@@ -341,7 +344,7 @@ struct journal_record;
 struct state_snapshot;
 
 struct state {
-    struct state_table *root;
+    struct state_table *root, *annex;
     struct notes *notes;
     struct state_snapshot *snapshot; /* being written; null: none */
     uint32_t snapshots;              /* begun so far */

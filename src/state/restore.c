@@ -27,6 +27,7 @@ struct state_restore {
     struct reading stack[VALUE_DEPTH_MAX];
     unsigned depth;
     bool whole;
+    bool annexed, has_root; /* the bytes have an annex; their root has begun */
     struct buffer rest; /* of an incomplete element */
     struct error failure;
 };
@@ -76,7 +77,7 @@ static void close_tables(struct state_restore *restore)
         struct state_table *table = restore->stack[--restore->depth].table;
         restore->state->hash += table->sum + term_of_table(table);
         restore->state->bytes += state_weight(table);
-        restore->whole = restore->depth == 0;
+        restore->whole = restore->depth == 0 && (!restore->annexed || restore->state->annex);
     }
 }
 
@@ -84,7 +85,14 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
 {
     if (restore->depth == VALUE_DEPTH_MAX) return fail(restore, "tables within tables too deep");
     struct state_table *table;
-    if (restore->depth == 0) {
+    if (restore->depth == 0 && restore->has_root) {
+        table = restore->state->annex = table_new(item->type == MP_MAP);
+        table->place = TABLE_ATTACHED;
+        table->notes = restore->state->notes;
+        table->path = ANNEX_PATH;
+        table->depth = 1;
+    } else if (restore->depth == 0) {
+        restore->has_root = true;
         table = restore->state->root; /* attached and empty */
         table->object = item->type == MP_MAP;
     } else {
@@ -96,6 +104,8 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         table->path = path_of(outer->table, key);
         table->depth = (uint8_t)(outer->table->depth + 1u);
         table_append(outer->table, key, slot_of(state_of_table(table)), outer->count);
+        table->parent = outer->table;
+        table->key = key.is_string ? item_key(order_item(order_seek(outer->table->strings, NULL, false, true))) : key;
     }
     struct reading *reading = &restore->stack[restore->depth++];
     struct buffer key_bytes = reading->key_bytes;
@@ -163,6 +173,10 @@ static bool take_records(struct state_restore *restore, struct mp_reader *bytes)
 
 static enum error_code take(struct state_restore *restore, const struct mp_item *item)
 {
+    if (!restore->has_root && !restore->annexed && item->type == MP_BOOLEAN && item->boolean) {
+        restore->annexed = true;
+        return ERROR_OK;
+    }
     if (restore->depth == 0 && item->type != MP_ARRAY && item->type != MP_MAP) return fail(restore, "not a tree");
     if (restore->depth > 0) {
         struct reading *reading = &restore->stack[restore->depth - 1];
@@ -196,6 +210,11 @@ void state_restore_free(struct state_restore *restore)
 bool state_restore_whole(const struct state_restore *restore)
 {
     return restore->whole;
+}
+
+bool state_restore_has_annex(const struct state_restore *restore)
+{
+    return restore->annexed;
 }
 
 uint64_t state_restore_bytes(const struct state_restore *restore)
@@ -247,6 +266,7 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     struct state *old = restore->state;
     const struct state before = *state;
     state->root = old->root;
+    state->annex = old->annex;
     state->hash = old->hash;
     state->bytes = old->bytes;
     state->notes = old->notes;
@@ -254,6 +274,7 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     old->notes = before.notes;
     old->notes->state = old;
     old->root = before.root;
+    old->annex = before.annex;
     old->hash = before.hash;
     old->bytes = before.bytes;
     terms_detach(old, old->root, TABLE_DELETED); /* pointers into it become invalid */

@@ -58,6 +58,7 @@ struct state_snapshot {
     uint64_t sum; /* of the terms of what is written */
     struct open_table stack[VALUE_DEPTH_MAX];
     unsigned depth;
+    struct state_table *annex; /* to be written after the root; null: none */
     struct long_string string;
     struct overlay *overlays;
     size_t saved;
@@ -276,6 +277,10 @@ static size_t write_next(struct state_snapshot *snapshot, size_t work_max, struc
     if (!next_key(snapshot, open, &key, &slot, &item)) {
         assert(open->left == 0);
         close_table(snapshot);
+        if (snapshot->depth == 0 && snapshot->annex) {
+            open_table(snapshot, snapshot->annex, ANNEX_PATH, out);
+            snapshot->annex = NULL;
+        }
         return ITEM_WORK;
     }
     if (slot.type != STATE_NIL) {
@@ -325,6 +330,7 @@ struct state_snapshot *state_snapshot_begin(struct state *state)
     snapshot->number = ++state->snapshots;
     snapshot->hash = state->hash;
     snapshot->stack[0].table = state->root;
+    snapshot->annex = state->annex;
     state->snapshot = snapshot;
     return snapshot;
 }
@@ -349,6 +355,7 @@ bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struc
     assert(!snapshot->state->open);
     if (snapshot->depth == 0) {
         if (!snapshot->stack[0].table) return free_one_kept(snapshot);
+        if (snapshot->annex) mp_write_boolean(out, true);
         open_table(snapshot, snapshot->stack[0].table, ROOT_PATH, out);
     }
     for (size_t work = 0; work < work_max && snapshot->depth > 0;)

@@ -21,12 +21,12 @@
 #define JOURNAL_KEPT 1024 /* records; a larger journal is freed when its transaction ends */
 
 struct journal_record {
-    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_ROOT } kind;
+    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_ROOT, RECORD_ANNEX } kind;
     bool object;               /* the table's kind while it was empty */
     bool given;                /* the table in `old` is back in the tree, or owned by another record */
     bool returned;             /* PUT: of a table that an earlier record owned */
     bool unfit;                /* PUT: the key's item does not fit the new value */
-    struct state_table *table; /* ROOT: the root before */
+    struct state_table *table; /* ROOT, ANNEX: the one before */
     struct state_key key;
     struct state_slot old;   /* the replaced or removed value */
     struct state_item *item; /* without a value. REMOVE of a string: the key's; PUT: the one that refit replaced */
@@ -49,6 +49,7 @@ void state_free(struct state *state)
     if (state->open) state_rollback(state);
     if (state->snapshot) state_snapshot_end(state->snapshot);
     table_free(state->root);
+    if (state->annex) table_free(state->annex);
     memory_free(state->notes);
     memory_free(state->journal);
     memory_free(state);
@@ -57,6 +58,11 @@ void state_free(struct state *state)
 struct state_table *state_root(const struct state *state)
 {
     return state->root;
+}
+
+struct state_table *state_annex(const struct state *state)
+{
+    return state->annex;
 }
 
 uint64_t state_hash(const struct state *state)
@@ -159,7 +165,7 @@ static void terms_in(struct state *state, struct state_table *table, struct stat
         state->grown += slot->packed->weight;
     } else if (slot->type == STATE_TABLE) {
         state->grown += state_weight_deep(slot->table);
-        terms_follow(slot->table, table);
+        terms_follow(slot->table, table, key);
     }
 }
 
@@ -259,6 +265,24 @@ bool state_put_root(struct state *state, struct state_table *built)
     return true;
 }
 
+static struct state_table *exchange_annex(struct state *state, struct state_table *annex)
+{
+    struct state_table *before = state->annex;
+    if (before) terms_detach(state, before, TABLE_DELETED);
+    if (annex) terms_attach(state, annex, ANNEX_PATH, 1);
+    state->annex = annex;
+    return before;
+}
+
+void state_put_annex(struct state *state, struct state_table *built)
+{
+    assert(state->open);
+    if (built && state->snapshot) snapshot_joins(state->snapshot, built);
+    struct journal_record *record = journal_add(state);
+    record->kind = RECORD_ANNEX;
+    record->table = exchange_annex(state, built);
+}
+
 static void permute_attached(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++) {
@@ -298,6 +322,12 @@ void state_permute(struct state *state, struct state_table *table, const uint32_
 bool state_table_returns(const struct state_table *table)
 {
     return table->place == TABLE_DELETED && table->path != 0;
+}
+
+const struct state_table *state_parent(const struct state_table *table, struct state_key *key)
+{
+    *key = table->key;
+    return state_table_returns(table) ? NULL : table->parent;
 }
 
 /* ---- undoing changes ---- */
@@ -353,6 +383,11 @@ static void undo(struct state *state, const struct journal_record *record)
         permute_attached(state, record->table, record->from, record->count);
         memory_free(record->from);
         break;
+    case RECORD_ANNEX: {
+        struct state_table *put = exchange_annex(state, record->table);
+        if (put) table_free(put);
+        break;
+    }
     case RECORD_ROOT:
         terms_detach(state, state->root, TABLE_DELETED);
         table_free(state->root);
@@ -412,7 +447,7 @@ static void tell_observer(const struct state *state)
         const struct journal_record *record = &state->journal[i];
         const struct state_table *table = record->kind == RECORD_ROOT ? state->root : record->table;
         bool keyed = record->kind == RECORD_PUT || record->kind == RECORD_REMOVE;
-        if (table->place == TABLE_ATTACHED)
+        if (table && table->place == TABLE_ATTACHED)
             state->observer->wrote(state->observer->context, table->path, keyed ? &record->key : NULL);
     }
 }
@@ -429,7 +464,7 @@ void state_commit(struct state *state)
         if (!record->given) let_go(state, &record->old);
         item_free(record->item);
         if (record->kind == RECORD_PERMUTE) memory_free(record->from);
-        if (record->kind == RECORD_ROOT)
+        if (record->kind >= RECORD_ROOT && record->table)
             let_go(state, &(struct state_slot){.type = STATE_TABLE, .table = record->table});
     }
     end(state);

@@ -196,6 +196,7 @@ struct state_item *table_refit(struct state_table *table, struct state_item *ite
 {
     assert(item->is_string);
     struct state_item *fitting = item_new(item_key(item), item_take(item));
+    if (fitting->type == STATE_TABLE) item_slot(fitting).table->key = item_key(fitting);
     order_replace(table->strings, fitting);
     if (table->points) *points_find(table->points, item_bytes(item)) = fitting;
     return item;

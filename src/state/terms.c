@@ -102,6 +102,8 @@ void terms_add(struct state *state, struct state_table *table, struct state_key 
         state->grown += slot->packed->weight;
     } else if (slot->type == STATE_TABLE) {
         terms_attach(state, slot->table, path_of(table, key), table->depth + 1u);
+        slot->table->parent = table;
+        slot->table->key = key;
         note_add(table, key, slot->table);
     } else {
         uint64_t term = term_of(table->path, &(struct state_field){key, slot_value(slot)});
@@ -168,14 +170,15 @@ void terms_detach(struct state *state, struct state_table *table, enum table_pla
 
 static void visit_follow(struct state_key key, struct state_slot *slot, void *context)
 {
-    (void)key;
-    if (slot->type == STATE_TABLE) terms_follow(slot->table, context);
+    if (slot->type == STATE_TABLE) terms_follow(slot->table, context, key);
 }
 
-void terms_follow(struct state_table *table, const struct state_table *parent)
+void terms_follow(struct state_table *table, const struct state_table *parent, struct state_key key)
 {
     assert(parent->depth < VALUE_DEPTH_MAX);
     table->place = TABLE_DELETED;
+    table->parent = parent;
+    table->key = key;
     table->path = 0;
     table->depth = (uint8_t)(parent->depth + 1u);
     table->notes = parent->notes;

@@ -85,11 +85,13 @@ struct state_table *view_open(const struct state_table *of, struct state_key key
     if (view->place == TABLE_HELD) return view;
     view->depth = (uint8_t)(parent->depth + 1u);
     view->notes = parent->notes;
+    view->parent = parent;
+    view->key = item ? item_key(item) : key;
     struct state_snapshot *snapshot = parent->notes->state->snapshot;
     if (snapshot && !snapshot_needs(snapshot, parent, key)) snapshot_joins(snapshot, view);
     if (view->place != TABLE_ATTACHED) return view;
     view->path = path_of(parent, key);
-    note_add(parent, item ? item_key(item) : key, view);
+    note_add(parent, view->key, view);
     return view;
 }
 

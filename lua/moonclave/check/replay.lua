@@ -9,6 +9,7 @@ local values = require "moonclave.linearizable.values"
 local M = {}
 
 local RESTORE_EVERY, RESTORE_MOST = 3, 20 -- entries between two restores: a random number in this range
+local PAUSE_EVERY, PAUSE_MS = 100, 86400000 -- a day passes now and then, so that distant timers run too
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
 
@@ -34,8 +35,9 @@ local function restored(app, machine, last)
 end
 
 local function apply(machine, entry, command)
+  local timers = machine:advance(entry)
   local code, reply, bytes = machine:apply(entry, command.name, command.arguments)
-  return { code = code, reply = reply, bytes = bytes, hash = machine:hash() }
+  return { code = code, reply = reply, bytes = bytes, hash = machine:hash(), timers = timers }
 end
 
 local function say(value) return values.show(value, 100) end
@@ -83,11 +85,15 @@ function M.run(app, entries, seed)
   for index = 2, entries + 1 do
     local chosen = random:weighted(list.command)
     local command = { name = chosen.name, arguments = chosen.draw(random) }
-    local time, dice = INIT.time + index * 7 + random(5), random(1 << 40)
+    local time, dice = INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
     local entry = { index = index, term = 1 + index // 500, time = time, seed = dice }
     local first = apply(plain, entry, command)
     note(tally, "command", command.name, first.code, first.reply)
     if type(first.reply) == "table" and first.reply.traceback then failures[command.name] = first.reply.message end
+    for _, timer in ipairs(first.timers) do
+      if timer.code ~= "ok" and timer.code ~= "rejected" then failures[timer.command] = timer.reply.message end
+      note(tally, "command", timer.command, timer.code, timer.reply)
+    end
     local why = difference(first, apply(asked, entry, command))
     if why then
       return found(index, command, why, " on a node that answers queries: a query changes something outside the " ..

@@ -125,6 +125,7 @@ function Run:print(entry, outcome, changes, other)
       session = entry.session, sequence = entry.sequence, key = entry.key, command = payload.command,
       arguments = payload.arguments, code = outcome.code, answer = outcome.answer, ran = outcome.ran,
       took_us = outcome.took_us, known_committed = committed, state_hash = self.real:hash(), changes = changes,
+      timers = outcome.timers[1] and outcome.timers,
       next = other and { code = other.code, answer = other.answer, took_us = other.took_us } }, "\n")
   end
   if not committed and not self.warned then
@@ -132,6 +133,14 @@ function Run:print(entry, outcome, changes, other)
     self:note("this folder does not tell whether the entries after %d were committed", self.committed)
   end
   io.write(log.line_of(entry, 0, self.options.all), ("  [%.3f ms]\n"):format(outcome.took_us / 1000))
+  for i, one in ipairs(outcome.timers) do
+    if i > SHOWN and not self.options.all then
+      io.write("    and ", #outcome.timers - SHOWN, " more timers (--all)\n")
+      break
+    end
+    io.write(("    timer %d, %d ms late: %s %s => %s\n"):format(one.timer, entry.time_ms - one.due, one.body[1],
+      self:text(one.body[2]), self:answer(one)))
+  end
   if outcome.bytes ~= "" or outcome.code ~= "ok" then
     io.write("    => ", self:answer(outcome), other and other.differs and ", next app: " .. self:answer(other) or "",
       command and not outcome.ran and "  (not run: a duplicate, or refused)" or "", "\n")
@@ -176,7 +185,7 @@ function Run:step(entry)
   local changes = self.copy:update(not outcome.loaded and outcome.written or nil)
   if not other then
     changes = self:select(changes)
-    local is_app = entry.type == "command" or entry.type == "deploy" or entry.type == "init"
+    local is_app = entry.type == "command" or entry.type == "deploy" or entry.type == "init" or outcome.timers[1]
     if changes[1] or is_app and not self.key then self:print(entry, outcome, changes) end
   elseif other.loaded then
     self:migrate(entry.index)

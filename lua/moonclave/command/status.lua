@@ -26,6 +26,13 @@ local function add_snapshot(lines, status)
   if text ~= "" then lines[#lines + 1] = text end
 end
 
+local function add_timers(lines, status)
+  local timers = status.timers
+  if not timers or timers.pending + timers.expiring + timers.failed == 0 then return end
+  lines[#lines + 1] = ("timers: %d pending, %d failed; keys that will expire: %d%s"):format(timers.pending,
+    timers.failed, timers.expiring, timers.next_ms and os.date("!; next at %F %T UTC", timers.next_ms // 1000) or "")
+end
+
 local function add_warnings(lines, status)
   local function warn(holds, text, ...)
     if holds then lines[#lines + 1] = status.id .. text:format(...) end
@@ -74,6 +81,7 @@ Only the leader knows these three.
     local lines = { about_cluster(status) }
     add_latency(lines, status, leader or status)
     add_snapshot(lines, status)
+    add_timers(lines, status)
     add_warnings(lines, status)
     lines[#lines + 1] = view.members(members)
     return { status = status, members = members }, table.concat(lines, "\n")

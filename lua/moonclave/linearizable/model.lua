@@ -37,6 +37,7 @@ local M = {}
 ---@field invoked number            when it was sent, on one clock for all clients
 ---@field returned? number          when the answer came
 ---@field index? integer            of a command: where it took effect; of a query: the command whose state it saw
+---@field time? integer             ctx.time there, from the simulator: for models of timers and expiry
 ---@field consistency? string       of a query; "stale" ones need not be linearizable, and are only checked by `index`
 ---@field client? any
 
@@ -123,6 +124,7 @@ end
 local function by_index(a, b)
   if a.index ~= b.index then return a.index < b.index end
   if a.kind ~= b.kind then return a.kind == "command" end
+  if a.time ~= b.time then return (a.time or 0) < (b.time or 0) end
   if a.invoked ~= b.invoked then return a.invoked < b.invoked end
   return a.order < b.order
 end

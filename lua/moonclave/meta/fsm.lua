@@ -21,10 +21,10 @@
 ---checked.
 ---@class moonclave.fsm
 ---@field version? integer                                                      of the code and its state; default 0
----@field migrate? fun(state: table, from_version: integer): table             converts another version's state
----@field init? fun(config: table): table                                        the first state
+---@field migrate? fun(state: table, from_version: integer, ctx: moonclave.context): table  converts the state
+---@field init? fun(config: table, ctx: moonclave.context): table                the first state
 ---@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
----@field queries? table<string, fun(state: table, arguments: any): any, any>
+---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
 ---@field arguments? table<string, table<string, moonclave.type>>              of commands and queries
 
 ---@alias moonclave.type "any"|"boolean"|"integer"|"number"|"string"|"table"
@@ -33,12 +33,42 @@
 ---
 ---`time` never goes back. It runs like real time, even if the clocks of a minority of the nodes are wrong, and it is
 ---right again after the cluster was stopped. Small differences are corrected slowly, by 1 % of the time that passes.
+---In a query it is at most 10 ms behind, unless the query is stale. That may cost a write to the log.
 ---@class moonclave.context
 ---@field index integer  the entry's index in the log
 ---@field term integer
 ---@field time integer   milliseconds since 1970
 ---@field session integer  0: no session
+---@field due? integer    in a timer's command: the time for which the timer was set; nil if a client calls the command
+---@field timer? integer  in a timer's command: the timer's id
 local ctx = {}
+
+---Sets a timer: the command runs once, with a copy of the argument, at that time or as soon as possible after it.
+---If the command fails or refuses, that goes to the log and the events. Also for init and migrate.
+---@param time integer  milliseconds since 1970
+---@param command string
+---@param argument? any
+---@return integer id
+function ctx.at(time, command, argument) end
+
+---The same as ctx.at(ctx.time + ms, ...).
+---@param ms integer
+---@param command string
+---@param argument? any
+---@return integer id
+function ctx.after(ms, command, argument) end
+
+---Runs the command every `ms` from now, until the timer is cancelled. After a pause it runs once for all missed times.
+---@param ms integer
+---@param command string
+---@param argument? any
+---@return integer id
+function ctx.every(ms, command, argument) end
+
+---Cancels a timer.
+---@param id? integer
+---@return boolean pending  false: the timer has run, was cancelled before, or never existed
+function ctx.cancel(id) end
 
 ---Like math.random, seeded by the entry.
 ---@overload fun(): number
@@ -106,6 +136,20 @@ function key(...) end
 ---@param text string
 ---@return number|string ...
 function unkey(text) end
+
+---Removes the key from a table of the state at that time; at once if the time has come. nil ends the expiry.
+---Assigning to the key ends it, too. A change within the key's value does not.
+---@param table table
+---@param key string|integer
+---@param time integer|nil  milliseconds since 1970, such as ctx.time + 2000
+---@return boolean exists  false: the table has no such key
+function expire(table, key, time) end
+
+---The time at which the key expires; nil: never, or there is no such key.
+---@param table table
+---@param key string|integer
+---@return integer?
+function expires(table, key) end
 
 ---Writes to the node's log.
 ---@param ... any

@@ -57,7 +57,7 @@ local function ended(self, told)
   local op = self.operations[told.number]
   op.done = true
   op.outcome, op.returned, op.result = told.outcome, told.returned_us / 1e6, told.result
-  op.index = told.index or op.index
+  op.index, op.time = told.index or op.index, told.time or op.time
   if told.error ~= nil then op.error = new_error(told.error) end
 end
 
@@ -79,7 +79,9 @@ function M.new(options)
   self.box = core.new {
     manual = true, bundle = app.bundle, nodes = nodes, seed = self.seed, disk = options.disk,
     ended = function(told) ended(self, told) end,
-    applied = function(number, index) self.operations[number].index = index end,
+    applied = function(number, index, time)
+      self.operations[number].index, self.operations[number].time = index, time
+    end,
   }
   if options.settle ~= false then self:settle() end
   return self
@@ -117,7 +119,7 @@ end
 ---@return number
 function cluster:now() return open_box(self):now() / 1e6 end
 
----Lets virtual seconds pass.
+---Lets virtual seconds pass. Timers run and keys expire meanwhile.
 ---@param seconds number
 function cluster:run(seconds)
   open_box(self)

@@ -50,7 +50,7 @@ function M:attach(options)
       tallies.note(self.tally, operation.kind, operation.name, operation.error)
     end
   end
-  options.applied = function(number, index) self.took_effect[number] = index end
+  options.applied = function(number, index, time) self.took_effect[number] = { index = index, time = time } end
   options.struck = function(number, kind, time_us, what)
     self.strikes[#self.strikes + 1] = { number = number, kind = kind, time_us = time_us, what = what }
   end
@@ -69,7 +69,8 @@ end
 function M:history()
   table.sort(self.operations, function(a, b) return a.number < b.number end)
   for _, operation in ipairs(self.operations) do
-    operation.index = operation.index or self.took_effect[operation.number]
+    local effect = self.took_effect[operation.number] or {}
+    operation.index, operation.time = operation.index or effect.index, operation.time or effect.time
   end
   return self.operations
 end

@@ -31,6 +31,10 @@ static void on_send(struct host *host, const struct raft_effect *effect)
         struct raft_message message = effect->message;
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
         host->ports.send(host->ports.context, &message);
+    } else if (effect->message.type == RAFT_READ_INDEX_RESULT) {
+        struct raft_message message = effect->message;
+        message.read_index_result.time_ms = clock_sure_ms(host);
+        host->ports.send(host->ports.context, &message);
     } else {
         host->ports.send(host->ports.context, &effect->message);
     }

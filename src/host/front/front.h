@@ -11,6 +11,7 @@ struct round;
 struct reads {
     struct round *first, *last; /* in the order asked */
     uint64_t context; /* the last one used */
+    uint64_t told_ms; /* the time in the leader's last answer to this follower */
 };
 
 void reads_ask(struct host *host);
@@ -27,6 +28,7 @@ struct front {
     bool applies;         /* the last turn has left entries to apply */
     uint64_t arrivals_us; /* of the first request in this turn; 0: none yet */
     uint64_t timer_us;    /* as last passed to ports.timer */
+    uint64_t due_us;      /* when a timer of the app needs a turn; 0: never */
     struct blob *intake;  /* holds small bodies */
     size_t intake_used;
     struct reads reads;

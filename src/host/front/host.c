@@ -54,6 +54,7 @@ static void arm_timer(struct host *host)
     if (host_runs(host)) at_us = sooner(at_us, sooner(host->raft_deadline_us, watch_wakes_us(host)));
     if (host_runs(host)) at_us = sooner(at_us, host->drift->wake_us);
     at_us = sooner(at_us, host->snapshots->look_us);
+    at_us = sooner(at_us, host->front->due_us);
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->front->timer_us) return;
     host->front->timer_us = at_us;
@@ -213,6 +214,7 @@ void host_receive(struct host *host, const struct identity *from, const struct r
     if (message->type == RAFT_TIMEOUT_NOW && state_drifted(host)) for_us = false; /* this node does not take over */
     if (for_us && host_runs(host) && member_says(host, from, message->type)) {
         contact_heard(host, from->id);
+        if (message->type == RAFT_READ_INDEX_RESULT) host->front->reads.told_ms = message->read_index_result.time_ms;
         host_step(host, &(struct raft_event){.type = RAFT_EVENT_RECEIVE, .message = message});
         if (message->type == RAFT_APPEND) host->heard_us = host->now_us;
         if (message->type == RAFT_APPEND_RESULT) clock_hear(host, message);
@@ -337,6 +339,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->life = hash_pair(options->seed, options->identity.incarnation) | 1;
     waiters_init(&host->waiters);
     system_init(host->system);
+    host->apply->timers.due_ms = MACHINE_NEVER;
     skips_init(host, &options->deaths);
     drift_init(host, options);
     bootstrap_init(host, options);
@@ -423,6 +426,7 @@ bool host_turn(struct host *host)
     if (members_due(host)) members_act(host);
     if (host->waiters.lists[WAITER_QUERY].first != NULL) reads_ask(host);
     if (apply_due(host)) more |= apply_turn(host, until_us);
+    host->front->due_us = timers_due(host) ? timers_turn(host) : 0;
     if (compare_due(host)) more |= compare_turn(host);
     if (reads_due(host)) more |= reads_run(host, until_us);
     if (snapshot_due(host)) more |= snapshot_turn(host);

@@ -2,6 +2,10 @@
  * Queries. All queries of a turn share one READ of the core and one confirmation by a majority. Each of them runs when
  * the state has applied the index that the core has given. A stale query runs on the state as it is. Queries that
  * accept the lease of the leader have their own round, which needs no messages while the lease holds.
+ *
+ * A round also has the leader's time, taken after its queries arrived. The state may be older than that by more than
+ * SLACK_MS only if it does not matter: no timer or expiry is due in between, and the query does not look at the time.
+ * Otherwise the query waits for a clock entry on the leader. Answers show only committed times, so they never go back.
  */
 #include "host/front/front.h"
 
@@ -9,11 +13,14 @@
 
 #include <assert.h>
 
+#define SLACK_MS 10
+
 struct round {
     struct round *next;
     uint64_t context;
     raft_index index; /* 0: not confirmed yet */
     uint64_t asked_us;
+    uint64_t time_ms; /* 0: not known */
     bool answered;
     struct waiter_list waiters;
 };
@@ -48,6 +55,7 @@ static void ask(struct host *host, enum raft_read_mode mode)
     if (round == NULL) return;
     host->counters.read_rounds++;
     round->asked_us = host->now_us;
+    round->time_ms = clock_sure_ms(host);
     struct raft_event event = {.type = RAFT_EVENT_READ};
     event.read.context = round->context;
     event.read.mode = mode;
@@ -85,6 +93,7 @@ void reads_ready(struct host *host, const struct raft_effect *effect)
     struct round *round = round_find(&host->front->reads, effect->read.context);
     round->answered = true;
     round->index = effect->read.index;
+    if (host->role != RAFT_LEADER) round->time_ms = host->front->reads.told_ms;
     histogram_observe(&host->watch.timings.read_round, host->now_us - round->asked_us);
 }
 
@@ -106,7 +115,33 @@ void reads_abandon(struct host *host)
 
 /* ---- running queries ---- */
 
-static void run_query(struct host *host, struct waiter *waiter)
+/* The time that the state should have reached for this round. If that is not known, no time is late enough. */
+static uint64_t least_time(const struct host *host, struct round *round)
+{
+    if (round->time_ms == 0) round->time_ms = clock_sure_ms(host);
+    return round->time_ms > SLACK_MS ? round->time_ms - SLACK_MS : MACHINE_NEVER - 1;
+}
+
+/* The query joins a round that is confirmed already. If the clock entry gets lost, the query is routed again. */
+static void await_time(struct host *host, struct waiter *waiter, uint64_t least_ms)
+{
+    raft_index index = least_ms <= clock_sure_ms(host) ? propose_time(host, least_ms) : 0;
+    struct round *round = host->front->reads.last;
+    if (index != 0) {
+        if (round->index != index || round->time_ms != least_ms + SLACK_MS) round = round_new(&host->front->reads);
+        round->answered = true;
+        round->index = index;
+        round->time_ms = least_ms + SLACK_MS;
+        waiter_move_to(&host->waiters, waiter, WAITER_READING, &round->waiters);
+        waiter_wake_at(&host->waiters, waiter, host->now_us + timeouts_us(host, 2));
+    } else if (host->role == RAFT_LEADER || waiter->remote) {
+        park(host, waiter, retry_at(host));
+    } else {
+        forward_or_park(host, waiter);
+    }
+}
+
+static void run_query(struct host *host, struct waiter *waiter, uint64_t least_ms)
 {
     if (snapshot_is_asked(waiter)) { /* a backup: this node has applied everything that it must contain */
         snapshot_ask(host, waiter);
@@ -120,20 +155,27 @@ static void run_query(struct host *host, struct waiter *waiter)
         answer_error(host, waiter, ERROR_SCRIPT, NULL);
         return;
     }
+    bool old = host->system->clock_ms < least_ms && host->machine.saw_time != NULL;
+    if (old && host->apply->timers.due_ms <= least_ms) {
+        await_time(host, waiter, least_ms);
+        return;
+    }
     struct buffer *reply = &host->apply->reply;
     buffer_clear(reply);
     enum error_code code = host->machine.query(host->machine.context, waiter->body.bytes, reply);
     if (code == ERROR_INTERNAL)
         machine_failed(host, host->apply->applied);
+    else if (old && host->machine.saw_time(host->machine.context))
+        await_time(host, waiter, least_ms);
     else
         answer(host, waiter, code, buffer_slice(reply));
 }
 
 /* Runs at least one query, then more until the time is over. true: some are left. */
-static bool run_list(struct host *host, struct waiter_list *list, uint64_t until_us)
+static bool run_list(struct host *host, struct waiter_list *list, uint64_t least_ms, uint64_t until_us)
 {
     while (list->first != NULL) {
-        run_query(host, list->first);
+        run_query(host, list->first, least_ms);
         if (host->dead) return false;
         if (until_us > 0 && host_now(host) >= until_us) break;
     }
@@ -178,12 +220,12 @@ static void rounds_sweep(struct reads *reads)
 bool reads_run(struct host *host, uint64_t until_us)
 {
     /* the machine may have failed or be incomplete */
-    if (host->dead || restoring(host) || deploying(host)) return false;
-    bool more = run_list(host, &host->waiters.lists[WAITER_STALE], until_us);
+    if (host->dead || restoring(host) || midway(host)) return false;
+    bool more = run_list(host, &host->waiters.lists[WAITER_STALE], 0, until_us);
     for (struct round *round = host->front->reads.first; round != NULL && !more && !host->dead;
          round = round->next) {
         if (round->answered && round->index <= host->apply->applied)
-            more = run_list(host, &round->waiters, until_us);
+            more = run_list(host, &round->waiters, least_time(host, round), until_us);
     }
     bool behind = host->role != RAFT_LEADER && (disk_stands(host) || state_drifted(host));
     if (host->skips->halted || behind) leave_unreachable(host);

@@ -18,6 +18,17 @@ struct host_counters host_counters(const struct host *host)
     return host->counters;
 }
 
+static void write_timers(const struct host *host, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, "expired", host->counters.keys_expired);
+    mp_put_u64(&map, "expiring", timers_pending(host).expiries);
+    mp_put_u64(&map, "failed", host->counters.timers_failed);
+    if (host->apply->timers.due_ms != MACHINE_NEVER) mp_put_u64(&map, "next_ms", host->apply->timers.due_ms);
+    mp_put_u64(&map, "pending", timers_pending(host).timers);
+    mp_put_u64(&map, "run", host->counters.timers_run);
+}
+
 /* As counted for state_bytes_max; 0: not known. */
 static uint64_t bytes_held(const struct host *host)
 {
@@ -168,6 +179,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "term", host->term);
     write_terms(host, mp_put(&map, "terms"));
     mp_put_u64(&map, "time_ms", host->system->clock_ms);
+    write_timers(host, mp_put(&map, "timers"));
     mp_put_u64(&map, "uncommitted_bytes", status.uncommitted_bytes);
     mp_put_text(&map, "version", MOONCLAVE_VERSION);
     mp_put_text(&map, "voted_for", status.vote.text);
@@ -227,6 +239,7 @@ struct host_load host_load(const struct host *host)
         .waiting = host->waiters.count,
         .waiting_bytes = host->waiters.bytes,
         .state_bytes = bytes_held(host),
+        .pending = timers_pending(host),
         .state_bytes_max = host->settings.state_bytes_max,
         .memory_bytes = host->memory_bytes,
         .script_level = host->settings.script_level,

@@ -281,14 +281,27 @@ static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host, c
     [RAFT_RESTORE] = restore_apply,
 };
 
+/* Is there more to do before the next entry is applied? */
+static bool goes_on(const struct host *host)
+{
+    return deploying(host) || (host->apply->timers.firing && host->apply->timers.due_ms <= host->system->clock_ms);
+}
+
+/* While timers are due, each call fires one of them. */
 static enum error_code apply_new(struct host *host, const struct raft_entry *entry)
 {
     struct apply *apply = host->apply;
     if (entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL) return apply_unknown(host, entry);
-    system_advance(host->system, &host->settings, entry->time_ms);
-    if (restore_is_staged(host)) restore_expire(host);
+    if (!apply->timers.firing) {
+        system_advance(host->system, &host->settings, entry->time_ms);
+        if (restore_is_staged(host)) restore_expire(host);
+        if (skip_due(host, entry->index)) system_note_skipped(host->system, entry->index);
+    }
+    if (apply->timers.due_ms <= host->system->clock_ms && apply->timers.due_ms != MACHINE_NEVER) {
+        timers_fire(host, entry);
+        if (host->dead || goes_on(host)) return ERROR_OK;
+    }
     buffer_clear(&apply->reply);
-    if (skip_due(host, entry->index)) system_note_skipped(host->system, entry->index);
     return type_rows[entry->type](host, entry);
 }
 
@@ -318,6 +331,8 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     hash_keep(host->drift, entry->index, state_hash);
     apply->term = entry->term;
     apply->applied = entry->index;
+    apply->timers.firing = false;
+    timers_look(host);
     skip_passed(host, entry->index);
     apply->log_chain = entry->chain;
     snapshot_note(host, entry);
@@ -326,12 +341,12 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     let_go(apply, apply->applied);
 }
 
-/* Starts an entry, or continues a DEPLOY that takes many turns. */
+/* Starts an entry, or continues one that takes many turns. */
 static void apply_entry(struct host *host, const struct raft_entry *entry)
 {
     if (deploying(host) && skip_due(host, entry->index)) deploy_abandon(host);
     enum error_code code = deploying(host) ? deploy_step(host, entry) : apply_new(host, entry);
-    if (!host->dead && !deploying(host)) applied(host, entry, code);
+    if (!host->dead && !goes_on(host)) applied(host, entry, code);
 }
 
 /* Flattened, so that apply_run stays the only caller of these functions, and keeps them inline. */
@@ -339,7 +354,7 @@ __attribute__((flatten))
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 {
     enum error_code code = apply_new(host, entry);
-    while (deploying(host)) code = deploy_step(host, entry);
+    while (!host->dead && goes_on(host)) code = deploying(host) ? deploy_step(host, entry) : apply_new(host, entry);
     if (!host->dead) applied(host, entry, code);
     return code;
 }
@@ -351,6 +366,7 @@ bool apply_run(struct host *host, uint64_t until_us)
     struct apply *apply = host->apply;
     bool over = false;
     bool timed = until_us > 0;
+    bool resumed = apply->timers.firing;
     if (timed && apply->applied < apply->committed) host_now(host);
     while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
            host->stop.stage < STOP_DRAINING && apply->applied < host->drift->hold) {
@@ -359,7 +375,8 @@ bool apply_run(struct host *host, uint64_t until_us)
         uint64_t began_us = host->now_us;
         raft_index index = entry->index;
         apply_entry(host, entry);
-        over = timed ? host_now(host) >= until_us : deploying(host); /* at least one slice per turn */
+        over = timed ? host_now(host) >= until_us : midway(host); /* at least one slice per turn */
+        if (resumed && !midway(host)) over = true; /* queries and snapshots have waited for this entry */
         if (timed) watch_applied(host, index, host->now_us - began_us);
     }
     if (apply->applied > apply->reported && host_runs(host)) {
@@ -376,9 +393,10 @@ raft_index host_committed(const struct host *host)
 
 struct host_applied host_applied(const struct host *host)
 {
+    uint64_t state_hash = host->apply->app_loaded ? host->machine.hash(host->machine.context) : 0;
     return (struct host_applied){
         .index = host->apply->applied,
         .chain = host->system->chain,
-        .state_hash = host->apply->app_loaded ? host->machine.hash(host->machine.context) : 0,
+        .state_hash = host->apply->timers.firing ? host->apply->timers.hash : state_hash,
     };
 }

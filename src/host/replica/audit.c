@@ -29,7 +29,7 @@ void audit_abandon(struct host *host)
 bool audit_turn(struct host *host)
 {
     struct drift *drift = host->drift;
-    if (deploying(host)) return false;
+    if (midway(host)) return false;
     if (!drift->auditing) {
         bool free = host->apply->app_loaded && snapshots_rest(host) && host->stop.stage == STOP_NONE;
         if (!free || !comparing(host) || host->now_us < drift->audit_us) return false;

@@ -55,6 +55,11 @@ uint64_t clock_ms(const struct host *host)
     return host->clock->time_ms + (host->clock->part_us + passed_us(host)) / 1000;
 }
 
+uint64_t clock_sure_ms(const struct host *host)
+{
+    return host->role == RAFT_LEADER && host->clock->asked ? clock_ms(host) : 0;
+}
+
 void clock_follow(struct host *host)
 {
     if (host->clock->since_us == 0) host->clock->since_us = host->now_us; /* the time starts here */

@@ -88,20 +88,31 @@ static bool descend(struct side *a, struct side *b, char *path)
     return true;
 }
 
-/* The app's state is the third tree (restore.c). */
-static struct slice state_of(struct slice snapshot)
+/* The app's state is the third tree (restore.c). Its timers may follow (state/annex.h). */
+static struct slice state_of(struct slice snapshot, struct slice *annex)
 {
+    struct slice root = {0};
     struct mp_reader reader = mp_reader_of(snapshot);
     for (int tree = 0; tree < 2; tree++) {
         if (!mp_skip(&reader, NULL)) return (struct slice){0};
     }
-    return slice_of(reader.at, (size_t)(reader.end - reader.at));
+    struct slice rest = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    struct mp_item first;
+    if (!mp_read(&reader, &first) || first.type != MP_BOOLEAN) return rest;
+    if (mp_skip(&reader, &root)) mp_skip(&reader, annex);
+    return root;
 }
 
 bool difference_find(struct slice ours, struct slice theirs, struct host_difference *difference)
 {
-    struct side a = {.value = state_of(ours)}, b = {.value = state_of(theirs)};
+    struct slice our_annex = {0}, their_annex = {0};
+    struct side a = {.value = state_of(ours, &our_annex)}, b = {.value = state_of(theirs, &their_annex)};
     memset(difference, 0, sizeof *difference);
+    if (slice_equal(a.value, b.value) && !slice_equal(our_annex, their_annex)) {
+        ADD(difference->key, "(timers)");
+        a.value = our_annex;
+        b.value = their_annex;
+    }
     for (int depth = 0; depth <= VALUE_DEPTH_MAX; depth++) {
         bool a_is_table = open_side(&a, a.value), b_is_table = open_side(&b, b.value);
         if (!a_is_table || !b_is_table || !descend(&a, &b, difference->key)) break;

@@ -73,6 +73,9 @@ static enum error_code propose_batch(struct host *host, size_t count)
     event.propose.entry_count = count;
     enum error_code code = host_step(host, &event);
     if (code != ERROR_OK) return code;
+    host->batch->last = host->batch->entries[count - 1].index;
+    host->batch->term = host->term;
+    host->batch->time_ms = time_ms;
     host->counters.propose_steps++;
     host->counters.proposals += count;
     watch_proposed(host, host->batch->entries[count - 1].index);

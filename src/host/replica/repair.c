@@ -69,7 +69,7 @@ static void begin(struct host *host)
     struct drift *drift = host->drift;
     const struct snapshots *snapshots = host->snapshots;
     raft_index newest = snapshots->index > snapshots->meta.index ? snapshots->index : snapshots->meta.index;
-    drift->hold = host->apply->applied + deploying(host);
+    drift->hold = host->apply->applied + midway(host);
     if (drift->hold <= newest) drift->hold = newest + 1;
     drift->source = host->leader;
     drift->offset = 0;

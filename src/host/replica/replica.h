@@ -9,6 +9,21 @@
 #include "host/replica/system.h"
 #include "host/turn/turn.h"
 
+/* ---- timers.c ---- */
+struct timers {
+    uint64_t due_ms; /* of the first timer or expiry; MACHINE_NEVER: none */
+    bool firing;     /* some have fired before the next entry, which is not applied yet */
+    uint64_t hash;   /* of the state before they fired */
+    uint64_t told, told_second; /* failures in that second */
+};
+
+void timers_fire(struct host *host, const struct raft_entry *entry); /* the first one, which is due at this entry */
+struct machine_pending timers_pending(const struct host *host);
+uint64_t timers_turn(struct host *host); /* returns when to wake for the next turn; 0: no need */
+/* The index of an entry on its way with at least this time, which has come. Proposes a clock entry if there is none.
+ * 0: this node cannot propose now. */
+raft_index propose_time(struct host *host, uint64_t least_ms);
+
 /* ---- apply.c ---- */
 struct apply {
     raft_index applied;      /* by the machine */
@@ -25,6 +40,7 @@ struct apply {
     bool app_loaded;        /* the machine runs the app */
     bool sweeps;            /* state that a restore has replaced is being freed */
     struct buffer reply;    /* to the current entry or query */
+    struct timers timers;
 };
 #define APPLY_TOKEN (UINT64_C(1) << 63) /* marks log reads of the host, to tell them from those of the core */
 
@@ -48,6 +64,9 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
 struct batch { /* the entries of one PROPOSE */
     struct raft_entry *entries;
     size_t capacity;
+    raft_index last; /* the last entry that the core accepted, with its term and time */
+    raft_term term;
+    uint64_t time_ms;
 };
 
 void propose_turn(struct host *host);
@@ -70,6 +89,7 @@ struct clock {
 };
 
 uint64_t clock_ms(const struct host *host);       /* the time now, for the next entry */
+uint64_t clock_sure_ms(const struct host *host);  /* the same on a leader that knows the clocks of a majority; else 0 */
 void clock_correct(struct host *host); /* towards the bounds of the clocks of a majority */
 /* A time relative to this node's monotonic clock: constant while both run at the same speed. */
 int64_t clock_beside_us(const struct host *host, uint64_t time_ms);
@@ -101,6 +121,19 @@ static inline bool deploying(const struct host *host) /* the next entry is a DEP
 enum error_code deploy_step(struct host *host, const struct raft_entry *entry); /* continues it */
 void deploy_abandon(struct host *host); /* goes back to the state before it; harmless without one */
 
+/* The next entry is half applied: no query or snapshot may see the state. */
+static inline bool midway(const struct host *host)
+{
+    return deploying(host) || host->apply->timers.firing;
+}
+
+/* After the state or the time has changed. */
+static inline void timers_look(struct host *host)
+{
+    if (host->machine.advance == NULL || !host->apply->app_loaded) return;
+    host->apply->timers.due_ms = host->machine.advance(host->machine.context, host->system->clock_ms);
+}
+
 /* ---- skip.c ---- */
 struct skip {
     raft_index at;    /* index of the SKIP entry */
@@ -111,6 +144,7 @@ struct skips {
     size_t count, capacity;
     raft_index deadly;   /* the node died of this entry before, and has not applied it since; 0: none */
     bool halted;         /* that entry is next, so nothing is applied */
+    bool deadly_timers;  /* timers are due at that entry */
     uint8_t deadly_type; /* set when halted */
 };
 
@@ -243,6 +277,10 @@ void restore_drop(struct host *host); /* deletes an unfinished restore; harmless
 static inline bool propose_due(const struct host *host)
 {
     return host->waiters.lists[WAITER_COMMAND].count > 0 || host->skips->halted;
+}
+static inline bool timers_due(const struct host *host)
+{
+    return host->apply->timers.due_ms != MACHINE_NEVER && host->role == RAFT_LEADER;
 }
 static inline bool apply_due(const struct host *host)
 {

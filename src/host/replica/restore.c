@@ -37,6 +37,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->drift->mended));
     restore_deinit(host);
     deploy_abandon(host);
+    host->apply->timers = (struct timers){.due_ms = MACHINE_NEVER};
     restore_drop(host); /* the log after the snapshot has it from its beginning */
     *restore = (struct restore){
         .stage = RESTORE_SYSTEM,
@@ -143,6 +144,7 @@ static void restored(struct host *host)
     skip_passed(host, restore->index); /* if this node had halted, the others have applied or skipped that entry */
     settle_waiters(host, restore->index);
     if (!restore->no_app) app_runs(host);
+    timers_look(host);
 }
 
 static void feed(struct host *host, struct slice bytes)

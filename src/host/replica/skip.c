@@ -15,6 +15,9 @@
  *   its log waits before the entry until the SKIP is committed or removed. SKIPs are found in what is persisted, and at
  *   the start in what is durable.
  *
+ * The timers that are due at a skipped entry fail without running, because one of them may be the cause. With such
+ * timers an entry of any type can be skipped; it keeps its own effect unless it is a command or a DEPLOY.
+ *
  * A node that has applied the entry before it receives the SKIP (it had more memory, say) has a different state, and
  * stops. If its snapshot is older than the entry, it skips the entry after a restart, because the SKIP is in its log
  * then. The system tree lists the skipped entries, so a snapshot tells whether an entry was skipped.
@@ -97,6 +100,8 @@ static void halt(struct host *host, const struct raft_entry *entry)
     if (skips->halted) return;
     skips->halted = true;
     skips->deadly_type = entry->type;
+    skips->deadly_timers = host->apply->timers.due_ms <= entry->time_ms ||
+                           host->apply->timers.due_ms <= host->system->clock_ms;
     host_log(host, LOG_LEVEL_ERROR,
              "entry %" PRIu64 ", a %s, was the death of this node while it was applied, %d times in a row: it goes on "
              "without applying. Give it what it lacks (memory?) and restart it, which tries again; or, where every "
@@ -162,7 +167,7 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
                  "only a leader that has halted before that entry can have it skipped: this one has applied up to "
                  "%" PRIu64 "%s", host->apply->applied, skips->halted ? ", and has halted there" : " and goes on");
         answer_error(host, waiter, ERROR_CONFLICT, text);
-    } else if (skips->deadly_type != RAFT_COMMAND && skips->deadly_type != RAFT_DEPLOY) {
+    } else if (skips->deadly_type != RAFT_COMMAND && skips->deadly_type != RAFT_DEPLOY && !skips->deadly_timers) {
         snprintf(text, sizeof text, "only commands and deploys can be skipped: it is a %s",
                  raft_entry_type_name(skips->deadly_type));
         answer_error(host, waiter, ERROR_CONFLICT, text);

@@ -105,7 +105,7 @@ static bool may_write(const struct host *host)
 {
     if (host->stop.stage == STOP_NONE) return host_runs(host);
     if (state_drifted(host)) return false;
-    return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !deploying(host);
+    return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !midway(host);
 }
 
 static bool is_due(const struct host *host, bool idle)
@@ -230,7 +230,7 @@ bool snapshot_turn(struct host *host)
         snapshot_abandon(host);
         return false;
     }
-    if (deploying(host)) return false; /* continues after the DEPLOY */
+    if (midway(host)) return false; /* continues after that entry */
     if (snapshots->stage == SNAPSHOT_NONE && may_take(host)) {
         if (host->apply->applied <= snapshots->index)
             answer_all(host);

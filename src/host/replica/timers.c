@@ -1,0 +1,100 @@
+/*
+ * The app's timers and expiries. The machine keeps them in its state; this file decides when they fire.
+ *
+ * Everything that is due at the time of an entry fires before that entry, whatever its type. That may take many turns.
+ * Meanwhile the entry stays the next one to apply, Raft goes on, and no query or snapshot sees the state. So the
+ * outcome depends on the log alone. When no other entry comes, the leader proposes a clock entry: a NOOP with the time.
+ */
+#include "host/replica/replica.h"
+
+#include <inttypes.h>
+
+#define TOLD_MAX    10 /* failures a second in the log and the events */
+#define SLEEP_MS    60000
+#define NEARLY_US   200 /* the replicated time may run a little slower than this node's clock */
+#define MESSAGE_MAX 400
+
+/* ---- on every node ---- */
+
+static void tell_failure(struct host *host, raft_index index, const struct machine_timer *timer)
+{
+    struct timers *timers = &host->apply->timers;
+    struct slice code = slice_text(""), message = code;
+    host->counters.timers_failed++;
+    if (host->now_us / 1000000 != timers->told_second) timers->told = 0;
+    timers->told_second = host->now_us / 1000000;
+    if (++timers->told > TOLD_MAX) return;
+    mp_get_string(buffer_slice(&host->apply->reply), "code", &code);
+    mp_get_string(buffer_slice(&host->apply->reply), "message", &message);
+    code.size = utf8_cut(code, MESSAGE_MAX);
+    message.size = utf8_cut(message, MESSAGE_MAX);
+    host_log(host, LOG_LEVEL_WARN, "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
+             (int)timer->command.size, (const char *)timer->command.data, index, (int)code.size,
+             (const char *)code.data, (int)message.size, (const char *)message.data);
+    if (timers->told == TOLD_MAX)
+        host_log(host, LOG_LEVEL_WARN, "more timers that fail in this second are only counted: see the metrics");
+    struct mp_map data = note_begin(host);
+    mp_write_string(mp_put(&data, "code"), code);
+    mp_write_string(mp_put(&data, "command"), timer->command);
+    mp_put_u64(&data, "due", timer->due_ms);
+    mp_put_u64(&data, "index", index);
+    mp_write_string(mp_put(&data, "message"), message);
+    mp_put_u64(&data, "timer", timer->id);
+    if (host->ports.event != NULL)
+        host->ports.event(host->ports.context, EVENT_TIMER_FAILED, buffer_slice(&host->scratch));
+}
+
+void timers_fire(struct host *host, const struct raft_entry *entry)
+{
+    struct apply *apply = host->apply;
+    const struct machine_entry stamps = stamps_of(host, entry);
+    struct machine_timer timer;
+    apply->timers.hash = host_applied(host).state_hash;
+    apply->timers.firing = true;
+    buffer_clear(&apply->reply);
+    say_applying(host, entry->index);
+    enum error_code code =
+        host->machine.fire(host->machine.context, &stamps, skip_due(host, entry->index), &timer, &apply->reply);
+    if (code == ERROR_INTERNAL) {
+        machine_failed(host, entry->index);
+        return;
+    }
+    say_applying(host, 0);
+    host->counters.timers_run += timer.id != 0;
+    host->counters.keys_expired += timer.id == 0;
+    if (code != ERROR_OK) tell_failure(host, entry->index, &timer);
+    if (timer.id != 0 && host->ports.fired != NULL)
+        host->ports.fired(host->ports.context, &timer, &(struct reply){code, buffer_slice(&apply->reply)});
+    timers_look(host);
+}
+
+struct machine_pending timers_pending(const struct host *host)
+{
+    bool known = host->apply->app_loaded && host->machine.pending != NULL;
+    return known ? host->machine.pending(host->machine.context) : (struct machine_pending){0};
+}
+
+/* ---- on the leader ---- */
+
+raft_index propose_time(struct host *host, uint64_t least_ms)
+{
+    const struct batch *batch = host->batch;
+    bool comes = batch->term == host->term && batch->last > host->apply->applied && batch->time_ms >= least_ms;
+    if (host->role != RAFT_LEADER || !host_runs(host)) return 0;
+    if (comes) return batch->last;
+    if (propose_one(host, RAFT_NOOP, slice_text("")) != ERROR_OK) return 0;
+    host->counters.clock_entries++;
+    return batch->last;
+}
+
+/* A leader that cannot propose now tries again after a heartbeat. */
+uint64_t timers_turn(struct host *host)
+{
+    const struct clock *clock = host->clock;
+    uint64_t due_ms = host->apply->timers.due_ms, now_ms = clock_ms(host);
+    if (host->stop.stage != STOP_NONE || !state_trusted(host)) return 0;
+    if (due_ms <= now_ms) return propose_time(host, due_ms) != 0 ? 0 : retry_at(host);
+    if (due_ms - now_ms > SLEEP_MS) due_ms = now_ms - now_ms % SLEEP_MS + SLEEP_MS;
+    uint64_t at_us = clock->since_us + (due_ms - clock->time_ms) * 1000 - clock->part_us;
+    return at_us > host->now_us ? at_us : host->now_us + NEARLY_US;
+}
