@@ -168,7 +168,7 @@ mutants:
 # BENCH='...': arguments for the script (scripts/bench/README.md).
 BENCH_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
             MOONCLAVE_BUILD=$(BUILD) lua5.4
-bench: all $(BUILD)/spec/native/bench.so
+bench: all $(BUILD)/spec/native/bench.so $(BUILD)/spec/native/crash.so
 	@./scripts/deps --bench
 	@$(BENCH_LUA) scripts/bench/targets.lua $(BENCH)
 

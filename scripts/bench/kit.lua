@@ -85,7 +85,12 @@ end
 
 local function processor_seconds(c)
   local sum = 0
-  for _, name in ipairs(c.names) do sum = sum + native.processor_seconds(c.nodes[name].process.pid) end
+  for _, name in ipairs(c.names) do
+    local pid = c.nodes[name].process.pid
+    for id in (pid .. " " .. cluster.read_file(("/proc/%d/task/%d/children"):format(pid, pid))):gmatch "%d+" do
+      sum = sum + native.processor_seconds(tonumber(id))
+    end
+  end
   return sum
 end
 
@@ -134,11 +139,12 @@ end
 local function connect(c, work)
   local servers, digits = {}, {}
   for i, name in ipairs(options.leader and { c:leader() } or c.names) do
-    servers[i] = { "127.0.0.1", c.nodes[name].port }
+    servers[i] = { "127.0.0.1", c.nodes[name][c.over_http and "http_port" or "port"] }
   end
   for i = 1, work.size // 16 + 1 do digits[i] = ("%016x"):format(math.random(0)) end
   local put, get = c.requests(M.KEY, table.concat(digits):sub(1, work.size))
   local load = engine.open { servers = servers, protocol = c.protocol, token = c.token, put = put, get = get,
+    http = c.over_http,
     clients = work.clients, pipeline = work.pipeline or 1, keys = work.keys, reads = work.gets and 100 or 0 }
   assert(run(load, "connect", 60), "not all clients could connect: raise the limit of open files")
   return load

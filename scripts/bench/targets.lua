@@ -1,5 +1,6 @@
 -- `make bench`: measures this build beside an older one, etcd and Redis, and compares it with its targets (README.md).
 local cluster = require "support.cluster"
+local faults = require "support.faults"
 local kit = require "scripts.bench.kit"
 local plot = require "scripts.bench.plot"
 local shell = require "support.shell"
@@ -206,6 +207,55 @@ local function keys()
     { least = 0.9 }, results, function(name) return kit.median(results[name], "rate", results["few " .. name]) end)
 end
 
+-- ---- handlers ----
+
+local function handlers()
+  local group <close> = start "now,old"
+  fill(group, KEYS, SIZE)
+  for _, c in ipairs(group) do
+    c.over_http = true
+    function c.requests(key, value)
+      local head = " /kv/" .. key .. " HTTP/1.1\r\nhost: 127.0.0.1\r\n"
+      return ("PUT%scontent-length: %d\r\n\r\n%s"):format(head, #value, value), "GET" .. head .. "\r\n"
+    end
+  end
+  for _, clients in ipairs { 1, 64, 256 } do
+    for _, verb in ipairs { "PUT", "GET" } do
+      local title = ("%s through a handler, %d client%s"):format(verb, clients, clients > 1 and "s" or "")
+      local results = compare(title, group, { clients = clients, size = SIZE, gets = verb == "GET" })
+      ratio_row(title .. ", against the old build", { least = 0.85 }, results, "rate", "old")
+    end
+  end
+end
+
+-- Odd clients write through a handler, even clients directly. Each fault is watched for as long as a stall lasts.
+local function bad_handlers()
+  for _, fault in ipairs { { name = "none" }, table.unpack(faults) } do
+    local c <close> = faults.cluster { flags = kit.split(options.flags) }
+    local leader = c:start():leader()
+    local term, gap, last, took = c:status(leader):match '"term":%d+', 0, kit.now(), nil
+    cluster.with_clients(8, function(i, going)
+      local client = c:client(leader)
+      while going() do
+        local answer = assert(client:request("POST", i % 2 == 1 and "/add/a" or "/v1/command/add", '{"key":"a"}'))
+        assert(answer.status == 200, answer.body)
+        gap, last = math.max(gap, kit.now() - last), kit.now()
+      end
+      client:close()
+    end, function()
+      cluster.sleep(200)
+      local began = kit.now()
+      assert(c:http(leader, "GET", "/" .. fault.name).status == (fault.code and 500 or 404))
+      took = kit.now() - began
+      cluster.sleep(math.max(0, math.floor((5.5 - took) * 1000)))
+    end)
+    assert(term == c:status(leader):match '"term":%d+', "there was an election")
+    local title, results = "a handler's fault, " .. fault.name, { now = { { gap = gap * 1000, took = took } } }
+    plain_row(title .. ": longest gap between commits", " ms", nil, results, "gap")
+    if fault.code then plain_row(title .. ": until its answer", " s", { most = 5 }, results, "took") end
+  end
+end
+
 -- ---- memory ----
 
 -- Buffers and the log's cache do not grow with the items. So the cache is small, and puts to one key fill both first.
@@ -321,7 +371,7 @@ kit.main({
   { "puts", puts }, { "plot", curves }, { "gets", gets }, { "keys", keys }, { "memory", memory }, { "small", small },
   { "restart", function() restarts(900000, { start = { most = 1 } }) end },
   { "large", function() restarts(5000000, { start = { most = 4 }, join = { most = 8 }, stop = { most = 1 } }) end },
-  { "failover", failover },
+  { "failover", failover }, { "handlers", handlers }, { "faults", bad_handlers },
 }, function()
   print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,
     options.leader and "connected to the leader" or "spread over the nodes"))

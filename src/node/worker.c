@@ -37,7 +37,7 @@ static struct {
     struct control *control;
     struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
     uint64_t beats, taken;
-    volatile sig_atomic_t faulted;
+    volatile sig_atomic_t faulted, luv_faulted; /* the latter: outside a handler, so luv's loop must not go on */
 } self;
 
 /* Also ends the programs that handlers have started: they are in the worker's process group. */
@@ -163,6 +163,7 @@ static void fault(void *context, const char *text)
 {
     (void)context;
     self.faulted = true;
+    if (self.page->running == 0) self.luv_faulted = true;
     self.page->begun |= LINK_CLOSED;
     say(LINK_FAULT, 0, slice_text(text), NOTHING);
     flush();
@@ -170,17 +171,19 @@ static void fault(void *context, const char *text)
 
 /* ---- signals ---- */
 
-/* The first signal stops Lua code. If the second finds the same work, the script is stuck in a C function. */
+/* The first signal stops Lua code. If the third finds the same work, the script is stuck in a C function. */
 static void interrupted(int number)
 {
-    static uint64_t asked;
+    static uint64_t asked, times;
     if (self.control == NULL || self.page->beat == 0 || self.page->stalled != self.page->beat) return;
-    if (asked == self.page->beat) {
+    times = asked == self.page->beat ? times + 1 : 1;
+    asked = self.page->beat;
+    if (times < 3) {
+        control_interrupt(self.control, "stalled");
+    } else {
         control_escape(self.control, "stalled", gettid() == getpid());
         end(number);
     }
-    asked = self.page->beat;
-    control_interrupt(self.control, "stalled");
 }
 
 /* abort() means that a library has found its memory damaged: nothing more may run then. */
@@ -332,9 +335,10 @@ static void turn(uv_prepare_t *prepare)
     int wait_ms = -1, descriptor = -1;
     do {
         beat();
-        if (self.control != NULL && !self.faulted) wait_ms = control_turn(self.control, &descriptor);
+        if (self.control != NULL && !self.luv_faulted) wait_ms = control_turn(self.control, &descriptor);
     } while (obey_all());
     if (descriptor >= 0 && self.luv.loop == NULL) uv_poll_init(&self.loop, &self.luv, descriptor);
+    if (self.luv_faulted) descriptor = -1;
     if (self.luv.loop != NULL && (descriptor >= 0) != uv_is_active((uv_handle_t *)&self.luv))
         uv_poll_start(&self.luv, descriptor >= 0 ? UV_READABLE : 0, readable);
     if (wait_ms >= 0) uv_timer_start(&self.alarm, ring, (uint64_t)wait_ms, 0);

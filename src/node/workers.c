@@ -24,6 +24,7 @@
 #define TICKS_STALLED   18 /* so that the client has its answer within api_stall_ms */
 #define PAUSE_MS        50 /* after the second fault in a row */
 #define PAUSE_DOUBLINGS 6
+#define FINISH_MS       1000  /* for handlers that still wait when the node has stopped */
 #define FAULT_MS        60000 /* a fault counts for this long: for pauses, and for health */
 #define NOTHING         ((struct slice){0})
 
@@ -520,10 +521,11 @@ static void tend(void *context)
     struct node *node = context;
     struct workers *workers = node->workers;
     uint64_t count = 0;
+    bool pauses = uv_is_active((uv_handle_t *)&workers->pause);
     for (struct worker *at = workers->all; at != NULL; at = at->next) {
         if (node->stopped) retire(at);
         count += at->state <= SERVING && at != workers->trial;
-        if (at->state != RETIRED || (at->jobs.count > 0 && !node->stopped)) continue;
+        if (at->state != RETIRED || (at->jobs.count > 0 && (!node->stopped || pauses))) continue;
         at->state = STOPPING;
         send_to(at, (struct link_head){.type = LINK_STOP}, NOTHING, NOTHING);
     }
@@ -531,7 +533,7 @@ static void tend(void *context)
         refuse_waiting(node, ERROR_SHUTTING_DOWN, NULL);
         return;
     }
-    if (!uv_is_active((uv_handle_t *)&workers->pause)) {
+    if (!pauses) {
         if (workers->untried && workers->trial == NULL) workers->trial = start(node, &workers->next);
         if (count < workers_report(node).wanted && start(node, &workers->app) != NULL) tend_later(node);
     }
@@ -583,7 +585,9 @@ static struct worker *oldest(const struct node *node, enum worker_state state)
 
 void workers_stop(struct node *node)
 {
-    for (tend(node); oldest(node, STOPPING) != NULL; tend(node)) uv_run(&node->loop, UV_RUN_ONCE);
+    uv_timer_start(&node->workers->pause, pause_over, FINISH_MS, 0);
+    tend(node);
+    while (oldest(node, RETIRED) != NULL || oldest(node, STOPPING) != NULL) uv_run(&node->loop, UV_RUN_ONCE);
 }
 
 void workers_close(struct node *node)

@@ -23,8 +23,8 @@ static void leave(struct vm *vm)
 
 static void retire(struct vm *vm)
 {
-    vm_stop(vm);
     vm->retired = true;
+    vm_stop(vm);
     vm->exchanges++; /* leave subtracts one */
     leave(vm);
 }
@@ -197,11 +197,44 @@ static void run(struct control *control, struct exchange *exchange, int values)
         finish(control, exchange);
         return;
     }
+    if (status == LUA_YIELD && results == 0 && vm->has_luv) {
+        exchange->parked = true;
+        lua_getfield(L, LUA_REGISTRYINDEX, PARKED);
+        lua_pushthread(L);
+        lua_pushlightuserdata(L, exchange);
+        lua_rawset(L, -3);
+        lua_pop(L, 1);
+        return;
+    }
     if (status == LUA_YIELD) {
         lua_pop(L, results);
         lua_pushliteral(L, "a handler waits in cluster.propose and cluster.query, not by yielding");
     }
     fail(control, exchange);
+}
+
+int exchange_unpark(lua_State *L)
+{
+    struct vm *vm = vm_of(L);
+    lua_State *thread = lua_tothread(L, 1);
+    int values = lua_gettop(L) - 1;
+    lua_getfield(L, LUA_REGISTRYINDEX, PARKED);
+    lua_pushvalue(L, 1);
+    lua_rawget(L, -2);
+    struct exchange *exchange = lua_touserdata(L, -1);
+    lua_pop(L, 2);
+    if (L != vm->L || vm->control->running) return luaL_error(L, "only a callback of luv can resume a handler");
+    if (vm->retired || exchange->thread.L != thread || !exchange->parked || !lua_checkstack(thread, values)) {
+        lua_pushboolean(L, false);
+        lua_pushliteral(L, "the handler does not wait in coroutine.yield");
+        return 2;
+    }
+    exchange->parked = false;
+    lua_xmove(L, thread, values);
+    run(vm->control, exchange, values);
+    vm_enter(vm, vm->control->ports.budget_ms); /* the callback goes on */
+    lua_pushboolean(L, true);
+    return 1;
 }
 
 /* ---- what the node calls ---- */

@@ -123,7 +123,7 @@ static bool ends_handler(lua_State *L)
     const uint32_t *next;
     lua_Debug caller;
     if (L != vm_of(L)->control->running->thread.L || lua_getstack(L, 3, &caller) || !lua_getstack(L, 1, &caller) ||
-        !lua_getinfo(L, "S", &caller) || caller.what[0] != 'L')
+        !lua_getinfo(L, "S", &caller) || caller.what[0] == 'C')
         return false;
     memcpy(&next, (const char *)caller.i_ci + SAVED_PC_OFFSET, sizeof next);
     return (next[-1] & OPCODE_MASK) == OP_TAILCALL;

@@ -25,6 +25,7 @@
 #define CONTROL_HEADERS_MAX    64 /* in a response */
 #define IDLE_THREADS_MAX       64
 #define EXCHANGE_BUCKETS       1024
+#define PARKED                 "moonclave.parked" /* in the registry: thread -> exchange, of handlers that ever were */
 #define RESULT_METATABLE       "result of cluster.relay" /* a userdata: one msgpack value */
 #define VM_INTERRUPTED         "interrupted: it computed for more than %d ms without waiting"
 
@@ -94,6 +95,7 @@ struct exchange {
     uint64_t keyed;            /* commands proposed under it so far */
     bool relays;               /* it waits in cluster.relay */
     bool relayed;              /* the node answers it */
+    bool parked;               /* it has yielded, for a callback of luv to resume it */
     uint32_t slot;
     struct exchange *next; /* in its bucket, or in the list of free exchanges */
 };
@@ -124,6 +126,8 @@ static inline struct vm *vm_of(lua_State *L)
 
 /* ---- control.c ---- */
 uint64_t exchange_wait(struct exchanges *exchanges, struct exchange *exchange); /* gives it a new ticket */
+/* unpark(thread, ...) -> resumes a parked handler, like coroutine.resume */
+int exchange_unpark(lua_State *L);
 void control_log(struct control *control, enum log_level level, const char *text);
 /* Logs all values on the stack in one line, as print would show them. */
 void control_log_values(lua_State *L, enum log_level level);

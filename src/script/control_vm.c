@@ -123,7 +123,7 @@ struct thread vm_take_thread(struct vm *vm)
 void vm_give_thread(struct vm *vm, struct thread thread)
 {
     lua_settop(thread.L, 0);
-    if (vm->idle_count == IDLE_THREADS_MAX)
+    if (vm->idle_count == IDLE_THREADS_MAX || vm->has_luv) /* a late callback must not resume another request */
         luaL_unref(vm->L, LUA_REGISTRYINDEX, thread.reference);
     else
         vm->idle[vm->idle_count++] = thread;
@@ -251,7 +251,9 @@ static void open_libraries(lua_State *L)
     value_name_null(L);
     library_push(L, "moonclave/api/prelude.lua");
     lua_pushcfunction(L, is_wait);
-    lua_call(L, 1, 0);
+    lua_pushcfunction(L, exchange_unpark);
+    luaL_getsubtable(L, LUA_REGISTRYINDEX, PARKED);
+    lua_call(L, 3, 0);
     request_open(L);
     luaL_requiref(L, "moonclave.cluster", cluster_open, 0);
     library_open(L);

@@ -1,8 +1,9 @@
 -- Adapts Lua for api.lua. The node runs this in each new Lua state, before the app.
 -- luacheck: globals os.exit os.setlocale coroutine.resume coroutine.wrap
-local is_wait = ...
+local is_wait, unpark, parked = ...
+setmetatable(parked, { __mode = "k" })
 
-os.exit, os.setlocale = nil, nil -- they would affect the whole node
+os.exit, os.setlocale = nil, nil -- they would affect all handlers
 
 -- Lets the script's own coroutines wait for the cluster: resume and wrap pass the host's wait outwards, and the reply
 -- back inwards. So a generator can send a query.
@@ -18,7 +19,10 @@ local function raise(ok, first, ...)
   error(first, 0)
 end
 
-function coroutine.resume(co, ...) return pass(co, resume(co, ...)) end
+function coroutine.resume(co, ...)
+  if parked[co] then return unpark(co, ...) end -- a handler that waits for a callback of luv
+  return pass(co, resume(co, ...))
+end
 
 function coroutine.wrap(f)
   local co = create(f)

@@ -7,7 +7,7 @@
 ---route replaces one of them only if it names the path.
 ---@class moonclave.api
 ---@field routes? table<string, moonclave.handler>
----@field start? fun(config: table)  called once after loading, before the first request
+---@field start? fun(config: table)  called in each worker after loading, before the first request
 ---@field stop? fun()                called when a newer version takes over, or the node stops
 ---@field on_event? fun(event: moonclave.event)  called for events of this node, after loading. It cannot wait
 ---@field globals? string[]  the globals that handlers and tasks may set. Setting another one raises an error
@@ -17,7 +17,9 @@
 
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 
----Handles one request, in its own coroutine. Between two waits (propose, query) it may compute for 50 ms.
+---Handles one request, in its own coroutine. It runs in a worker process, whose other handlers wait while it
+---computes or blocks. After api_stall_ms (5 s) without a wait, the request fails and the worker is replaced. It waits
+---in cluster.propose, cluster.query and sleep; or in coroutine.yield(), until a callback of luv resumes it.
 ---
 ---It returns the status, the body and headers. A table is sent as JSON. A string is sent as text/html, text/plain or
 ---bytes, depending on its content, unless the headers have a content-type. Set text/plain yourself if you send data
@@ -52,6 +54,10 @@ local request = {}
 ---@return any value
 ---@return moonclave.error? err
 function request:json() end
+
+---Waits for at least this many milliseconds. Other handlers run meanwhile.
+---@param ms number
+function sleep(ms) end
 
 ---@class moonclave.global
 moonclave = {}

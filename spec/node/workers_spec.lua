@@ -1,0 +1,238 @@
+-- api.lua runs in processes of its own: what a bad handler costs, and what it cannot reach.
+local cluster = require "support.cluster"
+local faults = require "support.faults"
+local secret = require "moonclave.secret"
+local shell = require "support.shell"
+local uv = require "luv"
+
+-- POST /run runs its body as the handler. `gate` waits until the cluster's key "open" is set.
+local RUN = [[
+local function gate()
+  cluster.propose("add", { key = "waiting" })
+  while cluster.query("get", { key = "open" }) == 0 do sleep(10) end
+end
+routes["POST /run"] = function(request)
+  return assert(load("local cluster, gate, uv = ... " .. request.body))(cluster, gate, require "luv")
+end
+]]
+local DIE = "uv.kill(uv.os_getpid(), 'sigkill')"
+
+local function node(flags, more) return faults.cluster({ nodes = 1, flags = flags }, RUN .. (more or "")) end
+local function run(c, code, name) return assert(c:http(name or "n1", "POST", "/run", code)) end
+local function get(c, path, name) return assert(c:http(name or "n1", "GET", path)).body end
+local function add(c, key) return c:http("n1", "POST", "/v1/command/add", ('{"key":"%s"}'):format(key)) end
+local function pid(c) return math.tointeger(tonumber(run(c, "return 200, uv.os_getpid()").body)) end
+
+local function await_text(c, path, pattern)
+  cluster.eventually(path .. " has " .. pattern, function() return get(c, path):find(pattern) end)
+end
+local function await_metric(c, line) await_text(c, "/metrics", "\nmoonclave_" .. line .. "\n") end
+local function await_log(c, pattern, name)
+  cluster.eventually(pattern, function() return c:log(name or "n1"):find(pattern), c:log(name or "n1") end)
+end
+local function await_end(id)
+  cluster.eventually(id .. " ends", function() return not shell.output("cat /proc/" .. id .. "/stat 2>&1; true")
+    :find "%) [^Z]" end, 30000)
+end
+
+-- Runs `body` while a handler waits at the gate; returns that handler's answer.
+local function while_waiting(c, body, name)
+  local answer
+  cluster.all { function() answer = run(c, "gate() return 200, 'done'", name) end, function()
+    await_text(c, "/v1/query/get?key=waiting", "^1$")
+    local ok, problem = pcall(body)
+    add(c, "open")
+    assert(ok, problem)
+  end }
+  return answer
+end
+
+local function deploy(c, more, ...)
+  faults.write(c.app, RUN .. more)
+  local code, text = cluster.moonclave("deploy", c.app, "--yes", "--force", "--addr", c:address "n1", ...)
+  assert.equal(0, code, text)
+end
+
+describe("a handler of a loaded leader", function()
+  local function suffer(fault)
+    local c <close> = faults.cluster({ flags = { "--api-stall-ms=3s" } }, RUN)
+    local leader = c:start():leader()
+    local term, answer = c:status(leader):match '"term":%d+', nil
+    local waiter = while_waiting(c, function()
+      cluster.with_clients(4, function(i, going)
+        local client, count = c:client(leader), 0
+        repeat -- each request is served, and exactly once
+          count = count + 1
+          local path = i == 1 and "/v1/command/add" or "/add/k" .. i
+          assert.equal(tostring(count), client:request("POST", path, '{"key":"k1"}').body, fault.name)
+          if i == 1 then cluster.sleep(10) end
+        until not going()
+        client:close()
+      end, function()
+        await_text(c, "/v1/query/get?key=k4", "^%d%d")
+        answer = c:http(leader, "GET", "/" .. fault.name)
+      end)
+    end, leader)
+    assert.same({ 500, "done" }, { answer.status, waiter.body }, fault.name)
+    local id = assert(answer.body:match '"id":"(%x+)"', answer.body)
+    await_log(c, ("id %s: %s[^\n]* in GET /%s | stack traceback:[^\n]*api.lua:%d:"):format(id, fault.says, fault.name,
+      fault.line), leader)
+    assert.equal(term, c:status(leader):match '"term":%d+')
+    assert.matches(id, get(c, "/v1/health", leader))
+    assert.matches('\nmoonclave_api_worker_faults_total 1\n.*{type="worker_failed"} 1\n', get(c, "/metrics", leader))
+  end
+
+  cluster.it("may stall, crash or leak: only its own request fails, and the log says where", function()
+    local bodies = {}
+    for i, fault in ipairs(faults) do bodies[i] = function() suffer(fault) end end
+    cluster.all(bodies)
+  end)
+end)
+
+describe("a worker", function()
+  cluster.it("that is killed fails what it has begun, and leaves the rest to its successor", function()
+    local c <close> = node { "--api-stall-ms=10min", "--waiting-bytes-max=4MiB" }
+    local first = pid(c:start())
+    local begun = while_waiting(c, function()
+      uv.kill(first, "sigstop")
+      cluster.all { function() assert.equal("1", c:http("n1", "POST", "/add/a", ("x"):rep(5 << 20)).body) end,
+        function()
+          await_metric(c, "api_requests 2")
+          assert.equal(429, c:http("n1", "POST", "/add/a").status, "the queue is bounded")
+          assert.equal("1", add(c, "b").body, "the node commits meanwhile")
+          uv.kill(first, "sigkill")
+        end }
+    end)
+    assert.same({ 500, "1" }, { begun.status, get(c, "/v1/query/get?key=waiting") })
+  end)
+
+  cluster.it("is replaced with growing pauses, also when the program's file is gone", function()
+    local c <close> = node { "--log-json" }
+    function c.options.wrap(_, _, program, arguments)
+      assert(uv.fs_copyfile(program, c.folder .. "/program"))
+      return c.folder .. "/program", arguments
+    end
+    assert(os.remove(c:start().folder .. "/program"))
+    for _ = 1, 4 do assert.equal(500, run(c, DIE).status) end
+    assert.matches('"pause_ms":0,.*"pause_ms":50,.*"pause_ms":100,.*"pause_ms":200,', c:log "n1")
+    assert.is_number(pid(c))
+  end)
+
+  cluster.it("is not trusted", function()
+    local function message(kind, body, number) return ("=I8I8I8I8"):pack(kind, #body, 0, number or 0) .. body end
+    local kinds, count = {}, 0
+    for name in cluster.read_file "src/node/link.h":match "enum link_type (%b{})":gmatch "\n    LINK_(%u+)," do
+      kinds[name], count = count, count + 1
+    end
+    local c <close> = node {}
+    c:start()
+    for _, bytes in ipairs { ("\xff"):rep(32), message(kinds.RESPOND, ("\xff"):rep(99)), message(kinds.LOG, "x", 9),
+      message(kinds.SUBMIT, ("\0"):rep(200)), message(kinds.TELL, "backup/open"), message(kinds.LOADED, "\x80\xc2") } do
+      local answer = run(c, ("uv.fs_write(3, %q) return 200"):format(bytes))
+      await_log(c, assert(answer.body:match '"id":"(%x+)"') .. ": a worker sent a message that is not valid")
+    end
+    c:stop "n1"
+  end)
+
+  for _, how in ipairs { "stop", "kill" } do
+    cluster.it("ends with its node, and so do its children: " .. how, function()
+      local c <close> = node({}, "function api.stop() print('good', 'bye') end")
+      local worker = pid(c:start())
+      local child = run(c, "return 200, io.popen 'sleep 60 >/dev/null & echo $!':read()").body
+      if how == "kill" then
+        cluster.spawn(function() c:http("n1", "POST", "/run", "print 'spins' while true do end") end)
+        await_log(c, "spins")
+      end
+      c[how](c, "n1")
+      await_end(worker)
+      await_end(assert(tonumber(child)))
+      assert.equal(how == "stop", c:log "n1":find "good bye" ~= nil)
+    end)
+  end
+
+  cluster.it("has limits, and none of the node's files or credentials", function()
+    local root = uv.getuid() == 0
+    local c <close> = node { "--api-files-max=77", "--api-user=" .. (root and "nobody" or uv.os_get_passwd().username) }
+    function c.options.wrap(_, _, program, arguments)
+      return "sh", { "-c", 'MOONCLAVE_TOKEN=x exec "$@" 9>"$0"', c.folder .. "/inherited", program,
+        table.unpack(arguments) }
+    end
+    c:start()
+    assert.equal("77", run(c, "return 200, io.popen 'ulimit -Hn':read()").body)
+    assert.equal("none", run(c, "return 200, os.getenv 'MOONCLAVE_TOKEN' or 'none'").body)
+    local files = run(c, [[local all = {}
+      for i = 3, 99 do all[#all + 1] = uv.fs_readlink("/proc/self/fd/" .. i) end
+      return 200, table.concat(all, " ")]]).body
+    assert.same({ 1 }, { select(2, files:gsub("socket:", "")), (files:find(c.folder, 1, true)) }, files)
+    local reads = run(c, ("return 200, io.open %q ~= nil"):format(c.nodes.n1.data .. "/moonclave.db"))
+    assert.equal(tostring(not root), reads.body)
+  end)
+
+  cluster.it("runs luv's loop, whose callbacks resume a handler", function()
+    local c <close> = node {}
+    assert.equal("[7,1,true]", run(c:start(), [[
+      local co, timer, began = coroutine.running(), uv.new_timer(), uv.hrtime()
+      sleep(20)
+      local slept = uv.hrtime() - began >= 20e6
+      timer:start(5, 0, function()
+        uv.spawn("sh", { args = { "-c", "exit 7" } }, function(code)
+          coroutine.resume(co, code)
+          coroutine.resume(co, "not the reply")
+        end)
+      end)
+      return 200, { coroutine.yield(), cluster.propose("add", { key = "a" }), slept }]]).body)
+  end)
+
+  cluster.it("leaves the answer to the node after `return cluster.relay(...)`, and only then", function()
+    local c <close> = faults.cluster({ nodes = 2, flags = { "--request-timeout-ms=1min" } }, RUN)
+    c:start()
+    local relay = "cluster.relay('add', { key = 'a' })"
+    assert.equal("200!", run(c, "return 200, " .. relay .. " .. '!'").body)
+    assert.equal("200!", run(c, "return 200, (function() return " .. relay .. " end)() .. '!'").body)
+    c:signal("n2", "sigstop")
+    cluster.all { function() assert.equal("3", run(c, "return cluster.relay('add', {key='a'}, {key='k'})").body) end,
+      function()
+        await_metric(c, "waiting_requests 1")
+        run(c, DIE)
+        c:signal("n2", "sigcont")
+      end }
+  end)
+end)
+
+describe("workers", function()
+  cluster.it("of an old version finish their requests; a version that does not load changes nothing", function()
+    local c <close> = node { "--api-workers=2" }
+    await_metric(c:start(), "api_workers 2")
+    local old = pid(c)
+    assert.equal("done", while_waiting(c, function()
+      assert.not_equal(old, pid(c), "the idle worker serves")
+      deploy(c, "routes['GET /new'] = function() return 200, 'new' end")
+      assert.equal("new", get(c, "/new"))
+    end).body)
+    await_end(old)
+    deploy(c, "error 'broken'")
+    await_text(c, "/v1/health", "cannot load api.lua")
+    for _ = 1, 2 do run(c, DIE) end
+    assert.equal("new", get(c, "/new"))
+  end)
+
+  cluster.it("that do not run leave api.access in force", function()
+    local c <close> = node {}
+    local file, broken = c.folder .. "/secret", c.folder .. "/broken"
+    faults.write(c.app, RUN .. ("api.access = { add = 'admin' } assert(not io.open %q)"):format(broken))
+    cluster.write_file(file, secret.make())
+    assert(uv.fs_chmod(file, tonumber("600", 8)))
+    table.insert(c.flags, "--secret-file=" .. file)
+    c.headers = { authorization = "Bearer " .. secret.token(file, "write", "w", 4102444800) }
+    c:start()
+    cluster.write_file(broken, "")
+    assert.same({ 500, 503, 403 }, { run(c, DIE).status, run(c, "").status, add(c, "a").status })
+    assert.matches('"state":"degraded"', get(c, "/v1/health"))
+    os.remove(broken)
+    await_metric(c, "api_workers 1")
+    c:stop "n1"
+    table.insert(c.flags, "--api-workers=0")
+    assert.equal(404, run(c:start(), "").status)
+    assert.matches("roles that it requires are not known", add(c, "a").body)
+  end)
+end)
