@@ -150,6 +150,20 @@ describe("a worker", function()
     end)
   end
 
+  cluster.it("hears from a node that has stopped that a request was not done", function()
+    local c <close> = node {}
+    c:start()
+    cluster.all { function()
+      assert.equal(503, run(c, ([[print "waits"
+        repeat sleep(5); local log <close> = io.open %q until log:read "a":find "told to stop"
+        for _ = 1, 20 do sleep(1); cluster.query("get", { key = "a" }) end
+        return cluster.relay("add", { key = "a" })]]):format(c.nodes.n1.process.log)).status)
+    end, function()
+      await_log(c, "waits")
+      c:stop "n1"
+    end }
+  end)
+
   cluster.it("has limits, and none of the node's files or credentials", function()
     local root = uv.getuid() == 0
     local c <close> = node { "--api-files-max=77", "--api-user=" .. (root and "nobody" or uv.os_get_passwd().username) }

@@ -336,6 +336,7 @@ static bool hear_loaded(struct worker *worker, bool loads, struct slice body)
         if (trial && outline == NULL) return false;
         if (trial) adopt(node, outline);
         worker->state = SERVING;
+        worker->quiet = 0;
         tend_later(node);
         return true;
     }
@@ -356,6 +357,14 @@ void workers_reply(void *worker, uint64_t ticket, const struct reply *reply)
     struct reply head = *reply;
     head.body = NOTHING;
     send_to(worker, (struct link_head){LINK_REPLY, 0, 0, ticket}, slice_of(&head, sizeof head), reply->body);
+}
+
+static void refuse(struct worker *worker, uint64_t ticket, enum error_code code, const char *message)
+{
+    struct buffer body = {0};
+    reply_write_error(&body, code, message);
+    workers_reply(worker, ticket, &(struct reply){.code = code, .body = buffer_slice(&body)});
+    buffer_deinit(&body);
 }
 
 static bool read_request(struct slice body, struct request *request, struct slice *name)
@@ -379,7 +388,10 @@ static bool hear_request(struct worker *worker, const struct link_head *head, st
     struct slice name;
     struct error error;
     if (!read_request(body, &request, &name)) return false;
-    if (head->type == LINK_RELAY) {
+    if (node->stopped) { /* the host answers nothing any more */
+        if (head->type != LINK_RELAY) refuse(worker, head->number, ERROR_SHUTTING_DOWN, NULL);
+        if (head->type == LINK_RELAY && job != NULL) web_fail(job_end(node, job), 0, NULL, ERROR_SHUTTING_DOWN, NULL);
+    } else if (head->type == LINK_RELAY) {
         if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED) return false;
         if (job != NULL) host_submit(node->host, web_wait(job_end(node, job), TICKET_HTTP), &request);
     } else if (request.kind != REQUEST_ADMIN || (job != NULL && !web_may_order(job->connection, name, &error))) {
@@ -387,9 +399,7 @@ static bool hear_request(struct worker *worker, const struct link_head *head, st
         host_submit(node->host, tickets_add(node->tickets, ticket, &worker->tickets), &request);
     } else {
         if (job == NULL) error = no_client;
-        buffer_clear(&node->scratch);
-        reply_write_error(&node->scratch, error.code, error.text);
-        workers_reply(worker, head->number, &(struct reply){.code = error.code, .body = buffer_slice(&node->scratch)});
+        refuse(worker, head->number, error.code, error.text);
     }
     return true;
 }
