@@ -18,6 +18,7 @@ supported_platforms = { "linux" }
 dependencies = {
   "lua >= 5.4, < 5.5",
 }
+-- The build also needs curl/curl.h. It is not listed, because LuaRocks does not search the folder where Debian has it.
 external_dependencies = {
   UV = { header = "uv.h", library = "uv" },
   URING = { header = "liburing.h", library = "uring" },

@@ -45,6 +45,7 @@ local DOORS = {
   ["xxhash.h"] = { "base/hash.c" },
   ["jansson.h"] = { "http/json.c" },
   ["mpfr.h"] = { "script/numbers.c" },
+  ["curl/curl.h"] = { "node/fetch.c" },
   ["zlib.h"] = { "http/gzip.c" },
   ["http_parser.h"] = { "http/parser.c" },
   ["llhttp.h"] = { "http/parser.c" },
@@ -333,7 +334,7 @@ describe("the checker itself", function()
     } do
       assert.matches("has another door", objects_to(row[1], row[2]) or "nothing", 1, true)
     end
-    assert.matches("without a door", objects_to("base/mp.c", "#include <curl/curl.h>"), 1, true)
+    assert.matches("without a door", objects_to("base/mp.c", "#include <yaml.h>"), 1, true)
     assert.matches("raft does no I/O", objects_to("raft/raft.c", "#include <unistd.h>"), 1, true)
     assert.matches("host does no I/O", objects_to("host/front/host.c", "#include <time.h>"), 1, true)
   end)

@@ -271,6 +271,7 @@ bool tell_health(struct node *node, struct buffer *out)
                             "is not a member yet: it waits for the other nodes of --peers, or to be let in");
     add_own_problems(node, verdict);
     add_workers(node, verdict);
+    tasks_health(node, verdict);
     add_loss(node, verdict);
     add_drift(node, verdict);
     const struct host_load load = host_load(node->host);

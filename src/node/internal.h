@@ -119,6 +119,12 @@ struct node {
     raft_index leader_commit;     /* as in the last hello of a leader */
     bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
     bool stopping, stopped;
+    raft_term led_term; /* in which this node leads; 0: it does not */
+    struct tasks {
+        struct worker *worker; /* runs them, or is cancelling them; null: none */
+        raft_term term;        /* 0: they are cancelled */
+        struct buffer state;   /* as the worker has reported it */
+    } tasks;
     enum exit_status status;
     uint64_t started_ms;
     struct evidence *evidence; /* being written, or the last one; null: none */

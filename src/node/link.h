@@ -23,6 +23,7 @@ enum link_type {
     LINK_REPLY,      /* ticket       struct reply, its body */
     LINK_EVENT,      /*              one value */
     LINK_TOLD,       /*              one value: the answer to TELL */
+    LINK_LEAD,       /* term         none. Starts the tasks; term 0 cancels them, and is sent back when that is done */
     LINK_STOP,
     /* to the node */
     LINK_LOADED,     /* error code   the outline of the api, or the error's text */
@@ -31,6 +32,7 @@ enum link_type {
     LINK_RELAY,      /*              the same: the reply is the response */
     LINK_TELL,       /*              "status", "members" or "config" */
     LINK_LOG,        /* level        text */
+    LINK_TASKS,      /*              one value: `tasks` of the status */
     LINK_FAULT,      /*              what has happened, and where */
 };
 

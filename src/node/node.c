@@ -95,6 +95,7 @@ static bool turn(void *context)
     for (int i = 0; i < LATER_ROUNDS && run_later(node); i++) more = host_turn(node->host);
     disk_committed(node->disk, host_committed(node->host));
     if (node->load_due) app_load(node);
+    tasks_turn(node);
     if (!node->caught_up) guard_catch_up(node);
     disk_flush(node->disk);
     return more || node->later != NULL;

@@ -3,7 +3,7 @@
  * result is one canonical value.
  */
 #include "base/mp.h"
-#include "node/operations.h"
+#include "node/workers.h"
 
 struct status {
     struct mp_map map;
@@ -53,6 +53,7 @@ bool tell_status(struct node *node, struct buffer *out)
     mp_put_u64(&process, "cpu_us", metrics_cpu_us());
     mp_put_u64(&process, "pid", (uint64_t)uv_os_getpid());
     mp_put_u64(&process, "resident_bytes", resident);
+    tasks_status(node, put_own(&status, "tasks"));
     mp_write_u64(put_own(&status, "uptime_ms"), uv_now(&node->loop) - node->started_ms);
     copy_before(&status, NULL);
     buffer_deinit(&host);

@@ -8,6 +8,7 @@
 #include "base/memory.h"
 #include "http/json.h"
 #include "net/net.h"
+#include "node/fetch.h"
 #include "node/link.h"
 #include "node/node.h"
 #include "script/control.h"
@@ -35,6 +36,7 @@ static struct {
     uv_prepare_t turn;
     struct link_page *page;
     struct control *control;
+    struct fetcher *fetcher; /* null until the first HTTP request */
     struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
     uint64_t beats, taken;
     volatile sig_atomic_t faulted, luv_faulted; /* the latter: outside a handler, so luv's loop must not go on */
@@ -153,6 +155,32 @@ static void sleep_for(void *context, uint64_t ticket, uint64_t ms)
     uv_timer_start(&sleeper->timer, wake, behind_ms + ms + 1, 0);
 }
 
+static void fetched(void *context, uint64_t ticket, const struct reply *reply)
+{
+    (void)context;
+    beat();
+    control_reply(self.control, ticket, reply);
+}
+
+static enum error_code fetch(void *context, uint64_t ticket, struct slice options, struct error *error)
+{
+    if (self.fetcher == NULL) self.fetcher = fetcher_new(&self.loop, fetched, context, error);
+    return self.fetcher != NULL ? fetch_start(self.fetcher, ticket, options, error) : error->code;
+}
+
+static void forget(void *context, uint64_t ticket)
+{
+    (void)context;
+    if (self.fetcher != NULL) fetch_cancel(self.fetcher, ticket);
+}
+
+static void report_tasks(void *context, struct slice state)
+{
+    (void)context;
+    say(LINK_TASKS, 0, state, NOTHING);
+    flush(); /* the task may block */
+}
+
 static void runs(void *context, uint64_t exchange)
 {
     (void)context;
@@ -240,6 +268,9 @@ static void load(struct slice body)
         .respond = respond,
         .tell = tell,
         .sleep = sleep_for,
+        .fetch = fetch,
+        .forget = forget,
+        .tasks = report_tasks,
         .runs = runs,
         .fault = fault,
         .json_decode = json_to_data,
@@ -283,6 +314,10 @@ static void obey(const struct link_head *head, struct slice body)
     case LINK_CANCEL: control_cancel(self.control, head->exchange); break;
     case LINK_EVENT: control_event(self.control, body); break;
     case LINK_STOP: stop(); break;
+    case LINK_LEAD:
+        control_lead(self.control, self.faulted ? 0 : head->number);
+        if (head->number == 0) say(LINK_LEAD, 0, NOTHING, NOTHING);
+        break;
     case LINK_REPLY:
         link_take(&body, &reply, sizeof reply);
         reply.body = body;

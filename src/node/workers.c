@@ -216,6 +216,7 @@ static void retire(struct worker *worker)
     if (worker->state >= RETIRED) return;
     if (workers->trial == worker) workers->trial = NULL;
     worker->state = RETIRED;
+    tasks_cancel(worker->node, worker);
     uint64_t begun = atomic_fetch_or(&worker->page->begun, LINK_CLOSED) & ~LINK_CLOSED;
     for (struct job *job = worker->jobs.first, *next; job != NULL; job = next) {
         next = job->next;
@@ -284,6 +285,7 @@ static void bury(struct worker *worker)
     if (worker->state == DEAD) return;
     retire(worker);
     worker->state = DEAD;
+    tasks_ended(worker->node, worker);
     kill(-worker->pid, SIGKILL);
     kill(worker->pid, SIGKILL); /* it may have left its group */
     cancel_all(worker->node, &worker->tickets);
@@ -445,6 +447,8 @@ static bool hear(struct worker *worker, const struct link_head *head, struct sli
     case LINK_RELAY: return hear_request(worker, head, body);
     case LINK_TELL: return hear_tell(worker, body);
     case LINK_FAULT: return hear_fault(worker, head->exchange, body);
+    case LINK_LEAD: return tasks_ended(worker->node, worker);
+    case LINK_TASKS: return tasks_told(worker->node, worker, body);
     case LINK_LOG:
         if (head->number > LOG_LEVEL_ERROR) return false;
         log_write((enum log_level)head->number, "app", "%.*s", shown(body), body.data);
@@ -619,6 +623,16 @@ void workers_close(struct node *node)
 }
 
 /* ---- for others ---- */
+
+struct worker *workers_first(const struct node *node)
+{
+    return oldest(node, SERVING);
+}
+
+void worker_lead(struct worker *worker, raft_term term)
+{
+    send_to(worker, (struct link_head){.type = LINK_LEAD, .number = term}, NOTHING, NOTHING);
+}
 
 bool workers_listen(const struct node *node)
 {

@@ -5,6 +5,7 @@
 #include "node/web.h"
 
 struct link_page;
+struct verdict;
 
 void workers_open(struct node *node);
 /* Tries node->bundle in a new worker. node->api_loading is set until node->outline or node->api_failed is. */
@@ -26,6 +27,17 @@ struct workers_report {
     const char *fault; /* of the last minute; null: none */
 };
 struct workers_report workers_report(const struct node *node);
+
+struct worker *workers_first(const struct node *node); /* the oldest that serves; null: none does */
+void worker_lead(struct worker *worker, raft_term term); /* sends LINK_LEAD */
+
+/* tasks.c. Those with a worker do nothing, and return false, unless that worker has the tasks. */
+void tasks_turn(struct node *node);
+void tasks_cancel(struct node *node, struct worker *worker);
+bool tasks_ended(struct node *node, const struct worker *worker); /* after tasks_cancel */
+bool tasks_told(struct node *node, const struct worker *worker, struct slice state);
+void tasks_status(const struct node *node, struct buffer *out);
+void tasks_health(const struct node *node, struct verdict *verdict);
 
 /* spawn.c. Returns 0, or an errno. The worker leads a process group. */
 int worker_spawn(pid_t *pid, int *socket, struct link_page **page);

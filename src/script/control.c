@@ -146,6 +146,7 @@ static void respond_error(struct control *control, uint64_t id, enum error_code 
 static uint64_t abandon(struct control *control, struct exchange *exchange, bool interrupted)
 {
     const struct exchange ended = exchange_remove(&control->exchanges, exchange);
+    if (ended.ticket && control->ports.forget) control->ports.forget(control->ports.context, ended.ticket);
     vm_close_thread(ended.vm, ended.thread, interrupted);
     leave(ended.vm);
     return ended.id;
@@ -194,7 +195,10 @@ static void run(struct control *control, struct exchange *exchange, int values)
         return;
     }
     if (status == LUA_OK) {
-        finish(control, exchange);
+        if (exchange->term != 0)
+            abandon(control, exchange, false);
+        else
+            finish(control, exchange);
         return;
     }
     if (status == LUA_YIELD && results == 0 && vm->has_luv) {
@@ -204,6 +208,11 @@ static void run(struct control *control, struct exchange *exchange, int values)
         lua_pushlightuserdata(L, exchange);
         lua_rawset(L, -3);
         lua_pop(L, 1);
+        return;
+    }
+    if (status == LUA_YIELD && exchange->term != 0) { /* any other yield of a task is sleep(0) */
+        lua_pop(L, results);
+        control->ports.sleep(control->ports.context, exchange_wait(&control->exchanges, exchange), 0);
         return;
     }
     if (status == LUA_YIELD) {
@@ -317,6 +326,24 @@ void control_cancel(struct control *control, uint64_t id)
     assert(!control->running);
     struct exchange *exchange = exchange_by_id(&control->exchanges, id);
     if (exchange) abandon(control, exchange, false);
+}
+
+void control_lead(struct control *control, uint64_t term)
+{
+    struct vm *vm = control->vm;
+    size_t count = vm != NULL ? vm->tasks.count : 0;
+    for (size_t i = 0; i < count; i++) control_cancel(control, UINT64_MAX - i);
+    for (size_t i = 0; i < count && term != 0; i++) {
+        struct exchange *exchange = exchange_add(&control->exchanges, UINT64_MAX - i);
+        exchange->vm = vm;
+        exchange->thread = vm_take_thread(vm);
+        exchange->route = &vm->tasks.list[i];
+        exchange->term = term;
+        vm->exchanges++;
+        lua_rawgeti(exchange->thread.L, LUA_REGISTRYINDEX, exchange->route->handler);
+        lua_pushinteger(exchange->thread.L, (lua_Integer)term);
+        run(control, exchange, 1);
+    }
 }
 
 void control_event(struct control *control, struct slice event)

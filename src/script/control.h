@@ -36,6 +36,10 @@ struct control_ports {
     void (*relay)(void *context, const struct request *request);
     void (*sleep)(void *context, uint64_t ticket, uint64_t ms); /* answered like submit, with nil */
     void (*runs)(void *context, uint64_t exchange);             /* its handler runs from now on; 0: none does */
+    /* Starts an HTTP request (node/fetch.h). After OK it is answered like submit. */
+    enum error_code (*fetch)(void *context, uint64_t ticket, struct slice options, struct error *error);
+    void (*forget)(void *context, uint64_t ticket);   /* its handler or task was cancelled */
+    void (*tasks)(void *context, struct slice state); /* one msgpack value: `tasks` of the node's status */
     /* The running script is given up, and this VM should be replaced. The text has the traceback. */
     void (*fault)(void *context, const char *text);
 };
@@ -59,6 +63,10 @@ bool control_serve(struct control *control, uint64_t exchange, const struct http
 void control_reply(struct control *control, uint64_t ticket, const struct reply *reply);
 /* The client has disconnected: ends the handler without an answer. */
 void control_cancel(struct control *control, uint64_t exchange);
+
+/* Cancels the tasks that run. Unless `term` is 0, starts api.tasks with that term as the fence of their commands. They
+ * are exchanges with the highest numbers. Needs ports.sleep and ports.tasks. */
+void control_lead(struct control *control, uint64_t term);
 
 /* Calls api.on_event(event), if the app has it, with one msgpack value. It has a handler's budget and cannot wait. Its
  * errors are logged. */

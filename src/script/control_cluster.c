@@ -26,8 +26,8 @@ static const struct question {
     const char *options;
     bool relays; /* returns an HTTP response */
 } questions[] = {
-    {"propose", REQUEST_COMMAND, "timeout, key, session, sequence", false},
-    {"relay", REQUEST_COMMAND, "timeout, key, session, sequence", true},
+    {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false},
+    {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true},
     {"query", REQUEST_QUERY, "consistency, timeout", false},
     {"admin", REQUEST_ADMIN, "timeout", false},
 };
@@ -35,7 +35,7 @@ static const struct question {
 static void check_waiting(lua_State *L, const char *name)
 {
     if (vm_of(L)->control->running && lua_isyieldable(L)) return;
-    luaL_error(L, "cluster.%s waits: it can only be called while a request is handled", name);
+    luaL_error(L, "cluster.%s waits: it can only be called while a request is handled or a task runs", name);
 }
 
 /* A mistyped option would have no effect. */
@@ -98,6 +98,8 @@ static bool read_once(lua_State *L, struct request *request)
     if (!lua_isnil(L, 3)) {
         request->session = integer_option(L, "session");
         request->sequence = integer_option(L, "sequence");
+        request->term = integer_option(L, "term");
+        if (request->term == 0 && !lua_isnil(L, -1)) luaL_error(L, "term is an integer from 1");
         type = lua_getfield(L, 3, "key");
     }
     bool never = type == LUA_TBOOLEAN && !lua_toboolean(L, -1);
@@ -134,6 +136,7 @@ static int submit(lua_State *L, struct request *request, const char *name, bool 
 {
     struct control *control = vm_of(L)->control;
     check_waiting(L, name);
+    if (request->term == 0 && request->kind != REQUEST_QUERY) request->term = control->running->term;
     if (relays && control->ports.relay != NULL && ends_handler(L)) {
         control->running->relayed = true;
         control->ports.relay(control->ports.context, request);

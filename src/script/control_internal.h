@@ -7,6 +7,7 @@
  *   control_routes.c    which route matches a request; outlines
  *   control_request.c   the request as a handler sees it, and what it returns
  *   control_cluster.c   moonclave.cluster
+ *   control_tasks.c     api.tasks and moonclave.http
  *
  * Each control_load makes a new Lua state, so that nothing of an older version is left in a newer one. Handlers finish
  * in the state that they began in; it is closed after the last of them.
@@ -66,6 +67,7 @@ struct vm {
     struct control *control;
     lua_State *L;
     struct routes routes;
+    struct routes tasks;  /* each has only a pattern, "task NAME", and a handler */
     struct buffer bundle; /* where require looks first */
     struct buffer access; /* {"commands": {NAME: ROLE}, "public": boolean}, from api/load.lua */
     int stop, on_event;   /* references to the api's functions; LUA_REFNIL: it has none */
@@ -96,6 +98,7 @@ struct exchange {
     bool relays;               /* it waits in cluster.relay */
     bool relayed;              /* the node answers it */
     bool parked;               /* it has yielded, for a callback of luv to resume it */
+    uint64_t term;             /* a task: the fence of its commands; 0: a handler */
     uint32_t slot;
     struct exchange *next; /* in its bucket, or in the list of free exchanges */
 };
@@ -166,7 +169,12 @@ void routes_sort(struct routes *routes); /* into the order of matching */
 const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
 
+/* ---- control_tasks.c ---- */
+void tasks_open(lua_State *L);      /* pushes the function that takes api.tasks */
+int http_client_open(lua_State *L); /* pushes the module */
+
 /* ---- control_request.c ---- */
+int request_json(lua_State *L);  /* request:json() */
 void request_open(lua_State *L); /* once for each Lua state */
 /* Pushes a function and its two arguments for a thread to run. BAD_REQUEST: a broken escape. */
 enum error_code request_push(struct vm *vm, lua_State *L, const struct route *route,

@@ -150,7 +150,7 @@ void response_read(lua_State *L, const struct buffer *body, struct response_head
 /* ---- the request as a handler sees it ---- */
 
 /* request:json() -> value; or nil, err */
-static int request_json(lua_State *L)
+int request_json(lua_State *L)
 {
     struct control *control = vm_of(L)->control;
     luaL_checktype(L, 1, LUA_TTABLE);

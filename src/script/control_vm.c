@@ -135,8 +135,14 @@ void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted)
 {
     if (!interrupted) {
         vm_enter(vm, vm->control->ports.budget_ms);
-        lua_resetthread(thread.L);
+        bool cancelled = lua_status(thread.L) == LUA_YIELD;
+        int status = lua_resetthread(thread.L);
         vm_leave(vm);
+        if (cancelled && status != LUA_OK) {
+            vm_error_text(vm, thread.L);
+            control_log_failure(vm->L, "a __close of a cancelled handler or task");
+            lua_settop(vm->L, 0);
+        }
     }
     luaL_unref(vm->L, LUA_REGISTRYINDEX, thread.reference);
 }
@@ -191,7 +197,8 @@ static int load_app(lua_State *L)
     library_push(L, "moonclave/api/load.lua");
     lua_pushcfunction(L, distance);
     lua_pushcfunction(L, add_route);
-    lua_call(L, 2, 1);
+    tasks_open(L);
+    lua_call(L, 3, 1);
     bundle_file(buffer_slice(&vm->bundle), "api.lua", &text);
     library_load(L, "api.lua", text);
     lua_call(L, 1, 4);
@@ -256,6 +263,7 @@ static void open_libraries(lua_State *L)
     lua_call(L, 3, 0);
     request_open(L);
     luaL_requiref(L, "moonclave.cluster", cluster_open, 0);
+    luaL_requiref(L, "moonclave.http", http_client_open, 0);
     library_open(L);
 
     library_search_with(L, search_bundle);
@@ -334,6 +342,7 @@ void vm_free(struct vm *vm)
 {
     lua_close(vm->L);
     routes_deinit(&vm->routes);
+    routes_deinit(&vm->tasks);
     buffer_deinit(&vm->bundle);
     buffer_deinit(&vm->access);
     memory_free(vm);

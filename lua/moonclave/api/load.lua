@@ -1,6 +1,6 @@
 -- Checks the table that api.lua returns, and gives its routes to the node (src/script/control_vm.c), which loads this
 -- before api.lua. distance(a, b) is the number of characters that differ; add(pattern, handler) adds a route.
-local distance, add = ...
+local distance, add, add_tasks = ...
 local globals = require "moonclave.api.globals"
 local log = require("moonclave.cluster").log
 local SEGMENTS_MAX = 16
@@ -12,6 +12,7 @@ local function fail(format, ...) error(format:format(...), 0) end
 local fields = { -- name, type, how many characters may be mistyped
   { "routes", "table", 2 }, { "access", "table", 2 }, { "generic", "boolean", 2 }, { "public", "boolean", 2 },
   { "on_event", "function", 2 }, { "start", "function", 1 }, { "stop", "function", 1 }, { "globals", "table", 0 },
+  { "tasks", "table", 0 },
 }
 
 -- Nothing would read a mistyped field. Other unknown fields may be the app's own: they only get a warning.
@@ -23,7 +24,7 @@ local function check_field(name, value)
     if wrong <= field[3] and type(value) == field[2] then meant = field[1] end
   end
   if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
-  log("warn", ("api.lua: nothing reads `%s`: an api has routes, start, stop, on_event, globals, access, "
+  log("warn", ("api.lua: nothing reads `%s`: an api has routes, tasks, start, stop, on_event, globals, access, "
     .. "generic and public"):format(name))
 end
 
@@ -107,11 +108,12 @@ return function(chunk)
   for name, value in pairs(api) do
     if type(name) == "string" then check_field(name, value) end
   end
-  for _, name in pairs { "routes", "access", "globals" } do
+  for _, name in pairs { "routes", "tasks", "access", "globals" } do
     local kind = type(api[name])
     if kind ~= "nil" and kind ~= "table" then fail("api.%s must be a table, not a %s", name, kind) end
   end
   add_routes(api.routes or {})
+  add_tasks(api.tasks or {})
   for _, name in pairs { "stop", "on_event", "start" } do
     if api[name] ~= nil and type(api[name]) ~= "function" then fail("api.%s is not a function", name) end
   end

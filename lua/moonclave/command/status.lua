@@ -33,6 +33,13 @@ local function add_timers(lines, status)
     timers.failed, timers.expiring, timers.next_ms and os.date("!; next at %F %T UTC", timers.next_ms // 1000) or "")
 end
 
+local function add_tasks(lines, leader)
+  for _, task in ipairs(leader.tasks or {}) do
+    lines[#lines + 1] = ("task %s: %s%s"):format(task.name, task.state,
+      task.error and (" (errors: %d; the last: %s)"):format(task.failures, task.error) or "")
+  end
+end
+
 local function add_warnings(lines, status)
   local function warn(holds, text, ...)
     if holds then lines[#lines + 1] = status.id .. text:format(...) end
@@ -62,7 +69,7 @@ return {
 Asks one node about its cluster. Prints the leader, term and commit index; how long commits took in the last seconds
 (p50: half of them were faster); the node's snapshot; and a row for each member. match: the index up to which the
 member's log is on disk. lag: how many entries it is behind. contact: the time since the leader last heard from it.
-Only the leader knows these three.
+Only the leader knows these three. Each task of api.lua has a line: running, done, or failed and about to start again.
 
   moonclave status --addr 127.0.0.1:5002
   moonclave status --json
@@ -82,6 +89,7 @@ Only the leader knows these three.
     add_latency(lines, status, leader or status)
     add_snapshot(lines, status)
     add_timers(lines, status)
+    add_tasks(lines, leader or status)
     add_warnings(lines, status)
     lines[#lines + 1] = view.members(members)
     return { status = status, members = members }, table.concat(lines, "\n")

@@ -8,6 +8,7 @@
 ---@class moonclave.api
 ---@field routes? table<string, moonclave.handler>
 ---@field start? fun(config: table)  called in each worker after loading, before the first request
+---@field tasks? table<string, fun(task: moonclave.task)>  run on the leader only
 ---@field stop? fun()                called when a newer version takes over, or the node stops
 ---@field on_event? fun(event: moonclave.event)  called for events of this node, after loading. It cannot wait
 ---@field globals? string[]  the globals that handlers and tasks may set. Setting another one raises an error
@@ -29,6 +30,21 @@
 ---is that of cluster.http_status. So assert(cluster.propose(...)) passes errors on. Any other error is 500, and is
 ---logged.
 ---@alias moonclave.handler fun(request: moonclave.request): integer, any, table<string, string|number|string[]>?
+
+---A task starts when its node leads and is ready, in one worker. It is cancelled where it waits: when the node no
+---longer leads, at a deploy, when its worker is replaced and when the node stops. Its to-be-closed variables are closed
+---then, and cannot wait. A task that raises starts again after a pause, which doubles from 100 ms to 30 s. A task that
+---returns runs again when the tasks next start. `moonclave status` and `health` show the tasks.
+---
+---Every command of a task is fenced, also one from cluster.propose or in a session: it is done before any command of a
+---later leader, or never. HTTP requests are not fenced: send task.term, or an id of the job, for the server to check.
+---A task has no role, so it cannot use cluster.admin.
+---@class moonclave.task
+---@field name string
+---@field term integer  in which this node leads
+---@field propose fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?  as cluster.propose
+---@field query fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?  as cluster.query
+---@field live fun(self, name: string, arguments?: any, options?: table): function  as cluster.live
 
 ---An event of this node. `moonclave help events` lists the types, src/node/README.md describes their data.
 ---@class moonclave.event

@@ -10,6 +10,7 @@
 
 ---@class moonclave.propose_options
 ---@field timeout? number    seconds; default: the setting request_timeout_ms
+---@field term? integer      a fence: "not_leader" unless this node leads in that term. In a task: task.term
 ---@field key? string|false  an idempotency key: the command is done once. Default: the request's Idempotency-Key, with
 ---                          the number of the command in the handler; false: no key
 ---@field session? integer   with sequence: the command is done once in this session; repeating it gives the first reply

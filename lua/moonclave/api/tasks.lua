@@ -1,0 +1,75 @@
+-- api.tasks: what a task gets, and what happens when it raises. The node says when tasks run (src/node/workers.c).
+-- add(title, run) has run(term) called in a coroutine of its own. report(rows) sets `tasks` in the node's status.
+-- luacheck: read globals sleep
+local add, report = ...
+local cluster = require "moonclave.cluster"
+local sleep = sleep -- the app may have a global of that name
+
+local PAUSE_MS_MIN, PAUSE_MS_MAX = 100, 30000
+local STEADY_S = 60 -- after a run of this length, the pauses start over
+
+local Task = { __name = "moonclave.task" }
+Task.__index = Task
+
+local function check(task, method)
+  if getmetatable(task) ~= Task then error(("write task:%s(...), with a colon"):format(method), 3) end
+end
+
+-- The term is given here, because the task may have passed itself to a handler.
+function Task:propose(name, arguments, options)
+  check(self, "propose")
+  local fenced = {}
+  for option, value in pairs(options or {}) do fenced[option] = value end
+  fenced.term = self.term
+  return cluster.propose(name, arguments, fenced)
+end
+
+for _, method in pairs { "query", "live" } do
+  Task[method] = function(self, ...)
+    check(self, method)
+    return cluster[method](...)
+  end
+end
+
+local function traced(err)
+  if type(err) == "table" and err.code then err = ("%s: %s"):format(err.code, err.message or "no message") end
+  return debug.traceback(tostring(err), 2)
+end
+
+local rows = {} -- in the order of the names
+
+local function supervise(place, name, body, term)
+  local row, pause_ms = { name = name, failures = 0 }, 0
+  local function become(state)
+    rows[place], row.state = row, state
+    report(rows)
+  end
+  while true do
+    become "running"
+    local began = os.time()
+    local fine, trace = xpcall(body, traced, setmetatable({ name = name, term = term }, Task))
+    if fine then return become "done" end
+    if os.time() - began >= STEADY_S then pause_ms = 0 end
+    pause_ms = math.min(math.max(2 * pause_ms, PAUSE_MS_MIN), PAUSE_MS_MAX)
+    row.failures, row.failed_ms = row.failures + 1, os.time() * 1000
+    row.error = trace:sub(1, 200):match "[^\n]*":gsub("[^ -~]", "?")
+    trace = trace:gsub("\n\t%[C%]: in function 'xpcall'\n[^\n]*api/tasks%.lua.*", ""):gsub("\n\t?", " | ")
+    cluster.log("error", ("task %s failed, and starts again in %d ms: %s"):format(name, pause_ms, trace))
+    become "failed"
+    sleep(pause_ms)
+  end
+end
+
+return function(tasks)
+  local names = {}
+  for name, body in pairs(tasks) do
+    if type(name) ~= "string" or not name:find "^[%w_.-]+$" or type(body) ~= "function" then
+      error(("api.tasks[%s] is not a task: write api.tasks.NAME = function(task) ... end"):format(name), 0)
+    end
+    names[#names + 1] = name
+  end
+  table.sort(names)
+  for place, name in ipairs(names) do
+    add("task " .. name, function(term) return supervise(place, name, tasks[name], term) end)
+  end
+end

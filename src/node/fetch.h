@@ -1,0 +1,24 @@
+/*
+ * The HTTP client of api.lua: libcurl's transfers on a worker's loop. The first request loads libcurl, so a node whose
+ * app makes none does not need it. lua/moonclave/api/http.lua checks the options and reads the answers.
+ */
+#ifndef MOONCLAVE_NODE_FETCH_H
+#define MOONCLAVE_NODE_FETCH_H
+
+#include "base/request.h"
+
+#include <uv.h>
+
+struct fetcher;
+
+/* The reply's body is a map: {body, head, status}, or {code, message} after a failure. */
+typedef void fetch_done(void *context, uint64_t ticket, const struct reply *reply);
+
+/* The fetcher lasts until the process ends. Null: libcurl cannot be loaded. */
+struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, struct error *error);
+/* `options` is a map, which is copied: url, method, headers (a list of lines), timeout_ms, bytes_max, and perhaps
+ * ca_file and body or json. After OK, `done` is called once from the loop, unless the ticket is cancelled. */
+enum error_code fetch_start(struct fetcher *fetcher, uint64_t ticket, struct slice options, struct error *error);
+void fetch_cancel(struct fetcher *fetcher, uint64_t ticket); /* ignores an unknown ticket */
+
+#endif
