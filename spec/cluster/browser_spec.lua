@@ -30,6 +30,15 @@ fetch("@site@/seen/" + seen, { mode: "no-cors" });
 </script>]]
 local ASKED = "/v1/command/put /v1/command/put /v1/command/put /v1/events /v1/admin/deploy"
 
+local LIVE_PAGE = [[<!doctype html><script>
+const stream = new EventSource("http://127.0.0.1:%d/v1/query/get?key=a&live"), seen = [];
+let reported = Promise.resolve();
+stream.onopen = stream.onmessage = event => {
+  seen.push(event.data ? JSON.parse(event.data).value : event.type);
+  reported = reported.then(() => fetch("/seen/" + seen));
+};
+</script>]]
+
 -- Serves the page, and keeps its report in `seen`. Connections that ask for /v1/ are passed to the node byte for byte:
 -- to the browser, the site's name now leads there.
 local function serve(port, page, node_port)
@@ -54,7 +63,7 @@ local function serve(port, page, node_port)
         node:connect("127.0.0.1", node_port, function(problem) return problem or node:read_start(answer) end)
         return node:write(head)
       end
-      site.seen = site.seen or path:match "^/seen/(.*)"
+      site.seen = path:match "^/seen/(.*)" or site.seen
       browser:write(("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s")
         :format(#page, page))
     end)
@@ -105,15 +114,42 @@ local function visit(host, rebound)
     deployed = c:http("n1", "GET", "/taken").status == 200 }
 end
 
+local function has_chromium()
+  local code, path = shell.run "command -v chromium"
+  return code == 0 and not path:find "/snap/"
+end
+
 describe("a page in Chromium", function()
   local function case(name, wanted, host, rebound)
     it(name, function()
-      local code, path = shell.run "command -v chromium"
-      if code ~= 0 or path:find "/snap/" then return pending "there is no chromium, or only a snap" end
+      if not has_chromium() then return pending "there is no chromium, or only a snap" end
       cluster.run(function() assert.are.same(wanted, visit(host, rebound)) end)
     end)
   end
   local function refused(seen) return { seen = seen, denied = ASKED, keys = "", deployed = false } end
+
+  it("follows a live query while its node stops, and comes back without a leader", function()
+    if not has_chromium() then return pending "there is no chromium, or only a snap" end
+    cluster.run(function()
+      local c <close> = cluster.new { nodes = 2 }
+      local port = cluster.free_port(c.claims)
+      c.flags = { "--http-origins=http://shop.test:" .. port, "--election-timeout-ms=300" }
+      c:start()
+      c:http("n1", "PUT", "/kv/a", "1")
+      local site <close> = serve(port, LIVE_PAGE:format(c.nodes.n1.http_port))
+      local _ <close> = browse(c.folder, ("http://shop.test:%d/"):format(port))
+      local function sees(text)
+        cluster.eventually("the page sees " .. text, function() return site.seen == text, site.seen end, 180000)
+      end
+      sees "open,1"
+      c:stop("n1", "n2")
+      c:launch "n1"
+      sees "open,1,open"
+      c:start "n2"
+      c:http("n2", "PUT", "/kv/a", "2")
+      sees "open,1,open,2"
+    end)
+  end)
 
   case("is refused if it is from another site", refused "error,opaque,sent,error,error", "evil.test")
   case("is refused if it is from another port of this machine", refused "error,opaque,sent,error,error", "127.0.0.1")

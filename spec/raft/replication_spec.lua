@@ -94,6 +94,17 @@ describe("a leader", function()
     assert.same({ 2, 2 }, { c.b.applied, c.c.applied })
   end)
 
+  it("tells an eager follower of a commit at once", function()
+    local c = leader()
+    c.a:propose "x"
+    c.a:persist()
+    c:take "b"
+    c:take "c"
+    c.a:receive { type = "append_result", from = "b", to = "a", term = c.a:status().term, success = true, match = 2,
+      eager = true }
+    assert.same({ 2, 0 }, { c:take "b" [1].commit, #c:take "c" })
+  end)
+
   it("never sends a commit index past what its message verifies (bugs 22, 36)", function()
     local c = leader()
     c.a:propose "x"

@@ -77,9 +77,9 @@ local golden = {
       ffffffffff00000000000000000000000000000000270000000000000054def27fc65f19b892a16290]] },
   { "append_result", { type = "append_result", from = "n2", to = "n1", term = 5, success = false, prev_index = 10,
     match = 0, last_index = 8, conflict_term = 3, conflict_index = 6, round = 300, state_index = 64, state_chain = -2,
-    promise_us = 300, clock_ms = 6 },
-    [[1f000000 04 00 0000 d2491cd8e8a53472
-      9ea26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06]] },
+    promise_us = 300, clock_ms = 6, eager = true },
+    [[20000000 04 00 0000 4b1521547390d6fc
+      9fa26e32a26e3105c20a00080306cd012c40cffffffffffffffffecd012c06c3]] },
   { "timeout_now", { type = "timeout_now", from = "n1", to = "n2", term = 6 },
     [[08000000 08 00 0000 04357e4c19504f3c
       93a26e31a26e3206]] },
@@ -122,7 +122,7 @@ local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, tim
 
 -- Elements that the first programs did not write.
 local LATER = { hello = { "life", "memory_bytes", "term", "committed", "committed_term", "leads_until", "libc",
-  "processor", "version", "script_level" }, append_result = { "promise_us", "clock_ms" },
+  "processor", "version", "script_level" }, append_result = { "promise_us", "clock_ms", "eager" },
   read_index_result = { "time_ms" } }
 
 -- A frame around a body, by the page in wire.h.
@@ -261,7 +261,7 @@ describe("a body", function()
       local values, behind = elements(body_of(frame))
       local read = wire.decode(framed(NUMBERS[type], array { table.unpack(values, 1, #values - #later) } .. behind))
       for _, name in ipairs(later) do
-        assert.equal(math.type(frame[name]) and 0 or "", read[name])
+        assert.equal(math.type(frame[name]) and 0 or frame[name] ~= true and "", read[name])
         assert.not_equal(read[name], frame[name])
         read[name] = frame[name]
       end

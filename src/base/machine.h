@@ -44,6 +44,8 @@ struct machine_pending {
     uint64_t timers, expiries;
 };
 
+struct state;
+
 struct machine {
     void *context;
 
@@ -137,6 +139,10 @@ struct machine {
 
     /* The state's memory, as state_bytes_max counts it; it depends on the content alone. May be null: unknown. */
     uint64_t (*bytes)(void *context);
+
+    /* The present tree, if queries note what they read in it (state/readers.h). May be null: live queries then run
+     * again after every entry. */
+    const struct state *(*state)(void *context);
 };
 
 /* A whole upgrade in one call. */

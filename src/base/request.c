@@ -5,6 +5,8 @@
 #include "base/hash.h"
 #include "base/mp.h"
 
+#include <inttypes.h>
+#include <stdio.h>
 #include <string.h>
 
 void reply_write_error(struct buffer *out, enum error_code code, const char *message)
@@ -151,4 +153,48 @@ enum error_code http_idempotency_key(const struct http_request *request, struct 
         *key = slice_of(key->data + 1, key->size - 2);
     if (key->size > 0 && key->size <= REQUEST_KEY_MAX) return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST, "idempotency-key has 1 to %d bytes", REQUEST_KEY_MAX);
+}
+
+/* ---- live queries ---- */
+
+#define TAG_DIGITS 24 /* after the index and a dot */
+
+void live_tag_write(struct buffer *out, const struct live_tag *tag)
+{
+    char text[LIVE_TAG_MAX];
+    snprintf(text, sizeof text, "%" PRIu64 ".%016" PRIx64 "%08" PRIx32, tag->index, tag->hash, tag->origin);
+    mp_write_text(out, text);
+}
+
+const char *live_tag_read(struct slice text, struct live_tag *tag)
+{
+    static const char wrong[] = "this is not the tag of a result: pass the last tag or event id unchanged, or none";
+    uint64_t parts[2] = {0};
+    int64_t index;
+    *tag = (struct live_tag){0};
+    if (text.size == 0) return NULL;
+    if (text.size < TAG_DIGITS + 2 || text.size >= LIVE_TAG_MAX) return wrong;
+    size_t dot = text.size - TAG_DIGITS - 1;
+    if (text.data[dot] != '.' || !slice_integer(slice_of(text.data, dot), &index) || index < 0) return wrong;
+    for (size_t i = 0; i < TAG_DIGITS; i++) {
+        uint8_t digit = text.data[dot + 1 + i];
+        if ((digit < '0' || digit > '9') && (digit < 'a' || digit > 'f')) return wrong;
+        parts[i / 16] = parts[i / 16] << 4 | (uint64_t)(digit <= '9' ? digit - '0' : digit - 'a' + 10);
+    }
+    *tag = (struct live_tag){(uint64_t)index, parts[0], (uint32_t)parts[1]};
+    return NULL;
+}
+
+void live_body_end(struct buffer *body, struct slice tag, uint64_t wait_ms)
+{
+    mp_write_string(body, tag);
+    mp_write_u64(body, wait_ms);
+}
+
+const char *live_body_read(struct slice *body, struct live_tag *tag, uint64_t *wait_ms)
+{
+    struct mp_reader reader = mp_reader_of(*body);
+    struct slice text;
+    bool valid = mp_skip(&reader, body) && mp_read_string(&reader, &text) && mp_read_u64(&reader, wait_ms);
+    return valid && *wait_ms <= LIVE_WAIT_MS_MAX ? live_tag_read(text, tag) : "the live query is malformed";
 }

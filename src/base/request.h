@@ -19,6 +19,7 @@ enum request_kind {
     REQUEST_SESSION = 2,
     REQUEST_KEYED = 3,
     REQUEST_ADMIN = 4,
+    REQUEST_LIVE = 5, /* see below; never sent to another node */
 };
 
 /* A query's consistency. LEASE is served as LINEARIZABLE where leases are off. */
@@ -66,6 +67,25 @@ enum session_action { SESSION_OPEN, SESSION_RENEW, SESSION_CLOSE };
 void session_body_write(struct buffer *out, enum session_action action, uint64_t acknowledged);
 /* false: not valid. */
 bool session_body_read(struct slice body, enum session_action *action, uint64_t *acknowledged);
+
+/* ---- live queries ---- */
+
+/* A LIVE request is answered when the query's result differs from the one that a tag names, with {"changed": true,
+ * "index", "result" or "error", "tag"}; or when its wait is over, with {"changed": false, "index", "tag"}. timeout_ms
+ * limits only the time until the node can begin. */
+#define LIVE_WAIT_MS_MAX 600000
+#define LIVE_TAG_MAX     48 /* bytes of its text, with the final zero */
+struct live_tag {
+    uint64_t index;
+    uint64_t hash;   /* of the result; 0: there is no tag */
+    uint32_t origin; /* the process that made the tag */
+};
+void live_tag_write(struct buffer *out, const struct live_tag *tag); /* as a msgpack string */
+const char *live_tag_read(struct slice text, struct live_tag *tag);  /* returns what is wrong, or null; empty: no tag */
+/* Appends to the body of a query what makes it the body of a LIVE request. */
+void live_body_end(struct buffer *body, struct slice tag, uint64_t wait_ms);
+/* Cuts that off again. Returns what is wrong, or null. */
+const char *live_body_read(struct slice *body, struct live_tag *tag, uint64_t *wait_ms);
 
 /* An HTTP exchange, as scripts see it. All borrowed for the call. */
 struct http_header {

@@ -313,6 +313,7 @@ void host_clock_text(int64_t off_ms, char *out, size_t size); /* "1.5 days ahead
 
 /* Counters since the start, for specs and metrics. */
 struct host_counters {
+    uint64_t live_runs; /* of live queries */
     uint64_t proposals;     /* entries proposed here as the leader */
     uint64_t propose_steps; /* PROPOSE events: proposals / propose_steps is the batch */
     uint64_t reads, read_rounds;
@@ -344,6 +345,7 @@ struct host_load {
     uint64_t memory_bytes;            /* that this node may use; 0: not known */
     struct machine_pending pending;
     uint64_t script_level;
+    uint64_t live_views;
     uint64_t apply_pending;           /* entries */
     uint64_t sessions, session_bytes, keys, key_bytes;
     uint64_t snapshot_bytes, log_bytes; /* of the newest snapshot; applied since then */

@@ -219,6 +219,31 @@ static int box_ask(lua_State *L)
     return push_asked(L, sim_ask(box->sim, node, &ask));
 }
 
+/* live(node, packed [name, arguments], tag, wait_ms) -> whether the node took it */
+static int box_live(lua_State *L)
+{
+    struct box *box = to_box(L);
+    unsigned node = check_node(L, box, 2);
+    buffer_clear(&box->ask);
+    buffer_append_slice(&box->ask, check_slice(L, 3));
+    live_body_end(&box->ask, check_slice(L, 4), (uint64_t)luaL_checkinteger(L, 5));
+    box_enter(L);
+    bool taken = sim_live(box->sim, node, buffer_slice(&box->ask));
+    box_leave(L, box);
+    lua_pushboolean(L, taken);
+    return 1;
+}
+
+/* live_reply() -> nil, or {result} or {error} */
+static int box_live_reply(lua_State *L)
+{
+    struct reply reply = sim_live_reply(to_box(L)->sim);
+    if (reply.body.size == 0) return 0;
+    lua_newtable(L);
+    set_value(L, reply.code == ERROR_OK ? "result" : "error", reply.body);
+    return 1;
+}
+
 /* Methods that do something to a node, to a node for a while, or to the connection from one node to another. */
 static const struct order {
     const char *name;
@@ -424,7 +449,7 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"snapshot_done", box_snapshot_done}, {"deploy", box_deploy}, {"deploy_done", box_deploy_done},
         {"mend_all", box_mend_all}, {"clock_jump", box_clock_jump}, {"loss", box_loss}, {"up", box_up},
         {"leader", box_leader}, {"settled", box_settled}, {"status", box_status}, {"state", box_state_of},
-        {"__gc", box_gc}, {NULL, NULL},
+        {"live", box_live}, {"live_reply", box_live_reply}, {"__gc", box_gc}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"run", run}, {"new", box_new}, {"states", states}, {"faults", faults}, {"calms", calms}, {"pack", pack},

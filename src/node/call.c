@@ -6,8 +6,10 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define SECONDS_MAX 86400.0
+#define WAIT_S      30.0 /* of a live query over msgpack-RPC, by default */
 #define EMPTY_ARRAY 0x90
 
 bool call_number(struct slice digits, uint64_t *number)
@@ -118,9 +120,9 @@ enum error_code call_read_headers(const struct http_request *http, struct reques
 
 /* ---- msgpack-RPC ---- */
 
-static enum error_code check_options(struct slice options, struct error *error)
+static enum error_code check_options(struct slice options, bool live, struct error *error)
 {
-    static const char known[] = "consistency, timeout, session, sequence, key";
+    const char *known = live ? "consistency, timeout, after, wait" : "consistency, timeout, session, sequence, key";
     struct mp_reader reader = mp_reader_of(options);
     struct slice name, value;
     uint32_t count;
@@ -153,22 +155,25 @@ static enum error_code read_once(struct slice options, struct request *request, 
     return set_once(request, keyed, key, error);
 }
 
+static double number_of(struct slice value) /* -1: it is not a number */
+{
+    struct mp_reader reader = mp_reader_of(value);
+    struct mp_item item;
+    if (!mp_read(&reader, &item)) return -1;
+    return item.type == MP_INTEGER ? (double)item.integer : item.type == MP_FLOAT ? item.number : -1;
+}
+
 static enum error_code read_options(struct slice options, struct request *request, struct error *error)
 {
     struct slice value, name = {0};
-    struct mp_item item;
     if (options.data[0] == EMPTY_ARRAY || options.data[0] == 0xc0) return ERROR_OK; /* none, in any form */
-    enum error_code code = check_options(options, error);
+    enum error_code code = check_options(options, request->kind == REQUEST_LIVE, error);
     if (code == ERROR_OK && mp_map_get(options, "consistency", &value)) {
         (void)mp_get_string(options, "consistency", &name);
         code = set_consistency(request, name, error);
     }
-    if (code == ERROR_OK && mp_map_get(options, "timeout", &value)) {
-        struct mp_reader reader = mp_reader_of(value);
-        bool read = mp_read(&reader, &item);
-        code = set_timeout(request, read && item.type == MP_INTEGER ? (double)item.integer
-                                    : read && item.type == MP_FLOAT ? item.number : -1, error);
-    }
+    if (code == ERROR_OK && mp_map_get(options, "timeout", &value))
+        code = set_timeout(request, number_of(value), error);
     return code == ERROR_OK && request->kind == REQUEST_COMMAND ? read_once(options, request, error) : code;
 }
 
@@ -184,4 +189,76 @@ enum error_code call_read_params(struct slice params, struct slice *arguments, s
         (count > 1 && !mp_skip(&reader, &options)))
         return error_set(error, ERROR_BAD_REQUEST, "params are [arguments] or [arguments, options]");
     return count > 1 ? read_options(options, request, error) : ERROR_OK;
+}
+
+/* ---- live queries ---- */
+
+static enum error_code set_live(struct call_live *live, struct slice after, double seconds, struct error *error)
+{
+    const char *wrong = live_tag_read(after, &(struct live_tag){0});
+    if (!(seconds >= 0 && seconds * 1000 <= LIVE_WAIT_MS_MAX))
+        wrong = "wait is from 0 to 600 seconds; in a URL it has a unit, as in 500ms, 30s or 5m";
+    if (wrong != NULL) return error_set(error, ERROR_BAD_REQUEST, "%s", wrong);
+    live->asked = true;
+    live->wait_ms = (uint32_t)(seconds * 1000);
+    if (after.size > 0) memcpy(live->after, after.data, after.size);
+    return ERROR_OK;
+}
+
+static double duration_of(struct slice text) /* in seconds; negative: not a number with a unit */
+{
+    size_t size = text.size;
+    while (size > 0 && text.data[size - 1] > '9') size--;
+    struct slice unit = slice_of(text.data + size, text.size - size);
+    if (unit.size == 0 || !slice_is_listed(unit, "ms, s, m")) return -1;
+    return seconds_of(slice_of(text.data, size)) * (unit.size == 2 ? 0.001 : unit.data[0] == 'm' ? 60 : 1);
+}
+
+static void remove_arguments(struct buffer *arguments, const char *names)
+{
+    struct buffer all = *arguments;
+    struct mp_reader reader = mp_reader_of(buffer_slice(&all));
+    struct mp_map kept = {0};
+    struct slice key, value;
+    *arguments = (struct buffer){0};
+    (void)mp_read_map(&reader, &(uint32_t){0});
+    while (mp_read_string(&reader, &key) && mp_skip(&reader, &value)) {
+        if (slice_is_listed(key, names)) continue;
+        if (kept.count == 0) kept = mp_map_begin(arguments);
+        mp_write_string(mp_put_pair(&kept), key);
+        mp_write_raw(arguments, value);
+    }
+    buffer_deinit(&all);
+}
+
+enum error_code call_take_live(const struct http_request *http, struct buffer *arguments, struct call_live *live,
+                               struct error *error)
+{
+    struct slice all = buffer_slice(arguments), value, after = {0};
+    enum error_code code = ERROR_OK;
+    if (all.size == 0) return code;
+    if (mp_get_string(all, "live", &value) && value.size == 0) {
+        live->streams = !slice_equal(http->method, slice_text("HEAD"));
+        code = http_single_header(http, "last-event-id", &after, error);
+        if (code == ERROR_OK) code = set_live(live, after, 0, error);
+        remove_arguments(arguments, "live");
+    } else if (mp_get_string(all, "wait", &value)) {
+        bool tagged = mp_get_string(all, "after", &after) && after.size > 0 &&
+                      live_tag_read(after, &(struct live_tag){0}) == NULL;
+        if (!tagged && duration_of(value) < 0) return code;
+        code = set_live(live, after, duration_of(value), error);
+        remove_arguments(arguments, "wait, after");
+    }
+    return code;
+}
+
+enum error_code call_read_live(struct slice params, struct call_live *live, struct error *error)
+{
+    struct mp_reader reader = mp_reader_of(params);
+    struct slice options, value, after = {0};
+    if (!mp_read_array(&reader, &(uint32_t){0}) || !mp_skip(&reader, NULL) || !mp_skip(&reader, &options))
+        return set_live(live, after, 0, error);
+    if (mp_map_get(options, "after", &value) && value.data[0] != 0xc0 && !mp_get_string(options, "after", &after))
+        return error_set(error, ERROR_BAD_REQUEST, "after is the tag of the last answer, a string");
+    return set_live(live, after, mp_map_get(options, "wait", &value) ? number_of(value) : WAIT_S, error);
 }

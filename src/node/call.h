@@ -21,4 +21,17 @@ enum error_code call_read_headers(const struct http_request *http, struct reques
 enum error_code call_read_params(struct slice params, struct slice *arguments, struct request *request,
                                  struct error *error);
 
+/* How a query is live; initially zero. */
+struct call_live {
+    bool asked, streams;
+    uint32_t wait_ms;
+    char after[LIVE_TAG_MAX];
+};
+/* Takes `live`, or `wait` and `after`, out of what call_read_query has left. An app may have arguments of these names:
+ * `live` with a value, `wait` without a unit and `after` without `wait` stay. */
+enum error_code call_take_live(const struct http_request *http, struct buffer *arguments, struct call_live *live,
+                               struct error *error);
+/* The options "after" and "wait" of params that call_read_params has accepted. */
+enum error_code call_read_live(struct slice params, struct call_live *live, struct error *error);
+
 #endif

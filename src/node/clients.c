@@ -5,6 +5,7 @@
  * described in call.h. Methods with special params or answers:
  *
  *   session/renew, session/close   params [{"session": n}]; renew also accepts "acknowledged": n
+ *   live/NAME      a live query (base/request.h); its options also have "after": a tag, and "wait": seconds
  *   backup/open    a backup of this node's state (store/backup.h), one per connection: {"bytes", "checksum", "index"}
  *   backup/history the same for its history (backup.c): {"index", "last", "meta", "size", "state_hash"}
  *   backup/read    its next bytes; the empty string at the end
@@ -22,6 +23,7 @@
 #include "base/mp.h"
 #include "node/call.h"
 #include "node/events.h"
+#include "node/live.h"
 #include "node/operations.h"
 #include "wire/rpc.h"
 
@@ -70,6 +72,16 @@ static bool write_session(enum session_action action, struct slice arguments, st
     return valid;
 }
 
+static enum error_code ask_live(struct client *client, uint64_t id, const struct request *query, struct slice params,
+                                struct error *error)
+{
+    const struct live_asker asker = {&client->place, &client->tickets, net_stream_name(client->stream), true, id};
+    struct call_live how = {0};
+    enum error_code code = call_read_live(params, &how, error);
+    if (code == ERROR_OK) live_begin(client->node, asker, query, &how);
+    return code;
+}
+
 /* `operation` is null where the method is the name of a command or query. */
 static enum error_code ask(struct client *client, uint64_t id, const struct operation *operation, struct slice name,
                            struct slice params, struct error *error)
@@ -90,8 +102,11 @@ static enum error_code ask(struct client *client, uint64_t id, const struct oper
         return error_set(error, ERROR_BAD_REQUEST, "params are [{\"session\": its number}]");
     }
     request.body = buffer_slice(body);
+    bool live = request.kind == REQUEST_LIVE;
+    if (live) request.kind = REQUEST_QUERY;
     code = place_may_call(node, &client->place.access, &request, slice_text(net_stream_name(client->stream)), error);
     if (code != ERROR_OK) return code;
+    if (live) return ask_live(client, id, &request, params, error);
     struct ticket ticket = {TICKET_RPC, client, id, net_now_us(), metrics_route_of(request.kind)};
     host_submit(node->host, tickets_add(node->tickets, ticket, &client->tickets), &request);
     return ERROR_OK;

@@ -131,10 +131,7 @@ enum error_code events_stream(struct node *node, struct web_connection *connecti
     if (reader == NULL) return error->code;
     reader->connection = connection;
     web_feed(connection, &source, reader);
-    web_begin_body(connection, "content-type: text/event-stream\r\ncache-control: no-store\r\n"
-                   "x-accel-buffering: no\r\n" /* nginx would hold events back until it has some kilobytes */,
-                   WEB_ENDLESS);
-    buffer_append_text(web_body(connection), "retry: 1000\n\n");
+    web_begin_events(connection);
     return ERROR_OK;
 }
 

@@ -219,6 +219,12 @@ static enum error_code check(const struct node *node, const struct credential *c
     return ERROR_OK;
 }
 
+enum error_code guard_still_valid(const struct node *node, const struct access *access, struct error *error)
+{
+    if (access->role > ROLE_ANYBODY && !has_expired(access) && !is_revoked(node, access)) return ERROR_OK;
+    return error_set(error, ERROR_UNAUTHORIZED, "this token is no longer valid: `moonclave token` makes a new one");
+}
+
 static bool find_key(void *context, struct slice key_name, struct credential *credential)
 {
     const struct node *node = context;

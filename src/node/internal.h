@@ -73,6 +73,12 @@ struct places {
     struct log_gate full;
 };
 
+/* The last reply to a stream, and the event that live.c made of it. */
+struct live_event {
+    struct buffer reply, text;
+    char tag[LIVE_TAG_MAX];
+};
+
 struct guard;
 
 struct node {
@@ -99,6 +105,7 @@ struct node {
     struct net_listener *http; /* null: none */
     uv_timer_t sweep;          /* looks for idle HTTP connections */
     struct events *events;
+    struct live_event live_event;
     struct metrics metrics;
 
     uv_timer_t timer;     /* the host's */
@@ -216,6 +223,8 @@ enum error_code guard_identify(struct node *node, struct place *place, const str
                                struct slice from, struct error *error);
 /* Gives the place the token's identity. UNAUTHORIZED: the token is not valid, and the place becomes anonymous. */
 enum error_code guard_token(struct node *node, struct place *place, struct slice token, struct error *error);
+/* For a request that was admitted earlier. UNAUTHORIZED: its token or secret is no longer valid. */
+enum error_code guard_still_valid(const struct node *node, const struct access *access, struct error *error);
 /* For a connection between nodes: is its credential still valid (null: there was no secret), and is it derived from the
  * first secret? */
 bool guard_accepts(const struct node *node, const struct credential *credential);

@@ -28,7 +28,7 @@ enum metrics_route metrics_route_of(enum request_kind kind)
 {
     static const enum metrics_route routes[] = {
         [REQUEST_COMMAND] = METRICS_COMMAND, [REQUEST_QUERY] = METRICS_QUERY, [REQUEST_SESSION] = METRICS_SESSION,
-        [REQUEST_KEYED] = METRICS_COMMAND,   [REQUEST_ADMIN] = METRICS_ADMIN,
+        [REQUEST_KEYED] = METRICS_COMMAND,   [REQUEST_ADMIN] = METRICS_ADMIN, [REQUEST_LIVE] = METRICS_QUERY,
     };
     return routes[kind];
 }
@@ -188,6 +188,7 @@ static void write_host(struct node *node, struct buffer *out)
         {"api_requests", "that wait for a handler's answer", workers.requests},
         {"api_worker_faults_total", "workers that stalled, crashed or did not start", workers.faults},
         {"waiting_requests", "not answered yet", load.waiting},
+        {"live_queries", "different ones that clients follow", load.live_views},
         {"waiting_bytes", "of their bodies", load.waiting_bytes},
         {"apply_pending_entries", "committed and durable here, not yet applied", load.apply_pending},
         {"state_bytes", "memory that the app's state takes, as state_bytes_max counts it", load.state_bytes},
@@ -205,6 +206,7 @@ static void write_host(struct node *node, struct buffer *out)
         {"proposal_batches_total", "batches of them", host.propose_steps},
         {"reads_total", "queries confirmed by a round", host.reads},
         {"read_rounds_total", "of those rounds", host.read_rounds},
+        {"live_runs_total", "runs of live queries", host.live_runs},
         {"entries_applied_total", "by the state machine", host.applied},
         {"append_messages_total", "sent to followers", host.append_messages},
         {"append_entries_total", "in those", host.append_entries},

@@ -397,6 +397,8 @@ static enum exit_status run(struct node *node, struct slice bundle)
     buffer_deinit(&node->bundle);
     buffer_deinit(&node->config);
     buffer_deinit(&node->scratch);
+    buffer_deinit(&node->live_event.reply);
+    buffer_deinit(&node->live_event.text);
     return status;
 }
 

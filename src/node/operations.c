@@ -56,6 +56,7 @@ static bool tell_ready(struct node *node, struct buffer *out)
 static const struct operation operations[] = {
     {ROLE_WRITE, "command/", "POST", "/v1/command/", .asks = REQUEST_COMMAND},
     {ROLE_READ, "query/", "GET, HEAD, POST", "/v1/query/", .asks = REQUEST_QUERY},
+    {ROLE_READ, "live/", NULL, NULL, .asks = REQUEST_LIVE},
     {ROLE_WRITE, "session/open", "POST", "/v1/sessions", .asks = REQUEST_SESSION, .session = SESSION_OPEN},
     {ROLE_WRITE, "session/renew", "POST", "/v1/sessions/", .asks = REQUEST_SESSION, .session = SESSION_RENEW},
     {ROLE_WRITE, "session/close", "DELETE", "/v1/sessions/", .asks = REQUEST_SESSION, .session = SESSION_CLOSE},

@@ -131,7 +131,7 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
     if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
     if (!called || !mp_read_array(&reader, &two) || !mp_read_string(&reader, &name)) return ERROR_OK;
-    if (node->api_loading)
+    if (node->api_loading || node->load_due)
         return error_set(error, ERROR_UNAVAILABLE, "api.lua is loading, so the roles that it requires are not known "
                                                    "yet: try again");
     if (node->api_failed)

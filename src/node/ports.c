@@ -1,4 +1,5 @@
 /* struct host_ports on libuv: passes on what the host asks for. Nothing here calls the host back. */
+#include "node/live.h"
 #include "node/workers.h"
 
 #include <inttypes.h>
@@ -91,6 +92,9 @@ static void reply(void *context, uint64_t number, const struct reply *answer)
     case TICKET_CONTROL:
         workers_reply(ticket.owner, ticket.id, answer);
         break;
+    case TICKET_LIVE:
+        live_reply(ticket.owner, answer);
+        break;
     case TICKET_BACKUP:
         backup_reply(ticket.owner, answer);
         break;
@@ -105,6 +109,7 @@ void cancel_all(struct node *node, struct ticket_list *list)
     uint64_t number;
     struct ticket ticket;
     while (tickets_take_any(node->tickets, list, &number, &ticket)) {
+        if (ticket.kind == TICKET_LIVE) live_cancelled(ticket.owner);
         if (ticket.kind == TICKET_EVENTS)
             events_forget(node, number);
         else if (ticket.kind == TICKET_EXCHANGE)

@@ -4,6 +4,7 @@
 #include "http/http.h"
 #include "http/json.h"
 #include "node/call.h"
+#include "node/live.h"
 #include "node/workers.h"
 
 #include <stdio.h>
@@ -90,15 +91,20 @@ static enum error_code ask(const struct call *call, struct error *error)
     const struct http_request *http = call->http;
     struct request request = {.kind = call->operation->asks};
     struct buffer arguments = {0}, body = {0};
+    struct call_live live = {0};
     bool is_query = request.kind == REQUEST_QUERY, is_session = request.kind == REQUEST_SESSION;
     enum error_code code = call_read_query(http->query, &request, is_query ? &arguments : NULL, error);
+    if (code == ERROR_OK && arguments.size > 0) code = call_take_live(http, &arguments, &live, error);
     if (code == ERROR_OK && request.kind == REQUEST_COMMAND) code = call_read_headers(http, &request, error);
     if (code == ERROR_OK)
         code = is_session ? write_session(call, &request, &body, error)
                           : write_call(call, buffer_slice(&arguments), &body, error);
     request.body = buffer_slice(&body);
     if (code == ERROR_OK) code = place_may_call(call->node, http->access, &request, http->address, error);
-    if (code == ERROR_OK) host_submit(call->node->host, web_wait(call->connection, TICKET_HTTP), &request);
+    if (code == ERROR_OK && live.asked)
+        live_begin(call->node, web_asker(call->connection), &request, &live);
+    else if (code == ERROR_OK)
+        host_submit(call->node->host, web_wait(call->connection, TICKET_HTTP), &request);
     buffer_deinit(&arguments);
     buffer_deinit(&body);
     return code;
@@ -185,7 +191,7 @@ void route_request(struct node *node, struct web_connection *connection, const s
         workers_serve(node, connection, http, segments_of(operation));
     } else if (asked != NULL) {
         const struct call call = {node, connection, http, asked, rest};
-        if (serve(&call, &error) != ERROR_OK) web_fail(connection, 0, NULL, error.code, error.text);
+        if (serve(&call, &error) != ERROR_OK) live_refuse(connection, live_is_stream(http), 0, error.code, error.text);
     } else if (operation != NULL) {
         refuse_verb(connection, operation);
     } else if (!node->loaded) {

@@ -17,6 +17,7 @@ enum ticket_kind {
     TICKET_EXCHANGE, /* owner: a job of workers.c */
     TICKET_CONTROL,  /* owner: a worker; id: the control VM's own number */
     TICKET_BACKUP,   /* owner: a backup that waits for its snapshot */
+    TICKET_LIVE,     /* owner: a listener of live.c */
     TICKET_EVENTS,   /* owner: a client that waits for events; id: its message id */
 };
 

@@ -10,6 +10,7 @@
 #include "base/memory.h"
 #include "base/mp.h"
 #include "http/http.h"
+#include "node/live.h"
 #include "node/workers.h"
 
 #include <assert.h>
@@ -31,6 +32,7 @@ struct web_connection {
     struct later later;
     struct ticket_list tickets;
     bool busy; /* a request is being answered */
+    bool live; /* ... a live query, which ends when the client sends no more */
     bool pumping;
     bool ended;              /* the client sends no more */
     const struct web_source *source; /* of an answer that comes in pieces; null: there is none */
@@ -68,7 +70,7 @@ void web_break(void *context)
 }
 
 /* Queued bytes are still sent. */
-static void done_with(struct web_connection *connection)
+void web_finish(struct web_connection *connection)
 {
     net_stream_finish(connection->stream);
     connection->stream = NULL;
@@ -126,7 +128,7 @@ static void refuse(struct web_connection *connection, enum error_code code, cons
     log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s",
               net_stream_name(connection->stream), error->text);
     http_write_error(net_stream_output(connection->stream), code, status, error->text, false, false);
-    done_with(connection);
+    web_finish(connection);
 }
 
 static enum error_code let_in(struct web_connection *connection, const struct http_request *http,
@@ -153,7 +155,8 @@ static bool answer_preflight(struct web_connection *connection, const struct htt
     const struct http_header headers[] = {
         {slice_text("access-control-allow-methods"), slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
         {slice_text("access-control-allow-headers"),
-         slice_text("authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence")},
+         slice_text("authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
+                    "last-event-id")},
         {slice_text("access-control-max-age"), slice_text("600")},
     };
     web_send(connection, &(struct http_response){.status = 204, .headers = headers, .header_count = 3});
@@ -190,7 +193,8 @@ void web_dispatch(struct web_connection *connection, const struct http_request *
     else if (let_in(connection, &asked, operation, &error) == ERROR_OK)
         route_request(node, connection, &asked, operation, rest);
     else
-        web_fail(connection, error.code == ERROR_OVERLOADED ? 503 : 0, NULL, error.code, error.text);
+        live_refuse(connection, live_is_stream(&asked), error.code == ERROR_OVERLOADED ? 503 : 0, error.code,
+                    error.text);
 }
 
 /* Reads one request, or as much of it as has arrived. True: call again. */
@@ -204,7 +208,7 @@ static bool take_request(struct web_connection *connection)
     }
     struct slice input = net_stream_input(stream);
     if (input.size == 0) {
-        if (connection->ended) done_with(connection);
+        if (connection->ended) web_finish(connection);
         return false;
     }
     size_t consumed;
@@ -252,7 +256,7 @@ static void ended(void *context)
 {
     struct web_connection *connection = context;
     connection->ended = true;
-    if (!connection->busy) done_with(connection);
+    if (!connection->busy || connection->live) web_finish(connection);
 }
 
 static void drained(void *context)
@@ -330,10 +334,10 @@ static void answered(struct web_connection *connection)
 {
     struct node *node = connection->node;
     bool keep_alive = goes_on(connection);
-    connection->busy = false;
+    connection->busy = connection->live = false;
     connection->quiet_since_ms = net_turn_ms(node->net);
     if (!keep_alive) {
-        done_with(connection);
+        web_finish(connection);
     } else if (!connection->pumping &&
                (connection->ended || net_stream_input(connection->stream).size > 0)) {
         node_later(node, &connection->later); /* this may be called from within the host */
@@ -389,6 +393,12 @@ uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind)
     return web_wait_for(connection, kind, connection);
 }
 
+struct live_asker web_asker(struct web_connection *connection)
+{
+    connection->live = true;
+    return (struct live_asker){&connection->place, &connection->tickets, net_stream_name(connection->stream), false, 0};
+}
+
 uint64_t web_wait_for(struct web_connection *connection, enum ticket_kind kind, void *owner)
 {
     return tickets_add(connection->node->tickets, (struct ticket){.kind = kind, .owner = owner}, &connection->tickets);
@@ -425,6 +435,14 @@ void web_begin_body(struct web_connection *connection, const char *headers, uint
     buffer_append_text(out, "\r\n");
     net_stream_want_drained(connection->stream);
     metrics_http(connection->node, connection->route, connection->began_us, 200);
+}
+
+void web_begin_events(struct web_connection *connection)
+{
+    web_begin_body(connection, "content-type: text/event-stream\r\ncache-control: no-store\r\n"
+                   "x-accel-buffering: no\r\n" /* nginx would hold events back until it has some kilobytes */,
+                   WEB_ENDLESS);
+    buffer_append_text(net_stream_output(connection->stream), "retry: 1000\n\n");
 }
 
 void web_give(struct web_connection *connection, struct slice bytes, bool last)

@@ -32,9 +32,11 @@ void web_feed(struct web_connection *connection, const struct web_source *source
 /* `headers` are whole lines, `size` is the body's, or WEB_ENDLESS: the body ends with the connection. */
 #define WEB_ENDLESS UINT64_MAX
 void web_begin_body(struct web_connection *connection, const char *headers, uint64_t size);
+void web_begin_events(struct web_connection *connection); /* an endless body of server-sent events */
 void web_give(struct web_connection *connection, struct slice bytes, bool last);
 /* Where to append to an endless body; null: the client is behind, and `wanted` follows. */
 struct buffer *web_body(struct web_connection *connection);
+void web_finish(struct web_connection *connection); /* closes it after what was given */
 void web_break(void *connection); /* closes it: the rest of the answer does not come */
 /* A ticket for the answer. */
 uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind);

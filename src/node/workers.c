@@ -14,6 +14,7 @@
 #include "base/mp.h"
 #include "node/link.h"
 #include "script/bundle.h"
+#include "node/live.h"
 
 #include <inttypes.h>
 #include <sys/mman.h>
@@ -143,7 +144,12 @@ static void job_fail(struct worker *worker, struct job *job)
 static void refuse_waiting(struct node *node, enum error_code code, const char *message)
 {
     struct jobs *waiting = &node->workers->waiting;
-    while (waiting->first != NULL) web_fail(job_end(node, waiting->first), 0, NULL, code, message);
+    struct link_request request;
+    while (waiting->first != NULL) {
+        link_read_request(slice_of(waiting->first->request, waiting->first->size), &request);
+        bool streams = live_is_stream(&request.http);
+        live_refuse(job_end(node, waiting->first), streams, 0, code, message);
+    }
 }
 
 /* Routes and roles may have changed meanwhile, so each request starts over. */
@@ -183,7 +189,8 @@ void workers_serve(struct node *node, struct web_connection *connection, const s
     struct worker *worker = node->api_loading ? NULL : least_busy(workers);
     struct buffer *head = &node->scratch;
     if (workers->job_bytes > node->options->settings.waiting_bytes_max || (worker != NULL && is_full(worker))) {
-        web_fail(connection, 0, NULL, ERROR_OVERLOADED, "too much waits for api.lua (waiting_bytes_max): try later");
+        live_refuse(connection, live_is_stream(http), 0, ERROR_OVERLOADED,
+                    "too much waits for api.lua (waiting_bytes_max): try later");
         return;
     }
     buffer_clear(head);
@@ -375,8 +382,9 @@ static bool read_request(struct slice body, struct request *request, struct slic
     uint32_t count;
     if (!link_take(&body, request, sizeof *request)) return false;
     request->body = body;
+    if (request->kind == REQUEST_LIVE && live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0})) return false;
     struct mp_reader reader = mp_reader_of(body);
-    return request->kind <= REQUEST_ADMIN && request->consistency <= CONSISTENCY_STALE &&
+    return request->kind <= REQUEST_LIVE && request->consistency <= CONSISTENCY_STALE &&
            mp_check(body, &limits, NULL) == ERROR_OK && mp_read_array(&reader, &count) &&
            (count == 2 || request->kind == REQUEST_SESSION) && mp_read_string(&reader, name);
 }

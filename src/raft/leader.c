@@ -162,6 +162,15 @@ static void settle(struct raft *raft)
     }
 }
 
+/* Without the delay of push_commit. While more entries are under way, a later append or commit tells the followers. */
+static void tell_eager(struct raft *raft)
+{
+    for (size_t i = 0; i < raft->peers.count && raft->commit_index == raft->log.last_index; i++) {
+        struct raft_peer *peer = &raft->peers.peers[i];
+        if (peer->eager && peer->progress == RAFT_REPLICATE) peer->speak = true;
+    }
+}
+
 /* An entry of a former term may be on a majority and still be replaced (Figure 8). So the leader commits only entries
  * of its own term by counting; that commits everything before them (§5.4.2). */
 void raft_advance_commit(struct raft *raft)
@@ -171,6 +180,7 @@ void raft_advance_commit(struct raft *raft)
     if (index > raft->commit_index && raft_log_term_at(&raft->log, index) == raft->hard_state.term) {
         assert(index <= raft->log.last_index);
         raft->commit_index = index;
+        tell_eager(raft);
         if (raft->commit_push_us == 0)
             raft->commit_push_us = raft->now_us + raft->settings.heartbeat_us / COMMIT_PUSH_FRACTION;
         if (raft_reads_wait(raft)) raft_advance_reads(raft);
@@ -364,6 +374,7 @@ void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match)
 static void succeeded(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result)
 {
     raft_matched(raft, peer, result->match);
+    peer->eager = result->eager;
     if (peer->progress == RAFT_SNAPSHOT) {
         /* It has all that only the snapshot held, wherever that came from. */
         if (peer->match >= raft->log.base.index) raft_transfer_done(peer);

@@ -68,6 +68,7 @@ static const struct field message_fields[][16] = {
         MESSAGE_FIELD(append_result, state_chain),
         LATER_FIELD(append_result, promise_us),
         LATER_FIELD(append_result, clock_ms),
+        LATER_FIELD(append_result, eager),
     },
     [RAFT_TIMEOUT_NOW] = {ENVELOPE},
     [RAFT_INSTALL_SNAPSHOT] = {

@@ -253,6 +253,7 @@ struct raft_append_result {
     uint64_t state_index, state_chain; /* the follower's, as above */
     uint64_t promise_us;       /* for this long after that round the follower helps no other candidate; 0: no promise */
     uint64_t clock_ms;         /* the follower's wall clock, set and read by the core's owner; 0: unknown */
+    bool eager;                /* the follower wants to hear of commits at once; set by the core's owner */
 };
 
 /* TimeoutNow (Ongaro §3.10) has no other fields: the leader of message.term asks the receiver to campaign at once. */

@@ -358,6 +358,33 @@ static void session_open(lua_State *L)
     lua_setfield(L, -2, "session");
 }
 
+/* ---- what cluster.live needs of the host (lua/moonclave/api/live.lua) ---- */
+
+/* poll(name, arguments, tag, wait_ms) -> the host's reply; or nil, err */
+static int poll_live(lua_State *L)
+{
+    struct buffer *body = &vm_of(L)->control->scratch;
+    buffer_clear(body);
+    mp_write_array(body, 2);
+    mp_write_string(body, value_text(L, 1));
+    value_encode(L, 2, body);
+    live_body_end(body, value_text(L, 3), (uint64_t)lua_tointeger(L, 4));
+    return submit(L, &(struct request){.kind = REQUEST_LIVE, .body = buffer_slice(body)}, "live", false);
+}
+
+/* Adds cluster.live to the module on top. */
+static void live_open(lua_State *L)
+{
+    library_push(L, "moonclave/api/live.lua");
+    lua_pushvalue(L, -2);
+    library_push(L, "moonclave/live.lua");
+    lua_call(L, 0, 1);
+    lua_pushcfunction(L, poll_live);
+    luaL_getmetatable(L, ERROR_METATABLE);
+    luaL_getmetatable(L, REJECTION_METATABLE);
+    lua_call(L, 5, 0);
+}
+
 /* ---- the module ---- */
 
 int cluster_open(lua_State *L)
@@ -383,5 +410,6 @@ int cluster_open(lua_State *L)
         lua_setfield(L, -2, told[i]);
     }
     session_open(L);
+    live_open(L);
     return 1;
 }

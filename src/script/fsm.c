@@ -12,6 +12,7 @@
 #include "script/bundle.h"
 #include "script/numbers.h"
 #include "script/values.h"
+#include "state/readers.h"
 
 #include <assert.h>
 #include <lauxlib.h>
@@ -37,6 +38,7 @@ static int context_index(lua_State *L)
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
         if (strcmp(fields[i].name, name) != 0) continue;
         if (fields[i].offset == offsetof(struct machine_entry, time_ms)) fsm_of(L)->saw_time = true;
+        if (state_reading) state_read_anything();
         uint64_t value;
         memcpy(&value, (const char *)&fsm_of(L)->entry + fields[i].offset, sizeof value);
         lua_pushinteger(L, (lua_Integer)value);
@@ -462,6 +464,11 @@ static uint64_t machine_bytes(void *context)
     return state_bytes(((const struct fsm *)context)->state);
 }
 
+static const struct state *machine_state(void *context)
+{
+    return fsm_state(context);
+}
+
 static void machine_encode(void *context, struct buffer *out)
 {
     state_encode(state_root(((struct fsm *)context)->state), out);
@@ -478,6 +485,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
         .hash = machine_hash,
         .encode = machine_encode,
         .bytes = machine_bytes,
+        .state = machine_state,
     };
     fsm_machine_snapshots(machine);
     fsm_machine_upgrade(machine);

@@ -11,6 +11,7 @@
 #include "script/fsm_internal.h"
 
 #include "script/tree.h"
+#include "state/readers.h"
 
 #include <lauxlib.h>
 
@@ -253,6 +254,7 @@ int fsm_expire(lua_State *L)
     if (there && time.type != STATE_NIL && (uint64_t)time.integer <= fsm->entry.time_ms) {
         fsm_delete(L, table, key);
     } else if (there) {
+        state_readers_touch(fsm->state, table, key);
         set(fsm, find_path(fsm, table, &key), time);
         budget_charge_bytes(L, fsm->path.size);
         fsm_charge_written(L, before);
@@ -264,8 +266,9 @@ int fsm_expire(lua_State *L)
 int fsm_expires(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    const struct state_table *table = fsm_check_table(L, 1);
+    const struct state_table *table = fsm_table_of(L, 1);
     struct state_key key = check_key(L);
+    if (state_reading) state_read_key(table, key);
     struct slice path = find_path(fsm, table, &key);
     budget_charge_bytes(L, path.size);
     tree_push_plain(L, home_of(fsm, path) ? state_get(home_of(fsm, path), state_key_string(path)) : state_nil());

@@ -169,6 +169,7 @@ void fsm_push_value(struct fsm *fsm, struct state_value value);
 void fsm_end_handles(struct fsm *fsm); /* after a command: its handles cannot be used any more */
 bool fsm_is_handle(lua_State *L, int at);
 struct state_table *fsm_check_table(lua_State *L, int at);    /* a handle of this command; raises */
+struct state_table *fsm_table_of(lua_State *L, int at); /* the same, but the caller notes what a live query reads */
 struct state_table *fsm_check_writable(lua_State *L, int at); /* the same, for a change; raises */
 bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth); /* a value_foreign */
 void fsm_copy_out(lua_State *L, struct state_table *table); /* pushes its contents as a Lua table */

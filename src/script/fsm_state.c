@@ -10,6 +10,7 @@
 #include "script/ranges.h"
 #include "script/tree.h"
 #include "script/values.h"
+#include "state/readers.h"
 
 #include <lauxlib.h>
 
@@ -40,7 +41,7 @@ bool fsm_is_handle(lua_State *L, int at)
     return lua_type(L, at) == LUA_TUSERDATA;
 }
 
-struct state_table *fsm_check_table(lua_State *L, int at)
+struct state_table *fsm_table_of(lua_State *L, int at)
 {
     if (!fsm_is_handle(L, at)) luaL_typeerror(L, at, "a table of the state");
     const struct fsm_handle *handle = lua_touserdata(L, at);
@@ -50,9 +51,17 @@ struct state_table *fsm_check_table(lua_State *L, int at)
     return handle->table;
 }
 
+/* For a live query, this counts as reading all keys of the table. */
+struct state_table *fsm_check_table(lua_State *L, int at)
+{
+    struct state_table *table = fsm_table_of(L, at);
+    if (state_reading) state_read_range(table, NULL);
+    return table;
+}
+
 struct state_table *fsm_check_writable(lua_State *L, int at)
 {
-    struct state_table *table = fsm_check_table(L, at);
+    struct state_table *table = fsm_table_of(L, at);
     if (fsm_of(L)->mode == FSM_QUERY) fsm_raise(L, "a query cannot change the state");
     if (!state_table_alive(table) && ((const struct fsm_handle *)lua_touserdata(L, at))->copied) {
         fsm_raise(L, "this table was copied into the state and then deleted or replaced: the change would be lost. "
@@ -129,6 +138,7 @@ void fsm_push_value(struct fsm *fsm, struct state_value value)
 void fsm_copy_out(lua_State *L, struct state_table *table)
 {
     luaL_checkstack(L, 4, "in a nested table");
+    if (state_reading) state_read_range(table, NULL);
     bool list = !state_is_object(table);
     int hint = state_count(table) < 65536 ? (int)state_count(table) : 65536;
     lua_createtable(L, list ? hint : 0, list ? 0 : hint);
@@ -184,6 +194,7 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     if (!fsm_is_handle(L, at)) return false;
     const struct fsm *fsm = fsm_of(L);
     struct state_table *table = fsm_check_table(L, at);
+    if (state_reading) state_read_deep(table);
     if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX) luaL_error(L, "nested too deep");
     if (!state_encode_within(table, out, fsm->budget.block_max)) {
         if (fsm->budget.script_level == 0) luaL_error(L, "the value is too large");
@@ -197,9 +208,10 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
 /* These three are also rawget, rawset and rawlen. */
 int fsm_handle_index(lua_State *L)
 {
-    struct state_table *table = fsm_check_table(L, 1);
+    struct state_table *table = fsm_table_of(L, 1);
     struct state_key key;
     if (!tree_to_key(L, 2, &key)) return 0;
+    if (state_reading) state_read_key(table, key);
     fsm_push_value(fsm_of(L), state_get(table, key));
     return 1;
 }
@@ -250,7 +262,7 @@ struct walk {
 static int walk_next(lua_State *L)
 {
     struct walk *walk = lua_touserdata(L, lua_upvalueindex(1));
-    fsm_check_table(L, lua_upvalueindex(2));
+    fsm_table_of(L, lua_upvalueindex(2));
     struct state_key key;
     struct state_value value;
     if (walk->options.limit <= 0 || !state_scan_next(&walk->cursor, &key, &value)) {
@@ -267,7 +279,8 @@ static int walk_next(lua_State *L)
 /* Stack: 1 the handle, 2 nil or the options, 3 the walk. */
 static int push_walk(lua_State *L, struct walk *walk, const struct state_range *range)
 {
-    state_scan(&walk->cursor, fsm_check_table(L, 1), range);
+    state_scan(&walk->cursor, fsm_table_of(L, 1), range);
+    if (state_reading) state_read_range(walk->cursor.table, range);
     lua_pushvalue(L, 3);
     lua_pushvalue(L, 1);
     lua_pushvalue(L, 2);
@@ -317,14 +330,14 @@ static int walk_range(lua_State *L)
 /* Below script_level 3. */
 int fsm_scan(lua_State *L)
 {
-    fsm_check_table(L, 1);
+    fsm_table_of(L, 1);
     tree_take_options(L, "scan", budget_of(L)->script_level > 0 ? TREE_OPTIONS_NO_AFTER : TREE_OPTIONS_UNCHECKED);
     return walk_range(L);
 }
 
 static const struct state_table *ranked_table(lua_State *L, int at)
 {
-    return fsm_check_table(L, at);
+    return fsm_table_of(L, at);
 }
 
 const struct ranges_host fsm_ranges = {.table = ranked_table, .range = walk_range, .charge = budget_charge};

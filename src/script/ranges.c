@@ -9,6 +9,7 @@
 #include "script/bytecode.h"
 #include "script/tree.h"
 #include "state/ranks.h"
+#include "state/readers.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>
@@ -41,6 +42,11 @@ static const struct state_table *check_table(lua_State *L)
     if (lua_type(L, 1) == LUA_TUSERDATA && host_of(L)->table) return host_of(L)->table(L, 1);
     luaL_checktype(L, 1, LUA_TTABLE);
     return NULL;
+}
+
+static void note_read(const struct state_table *table, const struct state_range *range)
+{
+    if (state_reading && table) state_read_range(table, range);
 }
 
 static int compare(const void *a, const void *b)
@@ -101,6 +107,7 @@ static struct span span_of(lua_State *L, const struct keys *keys, const char *na
     struct tree_range options;
     tree_read_range(L, 2, name, &options);
     const struct state_range *range = &options.range;
+    note_read(keys->table, range);
     lua_Integer low = range->from ? below(keys, *range->from, range->from == options.after) : 0;
     lua_Integer high = range->to ? below(keys, *range->to, range->to != options.after) : keys->count;
     if (range->prefix.size > 0) {
@@ -149,6 +156,7 @@ static int count(lua_State *L)
 {
     if (lua_isnoneornil(L, 2)) {
         const struct state_table *table = check_table(L);
+        note_read(table, NULL);
         lua_pushinteger(L, table ? (lua_Integer)state_count(table) : tree_count(L));
         if (!table) ranges_charge(L, (uint64_t)lua_tointeger(L, -1));
         return 1;
@@ -165,6 +173,7 @@ static int at(lua_State *L)
     lua_Integer position = luaL_checkinteger(L, 2);
     if (lua_istable(L, 3)) return luaL_error(L, "at: there are no options: a negative position counts from the end");
     struct keys keys = keys_of(L, "at");
+    note_read(keys.table, NULL);
     position += position < 0 ? keys.count : -1;
     lua_pushnil(L);
     if (position < 0 || position >= keys.count) return 1;
@@ -179,6 +188,7 @@ static int rank(lua_State *L)
     luaL_checkany(L, 2);
     if (lua_istable(L, 3)) return luaL_error(L, "rank: there are no options: use count(t, { from = ..., to = ... })");
     struct keys keys = keys_of(L, "rank");
+    note_read(keys.table, NULL);
     struct state_key key;
     lua_pushnil(L);
     if (!tree_to_key(L, 2, &key)) return 1;

@@ -7,6 +7,7 @@
 #include "script/bytecode.h"
 #include "script/library.h"
 #include "script/values.h"
+#include "state/readers.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>
@@ -503,6 +504,7 @@ void sandbox_raw_functions(lua_State *L)
 int sandbox_random(lua_State *L)
 {
     struct random *random = &fsm_of(L)->random;
+    if (state_reading) state_read_anything(); /* each entry has another seed */
     int count = lua_gettop(L);
     if (count == 0) {
         lua_pushnumber(L, random_unit(random));

@@ -148,6 +148,7 @@ void clients_deinit(struct sim *sim)
     memory_free(sim->clients.ops);
     buffer_deinit(&sim->clients.body);
     buffer_deinit(&sim->clients.state);
+    buffer_deinit(&sim->clients.live.reply);
 }
 
 /* ---- asking ---- */
@@ -403,6 +404,11 @@ bool overdue_waits(struct sim *sim, const struct sim_event *event, uint64_t due_
 void clients_reply(struct sim_node *node, uint64_t ticket, const struct reply *reply)
 {
     struct sim *sim = node->sim;
+    if (ticket == SIM_LIVE + sim->clients.live.count) {
+        sim->clients.live.code = reply->code;
+        buffer_append_slice(&sim->clients.live.reply, reply->body);
+    }
+    if (ticket >= SIM_LIVE) return;
     struct sim_op *op = clients_find(sim, ticket);
     trace_event(sim, TRACE_REPLY, node->number, ticket, (uint64_t)reply->code);
     trace_mix(sim, hash_bytes(reply->body.data, reply->body.size));

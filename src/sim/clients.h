@@ -79,7 +79,16 @@ struct sim_op { /* an attempt: ticket and number are its place in the array + 1 
     bool regular;   /* of a client that retries */
 };
 
+/* The test kit's live request: one at a time. Its tickets count up from SIM_LIVE. */
+#define SIM_LIVE ((uint64_t)1 << 61)
+struct sim_live {
+    uint64_t count;
+    enum error_code code;
+    struct buffer reply; /* empty: none yet */
+};
+
 struct sim_clients {
+    struct sim_live live;
     struct sim_op *ops;
     size_t count, capacity;
     raft_index floor;                   /* newest index shown by any finished request */

@@ -6,6 +6,7 @@
 
 #include "base/hash.h"
 #include "script/fsm.h"
+#include "state/readers.h"
 
 /* ---- the watch ---- */
 
@@ -156,12 +157,12 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
         violate(machine->node->sim, machine->node, "timers_whole", "a query runs between the timers of an entry");
     if (!machine->loaded) violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
     uint64_t before = machine->inner.hash(machine->inner.context);
-    uint64_t number = take_envelope(&body);
+    uint64_t number = state_reading ? 0 : take_envelope(&body); /* a live query has none */
     enum error_code code = machine->inner.query(machine->inner.context, body, reply);
     if (machine->inner.hash(machine->inner.context) != before)
         violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
     struct slice told = slice_of(reply->data + size, reply->size - size);
-    clients_queried(machine->node, number, machine_reply_hash(code, told));
+    if (!state_reading) clients_queried(machine->node, number, machine_reply_hash(code, told));
     drift_spoil(machine->node, reply);
     return code;
 }
@@ -294,6 +295,11 @@ static uint64_t watch_bytes(void *context)
     return machine->inner.bytes(machine->inner.context);
 }
 
+static const struct state *watch_state(void *context)
+{
+    return fsm_state(((struct sim_machine *)context)->fsm);
+}
+
 static void watch_encode(void *context, struct buffer *out)
 {
     struct sim_machine *machine = context;
@@ -321,6 +327,7 @@ void machine_begin(struct sim_machine *machine, struct sim_node *node, struct ma
         .hash = watch_hash,
         .encode = watch_encode,
         .bytes = machine->inner.bytes ? watch_bytes : NULL,
+        .state = machine->fsm ? watch_state : NULL,
         .snapshot_begin = watch_snapshot_begin,
         .snapshot_step = watch_snapshot_step,
         .snapshot_sum = watch_snapshot_sum,

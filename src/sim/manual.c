@@ -30,6 +30,22 @@ uint64_t sim_ask(struct sim *sim, unsigned node, const struct sim_ask *ask)
     return node_up(node_at(sim, node)) ? clients_ask(sim, node, ask) : 0;
 }
 
+bool sim_live(struct sim *sim, unsigned number, struct slice body)
+{
+    struct sim_node *node = node_at(sim, number);
+    if (!node_up(node) || node_paused(node)) return false;
+    buffer_clear(&sim->clients.live.reply);
+    node_enter(node);
+    host_submit(node->host, SIM_LIVE + ++sim->clients.live.count, &(struct request){REQUEST_LIVE, .body = body});
+    node_leave(node);
+    return true;
+}
+
+struct reply sim_live_reply(const struct sim *sim)
+{
+    return (struct reply){sim->clients.live.code, buffer_slice(&sim->clients.live.reply)};
+}
+
 uint64_t sim_snapshot(struct sim *sim, unsigned node)
 {
     if (!node_up(node_at(sim, node))) return 0;

@@ -263,6 +263,10 @@ const struct sim_result *sim_so_far(struct sim *sim); /* shows a violation at on
 /* Asks a node; returns the operation's number, 0: the node is down. Its outcome comes through workload->ended. */
 uint64_t sim_ask(struct sim *sim, unsigned node, const struct sim_ask *ask);
 
+/* Submits the body of a REQUEST_LIVE; the reply to an earlier one is dropped. false: the node is down or paused. */
+bool sim_live(struct sim *sim, unsigned node, struct slice body);
+struct reply sim_live_reply(const struct sim *sim); /* an empty body: not answered yet */
+
 /* Asks a node to take a snapshot; returns a number for sim_snapshot_done, 0: the node is down. */
 uint64_t sim_snapshot(struct sim *sim, unsigned node);
 /* Deploys a bundle through a node, whichever version runs; returns a number for sim_deploy_done, 0: the node is

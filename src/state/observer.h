@@ -1,6 +1,6 @@
 /*
- * Observing which keys a transaction writes, for `moonclave replay`. A table does not know its path, only a hash of it:
- * its place. An observer computes the places of the tables that it knows.
+ * Observing which keys a transaction writes, for `moonclave replay` and readers.h. A table does not know its path, only
+ * a hash of it: its place. An observer computes the places of the tables that it knows.
  */
 #ifndef MOONCLAVE_STATE_OBSERVER_H
 #define MOONCLAVE_STATE_OBSERVER_H

@@ -51,7 +51,7 @@ local function attempt(client, call, address, deadline)
   local request <close> = setmetatable({ method = call.method, params = params_of(call, last - now), line = line },
     abandoned)
   line:submit(request)
-  local became, reason = await(client, line, request, first, last)
+  local became, reason = await(client, line, request, first, last + (call.wait or 0))
   return became, reason, request
 end
 
@@ -128,7 +128,7 @@ end
 
 -- call: { name (for messages), method, params (packed); or arguments (packed) and options (a table; the remaining time
 -- is added to it); safe; effect = false: the call changes nothing; target: address of the only node to ask;
--- patient: one attempt may take all of the time }.
+-- patient: one attempt may take all of the time; wait: seconds that the node may hold its answer back }.
 -- Returns the result; or nil, err.
 function M.ask(client, call, deadline)
   local tried, round, latest = {}, 0, deadline

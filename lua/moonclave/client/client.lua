@@ -7,6 +7,7 @@ local check = require "moonclave.client.check"
 local errors = require "moonclave.client.errors"
 local events = require "moonclave.client.events"
 local lines = require "moonclave.client.line"
+local live = require "moonclave.live"
 local proof = require "moonclave.client.proof"
 local sessions = require "moonclave.client.session"
 local waiting = require "moonclave.client.waiting"
@@ -179,6 +180,28 @@ function client:query(name, arguments, options)
   return asking.ask(self, { name = name, method = "query/" .. name, arguments = packed,
     options = { consistency = options.consistency }, safe = true, effect = false, target = target },
     deadline_of(self, options))
+end
+
+---Iterates over the results of a query: for top in client:live("top", { n = 10 }) do ... end. The first result comes
+---at once, then each that differs. If a node fails, another one goes on, never with an older result.
+---A nil result is `null`; a refusal by the query is `null, err`. Any other error is raised.
+---@param name string
+---@param arguments? any
+---@param options? moonclave.client.query_options  timeout: the loop ends after so long without a new result
+---@return fun(): any, moonclave.client.error?
+function client:live(name, arguments, options)
+  check.open(self)
+  check.name("live", name)
+  options = check.options("live", options, check.QUERY)
+  local packed = check.pack("live", arguments)
+  return live(function(tag, seconds)
+    local target, err = target_of(self, options)
+    if err then return nil, err end
+    local wait = tag and seconds or 0
+    return asking.ask(self, { name = name, method = "live/" .. name, arguments = packed, safe = true, effect = false,
+      options = { consistency = options.consistency, after = tag, wait = wait }, target = target, wait = wait },
+      channel.clock() + self.timeout)
+  end, channel.null, errors.of, options.timeout)
 end
 
 -- ---- everything else ----

@@ -90,6 +90,15 @@ function cluster.session(options) end
 ---@return moonclave.error? err
 function cluster.query(query, arguments, options) end
 
+---Iterates over the results of a query: the first at once, then each that differs. A nil result is `null`; a refusal
+---by the query is `null, err`. Other errors are raised, `unavailable` after three times request_timeout_ms.
+---@async
+---@param query string
+---@param arguments? any
+---@param options? { timeout?: number }  the loop ends after so many seconds without a new result
+---@return fun(): any, moonclave.error?
+function cluster.live(query, arguments, options) end
+
 ---Changes the cluster itself, through the leader, and waits until that is done: "add" {id, address, learner?, labels?,
 ---force?}, "remove" {id, force?}, "promote" {id, force?}, "demote" {id, force?}, "address" {id, address}, "priority"
 ---{id, priority}, "labels" {id, labels}, "set" {voters, force?}, "transfer" {id?}. "snapshot" takes a snapshot on this

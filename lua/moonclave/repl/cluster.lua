@@ -225,6 +225,15 @@ function M.install(session, env)
     end
   end
 
+  function env.live(name, arguments, count)
+    if type(name) ~= "string" then fail("usage", "live takes a query, as in live top{ n = 10 }") end
+    local next_result = session.client:live(name, arguments, { node = session.target })
+    for _ = 1, count or math.maxinteger do
+      local result, err = next_result()
+      session:print(session:render(err and { error = err } or result))
+    end
+  end
+
   function env.deploy(app, options)
     if type(app) ~= "string" then fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"') end
     check_options("deploy", options, { "dry_run" }, 0)

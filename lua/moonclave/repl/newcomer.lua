@@ -31,6 +31,11 @@ function M.meant(session, text)
     return ("help(%q)"):format(name)
   end
   if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
+  local query, arguments = rest:match "^([%a_][%w_]*)%s*(.*)$"
+  if name == "live" and query then
+    arguments = arguments:match "^%((.*)%)$" or arguments
+    return ("live(%q, %s)"):format(query, arguments == "" and "nil" or arguments)
+  end
   if name == "help" then return ("help(%q)"):format(rest) end
   local command = help.row(help.commands, name)
   if command and not known then say("%s is a command that begins with a backslash: %s", name, command[2]) end

@@ -7,6 +7,7 @@ local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local errors = require "moonclave.client.errors"
 local fsm = require "moonclave.fsm"
+local live = require "moonclave.live"
 local names = require "moonclave.sim.names"
 
 local M = {}
@@ -224,6 +225,28 @@ end
 ---@return moonclave.error? err
 function cluster:query(name, arguments, options)
   return self:wait(start(self, "query", name, arguments, options))
+end
+
+---Follows a query, as the client's `live` does. Each call of the iterator lets time pass until the result differs from
+---the last one. It returns nil after options.timeout (5) virtual seconds without a change.
+---@param name string
+---@param arguments? any
+---@param options? { node?: string, timeout?: number }
+---@return fun(): any, moonclave.error?
+function cluster:live(name, arguments, options)
+  options = options or {}
+  local query = core.pack { name, arguments == nil and {} or arguments }
+  return live(function(tag, seconds)
+    local box = open_box(self)
+    local node = options.node and node_number(self, options.node) or any_node(self)
+    if node and box:live(node, query, tag or "", math.ceil(seconds * 1000)) then
+      until_true(self, function() return box:live_reply() or not box:up(node) end, name .. " was not answered")
+      local reply = box:live_reply()
+      if reply then return reply.result, reply.error and new_error(reply.error) end
+    end
+    self:run(1)
+    return nil, new_error { code = "unavailable", message = "the node is down or paused" }
+  end, core.null, new_error, options.timeout or 5)
 end
 
 ---All requests in their order, with the model: for assert.linearizable.

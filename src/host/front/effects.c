@@ -30,6 +30,7 @@ static void on_send(struct host *host, const struct raft_effect *effect)
     if (effect->message.type == RAFT_APPEND_RESULT) { /* the core has no wall clock */
         struct raft_message message = effect->message;
         message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
+        message.append_result.eager = host->front->live != NULL;
         host->ports.send(host->ports.context, &message);
     } else if (effect->message.type == RAFT_READ_INDEX_RESULT) {
         struct raft_message message = effect->message;

@@ -7,6 +7,7 @@
 #include "host/members/members.h"
 
 /* ---- reads.c ---- */
+#define SLACK_MS 10 /* by which the time in a query may be behind */
 struct round;
 struct reads {
     struct round *first, *last; /* in the order asked */
@@ -21,6 +22,18 @@ bool reads_run(struct host *host, uint64_t until_us); /* true: more to do */
 void reads_abandon(struct host *host);                /* refuses all, because this node stops */
 void reads_deinit(struct host *host);
 
+/* ---- live.c ---- */
+void live_admit(struct host *host, struct waiter *waiter); /* makes a LIVE request a query with `live` set */
+void live_route(struct host *host, struct waiter *waiter);
+void live_join(struct host *host, struct waiter *waiter, uint64_t least_ms); /* where another query would run */
+void live_leave(struct host *host, struct waiter *waiter, bool answers); /* WATCHING, and overdue or cancelled */
+bool live_hear(struct host *host, const struct request *request); /* true: a follower has asked for a clock entry */
+void live_close(struct host *host);
+size_t live_views(const struct host *host);
+/* Only while front->live is set: */
+bool live_turn(struct host *host, uint64_t until_us); /* true: more to do */
+uint64_t live_wakes_us(const struct host *host);
+
 #define APPLY_BATCH_MIN 8 /* entries that take much longer to apply than an extra turn does */
 
 struct front {
@@ -32,6 +45,7 @@ struct front {
     struct blob *intake;  /* holds small bodies */
     size_t intake_used;
     struct reads reads;
+    struct live *live; /* null: there are no live queries */
     bool ready_armed;
     raft_index ready_floor;
 };
@@ -76,6 +90,10 @@ static inline bool disown_due(const struct host *host)
 static inline bool route_due(const struct host *host)
 {
     return host->route_again || host->waiters.lists[WAITER_ARRIVED].count > 0;
+}
+static inline bool reads_may_run(const struct host *host) /* the machine may have failed or be incomplete */
+{
+    return !host->dead && !restoring(host) && !midway(host);
 }
 static inline bool reads_due(const struct host *host)
 {

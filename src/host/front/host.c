@@ -55,6 +55,7 @@ static void arm_timer(struct host *host)
     if (host_runs(host)) at_us = sooner(at_us, host->drift->wake_us);
     at_us = sooner(at_us, host->snapshots->look_us);
     at_us = sooner(at_us, host->front->due_us);
+    if (host->front->live != NULL) at_us = sooner(at_us, live_wakes_us(host));
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->front->timer_us) return;
     host->front->timer_us = at_us;
@@ -228,7 +229,7 @@ void host_forwarded(struct host *host, const struct identity *from, uint64_t tic
     struct raft_id id = raft_id_of(from->id);
     if (member_speaks(host, from) || contact_may_ask(host, from, request)) {
         contact_heard(host, from->id);
-        submit_admit(host, ticket, request, &id);
+        if (request->body.size > 1 || !live_hear(host, request)) submit_admit(host, ticket, request, &id);
     }
     leave(host);
 }
@@ -289,7 +290,10 @@ void host_cancel(struct host *host, uint64_t ticket)
 {
     if (!enter(host)) return;
     struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_TICKET, ticket, WAITER_STATES);
-    if (waiter != NULL) waiter_free(&host->waiters, waiter);
+    if (waiter != NULL && waiter->state == WAITER_WATCHING)
+        live_leave(host, waiter, false);
+    else if (waiter != NULL)
+        waiter_free(&host->waiters, waiter);
     leave(host);
 }
 
@@ -350,6 +354,7 @@ void host_free(struct host *host)
 {
     if (host == NULL) return;
     watch_deinit(host);
+    live_close(host);
     reads_deinit(host);
     waiters_deinit(&host->waiters);
     snapshot_deinit(host);
@@ -429,6 +434,7 @@ bool host_turn(struct host *host)
     host->front->due_us = timers_due(host) ? timers_turn(host) : 0;
     if (compare_due(host)) more |= compare_turn(host);
     if (reads_due(host)) more |= reads_run(host, until_us);
+    if (host->front->live != NULL) more |= live_turn(host, until_us);
     if (snapshot_due(host)) more |= snapshot_turn(host);
     if (host->apply->sweeps) more |= restore_sweep(host);
     if (members_due(host)) members_settle(host);

@@ -13,8 +13,6 @@
 
 #include <assert.h>
 
-#define SLACK_MS 10
-
 struct round {
     struct round *next;
     uint64_t context;
@@ -155,6 +153,10 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t least_m
         answer_error(host, waiter, ERROR_SCRIPT, NULL);
         return;
     }
+    if (waiter->live) {
+        live_join(host, waiter, least_ms);
+        return;
+    }
     bool old = host->system->clock_ms < least_ms && host->machine.saw_time != NULL;
     if (old && host->apply->timers.due_ms <= least_ms) {
         await_time(host, waiter, least_ms);
@@ -219,8 +221,7 @@ static void rounds_sweep(struct reads *reads)
 
 bool reads_run(struct host *host, uint64_t until_us)
 {
-    /* the machine may have failed or be incomplete */
-    if (host->dead || restoring(host) || midway(host)) return false;
+    if (!reads_may_run(host)) return false;
     bool more = run_list(host, &host->waiters.lists[WAITER_STALE], 0, until_us);
     for (struct round *round = host->front->reads.first; round != NULL && !more && !host->dead;
          round = round->next) {

@@ -62,6 +62,7 @@ static void write_counters(const struct host_counters *counters, struct buffer *
     mp_put_u64(&map, "applied", counters->applied);
     mp_put_u64(&map, "forwards", counters->forwards);
     mp_put_u64(&map, "handovers", counters->handovers);
+    mp_put_u64(&map, "live_runs", counters->live_runs);
     mp_put_u64(&map, "proposals", counters->proposals);
     mp_put_u64(&map, "propose_steps", counters->propose_steps);
     mp_put_u64(&map, "read_rounds", counters->read_rounds);
@@ -237,6 +238,7 @@ struct host_load host_load(const struct host *host)
     uint64_t disk_us = watch->disk_since_us, none_us = watch->leaderless_us;
     return (struct host_load){
         .waiting = host->waiters.count,
+        .live_views = live_views(host),
         .waiting_bytes = host->waiters.bytes,
         .state_bytes = bytes_held(host),
         .pending = timers_pending(host),

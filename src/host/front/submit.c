@@ -135,6 +135,7 @@ struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct req
     waiter->body = intake_copy(host, request->body);
     waiter->size = request->body.size;
     host->waiters.bytes += waiter->size;
+    if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
     return waiter;
 }
 
@@ -250,6 +251,8 @@ static void route(struct host *host, struct waiter *waiter)
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
     } else if (fenced_off(host, waiter)) {
         answer_later(host, waiter, ERROR_NOT_LEADER, "this node does not lead in the request's term: it was not done");
+    } else if (waiter->live) {
+        live_route(host, waiter);
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
         park(host, waiter, waiter->deadline_us);
     } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {
@@ -318,6 +321,8 @@ void submit_expire(struct host *host)
         struct waiter *waiter = waiters_first_due(&host->waiters);
         if (waiter->state == WAITER_ANSWERED) {
             tell(host, waiter);
+        } else if (waiter->state == WAITER_WATCHING) {
+            live_leave(host, waiter, true);
         } else if (waiter->deadline_us <= host->now_us) {
             answer_error(host, waiter, overdue_rows[waiter->state].code, overdue_rows[waiter->state].message);
         } else {

@@ -140,6 +140,7 @@ void app_runs(struct host *host)
 {
     host->app_error.code = ERROR_OK;
     host->apply->app_loaded = true;
+    host->apply->epoch++;
     host->route_again = true;
     host->ports.loaded(host->ports.context, system_bundle(host->system), system_config(host->system));
 }

@@ -37,6 +37,7 @@ struct apply {
     uint64_t token;         /* of the pending read; 0: none */
     raft_index asked_first; /* where that read begins */
     uint64_t tokens;
+    uint64_t epoch;         /* changes when the app, its settings or the whole state is replaced */
     bool app_loaded;        /* the machine runs the app */
     bool sweeps;            /* state that a restore has replaced is being freed */
     struct buffer reply;    /* to the current entry or query */

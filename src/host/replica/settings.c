@@ -52,6 +52,7 @@ static void log_changes(struct host *host, const struct settings_change *change,
 static void tell(struct host *host, bool replicated)
 {
     host->members_us = 0;
+    if (replicated) host->apply->epoch++;
     if (replicated && host->machine.configure != NULL)
         host->machine.configure(host->machine.context, &host->settings);
     if (host->ports.settings != NULL) host->ports.settings(host->ports.context, &host->settings);

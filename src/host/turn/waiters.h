@@ -24,6 +24,7 @@ enum waiter_state {
     WAITER_PROPOSED,  /* in the log at (number, term), not yet applied */
     WAITER_FORWARDED, /* sent to the leader `peer` with the forward ticket `number` */
     WAITER_READING,   /* in a read round */
+    WAITER_WATCHING,  /* a live query, in the list of its view */
     WAITER_ANSWERED,  /* to be refused with `code` at the end of the turn */
     WAITER_STATES
 };
@@ -65,6 +66,9 @@ struct waiter {
     uint64_t again_until_us;  /* a command may be sent again until then; 0: never */
     uint8_t attempts;         /* number of forwards */
     bool uncertain;           /* an earlier attempt without an answer may have been proposed */
+    bool live;                /* a query that waits for a result with another hash, at most until that time */
+    uint64_t live_hash, live_until_us;
+    uint64_t live_least_ms;   /* the replicated time that its result needs, if the time matters */
     struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */
     size_t size;              /* counted against waiting_bytes_max */
     enum error_code code;     /* ANSWERED */
@@ -98,7 +102,7 @@ void waiters_deinit(struct waiters *waiters); /* without answering */
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us);
 void waiter_free(struct waiters *waiters, struct waiter *waiter);
 
-/* Moves it to the end of the state's list, or of `list` for READING. */
+/* Moves it to the end of the state's list, or of `list` for READING and WATCHING. */
 void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state);
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list);
 void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);

@@ -1,0 +1,27 @@
+-- The iterator of a live query, for clients, handlers and the test kit.
+local WAIT_S = 5   -- of one request: a node that has become silent is noticed after this time
+local ATTEMPTS = 3 -- in a row without an answer
+
+-- poll(tag, seconds) sends one request, and returns its answer, or nil and an error. `typed` makes an error value of
+-- the query's refusal. The loop ends after `timeout` seconds without a new result; nil: never.
+return function(poll, null, typed, timeout)
+  local tag
+  return function()
+    local left, failures = timeout or math.huge, 0
+    while left > 0 do
+      local answer, err = poll(tag, math.min(left, WAIT_S))
+      if answer then
+        tag, left, failures = answer.tag, left - WAIT_S, 0
+        if answer.error then
+          err = typed(answer.error)
+          if err.code == "command_failed" then error(err) end
+          return null, err
+        end
+        if answer.changed then return answer.result == nil and null or answer.result end
+      else
+        failures = failures + 1
+        if failures == ATTEMPTS or (err.code ~= "unavailable" and err.code ~= "timeout") then error(err) end
+      end
+    end
+  end
+end

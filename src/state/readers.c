@@ -1,0 +1,185 @@
+/*
+ * See readers.h. A mark is the hash of something that can be read: a key, the keys with a prefix, or the order of a
+ * list. A write looks up the few marks that it affects; each mark lists its readers.
+ */
+#include "state/readers.h"
+
+#include "base/memory.h"
+#include "state/internal.h"
+
+#include <assert.h>
+
+#define READS_MAX  16384 /* a reader with more depends on anything */
+#define PREFIX_MAX 63    /* bytes; a longer prefix is cut */
+#define SLOTS_MIN  64
+
+/* Added to a place. */
+enum { MARK_KEY, MARK_TABLE, MARK_ORDER, MARK_PREFIX, MARK_ANYTHING };
+
+struct state_mark {
+    uint64_t hash;
+    struct state_mark *next;
+    struct state_read *reads; /* at least one */
+};
+
+struct state_read {
+    struct state_reader *reader;
+    struct state_mark *mark;
+    struct state_read *next, **back; /* of the mark */
+    struct state_read *earlier;      /* of the reader */
+};
+
+struct state_reader *state_reading;
+
+static struct state_mark **find(const struct state_readers *readers, uint64_t hash)
+{
+    struct state_mark **at = &readers->slots[hash & (readers->slot_count - 1)];
+    while (*at && (*at)->hash != hash) at = &(*at)->next;
+    return at;
+}
+
+static void grow(struct state_readers *readers)
+{
+    struct state_mark **old = readers->slots, *next;
+    size_t count = readers->slot_count;
+    readers->slot_count = count ? 2 * count : SLOTS_MIN;
+    readers->slots = memory_zero(readers->slot_count, sizeof *old);
+    for (size_t i = 0; i < count; i++) {
+        for (struct state_mark *mark = old[i]; mark; mark = next) {
+            next = mark->next;
+            mark->next = NULL;
+            *find(readers, mark->hash) = mark;
+        }
+    }
+    memory_free(old);
+}
+
+static uint64_t prefix_mark(uint64_t place, struct slice key, size_t size)
+{
+    return path_below(place, state_key_string(slice_of(key.data, size))) + MARK_PREFIX;
+}
+
+/* ---- reads ---- */
+
+static void note(uint64_t hash)
+{
+    struct state_reader *reader = state_reading;
+    struct state_readers *readers = reader->readers;
+    if (reader->count >= READS_MAX) hash = MARK_ANYTHING;
+    if (readers->count == readers->slot_count) grow(readers);
+    struct state_mark **at = find(readers, hash), *mark = *at;
+    if (mark && mark->reads->reader == reader) return;
+    if (!mark) {
+        mark = *at = pool_alloc(sizeof *mark);
+        *mark = (struct state_mark){.hash = hash};
+        readers->count++;
+    }
+    struct state_read *read = pool_alloc(sizeof *read);
+    *read = (struct state_read){reader, mark, mark->reads, &mark->reads, reader->reads};
+    if (read->next) read->next->back = &read->next;
+    mark->reads = reader->reads = read;
+    reader->count++;
+}
+
+void state_read_key(const struct state_table *table, struct state_key key)
+{
+    note(path_of(table, key) + MARK_KEY);
+    if (!key.is_string) note(table->path + MARK_ORDER);
+}
+
+/* What all keys of the range begin with. */
+static struct slice prefix_of(const struct state_range *range)
+{
+    const struct state_key *from = range->from, *to = range->to;
+    if (range->prefix.size > 0 || !from || !to || !from->is_string || !to->is_string) return range->prefix;
+    size_t size = 0;
+    while (size < from->string.size && size < to->string.size && from->string.data[size] == to->string.data[size])
+        size++;
+    return slice_of(from->string.data, size);
+}
+
+void state_read_range(const struct state_table *table, const struct state_range *range)
+{
+    struct slice prefix = range ? prefix_of(range) : (struct slice){0};
+    size_t size = prefix.size < PREFIX_MAX ? prefix.size : PREFIX_MAX;
+    if (size > 0) state_reading->readers->prefix_sizes |= UINT64_C(1) << size;
+    note(size > 0 ? prefix_mark(table->path, prefix, size) : table->path + MARK_TABLE);
+}
+
+static void visit_read(struct state_key key, struct state_slot *slot, void *parent)
+{
+    if (slot->type == STATE_TABLE) state_read_deep(slot->table);
+    if (slot->type == SLOT_PACKED) note(path_below(*(uint64_t *)parent, key) + MARK_TABLE);
+}
+
+void state_read_deep(const struct state_table *table)
+{
+    uint64_t place = table->path;
+    note(table->nested < READS_MAX ? place + MARK_TABLE : MARK_ANYTHING);
+    if (table->nested > 0 && table->nested < READS_MAX) table_each(table, visit_read, &place);
+}
+
+void state_read_anything(void)
+{
+    note(MARK_ANYTHING);
+}
+
+void state_reader_forget(struct state_reader *reader)
+{
+    for (; reader->reads; reader->count--) {
+        struct state_read *read = reader->reads;
+        struct state_mark *mark = read->mark;
+        reader->reads = read->earlier;
+        *read->back = read->next;
+        if (read->next) read->next->back = read->back;
+        pool_free(read, sizeof *read);
+        if (mark->reads) continue;
+        *find(reader->readers, mark->hash) = mark->next;
+        reader->readers->count--;
+        pool_free(mark, sizeof *mark);
+    }
+}
+
+/* ---- writes ---- */
+
+static void touch(struct state_readers *readers, uint64_t hash)
+{
+    for (const struct state_mark *mark; (mark = *find(readers, hash));) {
+        struct state_reader *reader = mark->reads->reader;
+        state_reader_forget(reader);
+        readers->touched(readers->context, reader);
+    }
+}
+
+static void wrote(void *context, uint64_t place, const struct state_key *key)
+{
+    struct state_readers *readers = context;
+    touch(readers, place + MARK_TABLE);
+    touch(readers, key ? path_below(place, *key) + MARK_KEY : place + MARK_ORDER);
+    for (uint64_t sizes = key && key->is_string ? readers->prefix_sizes : 0; sizes; sizes &= sizes - 1) {
+        size_t size = (size_t)__builtin_ctzll(sizes);
+        if (size <= key->string.size) touch(readers, prefix_mark(place, key->string, size));
+    }
+}
+
+void state_readers_touch(const struct state *state, const struct state_table *table, struct state_key key)
+{
+    if (state->observer && state->observer->wrote == wrote) wrote(state->observer->context, table->path, &key);
+}
+
+void state_readers_advance(struct state_readers *readers)
+{
+    touch(readers, MARK_ANYTHING);
+}
+
+void state_readers_init(struct state_readers *readers, void (*touched)(void *, struct state_reader *), void *context)
+{
+    *readers = (struct state_readers){.observer = {wrote, readers}, .touched = touched, .context = context};
+    grow(readers);
+}
+
+void state_readers_deinit(struct state_readers *readers)
+{
+    assert(readers->count == 0);
+    memory_free(readers->slots);
+}

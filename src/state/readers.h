@@ -1,0 +1,44 @@
+/*
+ * Read sets, for live queries: a reader notes what it reads, and is told of the first commit that writes any of it.
+ * A reader may be told without need, but never misses a write. The cost of a write does not depend on the readers that
+ * it leaves alone.
+ *
+ * A reader reaches a table through its parents, and notes those reads too. So replacing a table needs no special case.
+ * Replacing the root or the whole tree is not noticed.
+ */
+#ifndef MOONCLAVE_STATE_READERS_H
+#define MOONCLAVE_STATE_READERS_H
+
+#include "state/observer.h"
+
+struct state_reader { /* initially zero */
+    struct state_readers *readers;
+    struct state_read *reads;
+    size_t count;
+};
+#define STATE_READ_BYTES 72 /* of memory, at most, for each of `count` */
+
+struct state_readers {
+    struct state_observer observer; /* for state_observe */
+    void (*touched)(void *context, struct state_reader *reader); /* the reader's reads are forgotten by then */
+    void *context;
+    struct state_mark **slots;
+    size_t slot_count, count;
+    uint64_t prefix_sizes; /* bit n: a prefix of n bytes was read */
+};
+
+void state_readers_init(struct state_readers *readers, void (*touched)(void *, struct state_reader *), void *context);
+void state_readers_deinit(struct state_readers *readers); /* after all readers have forgotten their reads */
+void state_readers_advance(struct state_readers *readers); /* touches the readers of state_read_anything */
+/* Touches the readers of a key, because something that belongs to the key is about to change. */
+void state_readers_touch(const struct state *state, const struct state_table *table, struct state_key key);
+void state_reader_forget(struct state_reader *reader);
+
+/* The reader that the calls below note for, with its `readers` set. Null: there is none, do not call them. */
+extern struct state_reader *state_reading;
+void state_read_key(const struct state_table *table, struct state_key key);
+void state_read_range(const struct state_table *table, const struct state_range *range); /* null: all keys */
+void state_read_deep(const struct state_table *table); /* with all tables in it */
+void state_read_anything(void);                        /* something outside the tree */
+
+#endif
