@@ -73,7 +73,7 @@ OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c)
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path 'lua/moonclave/meta*' \
                   ! -path examples/kv/sim.lua))
 
-.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-scale bench-snapshots soak lint clean help install uninstall program
+.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-live bench-scale bench-snapshots soak lint clean help install uninstall program
 all: program
 
 # What is installed: the contents of a rock.
@@ -172,6 +172,10 @@ bench: all $(BUILD)/spec/native/bench.so $(BUILD)/spec/native/crash.so
 	@./scripts/deps --bench
 	@$(BENCH_LUA) scripts/bench/targets.lua $(BENCH)
 
+bench-live: all $(BUILD)/spec/native/bench.so
+	@./scripts/deps --bench
+	@ulimit -n 4096; $(BENCH_LUA) scripts/bench/live.lua $(BENCH)
+
 bench-scale: all $(BUILD)/spec/native/bench.so
 	@$(BENCH_LUA) scripts/bench/scale.lua $(BENCH)
 
@@ -219,6 +223,7 @@ help:
 	@echo 'make asan       the same under AddressSanitizer and UndefinedBehaviorSanitizer'
 	@echo 'make mutants    switches every guard of src/raft and src/host off in turn: some seed or spec must notice'
 	@echo 'make bench      speed, memory, restarts and failover, beside etcd, Redis and an older build; BENCH=--help'
+	@echo 'make bench-live   live queries beside watches of etcd and subscriptions of Redis'
 	@echo 'make bench-scale  cost and memory as items, values, nodes and connections grow'
 	@echo 'make bench-failover, bench-snapshots, bench-level  writes during failover; snapshot cost; long-run resource use'
 	@echo 'make bench-client  the cost of the client library, compared with the load generator'

@@ -2,6 +2,7 @@
 -- started, with these additions:
 --   protocol, token          for moonclave.load
 --   requests(key, value)     a put and a get, as bytes
+--   listen(node, key)        a port, the bytes that ask for the changes of a key, and bytes of the confirmation
 --   write                    method, path and body of one put over HTTP
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
@@ -27,6 +28,9 @@ function M.moonclave(options)
     c.token = assert(secret.token(path, "admin", "bench", os.time() + 86400))
     c.headers = { authorization = "Bearer " .. c.token }
   end
+  function c.listen(node, key)
+    return node.http_port, ("GET /v1/query/get?key=%s&live HTTP/1.1\r\nhost: localhost\r\n\r\n"):format(key), "data: "
+  end
   c.write = { "PUT", "/kv/a", "1" }
   function c.requests(key, value) return rpc("put", { key = key, value = value }), rpc("get", { key = key }) end
   return c
@@ -34,12 +38,18 @@ end
 
 local function varint(n) return n < 128 and string.char(n) or string.char(n & 127 | 128) .. varint(n >> 7) end
 local function field(number, bytes) return varint(number << 3 | 2) .. varint(#bytes) .. bytes end
-local function frame(kind, flags, bytes) return (">I3BBI4"):pack(#bytes, kind, flags, 0) .. bytes end
+local function frame(kind, flags, bytes, id) return (">I3BBI4"):pack(#bytes, kind, flags, id or 0) .. bytes end
 
--- The headers use HPACK's static table (RFC 7541): POST, http, :path, content-type.
-local function grpc(method, message)
-  local headers = ("c3s1c2s1"):pack("\x83\x86\x04", "/etcdserverpb.KV/" .. method, "\x0f\x10", "application/grpc")
-  return frame(1, 4, headers) .. frame(0, 1, (">Bs4"):pack(0, message))
+-- Settings and a window that never hold the server back.
+local PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" .. frame(4, 0, "\0\4\x7f\0\0\0") .. frame(4, 1, "") ..
+  frame(8, 0, "\x7f\0\0\0")
+
+-- The headers use HPACK's static table (RFC 7541): POST, http, :path, content-type. `serial` counts the calls of a
+-- connection from 0.
+local function grpc(method, message, serial, stays_open)
+  local id = serial and 2 * serial + 1
+  local headers = ("c3s1c2s1"):pack("\x83\x86\x04", "/etcdserverpb." .. method, "\x0f\x10", "application/grpc")
+  return frame(1, 4, headers, id) .. frame(0, stays_open and 0 or 1, (">Bs4"):pack(0, message), id)
 end
 
 -- etcd serves gRPC and HTTP at `port`, so `http_port` is free for the other members.
@@ -58,7 +68,13 @@ function M.etcd()
     members[i] = name .. "=" .. node.peer
   end
   c.protocol, c.write = native.grpc, { "POST", "/v3/kv/put", '{"key":"YQ==","value":"MQ=="}' }
-  function c.requests(key, value) return grpc("Put", field(1, key) .. field(2, value)), grpc("Range", field(1, key)) end
+  function c.requests(key, value, serial)
+    return grpc("KV/Put", field(1, key) .. field(2, value), serial), grpc("KV/Range", field(1, key))
+  end
+  c.greeting = PREFACE
+  function c.listen(node, key) -- the confirmation is the field `created`
+    return node.port, PREFACE .. grpc("Watch/Watch", field(1, field(1, key)), 0, true), "\x18\1"
+  end
   function c:ready(name)
     local answer = self:http(name, table.unpack(self.write))
     return answer and answer.status == 200
@@ -77,13 +93,20 @@ local function resp(...)
   return text
 end
 
-function M.redis()
+local PUBLISH = "redis.call('PUBLISH',KEYS[1],ARGV[1]) return redis.call('SET',KEYS[1],ARGV[1])"
+
+-- options.publish: a put also publishes its value.
+function M.redis(options)
   local c = cluster.new { nodes = 1, wrap = function(c, name)
     return "redis-server", { "--bind", "127.0.0.1", "--port", tostring(c.nodes[name].port), "--dir", c.folder,
       "--appendonly", "yes", "--appendfsync", "always", "--save", "" }
   end }
   c.protocol = native.resp
-  function c.requests(key, value) return resp("SET", key, value), resp("GET", key) end
+  function c.requests(key, value)
+    local put = options and options.publish and resp("EVAL", PUBLISH, "1", key, value) or resp("SET", key, value)
+    return put, resp("GET", key)
+  end
+  function c.listen(node, key) return node.port, resp("SUBSCRIBE", key), "subscribe" end
   function c:ready(name) return self:log(name):find "Ready to accept connections" end
   function c.leader() return "n1" end
   return c
