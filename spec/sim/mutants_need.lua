@@ -1,5 +1,17 @@
 -- What the seeds of some mutants need to have, as options of sim.run: for mutants_spec.lua and scripts/mutants/run.lua.
+local TIMED = { app = "spec/sim/timed" }
+
 return {
+  timer_early = TIMED,
+  timer_overtaken = TIMED,
+  timer_not_cancelled = TIMED,
+  timers_not_restored = TIMED,
+  timers_half_seen = TIMED,
+  every_storms = TIMED,
+  expiry_outlives = TIMED,
+  expired_read = TIMED,
+  old_time_read = TIMED,
+  follower_time_trusted = TIMED,
   committed_cut = { copies = true },
   drift_unseen = { drift = true },
   drift_by_one = { drift = true },

@@ -13,10 +13,11 @@
 #include "script/tree.h"
 #include "state/readers.h"
 
+#include <assert.h>
 #include <lauxlib.h>
 
 #define ASIDE        0xc1 /* the first byte of such a path; msgpack never uses it */
-#define EXPIRY_STEPS 32   /* for each expiry that moves */
+#define EXPIRY_BYTES 64   /* charged for each expiry that moves, besides its path */
 
 /* ---- paths ---- */
 
@@ -108,8 +109,8 @@ static void gather(struct fsm *fsm, struct slice lead)
 }
 
 /* Sets or removes the carried expiries from byte `from` on, below fsm->path. `places`: the new positions of the first
- * `count` elements of a list. Returns how many expiries there were. */
-static uint64_t plant(struct fsm *fsm, size_t from, bool removes, const uint32_t *places, uint32_t count)
+ * `count` elements of a list. Returns the bytes to charge, and stops when they exceed `most`. */
+static uint64_t plant(struct fsm *fsm, size_t from, bool removes, const uint32_t *places, uint32_t count, uint64_t most)
 {
     if (fsm->carried.size == from) return 0;
     struct mp_reader reader = mp_reader_of(slice_of(fsm->carried.data + from, fsm->carried.size - from));
@@ -117,7 +118,7 @@ static uint64_t plant(struct fsm *fsm, size_t from, bool removes, const uint32_t
     struct slice lead, rest;
     struct mp_item time;
     uint64_t planted = 0;
-    for (; mp_read(&reader, &time) && mp_read_string(&reader, &lead) && mp_read_string(&reader, &rest); planted++) {
+    while (mp_read(&reader, &time) && mp_read_string(&reader, &lead) && mp_read_string(&reader, &rest)) {
         struct mp_reader keys = mp_reader_of(rest);
         struct state_key first = read_key(&keys);
         if (!first.is_string && first.integer >= 1 && first.integer <= count) first.integer = places[first.integer - 1];
@@ -125,8 +126,9 @@ static uint64_t plant(struct fsm *fsm, size_t from, bool removes, const uint32_t
         tree_write_key(first, &fsm->path);
         buffer_append(&fsm->path, keys.at, (size_t)(keys.end - keys.at));
         set(fsm, buffer_slice(&fsm->path), removes ? state_nil() : state_integer(time.integer));
+        planted += EXPIRY_BYTES + fsm->path.size;
         fsm->path.size = size;
-        if (!removes && state_written(fsm->state) > fsm->budget.memory_max) break; /* the caller ends the command */
+        if (planted > most) break;
     }
     return planted;
 }
@@ -136,7 +138,7 @@ static size_t uproot(struct fsm *fsm)
 {
     size_t from = fsm->carried.size;
     gather(fsm, slice_text(""));
-    plant(fsm, from, true, NULL, 0);
+    plant(fsm, from, true, NULL, 0, UINT64_MAX);
     return from;
 }
 
@@ -158,7 +160,7 @@ void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state
         buffer_clear(&fsm->path);
         write_aside(gone.table, &fsm->path);
         fsm->carried.size = uproot(fsm); /* the table may have been out before */
-        plant(fsm, from, false, NULL, 0);
+        plant(fsm, from, false, NULL, 0, UINT64_MAX);
     }
     fsm->carried.size = from;
 }
@@ -193,10 +195,10 @@ static void plant_charged(lua_State *L, const uint32_t *places, uint32_t count)
 {
     struct fsm *fsm = fsm_of(L);
     if (fsm->carried.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
-    uint64_t before = state_written(fsm->state), planted = plant(fsm, 0, false, places, count);
-    if (state_written(fsm->state) > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    uint64_t before = state_written(fsm->state), planted = plant(fsm, 0, false, places, count, fsm->budget.memory_max);
+    if (planted > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
     buffer_clear(&fsm->carried);
-    budget_charge(L, planted * EXPIRY_STEPS);
+    budget_charge_bytes(L, planted);
     fsm_charge_written(L, before);
 }
 
@@ -229,6 +231,7 @@ void expiry_happen(struct fsm *fsm, struct slice path)
     struct state_table *table = state_root(fsm->state);
     struct state_key key = read_key(&keys);
     for (; !mp_at_end(&keys); key = read_key(&keys)) table = state_get_table(table, key);
+    assert(state_get(table, key).type != STATE_NIL);
     expiry_leave(fsm, table, key);
     state_put(fsm->state, table, key, state_nil());
 }

@@ -159,7 +159,8 @@ int timers_context_field(lua_State *L, const char *name)
 
 /* ---- for the host ---- */
 
-/* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time in the future. */
+/* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time after now_ms, unless
+ * that is MACHINE_NEVER. */
 static void spend(struct fsm *fsm, struct slice key, struct slice value, uint64_t now_ms, struct machine_timer *timer)
 {
     uint64_t period_ms = get_sorted(value.data + 8);
@@ -172,7 +173,7 @@ static void spend(struct fsm *fsm, struct slice key, struct slice value, uint64_
     mp_read_array(&reader, &count);
     mp_read_string(&reader, &timer->command);
     store(fsm, timer->id, get_sorted(key.data), state_nil());
-    if (period_ms == 0 || !fsm_has_command(fsm, timer->command)) return;
+    if (period_ms == 0 || now_ms == MACHINE_NEVER || !fsm_has_command(fsm, timer->command)) return;
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
     put_sorted(fsm->fired.data, next_ms);
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
@@ -190,7 +191,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     if (timer->due_ms == MACHINE_NEVER) return ERROR_OK;
     state_begin(fsm->state);
     if (value.type == STATE_STRING)
-        spend(fsm, key.string, value.string, entry->time_ms, timer);
+        spend(fsm, key.string, value.string, skip ? MACHINE_NEVER : entry->time_ms, timer);
     else
         expiry_happen(fsm, slice_of(key.string.data + 9, key.string.size - 9));
     state_commit(fsm->state);
@@ -199,7 +200,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
         return ERROR_OK;
     }
     if (skip) {
-        reply_write_error(reply, ERROR_COMMAND_FAILED, "an operator skipped the entry");
+        reply_write_error(reply, ERROR_COMMAND_FAILED, "an operator skipped the entry, which ends this timer");
         return ERROR_COMMAND_FAILED;
     }
     const struct machine_entry last = fsm->entry; /* queries see the entry that snapshots keep */

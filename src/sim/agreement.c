@@ -36,13 +36,11 @@ static bool stays_out(const struct sim_node *node, const struct raft_configurati
     return true;
 }
 
-#define SOON_MS 50
-
 /* Timers may keep a cluster busy for ever. A cluster that is driven by hand is quick enough for all but fast ones. */
 static bool ticks(const struct sim_node *leader)
 {
     const struct sim_machine *machine = &leader->machine;
-    bool soon = machine->fired > 0 && machine->due_ms < machine->clock_ms + SOON_MS;
+    bool soon = machine->fired > 0 && machine->due_ms < machine->clock_ms + leader->sim->plan.election_us / 1000;
     return leader->sim->options.manual ? soon : machine->due_ms != MACHINE_NEVER;
 }
 

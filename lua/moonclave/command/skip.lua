@@ -29,7 +29,8 @@ A node that has crashed twice in a row while applying the same entry keeps runni
 `moonclave status` and its log name the entry. If the node lacks memory, give it more and restart it: it tries once
 more. If the entry crashes every node, use this command: the entry then counts as a failed command (command_failed) on
 all nodes, and the state stays as it was. Only a leader that has itself stopped at the entry accepts this. If a member
-has applied the entry, nothing is skipped: transfer leadership to that member.
+has applied the entry, nothing is skipped: transfer leadership to that member. Timers that are due at the
+entry end without running, periodic ones too; the log names them.
 
   moonclave skip 4711 --addr 127.0.0.1:5001
 ]],

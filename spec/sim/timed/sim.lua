@@ -30,5 +30,5 @@ return {
       return state.beat > state.time, "a beat is missing"
     end,
   },
-  settings = { state_every = 5 },
+  settings = { state_every = 5, clients = 3 },
 }

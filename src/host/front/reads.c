@@ -3,9 +3,9 @@
  * the state has applied the index that the core has given. A stale query runs on the state as it is. Queries that
  * accept the lease of the leader have their own round, which needs no messages while the lease holds.
  *
- * A round also has the leader's time, taken after its queries arrived. The state may be older than that by more than
- * SLACK_MS only if it does not matter: no timer or expiry is due in between, and the query does not look at the time.
- * Otherwise the query waits for a clock entry on the leader. Answers show only committed times, so they never go back.
+ * A round also has the leader's time, taken after its queries arrived. A query waits for a clock entry on the leader if
+ * a timer or an expiry was due SLACK_MS before that time, or if the query looks at the time and the state's is that
+ * old. Answers show only committed times, so they never go back.
  */
 #include "host/front/front.h"
 
@@ -158,7 +158,7 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t least_m
         return;
     }
     bool old = host->system->clock_ms < least_ms && host->machine.saw_time != NULL;
-    if (old && host->apply->timers.due_ms <= least_ms) {
+    if (host->apply->timers.due_ms <= least_ms) {
         await_time(host, waiter, least_ms);
         return;
     }

@@ -68,6 +68,7 @@ void stop_turn(struct host *host)
     if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
         submit_tell(host);
         deploy_abandon(host); /* the next process starts it again; it has not killed this one */
+        if (host->apply->timers.firing) say_applying(host, 0);
         stop->stage = STOP_DONE;
         host->ready = false;
         host->ports.stopped(host->ports.context);

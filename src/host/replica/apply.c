@@ -332,7 +332,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     hash_keep(host->drift, entry->index, state_hash);
     apply->term = entry->term;
     apply->applied = entry->index;
-    apply->timers.firing = false;
+    if (apply->timers.firing) timers_end(host);
     timers_look(host);
     skip_passed(host, entry->index);
     apply->log_chain = entry->chain;

@@ -18,6 +18,7 @@ struct timers {
 };
 
 void timers_fire(struct host *host, const struct raft_entry *entry); /* the first one, which is due at this entry */
+void timers_end(struct host *host); /* that entry is applied, or a snapshot replaces the state */
 struct machine_pending timers_pending(const struct host *host);
 uint64_t timers_turn(struct host *host); /* returns when to wake for the next turn; 0: no need */
 /* The index of an entry on its way with at least this time, which has come. Proposes a clock entry if there is none.

@@ -37,7 +37,8 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->drift->mended));
     restore_deinit(host);
     deploy_abandon(host);
-    host->apply->timers = (struct timers){.due_ms = MACHINE_NEVER};
+    timers_end(host);
+    apply->timers.due_ms = MACHINE_NEVER;
     restore_drop(host); /* the log after the snapshot has it from its beginning */
     *restore = (struct restore){
         .stage = RESTORE_SYSTEM,

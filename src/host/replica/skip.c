@@ -15,7 +15,7 @@
  *   its log waits before the entry until the SKIP is committed or removed. SKIPs are found in what is persisted, and at
  *   the start in what is durable.
  *
- * The timers that are due at a skipped entry fail without running, because one of them may be the cause. With such
+ * The timers that are due at a skipped entry end without running, because one of them may be the cause. With such
  * timers an entry of any type can be skipped; it keeps its own effect unless it is a command or a DEPLOY.
  *
  * A node that has applied the entry before it receives the SKIP (it had more memory, say) has a different state, and

@@ -59,13 +59,19 @@ void timers_fire(struct host *host, const struct raft_entry *entry)
         machine_failed(host, entry->index);
         return;
     }
-    say_applying(host, 0);
     host->counters.timers_run += timer.id != 0;
     host->counters.keys_expired += timer.id == 0;
     if (code != ERROR_OK) tell_failure(host, entry->index, &timer);
     if (timer.id != 0 && host->ports.fired != NULL)
         host->ports.fired(host->ports.context, &timer, &(struct reply){code, buffer_slice(&apply->reply)});
     timers_look(host);
+}
+
+/* The entry counts as being applied until here. Otherwise each timer that ends well would erase the count of deaths. */
+void timers_end(struct host *host)
+{
+    if (host->apply->timers.firing) say_applying(host, 0);
+    host->apply->timers.firing = false;
 }
 
 struct machine_pending timers_pending(const struct host *host)

@@ -1,0 +1,215 @@
+-- Timers and expiries in one machine.
+local fsm = require "native.machine"
+
+local INIT = { time = 1000 }
+
+local function bundle(more)
+  return fsm.bundle { ["fsm.lua"] = [[
+local function run(state, code, ctx) return assert(load("local state, ctx = ... " .. code))(state, ctx) end
+local fsm = { commands = { run = run }, queries = { run = run } }
+function fsm.init() return { t = {}, notes = {} } end
+function fsm.commands.note(state, what, ctx) table.insert(state.notes, what .. " " .. ctx.due .. " " .. ctx.time) end
+]] .. (more or "") .. " return fsm" }
+end
+
+local function new(settings, more)
+  local machine = fsm.new(settings)
+  assert.same({ "ok" }, { machine:load(bundle(more), {}, INIT) })
+  return machine
+end
+
+local machine
+
+local function run(code, time)
+  local entry = { time = time or 1000 }
+  machine:advance(entry)
+  local outcome, reply = machine:apply(entry, "run", code)
+  if outcome ~= "ok" then error(outcome .. ": " .. reply.message, 2) end
+  return reply
+end
+
+local function refused(code, words) assert.matches(words, select(2, pcall(run, code)), 1, true) end
+local function notes(time) return run("return state.notes", time) end
+
+describe("a timer", function()
+  before_each(function() machine = new() end)
+
+  it("runs once, not early, in the order of times and then of ids", function()
+    run "ctx.at(1020, 'note', 'c') ctx.after(9.5, 'note', 'a') ctx.at(1010, 'note', 'b')"
+    assert.same({}, notes(1009))
+    assert.same({ "a 1010 1020", "b 1010 1020", "c 1020 1020" }, notes(1020))
+    assert.equal(3, #notes(9999))
+  end)
+
+  it("is cancelled once, and leaves no bytes behind", function()
+    run "ctx.cancel(ctx.after(1, 'note'))"
+    local bytes = machine:bytes()
+    assert.equal(2, run "return ctx.after(5, 'note', 'a')")
+    assert.is_true(machine:bytes() > bytes)
+    assert.same({ true, false, false, false },
+      run "return { ctx.cancel(2), ctx.cancel(2), ctx.cancel(1), ctx.cancel() }")
+    assert.same({ {}, bytes }, { notes(2000), machine:bytes() })
+  end)
+
+  it("is in the hash, is hidden from scripts, and is rolled back with its command", function()
+    local hash, state = machine:hash(), run "return state"
+    refused("ctx.after(1, 'note', 'a') error 'no'", "no")
+    assert.equal(hash, machine:hash())
+    run "ctx.after(1, 'note', 'b')"
+    assert.not_equal(hash, machine:hash())
+    assert.same(state, run "return state")
+    refused("ctx.cancel(1) error 'no'", "no")
+    assert.same({ "b 1001 1001" }, notes(1001))
+  end)
+
+  it("that fails is spent and changes nothing; the next one has its own budget and random numbers", function()
+    machine = new { command_steps_max = 10000 }
+    run [[ctx.after(1, "run", "state.t.x = 1 while true do end")
+      for _ = 1, 2 do ctx.after(1, "run", "for _ = 1, 6000 do end return ctx.random(1 << 40)") end]]
+    local fired = machine:advance { time = 1001 }
+    assert.same({ "command_failed", "ok", "ok" }, { fired[1].code, fired[2].code, fired[3].code })
+    assert.not_equal(fired[2].reply, fired[3].reply)
+    assert.same({ {}, {} }, { machine:advance { time = 2000 }, machine:state().t })
+  end)
+
+  it("that is periodic keeps its rhythm after a pause, survives a failure, and can cancel itself", function()
+    run [[ctx.every(100, "note", "a") ctx.every(100, "run", "assert(ctx.time > 5050) ctx.cancel(ctx.timer)")]]
+    for _, step in ipairs { { 5050, 2 }, { 5099, 0 }, { 5100, 2 }, { 5200, 1 } } do
+      assert.equal(step[2], #machine:advance { time = step[1] })
+    end
+    assert.same({ "a 1100 5050", "a 5100 5100", "a 5200 5200" }, notes(5200))
+  end)
+
+  it("counts against state_bytes_max", function()
+    machine = new { state_bytes_max = 1 << 20 }
+    refused("for _ = 1, 20 do ctx.after(1, 'note', ('x'):rep(60000)) end", "state_full")
+  end)
+
+  it("explains mistakes where it is set", function()
+    refused("ctx.after(1, 'nte')", "the app has no command 'nte'")
+    refused("ctx.after(1, function() end)", "the name of a command expected")
+    refused("ctx.after(1, 'note', { type })", "a function is not plain data")
+    refused("ctx.after(1, 'note', 1, 2)", "a command has one argument")
+    refused("ctx.at(0/0, 'note')", "milliseconds below 2^53")
+    refused("ctx.every(0, 'note')", "at least 1 ms")
+    refused("expire(state, 't')", "milliseconds since 1970")
+    refused("expire({}, 1, 1)", "a table of the state")
+    assert.matches("a query cannot set", select(2, machine:query("run", "ctx.after(1, 'note')")).message)
+    assert.matches("a query cannot change", select(2, machine:query("run", "expire(state, 't', 1)")).message)
+  end)
+
+  it("does not exist at level 2, and leaves no trace when the level is lowered", function()
+    local hash = machine:hash()
+    run "ctx.cancel(ctx.after(1, 'note'))"
+    machine:configure { script_level = 2 }
+    assert.same({ {}, hash }, { run "return { ctx.at, ctx.cancel, expire, expires }", machine:hash() })
+  end)
+
+  it("keeps a backup out of a cluster whose members may not know timers", function()
+    run "ctx.after(1, 'note')"
+    local hash, older = machine:snapshot_begin(), new()
+    older:stage_begin(bundle(), INIT)
+    older:stage_feed((machine:snapshot_step(1 << 20)))
+    assert.matches("script_level=3", select(2, older:stage_take(bundle(), INIT, INIT, hash)))
+  end)
+end)
+
+describe("an expiry", function()
+  before_each(function()
+    machine = new()
+    run "state.notes = nil state.t.k = { 1 } expire(state.t, 'k', 2000)"
+  end)
+
+  for code, after in pairs {
+    ["state.t.k[1] = 2"] = { t = {} },
+    ["state.t.k = state.t.k"] = { t = {} },
+    ["state.t.k = 2"] = { t = { k = 2 } },
+    ["state.t.k = nil state.t.k = 2"] = { t = { k = 2 } },
+    ["state.t = { k = 2 }"] = { t = { k = 2 } },
+    ["expire(state.t, 'k', nil)"] = { t = { k = { 1 } } },
+    ["expire(state.t, 'k', 2001)"] = { t = { k = { 1 } } },
+    ["expire(state.t, 'k', ctx.time) state.n = count(state.t)"] = { t = {}, n = 0 },
+    ["state.u = expire(state, 'u', 1500)"] = { t = {}, u = false },
+    ["expire(state, 't', 1500)"] = {},
+    ["state.u = state.t.k"] = { t = {}, u = { 1 } },
+    ["state.u = { state.t, copy(state.t) }"] = { t = {}, u = { {}, { k = { 1 } } } },
+    ["local t = state.t state.t = nil state.u = t"] = { u = {} },
+    ["ctx.at(2000, 'run', 'state.n = count(state.t)')"] = { t = {}, n = 0 },
+  } do
+    it("after " .. code, function()
+      run(code)
+      assert.same(after, run("return state", 2000))
+    end)
+  end
+
+  it("follows its table through a migrate, which may set timers", function()
+    local next = "fsm.version = 1 function fsm.migrate(state, _, ctx) ctx.after(1, 'note', 'a') return %s end"
+    local hash = machine:hash()
+    assert.same({ "script_error", hash }, { machine:upgrade(bundle(next:format "nil"), INIT), machine:hash() })
+    assert.equal("ok", (machine:upgrade(bundle(next:format "{ old = state, t = { k = 1 }, notes = {} }"), INIT)))
+    assert.equal(2000, run("return expires(state.old.t, 'k')", 1999))
+    assert.same({ old = { t = {} }, t = { k = 1 }, notes = { "a 1001 1999" } }, run("return state", 2000))
+  end)
+
+  it("is charged when it is copied", function()
+    machine = new { command_memory_max = 4 << 20 }
+    run "for i = 1, 1000 do state.t[i] = i expire(state.t, i, 2000) end"
+    refused("local out = state.notes state.notes = nil out[('x'):rep(100000)] = state.t", "command_memory_max")
+  end)
+
+  -- Each number in the state is the time at which it must expire; `true` never expires.
+  local SHUFFLE = [[
+    local function check(t, ctx, tables)
+      tables[#tables + 1] = t
+      for k, v in pairs(t) do
+        if type(v) == "table" then check(v, ctx, tables) else
+          assert(expires(t, k) == tonumber(v) and (v == true or v > ctx.time), "a wrong expiry")
+        end
+      end
+      return tables
+    end
+    function fsm.commands.shuffle(state, _, ctx)
+      local tables = check(state, ctx, {})
+      local function any(list) return list[ctx.random(#list)] end
+      for _ = 1, 6 do
+        local t, u, k, time = any(tables), any(tables), any { 1, 2, 3, "a", "ab" }, ctx.time + ctx.random(60)
+        if #check(u, ctx, {}) > 6 or #tables > 25 then u = true end
+        pcall(any {
+          function() t[k] = time expire(t, k, time) end,
+          function() table.insert(t, 1, time) expire(t, 1, time) end,
+          function() t[k] = any { true, {}, u, u, { a = { u }, u } } end,
+          function() local v = t[k] t[k] = nil if type(v) == "table" then u[k] = v end end,
+          function() if type(t[k]) == "table" and type(u[k]) == "table" then t[k], u[k] = u[k], t[k] end end,
+          function() if type(t[k]) == "table" then expire(t, k, time) else table.remove(t, 1) end end,
+          function() table.sort(t, function(a, b) return tostring(a) < tostring(b) end) end,
+        })
+        check(t, ctx, {})
+      end
+      if ctx.random(6) == 1 then return nil, "undone" end
+    end]]
+
+  it("stays with its value through random moves, rollbacks, and snapshots that are written meanwhile", function()
+    machine = new(nil, SHUFFLE)
+    local function shuffle(one, time)
+      one:advance { time = time }
+      local code, reply = one:apply({ time = time, seed = time }, "shuffle")
+      assert(code == "ok" or code == "rejected", reply and reply.message)
+    end
+    local time = 1000
+    while time < 3500 do
+      local hash, began, other = machine:snapshot_begin(), time, fsm.new()
+      other:restore_begin(bundle(SHUFFLE), INIT)
+      repeat
+        time = time + 1
+        shuffle(machine, time)
+        local bytes, more = machine:snapshot_step(200)
+        assert.equal("ok", (other:restore_feed(bytes)))
+      until not more
+      machine:snapshot_end()
+      assert.equal("ok", (other:restore_finish(INIT, hash)))
+      for at = began + 1, time do shuffle(other, at) end
+      assert.same({ machine:hash(), machine:bytes() }, { other:hash(), other:bytes() })
+      machine = other
+    end
+  end)
+end)

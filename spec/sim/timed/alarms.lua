@@ -1,0 +1,42 @@
+-- An app for the stories about timers. `order` depends on the order of the rings, and on their random numbers.
+local fsm = { commands = {}, queries = {} }
+
+function fsm.init() return { rung = 0, order = 0, leases = {} } end
+
+function fsm.commands.set(_, command, ctx)
+  for _ = 1, command.count or 1 do ctx[command.how or "after"](command.ms, command.name or "ring") end
+end
+
+function fsm.commands.ring(state, _, ctx)
+  state.rung, state.late = state.rung + 1, ctx.time - ctx.due
+  state.order = (state.order * 31 + ctx.timer + ctx.random(9)) % 1000003
+end
+
+function fsm.commands.again(state, _, ctx)
+  state.rung = state.rung + 1
+  ctx.after(0, "again")
+end
+
+function fsm.commands.raise() error "out of order" end
+
+function fsm.commands.doom(_, _, ctx)
+  ctx.after(50, "ring")
+  ctx.every(50, "burn")
+end
+
+function fsm.commands.burn()
+  log "burns"
+  while true do end
+end
+
+function fsm.commands.lease(state, command, ctx)
+  state.leases.a, state.ends = true, ctx.time + command.ms
+  if command.expires then expire(state.leases, "a", state.ends) end
+end
+
+function fsm.queries.state(state) return state end
+function fsm.queries.held(state) return state.leases.a or false end
+function fsm.queries.held_by_time(state, _, ctx) return ctx.time < state.ends end
+function fsm.queries.time(_, _, ctx) return ctx.time end
+
+return fsm
