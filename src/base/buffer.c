@@ -90,11 +90,12 @@ void buffer_append_format(struct buffer *buffer, const char *format, ...)
     va_list arguments, again;
     va_start(arguments, format);
     va_copy(again, arguments);
-    int size = vsnprintf(NULL, 0, format, arguments);
+    size_t room = buffer->capacity - buffer->size;
+    int size = vsnprintf(room > 0 ? (char *)buffer->data + buffer->size : NULL, room, format, arguments);
     va_end(arguments);
     assert(size >= 0);
     buffer_reserve(buffer, (size_t)size + 1); /* vsnprintf writes a final zero: beyond size, never part of it */
-    vsnprintf((char *)buffer->data + buffer->size, (size_t)size + 1, format, again);
+    if ((size_t)size >= room) vsnprintf((char *)buffer->data + buffer->size, (size_t)size + 1, format, again);
     va_end(again);
     buffer->size += (size_t)size;
 }

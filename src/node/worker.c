@@ -23,7 +23,7 @@
 #include <unistd.h>
 
 #define READ_BYTES (256 * 1024)
-#define GATHER_US  200 /* in a longer turn, the node gets the first messages meanwhile */
+#define GATHER_US  1000 /* in a longer turn, the node gets the first messages meanwhile */
 #define NOTHING    ((struct slice){0})
 #define NOTE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
 

@@ -22,10 +22,33 @@
 #include <lualib.h>
 
 #define HOOK_STEPS 10000
+#define SPARE_MAX  16384
 
 static const char wait_mark; /* its address is what vm_wait yields */
 
 /* ---- budgets ---- */
+
+/* The collector frees thousands of small blocks at once, which overflows malloc's own cache. So they are kept here. */
+static void *allocate(void *context, void *block, size_t old_size, size_t size)
+{
+    struct vm *vm = context;
+    size_t from = (old_size + 7) / 16, to = (size + 7) / 16;
+    if (block == NULL && size == 0) return NULL;
+    if (block == NULL && to < SPARE_SIZES && (block = vm->spare[to]) != NULL) {
+        vm->spare[to] = *(void **)block;
+        vm->spare_count--;
+        vm->heap.used += to * 16 + 8;
+        return block;
+    }
+    if (size == 0 && from < SPARE_SIZES && vm->spare_count < SPARE_MAX) {
+        *(void **)block = vm->spare[from];
+        vm->spare[from] = block;
+        vm->spare_count++;
+        vm->heap.used -= from * 16 + 8;
+        return NULL;
+    }
+    return heap_allocate(&vm->heap, block, from * 16 + 8, size > 0 ? to * 16 + 8 : 0);
+}
 
 void vm_enter(struct vm *vm, unsigned budget_ms)
 {
@@ -116,6 +139,7 @@ struct thread vm_take_thread(struct vm *vm)
 {
     if (vm->idle_count > 0) return vm->idle[--vm->idle_count];
     struct thread thread = {.L = lua_newthread(vm->L)};
+    if (vm->control->ports.budget_ms == 0) lua_sethook(thread.L, NULL, 0, 0); /* a hook slows every instruction */
     thread.reference = luaL_ref(vm->L, LUA_REGISTRYINDEX);
     return thread;
 }
@@ -220,6 +244,13 @@ static int is_wait(lua_State *L)
     return 1;
 }
 
+/* control_interrupt does not know the script's own coroutines, so they always have the hook. */
+static int watch(lua_State *L)
+{
+    lua_sethook(lua_tothread(L, 1), look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+    return 1;
+}
+
 /* print writes to the node's log. */
 static int print(lua_State *L)
 {
@@ -260,7 +291,8 @@ static void open_libraries(lua_State *L)
     lua_pushcfunction(L, is_wait);
     lua_pushcfunction(L, exchange_unpark);
     luaL_getsubtable(L, LUA_REGISTRYINDEX, PARKED);
-    lua_call(L, 3, 0);
+    lua_pushcfunction(L, watch);
+    lua_call(L, 4, 0);
     request_open(L);
     luaL_requiref(L, "moonclave.cluster", cluster_open, 0);
     luaL_requiref(L, "moonclave.http", http_client_open, 0);
@@ -279,7 +311,7 @@ struct vm *vm_new(struct control *control, struct slice bundle, struct slice con
     vm->control = control;
     vm->heap.max = control->ports.memory_max;
     buffer_append_slice(&vm->bundle, bundle);
-    vm->L = lua_newstate(heap_allocate, &vm->heap);
+    vm->L = lua_newstate(allocate, vm);
     *(struct vm **)lua_getextraspace(vm->L) = vm;
     open_libraries(vm->L);
     lua_sethook(vm->L, look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
@@ -341,6 +373,9 @@ void vm_event(struct vm *vm, struct slice event)
 void vm_free(struct vm *vm)
 {
     lua_close(vm->L);
+    for (size_t i = 0; i < SPARE_SIZES; i++) {
+        for (void **block; (block = vm->spare[i]) != NULL; memory_free(block)) vm->spare[i] = *block;
+    }
     routes_deinit(&vm->routes);
     routes_deinit(&vm->tasks);
     buffer_deinit(&vm->bundle);

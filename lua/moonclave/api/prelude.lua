@@ -1,6 +1,6 @@
 -- Adapts Lua for api.lua. The node runs this in each new Lua state, before the app.
--- luacheck: globals os.exit os.setlocale coroutine.resume coroutine.wrap
-local is_wait, unpark, parked = ...
+-- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
+local is_wait, unpark, parked, watch = ...
 setmetatable(parked, { __mode = "k" })
 
 os.exit, os.setlocale = nil, nil -- they would affect all handlers
@@ -24,7 +24,9 @@ function coroutine.resume(co, ...)
   return pass(co, resume(co, ...))
 end
 
+function coroutine.create(f) return watch(create(f)) end
+
 function coroutine.wrap(f)
-  local co = create(f)
+  local co = watch(create(f))
   return function(...) return raise(pass(co, resume(co, ...))) end
 end
