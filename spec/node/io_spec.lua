@@ -36,7 +36,7 @@ local function crowd(c)
   cluster.all(bodies)
   return cluster.eventually("all connections are closed", function()
     local status = c:status "n1"
-    return status:find '"net_streams":1,' and status, status
+    return status:find '"net_streams":2,' and status, status -- this one, and the worker's
   end)
 end
 

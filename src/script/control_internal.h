@@ -78,7 +78,7 @@ struct vm {
     struct thread idle[IDLE_THREADS_MAX];
     size_t idle_count;
     void *spare[SPARE_SIZES]; /* lists of free blocks */
-    size_t spare_count;
+    size_t spare_bytes;
 
     /* the budget of the running script */
     bool exhausted;      /* its time is up */

@@ -22,7 +22,6 @@
 #include <lualib.h>
 
 #define HOOK_STEPS 10000
-#define SPARE_MAX  16384
 
 static const char wait_mark; /* its address is what vm_wait yields */
 
@@ -36,14 +35,14 @@ static void *allocate(void *context, void *block, size_t old_size, size_t size)
     if (block == NULL && size == 0) return NULL;
     if (block == NULL && to < SPARE_SIZES && (block = vm->spare[to]) != NULL) {
         vm->spare[to] = *(void **)block;
-        vm->spare_count--;
+        vm->spare_bytes -= to * 16 + 8;
         vm->heap.used += to * 16 + 8;
         return block;
     }
-    if (size == 0 && from < SPARE_SIZES && vm->spare_count < SPARE_MAX) {
+    if (size == 0 && from < SPARE_SIZES && vm->spare_bytes < vm->heap.max / 64) {
         *(void **)block = vm->spare[from];
         vm->spare[from] = block;
-        vm->spare_count++;
+        vm->spare_bytes += from * 16 + 8;
         vm->heap.used -= from * 16 + 8;
         return NULL;
     }
