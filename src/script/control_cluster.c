@@ -136,7 +136,8 @@ static int submit(lua_State *L, struct request *request, const char *name, bool 
 {
     struct control *control = vm_of(L)->control;
     check_waiting(L, name);
-    if (request->term == 0 && request->kind != REQUEST_QUERY) request->term = control->running->term;
+    bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
+    if (request->term == 0 && !reads) request->term = control->running->term;
     if (relays && control->ports.relay != NULL && ends_handler(L)) {
         control->running->relayed = true;
         control->ports.relay(control->ports.context, request);
