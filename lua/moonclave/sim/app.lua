@@ -21,6 +21,7 @@ end })
 ---@field commands? table<string, fun(random: moonclave.sim.random): any>  name -> returns random arguments
 ---@field queries? table<string, fun(random: moonclave.sim.random): any>
 ---@field weights? table<string, number>  how often each is asked; default 1
+---@field answered? fun(operation: moonclave.model.operation)  sees each outcome, so that later requests can use it
 ---@field model? moonclave.model
 ---@field invariants? table<string, fun(state: table): boolean, string?>
 ---@field settings? moonclave.sim.scenario_settings
@@ -47,7 +48,7 @@ app.__index = app
 local SETTINGS = { nodes = "integer", clients = "integer", duration = "number", state_every = "integer",
   stale = "number", model_steps = "integer", state_bytes_max = "integer" }
 local FIELDS = { commands = "table", queries = "table", weights = "table", model = "table", invariants = "table",
-  settings = "table" }
+  settings = "table", answered = "function" }
 
 local function exists(path)
   local file = io.open(path, "rb")

@@ -48,6 +48,7 @@ function M:attach(options)
     self.operations[#self.operations + 1] = operation
     if operation.outcome ~= "unknown" then
       tallies.note(self.tally, operation.kind, operation.name, operation.error)
+      if self.scenario.answered then self.scenario.answered(operation) end
     end
   end
   options.applied = function(number, index, time) self.took_effect[number] = { index = index, time = time } end
