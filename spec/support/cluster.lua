@@ -132,19 +132,24 @@ local function lowest_ephemeral()
   return math.max(low, 12000)
 end
 
-local function free_port(claims)
+local function are_free(port, count, claims)
+  local claim, server = uv.new_udp(), uv.new_tcp()
+  local free = claim:bind("127.0.0.1", port) and server:bind("127.0.0.1", port) and server:listen(1, function() end)
+  server:close()
+  if free and claims then
+    claims[#claims + 1] = claim
+  else
+    claim:close()
+  end
+  return free and (count == 1 or are_free(port + 1, count - 1, claims))
+end
+
+-- With `count`: the first of so many free ports in a row.
+local function free_port(claims, count)
   local below = lowest_ephemeral()
   for _ = 1, 1000 do
-    local port = random(10000, below - 1)
-    local claim, server = uv.new_udp(), uv.new_tcp()
-    local free = claim:bind("127.0.0.1", port) and server:bind("127.0.0.1", port) and server:listen(1, function() end)
-    server:close()
-    if free and claims then
-      claims[#claims + 1] = claim
-    else
-      claim:close()
-    end
-    if free then return port end
+    local port = random(10000, below - (count or 1))
+    if are_free(port, count or 1, claims) then return port end
   end
   error "no free port on 127.0.0.1"
 end

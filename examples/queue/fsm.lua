@@ -1,0 +1,117 @@
+-- A job queue. A job is delayed, ready, taken or dead, until a worker acknowledges it.
+local fsm = { version = 1, commands = {}, queries = {} }
+
+local YEAR_MS = 365 * 24 * 60 * 60 * 1000
+
+-- `ready` and `dead` are sets of ids, so the oldest job comes first.
+function fsm.init() return { jobs = {}, ready = {}, dead = {}, pushed = 0, done = 0 } end
+
+fsm.arguments = {
+  push = { body = "any", delay_ms = "integer", attempts = "integer", retry_ms = "integer" },
+  take = { timeout_ms = "integer" },
+  ack = { id = "integer", attempt = "integer" },
+  fail = { id = "integer", attempt = "integer", reason = "string" },
+  revive = { id = "integer" },
+  dead = { after = "integer" },
+}
+
+local function number(command, name, default, least, most)
+  local value = command[name] or default
+  if value >= least and value <= most then return value end
+  error { code = "bad_request", message = ("%s must be between %d and %d"):format(name, least, most) }
+end
+
+local function enqueue(state, id, job, delay_ms, ctx)
+  if delay_ms > 0 then
+    job.status, job.timer = "delayed", ctx.after(delay_ms, "wake", { id = id })
+  else
+    job.status, job.timer, state.ready[id] = "ready", nil, true
+  end
+end
+
+-- The pause doubles with each failed attempt. After the last one the job is a dead letter.
+local function retry(state, id, job, reason, ctx)
+  job.reason = reason
+  if job.attempt < job.attempts then return enqueue(state, id, job, job.retry_ms << (job.attempt - 1), ctx) end
+  job.status, job.timer, state.dead[id] = "dead", nil, true
+end
+
+-- Ends the attempt that a worker reports on, unless it has timed out.
+local function finish(state, command, ctx)
+  local job = state.jobs[command.id]
+  if not job or job.status ~= "taken" or job.attempt ~= command.attempt then
+    error { code = "not_taken", message = "this attempt is over, or there is no such job" }
+  end
+  ctx.cancel(job.timer)
+  return job
+end
+
+-- Adds a job, and returns its id.
+function fsm.commands.push(state, command, ctx)
+  local id, job = state.pushed + 1, {
+    body = command.body,
+    attempt = 0,
+    attempts = number(command, "attempts", 3, 1, 20),
+    retry_ms = number(command, "retry_ms", 1000, 0, 3600000),
+  }
+  enqueue(state, id, job, number(command, "delay_ms", 0, 0, YEAR_MS), ctx)
+  state.jobs[id], state.pushed = job, id
+  return id
+end
+
+-- Takes the oldest ready job, if there is one. No other worker gets it for timeout_ms.
+function fsm.commands.take(state, command, ctx)
+  local timeout_ms = number(command, "timeout_ms", 30000, 1, YEAR_MS)
+  local id = at(state.ready, 1)
+  if not id then return nil end
+  local job = state.jobs[id]
+  state.ready[id] = nil
+  job.status, job.attempt, job.timer = "taken", job.attempt + 1, ctx.after(timeout_ms, "wake", { id = id })
+  return { id = id, attempt = job.attempt, body = job.body }
+end
+
+-- The job is done.
+function fsm.commands.ack(state, command, ctx)
+  finish(state, command, ctx)
+  state.jobs[command.id], state.done = nil, state.done + 1
+  return true
+end
+
+-- The attempt has failed. Returns the job's new status.
+function fsm.commands.fail(state, command, ctx)
+  local job = finish(state, command, ctx)
+  retry(state, command.id, job, command.reason or "failed", ctx)
+  return job.status
+end
+
+-- Gives a dead letter one more attempt.
+function fsm.commands.revive(state, command, ctx)
+  if not state.dead[command.id] then return nil, { code = "not_found", message = "there is no such dead letter" } end
+  state.dead[command.id] = nil
+  enqueue(state, command.id, state.jobs[command.id], 0, ctx)
+  return true
+end
+
+-- A job's timer: its delay or its timeout is over.
+function fsm.commands.wake(state, command, ctx)
+  if not ctx.due then return nil, { code = "bad_request", message = "only a timer calls this command" } end
+  local job = state.jobs[command.id]
+  if job.status == "taken" then return retry(state, command.id, job, "timed out", ctx) end
+  enqueue(state, command.id, job, 0, ctx)
+end
+
+-- Workers follow this query live, and take jobs while `ready` is above 0.
+function fsm.queries.counts(state)
+  return { pushed = state.pushed, ready = count(state.ready), dead = count(state.dead), done = state.done }
+end
+
+-- The first 100 dead letters after an id.
+function fsm.queries.dead(state, query)
+  local list = {}
+  for id in range(state.dead, { after = query.after, limit = 100 }) do
+    list[#list + 1] = { id = id, body = state.jobs[id].body, reason = state.jobs[id].reason }
+  end
+  return list
+end
+
+return fsm

@@ -1,0 +1,35 @@
+-- Each example's sim.lua accepts the app, and catches copies with one mistake.
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+-- app, mistake, the right text, the wrong text, what the simulator says
+local MISTAKES = {
+  { "locks", "never expires", "expire(state.leases, name, lease.ends)", "", "model" },
+  { "locks", "expires early", "name, lease.ends)", "name, ctx.time + 1)", "model" },
+  { "locks", "repeats tokens", "token = ctx.index", "token = 1", "model" },
+  { "bank", "ignores a failed credit", "book(state, command.to,", "pcall(book, state, command.to,", "conserved" },
+  { "leaderboard", "leaves old places", "state.order[place(state, command.player)] = nil", "", "indexed" },
+  { "queue", "leaves a taken job ready", "state.ready[id] = nil", "", "one_place" },
+  { "queue", "accepts a late ack", ' or job.status ~= "taken"', "", "one_place" },
+  { "scheduler", "calls a removed schedule", "state.due[key(schedule.time, command.name)] = nil", "", "alive" },
+}
+
+describe("under the simulator's faults", function()
+  for _, app in ipairs { "locks", "bank", "leaderboard", "queue", "scheduler" } do
+    it(app .. " is sound", function() sim.check("examples/" .. app, { seeds = 8 }) end)
+  end
+
+  for _, row in ipairs(MISTAKES) do
+    local app, mistake, right, wrong, said = table.unpack(row)
+    it(("a copy of %s that %s is caught"):format(app, mistake), function()
+      local folder = shell.folder()
+      finally(function() shell.must("rm -r %s", shell.quote(folder)) end)
+      shell.must("cp examples/%s/*.lua %s", app, shell.quote(folder))
+      local text, found = shell.read(folder .. "/fsm.lua"):gsub(right:gsub("%p", "%%%0"), wrong)
+      assert.equal(1, found)
+      shell.write(folder .. "/fsm.lua", text)
+      assert.error_matches(function() sim.check(folder, { seeds = 100, shrink_seconds = 0 }) end,
+        said .. " does not hold")
+    end)
+  end
+end)
