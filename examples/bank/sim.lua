@@ -8,7 +8,7 @@ return {
   },
   queries = { balance = account, statement = account },
   weights = { open = 1, transfer = 5, balance = 3, statement = 1 },
-  settings = { state_every = 100 }, -- a lost amount stays lost
+  settings = { clients = 4, state_every = 100 }, -- a lost amount stays lost
 
   invariants = {
     conserved = function(state)

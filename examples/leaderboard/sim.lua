@@ -16,6 +16,7 @@ return {
   },
   queries = { player = someone, top = function(random) return { n = random(5), from = random(5) } end },
   weights = { score = 6, remove = 1, player = 3, top = 1 },
+  settings = { clients = 4 },
   model = {
     init = function() return nil end,
     partition = function(operation) return operation.name ~= "top" and operation.arguments.player end,

@@ -36,6 +36,7 @@ return {
   },
   queries = { holder = function(random) return { name = claim(random).name } end },
   weights = { acquire = 4, holder = 4, release = 1 },
+  settings = { clients = 4 },
   model = {
     init = function() return { token = 0, ends = 0 } end,
     partition = function(operation) return operation.arguments.name end,

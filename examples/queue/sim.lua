@@ -18,6 +18,7 @@ return {
   },
   queries = { counts = function() return {} end, dead = function() return {} end },
   weights = { push = 2, take = 5, ack = 5, fail = 2, revive = 2, counts = 1, dead = 1 },
+  settings = { clients = 4 },
   answered = function(operation)
     if operation.name == "take" then taken[#taken + 1] = operation.result end
     if operation.name == "dead" then dead = operation.result or dead end

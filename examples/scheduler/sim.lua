@@ -13,6 +13,7 @@ return {
   },
   queries = { due = function() return {} end, schedules = function() return {} end },
   weights = { set = 3, remove = 1, called = 10, due = 15, schedules = 1 },
+  settings = { clients = 4 },
   answered = function(operation) call = operation.name == "due" and operation.result or call end,
 
   invariants = {

@@ -11,19 +11,23 @@ local MISTAKES = {
   { "leaderboard", "leaves old places", "state.order[place(state, command.player)] = nil", "", "indexed" },
   { "queue", "leaves a taken job ready", "state.ready[id] = nil", "", "one_place" },
   { "queue", "accepts a late ack", ' or job.status ~= "taken"', "", "one_place" },
-  { "scheduler", "calls a removed schedule", "state.due[key(schedule.time, command.name)] = nil", "", "alive" },
+  { "scheduler", "calls a removed schedule", "  state.due[key(schedule.time, command.name)] = nil", "", "alive" },
 }
 
 describe("under the simulator's faults", function()
   for _, app in ipairs { "locks", "bank", "leaderboard", "queue", "scheduler" } do
-    it(app .. " is sound", function() sim.check("examples/" .. app, { seeds = 8 }) end)
+    it(app .. " is sound", function()
+      sim.check("examples/" .. app, { seeds = 5 })
+      local code, findings = shell.moonclave { "check", "examples/" .. app, "--entries=500" }
+      assert.equal(0, code, findings)
+    end)
   end
 
   for _, row in ipairs(MISTAKES) do
     local app, mistake, right, wrong, said = table.unpack(row)
     it(("a copy of %s that %s is caught"):format(app, mistake), function()
-      local folder = shell.folder()
-      finally(function() shell.must("rm -r %s", shell.quote(folder)) end)
+      local temporary <close> = shell.folder()
+      local folder = temporary.path
       shell.must("cp examples/%s/*.lua %s", app, shell.quote(folder))
       local text, found = shell.read(folder .. "/fsm.lua"):gsub(right:gsub("%p", "%%%0"), wrong)
       assert.equal(1, found)

@@ -12,7 +12,6 @@ local RESTORE_EVERY, RESTORE_MOST = 3, 20 -- entries between two restores: a ran
 local PAUSE_EVERY, PAUSE_MS = 100, 86400000 -- a day passes now and then, so that distant timers run too
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
-
 -- A machine that has loaded the app and created its first state.
 local function loaded(app)
   local machine = fsm.new { script_level = app.level }
@@ -77,7 +76,14 @@ end
 ---@return table<string, moonclave.sim.tried> tally
 function M.run(app, entries, seed)
   local list, failures, tally = { command = {}, query = {} }, {}, {}
-  for _, one in ipairs(app:scenario().list) do table.insert(list[one.kind], one) end
+  local scenario = app:scenario()
+  local function answered(kind, name, arguments, code, reply)
+    note(tally, kind, name, code, reply)
+    local operation = { kind = kind, name = name, arguments = arguments }
+    operation[code == "ok" and "result" or "error"] = reply
+    if scenario.answered then scenario.answered(operation) end
+  end
+  for _, one in ipairs(scenario.list) do table.insert(list[one.kind], one) end
   if #list.command == 0 then return nil, failures, tally end
   local random = randoms.new(seed)
   local plain, asked, moved = loaded(app), loaded(app), loaded(app)
@@ -88,7 +94,7 @@ function M.run(app, entries, seed)
     local time, dice = INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
     local entry = { index = index, term = 1 + index // 500, time = time, seed = dice }
     local first = apply(plain, entry, command)
-    note(tally, "command", command.name, first.code, first.reply)
+    answered("command", command.name, command.arguments, first.code, first.reply)
     if type(first.reply) == "table" and first.reply.traceback then failures[command.name] = first.reply.message end
     for _, timer in ipairs(first.timers) do
       if timer.code ~= "ok" and timer.code ~= "rejected" then failures[timer.command] = timer.reply.message end
@@ -106,7 +112,8 @@ function M.run(app, entries, seed)
     end
     for _ = 1, math.min(#list.query, 2) do
       local query = random:weighted(list.query)
-      note(tally, "query", query.name, asked:query(query.name, query.draw(random)))
+      local arguments = query.draw(random)
+      answered("query", query.name, arguments, asked:query(query.name, arguments))
     end
     if index >= restore_at then
       moved = restored(app, moved, entry)
