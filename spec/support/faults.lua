@@ -4,7 +4,7 @@ local uv = require "luv"
 
 local M = {
   { name = "pattern", says = "stalled", code = [[("a"):rep(1000000):find "a*b"]] },
-  { name = "loop", says = "stalled", code = [[while true do pcall(coroutine.wrap(function() while {} do end end)) end]] },
+  { name = "loop", says = "stalled", code = [[while 1 do pcall(coroutine.wrap(function() while {} do end end)) end]] },
   { name = "execute", says = "stalled", code = [[os.execute "sleep 60"]] },
   { name = "crash", says = "crashed", code = [[require "native.crash" ()]] },
   { name = "leak", says = "ran out of memory", code = [[while true do kept[#kept + 1] = ("x"):rep(99999) end]] },
