@@ -143,8 +143,8 @@ local function connect(c, work)
   end
   for i = 1, work.size // 16 + 1 do digits[i] = ("%016x"):format(math.random(0)) end
   local put, get = c.requests(M.KEY, table.concat(digits):sub(1, work.size))
-  local load = engine.open { servers = servers, protocol = c.protocol, token = c.token, put = put, get = get,
-    http = c.over_http,
+  local load = engine.open { servers = servers, protocol = c.protocol, token = c.token, put = put, get = get or put,
+    http = c.over_http, job = c.job, take = c.take, ack = c.ack,
     clients = work.clients, pipeline = work.pipeline or 1, keys = work.keys, reads = work.gets and 100 or 0 }
   assert(run(load, "connect", 60), "not all clients could connect: raise the limit of open files")
   return load
@@ -179,6 +179,7 @@ function M.measure(c, work)
   local resident = M.resident(c)
   run(load, "drain", 30)
   local state = load:close()
+  c.jobs = (c.jobs or 0) + state.jobs
   for _, row in ipairs(state.errors) do
     problems[#problems + 1] = ("%s, %d clients: %d %ss failed with %s"):format(c.title, work.clients, row.count,
       operation, row.code)

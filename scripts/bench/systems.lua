@@ -16,9 +16,10 @@ local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
 
--- options: program, nodes, flags, secret. The app is the program's own kv.
+-- options: program, nodes, flags, secret, app (the program's own kv).
 function M.moonclave(options)
-  local c = cluster.new { nodes = options.nodes, app = false, patient = true, flags = { table.unpack(options.flags) },
+  local c = cluster.new { nodes = options.nodes, app = options.app or false, patient = true,
+    flags = { table.unpack(options.flags) },
     wrap = function(_, _, program, arguments) return options.program or program, arguments end }
   if options.secret then
     local path = c.folder .. "/secret"
@@ -111,5 +112,7 @@ function M.redis(options)
   function c.leader() return "n1" end
   return c
 end
+
+M.rpc, M.resp = rpc, resp
 
 return M

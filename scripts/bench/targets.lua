@@ -3,6 +3,7 @@ local cluster = require "support.cluster"
 local faults = require "support.faults"
 local kit = require "scripts.bench.kit"
 local plot = require "scripts.bench.plot"
+local queues = require "scripts.bench.queues"
 local shell = require "support.shell"
 local systems = require "scripts.bench.systems"
 local uv = require "luv"
@@ -42,11 +43,14 @@ local VARIANTS = {
   old = { title = "old build", flags = "", program = old_program },
   etcd = { title = "etcd, 3 nodes", version = "etcd --version" },
   redis = { title = "Redis, 1 node", version = "redis-server --version" },
+  single = { title = "Moonclave, 1 node", flags = options.flags, nodes = 1 },
+  lists = { title = "Redis, bare lists", version = "redis-server --version", system = "redis" },
 }
 for _, name in ipairs(kit.split(options.without)) do
   assert(VARIANTS[name] and name ~= "now", name .. " cannot be left out: see --help")
   VARIANTS[name] = nil
 end
+VARIANTS.lists = VARIANTS.redis and VARIANTS.lists
 
 local Group = {}
 function Group:__close()
@@ -54,13 +58,15 @@ function Group:__close()
 end
 
 -- Starts the named variants, and returns their clusters.
-local function start(names, nodes, flag)
+local function start(names, nodes, flag, app)
   local group, starts = setmetatable({}, Group), {}
   local ok, problem = pcall(function()
     for _, name in ipairs(kit.split(names)) do
       local variant = VARIANTS[name]
       if variant then
-        local c = systems[name] and systems[name]() or systems.moonclave { nodes = nodes, secret = variant.secret,
+        local other = systems[variant.system or name]
+        local c = other and other() or systems.moonclave { nodes = variant.nodes or nodes, secret = variant.secret,
+          app = app,
           program = variant.program and variant.program(), flags = kit.split(variant.flags .. "," .. (flag or "")) }
         c.name, c.title, group[#group + 1] = name, variant.title, c
         starts[#group] = function()
@@ -205,6 +211,23 @@ local function keys()
   local results = compare("puts, 64 clients, 16 deep, 32 bytes", all, { clients = 64, pipeline = 16, size = 32 })
   row(("pipelined puts at %s keys against %s"):format(kit.number(many[1].keys), kit.number(few[1].keys)), "x",
     { least = 0.9 }, results, function(name) return kit.median(results[name], "rate", results["few " .. name]) end)
+end
+
+local function queue()
+  local group <close> = start("now,single,redis,lists", nil, nil, uv.cwd() .. "/examples/queue")
+  for _, c in ipairs(group) do
+    c.keys = 1 << 31 -- so that the bodies differ
+    queues[c.protocol and c.name or "moonclave"](c)
+  end
+  for _, clients in ipairs { 64, 256 } do
+    local title = ("jobs, %d clients"):format(clients)
+    local results = compare(title, group, { clients = clients, size = SIZE })
+    for _, c in ipairs(group) do c:verify() end
+    ratio_row(title .. ", against one Redis with the same work", { least = 0.8 }, results, "rate", "redis")
+    ratio_row("… with one node", nil, { now = results.single, redis = results.redis }, "rate", "redis")
+    ratio_row(title .. ", against bare LPUSH, LMOVE and LREM", nil, results, "rate", "lists")
+    ratio_row("… with one node", nil, { now = results.single, lists = results.lists }, "rate", "lists")
+  end
 end
 
 -- ---- handlers ----
@@ -371,7 +394,7 @@ kit.main({
   { "puts", puts }, { "plot", curves }, { "gets", gets }, { "keys", keys }, { "memory", memory }, { "small", small },
   { "restart", function() restarts(900000, { start = { most = 1 } }) end },
   { "large", function() restarts(5000000, { start = { most = 4 }, join = { most = 8 }, stop = { most = 1 } }) end },
-  { "failover", failover }, { "handlers", handlers }, { "faults", bad_handlers },
+  { "failover", failover }, { "handlers", handlers }, { "faults", bad_handlers }, { "queue", queue },
 }, function()
   print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,
     options.leader and "connected to the leader" or "spread over the nodes"))

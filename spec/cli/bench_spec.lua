@@ -53,6 +53,15 @@ describe("the benchmarks", function()
     assert.same({ 3, 0.5, 10 }, { kit.median(ours, "n", theirs) })
   end)
 
+  local with_redis = shell.has "redis-server" and it or pending
+  with_redis("take every job through the queues of Moonclave and Redis", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("targets", folder, "--only=queue"))
+      assert.matches("jobs, 256 clients, against one Redis with the same work[ |]+[%d.]+x[ |]+≥ 0.8x", text)
+      assert.matches("against bare LPUSH", text)
+    end)
+  end)
+
   for name, program in pairs { etcd = "etcd", redis = "redis-server" } do
     local test = shell.has(program) and cluster.it or pending
     test("count a get from " .. name .. " only if the key was written", function()

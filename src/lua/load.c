@@ -2,16 +2,16 @@
  * moonclave.load: the load of `moonclave bench` (net/load.h), and the two protocols that it uses.
  *
  *   open(options) -> load      { servers = { { host, port }, ... }, clients, pipeline, keys, reads, http, token, put,
- *                              get, protocol }. With a token msgpack-RPC is encrypted.
+ *                              get, protocol, job, take, ack }. With a token msgpack-RPC is encrypted.
  *                              put and get are requests as bytes, with KEY in place of the key. In msgpack-RPC the id
  *                              is replaced too; it has 32 bits. protocol: optional, a struct load_protocol of another
- *                              C module
+ *                              C module. job: optional, its struct load_job, for the requests take and ack
  *   load:run(phase, seconds) -> has the phase ended within this time, state
  *                              "connect" | "fill" | "warmup" | "measure" | "drain"
  *   load:close() -> state      requests without an answer count as errors
  *
- * A state is { connected, filled, why, server, refused, foreign, put = figures, get = figures, errors = { { code,
- * count }, ... } }, figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
+ * A state is { connected, filled, jobs, why, server, refused, foreign, put = figures, get = figures, errors =
+ * { { code, count }, ... } }, figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
  */
 #include "lua/fields.h"
 #include "lua/modules.h"
@@ -183,7 +183,11 @@ static int open_load(lua_State *L)
         .reads = field_u64(L, 1, "reads"),
     };
     if (lua_getfield(L, 1, "protocol") == LUA_TLIGHTUSERDATA) options.protocol = lua_touserdata(L, -1);
-    lua_pop(L, 1);
+    if (lua_getfield(L, 1, "job") == LUA_TLIGHTUSERDATA) {
+        const struct load_job *job = lua_touserdata(L, -1);
+        options.job = (struct load_job){field_slice(L, 1, "take"), field_slice(L, 1, "ack"), job->receipt};
+    }
+    lua_pop(L, 2);
     read_servers(L, &options);
     struct box *box = lua_newuserdatauv(L, sizeof *box, 1);
     memset(box, 0, sizeof *box);
@@ -219,6 +223,7 @@ static int push_state(lua_State *L, const struct load_state *state)
     lua_createtable(L, 0, 9);
     set_u64(L, "connected", state->connected);
     set_u64(L, "filled", state->filled);
+    set_u64(L, "jobs", state->jobs);
     set_text(L, "why", state->why);
     set_u64(L, "server", state->server + 1);
     set_boolean(L, "refused", state->refused);

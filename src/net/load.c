@@ -18,6 +18,7 @@ struct slot {
     uint64_t sent_ns;
     uint32_t key;
     enum load_operation operation;
+    enum { PUSH, TAKE, ACK } step;
     bool busy;
 };
 
@@ -191,8 +192,17 @@ static void leave(struct connection *connection, const char *why)
     connection->first = connection->next = connection->under_way = connection->held = 0;
 }
 
+/* Sends a job's next request, also while the load drains. */
+static void continue_job(struct connection *connection, struct slot *slot, struct slice answer)
+{
+    const struct load_job *job = &connection->load->options.job;
+    struct buffer *out = net_stream_output(connection->stream);
+    buffer_append_slice(out, ++slot->step == TAKE ? job->take : job->ack);
+    if (slot->step == ACK) job->receipt(answer, out);
+}
+
 /* false: the answer matches no request. */
-static bool take_answer(struct connection *connection, struct load_answer *answer, uint64_t now_ns)
+static bool take_answer(struct connection *connection, struct load_answer *answer, struct slice bytes, uint64_t now_ns)
 {
     struct load *load = connection->load;
     size_t id = answer->id;
@@ -202,8 +212,13 @@ static bool take_answer(struct connection *connection, struct load_answer *answe
     }
     if (id >= load->slots || !connection->slots[id].busy) return false;
     struct slot *slot = &connection->slots[id];
-    bool missing = answer->empty && slot->operation == LOAD_GET;
+    bool missing = answer->empty && (slot->operation == LOAD_GET || slot->step != PUSH);
     bool failed = answer->failed || missing;
+    if (!failed && load->options.job.receipt != NULL && slot->step != ACK) {
+        continue_job(connection, slot, bytes);
+        return true;
+    }
+    load->state->jobs += !failed && slot->step == ACK;
     slot->busy = false;
     connection->under_way--;
     load->under_way--;
@@ -224,7 +239,7 @@ static void received(void *context)
         struct load_answer answer;
         struct slice rest = slice_of(bytes.data + taken, bytes.size - taken);
         size = load->options.protocol->scan(&connection->scan, rest, &answer);
-        if (size < 0 || (size > 0 && !take_answer(connection, &answer, now_ns))) {
+        if (size < 0 || (size > 0 && !take_answer(connection, &answer, slice_of(rest.data, (size_t)size), now_ns))) {
             load->state->foreign = true;
             load->state->server = connection->server;
             leave(connection, "connection_lost");
