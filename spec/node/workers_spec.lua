@@ -241,7 +241,7 @@ describe("workers", function()
     c:start()
     cluster.write_file(broken, "")
     assert.same({ 500, 503, 403 }, { run(c, DIE).status, run(c, "").status, add(c, "a").status })
-    assert.matches('"state":"degraded"', get(c, "/v1/health"))
+    assert.matches('"note":false,"text":"had a worker that could not load', get(c, "/v1/health"))
     os.remove(broken)
     await_metric(c, "api_workers 1")
     c:stop "n1"
