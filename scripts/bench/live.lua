@@ -102,7 +102,7 @@ local function rate(c, count)
   end })
   cluster.eventually("all listen", function() return cluster.read_file(process.log) == "ready" end)
   local result = kit.measure(c, { clients = 64, keys = count > 0 and count or COUNTS[2], size = 16 })
-  assert(not process.exited, cluster.read_file(process.log))
+  assert(count == 0 or not process.exited, cluster.read_file(process.log))
   return result
 end
 

@@ -40,6 +40,13 @@ describe("the benchmarks", function()
     end)
   end)
 
+  it("time live queries from a write to its receipt", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("live", folder, "--only=hot,writes --without=etcd,redis"))
+      assert.equal(5, select(2, text:gsub("| moonclave | %d", "")), text)
+    end)
+  end)
+
   it("refuse mistakes, and report a section that failed", function()
     cluster.in_folder(function(folder)
       assert.matches("no section putts", expect.exit(2, run("targets", folder, "--only=putts")))

@@ -105,8 +105,13 @@ describe("a node that computes differently", function()
   cluster.it("is outvoted, and tells the entry, the key and both values", function()
     local c <close> = start(3, { n2 = "8.5" })
     c:start()
+    local live = c:http("n2", "GET", "/v1/query/cost?wait=0s").body
     post(c, "n1", "price", '{"x":4}')
     post(c, "n1", "count")
+    cluster.eventually("a live query has the repaired result", function()
+      live = c:http("n2", "GET", "/v1/query/cost?wait=1s&after=" .. (live:match '"tag":"(.-)"' or "")).body
+      return live:find '"result":8%.0', live
+    end)
     logs(c, "n2", "drift-first.backup")
     answers(c, "n2", "cost", "8.0")
     local index = cluster.read_file(c.nodes.n2.data .. "/drift-first.json"):match "^%[%[(%d+),"
@@ -158,6 +163,7 @@ describe("a node that computes differently", function()
       logs(c, name, "no majority agrees")
       has(post(c, name, "count").body, "moonclave choose ID")
       assert.are.equal(503, stale(c, name, "cost").status)
+      assert.are.equal(503, c:http(name, "GET", "/v1/query/cost?wait=0s&timeout=0.05&consistency=stale").status)
     end
     c:kill "n3"
     c:launch "n3"

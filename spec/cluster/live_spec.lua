@@ -136,6 +136,24 @@ describe("a live query", function()
     assert.equal("1", foreign:sees '"value":"(%d)"')
   end)
 
+  cluster.it("shows a change that comes in a snapshot, and the changes after it", function()
+    local c <close> = cluster.started {
+      flags = { "--trailing-entries=0", "--request-timeout-ms=60000", table.unpack(FAST) } }
+    local behind = c:others(c:leader())[1]
+    local others = c:others(behind)
+    local stream <close> = open(c, behind, A .. "&live")
+    stream:sees "data: null"
+    c:signal(behind, "sigstop")
+    for _ = 1, 100 do c:http(others[1], "PUT", "/kv/b", ("x"):rep(200000)) end -- more than the leader sends ahead
+    put(c, others[1], "1")
+    for _, name in ipairs(others) do c:http(name, "POST", "/v1/snapshot") end
+    c:signal(behind, "sigcont")
+    stream:sees '"value":"1"'
+    assert.matches('"snapshots_installed":[1-9]', c:status(behind))
+    put(c, behind, "2")
+    stream:sees '"value":"2"'
+  end)
+
   cluster.it("works in a handler, and ends when its client loses the right", function()
     local c <close> = cluster.new { nodes = 1 }
     local file = c.folder .. "/secret"

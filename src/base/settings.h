@@ -50,7 +50,7 @@
     X(entry_bytes_max,         2097152, 1024, 15728640, "bytes", NODE, false, "one command, encoded") \
     X(waiting_max,             100000, 1, 10000000, "requests", NODE, true, "requests waiting on this node; above this they are refused") \
     X(waiting_bytes_max,       268435456, 65536, 4294967296, "bytes", NODE, true, "bytes of requests waiting on this node; above this they are refused") \
-    X(clients_max,             10000, 1, 1000000, "connections", NODE, true, "client connections; above this only operators' requests are served") \
+    X(clients_max,             20000, 1, 1000000, "connections", NODE, true, "client connections; above this only operators' requests are served") \
     X(client_queue_bytes_max,  67108864, 65536, 1073741824, "bytes", NODE, true, "unsent answers to one client; above this its requests are not read") \
     X(peer_queue_bytes_max,    67108864, 65536, 1073741824, "bytes", NODE, true, "unsent messages to one node; above this they are dropped (Raft sends them again)") \
     X(frame_bytes_max,         16777216, 65536, 1073741824, "bytes", NODE, false, "one frame or RPC message") \

@@ -15,7 +15,7 @@
 
 #include <string.h>
 
-#define COMMENT_MS   30000 /* keeps proxies from closing a quiet stream */
+#define COMMENT_MS   50000 /* many proxies close a stream that is quiet for a minute */
 #define WITHHELD_MS  50
 #define FAILURES_MAX 3     /* in a row; then the stream ends, so that the client can try another node */
 

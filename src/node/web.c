@@ -33,6 +33,7 @@ struct web_connection {
     struct ticket_list tickets;
     bool busy; /* a request is being answered */
     bool live; /* ... a live query, which ends when the client sends no more */
+    bool endless; /* ... with a stream, so no other request follows and the parser can go */
     bool pumping;
     bool ended;              /* the client sends no more */
     const struct web_source *source; /* of an answer that comes in pieces; null: there is none */
@@ -234,6 +235,14 @@ static bool take_request(struct web_connection *connection)
     return consumed > 0;
 }
 
+/* The parser is most of a connection's memory. While the connection is pumped, its request is in use. */
+static void drop_parser(struct web_connection *connection)
+{
+    if (!connection->endless || connection->pumping) return;
+    http_connection_free(connection->parser);
+    connection->parser = NULL;
+}
+
 static void pump(void *context)
 {
     struct web_connection *connection = context;
@@ -246,6 +255,7 @@ static void pump(void *context)
         memory_free(connection);
         return;
     }
+    drop_parser(connection);
     if (net_stream_input(connection->stream).size > INPUT_AHEAD)
         net_stream_pause(connection->stream);
     else
@@ -443,6 +453,8 @@ void web_begin_events(struct web_connection *connection)
                    "x-accel-buffering: no\r\n" /* nginx would hold events back until it has some kilobytes */,
                    WEB_ENDLESS);
     buffer_append_text(net_stream_output(connection->stream), "retry: 1000\n\n");
+    connection->endless = true;
+    drop_parser(connection);
 }
 
 void web_give(struct web_connection *connection, struct slice bytes, bool last)

@@ -42,8 +42,8 @@ M.functions = {
   { "events", "events()", "show events as they happen, until Ctrl-C; events(5) ends after five", nil,
     { "events()", "events(5)" } },
   { "live", "live QUERY{ ... }", "show a query's result whenever it changes, until Ctrl-C",
-    "As a function, live takes the query's name, its arguments, and the number of results to show.",
-    { 'live get{ key = "a" }', 'live("get", { key = "a" }, 5)' } },
+    'Write live get{ key = "a" }. As a function, live takes a name, arguments, and the number of results to show.',
+    { 'live("get", { key = "a" }, 5)' } },
   { "deploy", 'deploy "APP"', "deploy a new version of the app; shows what would change, and asks first",
     "The new version is first tried on a copy of the state. If the cluster would refuse it, nothing is sent. " ..
     "dry_run = true only shows the changes. See `moonclave help deploy`.",
