@@ -204,6 +204,16 @@ describe("a live query", function()
     end
   end)
 
+  it("sees an expiry come and go while its key stays the same", function()
+    local c <close> = sim.cluster { app = folder, nodes = 1 }
+    local next_time = c:live("read", { how = "expires", k = "a" })
+    assert.equal(sim.null, next_time())
+    c:propose("write", { { how = "expire", k = "a", n = 9 } })
+    assert.is_number(next_time())
+    c:propose("write", { { how = "expire", k = "a", n = 1 } })
+    assert.equal(sim.null, next_time())
+  end)
+
   it("raises if the query does not exist, or fails", function()
     local c <close> = sim.cluster { app = folder, nodes = 1 }
     assert.equal("no_such_command", select(2, pcall(c:live "nothing")).code)

@@ -231,6 +231,7 @@ function M.install(session, env)
     for _ = 1, count or math.maxinteger do
       local result, err = next_result()
       session:print(session:render(err and { error = err } or result))
+      io.stdout:flush()
     end
   end
 
