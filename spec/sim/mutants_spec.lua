@@ -12,6 +12,7 @@ local LONGER = { counted_prior_term = 3000, stranger_heeded = 3000 }
 -- Late seeds that killed these when last looked at. They are tried first, which saves minutes while they still do.
 local LIKELY = { counted_prior_term = 740, ungated_vote = 482, no_check_quorum = 441, lease_after_transfer = 726,
   stranger_heeded = 321, rejoined_trusted = 478, keys_by_clock = 138, settings_checked_once = 221,
+  timers_half_seen = 19, expiry_outlives = 3, follower_time_trusted = 3,
   drift_unseen = 5, drift_by_one = 1, drift_old_answer = 2, drift_served = 1,
   drift_replied = 1, drift_forgotten = 1, damage_unseen = 2, damage_saved = 86 }
 

@@ -234,7 +234,7 @@ bool live_hear(struct host *host, const struct request *request)
 /* As in reads.c, a first result must not be behind the time. true: the view runs again after the next entry. */
 static bool awaits_time(struct host *host, struct view *view, uint64_t least_ms)
 {
-    if (host->system->clock_ms >= least_ms || (!view->timed && host->apply->timers.due_ms > least_ms)) return false;
+    if ((host->system->clock_ms >= least_ms || !view->timed) && host->apply->timers.due_ms > least_ms) return false;
     state_reading = &view->reader;
     if (!view->timed) state_read_anything();
     state_reading = NULL;
