@@ -16,3 +16,5 @@ files["examples/**/fsm.lua"] = { std = "fsm" }
 files["examples/counter"] = { std = "fsm" }
 files["lua/moonclave/new"] = { std = "+fsm+busted" }
 files["spec"] = { std = "+busted" }
+files["spec/sim/timed/fsm.lua"] = { std = "fsm" }
+files["spec/sim/timed/alarms.lua"] = { std = "fsm" }

@@ -33,7 +33,7 @@ local M = {}
 ---@field poison? boolean    * a command crashes every node that applies it, until it is skipped (only without an app)
 ---@field restores? boolean  * operators restore backups through the log, too
 ---@field copies? boolean    * the data folders of a majority are replaced by older copies, which ends the run
----@field drift? boolean     * nodes compare their states, and some drift; default: in a fifth of the seeds
+---@field drift? boolean     nodes compare their states, and some drift; default: in a fifth of the seeds without an app
 ---@field late? boolean      * half of the messages between nodes are late
 ---@field deploys? boolean   * operators deploy other versions of the app: always or never; default: random
 ---@field disk? "model"|"sqlite"  a model of the store (default, fast), or the real store on the lossy VFS
@@ -83,7 +83,7 @@ local function run_app(options)
   if options.duration then trim.us = math.floor(options.duration * 1000000) end
   local page = page_of(options)
   local result = require("moonclave.sim.seed").run(app, {
-    seed = options.seed or 1, trim = trim, disk = options.disk, steps = options.steps,
+    seed = options.seed or 1, trim = trim, disk = options.disk, steps = options.steps, drift = options.drift,
     trace = not page and options.trace or nil, record = options.record or page and true,
     record_rows = options.record_rows,
   })

@@ -287,7 +287,7 @@ describe("a restore", function()
 
   it("refuses what no tree has written", function()
     for what, cases in pairs {
-      ["not a tree"] = { "\xc3", "\x01", "\xa1x" },
+      ["not a tree"] = { "\xc2", "\xc3\xc3", "\xc3\x90\xc3", "\x01", "\xa1x" },
       ["malformed msgpack"] = { "\xc1", "\x91\xc1", "\xd4\1\2", "\x81\xa1a\xc7\0\0" },
       ["out of order"] = { "\x82\xa1b\1\xa1a\1", "\x82\xa1a\1\xa1a\1", "\x82\xa1a\1\1\1", "\x82\2\1\1\1",
         "\x82\2\1\2\1" },
@@ -296,7 +296,7 @@ describe("a restore", function()
       ["an integer above"] = { "\x91\xcf\xff\xff\xff\xff\xff\xff\xff\xff" },
       ["too deep"] = { ("\x91"):rep(25), ("\x91"):rep(100000) },
       ["ends in the middle"] = { "", "\x91", "\x82\xa1a\1", "\x81\xa1a", "\x91\xa5abc", "\xdd\xff\xff\xff\xff",
-        "\xdf\xff\xff\xff\xff", "\x91\xdb\xff\xff\xff\xff" },
+        "\xdf\xff\xff\xff\xff", "\x91\xdb\xff\xff\xff\xff", "\xc3", "\xc3\x90" }, -- true announces an annex
       ["hash is another"] = { "\x90", "\x91\1", "\x80" },
     } do
       for _, bytes in ipairs(cases) do assert.matches(what, refused(bytes), 1, true) end

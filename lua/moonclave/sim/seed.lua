@@ -11,6 +11,7 @@ local M = {}
 ---@field trim? moonclave.sim.trim
 ---@field disk? "model"|"sqlite"
 ---@field trace? boolean|string
+---@field drift? boolean
 ---@field steps? integer
 ---@field record? boolean  result.record: what the page shows
 ---@field record_rows? integer
@@ -58,7 +59,7 @@ function M.run(app, options)
   local workload = workloads.new(app:scenario())
   local given = {
     seed = options.seed, bundle = app.bundle, disk = options.disk, trace = options.trace,
-    steps = options.steps, next_bundle = app.next_bundle, script_level = app.level,
+    steps = options.steps, next_bundle = app.next_bundle, script_level = app.level, drift = options.drift,
   }
   local deployed = {}
   function given.deployed(time_us, what)
