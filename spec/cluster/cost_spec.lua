@@ -67,7 +67,8 @@ describe("the cost of requests", function()
     local requests = #c.names * ROUNDS * BATCH
     local fits, figures = true, {}
     for i, method in ipairs { "put", "get" } do
-      send(c, method, ROUNDS // 2) -- creates the keys, and fills pools and buffers
+      -- Creates the keys, and fills pools and buffers. Gets make little garbage, so their pools fill slowly.
+      send(c, method, method == "get" and 3 * ROUNDS or ROUNDS // 2)
       local instructions, allocations = callgrind.count(c, function() send(c, method, ROUNDS) end)
       instructions, allocations = instructions // requests, allocations / requests
       local cost = COSTS[method]

@@ -36,7 +36,7 @@ static int context_index(lua_State *L)
     };
     const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : "";
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
-        if (strcmp(fields[i].name, name) != 0) continue;
+        if (fields[i].name[0] != name[0] || strcmp(fields[i].name, name) != 0) continue;
         if (fields[i].offset == offsetof(struct machine_entry, time_ms)) fsm_of(L)->saw_time = true;
         if (state_reading) state_read_anything();
         uint64_t value;

@@ -52,6 +52,7 @@ static bool fit_integer(lua_State *L)
     struct slice text;
     int64_t integer;
     int whole;
+    if (lua_isinteger(L, -1)) return true;
     if (lua_type(L, -1) == LUA_TNUMBER)
         integer = lua_tointegerx(L, -1, &whole);
     else
@@ -100,6 +101,7 @@ static const struct type {
 static const struct type *type_of(struct slice name)
 {
     for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
+        if (name.size == 0 || name.data[0] != types[i].name[0]) continue;
         if (slice_equal(name, slice_text(types[i].name))) return &types[i];
     }
     return NULL;
@@ -175,7 +177,7 @@ static bool push_declared(lua_State *L, int name, struct slice *fields)
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->arguments);
     lua_pushvalue(L, name);
     lua_rawget(L, -2);
-    lua_remove(L, -2);
+    lua_replace(L, -2);
     *fields = value_text(L, -1);
     if (fields->data) return true;
     lua_pop(L, 1);
@@ -225,15 +227,18 @@ static const char *fit_all(lua_State *L, const char *name, struct slice fields)
     struct slice field, type;
     uint32_t count, known = 0, given = 0;
     if (!read_names(&reader, &count)) return NULL;
-    for (; count > 0 && mp_read_string(&reader, &field) && mp_read_string(&reader, &type); count--) {
-        const struct type *wanted = type_of(type);
+    for (lua_pushnil(L); lua_next(L, arguments); lua_pop(L, 1)) given++;
+    bool all = budget_of(L)->script_level < 3; /* there a very long name costs steps even if it is not given */
+    while ((all || known < given) && mp_read_string(&reader, &field) && mp_read_string(&reader, &type)) {
         const char *text = value_push_text(L, field);
         lua_pushvalue(L, -1);
         if (lua_rawget(L, arguments) == LUA_TNIL) {
             lua_pop(L, 2);
             continue;
         }
-        if (value_is_null(L, -1) && wanted->fit) {
+        const struct type *wanted = type_of(type);
+        if (wanted->fit && value_is_null(L, -1)) {
+            given--;
             lua_pop(L, 1);
             lua_pushnil(L);
         } else if (!wanted->fit || wanted->fit(L)) {
@@ -244,8 +249,6 @@ static const char *fit_all(lua_State *L, const char *name, struct slice fields)
         }
         lua_rawset(L, arguments);
     }
-    lua_pushnil(L);
-    for (; lua_next(L, arguments); lua_pop(L, 1)) given++;
     budget_charge(L, given);
     return given == known ? NULL : find_unknown(L, name, fields);
 }

@@ -72,16 +72,24 @@ struct state_table *fsm_check_writable(lua_State *L, int at)
 
 /* ---- values out ---- */
 
-/* Protects the handle on top from collection until the command ends. */
-static void anchor(struct fsm *fsm, struct fsm_handle *handle)
+/* Pushes a handle that the anchors protect from collection. From level 3 on, handles of earlier commands are used
+ * again: no script can have kept one (frozen.c). */
+static struct fsm_handle *push_blank_handle(struct fsm *fsm)
 {
     lua_State *L = fsm->L;
+    lua_Integer number = (lua_Integer)fsm->handle_count + 1;
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
-    lua_pushvalue(L, -2);
-    lua_rawseti(L, -2, (lua_Integer)fsm->handle_count + 1);
-    lua_pop(L, 1);
+    if (lua_rawgeti(L, -1, number) == LUA_TNIL || fsm->budget.script_level < 3) {
+        lua_pop(L, 1);
+        *(struct fsm_handle *)lua_newuserdatauv(L, sizeof(struct fsm_handle), 0) = (struct fsm_handle){0};
+        lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
+        lua_setmetatable(L, -2);
+        lua_pushvalue(L, -1);
+        lua_rawseti(L, -3, number);
+    }
+    lua_replace(L, -2);
     fsm->handles = memory_room(fsm->handles, fsm->handle_count, &fsm->handle_capacity, sizeof(struct fsm_handle *));
-    fsm->handles[fsm->handle_count++] = handle;
+    return fsm->handles[fsm->handle_count++] = lua_touserdata(L, -1);
 }
 
 void fsm_push_table(struct fsm *fsm, struct state_table *table)
@@ -91,15 +99,11 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
     if (tag > 0 && tag <= fsm->handle_count && fsm->handles[tag - 1]->table == table) {
         lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
         lua_rawgeti(L, -1, tag);
-        lua_remove(L, -2);
+        lua_replace(L, -2);
         return;
     }
-    struct fsm_handle *handle = lua_newuserdatauv(L, sizeof *handle, 0);
-    *handle = (struct fsm_handle){0};
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
-    lua_setmetatable(L, -2);
-    anchor(fsm, handle);
-    handle->table = state_table_take(table);
+    struct fsm_handle *handle = push_blank_handle(fsm);
+    *handle = (struct fsm_handle){.table = state_table_take(table)};
     state_table_set_tag(table, fsm->handle_count);
 }
 
@@ -206,7 +210,7 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
 /* ---- a table's manners ---- */
 
 /* These three are also rawget, rawset and rawlen. */
-int fsm_handle_index(lua_State *L)
+INLINE_CALLS int fsm_handle_index(lua_State *L)
 {
     struct state_table *table = fsm_table_of(L, 1);
     struct state_key key;

@@ -15,6 +15,7 @@
 #include "base/hash.h"
 #include "base/request.h"
 #include "script/values.h"
+#include "state/ranks.h"
 
 #include <lauxlib.h>
 #include <math.h>
@@ -217,10 +218,9 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
 static uint64_t machine_advance(void *context, uint64_t time_ms)
 {
     struct fsm *fsm = context;
-    struct state_key key;
-    struct state_value value;
+    const struct state_table *queue = timers_part(fsm, PART_QUEUE);
     if (fsm->budget.script_level >= TIMERS_LEVEL) fsm->entry.time_ms = time_ms;
-    return state_annex(fsm->state) ? peek(fsm, &key, &value) : MACHINE_NEVER;
+    return queue && state_count(queue) > 0 ? get_sorted(state_key_at(queue, 0).string.data) : MACHINE_NEVER;
 }
 
 static bool machine_saw_time(void *context)

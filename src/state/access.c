@@ -14,7 +14,7 @@ struct state_value state_get(const struct state_table *table, struct state_key k
     return slot.type == SLOT_PACKED ? state_of_table(view_open(table, key, item)) : slot_value(&slot);
 }
 
-struct state_table *state_get_table(const struct state_table *table, struct state_key key)
+INLINE_CALLS struct state_table *state_get_table(const struct state_table *table, struct state_key key)
 {
     struct state_value value = state_get(table, key);
     return value.type == STATE_TABLE ? value.table : NULL;

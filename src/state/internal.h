@@ -14,6 +14,7 @@
 #include "base/mp_inline.h"
 #include "state/annex.h"
 
+#include <assert.h>
 #include <string.h>
 
 /* ---- memory (pool.c) ---- */
@@ -125,11 +126,19 @@ struct state_slot {
 };
 
 struct state_slot slot_of(struct state_value value);          /* copies a string, takes ownership of a table */
-struct state_value slot_value(const struct state_slot *slot); /* borrows; not of a packed record */
 void slot_deinit(struct state_slot *slot);                    /* frees what it owns, including tables */
 uint64_t slot_bytes(const struct state_slot *slot);           /* what state_written counts for the value */
 struct state_slot slot_copy(const struct state_slot *slot);   /* of a table only the pointer */
 void text_free(struct state_text *text);
+
+/* Borrows. Except for strings, both unions have the same bits. */
+static inline struct state_value slot_value(const struct state_slot *slot)
+{
+    assert(slot->type != SLOT_PACKED);
+    struct state_value value = {.type = (enum state_type)slot->type, .integer = slot->integer};
+    if (value.type == STATE_STRING) value.string = slice_of(slot->text->bytes, slot->text->size);
+    return value;
+}
 
 /* A key and its value in one allocation. */
 struct state_item {
@@ -145,8 +154,16 @@ void item_free(struct state_item *item);                        /* with its valu
 struct state_slot item_take(struct state_item *item);           /* leaves NIL */
 void item_set(struct state_item *item, struct state_slot slot); /* takes the slot; does not free the old value */
 bool item_fits(const struct state_item *item);                  /* its room suits its value */
-int64_t integer_key_read(const uint8_t bytes[8]);
-void integer_key_write(uint8_t bytes[8], int64_t integer);
+
+/* Highest byte first, with the sign bit inverted: then the bytes sort like the integers. */
+static inline void integer_key_write(uint8_t bytes[8], int64_t integer)
+{
+    put_u64(bytes, __builtin_bswap64((uint64_t)(integer ^ INT64_MIN)));
+}
+static inline int64_t integer_key_read(const uint8_t bytes[8])
+{
+    return (int64_t)__builtin_bswap64(get_u64(bytes)) ^ INT64_MIN;
+}
 
 static inline struct slice item_bytes(const struct state_item *item)
 {

@@ -100,18 +100,23 @@ static int compare_prefix(const struct state_node *node, struct slice key)
     return order ? order : -(key.size < node->prefix);
 }
 
-/* The first entry at or above the key (`after`: above it), for a key that shares the node's prefix. Items are only
- * looked at where their heads are equal. */
-static uint32_t bound_by_heads(const struct state_node *node, struct slice key, bool after)
+/* The first entry at or above the key, for a key that shares the node's prefix. Items are only looked at where their
+ * heads are equal. Then a key that ends within its head is the beginning of the other, and the sizes decide. */
+static uint32_t bound_by_heads(const struct state_node *node, struct slice key, bool *exact)
 {
     uint64_t head = head_of(key, node->prefix);
     uint32_t low = 0, high = node->count;
     while (low < high) {
         uint32_t middle = (low + high) / 2;
-        uint64_t there = node->heads[middle];
-        int order = there < head ? -1 : there > head;
-        if (order == 0) order = slice_compare(item_bytes(items_of(node)[middle]), key);
-        if (order < after) {
+        bool below = node->heads[middle] < head;
+        if (node->heads[middle] == head) {
+            struct slice there = item_bytes(items_of(node)[middle]);
+            int order = key.size > node->prefix + 8u ? slice_compare(there, key)
+                                                     : (there.size > key.size) - (there.size < key.size);
+            if ((*exact = order == 0)) return middle;
+            below = order < 0;
+        }
+        if (below) {
             low = middle + 1;
         } else {
             high = middle;
@@ -121,42 +126,38 @@ static uint32_t bound_by_heads(const struct state_node *node, struct slice key, 
 }
 
 /* The first entry at or above the key. */
-static uint32_t bound(const struct state_node *node, struct slice key, bool *exact)
+INLINE_CALLS static uint32_t bound(const struct state_node *node, struct slice key, bool *exact)
 {
     *exact = false;
     int order = compare_prefix(node, key);
     if (order != 0) return order < 0 ? 0 : node->count;
-    uint32_t at = bound_by_heads(node, key, false);
-    *exact = at < node->count && node->heads[at] == head_of(key, node->prefix) &&
-             slice_equal(item_bytes(items_of(node)[at]), key);
-    return at;
+    return bound_by_heads(node, key, exact);
 }
 
 /* Finds the leaf that contains the key, if any does: follows the last child whose least item is not above the key. */
 static const struct state_node *descend(const struct state_node *node, struct slice key)
 {
     while (node->height > 0) {
-        int order = compare_prefix(node, key);
-        uint32_t above = order < 0 ? 0 : order > 0 ? node->count : bound_by_heads(node, key, true);
-        node = children_of(node)[above ? above - 1 : 0];
+        bool exact;
+        uint32_t i = bound(node, key, &exact);
+        node = children_of(node)[exact || i == 0 ? i : i - 1];
     }
     return node;
 }
 
 /* ---- finding ---- */
 
-/* The leaf's prefix need not be compared: the one candidate is compared completely at the end. */
-struct state_item *order_find(const struct state_node *root, struct state_key key)
+INLINE_CALLS struct state_item *order_find(const struct state_node *root, struct state_key key)
 {
     if (!root) return NULL;
     uint8_t integer[8];
     struct slice bytes = key_bytes(key, integer);
     const struct state_node *leaf = descend(root, bytes);
-    if (bytes.size < leaf->prefix) return NULL;
-    uint32_t at = bound_by_heads(leaf, bytes, false);
-    if (at == leaf->count) return NULL;
-    struct state_item *item = items_of(leaf)[at];
-    return slice_equal(item_bytes(item), bytes) ? item : NULL;
+    bool exact = false;
+    uint32_t at = bound_by_heads(leaf, bytes, &exact);
+    if (!exact) return NULL;
+    struct state_item *item = items_of(leaf)[at]; /* its prefix is compared last, which touches no other item */
+    return leaf->prefix == 0 || slice_equal(item_bytes(item), bytes) ? item : NULL;
 }
 
 struct order_place order_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse)

@@ -7,8 +7,6 @@
 #define INSIDE_MAX 384 /* bytes of a record in its item; the sizes of larger ones vary too much */
 #define UNUSED_MAX 128 /* bytes of an item's room beside a record */
 
-static const uint64_t sign_bit = (uint64_t)1 << 63;
-
 struct state_slot slot_of(struct state_value value)
 {
     struct state_slot slot = {.type = (uint8_t)value.type, .integer = value.integer};
@@ -24,15 +22,6 @@ struct state_slot slot_of(struct state_value value)
         return view_close(value.table); /* from state_build_record */
     }
     return slot;
-}
-
-/* Except for strings, both unions have the same bits. */
-struct state_value slot_value(const struct state_slot *slot)
-{
-    assert(slot->type != SLOT_PACKED);
-    struct state_value value = {.type = (enum state_type)slot->type, .integer = slot->integer};
-    if (value.type == STATE_STRING) value.string = slice_of(slot->text->bytes, slot->text->size);
-    return value;
 }
 
 void slot_deinit(struct state_slot *slot)
@@ -123,20 +112,4 @@ bool item_fits(const struct state_item *item)
     if (slot.type == STATE_TABLE && slot.table->note) return true;
     size_t room = room_for(slot, item->is_string);
     return item->room >= room && item->room < room + POOL_STEP;
-}
-
-/* ---- keys ---- */
-
-int64_t integer_key_read(const uint8_t bytes[8])
-{
-    uint64_t bits = 0;
-    for (int i = 0; i < 8; i++) bits = bits << 8 | bytes[i];
-    return (int64_t)(bits ^ sign_bit);
-}
-
-/* Highest byte first, with the sign bit inverted: then the bytes sort like the integers. */
-void integer_key_write(uint8_t bytes[8], int64_t integer)
-{
-    uint64_t bits = (uint64_t)integer ^ sign_bit;
-    for (int i = 7; i >= 0; i--, bits >>= 8) bytes[i] = (uint8_t)bits;
 }

@@ -220,6 +220,7 @@ static void change(struct state *state, struct state_table *table, struct state_
     own(state, &old);
 }
 
+INLINE_CALLS
 bool state_put(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
 {
     assert(table->place <= TABLE_DELETED);

@@ -202,6 +202,7 @@ struct state_item *table_refit(struct state_table *table, struct state_item *ite
     return item;
 }
 
+INLINE_CALLS
 struct state_item *table_put(struct state_table *table, struct state_key key,
                              struct state_slot slot, struct state_slot *old, uint64_t *moved)
 {
