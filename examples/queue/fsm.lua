@@ -23,7 +23,7 @@ end
 
 local function enqueue(state, id, job, delay_ms, ctx)
   if delay_ms > 0 then
-    job.status, job.timer = "delayed", ctx.after(delay_ms, "wake", { id = id })
+    job.status, job.timer = "delayed", ctx.after(delay_ms, "wake", id)
   else
     job.status, job.timer, state.ready[id] = "ready", nil, true
   end
@@ -50,6 +50,7 @@ end
 function fsm.commands.push(state, command, ctx)
   local id, job = state.pushed + 1, {
     body = command.body,
+    status = "new",
     attempt = 0,
     attempts = number(command, "attempts", 3, 1, 20),
     retry_ms = number(command, "retry_ms", 1000, 0, 3600000),
@@ -66,7 +67,7 @@ function fsm.commands.take(state, command, ctx)
   if not id then return nil end
   local job = state.jobs[id]
   state.ready[id] = nil
-  job.status, job.attempt, job.timer = "taken", job.attempt + 1, ctx.after(timeout_ms, "wake", { id = id })
+  job.status, job.attempt, job.timer = "taken", job.attempt + 1, ctx.after(timeout_ms, "wake", id)
   return { id = id, attempt = job.attempt, body = job.body }
 end
 
@@ -93,11 +94,11 @@ function fsm.commands.revive(state, command, ctx)
 end
 
 -- A job's timer: its delay or its timeout is over.
-function fsm.commands.wake(state, command, ctx)
+function fsm.commands.wake(state, id, ctx)
   if not ctx.due then return nil, { code = "bad_request", message = "only a timer calls this command" } end
-  local job = state.jobs[command.id]
-  if job.status == "taken" then return retry(state, command.id, job, "timed out", ctx) end
-  enqueue(state, command.id, job, 0, ctx)
+  local job = state.jobs[id]
+  if job.status == "taken" then return retry(state, id, job, "timed out", ctx) end
+  enqueue(state, id, job, 0, ctx)
 end
 
 -- Workers follow this query live, and take jobs while `ready` is above 0.
