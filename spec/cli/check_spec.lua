@@ -228,7 +228,10 @@ return {
   end)
 
   it("names fields that nothing reads", function()
-    local _, lines = check({ ["fsm.lua"] = "local f = { commands = {}, querys = {} }\nreturn f" }, "--entries 0")
+    local app = { ["fsm.lua"] = "local f = { commands = {}, querys = {} }\nreturn f" }
+    local _, lines = check(app, "--entries 0")
+    assert.equal("app/fsm.lua: nothing reads `querys`: write `queries`, or make it a local [loading]", lines[1])
+    _, lines = check(app, "--entries 0 --script-level 2")
     assert.equal("app/fsm.lua: nothing reads `querys`: a state machine has version, init, commands, queries, " ..
       "arguments and migrate [unread]", lines[1])
   end)

@@ -64,7 +64,7 @@ local function check_loading(bundle, files, level, findings)
   if code == "ok" then
     check_fields(files, level, findings)
   elseif not kept_outside(text, findings) then
-    findings[#findings + 1] = finding_of("fsm.lua", "loading", text)
+    findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
   end
   local function log(_, line)
     if line:find "^api%.lua: nothing reads" then findings[#findings + 1] = finding_of("api.lua", "unread", line) end
