@@ -117,18 +117,14 @@ static bool read_once(lua_State *L, struct request *request)
     return false;
 }
 
-/* Has the handler called this C function as `return f(...)`? Lua's interface reports only tail calls of Lua functions,
- * so this reads the caller's instruction. A CallInfo begins alike in all releases of Lua 5.4. */
+/* cluster.relay is a Lua function, so that a tail call removes the caller's frame. A C function would keep it. */
+#define RELAY "local relay = ... return function(a, b, c) a, b = relay(a, b, c) return a, b end"
+
+/* After `return cluster.relay(...)` three frames are left: this function, RELAY, and the caller of the handler. */
 static bool ends_handler(lua_State *L)
 {
-    enum { OPCODE_MASK = 0x7f, OP_TAILCALL = 69, SAVED_PC_OFFSET = 4 * sizeof(void *) };
-    const uint32_t *next;
-    lua_Debug caller;
-    if (L != vm_of(L)->control->running->thread.L || lua_getstack(L, 3, &caller) || !lua_getstack(L, 1, &caller) ||
-        !lua_getinfo(L, "S", &caller) || caller.what[0] == 'C')
-        return false;
-    memcpy(&next, (const char *)caller.i_ci + SAVED_PC_OFFSET, sizeof next);
-    return (next[-1] & OPCODE_MASK) == OP_TAILCALL;
+    lua_Debug frame;
+    return L == vm_of(L)->control->running->thread.L && !lua_getstack(L, 3, &frame);
 }
 
 /* Passes the request to the host and yields. The values of the reply become the results of the function. */
@@ -410,6 +406,10 @@ int cluster_open(lua_State *L)
         lua_pushcclosure(L, tell, 1);
         lua_setfield(L, -2, told[i]);
     }
+    luaL_loadbuffer(L, RELAY, sizeof RELAY - 1, "=cluster.relay");
+    lua_getfield(L, -2, "relay");
+    lua_call(L, 1, 1);
+    lua_setfield(L, -2, "relay");
     session_open(L);
     live_open(L);
     return 1;
