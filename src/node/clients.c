@@ -15,7 +15,8 @@
  * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals also have
  * "rejected": true, because their codes may have the names of ours. (HTTP has its status for that.)
  *
- * A client is not read while IN_FLIGHT_MAX of its requests wait, or more than client_queue_bytes_max of answers.
+ * A client is not read while IN_FLIGHT_MAX of its requests wait, or more than client_queue_bytes_max of answers. Nor
+ * is it read while its next request needs the roles of an api.lua that is loading.
  */
 #include "node/internal.h"
 
@@ -25,6 +26,7 @@
 #include "node/events.h"
 #include "node/live.h"
 #include "node/operations.h"
+#include "node/workers.h"
 #include "wire/rpc.h"
 
 #define IN_FLIGHT_MAX 8192
@@ -41,7 +43,7 @@ struct client {
     struct backup *backup; /* null: none is open */
     uint64_t backup_id;    /* of the last request about it */
     struct repl *repl; /* null: it has run no Lua here */
-    bool held;  /* not read, because too much waits */
+    bool held;  /* not read for now */
     bool ended; /* the client sends no more */
 };
 
@@ -264,6 +266,21 @@ static bool must_wait(struct client *client)
     return true;
 }
 
+static bool waits_for_roles(const struct client *client, struct slice method)
+{
+    const struct node *node = client->node;
+    return node->api_loading && node->caught_up && !is_stranger(client) && client->place.access.role < ROLE_ADMIN &&
+           operation_access(operation_of_method(method, &(struct slice){0})) == ACCESS_CLIENTS;
+}
+
+void client_resume_all(struct node *node)
+{
+    for (const struct place *at = node->places.newest; at != NULL; at = at->next) {
+        struct client *client = at->vacate == client_close ? at->context : NULL;
+        if (client != NULL && client->held) node_later(node, &client->later);
+    }
+}
+
 static void pump(void *context)
 {
     struct client *client = context;
@@ -293,6 +310,11 @@ static void pump(void *context)
             return;
         }
         if (size == 0) break;
+        if (waits_for_roles(client, message.method)) {
+            client->held = true;
+            net_stream_pause(client->stream);
+            return;
+        }
         uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
         if (serve(client, id, &message, &error) != ERROR_OK) client_fail(client, id, error.code, error.text);
         net_stream_consume(client->stream, size);

@@ -25,12 +25,19 @@ struct listener {
     struct request query; /* its body is after the struct */
     struct call_live how;
     struct later later;
-    uint64_t asked_ms;
+    uint64_t asked_ms, ticket;
     unsigned failures;
     char withheld[LIVE_TAG_MAX]; /* the tag of a result that must wait until the app's roles are known; or empty */
     bool begun; /* the head of the stream is written */
     bool waits; /* for the host */
 };
+
+/* A long poll always has a ticket, so that it ends with its connection. */
+static void take_ticket(struct listener *listener)
+{
+    const struct ticket ticket = {.kind = TICKET_LIVE, .owner = listener};
+    listener->ticket = tickets_add(listener->node->tickets, ticket, listener->asker.tickets);
+}
 
 static void ask(void *context)
 {
@@ -50,8 +57,8 @@ static void ask(void *context)
     request.body = buffer_slice(&node->scratch);
     listener->waits = true;
     listener->asked_ms = net_turn_ms(node->net);
-    const struct ticket ticket = {.kind = TICKET_LIVE, .owner = listener};
-    host_submit(node->host, tickets_add(node->tickets, ticket, listener->asker.tickets), &request);
+    if (listener->ticket == 0) take_ticket(listener);
+    host_submit(node->host, listener->ticket, &request);
 }
 
 static void listener_free(void *context)
@@ -196,11 +203,13 @@ static void pass_on(struct listener *listener, const struct reply *reply)
     listener_free(listener);
 }
 
-/* After a deploy, a stream pauses until api.lua is loaded. true: the reply is dropped, and the stream asks again. */
+/* After a deploy, results wait until api.lua is loaded. true: the reply is dropped, and the listener asks again. */
 static bool withhold(struct listener *listener, struct slice reply, bool loading)
 {
     struct slice tag = slice_text("");
-    if (!listener->how.streams || (!loading && listener->withheld[0] == 0)) return false;
+    if (!loading && listener->withheld[0] == 0) return false;
+    listener->how.wait_ms = 0; /* a long poll has had its wait */
+    if (!listener->how.streams) take_ticket(listener);
     if (loading) (void)mp_get_string(reply, "tag", &tag);
     snprintf(listener->withheld, sizeof listener->withheld, "%.*s", (int)tag.size, (const char *)tag.data);
     wanted(listener);
@@ -214,6 +223,7 @@ void live_reply(void *context, const struct reply *reply)
     const struct access *access = &listener->asker.place->access;
     struct error error;
     listener->waits = false;
+    listener->ticket = 0;
     enum error_code code = guard_still_valid(node, access, &error);
     if (code == ERROR_OK)
         code = place_may_call(node, access, &listener->query, slice_text(listener->asker.address), &error);

@@ -137,7 +137,7 @@ static void loaded(void *context, struct slice bundle, struct slice config)
     buffer_append_slice(&node->bundle, bundle);
     buffer_clear(&node->config);
     buffer_append_slice(&node->config, config);
-    node->load_due = true;
+    node->load_due = node->api_loading = true;
     net_again(node->net);
 }
 

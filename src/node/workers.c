@@ -13,8 +13,8 @@
 #include "base/memory.h"
 #include "base/mp.h"
 #include "node/link.h"
-#include "script/bundle.h"
 #include "node/live.h"
+#include "script/bundle.h"
 
 #include <inttypes.h>
 #include <sys/mman.h>
@@ -267,6 +267,7 @@ static void loading_ends(struct node *node, bool failed)
     node->api_loading = false;
     node->api_tried = true;
     node->api_failed = failed;
+    client_resume_all(node);
     tend_later(node);
 }
 

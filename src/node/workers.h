@@ -39,6 +39,8 @@ bool tasks_told(struct node *node, const struct worker *worker, struct slice sta
 void tasks_status(const struct node *node, struct buffer *out);
 void tasks_health(const struct node *node, struct verdict *verdict);
 
+void client_resume_all(struct node *node); /* clients.c: api.lua is no longer loading */
+
 /* spawn.c. Returns 0, or an errno. The worker leads a process group. */
 int worker_spawn(pid_t *pid, int *socket, struct link_page **page);
 
