@@ -1,4 +1,6 @@
 -- api.lua runs in processes of its own: what a bad handler costs, and what it cannot reach.
+local base = require "native.base"
+local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local faults = require "support.faults"
 local secret = require "moonclave.secret"
@@ -53,6 +55,17 @@ local function deploy(c, more, ...)
   assert.equal(0, code, text)
 end
 
+-- Gives the cluster a secret. Returns its file, and the token with the role write that HTTP requests use.
+local function secure(c)
+  local file = c.folder .. "/secret"
+  cluster.write_file(file, secret.make())
+  assert(uv.fs_chmod(file, tonumber("600", 8)))
+  table.insert(c.flags, "--secret-file=" .. file)
+  local token = secret.token(file, "write", "w", 4102444800)
+  c.headers = { authorization = "Bearer " .. token }
+  return file, token
+end
+
 describe("a handler of a loaded leader", function()
   local function suffer(fault)
     local c <close> = faults.cluster({ flags = { "--api-stall-ms=3s" } }, RUN)
@@ -104,6 +117,21 @@ describe("a worker", function()
         end }
     end)
     assert.same({ 500, "1" }, { begun.status, get(c, "/v1/query/get?key=waiting") })
+  end)
+
+  for says, code in pairs { crashed = "require 'native.crash' 'done'", stalled = "uv.sleep(600000)" } do
+    cluster.it("finishes no handler if its memory may be damaged: " .. says, function()
+      local c <close> = node { "--api-stall-ms=2s" }
+      local waiter = while_waiting(c:start(), function() assert.equal(500, run(c, code).status) end)
+      assert.equal(500, waiter.status, waiter.body)
+      await_log(c, says .. "[^\n]* in POST /run | stack traceback")
+      assert.is_number(pid(c))
+    end)
+  end
+
+  cluster.it("has key and unkey", function()
+    local c <close> = node {}
+    assert.equal('["a",-7]', run(c:start(), "return 200, { moonclave.unkey(moonclave.key('a', -7)) }").body)
   end)
 
   cluster.it("is replaced with growing pauses, also when the program's file is gone", function()
@@ -230,14 +258,39 @@ describe("workers", function()
     assert.equal("new", get(c, "/new"))
   end)
 
+  cluster.it("that load make RPC requests and long polls wait for the new roles", function()
+    local c <close> = node { "--api-stall-ms=10min" }
+    local file, token = secure(c)
+    local open, answers = assert(channel.open(c:start():address "n1", token)), {}
+    local function send(method, ...) return (open:send(method, base.pack { ... })) end
+    local function answer(id)
+      cluster.eventually("an answer", function()
+        open:work()
+        for its, err, result in function() return open:next() end do answers[its] = err and err.code or result end
+        return answers[id]
+      end)
+      return answers[id]
+    end
+    local poll = send("live/get", { key = "a" }, { after = answer(send("live/get", { key = "a" })).tag, wait = 600 })
+    answer(send "status")
+    local fifo = c.folder .. "/fifo"
+    shell.output("mkfifo " .. fifo)
+    deploy(c, ("api.access = { add = 'admin' } if io.open '/proc/self/comm':read() == 'moonclave-api' then "
+      .. "io.open %q end"):format(fifo), "--secret-file", file)
+    local admin = { authorization = "Bearer " .. secret.token(file, "admin", "a", 4102444800) }
+    assert.equal("1", c:http("n1", "POST", "/v1/command/add", '{"key":"a"}', { headers = admin }).body)
+    local status, query, command = send "status", send("get", { key = "a" }), send("add", { key = "a" })
+    answer(status)
+    cluster.write_file(fifo, "")
+    assert.same({ 1, "forbidden", 1 }, { answer(query), answer(command), answer(poll).result })
+    open:close()
+  end)
+
   cluster.it("that do not run leave api.access in force", function()
     local c <close> = node {}
-    local file, broken = c.folder .. "/secret", c.folder .. "/broken"
+    local broken = c.folder .. "/broken"
     faults.write(c.app, RUN .. ("api.access = { add = 'admin' } assert(not io.open %q)"):format(broken))
-    cluster.write_file(file, secret.make())
-    assert(uv.fs_chmod(file, tonumber("600", 8)))
-    table.insert(c.flags, "--secret-file=" .. file)
-    c.headers = { authorization = "Bearer " .. secret.token(file, "write", "w", 4102444800) }
+    secure(c)
     c:start()
     cluster.write_file(broken, "")
     assert.same({ 500, 503, 403 }, { run(c, DIE).status, run(c, "").status, add(c, "a").status })

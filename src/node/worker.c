@@ -14,6 +14,7 @@
 #include "script/control.h"
 
 #include <dirent.h>
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <grp.h>
 #include <stdlib.h>
@@ -24,6 +25,7 @@
 
 #define READ_BYTES (256 * 1024)
 #define GATHER_US  1000 /* in a longer turn, the node gets the first messages meanwhile */
+#define BUCKETS    4093 /* of sleepers */
 #define NOTHING    ((struct slice){0})
 #define NOTE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
 
@@ -38,6 +40,7 @@ static struct {
     struct control *control;
     struct fetcher *fetcher; /* null until the first HTTP request */
     struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
+    struct sleeper *sleepers[BUCKETS];     /* by ticket */
     uint64_t beats, taken;
     volatile sig_atomic_t faulted, luv_faulted; /* the latter: outside a handler, so luv's loop must not go on */
 } self;
@@ -133,14 +136,27 @@ static void log_line(void *context, enum log_level level, const char *text)
 struct sleeper {
     uv_timer_t timer;
     uint64_t ticket;
+    struct sleeper *next;
 };
+
+/* false: the ticket is not that of a sleep. */
+static bool end_sleep(uint64_t ticket)
+{
+    for (struct sleeper **at = &self.sleepers[ticket % BUCKETS]; *at != NULL; at = &(*at)->next) {
+        if ((*at)->ticket != ticket) continue;
+        uv_close((uv_handle_t *)&(*at)->timer, net_free_data);
+        *at = (*at)->next;
+        return true;
+    }
+    return false;
+}
 
 static void wake(uv_timer_t *timer)
 {
     const struct sleeper *sleeper = timer->data;
     beat();
     control_reply(self.control, sleeper->ticket, &(struct reply){.body = slice_text("\xc0")});
-    uv_close((uv_handle_t *)timer, net_free_data);
+    end_sleep(sleeper->ticket);
 }
 
 /* The loop's clock is rounded down, so a timer could fire up to a millisecond early. */
@@ -151,6 +167,8 @@ static void sleep_for(void *context, uint64_t ticket, uint64_t ms)
     uv_timer_init(&self.loop, &sleeper->timer);
     sleeper->timer.data = sleeper;
     sleeper->ticket = ticket;
+    sleeper->next = self.sleepers[ticket % BUCKETS];
+    self.sleepers[ticket % BUCKETS] = sleeper;
     uint64_t behind_ms = net_now_us() / 1000 - uv_now(&self.loop);
     uv_timer_start(&sleeper->timer, wake, behind_ms + ms + 1, 0);
 }
@@ -171,7 +189,7 @@ static enum error_code fetch(void *context, uint64_t ticket, struct slice option
 static void forget(void *context, uint64_t ticket)
 {
     (void)context;
-    if (self.fetcher != NULL) fetch_cancel(self.fetcher, ticket);
+    if (!end_sleep(ticket) && self.fetcher != NULL) fetch_cancel(self.fetcher, ticket);
 }
 
 static void report_tasks(void *context, struct slice state)
@@ -203,23 +221,44 @@ static void fault(void *context, const char *text)
 static void interrupted(int number)
 {
     static uint64_t asked, times;
+    if (gettid() != getpid()) return;
     if (self.control == NULL || self.page->beat == 0 || self.page->stalled != self.page->beat) return;
     times = asked == self.page->beat ? times + 1 : 1;
     asked = self.page->beat;
     if (times < 3) {
         control_interrupt(self.control, "stalled");
     } else {
-        control_escape(self.control, "stalled", gettid() == getpid());
+        control_escape(self.control, "stalled", control_may_escape(self.control));
         end(number);
     }
 }
 
-/* abort() means that a library has found its memory damaged: nothing more may run then. */
-static void crashed(int number)
+/* Has a module's own code used a null pointer? The names of Lua's library and of the C library end in a version. */
+static bool is_null_in_module(const siginfo_t *info, const ucontext_t *context)
+{
+#if defined __x86_64__
+    void *code = (void *)context->uc_mcontext.gregs[REG_RIP];
+#elif defined __aarch64__
+    void *code = (void *)context->uc_mcontext.pc;
+#else
+    void *code = ((void)context, NULL);
+#endif
+    Dl_info file;
+    if (info->si_signo != SIGSEGV || info->si_code != SEGV_MAPERR || (uintptr_t)info->si_addr >= 4096) return false;
+    const char *ending = dladdr(code, &file) != 0 ? strrchr(file.dli_fname, '.') : NULL;
+    return ending != NULL && strcmp(ending, ".so") == 0;
+}
+
+/* Any other crash suggests damaged memory. Then no handler goes on, and the unsent messages are dropped. */
+static void crashed(int number, siginfo_t *info, void *context)
 {
     static char what[64];
-    snprintf(what, sizeof what, "crashed (%s)", strsignal(number));
-    if (self.control != NULL && gettid() == getpid()) control_escape(self.control, what, number != SIGABRT);
+    if (self.control != NULL && gettid() == getpid()) {
+        bool go_on = is_null_in_module(info, context);
+        if (!go_on) buffer_clear(&self.out);
+        snprintf(what, sizeof what, "crashed (%s)", strsignal(number));
+        control_escape(self.control, what, go_on);
+    }
     raise(number);
 }
 
@@ -227,7 +266,8 @@ static void catch_signals(void)
 {
     static char stack[256 * 1024]; /* the usual one may have overflowed */
     static const int crashes[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT};
-    const struct sigaction once = {.sa_handler = crashed, .sa_flags = (int)(SA_ONSTACK | SA_NODEFER | SA_RESETHAND)};
+    const struct sigaction once = {.sa_sigaction = crashed,
+                                   .sa_flags = (int)(SA_SIGINFO | SA_ONSTACK | SA_NODEFER | SA_RESETHAND)};
     sigaltstack(&(stack_t){.ss_sp = stack, .ss_size = sizeof stack}, NULL);
     for (size_t i = 0; i < sizeof crashes / sizeof *crashes; i++) sigaction(crashes[i], &once, NULL);
     sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted, .sa_flags = SA_NODEFER}, NULL);

@@ -81,6 +81,7 @@ int control_turn(struct control *control, int *descriptor);
  * called. It returns if the script is elsewhere: then the process must end. */
 void control_interrupt(struct control *control, const char *what);
 void control_escape(struct control *control, const char *what, bool go_on);
+bool control_may_escape(struct control *control); /* is `go_on` safe in the function that has ignored an interrupt? */
 
 /* ---- what a node knows of an api.lua without running it; null stands for an app without one ---- */
 

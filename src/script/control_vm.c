@@ -16,6 +16,7 @@
 #include "base/mp.h"
 #include "script/bundle.h"
 #include "script/library.h"
+#include "script/ranges.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -118,18 +119,36 @@ void control_interrupt(struct control *control, const char *what)
     hook_running(control);
 }
 
-/* Any C function may raise an error, but not from within Lua's allocator or collector. A function that has neither
- * allocated nor freed since control_interrupt is taken to be outside them. */
+/* These functions of Lua's library keep no state, except in Lua's heap. One that has neither allocated nor freed since
+ * control_interrupt is outside the allocator and the collector. Any other function could be inside malloc. */
+#define STATELESS "return os.execute, string.find, string.match, string.gsub, string.gmatch('', '')"
+static lua_CFunction stateless[5];
+
+bool control_may_escape(struct control *control)
+{
+    const struct vm *vm = control->entered;
+    lua_Debug frame;
+    if (vm == NULL || vm->fault == NULL || vm->used_at_fault != vm->heap.used) return false;
+    lua_State *L = hook_running(control);
+    if (!lua_getstack(L, 0, &frame) || !lua_getinfo(L, "f", &frame)) return false;
+    lua_CFunction function = lua_tocfunction(L, -1);
+    lua_pop(L, 1);
+    for (size_t i = 0; i < sizeof stateless / sizeof *stateless; i++) {
+        if (function == stateless[i]) return true;
+    }
+    return false;
+}
+
 void control_escape(struct control *control, const char *what, bool go_on)
 {
     struct vm *vm = control->entered;
     lua_Debug frame;
     if (vm == NULL) return;
     lua_State *L = hook_running(control);
-    bool settled = !vm->exhausted && (vm->fault == NULL || vm->used_at_fault == vm->heap.used);
+    bool first = !vm->exhausted;
     bool in_c = lua_getstack(L, 0, &frame) && lua_getinfo(L, "S", &frame) && frame.what[0] == 'C';
     vm_fault(L, what);
-    if (go_on && settled && in_c) luaL_error(L, "%s", what);
+    if (go_on && first && in_c) luaL_error(L, "%s", what);
 }
 
 /* ---- threads ---- */
@@ -273,7 +292,11 @@ static int search_bundle(lua_State *L)
 
 static void open_libraries(lua_State *L)
 {
+    static const struct ranges_host no_budget;
     luaL_openlibs(L);
+    luaL_loadstring(L, STATELESS);
+    lua_call(L, 0, sizeof stateless / sizeof *stateless);
+    for (; lua_gettop(L) > 0; lua_pop(L, 1)) stateless[lua_gettop(L) - 1] = lua_tocfunction(L, -1);
     lua_pushcfunction(L, print);
     lua_setglobal(L, "print");
     lua_register(L, "sleep", cluster_sleep);
@@ -282,6 +305,8 @@ static void open_libraries(lua_State *L)
     lua_setfield(L, -2, "object");
     value_push_null(L);
     lua_setfield(L, -2, "null");
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&no_budget);
+    luaL_setfuncs(L, (const luaL_Reg[]){{"key", ranges_key}, {"unkey", ranges_unkey}, {NULL, NULL}}, 1);
     lua_setglobal(L, "moonclave");
     value_push_null(L);
     lua_setglobal(L, "null");

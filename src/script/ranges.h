@@ -17,7 +17,7 @@ extern const struct ranges_host fsm_ranges; /* of commands and queries */
 /* Adds the six functions to the table on top, and scan, the old name of range. Keeps the pointer. */
 void ranges_functions(lua_State *L, const struct ranges_host *host);
 
-/* Between the two files. The host is each function's upvalue. */
+/* The host is each function's upvalue. */
 void ranges_charge(lua_State *L, uint64_t steps);
 int ranges_key(lua_State *L);
 int ranges_unkey(lua_State *L);

@@ -78,6 +78,16 @@ function sleep(ms) end
 ---@class moonclave.global
 moonclave = {}
 
+---The same as `key` in fsm.lua.
+---@param ... string|number
+---@return string
+function moonclave.key(...) end
+
+---The same as `unkey` in fsm.lua.
+---@param key string
+---@return string|number ...
+function moonclave.unkey(key) end
+
 ---Marks a table as a map. Without the mark, an empty table is sent as an array.
 ---@generic T: table
 ---@param table? T
