@@ -5,6 +5,9 @@
 #include "base/mp.h"
 #include "http/json.h"
 
+#if !__has_include(<curl/curl.h>) /* LuaRocks cannot check this: see the rockspec */
+#error "curl/curl.h is missing: install libcurl4-openssl-dev (Debian) or libcurl-devel (Fedora)"
+#endif
 #define CURL_DISABLE_TYPECHECK
 #include <curl/curl.h>
 #include <dlfcn.h>
