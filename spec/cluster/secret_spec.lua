@@ -17,6 +17,7 @@ local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 local OPERATIONS = {
   { "write", "command/", "POST", "/v1/command/", name = "none" },
   { "read", "query/", "GET, HEAD, POST", "/v1/query/", name = "none" },
+  { "read", "live/" },
   { "write", "session/open", "POST", "/v1/sessions" },
   { "write", "session/renew", "POST", "/v1/sessions/", name = "999" },
   { "write", "session/close", "DELETE", "/v1/sessions/", name = "999" },
