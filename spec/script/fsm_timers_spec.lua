@@ -85,6 +85,18 @@ describe("a timer", function()
     refused("for _ = 1, 20 do ctx.after(1, 'note', ('x'):rep(60000)) end", "state_full")
   end)
 
+  it("waits for room in a full state, with growing pauses", function()
+    machine = new { state_bytes_max = 1 << 20 }
+    run [[state.big = ("x"):rep(600000)
+      local grow = "state.more = state.big table.insert(state.notes, ctx.due)"
+      ctx.after(1000, "run", grow) ctx.after(1000, "run", grow) ctx.every(200000, "run", grow)]]
+    for _, step in ipairs { { 2000, 2 }, { 2999, 0 }, { 5000, 2 }, { 7999, 0 }, { 8000, 2 }, { 201000, 3 } } do
+      assert.equal(step[2], #machine:advance { time = step[1] })
+    end
+    assert.is_true(run("state.big = nil return ctx.cancel(2)", 201000))
+    assert.same({ {}, { 2000 }, { 2000 } }, { notes(260999), notes(261000), notes(400000) })
+  end)
+
   it("explains mistakes where it is set", function()
     refused("ctx.after(1, 'nte')", "the app has no command 'nte'")
     refused("ctx.after(1, function() end)", "the name of a command expected")

@@ -24,6 +24,9 @@
 #define TIMER_KEY  17
 #define TIMER_HEAD 16 /* due and period */
 
+#define PAUSE_MIN_MS 1000 /* of a timer that waits for room */
+#define PAUSE_MAX_MS 60000
+
 /* ---- the annex ---- */
 
 struct state_table *timers_part(const struct fsm *fsm, enum timers_part part)
@@ -180,6 +183,19 @@ static void spend(struct fsm *fsm, struct slice key, struct slice value, uint64_
     store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
 }
 
+/* A full state is not the timer's fault, and no client would repeat its command. So the timer in fsm->fired is set
+ * again, unless it is periodic. It waits as long as it is late, which doubles the pauses. */
+static void await_room(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
+{
+    if (get_sorted(fsm->fired.data + 8) != 0) return;
+    uint64_t pause_ms = now_ms - timer->due_ms;
+    if (pause_ms < PAUSE_MIN_MS) pause_ms = PAUSE_MIN_MS;
+    if (pause_ms > PAUSE_MAX_MS) pause_ms = PAUSE_MAX_MS;
+    state_begin(fsm->state);
+    store(fsm, timer->id, now_ms + pause_ms, state_string(buffer_slice(&fsm->fired)));
+    state_commit(fsm->state);
+}
+
 /* Two transactions: the timer is spent even if its command fails. */
 static enum error_code machine_fire(void *context, const struct machine_entry *entry, bool skip,
                                     struct machine_timer *timer, struct buffer *reply)
@@ -212,6 +228,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
     fsm->timer = 0;
     fsm->entry = last;
+    if (code == ERROR_STATE_FULL) await_room(fsm, timer, entry->time_ms);
     return code;
 }
 
