@@ -248,6 +248,7 @@ static struct state_key check_key(lua_State *L)
 int fsm_expire(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
+    luaL_argcheck(L, !lua_istable(L, 1), 1, "a table of the state expected: store this one, then pass state.NAME");
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_key key = check_key(L);
     luaL_argexpected(L, !lua_isnone(L, 3), 3, "a time in milliseconds since 1970, or nil,");

@@ -75,7 +75,7 @@ static uint64_t peek(const struct fsm *fsm, struct state_key *key, struct state_
 
 uint64_t timers_check_ms(lua_State *L, int at)
 {
-    luaL_checktype(L, at, LUA_TNUMBER);
+    luaL_argexpected(L, lua_type(L, at) == LUA_TNUMBER, at, "milliseconds");
     double ms = ceil(lua_tonumber(L, at));
     luaL_argcheck(L, ms <= (double)TIME_MAX, at, "milliseconds below 2^53 expected");
     return ms > 0 ? (uint64_t)ms : 0;
