@@ -89,6 +89,21 @@ describe("time in a cluster", function()
     assert.is_true(rung > 20 and rung <= c:query "time" - began + 2, rung)
   end)
 
+  it("begins a snapshot between two bursts of timers, and writes it during the second", function()
+    local leader, due = c:leader(), c:query "time" + 1000
+    for _, ms in ipairs { due, due + 100 } do c:propose("set", { how = "at", ms = ms, count = 15000 }) end
+    repeat c:run(0.001) until c:state(leader).rung > 7500
+    c:start_propose "raise" -- its entry brings the second burst
+    assert(c:snapshot(leader))
+    local rung = c:state(leader).rung
+    assert.is_true(rung > 15000 and rung < 30000, rung)
+    c:crash(leader)
+    c:restart(leader)
+    c:run(3)
+    c:settle()
+    assert.same({ 30000, c:query "state" }, { c:state(leader).rung, c:state(leader) })
+  end)
+
   it("runs 100,000 timers of one millisecond alike on all nodes, though one crashes among them", function()
     local due, term = c:query "time" + 1000, status().term
     local victim = c:leader() == "n1" and "n2" or "n1"

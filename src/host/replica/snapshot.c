@@ -230,8 +230,8 @@ bool snapshot_turn(struct host *host)
         snapshot_abandon(host);
         return false;
     }
-    if (midway(host)) return false; /* continues after that entry */
-    if (snapshots->stage == SNAPSHOT_NONE && may_take(host)) {
+    if (deploying(host)) return false; /* continues after the DEPLOY */
+    if (snapshots->stage == SNAPSHOT_NONE && may_take(host) && !midway(host)) {
         if (host->apply->applied <= snapshots->index)
             answer_all(host);
         else if (is_due(host, idle))

@@ -2,7 +2,7 @@
  * The app's timers and expiries. The machine keeps them in its state; this file decides when they fire.
  *
  * Everything that is due at the time of an entry fires before that entry, whatever its type. That may take many turns.
- * Meanwhile the entry stays the next one to apply, Raft goes on, and no query or snapshot sees the state. So the
+ * Meanwhile the entry stays the next one to apply, Raft goes on, no query runs, and no snapshot begins. So the
  * outcome depends on the log alone. When no other entry comes, the leader proposes a clock entry: a NOOP with the time.
  */
 #include "host/replica/replica.h"
