@@ -11,6 +11,7 @@
 
 #define SMALLEST_PART 64 /* 256 KiB: the first segment */
 #define STEP_PART     16 /* 1 MiB: prepared at a time */
+#define GENTLE_PART   512 /* 32 KiB: the same under light load */
 #define MOVE_PART     128 /* 128 KiB of entries: moved at a time */
 #define STOP_PART     4  /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
 #define SLACK_TIMES   4  /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
@@ -115,7 +116,8 @@ static uint32_t bounded(const struct journal *journal, uint64_t bytes, uint32_t 
     return (uint32_t)(bytes + journal->block - 1) / journal->block * journal->block;
 }
 
-/* Segments double as long as they fill before a snapshot reaches them. */
+/* Segments double as long as they fill before a snapshot reaches them. An append waits on the device for a step of
+ * preparing. So steps are short while batches are mostly padding, although short steps cost more in all. */
 static void plan(struct journal *journal, uint64_t size)
 {
     const struct journal_writer *writer = &journal->writer;
@@ -124,7 +126,8 @@ static void plan(struct journal *journal, uint64_t size)
     uint64_t wanted = journal->wanted;
     if (writer->file.file.name && journal_open_segment(journal)->first == writer->segment.first) wanted *= 2;
     journal->wanted = bounded(journal, wanted > 4 * size ? wanted : 4 * size, SMALLEST_PART);
-    journal->step = bounded(journal, 4 * size, STEP_PART);
+    const struct journal_segment *full = journal_open_segment(journal);
+    journal->step = bounded(journal, 4 * size, full && full->bytes < full->size / 8 ? GENTLE_PART : STEP_PART);
 }
 
 enum error_code journal_advance(struct store *store, uint64_t size, struct error *error)
