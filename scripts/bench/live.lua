@@ -10,7 +10,8 @@ local options = kit.options {
   { "without", "", "leave these out: etcd,redis" },
 }
 local COUNTS = { kit.shrunk(100), kit.shrunk(1000) }
-local delays = { { "listeners", "keys", "ms between writes", "system", "p50 ms", "p99 ms", "p99 / etcd's" } }
+local delays = { { "listeners", "keys", "ms between writes", "system", "p50 ms", "p99 ms", "p99 / etcd's",
+  "with the commit: p50 ms", "p99 ms", "p99 / etcd's" } }
 local rates = { { "listeners", "system", "writes/s", "of those without listeners" } }
 
 local function key_of(i, keys) return ("kv:k%08x"):format(i % keys) end
@@ -35,13 +36,15 @@ end
 
 -- ---- from a write to its receipt ----
 
--- Each write counts once for each listener of its key, until that listener has this value or a newer one.
+-- Each write counts once for each listener of its key, until that listener has this value or a newer one. A write is
+-- known to be committed from its acknowledgement or its first receipt, whichever comes first.
 local function delay(c, count, keys, gap_ms)
-  local sent, due, samples, ready = {}, {}, {}, false
+  local sent, committed, due, samples, whole, ready = {}, {}, {}, {}, {}, false
   local _ <close> = listen(wishes_of(c, count, keys), function() ready = true end, function(i, number)
     local now = uv.hrtime()
     for write = due[i] or (i - 1) % keys + 1, number, keys do
-      samples[#samples + 1], due[i] = (now - sent[write]) / 1e6, write + keys
+      committed[write], due[i] = committed[write] or now, write + keys
+      samples[#samples + 1], whole[#whole + 1] = (now - committed[write]) / 1e6, (now - sent[write]) / 1e6
     end
   end)
   cluster.eventually("all listen", function() return ready end)
@@ -49,7 +52,13 @@ local function delay(c, count, keys, gap_ms)
   local port = c.nodes[c:leader()].port
   assert(not cluster.await(function(done) writer:connect("127.0.0.1", port, done) end))
   writer:nodelay(true)
-  writer:read_start(function() end)
+  local acknowledged = -1 -- the warm-up is write 0
+  writer:read_start(function(_, bytes)
+    for _ in bytes:gmatch(c.acknowledgement) do
+      acknowledged = acknowledged + 1
+      committed[acknowledged] = committed[acknowledged] or uv.hrtime()
+    end
+  end)
   writer:write((c.greeting or "") .. c.requests("warmup", "", 0))
   kit.settle(c)
   collectgarbage()
@@ -62,9 +71,12 @@ local function delay(c, count, keys, gap_ms)
   end
   collectgarbage "restart"
   cluster.eventually("all writes are received", function() return #samples == #sent * count // keys end)
+  cluster.eventually("all writes are acknowledged", function() return acknowledged == #sent, acknowledged end)
   writer:close()
   table.sort(samples)
-  return { p50 = samples[math.ceil(#samples * 0.5)], p99 = samples[math.ceil(#samples * 0.99)] }
+  table.sort(whole)
+  local p50, p99 = math.ceil(#samples * 0.5), math.ceil(#samples * 0.99)
+  return { p50 = samples[p50], p99 = samples[p99], whole_p50 = whole[p50], whole_p99 = whole[p99] }
 end
 
 local function section(cases)
@@ -79,7 +91,8 @@ local function section(cases)
         for _, c in ipairs(group) do
           local own = results[c.name]
           delays[#delays + 1] = { case[1], case[2], case[3], c.name, kit.median(own, "p50"), kit.median(own, "p99"),
-            results.etcd and kit.median(own, "p99", results.etcd) or "" }
+            results.etcd and kit.median(own, "p99", results.etcd) or "", kit.median(own, "whole_p50"),
+            kit.median(own, "whole_p99"), results.etcd and kit.median(own, "whole_p99", results.etcd) or "" }
         end
       end
     end)

@@ -3,6 +3,7 @@
 --   protocol, token          for moonclave.load
 --   requests(key, value)     a put and a get, as bytes
 --   listen(node, key)        a port, the bytes that ask for the changes of a key, and bytes of the confirmation
+--   acknowledgement          a pattern that occurs once in the answer to a put
 --   write                    method, path and body of one put over HTTP
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
@@ -32,7 +33,7 @@ function M.moonclave(options)
   function c.listen(node, key)
     return node.http_port, ("GET /v1/query/get?key=%s&live HTTP/1.1\r\nhost: localhost\r\n\r\n"):format(key), "data: "
   end
-  c.write = { "PUT", "/kv/a", "1" }
+  c.write, c.acknowledgement = { "PUT", "/kv/a", "1" }, "revision"
   function c.requests(key, value) return rpc("put", { key = key, value = value }), rpc("get", { key = key }) end
   return c
 end
@@ -72,7 +73,7 @@ function M.etcd()
   function c.requests(key, value, serial)
     return grpc("KV/Put", field(1, key) .. field(2, value), serial), grpc("KV/Range", field(1, key))
   end
-  c.greeting = PREFACE
+  c.greeting, c.acknowledgement = PREFACE, "\0\0\0\0.\n.\8" -- a message that begins with a ResponseHeader
   function c.listen(node, key) -- the confirmation is the field `created`
     return node.port, PREFACE .. grpc("Watch/Watch", field(1, field(1, key)), 0, true), "\x18\1"
   end
@@ -107,6 +108,7 @@ function M.redis(options)
     local put = options and options.publish and resp("EVAL", PUBLISH, "1", key, value) or resp("SET", key, value)
     return put, resp("GET", key)
   end
+  c.acknowledgement = "\r\n"
   function c.listen(node, key) return node.port, resp("SUBSCRIBE", key), "subscribe" end
   function c:ready(name) return self:log(name):find "Ready to accept connections" end
   function c.leader() return "n1" end
