@@ -70,8 +70,7 @@ NATIVES      := $(patsubst spec/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard 
 OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c))
 # Compiled into the program as they are: the Lua library, and the app for nodes that are started without one. The folders
 # are in the list because their times change when a file is removed.
-EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path 'lua/moonclave/meta*' \
-                  ! -path examples/kv/sim.lua))
+EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua))
 
 .PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-live bench-scale bench-snapshots soak lint clean help install uninstall program
 all: program
@@ -99,7 +98,7 @@ $(BUILD)/static/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 $(BUILD)/embedded.s: $(EMBEDDED) Makefile
 	@mkdir -p $(@D)
 	@{ echo '.section .rodata'; echo '.globl library_files'; echo 'library_files:'; \
-	for file in $(filter %.lua %.txt,$^); do \
+	for file in $(filter %.lua %.txt %.md %.html %.css %.js %.svg,$^); do \
 	    printf '.asciz "%s"\n.long 2f - 1f\n1: .incbin "%s"\n2:\n' "$${file#lua/}" "$$file"; \
 	done; \
 	echo '.byte 0'; echo '.section .note.GNU-stack,"",%progbits'; } >$@

@@ -57,7 +57,7 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     assert.equal(200, one:http("n1", "PUT", "/kv/a", "1").status)
     assert.equal('"1"\n', alone("repl", address, "--json", "-e", "get{ key = 'a' }.value"))
     -- what is compiled in is what the source tree has, each file of it
-    local files = shell.must "cd lua && find moonclave -type f ! -name README.md ! -path '*/meta/*' | sort"
+    local files = shell.must "cd lua && find moonclave -type f ! -name README.md | sort"
     local read = { "repl", address, "--json", "-e", ([[
       local all = {}
       for file in ('%s'):gmatch '%%S+' do all[#all + 1] = file .. require('moonclave.library').read(file) end

@@ -189,6 +189,7 @@ void web_dispatch(struct web_connection *connection, const struct http_request *
     asked.access = &connection->place.access;
     connection->origin = guard_origin(node, request);
     if (answer_preflight(connection, request)) return;
+    if (operation == NULL && pages_serve(node, connection, request)) return;
     if (operation == NULL && node->api_loading)
         workers_serve(node, connection, &asked, 0); /* waits for the new routes */
     else if (let_in(connection, &asked, operation, &error) == ERROR_OK)

@@ -8,6 +8,10 @@
 
 struct web_connection;
 
+/* ---- pages.c ---- */
+/* Answers with a file of the node's page or of the guide. False: the request is for something else. */
+bool pages_serve(struct node *node, struct web_connection *connection, const struct http_request *http);
+
 /* ---- download.c ---- */
 /* A backup as the answer to this request. OVERLOADED: too many are being made already. */
 enum error_code download_begin(struct node *node, struct web_connection *connection, const struct request *options,
