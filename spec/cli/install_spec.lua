@@ -87,14 +87,14 @@ describe("make install", function()
     ]] }
     for _, path in ipairs(shell.tree(prefix .. "/share/lua/5.4/moonclave")) do
       local name = path:match "^(.*)%.lua$"
-      if name and not name:match "^meta/" and not name:match "^new/" then
+      if name and name:match "^api/" then -- not modules: a worker calls these chunks with arguments
+        script[#script + 1] = ("assert(loadfile(tree .. '/share/lua/5.4/moonclave/%s'))\n"):format(path)
+      elseif name and not name:match "^meta/" and not name:match "^new/" then
         script[#script + 1] = ("require 'moonclave.%s'\n"):format((name:gsub("/init$", ""):gsub("/", ".")))
       end
     end
     assert.is_true(#script > 10)
-    shell.write(folder.path .. "/all.lua", table.concat(script))
-    shell.must("cd / && LUA_PATH= LUA_CPATH= lua5.4 '%s/all.lua'", folder.path)
-    os.remove(folder.path .. "/all.lua")
+    shell.must("cd / && LUA_PATH= LUA_CPATH= lua5.4 -e %s", shell.quote(table.concat(script)))
   end)
 
   it("makes a unit that systemd takes, and that leaves the service little", function()
