@@ -36,7 +36,7 @@ local OPERATIONS = {
   { "operate", "admin/", "POST", "/v1/admin/", name = "none" },
   { "read", "status", "GET, HEAD", "/v1/status" },
   { "read", "health", "GET, HEAD", "/v1/health" },
-  { "read", "app" },
+  { "read", "app", "GET, HEAD", "/v1/app" },
   { "operate", "log/commands" },
   { "read", "events", "GET", "/v1/events" },
   { "operate", "backup/open", "GET", "/v1/backup" },

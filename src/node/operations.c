@@ -75,7 +75,7 @@ static const struct operation operations[] = {
     {ROLE_OPERATE, "admin/", "POST", "/v1/admin/", .asks = REQUEST_ADMIN},
     {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_TELLS, .tell = tell_status},
     {ROLE_READ, "health", "GET, HEAD", "/v1/health", .does = OPERATION_TELLS, .tell = tell_health},
-    {ROLE_READ, "app", NULL, NULL, .does = OPERATION_TELLS, .tell = tell_app},
+    {ROLE_READ, "app", "GET, HEAD", "/v1/app", .does = OPERATION_TELLS, .tell = tell_app},
     {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_TELLS, .tell = tell_last_commands},
     {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
     {ROLE_OPERATE, "backup/open", "GET", "/v1/backup", .does = OPERATION_BACKUP},
