@@ -1,20 +1,41 @@
 -- Follows a Markdown page as a person would: each command must print what the page shows. Only the ports are replaced.
+--
+--   $ COMMAND                 is run; the lines below it are its output, in which `...` stands for any text
+--   $ COMMAND & name=$!       runs until `kill $name`, or until the page ends
+--   ```console varies         in this block, numbers, hashes and the width of columns may differ
+--   ```text                   is not run; spec/examples/markdown_spec.lua checks its commands and flags
+--   moonclave cluster app     in a ```sh block or in the text, starts three nodes
+--   Save this as `FILE`:      before a block, writes that file. A ```lua block needs this line or the next
+--   Add this to `FILE`, before its last line:
 local cluster = require "support.cluster"
+local commands = require "moonclave.shell.commands"
 
 local reader = {}
 reader.__index = reader
 
+local PORTS = { "5001", "5002", "5003", "9091", "9092", "9093", "5004", "9094" }
+local LOOKS = { health = true, status = true, members = true, events = true }
+local UNITS = { us = "", ms = "", s = "", bytes = "", kB = "", MB = "" }
+
 function reader.new(folder)
-  local claims = {}
-  return setmetatable({ folder = folder, claims = claims, port = cluster.free_port(claims, 6) }, reader)
+  local self = setmetatable({ folder = folder, claims = {}, jobs = {}, real = {}, shown = {} }, reader)
+  self.port = cluster.free_port(self.claims, #PORTS)
+  for i, port in ipairs(PORTS) do
+    local real = tostring(self.port + i - 1)
+    self.real[port], self.shown[":" .. real] = real, ":" .. port
+  end
+  return self
+end
+
+local function stop(process, signal)
+  cluster.signal(process, signal)
+  cluster.wait(process)
+  os.remove(process.log)
 end
 
 function reader:__close()
-  if self.nodes then
-    cluster.signal(self.nodes, "sigterm")
-    cluster.wait(self.nodes)
-    os.remove(self.nodes.log)
-  end
+  if self.nodes then stop(self.nodes, "sigterm") end
+  for _, job in pairs(self.jobs) do stop(job, "sigkill") end
   for _, claim in ipairs(self.claims) do claim:close() end
 end
 
@@ -27,36 +48,72 @@ function reader:start(app)
   end)
 end
 
+-- The arguments of sh for a command. The default address is a port like any other.
+function reader:shell(command)
+  local line = command:find "%-%-addr" and command or command:gsub("moonclave (%l+)", function(name)
+    return (commands.load(name) or {}).connects and ("moonclave %s --addr 127.0.0.1:5001"):format(name)
+  end)
+  return { "-c", ("PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s")
+    :format(cluster.program:match "^(.*)/", (line:gsub("%w+", self.real))) }
+end
+
+local function without_numbers(text)
+  return (text:gsub(("%x"):rep(16) .. "+", "0"):gsub("%f[%w]t?%d+%.%d+", "0"):gsub("%f[%w]t?%d+", "0")
+    :gsub("0 (%a+)", function(unit) return UNITS[unit] and "0" end):gsub("%s+", " "))
+end
+
 -- A command that only looks is repeated until it prints what is shown: people type more slowly than a spec.
-function reader:type(command, shown)
-  local first = { ["500"] = self.port, ["909"] = self.port + 3 }
-  local line = command:gsub(":([59]0[09])([123])", function(kind, n) return ":" .. first[kind] + n - 1 end)
-  local script = ("PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s")
-    :format(cluster.program:match "^(.*)/", line)
-  local pattern = "^" .. shown:gsub("%p", "%%%0"):gsub("%%%.%%%.%%%.", ".*") .. "%s*$"
-  local function prints_it()
-    local _, text = cluster.execute("sh", { "-c", script }, { cwd = self.folder })
-    return text:find(pattern), ("$ %s\n%s"):format(command, text)
+function reader:type(command, shown, varies)
+  local job, name = command:match "^(.*) & (%w+)=%$!$"
+  if job then
+    assert(not self.jobs[name], command)
+    self.jobs[name] = cluster.process("sh", self:shell("exec " .. job), { cwd = self.folder })
+    return
   end
-  if command:find "^moonclave health" or command:find "^curl" and not command:find " %-d " then
+  local hard, killed = command:match "^kill (%-?9?) ?%$(%w+)$"
+  if killed then
+    stop(self.jobs[killed], hard == "-9" and "sigkill" or "sigterm")
+    self.jobs[killed] = nil
+    return
+  end
+  local plain = varies and without_numbers or tostring
+  local pattern = "^" .. plain(shown):gsub("%p", "%%%0"):gsub("%%%.%%%.%%%.", ".*") .. "%s*$"
+  local function prints_it()
+    local _, text = cluster.execute("sh", self:shell(command), { cwd = self.folder })
+    text = text:gsub(":%d+", self.shown):gsub(self.folder:gsub("%p", "%%%0"), "/srv"):gsub("\r\n", "\n")
+    return plain(text):find(pattern), ("$ %s\n%s"):format(command, text)
+  end
+  if LOOKS[command:match "^moonclave (%l+)"] or command:find "^curl" and not command:find " %-[dX] " then
     return cluster.eventually(shown, prints_it)
   end
   assert(prints_it())
 end
 
+-- Writes the block to the file that the text before it names. Returns whether it names one.
+function reader:save(before, block)
+  local added = before:match "Add this to `([^`]*)`, before its last line:%s*$"
+  local name = added or before:match "Save this as `([^`]*)`:%s*$"
+  if not name then return false end
+  local path = self.folder .. "/" .. name
+  if added then block = cluster.read_file(path):gsub("[^\n]*\n$", function(last) return block .. last end) end
+  cluster.write_file(path, (block:gsub("%w+", self.real)))
+  return true
+end
+
 -- Returns the number of commands.
 function reader:follow(page)
-  local commands = 0
-  for before, kind, block in cluster.read_file(page):gmatch "(.-)```(%l+)\n(.-)```" do
-    local app = (kind == "sh" and block or before):match "moonclave cluster ([%w/]+)"
+  local count = 0
+  for before, kind, note, block in cluster.read_file(page):gmatch "(.-)```(%l*) ?(%l*)\n(.-)```" do
+    local app = (kind == "sh" and block or before):match "moonclave cluster (%l[%w/.]*%w)"
     if app then self:start(app) end
-    if kind == "lua" then cluster.write_file(self.folder .. "/" .. before:match "Save this as `(.-)`:%s*$", block) end
-    for command, shown in ("\n" .. block):gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do
-      self:type(command, shown:match "^%s*(.-)%s*$")
-      commands = commands + 1
+    assert(self:save(before, block) or kind ~= "lua", "this snippet is not saved:\n" .. block)
+    local typed = kind == "text" and "" or "\n" .. block:gsub("\\\n", "")
+    for command, shown in typed:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do
+      self:type(command, shown:match "^%s*(.-)%s*$", note == "varies")
+      count = count + 1
     end
   end
-  return commands
+  return count
 end
 
 return reader
