@@ -16,14 +16,14 @@ describe("moonclave new", function()
   local function in_shop(command) return shell.run("cd '%s/shop' && %s%s", folder.path, environment, command) end
 
   it("writes an app, tells what it wrote, and puts its name in", function()
-    local tree = shell.tree(folder.path .. "/shop")
-    assert.same({ ".busted", ".editorconfig", ".luacheckrc", "README.md", "api.lua", "fsm.lua", "sim.lua", "spec/",
-      "spec/app_spec.lua" }, tree)
+    local tree = shell.lines((table.concat(shell.tree(folder.path .. "/shop"), "\n"):gsub("%.types/%S+", "")))
+    assert.same({ ".busted", ".editorconfig", ".luacheckrc", ".luarc.json", ".types/", "README.md", "api.lua",
+      "fsm.lua", "sim.lua", "spec/", "spec/app_spec.lua" }, tree)
     for _, path in ipairs(tree) do
       if not path:match "/$" then
         assert.matches("\n  shop/" .. path .. "\n", folder.said, 1, true)
         local text = shell.read(folder.path .. "/shop/" .. path)
-        assert.is_nil(text:find("@", 1, true), path)
+        assert.is_nil(text:find "@%u", path)
         for line in text:gmatch "[^\n]+" do
           assert.is_true(#line <= 120 and not line:find "%s$", path .. ": " .. line)
         end
@@ -31,6 +31,16 @@ describe("moonclave new", function()
     end
     assert.matches("^# shop\n", shell.read(folder.path .. "/shop/README.md"))
     assert.matches("describe(\"shop\"", shell.read(folder.path .. "/shop/spec/app_spec.lua"), 1, true)
+  end)
+
+  it("declares each type that its files name, and the test kit's functions", function()
+    local all = shell.must("cd '%s/shop' && cat *.lua .types/*", folder.path)
+    for name in all:gmatch "%-%-%-@[tpfr]%l+ %S* ?(moonclave%.[%l_.]*%l)" do
+      assert(all:find("@class " .. name .. "[%s:]") or all:find("@alias " .. name .. "%s"), name)
+    end
+    assert.matches(":crash%b() end\n", all)
+    local types = folder.path .. "/shop/.types/"
+    for _, name in ipairs(shell.tree(types)) do assert(loadfile(types .. name)) end
   end)
 
   it("has a README that names every file, and commands that there are", function()

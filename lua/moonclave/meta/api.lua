@@ -14,7 +14,7 @@
 ---@field globals? string[]  the globals that handlers and tasks may set. Setting another one raises an error
 ---@field access? table<string, moonclave.role>  the role that a command or query needs, if more than the usual one
 ---@field generic? boolean  false: only the roles operate and admin may use /v1/command and /v1/query
----@field public? boolean   true: clients without a token reach the routes. Handlers check request.identity
+---@field ["public"]? boolean true: clients without a token reach the routes. Handlers check request.identity
 
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 

@@ -3,8 +3,10 @@
 -- every command and query is still served: POST /v1/command/add, GET /v1/query/get.
 local cluster = require "moonclave.cluster"
 
-local api = { routes = {} }
-local routes = api.routes
+---@type table<string, moonclave.handler>
+local routes = {}
+---@type moonclave.api
+local api = { routes = routes }
 
 -- The HTTP response for what propose and query return. Status 503: certainly not done; 504: may or may not be done.
 local function answer(result, err)

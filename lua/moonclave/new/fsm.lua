@@ -2,6 +2,7 @@
 -- Every node runs these functions with the same log, and so has the same state.
 -- Increase `version` when the structure of the state changes: `moonclave deploy` then calls fsm.migrate(state,
 -- from_version), if you define it, which returns the converted state.
+---@type moonclave.fsm
 local fsm = { version = 1, commands = {}, queries = {} }
 
 -- The arguments that a query takes. `GET /v1/query/list?limit=10` gives the number 10; other names are refused.

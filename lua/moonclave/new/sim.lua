@@ -2,6 +2,7 @@
 
 local function some(random) return { name = random:key(), count = random(5) } end
 
+---@type moonclave.sim.scenario
 return {
   -- These functions make up arguments. Use only `random`, so that a seed always gives the same run.
   commands = { add = some, take = some },
