@@ -128,23 +128,22 @@ describe("the parser", function()
 end)
 
 describe("the metrics", function()
-  cluster.it("are all in the README of src/node, and all that are there exist", function()
+  cluster.it("are all in the guide's table, and all that are there exist", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
-    local section = cluster.read_file("src/node/README.md"):match "\n## Metrics\n(.-)\n## "
+    local section = cluster.read_file("lua/moonclave/guide/monitoring.md"):match "\n## Metrics\n(.-)\n## "
     local told = {}
     for row in section:gmatch "\n(|[^\n]*)" do
       for name in row:gmatch "`([%l_]+)[^`]*`" do told[name] = true end
     end
     for _, family in ipairs(order) do
       local name = family.name:gsub("^moonclave_", "")
-      if family.type == "histogram" then name = name:gsub("_seconds$", "") end
-      assert(told[name], family.name .. " is not in the README")
+      assert(told[name], family.name .. " is not in the guide")
       told[name] = nil
     end
     for name in pairs(told) do
-      local known = name == "moonclave_" or name == "peer" or name:match "^app" or families["moonclave_" .. name]
-      assert(known, name .. " is in the README only")
+      local known = name == "moonclave_" or families["moonclave_" .. name]
+      assert(known, name .. " is in the guide only")
     end
   end)
 

@@ -1,0 +1,94 @@
+-- `moonclave monitor`: promtool judges the alert rules and the board's expressions.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local json = require "moonclave.printer".json
+local reader = require "support.reader"
+local shell = require "support.shell"
+
+local SLOW = "disk_persist_duration_seconds_bucket"
+-- A healthy node: each series, a value a minute. Then the values that make one alert fire, and no other.
+local SERIES = {
+  { 'role{role="leader"}', "1x4 0 1x14", NoLeader = "0x20" },
+  { 'role{role="follower"}', "0x20" },
+  { "info", "1x20", ClusterDown = "1 stale" },
+  { "disk_full", "0x20", DiskFull = "0x19 1" },
+  { "state_trusted", "1x4 0 1x14", StateNotTrusted = "0x20" },
+  { "up", "1x4 0 1x14", NodeDown = "0x20" },
+  { "ready", "0x2 1x17", NodeNotReady = "0x20" },
+  { "peer_contact_seconds", "0.1x4 40 0.1x14", PeerSilent = "0+60x20" },
+  { "peer_lag_entries", "50000x2 300x17", PeerBehind = "0+2000x20" },
+  { "term", "1 2 3 4x17", ManyElections = "1+1x20" },
+  { SLOW .. '{le="0.131072"}', "0+999x20", SlowDisk = "0+900x20" },
+  { SLOW .. '{le="0.524288"}', "0+1000x20" },
+  { SLOW .. '{le="+Inf"}', "0+1000x20" },
+  { "peer_clock_off_seconds", "-1x20", ClockOff = "-3x20" },
+  { "state_bytes", "70x20", StateNearlyFull = "90x20" },
+  { "state_bytes_max", "0x9 100x10" },
+  { "state_drifts_total", "1x9 0x10", StateDrifted = "0x9 1x10" },
+  { "api_worker_faults_total", "3x20", WorkerFaults = "3x15 4x4" },
+  { "timers_failed_total", "3x20", TimersFail = "3x15 4x4" },
+  { "process_open_fds", "700x20", FewFilesLeft = "900x20" },
+  { "process_max_fds", "1024x20" },
+}
+
+-- A unit test for promtool: in twenty minutes only this alert fires; nil: none does.
+local function scene(alert)
+  local input = { { series = 'up{job="other"}', values = "0x20" } }
+  for _, row in ipairs(SERIES) do
+    local name, labels = row[1]:match "^([%l_]+){?(.-)}?$"
+    local series = ('%s%s{job="shop",instance="n1",%s}'):format(name == "up" and "" or "moonclave_", name, labels)
+    input[#input + 1] = { series = series, values = row[alert] or row[2] }
+  end
+  return { interval = "1m", input_series = input, promql_expr_test = { {
+    expr = 'count by (alertname) (count_over_time(ALERTS{alertstate="firing"}[1h]))', eval_time = "20m",
+    exp_samples = { alert and { labels = ('{alertname="Moonclave%s"}'):format(alert), value = 1 } },
+  } } }
+end
+
+describe("moonclave monitor", function()
+  local rules = shell.must("'%s' monitor alerts --job shop", shell.program)
+  local board = shell.must("'%s' monitor board", shell.program)
+
+  local function promtool(verb, input)
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/rules.yml", rules)
+    shell.write(folder.path .. "/input.yml", json(input))
+    return expect.exit(0, shell.run("cd '%s' && env -u LD_PRELOAD promtool %s rules input.yml", folder.path, verb))
+  end
+
+  it("has alerts that each fire for their own fault, and stay quiet through a restart", function()
+    local tests = { scene() }
+    for alert in rules:gmatch "alert: Moonclave(%a+)" do tests[#tests + 1] = scene(alert) end
+    assert.equal(17, #tests)
+    promtool("test", { rule_files = { "rules.yml" }, tests = tests })
+  end)
+
+  it("has a board whose expressions parse", function()
+    local list = {}
+    for expression in board:gmatch '"expr":"(.-[^\\])"' do
+      list[#list + 1] = { record = "r" .. #list, expr = expression:gsub("\\", ""):gsub("%$__rate_interval", "1m") }
+    end
+    assert.matches("SUCCESS: 1%d%d rules", promtool("check", { groups = { { name = "board", rules = list } } }))
+  end)
+
+  cluster.it("works as the guide says, names only series that nodes serve, and draws them all", function()
+    cluster.in_folder(function(folder)
+      local someone <close> = reader.new(folder)
+      assert.equal(5, someone:follow "lua/moonclave/guide/monitoring.md")
+      cluster.eventually("the leader knows its peers", function()
+        local served = shell.must("curl -s --noproxy '*' 'http://127.0.0.1:[%d-%d]/metrics'", someone.port + 3,
+          someone.port + 5)
+        for name in served:gmatch "# TYPE (%S+)" do assert(board:find(name .. "[_bucket]*{"), name) end
+        for name in (board .. rules):gmatch "moonclave_[%w_]+" do
+          if not served:find("\n" .. name .. "[ {]") then return false, name end
+        end
+        return true
+      end)
+    end)
+  end)
+
+  it("refuses what it cannot print", function()
+    assert.matches("say what to print", expect.exit(2, shell.run("'%s' monitor bored", shell.program)))
+    assert.matches("use only letters", expect.exit(2, shell.run("'%s' monitor alerts --job 'a: b'", shell.program)))
+  end)
+end)
