@@ -7,6 +7,7 @@
  */
 #include "script/fsm_internal.h"
 
+#include "base/log.h"
 #include "base/memory.h"
 #include "base/request.h"
 #include "script/bundle.h"
@@ -396,6 +397,23 @@ static bool read_body(struct slice body, struct fsm_call *call)
     return true;
 }
 
+/* One line, in the form of a handler's failure: `moonclave dev` reads both. */
+static void log_failure(struct fsm *fsm, struct slice name)
+{
+    char text[FSM_MESSAGE_MAX];
+    struct buffer line = {0};
+    buffer_append_slice(&line, name);
+    buffer_append_format(&line, " failed: %s", fsm_failure_text(fsm, text));
+    for (size_t i = 0; i < fsm->traceback.size; i++) {
+        if (fsm->traceback.data[i] == '\n')
+            buffer_append_text(&line, " | ");
+        else
+            buffer_append_byte(&line, fsm->traceback.data[i]);
+    }
+    log_write(LOG_LEVEL_DEBUG, "fsm", "%.*s", (int)line.size, (const char *)line.data);
+    buffer_deinit(&line);
+}
+
 static enum error_code answer(struct fsm *fsm, struct slice body, struct buffer *reply, enum fsm_mode mode)
 {
     struct fsm_call call = {.fsm = fsm, .reply = reply};
@@ -409,6 +427,7 @@ static enum error_code answer(struct fsm *fsm, struct slice body, struct buffer 
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
         reply->size = before;
         fsm_write_failure(fsm, reply);
+        if (log_threshold == LOG_LEVEL_DEBUG) log_failure(fsm, call.name);
     }
     return code;
 }

@@ -153,17 +153,22 @@ local function report(path, options, findings, files, entries)
   return found == 0 and DONE or FOUND
 end
 
----@param options table  the flags
----@return integer status  the program's exit code
-function M.main(options)
-  local bundle, _, problem = fsm.bundle(options.app)
-  if not bundle then return fail(problem) end
+-- Returns the findings, the app's files, and how many entries were replayed.
+function M.find(bundle, options)
   local files = fsm.files(bundle)
   local findings, entries, level = {}, 0, options.script_level
   if source.check(files, findings, level) and check_loading(bundle, files, level, findings) and options.entries > 0 then
     entries = check_replay(options.app, options, findings)
   end
-  return report(options.app, options, findings, files, entries)
+  return findings, files, entries
+end
+
+---@param options table  the flags
+---@return integer status  the program's exit code
+function M.main(options)
+  local bundle, _, problem = fsm.bundle(options.app)
+  if not bundle then return fail(problem) end
+  return report(options.app, options, M.find(bundle, options))
 end
 
 return M

@@ -20,6 +20,9 @@ local SIGINT, SIGTERM = 2, 15
 ---@field ready fun()       called when all nodes are ready
 ---@field prompt boolean    open a REPL then; when the REPL ends, the nodes stop
 ---@field log string        the file for the nodes' logs while there is a REPL
+---@field print? fun(self, number: integer, line: string)  takes the lines of the logs, in place of the terminal
+---@field tick? fun(self)   called in each turn while the cluster runs
+---@field asked? integer    afterwards: the signal that asked this process to end
 local children = {}
 children.__index = children
 
@@ -121,6 +124,7 @@ end
 
 function children:turn()
   local asked, all = workers.asked(), { self.repl }
+  self.asked = asked or self.asked
   if asked and self.kill_at then
     self:each "kill" -- asked twice
   elseif asked and not (self.repl and asked == SIGINT) then -- the REPL handles Ctrl-C itself
@@ -139,6 +143,7 @@ function children:turn()
     self:stop()
   end
   if not self.all_ready and not self.kill_at then self:await() end
+  if self.tick and self.all_ready and not self.kill_at then self:tick() end
   if self.running == 0 and not self.kill_at then
     self.status, self.kill_at = complain "all nodes have ended", math.huge
   elseif self.running > 0 and self.kill_at and channel.clock() > self.kill_at then
@@ -156,7 +161,8 @@ function M.run(plan)
   local self = setmetatable(plan, children)
   local no_colour = os.getenv "NO_COLOR" or ""
   self.colour, self.status, self.running = tty.isatty(1) and no_colour == "", 0, #self.nodes
-  workers.asked()
+  self.asked = workers.asked()
+  if self.asked then return 0 end
   for _, node in ipairs(self.nodes) do node.worker = workers.run(program.path(), node.words) end
   while self.running > 0 or self.repl do self:turn() end
   return self.status

@@ -22,9 +22,10 @@ local M = {}
 
 -- In the order of the help.
 local NAMES = {
-  "new", "start", "cluster", "status", "top", "members", "add", "remove", "promote", "demote", "priority", "address",
-  "label", "transfer", "snapshot", "deploy", "backup", "restore", "config", "health", "events", "skip", "log", "replay",
-  "doctor", "choose", "recover", "secret", "token", "repl", "check", "sim", "bench", "env", "help", "version",
+  "new", "dev", "start", "cluster", "status", "top", "members", "add", "remove", "promote", "demote", "priority",
+  "address", "label", "transfer", "snapshot", "deploy", "backup", "restore", "config", "health", "events", "monitor",
+  "skip", "log", "replay", "doctor", "choose", "recover", "secret", "token", "repl", "check", "sim", "bench", "env",
+  "help", "version",
 }
 
 local CONNECTS = {

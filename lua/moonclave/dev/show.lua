@@ -1,0 +1,81 @@
+-- What `moonclave dev` prints: errors with their source lines, and the app's part of the nodes' logs.
+local fsm = require "moonclave.fsm"
+local tty = require "moonclave.tty"
+
+local show = {}
+show.__index = show
+
+local COLOURS = { error = 31, warning = 33, ready = 32, reloaded = 32 }
+local INDENT = "\n" .. (" "):rep(19)
+local PLACES_MAX = 3
+local REPEAT_S = 2
+local PLACE = "([%w_./\128-\255-]+%.lua):(%d+)"
+
+function show.new(app, out)
+  local colour = out == io.stdout and tty.isatty(1) and (os.getenv "NO_COLOR" or "") == ""
+  return setmetatable({ app = app, out = out, colour = colour, seen = {} }, show)
+end
+
+function show:say(label, text)
+  local head = ("%-9s"):format(label)
+  if self.colour then head = ("\27[%dm%s\27[0m"):format(COLOURS[label] or 2, head) end
+  self.out:write(os.date "%H:%M:%S ", head, " ", text:gsub("\n", INDENT), "\n")
+  self.closed = not self.out:flush()
+end
+
+-- The path of an app's file from the current folder, so that a terminal can open it.
+function show:path(file)
+  if self.app:find "%.lua$" then return self.app end
+  return ((self.app:gsub("/+$", "") .. "/" .. file):gsub("^%./", ""))
+end
+
+local function line_of(text, number)
+  for line in (text .. "\n"):gmatch "(.-)\r?\n" do
+    number = number - 1
+    if number == 0 then return (line:gsub("^%s+", "")) end
+  end
+end
+
+-- Says the text, then the lines of `bundle` that the text and its traceback name.
+function show:problem(label, text, bundle, traceback)
+  local files, seen = bundle and fsm.files(bundle) or {}, {}
+  local lines = { (text:gsub(PLACE .. ": ", function(file, number)
+    return files[file] and line_of(files[file], tonumber(number)) and ""
+  end, PLACES_MAX)) }
+  for file, number in (text .. " " .. (traceback or ""):gsub("%b<>", "")):gmatch(PLACE) do
+    local source = files[file] and line_of(files[file], tonumber(number))
+    local line = source and ("%s:%s: %s"):format(self:path(file), number, source)
+    if line and not seen[line] and #lines <= PLACES_MAX then lines[#lines + 1], seen[line] = line, true end
+  end
+  self:say(label, table.concat(lines, "\n"))
+end
+
+-- Every node runs each command, and logs the same. A timer or a task may fail many times a second.
+function show:is_repeated(node, text, is_problem, now)
+  if now > (self.swept or 0) + REPEAT_S then self.older, self.seen, self.swept = self.seen, {}, now end
+  local last = self.seen[text] or self.older and self.older[text]
+  if last and now < last.at + REPEAT_S and (is_problem or last.node ~= node) then return true end
+  self.seen[text] = { node = node, at = now }
+end
+
+-- The label for a line of a log; nil: the line is not shown.
+local function label_of(level, room, text)
+  if text == "the app is loaded" or text:find "^the app in .* is not the cluster's" then return end
+  if text:find "^timer .*: command_failed: " then return end -- the command's own line has a traceback
+  if level == "ERROR" or level == "DEBUG" and room == "fsm" then return "error" end
+  if level == "WARN" then return "warning" end
+  if room == "fsm" or room == "app" then return "log" end
+end
+
+-- Takes a line of a node's log. bundle: the app that runs; now: in seconds.
+function show:log(node, line, bundle, now)
+  local level, room, text = line:match "^%d%S+Z (%u+) +(%S+) +(.*)$"
+  if not level then level, room, text = "INFO", "app", line end -- from print, or a node that cannot start
+  local label = label_of(level, room, text)
+  if not label or self:is_repeated(node, text, label ~= "log", now) then return end
+  if label == "log" then return self:say(label, text) end
+  local message, traceback = text:match "^(.-) | (.*)$"
+  self:problem(label, message or text, bundle, traceback)
+end
+
+return show

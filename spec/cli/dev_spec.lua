@@ -1,0 +1,114 @@
+-- `moonclave dev` in a terminal, while an author edits the app.
+local cluster = require "support.cluster"
+local screens = require "support.screen"
+local shell = require "support.shell"
+
+local function literal(text) return (text:gsub("%p", "%%%0"):gsub("%s+", "%%s+")) end
+
+-- Creates the app `shop`, and calls story(author).
+local function session(story)
+  local folder <close> = shell.folder()
+  local claims, author, seen = {}, {}, ""
+  local port, app = cluster.free_port(claims, 6), folder.path .. "/shop/"
+  local _ <close> = setmetatable({}, { __close = function()
+    if author.screen then author.screen:close() end
+    for _, claim in ipairs(claims) do claim:close() end
+  end })
+  shell.must("cd '%s' && '%s' new shop && mkdir tmp && echo 'echo $1 >>opened' >browser", folder.path, shell.program)
+  author.folder, author.url = folder.path, "http://127.0.0.1:" .. port + 3
+  function author.start(...)
+    author.screen = screens.open({ "env", "-C", folder.path, shell.program, "dev", "shop", "--port=" .. port,
+      "--http-port=" .. port + 3, ... },
+      { columns = 250, rows = 150, environment = { BROWSER = "sh browser", TMPDIR = folder.path .. "/tmp" } })
+  end
+  function author.save(file, text) -- by renaming, as many editors do
+    shell.write(app .. ".new", text)
+    assert(os.rename(app .. ".new", app .. file))
+  end
+  function author.edit(file, old, new) author.save(file, (shell.read(app .. file):gsub(literal(old), new, 1))) end
+  function author.sees(text) -- below what was seen before
+    seen = cluster.eventually(text, function()
+      local all = author.screen:text()
+      local _, last = all:find(literal(text):gsub("NUMBER", "%%d+"), #seen + 1)
+      return last and all:sub(1, last), all
+    end)
+  end
+  function author.asks(path, body)
+    return shell.must("curl -s --noproxy '*' %s %s%s", body and "-d " .. shell.quote(body) or "", author.url, path)
+  end
+  story(author)
+  author.screen:keys "C-c"
+  assert.equal(0, author.screen:ended())
+  assert.same({}, shell.tree(folder.path .. "/tmp"))
+end
+
+describe("moonclave dev", function()
+  cluster.it("keeps the state, migrates it and starts afresh, as the guide shows", function()
+    session(function(author)
+      author.start()
+      author.sees(author.url .. "/ui/")
+      author.asks("/items/fig/add", '{"count":3}')
+      author.edit("fsm.lua", "] = count", "] = = count")
+      author.sees "the old version keeps running"
+      author.screen:keys("r", "Enter")
+      author.sees "a new cluster needs an app that loads"
+      assert.matches('"count":4', author.asks("/items/fig/add", '{"count":1}'))
+      author.edit("fsm.lua", "= = count", "= count + 0")
+      author.sees "state kept"
+      author.edit("fsm.lua", "= 1,", "= 2,\nmigrate = function(s) s.items.fig = s.fig * 2 return s end,")
+      author.sees "(field 'fig') shop/fsm.lua:7: migrate = function(s)"
+      author.edit("fsm.lua", "s.fig * 2", "s.items.fig * 2")
+      author.sees "1 changed"
+      assert.matches('"count":8', author.asks "/items/fig")
+      for line in shell.read "lua/moonclave/guide/developing.md":match "```text\n(.-)```":gmatch "[^\n]+" do
+        assert.matches(line:sub(10):gsub("http.*9091", author.url), author.screen:text(), 1, true)
+      end
+      author.screen:keys("r", "Enter")
+      author.sees(author.url)
+      assert.matches('"count":0', author.asks "/items/fig")
+      assert.equal(author.url .. "/ui/\n", shell.read(author.folder .. "/opened"))
+    end)
+  end)
+
+  cluster.it("shows each kind of error with its source line", function()
+    session(function(author)
+      author.edit("fsm.lua", "return fsm", [[
+        fsm.commands.odd = require "odd"
+        function fsm.commands.later(_, c, ctx) ctx.after(1, c.name, { why = "late" }) end
+        return fsm]])
+      author.start("--nodes=1", "--no-open")
+      author.sees 'shop/fsm.lua:NUMBER: fsm.commands.odd = require "odd"'
+      author.save("odd.lua", "return function(_, c)\n  error(c.why or os.time())\nend")
+      author.sees "[not there] shop/odd.lua:2: error(c.why"
+      author.asks("/v1/command/odd", '{"why":"now"}')
+      author.sees "odd failed: now shop/odd.lua:2: error(c.why"
+      author.asks("/v1/command/later", '{"name":"odd"}')
+      author.sees "odd failed: late shop/odd.lua:2: error(c.why"
+      author.asks("/v1/command/later", '{"name":"add"}')
+      author.sees "(add) failed at index NUMBER: bad_request"
+      author.save("api.lua", "error 'early'")
+      author.sees "early shop/api.lua:1: error 'early'"
+      author.save("api.lua", "return { routes = { ['GET /x'] = function(r)\nprint 'hello'\nreturn r.a.b end } }")
+      author.sees "reloaded api.lua"
+      author.asks "/x"
+      author.sees "log hello"
+      author.sees "(field 'a') shop/api.lua:3: return r.a.b"
+      os.remove(author.folder .. "/shop/api.lua")
+      author.sees "reloaded api.lua (removed)"
+      assert.is_nil((io.open(author.folder .. "/opened")))
+    end)
+  end)
+
+  it("shows once what every node logs, and an error at most every two seconds", function()
+    local show, said = require "moonclave.dev.show".new "shop", {}
+    function show.say(_, label) said[#said + 1] = label end
+    for _, now in ipairs { 10, 11, 13 } do
+      for node = 1, 3 do
+        for _, line in ipairs { "INFO  fsm    hello", "DEBUG fsm    add failed: no", "INFO  raft   leads" } do
+          show:log(node, "2026-11-23T10:04:53.123Z " .. line, nil, now)
+        end
+      end
+    end
+    assert.same({ "log", "error", "log", "log", "error" }, said)
+  end)
+end)
