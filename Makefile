@@ -19,7 +19,8 @@ SANITIZE ?=
 MUTANTS  ?=
 SOURCE   ?= src
 OPTIMIZE ?= -O2
-VERSION  ?= 0.1.0
+VERSION  ?= 0.2.0
+COMMIT   ?= $(shell scripts/packaging/commit)
 
 # ---- what the code needs: found by pkg-config, or in folders that are named here (a rock names them) ----
 INCLUDE_DIRS ?=
@@ -94,10 +95,17 @@ $(BUILD)/static/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -static -s -Wl,--wrap=pow,--wrap=snprintf,--wrap=__snprintf_chk,-u,pow -o $@ $^ $(STATIC_LIBS)
 
+# These files change only when their value does. A new commit compiles no C; a new version only the files that name it.
+$(BUILD)/VERSION $(BUILD)/COMMIT: FORCE
+	@mkdir -p $(@D); now='$($(@F))'; [ "$$now" = "$$(cat $@ 2>/dev/null)" ] || printf %s "$$now" >$@
+$(patsubst src/%.c,$(BUILD)/%.o,$(shell grep -rl --include='*.c' MOONCLAVE_VERSION src)): $(BUILD)/VERSION
+FORCE:
+
 # src/script/library.c reads it, and describes the format.
-$(BUILD)/embedded.s: $(EMBEDDED) Makefile
+$(BUILD)/embedded.s: $(EMBEDDED) Makefile $(BUILD)/COMMIT
 	@mkdir -p $(@D)
-	@{ echo '.section .rodata'; echo '.globl library_files'; echo 'library_files:'; \
+	@{ echo '.section .rodata'; printf '.globl library_commit\nlibrary_commit: .asciz "%s"\n' '$(COMMIT)'; \
+	echo '.globl library_files'; echo 'library_files:'; \
 	for file in $(filter %.lua %.txt %.md %.html %.css %.js %.svg,$^); do \
 	    printf '.asciz "%s"\n.long 2f - 1f\n1: .incbin "%s"\n2:\n' "$${file#lua/}" "$$file"; \
 	done; \

@@ -75,7 +75,7 @@ describe("the command line", function()
       assert.are.same({ 0, help }, { flag_code, flag_help })
     end
     text = expect.exit(0, run "--version")
-    assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\n$", text)
+    assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+ %(commit [%w, ]+%)\n$", text)
   end)
 
   -- what is typed, what is said

@@ -22,6 +22,7 @@ static const char *const endings[] = {".lua", "/init.lua"}; /* of a module's pat
 /* Made by the Makefile. For each file: its path and a zero; the size of its text in four bytes, in native order; its
  * text. An empty path ends the list. Null in modules in C, which are not linked with it. */
 extern const char library_files[] __attribute__((weak));
+extern const char library_commit[] __attribute__((weak));
 /* Defined by the linker; null in a program that is linked with `-static`, which cannot load modules in C. */
 extern const char _DYNAMIC[] __attribute__((weak));
 
@@ -242,6 +243,8 @@ static int open_module(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"read", read_text}, {NULL, NULL}};
     luaL_newlib(L, functions);
+    lua_pushstring(L, library_commit);
+    lua_setfield(L, -2, "commit");
     return 1;
 }
 

@@ -2,9 +2,12 @@ return {
   summary = "print the version",
   usage = "",
   help = [[
-Prints the version of this program.
+Prints the version of this program, and the commit that it was built from.
 
   moonclave version
 ]],
-  run = function() return nil, "moonclave " .. require "moonclave.channel".version end,
+  run = function()
+    local version, commit = require "moonclave.channel".version, require "moonclave.library".commit
+    return nil, ("moonclave %s (commit %s)"):format(version, commit)
+  end,
 }
