@@ -161,6 +161,20 @@ describe("make install with DESTDIR", function()
   end)
 end)
 
+describe("the commit of `moonclave --version`", function()
+  it("is right in a clone, a changed clone and an archive, and is never that of a repository around it", function()
+    local folder <close> = shell.folder()
+    local function run(line) return shell.must("cd '%s' && %s", folder.path, line) end
+    shell.must("cp scripts/packaging/commit scripts/packaging/.gitattributes '%s'", folder.path)
+    run "git init -q && git add . && git -c user.name=a -c user.email=a@localhost commit -qm one"
+    local commit = run "git rev-parse HEAD":sub(1, 8)
+    assert.equal(commit .. "\n", run "./commit")
+    assert.equal(commit .. ", modified\n", run "echo >>commit && ./commit")
+    assert.equal(commit .. "\n", run "git archive --prefix=archive/ HEAD | tar x && cd archive && ./commit")
+    assert.equal("unknown\n", run "mkdir copy && cp commit copy && cd copy && ./commit")
+  end)
+end)
+
 describe("scripts/deps", function()
   -- A system without anything, whose package lists are locked the first two times.
   it("waits for apt's locks, also for that of the package lists, which apt itself does not wait for", function()

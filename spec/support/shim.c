@@ -172,6 +172,14 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     const char *line = getenv("MOONCLAVE_SHIM_HOSTS");
     size_t size = name ? strlen(name) : 0;
     int numeric = hints && hints->ai_flags & AI_NUMERICHOST;
+    if (!numeric && line && line[0] == '/' && size > 0 && name[0] >= 'a') {
+        char path[4096], text[64];
+        snprintf(path, sizeof path, "%s/%s", line, name);
+        FILE *file = fopen(path, "re");
+        int known = file && fgets(text, sizeof text, file);
+        if (file) fclose(file);
+        return known ? next(text, service, hints, found) : EAI_NONAME;
+    }
     if (numeric || !line || size == 0 || strncmp(line, name, size) != 0 || line[size] != '=')
         return next(name, service, hints, found);
     char addresses[256], *rest = addresses, *address;

@@ -10,6 +10,7 @@
 --   shim.set(c, "n1", {})                       -- all is well
 --
 -- With the option `hosts = "name=address,address"` that name has these addresses, for the nodes and shim.execute.
+-- With `hosts = "/folder"` each name is a file in that folder, which holds its current address.
 local cluster = require "support.cluster"
 
 local M = {}

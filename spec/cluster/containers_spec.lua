@@ -1,0 +1,88 @@
+-- The arguments of compose.yaml and kubernetes.yaml, on real nodes. No container runs: the spec gives each node a
+-- folder as its volume, free ports, and a new address at every start, which its name then resolves to.
+local cluster = require "support.cluster"
+local shell = require "support.shell"
+local shim = require "support.shim"
+local yaml = require "lyaml"
+
+local function read(file) return table.unpack(yaml.load(shell.read("scripts/packaging/" .. file), { all = true })) end
+
+-- nodes: { name (in DNS), image, line (its command), secret (a path), volume (a path) }
+local function survives(nodes, make_secret)
+  local c <close> = cluster.new()
+  local port, http_port, starts = c.nodes.n1.port, c.nodes.n1.http_port, 0
+  c.options.hosts = c.folder .. "/names"
+  shell.must("cd '%s' && mkdir names secret n1 n2 n3", c.folder)
+  local function script(line)
+    return ("cd '%s'; PATH='%s':$PATH; export MOONCLAVE_SECRET_FILE=.%s; %s")
+      :format(c.folder, shell.build, nodes[1].secret, (line:gsub("/secret/", "secret/")))
+  end
+  shell.must(script(make_secret))
+  local token = shell.output(script "moonclave token --name=app --role=write"):match "%S+"
+
+  function c.options.wrap(_, name)
+    local node = nodes[tonumber(name:sub(2))]
+    assert.equal("moonclave:" .. require "moonclave.channel".version, node.image)
+    starts = starts + 1
+    node.ip = "127.0.44." .. starts
+    shell.write(c.options.hosts .. "/" .. node.name, node.ip)
+    local line, on_volume = node.line:gsub("%d+", { ["5001"] = port, ["9091"] = http_port })
+      :gsub("0%.0%.0%.0", node.ip):gsub("%-%-data=" .. node.volume, "--data=" .. name)
+    assert.equal(1, on_volume)
+    return shim.wrap(c, name, "sh", { "-c", script("exec " .. line .. " --election-timeout-ms=300") })
+  end
+  local function ask(i, path, flags)
+    return cluster.eventually(path .. " at " .. nodes[i].name, function()
+      local code, text = shell.run("curl -sSf -m 10 --noproxy '*' -H 'Authorization: Bearer %s' %s http://%s:%d%s",
+        token, flags or "", nodes[i].ip, http_port, path)
+      return code == 0 and text, text .. c:log("n" .. i)
+    end)
+  end
+  local function serves(round)
+    for i = 1, 3 do ask(i, "/readyz") end
+    ask(1, "/kv/" .. round, "-X PUT -d " .. round)
+    for i = 1, 3 do
+      for key = 1, round do assert.equal(tostring(key), ask(i, "/kv/" .. key)) end
+    end
+  end
+
+  c:launch()
+  serves(1)
+  c:kill("n1", "n2", "n3")
+  shell.must("rm '%s'/*", c.options.hosts)
+  local logged = #c:log "n1"
+  c:launch "n1"
+  cluster.eventually("n1 misses a name", function() return c:log "n1":find(nodes[2].name .. ":", logged, true) end)
+  c:launch("n2", "n3")
+  serves(2)
+  c:kill("n2", "n3") -- n1 keeps running, and must look the names up again
+  c:launch("n2", "n3")
+  serves(3)
+end
+
+describe("the data survives new addresses of all nodes", function()
+  cluster.it("with kubernetes.yaml", function()
+    local set, names = read "kubernetes.yaml"
+    assert.same({ "Parallel", true }, { set.spec.podManagementPolicy, names.spec.publishNotReadyAddresses })
+    assert.equal(names.metadata.name, set.spec.serviceName)
+    local container, nodes = set.spec.template.spec.containers[1], {}
+    for i = 1, set.spec.replicas do
+      local pod = set.metadata.name .. "-" .. i - 1
+      nodes[i] = { name = pod .. "." .. set.spec.serviceName, image = container.image,
+        line = "moonclave " .. table.concat(container.args, " "):gsub("%$%(POD%)", pod),
+        secret = container.env[2].value, volume = container.volumeMounts[1].mountPath }
+    end
+    survives(nodes, "moonclave secret >/secret/cluster.secret")
+  end)
+
+  cluster.it("with compose.yaml", function()
+    local services, nodes = read "compose.yaml".services, {}
+    for i = 1, 3 do
+      local service = services["n" .. i]
+      nodes[i] = { name = "n" .. i, image = service.image, secret = service.environment.MOONCLAVE_SECRET_FILE,
+        line = table.concat(service.entrypoint, " ") .. " " .. table.concat(service.command, " "),
+        volume = service.volumes[1]:match("^n" .. i .. ":(.*)") }
+    end
+    survives(nodes, services.secret.entrypoint[3])
+  end)
+end)
