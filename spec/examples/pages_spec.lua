@@ -12,6 +12,11 @@ describe("the commands of", function()
     end)
   end)
 
+  cluster.it("the page on installing print the version that it describes", function()
+    local someone <close> = reader.new(uv.cwd())
+    assert.equal(1, someone:follow "lua/moonclave/guide/install.md")
+  end)
+
   for _, name in ipairs { "locks", "bank", "leaderboard", "queue", "scheduler" } do
     cluster.it(("the README of %s print what it shows"):format(name), function()
       local someone <close> = reader.new(uv.cwd())
