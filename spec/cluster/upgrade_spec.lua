@@ -30,7 +30,9 @@ describe("a cluster of version " .. VERSION, function()
     c.flags, c.headers = { secret, "--election-timeout-ms=400" }, { authorization = "Bearer " .. token }
     c:start()
 
-    local function command(name, verb, ...) return cluster.moonclave(verb, "--addr=" .. c:address(name), secret, ...) end
+    local function command(name, verb, ...)
+      return cluster.moonclave(verb, "--addr=" .. c:address(name), secret, ...)
+    end
     local function raise() return command("n1", "config", "set", "script_level=3") end
     local function version(name) return c:http(name, "GET", "/metrics").body:match 'version="([%d.]+)"' end
     local function each_takes_writes(names)
@@ -62,7 +64,8 @@ describe("a cluster of version " .. VERSION, function()
     end, function()
       for _, name in ipairs(c.names) do
         assert.equal(VERSION, version(name))
-        assert.not_equal(0, (raise()))
+        local code, refusal = raise()
+        assert.is_true(code ~= 0 and refusal:find "script_level" ~= nil, refusal)
         expect.exit(0, command(name, "snapshot")) -- the new program must read a snapshot, and the log after it
         lead(name) -- in each mix of versions, an old and a new node lead once
         c:stop(name)
