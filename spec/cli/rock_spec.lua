@@ -58,7 +58,9 @@ describe("the rockspec", function()
     end
     for header, file in pairs(files) do
       -- http-parser's successor has the same callbacks: one or the other is there; msgpack.h brings its folder along
-      if header ~= "llhttp.h" and not header:match "^msgpack/" then
+      if header == "curl/curl.h" then -- LuaRocks would not find it on Debian, so the build itself asks for it
+        assert.matches('#error "curl/curl.h is missing: install', shell.read(file), 1, true)
+      elseif header ~= "llhttp.h" and not header:match "^msgpack/" then
         assert.is_true(named[header:match "^[^/]+/" or header] == true,
           ("%s, which %s includes, is in no external dependency of %s"):format(header, file, path))
       end
