@@ -39,6 +39,8 @@ local OPERATIONS = {
   { "read", "app", "GET, HEAD", "/v1/app" },
   { "operate", "log/commands" },
   { "read", "events", "GET", "/v1/events" },
+  { "read", nil, "GET, HEAD", "/v1/overview" },
+  { "operate", nil, "POST", "/v1/state" },
   { "operate", "backup/open", "GET", "/v1/backup" },
   { "operate", "backup/read" },
   { "operate", "backup/history" },

@@ -1,4 +1,5 @@
 /* Connections that other nodes opened: their hellos are answered, their messages go to the host. See peers.c. */
+#include "node/overview.h"
 #include "node/peers.h"
 
 #include "base/memory.h"
@@ -94,6 +95,9 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         host_forwarded(host, &incoming->from, frame->forward.ticket, &frame->forward.request);
         return true;
     case WIRE_FORWARD_REPLY:
+        if (overview_hear(incoming->node, incoming->from.id, frame->forward_reply.ticket,
+                          frame->forward_reply.reply.body))
+            return true;
         host_forward_reply(host, &incoming->from, frame->forward_reply.ticket, &frame->forward_reply.reply);
         return true;
     default:

@@ -105,6 +105,7 @@ struct node {
     struct net_listener *http; /* null: none */
     uv_timer_t sweep;          /* looks for idle HTTP connections */
     struct events *events;
+    struct overview *overview;
     struct live_event live_event;
     struct metrics metrics;
 

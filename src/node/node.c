@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/mp.h"
+#include "node/overview.h"
 #include "node/workers.h"
 #include "script/bundle.h"
 #include "script/library.h"
@@ -314,6 +315,7 @@ static void close_all(struct node *node)
     guard_close(node);
     app_close(node);
     peers_close(node);
+    overview_close(node);
     files_stop(node->files);
     disk_stop(node->disk);
     host_free(node->host);
@@ -343,6 +345,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     if (!net_has_ring(node->net)) events.write = NULL;
     node->started_ms = net_turn_ms(node->net);
     events_open(node);
+    overview_open(node);
     peers_open(node);
     app_open(node);
     tell_start(node);

@@ -78,6 +78,8 @@ static const struct operation operations[] = {
     {ROLE_READ, "app", "GET, HEAD", "/v1/app", .does = OPERATION_TELLS, .tell = tell_app},
     {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_TELLS, .tell = tell_last_commands},
     {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
+    {ROLE_READ, NULL, "GET, HEAD", "/v1/overview", .does = OPERATION_OVERVIEW},
+    {ROLE_OPERATE, NULL, "POST", "/v1/state", .does = OPERATION_STATE},
     {ROLE_OPERATE, "backup/open", "GET", "/v1/backup", .does = OPERATION_BACKUP},
     {ROLE_OPERATE, "backup/read", NULL, NULL, .does = OPERATION_BACKUP_READ},
     {ROLE_OPERATE, "backup/history", NULL, NULL, .does = OPERATION_HISTORY},

@@ -13,6 +13,8 @@ enum operation_does {
     OPERATION_BACKUP,      /* backup.c */
     OPERATION_HISTORY,     /* ... a history instead */
     OPERATION_BACKUP_READ, /* ... its next bytes, over msgpack-RPC */
+    OPERATION_OVERVIEW,    /* overview.c */
+    OPERATION_STATE,       /* browse.c */
     OPERATION_EVENTS,      /* events.c */
     OPERATION_METRICS,     /* the same as text, over HTTP */
     OPERATION_EVAL,        /* console.c */

@@ -5,6 +5,7 @@
 #include "http/json.h"
 #include "node/call.h"
 #include "node/live.h"
+#include "node/overview.h"
 #include "node/workers.h"
 
 #include <stdio.h>
@@ -147,10 +148,32 @@ static enum error_code begin_events(const struct call *call, struct error *error
     return code == ERROR_OK ? events_stream(call->node, call->connection, &ask, error) : code;
 }
 
+static enum error_code begin_overview(const struct call *call, struct error *error)
+{
+    enum error_code code = call_read_query(call->http->query, &(struct request){0}, NULL, error);
+    if (code == ERROR_OK) overview_begin(call->node, call->connection);
+    return code;
+}
+
+static enum error_code browse(const struct call *call, struct error *error)
+{
+    struct buffer asked = {0}, out = {0};
+    if (call->http->query.size > 0)
+        return error_set(error, ERROR_BAD_REQUEST, "this path has no parameters: send the options as a JSON body");
+    enum error_code code = call->http->body.size > 0 ? read_json(call->http, false, &asked, error) : ERROR_OK;
+    if (code == ERROR_OK) code = browse_state(call->node, buffer_slice(&asked), &out, error);
+    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){ERROR_OK, buffer_slice(&out)});
+    buffer_deinit(&asked);
+    buffer_deinit(&out);
+    return code;
+}
+
 static enum error_code serve(const struct call *call, struct error *error)
 {
     switch (call->operation->does) {
     case OPERATION_ASKS: return ask(call, error);
+    case OPERATION_OVERVIEW: return begin_overview(call, error);
+    case OPERATION_STATE: return browse(call, error);
     case OPERATION_BACKUP: return begin_backup(call, error);
     case OPERATION_EVENTS: return begin_events(call, error);
     default: return tell(call, error);

@@ -1,0 +1,18 @@
+/* The two operations that were made for the node's web page. The guide's http.md has their answers. */
+#ifndef MOONCLAVE_NODE_OVERVIEW_H
+#define MOONCLAVE_NODE_OVERVIEW_H
+
+#include "node/web.h"
+
+/* ---- overview.c ---- */
+void overview_open(struct node *node);
+void overview_close(struct node *node);
+void overview_begin(struct node *node, struct web_connection *connection); /* the answer follows later */
+/* A FORWARD_REPLY of another node. False: it is for the host. */
+bool overview_hear(struct node *node, const char *from, uint64_t ticket, struct slice body);
+
+/* ---- browse.c ---- */
+/* Writes one page of a table of the state. `asked` is a msgpack map, or empty. BAD_REQUEST, NOT_FOUND, UNAVAILABLE. */
+enum error_code browse_state(struct node *node, struct slice asked, struct buffer *out, struct error *error);
+
+#endif
