@@ -1,5 +1,6 @@
 -- Web pages in a real browser, headless Chromium, against a node without a secret. open_spec.lua sends the headers that
 -- browsers are known to send; this shows that a browser does send them.
+local chromium = require "support.browser"
 local cluster = require "support.cluster"
 local fsm = require "moonclave.fsm"
 local shell = require "support.shell"
@@ -71,22 +72,6 @@ local function serve(port, page, node_port)
   return site
 end
 
--- Chromium with that page open, until the end of the block. It writes only to the folder, and resolves only *.test.
-local function browse(folder, url)
-  local arguments = { "HOME=" .. folder, "XDG_CONFIG_HOME=" .. folder, "XDG_CACHE_HOME=" .. folder,
-    "TMPDIR=.", -- it makes a socket there, whose path must be short
-    "chromium", "--headless", "--disable-gpu", "--no-first-run", "--no-proxy-server", "--password-store=basic",
-    "--disable-background-networking", "--disable-component-update", "--user-data-dir=" .. folder .. "/profile",
-    "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", url }
-  if uv.getuid() == 0 then arguments[#arguments + 1] = "--no-sandbox" end -- it does not start as root otherwise
-  local process = cluster.process("setsid", { "env", table.unpack(arguments) },
-    { cwd = folder, log = folder .. "/chromium.log" })
-  return setmetatable(process, { __close = function()
-    uv.kill(-process.pid, "sigkill") -- with its helpers, which would go on writing to the folder
-    cluster.wait(process)
-  end })
-end
-
 -- Opens the page at `host`, against a new node. Returns what the page saw, and what the node denied and did.
 local function visit(host, rebound)
   local c <close> = cluster.new { nodes = 1 }
@@ -98,7 +83,7 @@ local function visit(host, rebound)
   local page = PAGE:gsub("@(%l+)@", { node = rebound and "" or "http://127.0.0.1:" .. node_port,
     site = "http://127.0.0.1:" .. port, bundle = shell.must("base64 -w0 '%s/bundle'", c.folder) })
   local site <close> = serve(port, page, node_port)
-  local browser <close> = browse(c.folder, ("http://%s:%d/"):format(host, port))
+  local browser <close> = chromium.open(c.folder, ("http://%s:%d/"):format(host, port))
   cluster.eventually("the page reports", function()
     return site.seen or browser.exited, cluster.read_file(browser.log)
   end, 180000)
@@ -114,22 +99,17 @@ local function visit(host, rebound)
     deployed = c:http("n1", "GET", "/taken").status == 200 }
 end
 
-local function has_chromium()
-  local code, path = shell.run "command -v chromium"
-  return code == 0 and not path:find "/snap/"
-end
-
 describe("a page in Chromium", function()
   local function case(name, wanted, host, rebound)
     it(name, function()
-      if not has_chromium() then return pending "there is no chromium, or only a snap" end
+      if not chromium.exists() then return pending "there is no chromium, or only a snap" end
       cluster.run(function() assert.are.same(wanted, visit(host, rebound)) end)
     end)
   end
   local function refused(seen) return { seen = seen, denied = ASKED, keys = "", deployed = false } end
 
   it("follows a live query while its node stops, and comes back without a leader", function()
-    if not has_chromium() then return pending "there is no chromium, or only a snap" end
+    if not chromium.exists() then return pending "there is no chromium, or only a snap" end
     cluster.run(function()
       local c <close> = cluster.new { nodes = 2 }
       local port = cluster.free_port(c.claims)
@@ -137,7 +117,7 @@ describe("a page in Chromium", function()
       c:start()
       c:http("n1", "PUT", "/kv/a", "1")
       local site <close> = serve(port, LIVE_PAGE:format(c.nodes.n1.http_port))
-      local _ <close> = browse(c.folder, ("http://shop.test:%d/"):format(port))
+      local _ <close> = chromium.open(c.folder, ("http://shop.test:%d/"):format(port))
       local function sees(text)
         cluster.eventually("the page sees " .. text, function() return site.seen == text, site.seen end, 180000)
       end

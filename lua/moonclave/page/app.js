@@ -1,0 +1,116 @@
+// A form for each query and command, made from GET /v1/app. The parts of the address are the kind and the name.
+import { $, badge, clock, coloured, h, link, millis, show } from "./dom.js";
+import { ask, follow, lacks, parse, token } from "./http.js";
+
+const SHOWN = 200000; // characters of a result
+const typed = new Map(); // what is in the fields, kept for the next visit to the form
+
+export async function open([kind, name], signal) {
+  show($("call"));
+  report("Nothing has run yet");
+  const app = await ask("/v1/app").catch(fail);
+  if (!app || signal.aborted) return;
+  const lists = new Map([["query", app.queries], ["command", app.commands]]);
+  if (!lists.get(kind)?.includes(name)) [kind, [name]] = [...lists].find(([, names]) => names.length) ?? [null, []];
+  const chosen = $("names").contains(document.activeElement);
+  show($("names"), [...lists].map(([its, names]) => [h("h2", {}, its === "query" ? "Queries" : "Commands"),
+    names.map(one => h("a", { href: link("app", its, one), "aria-current": its === kind && one === name }, one))]));
+  if (!kind) return show($("call"), "This node has no queries or commands yet.");
+  form(app, kind, name, signal);
+  if (chosen) $("call").querySelector("input, select, button").focus();
+}
+
+function report(outcome, value) {
+  const text = JSON.stringify(value, null, 2) ?? "";
+  show($("outcome"), outcome);
+  show($("result"), coloured(text.slice(0, SHOWN)), text.length > SHOWN && "\n… the rest is not shown");
+}
+
+function fail(error) {
+  report(badge("bad", error.status ? `Error ${error.status}` : "Error"), error.error);
+  if (!error.error) show($("result"), error.message);
+}
+
+// The input has no `name`: an argument's name would hide the form's property of that name.
+function field(name, type) {
+  const input = type === "boolean" ? h("select", {}, ["", "true", "false"].map(word => h("option", {}, word)))
+    : h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
+  const hint = type === "table" ? "table, as JSON" : typeof type === "string" && type !== "any" ? type : "JSON or text";
+  function read() {
+    try { return type === "string" ? input.value : parse(input.value) } catch { return input.value }
+  }
+  return { name, input, read, label: h("label", {}, h("span", {}, name, " ", h("small", {}, hint)), input) };
+}
+
+function form(app, kind, name, signal) {
+  const path = `/v1/${kind}/${encodeURIComponent(name)}`, refusal = kind === "command" && lacks("write");
+  const fields = app.arguments[kind][name].map(argument => field(argument, app.types[name]?.[argument]));
+  const raw = h("textarea", { rows: 3, "aria-label": "Arguments as JSON" }, "{}"), curl = h("pre.soft");
+  const run = h("button.primary", { disabled: !!refusal }, "Run"), watch = h("button", {}, "Watch");
+  let stream;
+
+  function stop() {
+    if (stream) show($("outcome"), "Stopped");
+    stream?.abort();
+    stream = null;
+    show(watch, "Watch");
+  }
+
+  function begin(body) {
+    stream = new AbortController();
+    show(watch, "Stop");
+    report("Connecting…");
+    follow(`${path}?live`, body, stream.signal, {
+      heard: (type, value) => report([`${clock(Date.now())} `,
+        type === "failed" ? badge("bad", "Live: error") : badge("good", "Live")], value),
+      broken(error, final) {
+        this.id = null; // so the next stream begins with a result, even an equal one
+        if (!final) return show($("outcome"), badge("warn", "Reconnecting…"));
+        stop();
+        fail(error);
+      },
+    });
+  }
+
+  // With a key, a command is done once even if the leader changes meanwhile.
+  async function once(body) {
+    const headers = kind === "command" && { "idempotency-key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
+    const began = performance.now();
+    report("Running…");
+    const result = await ask(path, body, { headers }).catch(error => {
+      if (kind === "command" && !error.status) error.message += " The command may have been done.";
+      throw error;
+    });
+    if (!signal.aborted) report([`${millis(performance.now() - began)} `, badge("good", "Done")], result);
+  }
+
+  $("call").onsubmit = async event => {
+    event.preventDefault();
+    const stops = stream && event.submitter === watch;
+    stop();
+    if (stops || run.ariaDisabled) return;
+    run.ariaDisabled = true;
+    try {
+      await (event.submitter === watch ? begin : once)(parse(raw.value));
+    } catch (error) {
+      if (!signal.aborted) fail(error);
+    }
+    run.ariaDisabled = null;
+  };
+  $("call").oninput = event => {
+    const filled = fields.filter(one => one.input.value !== "").map(one => [one.name, one.read()]);
+    const quoted = text => `'${text.replaceAll("'", "'\\''")}'`;
+    for (const one of fields) typed.set(`${path} ${one.name}`, one.input.value);
+    if (event?.target !== raw) raw.value = JSON.stringify(Object.fromEntries(filled));
+    show(curl, `curl -d ${quoted(raw.value)} \\\n`, token && '  -H "Authorization: Bearer $TOKEN" \\\n',
+      `  ${quoted(location.origin + path)}`);
+  };
+  signal.onabort = stop;
+  for (const one of fields) one.input.value = typed.get(`${path} ${one.name}`) ?? "";
+  $("call").oninput();
+  show($("call"), h("div.row", {}, h("h2", {}, name), badge(kind === "query" ? "accent" : "warn", kind)),
+    h("p.soft", {}, app.about[kind][name].split("`").map((part, i) => i % 2 ? h("code", {}, part) : part || null)),
+    fields.map(one => one.label),
+    h("div.row", {}, run, kind === "query" && watch, h("small", {}, refusal)),
+    h("details", {}, h("summary.soft", {}, "Arguments as JSON"), raw), curl);
+}

@@ -1,0 +1,54 @@
+// Requests to this node, with the tab's token.
+const ROLES = ["read", "write", "operate", "admin"];
+
+export const token = sessionStorage.getItem("token");
+export const [, role, holder] = token?.split(".") ?? [];
+export const sleep = ms => new Promise(done => setTimeout(done, ms));
+
+// Why the token is not enough, or "". This only spares a refusal: the node decides.
+export const lacks = needed => token && ROLES.indexOf(role) < ROLES.indexOf(needed)
+  ? `This needs a token with the role ${needed}. Yours has ${role}.` : "";
+
+// Keeps numbers as they are written, for JSON.stringify: JavaScript would round 64-bit integers, and turn 1.0 into 1.
+export const parse = text => JSON.parse(text, (_, value, context) =>
+  typeof value === "number" && context && String(value) !== context.source ? JSON.rawJSON(context.source) : value);
+
+async function send(path, body, { headers, signal }) {
+  const answer = await fetch(path, {
+    method: body === undefined ? "GET" : "POST", body: JSON.stringify(body), cache: "no-store", signal,
+    headers: { "content-type": "application/json", ...token && { authorization: `Bearer ${token}` }, ...headers },
+  }).catch(() => { throw new Error("The node did not answer.") });
+  if (answer.ok) return answer;
+  const { error } = await answer.text().then(parse).catch(() => ({}));
+  throw Object.assign(new Error(error?.message ?? answer.statusText), { status: answer.status, error });
+}
+
+// GET, or POST if there is a body. Throws an Error, which has `status` and `error` if the node has answered.
+export async function ask(path, body, { headers, ms = 60000 } = {}) {
+  return parse(await (await send(path, body, { headers, signal: AbortSignal.timeout(ms) })).text());
+}
+
+// Server-sent events, since EventSource cannot send a token. Connects again until `signal` ends it or the node refuses.
+// `listener` has heard(type, data), and may have broken(error, final). Its `id` says where to go on.
+export async function follow(path, body, signal, listener) {
+  for (; !signal.aborted; await sleep(1000)) {
+    try {
+      const answer = await send(path, body, { signal, headers: listener.id && { "last-event-id": listener.id } });
+      const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+      for (let rest = "", piece; !(piece = await reader.read()).done && !signal.aborted;) {
+        const blocks = (rest + piece.value).split("\n\n");
+        rest = blocks.pop();
+        for (const block of blocks) {
+          const fields = Object.fromEntries(block.split("\n").map(line => line.split(/: ?(.*)/s)));
+          listener.id = fields.id ?? listener.id;
+          if (fields.data) listener.heard(fields.event, parse(fields.data));
+        }
+      }
+      throw new Error("The stream has ended.");
+    } catch (error) {
+      const final = error.status < 500 && error.status !== 429;
+      if (!signal.aborted) listener.broken?.(error, final);
+      if (final) return;
+    }
+  }
+}

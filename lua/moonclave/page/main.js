@@ -1,0 +1,90 @@
+// The frame of the page: sections, theme, token, and the question to the node once a second.
+import { $, clock, facts, h, millis, show } from "./dom.js";
+import { ask, holder, role, sleep, token } from "./http.js";
+import * as app from "./app.js";
+import * as events from "./events.js";
+import * as overview from "./overview.js";
+import * as state from "./state.js";
+
+const SECTIONS = { overview, state, app, events };
+let status, heardAt, visit;
+
+// The address is #/SECTION/PART/...; each section has open(parts, signal), and the signal says when it is left.
+function route() {
+  let name, parts;
+  try { [, name, ...parts] = location.hash.split("/").map(decodeURIComponent) } catch { /* the overview, then */ }
+  if (!Object.hasOwn(SECTIONS, name)) name = "overview";
+  if (!$("login").hidden) name = null;
+  for (const id in SECTIONS) $(id).hidden = id !== name;
+  for (const a of document.querySelectorAll("header a")) a.ariaCurrent = a.hash === `#/${name}` ? "page" : null;
+  visit?.abort();
+  visit = new AbortController();
+  SECTIONS[name]?.open(parts, visit.signal);
+}
+
+async function refresh() {
+  const [now, views] = await Promise.all(["/v1/status", "/v1/overview"].map(at => ask(at, undefined, { ms: 4000 })));
+  const before = status;
+  status = now;
+  heardAt = Date.now();
+  show($("gone"));
+  show($("node"), facts({
+    "This node": `${now.id}, up ${millis(now.uptime_ms)}`, Cluster: now.cluster, Version: now.version,
+    ...token && { Token: `${holder} (${role})` },
+  }));
+  overview.update(now, views);
+  if (!before) events.listen();
+  if (!before || before.app.hash !== now.app.hash) route();
+}
+
+function showGone(error) {
+  const name = status ? `${status.id}, the node of this page,` : "The node of this page";
+  const others = status?.configuration.map(server => server.id).filter(id => id !== status.id) ?? [];
+  document.title = "No answer · Moonclave";
+  show($("gone"), h("h2", {}, name, error.status ? ` refuses: ${error.message}` : " does not answer"),
+    heardAt && `What you see is from ${clock(heardAt)}. `,
+    others.length > 0 && `The cluster may be fine: open the page of ${others.join(" or ")}. `,
+    "This page keeps trying.");
+}
+
+function showLogin(error) {
+  sessionStorage.removeItem("token");
+  $("login").hidden = false;
+  $("identity").hidden = true;
+  $("plain").hidden = isSecureContext;
+  $("dialog").close();
+  document.title = "Sign in · Moonclave";
+  show($("gone"));
+  show($("node"));
+  show($("refusal"), token && error.message);
+  route();
+  $("login").token.focus();
+}
+
+function useToken(text) {
+  if (text) sessionStorage.setItem("token", text);
+  else sessionStorage.removeItem("token");
+  location.reload(); // nothing that the former token has read stays
+  return false;
+}
+
+const system = matchMedia("(prefers-color-scheme: dark)");
+function paint() {
+  const dark = localStorage.theme ? localStorage.theme === "dark" : system.matches;
+  document.documentElement.classList.toggle("dark", dark);
+  show($("theme"), dark ? "Light theme" : "Dark theme");
+  $("theme").onclick = () => {
+    localStorage.theme = dark !== system.matches ? "" : dark ? "light" : "dark";
+    paint();
+  };
+}
+
+paint();
+system.onchange = paint;
+onhashchange = () => status && route();
+$("login").onsubmit = () => useToken($("login").token.value.trim());
+$("identity").onclick = () => useToken(null);
+$("identity").hidden = !token;
+for (; $("login").hidden; await sleep(1000)) {
+  await refresh().catch(error => error.status === 401 ? showLogin(error) : showGone(error));
+}

@@ -1,0 +1,122 @@
+// Health, members and charts, and the changes that an operator can make to the members.
+import { $, badge, bytes, facts, h, micros, millis, number, short, show } from "./dom.js";
+import { SPAN_MS, chart } from "./chart.js";
+import { elections } from "./events.js";
+import { ask, lacks } from "./http.js";
+
+const STATES = {
+  healthy: ["Healthy", "good", "M5 13l5 5L19 7"],
+  degraded: ["Degraded", "warn", "M12 4v10m0 5v.5"],
+  unavailable: ["Unavailable", "bad", "M6 6l12 12M6 18L18 6"],
+  unknown: ["No word from the leader", "warn", "M5 12h.5m6 0h.5m6 0h.5"],
+};
+const latencies = new Map(); // by time. Only a leader measures them, so they are kept when the leader changes
+let own, members;
+
+export function update(status, { leader, node }) {
+  const { health } = leader ?? node;
+  own = node;
+  members = (leader ?? node).members;
+  for (const view of [node, leader ?? node]) {
+    const skew = node.health.wall_ms - view.health.wall_ms;
+    for (const sample of view.samples.filter(sample => sample.p99_us && !latencies.has(sample.time_ms)))
+      latencies.set(sample.time_ms, { ...sample, time_ms: sample.time_ms + skew });
+  }
+  for (const [key, sample] of latencies) if (sample.time_ms < node.health.wall_ms - SPAN_MS) latencies.delete(key);
+
+  showHealth(health, node.health);
+  show($("figures"), facts({
+    Leader: health.leader || "none", Term: number(status.term), "Commit index": number(status.commit_index),
+    "State size": bytes(status.state_bytes), App: status.app.loaded ? status.app.hash.slice(0, 8) : "none",
+  }));
+  show($("seen"), `as ${health.id} sees them`);
+  show($("members"), members.map(member => row(member, health, status.id)));
+  open();
+}
+
+// The leader knows most about the cluster, but not the problems within this node.
+function showHealth(best, local) {
+  const state = best.state !== "healthy" ? best.state : best.leads ? local.state : "unknown";
+  const [word, tone, d] = STATES[state];
+  const problems = new Map([...best.problems, ...local.problems].map(one => [`${one.id} ${one.code}`, one]));
+  const summary = best.survives == null || state === "unavailable" ? best.text.replace(/^\w+: /, "")
+    : `${best.voters_good} of ${best.voters} voters in service. The cluster ` +
+      (best.survives > 0 ? `survives the loss of ${best.survives}.` : "stops if a voter is lost.");
+  document.title = `${word} · ${local.id} · Moonclave`;
+  show($("health"), h(`svg.sign.${tone}`, { viewBox: "0 0 24 24", "aria-hidden": true }, h("path", { d })),
+    h("div", {}, h("h1", { "aria-live": "polite" }, word), h("p.soft", {}, summary),
+      [...problems.values()].map(one => h(one.note ? "p.soft" : "p.warn", {}, `${one.id} ${one.text}`))));
+}
+
+function row(member, health, self) {
+  const { id, heard } = member, good = health.servers.find(server => server.id === id)?.good;
+  const labels = Object.entries(member.labels ?? {}).map(pair => " " + pair.join("="));
+  return h("tr", {},
+    h("td", {}, h("b", {}, id), h("small", {}, id === self && " this node", labels)),
+    h("td", {}, heard === null ? badge("soft", "Unknown") : !heard ? badge("bad", "No answer")
+      : member.state === "leader" ? badge("accent", "★ Leader")
+      : good ? badge("good", "Follower") : badge("warn", "Impaired")),
+    h("td.wide", {}, member.role), h("td.wide", {}, h("code", {}, member.address)),
+    // A new leader does not know the log of a node that has never answered it.
+    h("td.number.wide", {}, number(member.match || null)), h("td.number", {}, number(member.match ? member.lag : null)),
+    h("td.number.wide", {}, millis(heard || member.match ? member.contact_ms : null)),
+    h("td.number", {}, h("button", { "aria-label": `Manage ${id}`, onclick: () => manage(id) }, "Manage")));
+}
+
+export function open() {
+  if ($("overview").hidden) return;
+  const now = own.health.wall_ms, minutes = Math.ceil((now - own.samples[0]?.time_ms) / 60000);
+  const axis = { now, span: Math.min(SPAN_MS, (minutes > 1 ? minutes : 1) * 60000), marks: elections };
+  chart($("commits"), {
+    ...axis, title: "Commits per second", samples: own.samples, format: short, empty: "No samples yet",
+    series: [{ name: "", tone: "accent", of: sample => sample.commits * 1000 / sample.span_ms }],
+  });
+  chart($("latency"), {
+    ...axis, title: "Commit latency", format: micros, empty: "No commits were measured",
+    samples: [...latencies.values()].sort((a, b) => a.time_ms - b.time_ms),
+    series: [{ name: "median", tone: "accent", of: sample => sample.p50_us },
+      { name: "p99", tone: "second", of: sample => sample.p99_us }],
+  });
+}
+
+// ---- changes ----
+
+// A dialog that sends `given` and its fields to /v1/admin/ACTION.
+function order(title, given, fields) {
+  const problem = h("p.bad", { role: "alert" }, lacks("operate"));
+  const confirm = h("button.primary", { disabled: !!lacks("operate") }, "Confirm");
+  async function onsubmit(event) {
+    event.preventDefault();
+    if (confirm.ariaDisabled) return;
+    const { action, ...body } = { ...given, ...Object.fromEntries(new FormData(event.target)) };
+    confirm.ariaDisabled = true;
+    show(problem);
+    await ask(`/v1/admin/${action}`, body)
+      .then(() => confirm.isConnected && $("dialog").close(), error => show(problem, error.message));
+    confirm.ariaDisabled = null;
+  }
+  $("dialog").replaceChildren(h("form.padded", { onsubmit }, h("h1", { id: "question" }, title), fields, problem,
+    h("div.row", {}, confirm, h("button", { type: "button", onclick: () => $("dialog").close() }, "Cancel"))));
+  $("dialog").showModal();
+}
+
+function manage(id) {
+  const { role, state } = members.find(member => member.id === id);
+  const choice = (value, text, effect) => h("label.choice", {},
+    h("input", { type: "radio", name: "action", value, required: true }), text, h("small", {}, effect));
+  order(`Manage ${id}`, { id }, [
+    role === "voter" && state !== "leader" && choice("transfer", "Make it the leader", "Requests wait for a moment."),
+    role === "voter" ? choice("demote", "Demote it to a learner", "The node keeps its copy, but does not vote.")
+      : choice("promote", "Promote it to a voter", "The node votes once it has caught up."),
+    choice("remove", "Remove it from the cluster", "The node stops."),
+  ]);
+}
+
+$("add").onclick = () => order("Add a node", { action: "add" }, [
+  h("p", {}, "Start the new node with its own id and address, and with:"),
+  h("pre", {}, `--join ${own.health.leader_address || "ADDRESS"}`),
+  h("p", {}, "It then joins by itself. Name it here to make it a voter as soon as it has caught up."),
+  h("label", {}, "Id", h("input", { name: "id", required: true })),
+  h("label", {}, "Address", h("input", { name: "address", required: true, placeholder: "host:port" })),
+]);
+onresize = open;

@@ -1,0 +1,58 @@
+// The state, one page of one table at a time. The parts of the address are the table's keys, as JSON.
+import { $, bytes, coloured, counted, h, link, number, show } from "./dom.js";
+import { ask, lacks, parse } from "./http.js";
+
+const FOLDED = 160; // characters
+let path, prefix, latest;
+
+// Quotes tell the key "1" from 1, and show blanks and control characters.
+const named = key => typeof key === "string" && /^[\p{L}_/][^\s\p{C}]*$/u.test(key) ? key : JSON.stringify(key);
+
+function row(item) {
+  const isTable = "count" in item, text = JSON.stringify(item.value, null, 1)?.replace(/\n */g, " ");
+  const href = link("state", ...path, JSON.stringify(item.key));
+  return h("tr", {}, h("td", {}, isTable ? h("a", { href }, named(item.key)) : named(item.key)),
+    h("td", {}, !text ? h("span.soft", {}, `table with ${counted(item.count, "key")}`)
+      : text.length <= FOLDED ? coloured(text) : h("details", {}, h("summary", {}, text.slice(0, 60), "…"), text),
+    item.bytes && h("small", {}, `only the start of ${bytes(item.bytes)}`)));
+}
+
+function offer(button, trail) {
+  button.ariaDisabled = !trail; // `disabled` would drop the keyboard's focus
+  button.onclick = () => trail && load(trail);
+}
+
+// `trail` has the start of each page up to the wanted one.
+async function load(trail = [{ before: 0 }]) {
+  const { after, before } = (latest = trail).at(-1);
+  let page = { items: [] }, note;
+  try {
+    show($("path"), h("a", { href: link("state") }, "state"),
+      path.map((part, i) => [" / ", h("a", { href: link("state", ...path.slice(0, i + 1)) }, named(parse(part)))]));
+    if (lacks("operate")) throw new Error(lacks("operate"));
+    page = await ask("/v1/state", { path: path.map(parse), after, prefix });
+    note = (page.items.length > 0 ? `${number(before + 1)}–${number(before + page.items.length)}` : "None") +
+      `${prefix ? " with this prefix," : ""} of ${counted(page.count, "key")}, at index ${number(page.index)}`;
+  } catch (error) {
+    note = h("span.bad", {}, error.message);
+  }
+  if (latest !== trail) return;
+  if ($("items").contains(document.activeElement)) $("path").focus();
+  show($("range"), note);
+  show($("items"), page.items.map(row));
+  offer($("previous"), trail.length > 1 && trail.slice(0, -1));
+  offer($("next"), page.more && [...trail, { after: page.items.at(-1).key, before: before + page.items.length }]);
+}
+
+export function open(parts) {
+  path = parts;
+  prefix = "";
+  $("find").reset();
+  load();
+}
+
+$("find").onsubmit = event => {
+  event.preventDefault();
+  prefix = new FormData(event.target).get("prefix");
+  load();
+};

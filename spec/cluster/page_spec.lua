@@ -1,0 +1,178 @@
+-- The web page of a node in Chromium, used by keyboard alone, and the two operations that were made for it.
+local browser = require "support.browser"
+local cluster = require "support.cluster"
+local secret = require "moonclave.secret"
+local shell = require "support.shell"
+
+local APP = [[
+local fsm = { commands = {}, queries = {}, arguments = { get = { key = "string" } } }
+function fsm.init()
+  local state = { items = {}, long = {}, odd = { [1] = 1.0, [math.maxinteger] = { "far" }, ["\255"] = { "raw" } } }
+  for i = 1, 120 do state.items[("k%03d"):format(i)], state.long[i] = { n = i }, ("x"):rep(5000) end
+  return state
+end
+-- Stores <img src=//evil.test/about>.
+function fsm.commands.put(state, command)
+  if not (command.key and command.value) then return nil, { code = "empty", message = command.key } end
+  state.items[command.key] = command.value
+end
+function fsm.queries.get(state, query) return state.items[query.key] end
+return fsm
+]]
+local EVIL = "<img src=//evil.test/data>"
+
+local function with_cluster(nodes, body)
+  cluster.in_folder(function(folder)
+    local file = folder .. "/secret"
+    cluster.write_file(folder .. "/app.lua", APP)
+    cluster.write_file(file, secret.make() .. "\n")
+    shell.must("chmod 600 '%s'", file)
+    local function token(role) return assert(secret.token(file, role, role, 4102444800)) end
+    local c <close> = cluster.new { nodes = nodes, app = folder .. "/app.lua", flags = { "--secret-file=" .. file } }
+    c.headers = { authorization = "Bearer " .. token "admin" }
+    c:start()
+    body(c, token)
+  end)
+end
+
+describe("POST /v1/state", function()
+  cluster.it("gives a table in pages of limited size", function()
+    with_cluster(1, function(c)
+      local function ask(body) return c:http("n1", "POST", "/v1/state", body) end
+      local function items(body) return ask(body).body:match '"items":(.*)}$' end
+      assert.matches('[{"count":120,"key":"items"},{"count":120,"key":"long"},', items(), 1, true)
+      assert.equal('[{"count":1,"key":"k008","value":{"n":8}}],"more":true',
+        items '{"path":["items"],"after":"k007","limit":1}')
+      assert.equal('[{"count":1,"key":"k019","value":{"n":19}}],"more":false',
+        items '{"path":["items"],"prefix":"k01","after":"k018","limit":1}')
+      assert.equal('[],"more":false', items '{"path":["items"],"prefix":"z","after":7}')
+      assert.equal('[{"key":1,"value":"raw"}],"more":false', items '{"path":["odd",{"$bytes":"/w=="}]}')
+      local long = items '{"path":["long"],"limit":500}'
+      assert.equal(4096, #long:match '"bytes":5000,"key":64,"value":"(x*)"}],"more":true$')
+      for _, body in ipairs { '{"path":["none","x"]}', '{"path":["long",1]}' } do
+        assert.equal(404, ask(body).status, body)
+      end
+      for _, body in ipairs { "1", '{"limit":0}', '{"limit":501}', '{"path":"a"}', '{"path":[1.5]}', '{"to":1}' } do
+        assert.equal(400, ask(body).status, body)
+      end
+    end)
+  end)
+end)
+
+describe("GET /v1/overview", function()
+  cluster.it("has the leader's view at a follower, and does not wait for a silent leader", function()
+    with_cluster(2, function(c)
+      local leader = c:leader()
+      local function view() return c:http(c:others(leader)[1], "GET", "/v1/overview").body end
+      cluster.eventually("the leader's view", function() return view():find '"leads":true.*"node":.*"leads":false' end)
+      c:signal(leader, "sigstop")
+      cluster.eventually("only the own view", function() return view():find '^{"leader":null,"node":{"health"' end)
+    end)
+  end)
+end)
+
+describe("the page", function()
+  if not browser.exists() then return pending "there is no chromium, or only a snap" end
+
+  cluster.it("serves an operator while the leader is killed, and then its own node", function()
+    with_cluster(3, function(c, token)
+      local leader = c:leader()
+      local own = c:others(leader)[1]
+      local site = ("http://127.0.0.1:%d/"):format(c.nodes[own].http_port)
+      local page <close> = browser.open(c.folder, site)
+      local function enter(text)
+        page:type(text)
+        page:press "Enter"
+      end
+      local function put(value)
+        local body = ('{"key":"k001","value":%s}'):format(value)
+        cluster.eventually("a put", function() return c:http(own, "POST", "/v1/command/put", body).status == 200 end)
+      end
+      local function fits() assert.equal("true", page:eval "document.documentElement.scrollWidth <= innerWidth") end
+      page:resize(360, 640)
+
+      page:sees("#login", "needs a token")
+      enter "wrong"
+      page:sees("#refusal", "token")
+      enter(token "read")
+      page:sees("#health", "3 of 3 voters")
+      page:sees("#members", "^n1 %D* 0 Manage n2 %D* 0 Manage n3 %D* 0") -- only the leader knows all lags
+      fits()
+      page:choose "State"
+      page:sees("#range", "needs a token with the role operate")
+      page:choose "Sign out"
+      page:sees("#login", "needs a token")
+      enter(token "operate")
+
+      page:sees("#items", "items table with 120 keys")
+      page:choose "odd"
+      page:sees("#items", "^1 1%.0 9223372036854775807")
+      page:choose "9223372036854775807"
+      page:sees("#items", '^1 "far"')
+      page:go(site .. '#/state/"items"')
+      page:sees("#range", "^1–50 of 120 keys")
+      page:choose "Next"
+      page:sees("#items", "^k051")
+      page:press "Enter"
+      page:sees("#range", "^101–120 of")
+
+      page:choose "App"
+      page:sees("#names", "get Commands put")
+      page:choose "put"
+      page:sees("#call", "Stores <img src")
+      enter(EVIL)
+      page:sees("#result", '"code": "empty", "message": "' .. EVIL)
+      page:reach "value"
+      enter(EVIL)
+      page:sees("#outcome", "Done")
+      fits()
+      page:go(site .. '#/state/"items"')
+      page:sees("#items", ('^"%s" "%s" k001'):format(EVIL, EVIL))
+      fits()
+      page:reach "Keys that begin with"
+      enter "k11"
+      page:sees("#range", "^1–10 with this prefix")
+
+      page:go(site .. "#/app/query/get")
+      page:sees("#call", "key string")
+      page:reach "key"
+      page:type "k001"
+      page:choose "Watch"
+      page:sees("#result", '"n": 1')
+      c:kill(leader)
+      put(math.maxinteger)
+      page:sees("#result", "^9223372036854775807$")
+      page:choose "Overview"
+      page:sees("#health", "^Degraded 2 of 3 voters")
+      page:sees("#members", leader .. " No answer")
+      page:sees("#elections", c:leader(leader) .. " leads.*" .. leader .. " leads")
+      cluster.eventually("both charts have values", function()
+        put(1)
+        return page:eval "[commits, latency].every(card => parseFloat(card.querySelector('b').innerText))" == "true"
+      end)
+
+      local follower = c:leader(leader) == own and c:others(leader)[2] or own
+      page:choose("Manage " .. follower)
+      page:press " "
+      page:choose "Confirm"
+      page:sees("#figures", "^Leader " .. follower)
+      page:sees("#dialog", "^$")
+      assert.equal("Manage " .. follower, page:eval "document.activeElement.ariaLabel") -- after a refresh
+
+      local colour = page:eval "getComputedStyle(document.body).color"
+      page:choose(page:eval "theme.innerText")
+      assert.not_equal(colour, page:eval "getComputedStyle(document.body).color")
+
+      c:kill(own)
+      page:sees("#gone", own .. ", the node of this page, does not answer")
+      c:start(own)
+      page:sees("#gone", "^$")
+      page:go(site .. "#/events")
+      page:sees("#log", "the node has restarted.*identity=operate")
+
+      assert.same({}, page.errors)
+      assert.is_true(#page.requests > 20)
+      for _, url in ipairs(page.requests) do assert.equal(site, url:sub(1, #site)) end
+    end)
+  end)
+end)

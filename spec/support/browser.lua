@@ -1,0 +1,121 @@
+-- Headless Chromium, driven over the pipes of its DevTools protocol. For use within cluster.run.
+local cluster = require "support.cluster"
+local shell = require "support.shell"
+local uv = require "luv"
+
+local M = {}
+M.__index = M
+
+local LIMIT_MS = 120000
+local KEYS = { Tab = { 9, "" }, Enter = { 13, "\r" }, Escape = { 27, "" }, [" "] = { 32, " " } }
+
+local function quoted(text)
+  return '"' .. text:gsub('[%c"\\]', function(byte) return ("\\u%04x"):format(byte:byte()) end) .. '"'
+end
+
+function M.exists()
+  local code, path = shell.run "command -v chromium"
+  return code == 0 and not path:find "/snap/"
+end
+
+local function hear(self, message)
+  local id, method = message:match '^{"id":(%d+)', message:match '^{"method":"(.-)"'
+  if tonumber(id) == self.id then self.timer:start(0, 0, function() self.resume(message) end) end
+  if method == "Network.requestWillBeSent" then table.insert(self.requests, message:match '"request":{"url":"(.-)"') end
+  if method == "Runtime.exceptionThrown" or method == "Log.entryAdded" and message:find '"source":"security"' then
+    table.insert(self.errors, message)
+  end
+end
+
+-- Chromium with that page open, until the end of the block. It writes only to the folder, and resolves only *.test.
+-- `requests` lists the URLs that the page has asked for, `errors` its exceptions and what its policy has blocked.
+function M.open(folder, url)
+  local arguments = { "-u", "LD_PRELOAD", "HOME=" .. folder, "XDG_CONFIG_HOME=" .. folder, "XDG_CACHE_HOME=" .. folder,
+    "TMPDIR=.", -- it makes a socket there, whose path must be short
+    "chromium", "--headless", "--disable-gpu", "--no-first-run", "--no-proxy-server", "--password-store=basic",
+    "--disable-background-networking", "--disable-component-update", "--user-data-dir=" .. folder .. "/profile",
+    "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--remote-debugging-pipe",
+    "--no-startup-window" }
+  if uv.getuid() == 0 then arguments[#arguments + 1] = "--no-sandbox" end -- it does not start as root otherwise
+  local self = setmetatable({ log = folder .. "/chromium.log", input = uv.new_pipe(), output = uv.new_pipe(), id = 0,
+    session = "", timer = uv.new_timer(), requests = {}, errors = {} }, M)
+  local log, rest = assert(uv.fs_open(self.log, "a", 420)), ""
+  self.handle, self.pid = assert(uv.spawn("env", { args = arguments, cwd = folder, detached = true,
+    stdio = { log, log, log, self.input, self.output } }, function() self.exited = true end))
+  uv.fs_close(log)
+  self.output:read_start(function(_, bytes)
+    rest = rest .. (bytes or "")
+    for message in (rest:match "^.*\0" or ""):gmatch "(.-)\0" do hear(self, message) end
+    rest = rest:gsub("^.*\0", "")
+  end)
+  local target = self:call("Target.createTarget", '"url":"about:blank"'):match '"targetId":".-"'
+  self.session = self:call("Target.attachToTarget", target .. ',"flatten":true'):match '"sessionId":".-"' .. ","
+  for _, domain in ipairs { "Network", "Runtime", "Log" } do self:call(domain .. ".enable", "") end
+  self:call("Emulation.setFocusEmulationEnabled", '"enabled":true')
+  self:go(url)
+  return self
+end
+
+function M:__close()
+  uv.kill(-self.pid, "sigkill") -- with its other processes, which would go on writing to the folder
+  cluster.eventually("Chromium ends", function() return self.exited end)
+  for _, handle in ipairs { self.handle, self.timer, self.input, self.output } do handle:close() end
+end
+
+-- `parameters` is the inside of a JSON object. Returns the answer's JSON.
+function M:call(method, parameters)
+  self.id = self.id + 1
+  self.input:write(('{"id":%d,%s"method":"%s","params":{%s}}\0'):format(self.id, self.session, method, parameters))
+  return cluster.await(function(resume)
+    self.resume = resume
+    self.timer:start(self.exited and 0 or LIMIT_MS, 0, resume)
+  end) or error(("Chromium does not answer %s:\n%s"):format(method, cluster.read_file(self.log)))
+end
+
+function M:go(url) self:call("Page.navigate", '"url":' .. quoted(url)) end
+
+function M:resize(width, height)
+  self:call("Emulation.setDeviceMetricsOverride",
+    ('"width":%d,"height":%d,"deviceScaleFactor":1,"mobile":false'):format(width, height))
+end
+
+-- The value of a JavaScript expression as text; nil if it throws.
+function M:eval(expression)
+  local text = self:call("Runtime.evaluate", '"expression":' .. quoted("encodeURIComponent(" .. expression .. ")"))
+    :match '"result":{"type":"string","value":"(.-)"'
+  return text and (text:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
+end
+
+-- Waits until the visible text of the element matches the pattern. Each run of white space is one blank.
+function M:sees(selector, pattern)
+  cluster.eventually(("%s shows %s"):format(selector, pattern), function()
+    local text = self:eval(("(e => e.checkVisibility() ? e.innerText : '')(document.querySelector(%s))")
+      :format(quoted(selector)))
+    return text and text:gsub("%s+", " "):find(pattern), self.errors[1] or text
+  end, LIMIT_MS)
+end
+
+function M:press(key)
+  local event = ('"key":"%s","windowsVirtualKeyCode":%d,"type":'):format(key, KEYS[key][1])
+  self:call("Input.dispatchKeyEvent", event .. '"keyDown","text":' .. quoted(KEYS[key][2]))
+  self:call("Input.dispatchKeyEvent", event .. '"keyUp"')
+end
+
+function M:type(text) self:call("Input.insertText", '"text":' .. quoted(text)) end
+
+-- Presses Tab until the focus is on the control whose label begins with `name`.
+function M:reach(name)
+  for _ = 1, 100 do
+    local label = self:eval "(e => e.ariaLabel ?? (e.labels?.[0] ?? e).innerText)(document.activeElement)"
+    if label:sub(1, #name) == name then return end
+    self:press "Tab"
+  end
+  error("the keyboard does not reach " .. name, 2)
+end
+
+function M:choose(name)
+  self:reach(name)
+  self:press "Enter"
+end
+
+return M
