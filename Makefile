@@ -207,6 +207,10 @@ MINUTES ?= 10
 soak: natives
 	BUILD=$(BUILD) ./scripts/soak $(MINUTES)
 
+.PHONY: reference
+reference:
+	cd lua && lua5.4 -e 'io.write(dofile("moonclave/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference.md
+
 lint:
 	luacheck --quiet lua spec examples
 	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec \
@@ -237,6 +241,7 @@ help:
 	@echo 'make fuzz       libFuzzer on HTTP, RPC, frames and hellos for MINUTES=$(MINUTES) (spec/fuzz/README.md)'
 	@echo 'make differ     random scripts in the sandbox, on two releases of Lua: no outcome may differ'
 	@echo 'make soak       simulated clusters for MINUTES=$(MINUTES), on the disk model and on the real store'
+	@echo 'make reference  the reference of the guide, after a change in lua/moonclave/meta'
 	@echo 'make lint       luacheck and cppcheck'
 	@echo 'make static     one program that needs no packages: $(BUILD)/static/moonclave'
 	@echo 'make release    archives, rockspec and that program in build/release, each tested (scripts/release)'

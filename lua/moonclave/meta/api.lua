@@ -1,6 +1,10 @@
 ---@meta
 -- luacheck: ignore 111 112 113 131 212 241
--- What api.lua returns, and what its handlers get. For editors (LuaLS): never loaded.
+--[[
+## In api.lua
+
+Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `require` also finds installed rocks.
+]]
 
 ---What api.lua returns. The names of routes are "METHOD /path/:parameter/*rest". If several match, the most literal one
 ---is used. GET routes also serve HEAD. "GET /*rest" does not hide the node's own paths (/v1/status, /metrics ...); a
@@ -46,7 +50,7 @@
 ---@field query fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?  as cluster.query
 ---@field live fun(self, name: string, arguments?: any, options?: table): function  as cluster.live
 
----An event of this node. `moonclave help events` lists the types, src/node/README.md describes their data.
+---An event of this node. `moonclave help http/events` lists the types and their data.
 ---@class moonclave.event
 ---@field id integer       increases by one; starts again when the node restarts
 ---@field type string      "leader", "configuration", "disk_full" ...
@@ -77,6 +81,10 @@ function sleep(ms) end
 
 ---@class moonclave.global
 moonclave = {}
+
+---JSON's null, as in fsm.lua. The global `null` is the same value.
+---@type userdata
+moonclave.null = nil
 
 ---The same as `key` in fsm.lua.
 ---@param ... string|number

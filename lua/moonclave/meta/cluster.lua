@@ -1,6 +1,11 @@
 ---@meta moonclave.cluster
 -- luacheck: ignore 111 112 113 131 212
--- The cluster's functions for api.lua. For editors (LuaLS): never loaded.
+--[[
+## The cluster, from api.lua
+
+`local cluster = require "moonclave.cluster"` lets handlers and tasks send commands and queries. A function that fails
+returns nil and an [error](http.md#errors).
+]]
 
 ---An error. tostring(err) is for people, err.code for programs. An app's errors have the app's own code and fields.
 ---@class moonclave.error
@@ -69,6 +74,7 @@ function session:propose(command, arguments, options) end
 ---@return moonclave.error? err
 function session:renew() end
 
+---Closes the session.
 ---@async
 ---@return table? closed
 ---@return moonclave.error? err

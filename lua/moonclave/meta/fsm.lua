@@ -1,6 +1,20 @@
 ---@meta
 -- luacheck: ignore 111 112 113 131 212 241
--- What fsm.lua returns, and the functions it can call besides Lua's own. For editors (LuaLS): never loaded.
+--[[
+## In fsm.lua
+
+The state machine runs in a sandbox, so that every node computes the same result. It has no files, network, wall clock
+or coroutines. `require` loads the app's own files, while the app loads. The sandbox has these parts of Lua 5.4:
+
+- globals: `_G _VERSION assert error getmetatable ipairs load next pairs pcall rawequal rawget rawlen rawset require
+  select setmetatable tonumber tostring type xpcall`
+- string: `byte char find format gmatch gsub len lower match pack packsize rep reverse sub unpack upper`
+- table: `concat insert move pack remove sort unpack`
+- math: `abs acos asin atan ceil cos deg exp floor fmod huge log max maxinteger min mininteger modf pi rad random sin
+  sqrt tan tointeger type ult`
+- utf8: `char charpattern codepoint codes len offset`
+- package: `config`
+]]
 
 ---What fsm.lua returns. Commands change the state, through the log, in the same way on every node; queries read it.
 ---
@@ -90,6 +104,16 @@ function ctx.random(m, n) end
 ---@type userdata
 null = nil
 
+---The same as `null`.
+---@type userdata
+moonclave.null = nil
+
+---Marks a table as a map. Without the mark, an empty table is sent as an array.
+---@generic T: table
+---@param table? T
+---@return T
+function moonclave.object(table) end
+
 ---A plain Lua table with the contents of `value`, a table of the state or any other. Other values are returned as they
 ---are.
 ---@generic T
@@ -116,7 +140,8 @@ function count(table, options) end
 ---The nth key and its value; nil if there is none.
 ---@param table table
 ---@param n integer  1 is the first, -1 the last
----@return string|integer|nil key, any value
+---@return string|integer|nil key
+---@return any value
 function at(table, n) end
 
 ---The position of a key, from 1; nil if the table does not have the key.

@@ -1,6 +1,10 @@
 ---@meta moonclave.http
 -- luacheck: ignore 212 241
--- The HTTP client of handlers and tasks. For editors (LuaLS): never loaded.
+--[[
+## HTTP requests, from api.lua
+
+`local http = require "moonclave.http"` is the HTTP client of handlers and tasks.
+]]
 local http = {}
 
 ---@class moonclave.http.options

@@ -1,6 +1,10 @@
 ---@meta
 -- luacheck: ignore 111 112 113 131 212 241
--- What policy.lua returns, and what it receives. For editors (LuaLS): never loaded.
+--[[
+## In policy.lua
+
+An app may have a policy, which decides about members. Without one, the default policy applies.
+]]
 
 ---What policy.lua returns: who may be a member, and who votes. It runs on the leader, every policy_interval_ms and for
 ---each server that asks to join. For functions that it does not define, the default policy applies, which it can also

@@ -1,7 +1,10 @@
 ---@meta
--- luacheck: ignore 111 112 113 131 212 What moonclave.sim adds to busted's assert. For editors (LuaLS): never loaded.
--- The test kit's calls and the fields of a sim.lua are annotated in moonclave/sim.lua, moonclave/sim/cluster.lua and
--- moonclave/sim/app.lua.
+-- luacheck: ignore 111 112 113 131 212
+--[[
+## In specs
+
+`require "moonclave.sim"` is the [test kit](../sim/README.md). It adds one function to busted's `assert`.
+]]
 
 ---@class luassert
 local luassert = {}

@@ -66,7 +66,7 @@ M.functions = {
   { "query", "query.NAME{ ... }", "the same for a query of the app", nil, { 'query.get{ key = "a" }' } },
   { "call", 'call("METHOD", params)', "call any RPC method", nil, { 'call("status")' } },
   { "admin", 'admin("ACTION", { ... })', "call any admin action",
-    "src/host/README.md lists the actions.", { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' } },
+    'help "http/actions" lists the actions.', { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' } },
   { "inside", 'inside "count(state.items)"', "run Lua on a node whose control socket is attached",
     "The node runs it for a limited time, with a read-only view of its state. `state` is the root; pairs, #, " ..
     "range(t, { from=, to=, after=, prefix=, limit=, reverse= }), count(t [, range]), at(t, n) and rank(t, k) " ..
@@ -76,8 +76,9 @@ M.functions = {
   { "sleep", "sleep(SECONDS)", "wait; Ctrl-C ends it", nil, { "sleep(0.5)" } },
   { "json", "json(value)", "return a value as JSON text", nil, { "json(status())" } },
   { "show", "show(value)", "return a value as text, as it is printed here", nil, { "print(show(members()))" } },
-  { "help", 'help "transfer"', "explain a function, a command of the app, or a \\command", nil,
-    { "help()", 'help "transfer"', 'help "\\\\watch"' } },
+  { "help", 'help "transfer"', "explain a function, a command of the app, or a \\command",
+    "Also explains what a script may call, such as expire or cluster.propose, and shows the topics of the guide.",
+    { "help()", 'help "transfer"', 'help "ctx.after"', 'help "\\\\watch"' } },
 }
 
 M.commands = {
@@ -187,6 +188,12 @@ local function app_topic(app, name)
   return table.concat(lines, "\n")
 end
 
+-- What a script may call, or a topic of the guide.
+local function from_guide(name, width)
+  local guide = require "moonclave.docs.guide"
+  local blocks = guide.blocks(name) or guide.entries(name)
+  return blocks and require "moonclave.docs.text".render(blocks, width or 100)
+end
 
 -- The help for one topic; nil: there is none. The backslash of a command may be left out.
 function M.topic(name, app, width)
@@ -194,7 +201,7 @@ function M.topic(name, app, width)
   local own = not row and app and app_topic(app, name)
   if own then return own end
   row = row or M.row(M.commands, (name:gsub("^\\", "")))
-  if not row then return nil end
+  if not row then return from_guide(name, width) end
   local lines = { row[2] .. "    " .. row[3] }
   if row[4] then lines[#lines + 1] = wrap(row[4], width or 100) end
   for i, example in ipairs(row[5] or {}) do lines[#lines + 1] = (i == 1 and "\n" or "") .. "  " .. example end

@@ -1,6 +1,7 @@
 -- Creates completion scripts for bash and zsh from the commands' tables. A value is completed by its name in the help
 -- (FILE, DIR, APP ...), or from its list of words, so new commands need no change here.
 local commands = require "moonclave.shell.commands"
+local help = require "moonclave.shell.help"
 local program = require "moonclave.program"
 
 local M = {}
@@ -8,12 +9,13 @@ local M = {}
 -- name in the help -> { kind for bash's `_moonclave_offer`, action for zsh's `_arguments` }
 local KINDS = {
   APP = { "app", "_files" }, FILE = { "file", "_files" }, PATH = { "file", "_files" }, DIR = { "folder", "_files -/" },
-  DATA = { "folder", "_files -/" }, COMMAND = { "commands", "($(_moonclave_names))" },
+  DATA = { "folder", "_files -/" },
   LEVEL = { "debug info warn error", "(debug info warn error)" },
 }
 local ANY = { "any", " " }
 
 local function kind_of(name, words)
+  if name == "TOPIC" then words = { table.concat(commands.names(), " "), table.unpack(help.topic_names()) } end
   words = words and table.concat(words, " ")
   return words and { words, "(" .. words .. ")" } or KINDS[name] or ANY
 end
@@ -74,7 +76,6 @@ _moonclave_offer() {
         mapfile -t COMPREPLY < <(compgen -d -- "$2"; compgen -f -X '!*.lua' -- "$2")
         compopt -o filenames 2>/dev/null
         ;;
-    commands) mapfile -t COMPREPLY < <(compgen -W "$(_moonclave_commands)" -- "$2") ;;
     *) mapfile -t COMPREPLY < <(compgen -W "$1" -- "$2") ;;
     esac
 }
@@ -147,10 +148,6 @@ local ZSH = [[
 #compdef moonclave
 # Completion of moonclave for zsh: made by `moonclave help --completion zsh`.
 
-_moonclave_names() {
-    print -l %s
-}
-
 _moonclave() {
     local context state state_descr line
     typeset -A opt_args
@@ -194,7 +191,7 @@ local function zsh()
     cases[#cases + 1] = ("        %s) _arguments \\\n            %s"):format(name,
       table.concat(parts, " \\\n            "))
   end
-  return ZSH:format(table.concat(commands.names(), " "), table.concat(list), table.concat(cases))
+  return ZSH:format(table.concat(list), table.concat(cases))
 end
 
 function M.script(shell)

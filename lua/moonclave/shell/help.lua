@@ -15,6 +15,24 @@ M.exits = {
   { 74, "the disk failed" },
 }
 
+-- The topics of the guide, as `help` takes them.
+function M.topic_names()
+  local names = {}
+  for i, topic in ipairs(require "moonclave.docs.guide".topics()) do
+    names[i] = (commands.load(topic.name) and "guide/" or "") .. topic.name
+  end
+  return names
+end
+
+function M.topics(width)
+  local lines = { ("The guide: `%s help TOPIC` shows a topic, and other words search it."):format(arg[0]) }
+  local names = M.topic_names()
+  for i, topic in ipairs(require "moonclave.docs.guide".topics()) do
+    lines[i + 1] = require "moonclave.docs.text".entry(("  %-14s"):format(names[i]), topic.summary, width)
+  end
+  return table.concat(lines, "\n")
+end
+
 function M.list()
   local widest, lines = 0, { "moonclave: a replicated state machine in Lua\n\nusage: moonclave COMMAND [flags]\n" }
   for _, name in ipairs(commands.names()) do widest = math.max(widest, #name) end
@@ -22,6 +40,7 @@ function M.list()
   for _, name in ipairs(commands.names()) do lines[#lines + 1] = row:format(name, commands.load(name).summary) end
   lines[#lines + 1] = ("\n`%s help COMMAND` explains a command. Exit codes:"):format(arg[0])
   for _, exit in ipairs(M.exits) do lines[#lines + 1] = row:format(exit[1], exit[2]) end
+  lines[#lines + 1] = "\n" .. M.topics(100)
   return table.concat(lines, "\n")
 end
 
@@ -44,6 +63,9 @@ function M.command(name)
   local command = commands.load(name)
   local lines = { ("usage: moonclave %s%s\n"):format(name, command.usage ~= "" and " " .. command.usage or ""),
     (command.help:gsub("\n$", "")) }
+  if require "moonclave.library".read("moonclave/guide/" .. name .. ".md") then
+    lines[#lines + 1] = ("\nThe guide has more: `moonclave help guide/%s`."):format(name)
+  end
   for i, row in ipairs(command.flags or {}) do
     if i == 1 then lines[#lines + 1] = "\nFlags:" end
     if not row.hidden then lines[#lines + 1] = flag(row[1], row.value, row[2]) end

@@ -2,7 +2,9 @@
 -- and are not filled. The pages have no date, so that the same version always gives the same bytes.
 local channel = require "moonclave.channel"
 local commands = require "moonclave.shell.commands"
+local guide = require "moonclave.docs.guide"
 local help = require "moonclave.shell.help"
+local markdown = require "moonclave.docs.markdown"
 
 local M = {}
 
@@ -13,13 +15,14 @@ local function text(line) return (line:find "^[.']" and "\\&" or "") .. line:gsu
 
 local function dashed(name) return (name:gsub("[-_]", "\\-")) end
 
-local function head(name, summary)
+local function head(name, summary, section)
   return ([[
-.\" Made from the program's table of commands by `moonclave help --man`.
-.TH %s 1 "" "moonclave %s" "Moonclave"
+.\" Made by `moonclave help --man`.
+.TH %s %d "" "moonclave %s" "Moonclave"
 .SH NAME
 %s \- %s
-.SH SYNOPSIS]]):format(name:upper(), channel.version, dashed(name), text(summary))
+.SH %s]]):format(name:upper(), section or 1, channel.version, dashed(name), text(summary),
+    section and "DESCRIPTION" or "SYNOPSIS")
 end
 
 local function add_exits(lines)
@@ -67,6 +70,10 @@ API for clients from Lua scripts.
   for _, name in ipairs(commands.names()) do
     lines[#lines + 1] = (".TP\n.BR moonclave\\-%s (1)\n%s"):format(dashed(name), text(commands.load(name).summary))
   end
+  lines[#lines + 1] = ".SH GUIDE"
+  for _, topic in ipairs(guide.topics()) do
+    lines[#lines + 1] = (".TP\n.BR moonclave\\-%s (7)\n%s"):format(topic.name, text(topic.summary))
+  end
   add_exits(lines)
   lines[#lines + 1] = [[
 .SH ENVIRONMENT
@@ -102,6 +109,49 @@ function M.page(name)
     add_flags(lines, rows)
   end
   add_exits(lines)
+  lines[#lines + 1] = ".SH SEE ALSO\n.BR moonclave (1)"
+  return table.concat(lines, "\n")
+end
+
+-- ---- the guide ----
+
+local function bold(inner) return "\\fB" .. inner .. "\\fR" end
+local STYLE = { text = text, strong = bold, code = function(code) return bold(text(code)) end,
+  link = require "moonclave.docs.text".link }
+
+-- A row of a table becomes a tagged paragraph, which fits any width.
+local function add_row(lines, row, names)
+  lines[#lines + 1] = ".TP\n\\&" .. markdown.inline(row[1], STYLE)
+  local cells = {}
+  for i = 2, #row do
+    local label = #row > 2 and names[i] ~= "" and names[i] .. ": " or ""
+    if row[i] ~= "" then cells[#cells + 1] = markdown.inline(label .. row[i], STYLE) end
+  end
+  lines[#lines + 1] = table.concat(cells, "\n.br\n")
+end
+
+local function add_blocks(lines, blocks)
+  for i, block in ipairs(blocks) do
+    local follows = i > 1 and not blocks[i - 1].level
+    if follows and (block.kind == "paragraph" or block.lines) then lines[#lines + 1] = ".PP" end
+    if block.level then lines[#lines + 1] = block.level == 2 and ".SH" or ".SS" end
+    if block.text then lines[#lines + 1] = markdown.inline(block.text, STYLE) end
+    if block.lines then add_help(lines, (table.concat(block.lines, "\n"):gsub("[^\n]+", "  %0")) .. "\n") end
+    if block.blocks then add_blocks(lines, block.blocks) end
+    for n = 2, #(block.rows or {}) do add_row(lines, block.rows[n], block.rows[1]) end
+    for n, item in ipairs(block.items or {}) do
+      lines[#lines + 1] = (".IP %s 3"):format(block.start and block.start + n - 1 .. "." or "\\(bu")
+      add_blocks(lines, item)
+    end
+  end
+end
+
+-- The page of a topic, for section 7; nil: there is no such topic.
+function M.topic(name)
+  local blocks = guide.blocks(name)
+  if not blocks then return nil end
+  local lines = { head("moonclave-" .. name:gsub("^guide/", ""), markdown.plain(table.remove(blocks, 1).text), 7) }
+  add_blocks(lines, blocks)
   lines[#lines + 1] = ".SH SEE ALSO\n.BR moonclave (1)"
   return table.concat(lines, "\n")
 end

@@ -1,0 +1,98 @@
+-- Makes guide/reference.md from the LuaLS annotations in moonclave/meta. The long comment at the top of a file opens
+-- its chapter. Each function, value, class and alias gets an entry.
+local M = {}
+
+local FILES = { "fsm", "api", "cluster", "http", "policy", "sim" }
+
+local HEAD = [[
+# Everything a script may call
+
+The functions, tables and fields of `fsm.lua`, `api.lua` and `policy.lua`.
+
+`moonclave help expire`, or `help "expire"` at the prompt, shows one entry. A `?` marks what may be nil. This page is
+made from the annotations that editors read (`lua/moonclave/meta`).]]
+
+local function escape(text)
+  return (text:gsub("([^`]*)(`?[^`]*`?)", function(prose, code) return prose:gsub("[*<]", "\\%0") .. code end))
+end
+
+-- A type ends at the first blank outside brackets that does not follow a comma or colon.
+local function split_type(text)
+  local function hide(part) return ("x"):rep(#part) end
+  local ends = (text:gsub("%b()", hide):gsub("%b{}", hide):gsub("[,:] ", hide) .. " "):find " "
+  return text:sub(1, ends - 1), text:sub(ends):match "^ *(.*)"
+end
+
+local function add_tag(entry, tag, rest)
+  local name, kind
+  if tag == "class" then
+    entry.name, entry.class = rest, true
+  elseif tag == "alias" then
+    entry.name, entry.signature = rest:match "^(%S+) (.*)"
+  elseif tag == "field" or tag == "param" then
+    name, rest = rest:match "^(%S+) +(.*)"
+    kind, rest = split_type(rest)
+  elseif tag == "return" then
+    kind, rest = split_type(rest)
+    name, rest = rest:match "^(%S*) *(.*)"
+  end
+  if kind then table.insert(entry.parts, { tag = tag, name = name, type = kind, text = rest }) end
+end
+
+-- The entries of a file: { name, signature, class, text, parts = { { tag, name, type, text } } }.
+function M.entries(source)
+  local entries = {}
+  for lines in (source:gsub("%-%-%[%[.-%]%]", "") .. "\n"):gmatch "(.-\n)\n" do
+    local entry = { text = "", parts = {} }
+    for line in lines:gmatch "[^\n]+" do
+      local last = entry.parts[#entry.parts]
+      if line:find "^%-%-%-@" then
+        add_tag(entry, line:match "@(%l+) *(.*)")
+      elseif line:find "^%-%-%-" and last then
+        last.text = (last.text .. " " .. line:match "^... *(.*)"):gsub("^ ", "")
+      elseif line:find "^%-%-%-" then
+        entry.text = entry.text .. line:sub(4) .. "\n"
+      elseif line:find "^function " then
+        entry.signature, entry.name = line:match "^function (([^(]+)%b())"
+      else
+        entry.name = entry.name or line:match "^([%w_.]+) = "
+      end
+    end
+    if entry.name and (entry.signature or entry.parts[1] or entry.text ~= "") then entries[#entries + 1] = entry end
+  end
+  return entries
+end
+
+local function link(name) return ("[`%s`](#%s)"):format(name, (name:gsub("[.:]", ""))) end
+
+local function item(part)
+  local named = part.type:match "^(moonclave%.[%w_.]+)[][?]*$"
+  local code = "`" .. (part.name ~= "" and part.name .. ": " or "") .. part.type .. "`"
+  if named then code = link(named):gsub("%b``", code) end
+  local text = part.text ~= "" and " - " .. escape(part.text) or ""
+  return (part.tag == "return" and "- returns " or "- ") .. code .. text
+end
+
+-- The page. `folder` has the annotations.
+function M.page(folder)
+  local out = { HEAD }
+  for _, name in ipairs(FILES) do
+    local file <close> = assert(io.open(("%s/%s.lua"):format(folder, name)))
+    local source = file:read "a"
+    local entries, links = M.entries(source), {}
+    for i, entry in ipairs(entries) do links[i] = link(entry.name) end
+    out[#out + 1] = source:match "%-%-%[%[\n(.-)\n%]%]"
+    if #links > 5 then out[#out + 1] = "Entries: " .. table.concat(links, ", ") .. "." end
+    for _, entry in ipairs(entries) do
+      local items = {}
+      for i, part in ipairs(entry.parts) do items[i] = item(part) end
+      out[#out + 1] = "### " .. entry.name
+      if entry.signature then out[#out + 1] = "    " .. entry.signature end
+      if entry.text ~= "" then out[#out + 1] = escape(entry.text:sub(1, -2)) end
+      if items[1] then out[#out + 1] = table.concat(items, "\n") end
+    end
+  end
+  return table.concat(out, "\n\n") .. "\n"
+end
+
+return M

@@ -1,0 +1,106 @@
+-- The reference of the guide names what scripts really have: no more and no less.
+local control = require "script.control_support"
+local fsm = require "script.fsm_support"
+local reference = require "moonclave.docs.reference"
+local shell = require "support.shell"
+
+local META = "lua/moonclave/meta"
+
+local function set_of(text, pattern, set)
+  set = set or {}
+  for name in text:gmatch(pattern or "%S+") do set[name] = true end
+  return set
+end
+
+-- The functions and values of a file. `objects`: class -> the name under which its fields are listed, too.
+local function documented(file, objects, set)
+  set = set or {}
+  for _, entry in ipairs(reference.entries(shell.read(("%s/%s.lua"):format(META, file)))) do
+    local is_alias = entry.signature and not entry.signature:find(entry.name .. "(", 1, true)
+    if not entry.class and not is_alias then
+      assert(entry.text ~= "", entry.name .. " is not explained")
+      set[entry.name:gsub(":", ".")] = true
+    end
+    for _, part in ipairs(objects[entry.name] and entry.parts or {}) do
+      set[objects[entry.name] .. "." .. part.name:gsub("%?", "")] = true
+    end
+  end
+  return set
+end
+
+local function assert_same(real, written)
+  local wrong = {}
+  for name in pairs(real) do wrong[#wrong + 1] = not written[name] and name .. " is not documented" or nil end
+  for name in pairs(written) do wrong[#wrong + 1] = not real[name] and name .. " does not exist" or nil end
+  assert(#wrong == 0, table.concat(wrong, "\n"))
+end
+
+-- Lua that collects the names of all globals, and of the fields of global tables.
+local WALK = [[
+local names = {}
+local function walk(prefix, t) for name in pairs(t) do names[#names + 1] = prefix .. name end end
+walk("", _G)
+for name, value in pairs(_G) do if type(value) == "table" and name ~= "_G" then walk(name .. ".", value) end end
+]]
+local STOCK = shell.must("lua5.4 -e %s", shell.quote("arg = nil " .. WALK .. "print(table.concat(names, ' '))"))
+
+describe("the reference", function()
+  it("is what the annotations say", function()
+    assert(reference.page(META) == shell.read "lua/moonclave/guide/reference.md", "out of date: run `make reference`")
+  end)
+
+  -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in the sandbox's source.
+  it("has everything in the sandbox", function()
+    local words = set_of(shell.must "cat src/script/*.c", '"([%a_][%w_]*)"', set_of(STOCK, "[%w_]+"))
+    local real = fsm.value([[
+      local found = {}
+      local function try(prefix, t)
+        for word in pairs(command) do
+          local there, value = pcall(function() return t[word] end)
+          if there and type(value) == "table" and word ~= "_G" then
+            try(word .. ".", value)
+          elseif there and value ~= nil then
+            found[prefix .. word] = true
+          end
+        end
+      end
+      try("", _G)
+      try("ctx.", ctx)
+      return found]], { arguments = words })
+    real["ctx.due"], real["ctx.timer"] = true, true -- nil unless a timer has called
+    local written = documented("fsm", { ["moonclave.context"] = "ctx" })
+    for library, names in shell.read(META .. "/fsm.lua"):gmatch "\n%- (%w+): `(.-)`" do
+      for name in names:gmatch "%S+" do written[(library == "globals" and "" or library .. ".") .. name] = true end
+    end
+    assert_same(real, written)
+  end)
+
+  it("has everything that a handler gets besides Lua", function()
+    local node = control.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
+      walk("cluster.", require "moonclave.cluster")
+      walk("http.", require "moonclave.http")
+      walk("request.", request)
+      walk("request.", getmetatable(request).__index)
+      walk("session.", getmetatable(require "moonclave.cluster".session()).__index)
+      return 200, table.concat(names, " ") end } }]])
+    local exchange = node:request "GET /"
+    node:reply { session = 1, window = 1, timeout_ms = 1000 }
+    local written = set_of(STOCK .. " null moonclave")
+    written["os.exit"], written["os.setlocale"] = nil, nil
+    for _, file in ipairs { "api", "cluster", "http" } do
+      documented(file, { ["moonclave.request"] = "request" }, written)
+    end
+    assert_same(set_of((node.answers[exchange].body:gsub("%S+%.__%S+", ""))), written)
+  end)
+
+  it("has every field that api.lua and policy.lua may return", function()
+    for file, real in pairs {
+      api = set_of(shell.read "lua/moonclave/api/load.lua":match "local fields = (%b{})", '{ "([%w_]+)"'),
+      policy = set_of(shell.read "lua/moonclave/policy/run.lua":match "FUNCTIONS = (%b{})", "([%w_]+) ="),
+    } do
+      local written = {}
+      for name in pairs(documented(file, { ["moonclave." .. file] = "" })) do set_of(name, "%f[^\0]%.(.*)", written) end
+      assert_same(real, written)
+    end
+  end)
+end)
