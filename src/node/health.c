@@ -22,7 +22,7 @@
 #define ROOM_WARNING       80      /* percent of state_bytes_max */
 #define MIB                1048576.0
 
-/* Flags of the status map (src/host/README.md). `in`: the map within it; null: the status itself. */
+/* Flags of the status map (guide/http.md). `in`: the map within it; null: the status itself. */
 static const struct {
     const char *in, *key, *code, *text;
     bool disables;

@@ -52,7 +52,7 @@ static bool tell_ready(struct node *node, struct buffer *out)
     return tell_flag("ready", node->api_tried && takes_tokens && !node->stopping && host_ready(node->host), out);
 }
 
-/* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action (host/README.md). */
+/* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action (guide/http.md). */
 static const struct operation operations[] = {
     {ROLE_WRITE, "command/", "POST", "/v1/command/", .asks = REQUEST_COMMAND},
     {ROLE_READ, "query/", "GET, HEAD, POST", "/v1/query/", .asks = REQUEST_QUERY},

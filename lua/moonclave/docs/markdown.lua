@@ -16,14 +16,15 @@ function M.inline(source, style)
     local _, last, from, to, target = bare:find(pattern, at)
     if not last then return false end
     local inner = source:sub(from, to - 1)
-    add(kind, (kind == "code" or kind == "text") and inner or M.inline(inner, style), target)
+    add(kind, (kind == "code" or kind == "text") and inner or M.inline(inner, style), target or inner)
     at = last + 1
     return true
   end
   while at <= #source do
-    assert(take("text", "^()[^`*[!\\]+()") or take("code", "^``()x+()``") or take("code", "^`()x+()`")
+    assert(take("text", "^()[^`*<[!\\]+()") or take("code", "^``()x+()``") or take("code", "^`()x+()`")
       or take("strong", "^%*%*()%S.-()%*%*") or take("emphasis", "^%*()[^%s*][^*]-()%*")
       or take("link", "^%[()[^][]*()%]%(([^%s)]*)%)") or take("image", "^!%[()[^]]*()%]%(([^%s)]*)%)")
+      or take("link", "^<()https?://[^%s>]*()>")
       or source:find("^\\%p", at) and take("text", "^.().()") or take("text", "^().()"))
   end
   return table.concat(parts)

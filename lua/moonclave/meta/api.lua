@@ -50,7 +50,7 @@ Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `
 ---@field query fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?  as cluster.query
 ---@field live fun(self, name: string, arguments?: any, options?: table): function  as cluster.live
 
----An event of this node. `moonclave help http/events` lists the types and their data.
+---An event of this node. `moonclave help monitoring/events` lists the types and their data.
 ---@class moonclave.event
 ---@field id integer       increases by one; starts again when the node restarts
 ---@field type string      "leader", "configuration", "disk_full" ...
