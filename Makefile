@@ -71,7 +71,8 @@ NATIVES      := $(patsubst spec/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard 
 OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c))
 # Compiled into the program as they are: the Lua library, and the app for nodes that are started without one. The folders
 # are in the list because their times change when a file is removed.
-EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua))
+EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
+                  lua/moonclave/guide/README.md)
 
 .PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-live bench-scale bench-snapshots soak lint clean help install uninstall program
 all: program

@@ -19,7 +19,7 @@ local function from_guide(words)
   local guide, text = require "moonclave.docs.guide", require "moonclave.docs.text"
   local width = math.min(tty.isatty(1) and tty.size() or tonumber(os.getenv "COLUMNS" or "") or WIDTH_MAX, WIDTH_MAX)
   local colours = tty.isatty(1) and (os.getenv "NO_COLOR" or "") == ""
-  if words == "guide" then return help.topics(width) end
+  if words == "guide" then return help.topics(width) .. "\n\n" .. text.render(guide.questions(), width, colours) end
   local blocks = guide.blocks(words)
   if blocks then return text.render(blocks, width, colours) end
   local found = guide.search(words)

@@ -10,7 +10,7 @@ local NAMES = {
   "security", "design",
 }
 
-local function read(name) return name:find "^%l+$" and library.read("moonclave/guide/" .. name .. ".md") end
+local function read(name) return name:find "^%a+$" and library.read("moonclave/guide/" .. name .. ".md") end
 
 -- { name, title, summary } of each topic. The summary is the page's first sentence.
 function M.topics()
@@ -43,6 +43,9 @@ function M.blocks(place)
     if block.anchor == anchor then return section(blocks, i, block.level) end
   end
 end
+
+-- The common questions: a heading and a list.
+function M.questions() return M.blocks "README/how-do-i-" end
 
 -- The reference's entries for a name, such as "expire", "ctx.after" or just "after"; nil: there is none.
 function M.entries(name)
@@ -88,7 +91,7 @@ local function patterns_of(words)
   local patterns = {}
   for word in words:lower():gmatch "%S+" do
     local stem = #word > 5 and word:gsub("ing$", ""):gsub("e?s?$", "", 1) or word
-    if not (" a an the how to what do i "):find(" " .. word .. " ", 1, true) then
+    if not (" a an the how to what do does i is mean means "):find(" " .. word .. " ", 1, true) then
       patterns[#patterns + 1] = (stem:find "^%w" and "%f[%w]" or "") .. stem:gsub("%p", "%%%0")
         .. (stem:find "%d$" and "%f[%D]" or "")
     end
@@ -105,19 +108,24 @@ local function narrow(block, patterns)
   if rows[2] then block.rows = rows end
 end
 
--- The sections that have all the words, best first: { place, blocks }. A match in the heading counts most.
+-- The sections that have all the words, best first: { place, blocks }. A heading that is the words counts most, then
+-- the answer to a common question, then a heading that has the words.
 function M.search(words)
-  local patterns, found = patterns_of(words), {}
+  local patterns, found, answers = patterns_of(words), {}, {}
+  for question, name, anchor in text_of(M.questions()):gmatch "(%b[])%((%l+)%.md#(.-)%)" do
+    answers[name .. "/" .. anchor] = hits(question, patterns) > 0
+  end
   for _, topic in ipairs(patterns[1] and M.topics() or {}) do
     local all = M.blocks(topic.name)
     for i, heading in ipairs(all) do
       local blocks = heading.level and section(all, i, 6)
       local count = blocks and hits(blocks, patterns) or 0
-      if count > 0 then
-        local rank = heading.text:lower() == words:lower() and 2 or math.min(1, hits(heading, patterns))
-        for _, block in ipairs(rank == 0 and blocks or {}) do narrow(block, patterns) end
-        found[#found + 1] = { place = topic.name .. "/" .. heading.anchor, blocks = blocks,
-          score = rank * 1000 + count - #found / 1000 }
+      local place = blocks and topic.name .. "/" .. heading.anchor
+      if count > 0 or answers[place] then
+        local titled = hits(heading, patterns) > 0
+        local rank = heading.text:lower() == words:lower() and 3 or answers[place] and 2 or titled and 1 or 0
+        for _, block in ipairs(titled and {} or blocks) do narrow(block, patterns) end
+        found[#found + 1] = { place = place, blocks = blocks, score = rank * 1000 + count - #found / 1000 }
       end
     end
   end

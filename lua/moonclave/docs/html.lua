@@ -95,7 +95,7 @@ end
 
 -- The first page lists every section, so that the browser's own search finds it.
 local function contents(topics)
-  return tag("h1", "The guide") .. each(topics, function(topic)
+  return tag("h1", "The guide") .. render(guide.questions()) .. each(topics, function(topic)
     local sections = each(guide.blocks(topic.name), function(block)
       local place = block.level == 2 and topic.name .. "#" .. block.anchor
       return place and tag("li", anchor(escape(markdown.plain(block.text)), place))

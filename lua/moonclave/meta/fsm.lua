@@ -162,7 +162,7 @@ function key(...) end
 ---@return number|string ...
 function unkey(text) end
 
----Removes the key from a table of the state at that time; at once if the time has come. nil ends the expiry.
+---Removes the key from a table of the state at that time (a TTL); at once if the time has come. nil ends the expiry.
 ---Assigning to the key ends it, too. A change within the key's value does not.
 ---@param table table
 ---@param key string|integer
