@@ -6,8 +6,8 @@ local M = {}
 
 -- In the order of reading.
 local NAMES = {
-  "tutorial", "install", "apps", "developing", "reference", "http", "clients", "operating", "backup", "monitoring",
-  "security", "design",
+  "tutorial", "install", "apps", "developing", "reference", "http", "clients", "operating", "page", "backup",
+  "monitoring", "security", "design",
 }
 
 local function read(name) return name:find "^%a+$" and library.read("moonclave/guide/" .. name .. ".md") end
