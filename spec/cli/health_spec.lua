@@ -122,12 +122,12 @@ describe("moonclave health", function()
 end)
 
 describe("moonclave events", function()
-  cluster.it("has every type in its help and in the README of src/node", function()
+  cluster.it("has every type in its help and in the guide", function()
     local _, help = moonclave("help", "events")
-    local readme = cluster.read_file "src/node/README.md"
+    local guide = cluster.read_file "lua/moonclave/guide/monitoring.md"
     for _, kind in ipairs(base.event_types "") do
       assert(help:find("%f[%l_]" .. kind .. "%f[^%l_]"), kind .. " is not in the help")
-      assert(readme:find("`" .. kind .. "`", 1, true), kind .. " is not in the README")
+      assert(guide:find("`" .. kind .. "`", 1, true), kind .. " is not in the guide")
     end
   end)
 
