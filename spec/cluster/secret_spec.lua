@@ -46,6 +46,7 @@ local OPERATIONS = {
   { "operate", "backup/history" },
   { "admin", "console/eval" },
   { "admin", "console/cancel" },
+  { "read", nil, "GET, HEAD", "/v1/openapi.json" },
   { "anybody", "auth" },
   { "anybody", nil, "GET, HEAD", "/healthz" },
   { "anybody", nil, "GET, HEAD", "/readyz" },

@@ -85,6 +85,7 @@ static const struct operation operations[] = {
     {ROLE_OPERATE, "backup/history", NULL, NULL, .does = OPERATION_HISTORY},
     {ROLE_ADMIN, "console/eval", NULL, NULL, .does = OPERATION_EVAL},
     {ROLE_ADMIN, "console/cancel", NULL, NULL, .does = OPERATION_CANCEL},
+    {ROLE_READ, NULL, "GET, HEAD", "/v1/openapi.json", .does = OPERATION_OPENAPI},
     {ROLE_ANYBODY, "auth", NULL, NULL, .does = OPERATION_AUTH},
     {ROLE_ANYBODY, NULL, "GET, HEAD", "/healthz", .does = OPERATION_TELLS, .tell = tell_alive},
     {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz", .does = OPERATION_TELLS, .tell = tell_ready},

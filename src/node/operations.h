@@ -17,6 +17,7 @@ enum operation_does {
     OPERATION_STATE,       /* browse.c */
     OPERATION_EVENTS,      /* events.c */
     OPERATION_METRICS,     /* the same as text, over HTTP */
+    OPERATION_OPENAPI,     /* script/openapi.h, over HTTP */
     OPERATION_EVAL,        /* console.c */
     OPERATION_CANCEL,      /* ... ends the Lua that runs */
     OPERATION_AUTH,        /* tells who the client is */

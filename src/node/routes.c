@@ -7,6 +7,7 @@
 #include "node/live.h"
 #include "node/overview.h"
 #include "node/workers.h"
+#include "script/openapi.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -87,6 +88,21 @@ static enum error_code write_session(const struct call *call, struct request *re
                      "all before it, the client has}, or empty");
 }
 
+/* A `wait` that call_take_live has left is a mistake, unless the query declares it. `body`: from write_call. */
+static enum error_code check_wait(const struct fsm *fsm, struct slice arguments, struct slice body, struct error *error)
+{
+    struct mp_reader reader = mp_reader_of(body);
+    struct slice name, declared, value;
+    char text[NAME_MAX_BYTES + 1];
+    if (!mp_map_get(arguments, "wait", &value) || !mp_read_array(&reader, &(uint32_t){0}) ||
+        !mp_read_string(&reader, &name) || !fsm_has_query(fsm, name))
+        return ERROR_OK;
+    snprintf(text, sizeof text, "%.*s", (int)name.size, (const char *)name.data);
+    if (mp_map_get(fsm_types(fsm), text, &declared) && mp_map_get(declared, "wait", &value)) return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST, "wait is a time with a unit, as in 500ms, 30s or 5m, and is not used "
+                     "with live. If the query has an argument named wait, declare it in fsm.arguments");
+}
+
 static enum error_code ask(const struct call *call, struct error *error)
 {
     const struct http_request *http = call->http;
@@ -102,6 +118,8 @@ static enum error_code ask(const struct call *call, struct error *error)
                           : write_call(call, buffer_slice(&arguments), &body, error);
     request.body = buffer_slice(&body);
     if (code == ERROR_OK) code = place_may_call(call->node, http->access, &request, http->address, error);
+    if (code == ERROR_OK && arguments.size > 0)
+        code = check_wait(call->node->fsm, buffer_slice(&arguments), request.body, error);
     if (code == ERROR_OK && live.asked)
         live_begin(call->node, web_asker(call->connection), &request, &live);
     else if (code == ERROR_OK)
@@ -130,6 +148,21 @@ static enum error_code tell(const struct call *call, struct error *error)
     web_send(call->connection, &response);
     buffer_deinit(&out);
     return ERROR_OK;
+}
+
+static enum error_code describe_app(const struct call *call, struct error *error)
+{
+    struct node *node = call->node;
+    struct buffer out = {0};
+    if (!node->loaded || node->load_due)
+        return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+    if (node->api_failed)
+        return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so its routes are not known: see "
+                                              "the node's log");
+    enum error_code code = openapi_write(node->fsm, buffer_slice(&node->bundle), node->outline, &out, error);
+    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){.body = buffer_slice(&out)});
+    buffer_deinit(&out);
+    return code;
 }
 
 static enum error_code begin_backup(const struct call *call, struct error *error)
@@ -174,6 +207,7 @@ static enum error_code serve(const struct call *call, struct error *error)
     case OPERATION_ASKS: return ask(call, error);
     case OPERATION_OVERVIEW: return begin_overview(call, error);
     case OPERATION_STATE: return browse(call, error);
+    case OPERATION_OPENAPI: return describe_app(call, error);
     case OPERATION_BACKUP: return begin_backup(call, error);
     case OPERATION_EVENTS: return begin_events(call, error);
     default: return tell(call, error);
@@ -208,8 +242,9 @@ void route_request(struct node *node, struct web_connection *connection, const s
     const struct operation *asked = operation_with_verb(operation, http->method);
     struct error error;
     bool path_known = false;
-    bool needs_roles = node->api_loading && http->access->role < ROLE_ADMIN && asked != NULL &&
-                       operation_access(asked) == ACCESS_CLIENTS;
+    bool needs_roles = node->api_loading && asked != NULL &&
+                       (asked->does == OPERATION_OPENAPI ||
+                        (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
     if (needs_roles || outline_serves(node->outline, http, segments_of(operation), &path_known)) {
         workers_serve(node, connection, http, segments_of(operation));
     } else if (asked != NULL) {

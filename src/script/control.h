@@ -95,6 +95,7 @@ bool outline_serves(const struct outline *outline, const struct http_request *re
 /* The role that the app asks for, for a command or query that a client calls by its name; UNSET: none. */
 enum role outline_access(const struct outline *outline, struct slice name);
 bool outline_is_public(const struct outline *outline); /* its handlers decide for themselves who may call them */
+void outline_report(const struct outline *outline, struct buffer *out); /* roles and routes: see api/load.lua */
 bool outline_hears_events(const struct outline *outline);
 
 #endif

@@ -212,6 +212,11 @@ bool outline_is_public(const struct outline *outline)
     return mp_read_boolean(&reader, &public) && public;
 }
 
+void outline_report(const struct outline *outline, struct buffer *out)
+{
+    mp_write_raw(out, outline != NULL ? buffer_slice(&outline->access) : slice_text("\xc0"));
+}
+
 bool outline_hears_events(const struct outline *outline)
 {
     return outline != NULL && outline->hears_events;

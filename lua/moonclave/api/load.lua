@@ -80,6 +80,16 @@ local function add_routes(routes)
   if mistakes[1] then fail("api.lua: %s", mistakes[1]) end
 end
 
+-- Where each handler is defined, for openapi.lua: file, first and last line, and the name of its parameter.
+local function places_of(routes)
+  local places = {}
+  for pattern, handler in pairs(routes) do
+    local at = debug.getinfo(handler, "S")
+    places[pattern] = { at.source:match "^@(.*)" or "", at.linedefined, at.lastlinedefined, debug.getlocal(handler, 1) }
+  end
+  return places
+end
+
 -- ---- who may do what ----
 
 local ROLES = { read = true, write = true, operate = true, admin = true }
@@ -87,7 +97,7 @@ local ROLES = { read = true, write = true, operate = true, admin = true }
 -- The roles that the app asks for besides the node's own, by command or query; [""] is for all of them. `public`: its
 -- routes are for everybody, and handlers look at request.identity.
 local function access_of(api)
-  local needed = { commands = {}, public = api.public == true }
+  local needed = { commands = {}, public = api.public == true, routes = places_of(api.routes or {}) }
   for name, role in pairs(api.access or {}) do
     if type(name) ~= "string" or not ROLES[role] then
       fail('api.access names a role for a command or query, as in { put = "write" }: a role is read, write, operate or '
