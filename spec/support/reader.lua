@@ -53,7 +53,9 @@ function reader:shell(command)
   local line = command:find "%-%-addr" and command or command:gsub("moonclave (%l+)", function(name)
     return (commands.load(name) or {}).connects and ("moonclave %s --addr 127.0.0.1:5001"):format(name)
   end)
-  if line:find "^busted" then line = ("LD_PRELOAD='%s' %s"):format(os.getenv "LD_PRELOAD" or "", line) end
+  if line:find "^busted" or line:find "^lua5" then -- they load modules that may need the sanitizers
+    line = ("LD_PRELOAD='%s' %s"):format(os.getenv "LD_PRELOAD" or "", line)
+  end
   return { "-c", ("PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s")
     :format(cluster.program:match "^(.*)/", (line:gsub("%w+", self.real))) }
 end

@@ -1,0 +1,62 @@
+-- What the Markdown files refer to must exist: files, headings, commands and flags.
+local commands = require "moonclave.shell.commands"
+local shell = require "support.shell"
+local uv = require "luv"
+
+local PAGES = shell.lines(shell.must "find *.md examples lua scripts spec src -name '*.md' ! -path '*/node_modules/*'")
+
+local function prose(page) return (shell.read(page):gsub("```.-```", "")) end
+
+local function has_heading(page, anchor)
+  for title in ("\n" .. prose(page)):gmatch "\n#+ ([^\n]+)" do
+    if title:lower():gsub("[^%w _-]", ""):gsub(" ", "-") == anchor then return true end
+  end
+end
+
+local function has_flag(command, flag)
+  for _, row in ipairs(command.flags or {}) do
+    if row[1]:gsub("_", "-") == flag then return true end
+  end
+  for _, row in ipairs(command.settings and require "moonclave.program".settings() or {}) do
+    if row.name:gsub("_", "-") == flag then return true end
+  end
+  return flag == "help"
+end
+
+describe("the Markdown files", function()
+  it("link to files and headings that exist", function()
+    local wrong, count = {}, 0
+    for _, page in ipairs(PAGES) do
+      for file, anchor in prose(page):gsub("`[^`]*`", ""):gmatch "%]%(([^):#]*)#?([^):]*)%)" do
+        local target = file == "" and page or page:gsub("[^/]*$", "") .. file
+        if not uv.fs_stat(target) or anchor ~= "" and not has_heading(target, anchor) then
+          wrong[#wrong + 1] = ("%s: %s#%s"):format(page, file, anchor)
+        end
+        count = count + 1
+      end
+    end
+    assert.equal("", table.concat(wrong, "\n"))
+    assert.is_true(count > 100)
+  end)
+
+  it("name commands and flags that the program has", function()
+    local wrong, count = {}, 0
+    for _, page in ipairs(PAGES) do
+      local text = shell.read(page):gsub("\\\n", ""):gsub("[$\n] ?moonclave", "`moonclave"):gsub("build/moon", "`moon")
+      for name, rest in text:gmatch "`moonclave%s(%l+)([^`\n#|&;]*)" do
+        local command = commands.load(name)
+        if not command then wrong[#wrong + 1] = ("%s: %s"):format(page, name) end
+        for flag in rest:gmatch " %-%-([%w-]+)" do
+          if not has_flag(command or {}, flag) then wrong[#wrong + 1] = ("%s: %s --%s"):format(page, name, flag) end
+        end
+        count = count + 1
+      end
+    end
+    assert.equal("", table.concat(wrong, "\n"))
+    assert.is_true(count > 100)
+  end)
+
+  it("begin with a README of at most 150 lines", function()
+    assert.is_true(select(2, shell.read "README.md":gsub("\n", "")) <= 150)
+  end)
+end)
