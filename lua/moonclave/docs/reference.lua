@@ -70,6 +70,7 @@ local function item(part)
   local named = part.type:match "^(moonclave%.[%w_.]+)[][?]*$"
   local code = "`" .. (part.name ~= "" and part.name .. ": " or "") .. part.type .. "`"
   if named then code = link(named):gsub("%b``", code) end
+  code = code:gsub("#moonclavemodel%l*", "apps.md#test-it-with-faults") -- not declared in meta
   local text = part.text ~= "" and " - " .. escape(part.text) or ""
   return (part.tag == "return" and "- returns " or "- ") .. code .. text
 end
