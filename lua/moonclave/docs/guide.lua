@@ -1,5 +1,4 @@
 -- The topics of the guide (moonclave/guide/TOPIC.md), their sections, and the search in them.
-local library = require "moonclave.library"
 local markdown = require "moonclave.docs.markdown"
 
 local M = {}
@@ -10,7 +9,11 @@ local NAMES = {
   "monitoring", "security", "design",
 }
 
-local function read(name) return name:find "^%a+$" and library.read("moonclave/guide/" .. name .. ".md") end
+-- Only the program has the guide. In another Lua interpreter there are no topics.
+local function read(name)
+  local there, library = pcall(require, "moonclave.library")
+  return there and name:find "^%a+$" and library.read("moonclave/guide/" .. name .. ".md")
+end
 
 -- { name, title, summary } of each topic. The summary is the page's first sentence.
 function M.topics()
@@ -49,7 +52,7 @@ function M.questions() return M.blocks "README/how-do-i-" end
 
 -- The reference's entries for a name, such as "expire", "ctx.after" or just "after"; nil: there is none.
 function M.entries(name)
-  local blocks, found = M.blocks "reference", {}
+  local blocks, found = M.blocks "reference" or {}, {}
   for i, block in ipairs(blocks) do
     if block.level == 3 and (block.text == name or block.text:match "[%w_]+$" == name) then
       for _, part in ipairs(section(blocks, i, 3)) do found[#found + 1] = part end
