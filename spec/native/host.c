@@ -113,7 +113,8 @@ static int new(lua_State *L)
     };
     field_copy_text(L, 1, "id", options.identity.id, sizeof options.identity.id);
     lua_getfield(L, 1, "standing");
-    options.standing = luaL_checkoption(L, -1, "sound", (const char *[]){"sound", "disputed", "drifted", NULL});
+    options.standing =
+        (enum host_standing)luaL_checkoption(L, -1, "sound", (const char *[]){"sound", "disputed", "drifted", NULL});
     options.peers = check_list(L, "peers", &options.peer_count);
     options.join = check_list(L, "join", &options.join_count);
     struct host_ports ports = world_ports;
