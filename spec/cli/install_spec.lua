@@ -87,7 +87,8 @@ describe("make install", function()
     ]] }
     for _, path in ipairs(shell.tree(prefix .. "/share/lua/5.4/moonclave")) do
       local name = path:match "^(.*)%.lua$"
-      if name and name:match "^api/" then -- not modules: a worker calls these chunks with arguments
+      -- A chunk that the node calls with arguments is not a module.
+      if name and shell.read("lua/moonclave/" .. path):find "\nlocal [%w_, ]+ = %.%.%." then
         script[#script + 1] = ("assert(loadfile(tree .. '/share/lua/5.4/moonclave/%s'))\n"):format(path)
       elseif name and not name:match "^meta/" and not name:match "^new/" then
         script[#script + 1] = ("require 'moonclave.%s'\n"):format((name:gsub("/init$", ""):gsub("/", ".")))
