@@ -33,8 +33,9 @@ local function survives(nodes, make_secret)
   end
   local function ask(i, path, flags)
     return cluster.eventually(path .. " at " .. nodes[i].name, function()
-      local code, text = shell.run("curl -sSf -m 10 --noproxy '*' -H 'Authorization: Bearer %s' %s http://%s:%d%s",
-        token, flags or "", nodes[i].ip, http_port, path)
+      local line = ("curl -sSf -m 10 --noproxy '*' -H 'Authorization: Bearer %s' %s http://%s:%d%s")
+        :format(token, flags or "", nodes[i].ip, http_port, path)
+      local code, text = cluster.execute("sh", { "-c", line })
       return code == 0 and text, text .. c:log("n" .. i)
     end)
   end
