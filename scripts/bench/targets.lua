@@ -253,8 +253,10 @@ end
 
 -- Odd clients write through a handler, even clients directly. Each fault is watched for as long as a stall lasts.
 local function bad_handlers()
+  local stall_ms = math.max(kit.shrunk(5000), 1000)
+  local flags = { "--api-stall-ms=" .. stall_ms, table.unpack(kit.split(options.flags)) }
   for _, fault in ipairs { { name = "none" }, table.unpack(faults) } do
-    local c <close> = faults.cluster { flags = kit.split(options.flags) }
+    local c <close> = faults.cluster { flags = { table.unpack(flags) } }
     local leader = c:start():leader()
     local term, gap, last, took = c:status(leader):match '"term":%d+', 0, kit.now(), nil
     cluster.with_clients(8, function(i, going)
@@ -270,7 +272,7 @@ local function bad_handlers()
       local began = kit.now()
       assert(c:http(leader, "GET", "/" .. fault.name).status == (fault.code and 500 or 404))
       took = kit.now() - began
-      cluster.sleep(math.max(0, math.floor((5.5 - took) * 1000)))
+      cluster.sleep(math.max(0, math.floor(kit.shrunk(5500) - took * 1000)))
     end)
     assert(term == c:status(leader):match '"term":%d+', "there was an election")
     local title, results = "a handler's fault, " .. fault.name, { now = { { gap = gap * 1000, took = took } } }
