@@ -13,6 +13,7 @@ const WORDS = {
   role: (data, node) => `${node} is now ${data.role}`,
   term: data => `term ${data.term} has begun`,
   leader: data => data.leader ? `${data.leader} leads in term ${data.term}` : "no leader is known",
+  configuration: data => `voters: ${data.voters.join(", ")}; learners: ${data.learners.join(", ") || "none"}`,
   peer_lost: data => `${data.id} has been silent for ${millis(data.silent_ms)}`,
   peer_regained: data => `${data.id} answers again`,
   lost: data => data.restarted ? "the node has restarted" : `${data.lost} events are no longer kept`,

@@ -27,7 +27,7 @@ export function update(status, { leader, node }) {
   showHealth(health, node.health);
   show($("figures"), facts({
     Leader: health.leader || "none", Term: number(status.term), "Commit index": number(status.commit_index),
-    "State size": bytes(status.state_bytes), App: status.app.loaded ? status.app.hash.slice(0, 8) : "none",
+    "State size": bytes(status.state_bytes), "App hash": status.app.loaded ? status.app.hash.slice(0, 8) : "none",
   }));
   show($("seen"), `as ${health.id} sees them`);
   show($("members"), members.map(member => row(member, health, status.id)));
