@@ -115,7 +115,7 @@ function manage(id) {
 $("add").onclick = () => order("Add a node", { action: "add" }, [
   h("p", {}, "Start the new node with its own id and address, and with:"),
   h("pre", {}, `--join ${own.health.leader_address || "ADDRESS"}`),
-  h("p", {}, "It then joins by itself. Name it here to make it a voter as soon as it has caught up."),
+  h("p", {}, "The node then joins by itself. Use the fields below only if it does not appear among the members."),
   h("label", {}, "Id", h("input", { name: "id", required: true })),
   h("label", {}, "Address", h("input", { name: "address", required: true, placeholder: "host:port" })),
 ]);
