@@ -2,15 +2,20 @@
 -- its arguments that it uses. Nothing is run. Fields are missed if the function passes its arguments on as a whole.
 local find, object = ...
 local FIELDS_MAX, COMMENT_MAX = 32, 2048
-local split = {} -- the lines of each text
+local split = {} -- the lines of each text, by its size: as a key, the text would be hashed again for each function
+
+local function lines_of(text)
+  if not split[#text] or split[#text].text ~= text then
+    local lines = { text = text }
+    for line in (text .. "\n"):gmatch "(.-)\n" do lines[#lines + 1] = line end
+    split[#text] = lines
+  end
+  return split[#text]
+end
 
 -- `text`: the file; the function is in the lines `first` to `last`; `parameter`: its name for the arguments, or nil.
 local function read(text, first, last, parameter)
-  local lines, comment, fields, seen, size = split[text] or {}, {}, {}, {}, 0
-  if not split[text] then
-    for line in (text .. "\n"):gmatch "(.-)\n" do lines[#lines + 1] = line end
-    split[text] = lines
-  end
+  local lines, comment, fields, seen, size = lines_of(text), {}, {}, {}, 0
   last = math.min(last, #lines) -- the text may be of another version than the function
   for number = math.min(first - 1, last), 1, -1 do
     local words = lines[number]:match "^[ \t]*%-%-+ ?(.*)$"

@@ -42,6 +42,8 @@ describe("a node", function()
     local c <close> = cluster.new { nodes = 1 }
     start(c)
     local first = description(c)
+    assert.same(first, description(c))
+    assert.is_table(json.decode(c:http("n1", "GET", "/v1/app").body).arguments.query.none)
     local sell, twin = first.paths["/v1/command/sell"].post, first.paths["/v1/query/sell"].post
     assert.same({ "sell", "Sells a seat.", "write" }, { sell.operationId, sell.description, sell["x-role"] })
     assert.same({ "sell_2", "caf?", "read" }, { twin.operationId, twin.description, twin["x-role"] })
@@ -55,6 +57,7 @@ describe("a node", function()
     cluster.write_file(c.app .. "/api.lua", API)
     assert.equal(0, cluster.moonclave("deploy", c.app, "--yes", "--addr=" .. c:address "n1"))
     local second = description(c)
+    assert.is_table(json.decode(c:http("n1", "GET", "/v1/app").body).arguments.query.other)
     local paths, seats = second.paths, second.paths["/seats/{id}"]
     assert.not_equal(first.info.version, second.info.version)
     assert.is_nil(paths["/v1/query/none"] or paths["/cache"] or paths["/seats/{number}"])

@@ -140,6 +140,7 @@ struct node {
     uint64_t backup_token;  /* the last one given out */
     struct log_gate bad_client;
     struct buffer scratch; /* for use within one call */
+    struct buffer about, openapi; /* descriptions of the app, kept until it changes; empty: not made yet */
     struct places places;  /* RPC and HTTP connections */
     size_t clients_max;    /* the setting, or fewer where the limit of open files is low */
 };

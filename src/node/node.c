@@ -398,6 +398,8 @@ static enum exit_status run(struct node *node, struct slice bundle)
     assert(busy == 0);
     tickets_free(node->tickets);
     buffer_deinit(&node->bundle);
+    buffer_deinit(&node->about);
+    buffer_deinit(&node->openapi);
     buffer_deinit(&node->config);
     buffer_deinit(&node->scratch);
     buffer_deinit(&node->live_event.reply);

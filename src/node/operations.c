@@ -21,7 +21,8 @@ static bool tell_config(struct node *node, struct buffer *out)
 /* What a person can call, with what the app's source says about it. */
 static bool tell_app(struct node *node, struct buffer *out)
 {
-    fsm_about(node->fsm, buffer_slice(&node->bundle), out);
+    if (node->about.size == 0) fsm_about(node->fsm, buffer_slice(&node->bundle), &node->about);
+    buffer_append_slice(out, buffer_slice(&node->about));
     return true;
 }
 

@@ -29,14 +29,19 @@ static const char *const types[][2] = {
     {".svg", "image/svg+xml"},
 };
 
+struct reader {
+    struct web_connection *connection; /* null: gone */
+    struct reader *next;
+};
+
 static struct topic {
     uv_work_t work;
-    struct web_connection *connection; /* that waits for it; null: gone */
+    struct reader *readers; /* that wait for it; null: it is made */
     char name[FILE_MAX + 1];
     struct buffer html;
     struct error error;
     struct topic *next;
-} *topics; /* those that are made */
+} *topics;
 
 static void send_text(struct web_connection *connection, const char *type, struct slice text)
 {
@@ -73,48 +78,57 @@ static void make(uv_work_t *work)
     buffer_deinit(&options);
 }
 
+static void send_made(struct web_connection *connection, const struct topic *topic)
+{
+    if (topic->error.code == ERROR_OK)
+        send_text(connection, HTML, buffer_slice(&topic->html));
+    else
+        web_fail(connection, 0, NULL, ERROR_INTERNAL, topic->error.text);
+}
+
 static void made(uv_work_t *work, int status)
 {
     (void)status;
     struct topic *topic = work->data;
-    bool good = topic->error.code == ERROR_OK;
-    if (topic->connection != NULL && good)
-        send_text(topic->connection, HTML, buffer_slice(&topic->html));
-    else if (topic->connection != NULL)
-        web_fail(topic->connection, 0, NULL, ERROR_INTERNAL, topic->error.text);
-    if (good && find_topic(topic->name) == NULL) {
-        topic->next = topics;
-        topics = topic;
-    } else {
-        buffer_deinit(&topic->html);
-        memory_free(topic);
+    struct reader *reader = topic->readers, *next;
+    topic->readers = NULL;
+    for (; reader != NULL; reader = next) {
+        if (reader->connection != NULL) send_made(reader->connection, topic);
+        next = reader->next;
+        memory_free(reader);
     }
 }
 
-static void wanted(void *topic)
+static void wanted(void *reader)
 {
-    (void)topic;
+    (void)reader;
 }
 
-static void gone(void *topic)
+static void gone(void *reader)
 {
-    ((struct topic *)topic)->connection = NULL;
+    ((struct reader *)reader)->connection = NULL;
 }
 
+/* All readers of a topic share one job, so that strangers cannot fill the pool. */
 static void send_topic(struct node *node, struct web_connection *connection, const char *name)
 {
     static const struct web_source source = {wanted, gone};
     struct topic *topic = find_topic(name);
-    if (topic != NULL) {
-        send_text(connection, HTML, buffer_slice(&topic->html));
+    if (topic == NULL) {
+        topic = memory_zero(1, sizeof *topic);
+        topic->work.data = topic;
+        snprintf(topic->name, sizeof topic->name, "%s", name);
+        topic->next = topics;
+        topics = topic;
+        uv_queue_work(node->sweep.loop, &topic->work, make, made);
+    } else if (topic->readers == NULL) {
+        send_made(connection, topic);
         return;
     }
-    topic = memory_zero(1, sizeof *topic);
-    topic->work.data = topic;
-    topic->connection = connection;
-    snprintf(topic->name, sizeof topic->name, "%s", name);
-    web_feed(connection, &source, topic);
-    uv_queue_work(node->sweep.loop, &topic->work, make, made);
+    struct reader *reader = memory_zero(1, sizeof *reader);
+    *reader = (struct reader){connection, topic->readers};
+    topic->readers = reader;
+    web_feed(connection, &source, reader);
 }
 
 /* ---- paths ---- */

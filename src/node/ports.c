@@ -133,6 +133,8 @@ static void role(void *context, enum raft_role now, raft_term term, const struct
 static void loaded(void *context, struct slice bundle, struct slice config)
 {
     struct node *node = context;
+    buffer_clear(&node->about);
+    buffer_clear(&node->openapi);
     buffer_clear(&node->bundle);
     buffer_append_slice(&node->bundle, bundle);
     buffer_clear(&node->config);

@@ -153,15 +153,15 @@ static enum error_code tell(const struct call *call, struct error *error)
 static enum error_code describe_app(const struct call *call, struct error *error)
 {
     struct node *node = call->node;
-    struct buffer out = {0};
     if (!node->loaded || node->load_due)
         return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
     if (node->api_failed)
         return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so its routes are not known: see "
                                               "the node's log");
-    enum error_code code = openapi_write(node->fsm, buffer_slice(&node->bundle), node->outline, &out, error);
-    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){.body = buffer_slice(&out)});
-    buffer_deinit(&out);
+    enum error_code code = ERROR_OK;
+    if (node->openapi.size == 0)
+        code = openapi_write(node->fsm, buffer_slice(&node->bundle), node->outline, &node->openapi, error);
+    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){.body = buffer_slice(&node->openapi)});
     return code;
 }
 

@@ -327,6 +327,7 @@ static void adopt(struct node *node, struct outline *outline)
     }
     outline_free(node->outline);
     node->outline = outline;
+    buffer_clear(&node->openapi);
     buffer_deinit(&workers->app);
     workers->app = workers->next;
     workers->next = (struct buffer){0};
