@@ -298,6 +298,13 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
 ]], text)
   end)
 
+  it("calls a member silent that has not answered the leader for seconds", function()
+    local rows = require("moonclave.shell.view").member_rows { { state = "follower", heard = false },
+      { state = "follower", heard = false, contact_ms = 3000 }, { state = "follower", heard = false, contact_ms = 5 },
+      { state = "follower", heard = true, contact_ms = 3000 }, { state = "follower" } }
+    for i, row in ipairs(rows) do assert.are.equal(i <= 2 and "silent" or "follower", row.state) end
+  end)
+
   cluster.it("says how long commits take, as the leader knows it", function()
     local latency = { count = 9, p50_us = 1234, p99_us = 45678 }
     local leader <close> = fake_node(function(method)

@@ -5,6 +5,8 @@ local M = {}
 
 M.MEMBER_COLUMNS = { "id", "address", "role", "state", "match", "lag", "contact" }
 
+local SILENT_MS = 3000 -- a busy member may pause for less
+
 local function labels_of(member)
   local labels = {}
   for name, text in pairs(member.labels or {}) do labels[#labels + 1] = name .. "=" .. text end
@@ -18,6 +20,7 @@ function M.member_rows(members)
   for i, member in ipairs(members) do
     local row = setmetatable({ labels = labels_of(member),
       contact = member.contact_ms and ("%d ms"):format(member.contact_ms) }, { __index = member })
+    if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then row.state = "silent" end
     if row.labels then columns[#M.MEMBER_COLUMNS + 1] = "labels" end
     rows[i] = row
   end
