@@ -25,7 +25,7 @@ return {
         due[name] = true
       end
       for name, schedule in pairs(state.schedules) do
-        if not due[name] == not schedule.timer then return false, name .. " must be either due or waiting" end
+        if (not due[name]) == (not schedule.timer) then return false, name .. " must be either due or waiting" end
       end
       return true
     end,

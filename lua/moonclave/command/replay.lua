@@ -55,7 +55,8 @@ local function find_base(folder, about, options)
   if options.backup then return read_backup(options.backup, first, about.last_entry) end
   local index = about.snapshot and about.snapshot.index
   if not index or first == 1 and (options.from or 1) <= index then return { name = "the start", index = 0 } end
-  local early, meta, pieces = (options.from or 1) <= index, nil, nil
+  local early = (options.from or 1) <= index
+  local meta, pieces
   index, meta, pieces = folder:snapshot(early)
   local more = first <= index and (not early and "without --from the replay begins as early as it can" or
     ("entries %d to %d need an older state: give --backup FILE, of index %d to %d"):format(first, index, first - 1,
@@ -209,7 +210,8 @@ local function replay(options)
     bundle = options.app and read_app(options.app), real = replicas.new(), next = options.app and replicas.new() }, Run)
   local file <close> = io.open(options[1], "rb")
   local folder <close> = not (file and file:read(1)) and folders.open(options[1])
-  local source, about, base = folder, folder and folder:about(), nil
+  local source, about = folder, folder and folder:about()
+  local base
   if folder then
     base = find_base(folder, about, options)
   else
