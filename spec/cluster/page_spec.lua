@@ -175,4 +175,31 @@ describe("the page", function()
       for _, url in ipairs(page.requests) do assert.equal(site, url:sub(1, #site)) end
     end)
   end)
+
+  cluster.it("adds, demotes and promotes a node", function()
+    local c <close> = cluster.started { nodes = 1 }
+    c.nodes.nobody = { port = cluster.free_port(c.claims) }
+    c:join("n2", "nobody") -- so it cannot ask to be added
+    c.nodes.nobody = nil
+    local page <close> = browser.open(c.folder, ("http://127.0.0.1:%d/"):format(c.nodes.n1.http_port))
+    local function confirm(role)
+      page:choose "Confirm"
+      page:sees("#dialog", "^$")
+      page:sees("#members", "n2 %a+ " .. role)
+      c:wait_for_members("n1", "n1 voter, n2 " .. role)
+    end
+    page:resize(1280, 800)
+    page:sees("#members", "n1")
+    page:choose "Add a node"
+    page:reach "Id"
+    page:type "n2"
+    page:reach "Address"
+    page:type(c:address "n2")
+    confirm "voter"
+    for _, step in ipairs { { "demote", "learner" }, { "promote", "voter" } } do
+      page:choose "Manage n2"
+      page:eval(("document.querySelector('[value=%s]').checked = true"):format(step[1]))
+      confirm(step[2])
+    end
+  end)
 end)
