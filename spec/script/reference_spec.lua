@@ -93,6 +93,11 @@ describe("the reference", function()
     assert_same(set_of((node.answers[exchange].body:gsub("%S+%.__%S+", ""))), written)
   end)
 
+  it("has every field that sim.lua may return", function()
+    assert_same(set_of(shell.read "lua/moonclave/sim/app.lua":match "local FIELDS = (%b{})", "([%w_]+) ="),
+      set_of(reference.page(META):match "### moonclave.sim.scenario\n(.-)###", "\n%- %[?`([%w_]+)"))
+  end)
+
   it("has every field that api.lua and policy.lua may return", function()
     for file, real in pairs {
       api = set_of(shell.read "lua/moonclave/api/load.lua":match "local fields = (%b{})", '{ "([%w_]+)"'),

@@ -4,10 +4,17 @@ local M = {}
 
 local FILES = { "fsm", "api", "cluster", "http", "policy", "sim" }
 
+-- The types of sim.lua are declared beside their code: a file, and patterns for the names of its entries.
+local SIM = {
+  { "sim/app", "^moonclave%.sim%.scenario" },
+  { "linearizable/model", "^moonclave%.model$", "^moonclave%.model%.operation$" },
+  { "sim/random", "^random:" },
+}
+
 local HEAD = [[
 # Everything a script may call
 
-The functions, tables and fields of `fsm.lua`, `api.lua` and `policy.lua`.
+The functions, tables and fields of `fsm.lua`, `api.lua`, `policy.lua` and `sim.lua`.
 
 `moonclave help expire`, or `help "expire"` at the prompt, shows one entry. A `?` marks what may be nil. This page is
 made from the annotations that editors read (`lua/moonclave/meta`).]]
@@ -70,18 +77,30 @@ local function item(part)
   local named = part.type:match "^(moonclave%.[%w_.]+)[][?]*$"
   local code = "`" .. (part.name ~= "" and part.name .. ": " or "") .. part.type .. "`"
   if named then code = link(named):gsub("%b``", code) end
-  code = code:gsub("#moonclavemodel%l*", "apps.md#test-it-with-faults") -- not declared in meta
   local text = part.text ~= "" and " - " .. escape(part.text) or ""
   return (part.tag == "return" and "- returns " or "- ") .. code .. text
+end
+
+local function read(folder, name)
+  local file <close> = assert(io.open(("%s/%s.lua"):format(folder, name)))
+  return file:read "a"
+end
+
+local function add_sim(entries, folder)
+  for _, wanted in ipairs(SIM) do
+    for _, entry in ipairs(M.entries(read(folder .. "/..", wanted[1]))) do
+      for i = 2, #wanted do entries[#entries + 1] = entry.name:find(wanted[i]) and entry or nil end
+    end
+  end
 end
 
 -- The page. `folder` has the annotations.
 function M.page(folder)
   local out = { HEAD }
   for _, name in ipairs(FILES) do
-    local file <close> = assert(io.open(("%s/%s.lua"):format(folder, name)))
-    local source = file:read "a"
+    local source = read(folder, name)
     local entries, links = M.entries(source), {}
+    if name == "sim" then add_sim(entries, folder) end
     for i, entry in ipairs(entries) do links[i] = link(entry.name) end
     out[#out + 1] = source:match "%-%-%[%[\n(.-)\n%]%]"
     if #links > 5 then out[#out + 1] = "Entries: " .. table.concat(links, ", ") .. "." end

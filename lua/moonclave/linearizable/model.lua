@@ -14,12 +14,12 @@ local values = require "moonclave.linearizable.values"
 local M = {}
 
 ---A sequential service: the answers that it gives to one operation after another.
----@class moonclave.model
----@field init? fun(): any  the first state: plain data; default nil
----Is this answer right for the state, and what is the state after it? step may change the given state in place, and
+---`step` says whether an answer is right, and gives the next state. It may change the given state in place, and
 ---return only one result; a second result replaces the state, even nil. For queries, and for commands that the service
 ---answered with an error, only the first result counts. An operation with `unknown` has neither result nor error:
 ---return true and the state after it, or false if it could not have had an effect.
+---@class moonclave.model
+---@field init? fun(): any  the first state: plain data; default nil
 ---@field step fun(state: any, operation: moonclave.model.operation): boolean, any
 ---@field partition? fun(operation: moonclave.model.operation): any  its key: keys are independent; false: not checked
 ---@field equal? fun(a: any, b: any): boolean  default: deeply equal

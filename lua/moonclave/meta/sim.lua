@@ -1,7 +1,10 @@
 ---@meta
 -- luacheck: ignore 111 112 113 131 212
 --[[
-## In specs
+## In sim.lua and specs
+
+`sim.lua` tells [the simulator](apps.md#test-it-with-faults) what clients ask, and which answers are right. Its
+functions get `random`, which is called like `math.random` and has the methods below.
 
 `require "moonclave.sim"` is the [test kit](../sim/README.md). It adds one function to busted's `assert`.
 ]]

@@ -23,7 +23,7 @@ end })
 ---@field weights? table<string, number>  how often each is asked; default 1
 ---@field answered? fun(operation: moonclave.model.operation)  sees each outcome, so that later requests can use it
 ---@field model? moonclave.model
----@field invariants? table<string, fun(state: table): boolean, string?>
+---@field invariants? table<string, fun(state: table): boolean, string?>  must hold on every node
 ---@field settings? moonclave.sim.scenario_settings
 
 ---@class moonclave.sim.scenario_settings
