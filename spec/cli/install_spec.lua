@@ -1,6 +1,7 @@
 -- `make install` and `make uninstall`, and that what is installed works wherever the tree is moved.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local reader = require "support.reader"
 local shell = require "support.shell"
 
 local function make(target, variables, ...)
@@ -159,6 +160,51 @@ describe("make install with DESTDIR", function()
     assert.equal(text, shell.read(list))
     assert.same({ 0, "" }, { make("uninstall", "PREFIX=/opt/moon DESTDIR='%s'", stage) })
     assert.same({}, shell.tree(stage))
+  end)
+end)
+
+describe("the guide's commands install", function()
+  local home
+  before_each(function() home = shell.folder() end)
+  after_each(function() home.remove() end)
+
+  local function types(start, before)
+    return expect.exit(0, reader.command("install", start, function(line)
+      return ("export HOME='%s' BUILD='%s'; %s; %s"):format(home.path, shell.build, before or "cd", line)
+    end))
+  end
+
+  cluster.it("from source", function()
+    types("make install", ":")
+    types "eval"
+  end)
+
+  -- The page names the files of Debian on x86-64. A program with sanitizers cannot be linked statically.
+  local sanitized = shell.must("readelf -Ws '%s'", shell.program):find "__asan_init"
+  if sanitized or select(2, shell.run "dpkg --print-architecture") ~= "amd64\n" then
+    return pending "the packages (they need Debian on x86-64, and no sanitizers)"
+  end
+
+  cluster.it("one file", function()
+    expect.exit(0, cluster.execute("env", { "BUILD=" .. shell.build, "scripts/packaging/package", "tar", home.path },
+      { limit_ms = 120000 }))
+    for _, start in ipairs { "tar", "install", "~/.local/bin/moonclave" } do types(start) end
+  end)
+
+  -- The other packages are slow to make. scripts/release has them, and names their folder.
+  if not os.getenv "MOONCLAVE_RELEASE" then return end
+
+  cluster.it("the .deb, of which apt only resolves the dependencies", function()
+    local text = types("sudo apt", 'cd "$MOONCLAVE_RELEASE"; sudo() { "$@" --simulate --reinstall; }')
+    assert.matches("\nInst moonclave ", text)
+    shell.must([[dpkg-deb -x "$MOONCLAVE_RELEASE"/*.deb '%s']], home)
+    assert.matches("^moonclave %d", shell.must("'%s/usr/bin/moonclave' version", home))
+  end)
+
+  if shell.run "unshare -r true" ~= 0 then return pending "the .rpm (there are no user namespaces)" end
+  cluster.it("the .rpm, into an empty root", function()
+    types("sudo rpm", 'cd "$MOONCLAVE_RELEASE"; sudo() { unshare -r "$@" --root "$HOME"; }')
+    assert.matches("^moonclave %d", shell.must("'%s/usr/bin/moonclave' version", home))
   end)
 end)
 

@@ -1,6 +1,7 @@
 -- Nodes that move to other addresses, and two that run under one name: real processes. What the rules are is told in
 -- spec/host/places_spec.lua, and src/sim moves nodes about by the thousand.
 local cluster = require "support.cluster"
+local reader = require "support.reader"
 
 local FLAGS = { "--election-timeout-ms=300", "--heartbeat-ms=50", "--request-timeout-ms=3000" }
 
@@ -47,6 +48,7 @@ describe("a cluster of real processes", function()
     local code, log = cluster.execute(cluster.program, second, { limit_ms = 20000 })
     assert.are_not.equal(0, code)
     assert.is_truthy(log:find("another process calls itself n2, at " .. c:address "n2", 1, true), log)
+    reader.quotes("operating", "another process calls itself", log)
     assert.is_falsy(c.nodes.n2.process.exited)
     assert.equal(200, c:http("n2", "PUT", "/kv/b", "2").status)
     local health = c:http("n2", "GET", "/v1/health").body

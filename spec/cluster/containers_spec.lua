@@ -1,6 +1,7 @@
 -- The arguments of compose.yaml and kubernetes.yaml, on real nodes. No container runs: the spec gives each node a
 -- folder as its volume, free ports, and a new address at every start, which its name then resolves to.
 local cluster = require "support.cluster"
+local reader = require "support.reader"
 local shell = require "support.shell"
 local shim = require "support.shim"
 local yaml = require "lyaml"
@@ -8,7 +9,8 @@ local yaml = require "lyaml"
 local function read(file) return table.unpack(yaml.load(shell.read("scripts/packaging/" .. file), { all = true })) end
 
 -- nodes: { name (in DNS), image, line (its command), secret (a path), volume (a path) }
-local function survives(nodes, make_secret)
+-- typed: how the guide's commands for this cluster begin. They run without `docker compose exec` and `kubectl exec`.
+local function survives(nodes, make_secret, typed)
   local c <close> = cluster.new()
   local port, http_port, starts = c.nodes.n1.port, c.nodes.n1.http_port, 0
   c.options.hosts = c.folder .. "/names"
@@ -49,6 +51,22 @@ local function survives(nodes, make_secret)
 
   c:launch()
   serves(1)
+  local function here(line)
+    line = line:gsub("^token=%$%(docker compose exec %-T n1 (.*)%)$", "%1 >token")
+      :gsub("^curl", "token=$(cat token); curl -sSf --noproxy '*'")
+      :gsub("127%.0%.0%.1:909(%d)", function(i) return nodes[tonumber(i)].ip .. ":" .. http_port end)
+      :gsub("^kubectl exec moonclave%-0 %-%- (.*)", "%1 --addr " .. nodes[1].ip .. ":" .. port)
+    if line:find "curl" then return script(line) end
+    local program, words = shim.wrap(c, "command", "sh", { "-c", script(line) }) -- it must resolve the nodes' names
+    for i, word in ipairs(words) do words[i] = shell.quote(word) end
+    return program .. " " .. table.concat(words, " ")
+  end
+  for _, start in ipairs(typed) do
+    cluster.eventually(start, function()
+      local code, text = reader.command("install", start, here)
+      return code == 0, text
+    end)
+  end
   c:kill("n1", "n2", "n3")
   shell.must("rm '%s'/*", c.options.hosts)
   local logged = #c:log "n1"
@@ -73,7 +91,7 @@ describe("the data survives new addresses of all nodes", function()
         line = "moonclave " .. table.concat(container.args, " "):gsub("%$%(POD%)", pod),
         secret = container.env[2].value, volume = container.volumeMounts[1].mountPath }
     end
-    survives(nodes, "moonclave secret >/secret/cluster.secret")
+    survives(nodes, "moonclave secret >/secret/cluster.secret", { "moonclave secret", "kubectl exec" })
   end)
 
   cluster.it("with compose.yaml", function()
@@ -84,6 +102,7 @@ describe("the data survives new addresses of all nodes", function()
         line = table.concat(service.entrypoint, " ") .. " " .. table.concat(service.command, " "),
         volume = service.volumes[1]:match("^n" .. i .. ":(.*)") }
     end
-    survives(nodes, services.secret.entrypoint[3])
+    local curl = 'curl -H "Authorization: Bearer $token" '
+    survives(nodes, services.secret.entrypoint[3], { "token=", curl .. "-X PUT", curl .. "http" })
   end)
 end)

@@ -1,5 +1,6 @@
 -- States that differ, on real processes: a debugger changes a byte, or a C library computes another power.
 local cluster = require "support.cluster"
+local reader = require "support.reader"
 local run = cluster.moonclave
 
 local APP = [[
@@ -116,6 +117,7 @@ describe("a node that computes differently", function()
     answers(c, "n2", "cost", "8.0")
     local index = cluster.read_file(c.nodes.n2.data .. "/drift-first.json"):match "^%[%[(%d+),"
     has(c:http("n2", "GET", "/v1/health").body, "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0")
+    reader.quotes("operating", "the state drifted", c:log "n2")
     assert.is_nil(io.open(c.nodes.n2.data .. "/drifted"))
     for _, name in ipairs(c:others "n2") do assert.is_nil(c:log(name):find "the state drifted") end
     has(select(2, run("choose", "n2", "--yes", "--addr", c:address "n1")), "there is nothing to choose")
@@ -172,7 +174,8 @@ describe("a node that computes differently", function()
     has(select(2, run("choose", "n9", "--yes", "--addr", c:address "n1")), "no such voter")
     has(select(2, run("repl", c:address "n1", "-e", 'choose "n3"')), "add -y to confirm")
     has(select(2, run("repl", c:address "n1", "-y", "-e", 'choose "n9"')), "no such voter")
-    cluster.eventually("a choice", function() return run("choose", "n2", "--yes", "--addr", c:address "n1") == 0 end)
+    local function here(line) return line .. " --addr " .. c:address "n1" end
+    cluster.eventually("a choice", function() return reader.command("operating", "moonclave choose", here) == 0 end)
     for _, name in ipairs(c.names) do answers(c, name, "cost", "8.5") end
     assert.are.equal("1", post(c, "n1", "count").body)
   end)

@@ -2,6 +2,7 @@
 -- without a word: the node refuses and says what to do, or all is there.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local reader = require "support.reader"
 local run = cluster.moonclave
 
 local function put(c, name, from, to)
@@ -77,15 +78,17 @@ describe("a data folder", function()
     c:launch "n1"
     assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
     local data = c.nodes.n1.data
-    assert.is_truthy(c:log("n1"):find("has lost committed entries", 1, true), c:log "n1")
+    reader.quotes("operating", "has lost committed entries", c:log "n1")
     assert.is_truthy(c:log("n1"):find("`moonclave doctor " .. data .. "`", 1, true), c:log "n1")
     -- Who leads without them says so, too.
     local log = c:log(leader)
     assert.is_truthy(log:find("acknowledged entries are lost on this leader: n1 holds", 1, true), log)
     local _, health = run("health", "--addr", c:address(leader))
     assert.is_truthy(health:find("leads without acknowledged entries that n1 holds", 1, true), health)
+    reader.quotes("operating", "leads without acknowledged", health)
 
-    local text = expect.exit(70, run("doctor", data))
+    local function here(line) return line:gsub("data/n1", data) end
+    local text = expect.exit(70, reader.command("operating", "moonclave doctor", here, 70))
     assert.is_truthy(text:find("are committed here, and " .. leader .. " leads without them", 1, true), text)
     local recover = assert(text:match "stop the other nodes, then `([^`]+)`", text)
     c:kill("n2", "n3")
@@ -111,6 +114,7 @@ describe("a data folder", function()
       assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))
       assert.is_truthy(c:log(name):find("moonclave.db: " .. why, 1, true), c:log(name))
     end
+    reader.quotes("operating", "the file was deleted", c:log "n2")
     -- What was moved is whole.
     assert(os.rename(data[2] .. ".moved", data[2]))
     assert.are.equal(0, (run("doctor", data[2], "--alone")))

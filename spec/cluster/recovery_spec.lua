@@ -1,6 +1,7 @@
 -- When things go wrong, as rehearsed: what the tools say is typed, and nothing else.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local reader = require "support.reader"
 local run = cluster.moonclave
 
 -- The commands of a numbered list, without what stands in brackets after them.
@@ -123,6 +124,9 @@ describe("a majority that is lost for good", function()
         return c:log(name):find("the cluster was recovered without n3", 1, true), c:log(name)
       end)
     end
+    cluster.eventually("n1 refuses it", function()
+      return pcall(reader.quotes, "operating", "was recovered without", c:log "n1")
+    end)
     put(c, "n1", 36, 40)
     assert.are_not.equal(200, assert(c:http("n3", "GET", "/readyz", nil, { limit_ms = 5000 })).status)
     c:kill("n3")
@@ -170,6 +174,7 @@ describe("an entry that every life dies of", function()
       return status and status:find('"halted_at":4', 1, true), c:log "n1"
     end)
     assert.is_truthy(c:log("n1"):find("entry 4, a command, was the death of this node", 1, true))
+    reader.quotes("operating", "was the death", c:log "n1")
     assert.are.equal(503, assert(c:http("n1", "GET", "/readyz")).status)
     assert.are.equal(503, assert(c:http("n1", "POST", "/v1/command/count", "{}")).status)
     local address = "127.0.0.1:" .. c.nodes.n1.port
@@ -184,7 +189,9 @@ describe("an entry that every life dies of", function()
     assert.are.equal(1, code)
     assert.is_truthy(text:find("only a leader that has halted before that entry", 1, true), text)
     assert.are.equal(2, (run("skip", "many", "--addr", address)))
-    code, text = run("skip", "4", "--yes", "--addr", address)
+    code, text = reader.command("operating", "moonclave skip", function(line)
+      return line:gsub("%d+", { ["4711"] = 4, ["5001"] = c.nodes.n1.port })
+    end)
     assert.are.same({ 0, "entry 4 is skipped\n" }, { code, text })
     cluster.eventually("it is ready", function() return c:ready "n1" end)
     assert.are.equal("2", count())

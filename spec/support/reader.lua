@@ -3,7 +3,7 @@
 --   $ COMMAND                 is run; the lines below it are its output, in which `...` stands for any text
 --   $ COMMAND & name=$!       runs until `kill $name`, or until the page ends
 --   ```console varies         in this block, numbers, hashes and the width of columns may differ
---   ```text                   is not run; spec/examples/markdown_spec.lua checks its commands and flags
+--   ```text                   needs a fault or a package: the spec that has it uses `quotes` and `command`
 --   moonclave cluster app     in a ```sh block or in the text, starts three nodes
 --   Save this as `FILE`:      before a block, writes that file. A ```lua block needs this line or the next
 --   Add this to `FILE`, before its last line:
@@ -65,6 +65,39 @@ local function without_numbers(text)
     :gsub("0 (%a+)", function(unit) return UNITS[unit] and "0" end):gsub("%s+", " "))
 end
 
+local function pattern_of(shown) return (shown:gsub("%p", "%%%0"):gsub("%%%.%%%.%%%.", ".*")) end
+
+-- The first ```text block of a guide's page that contains `part`.
+local function block_with(topic, part)
+  for block in cluster.read_file("lua/moonclave/guide/" .. topic .. ".md"):gmatch "```text(\n.-)```" do
+    if block:find(part, 1, true) then return block end
+  end
+  error(("%s.md has no block with: %s"):format(topic, part))
+end
+
+-- Raises unless `text` contains `shown`. Numbers, node names, data folders and line breaks may differ.
+local function contains(text, shown)
+  local function plain(one)
+    return without_numbers((one:gsub(pattern_of(cluster.program), "moonclave"):gsub("%S*/n%d%f[%W]", "DATA")
+      :gsub("%f[%w]n%d", "node")))
+  end
+  assert(plain(text):find(pattern_of(plain(shown:match "^%s*(.-)%s*$"))), text .. "\nThe guide shows:" .. shown)
+end
+
+-- Raises unless `text` contains the block that has `part`.
+function reader.quotes(topic, part, text) contains(text, block_with(topic, part)) end
+
+-- Runs the command that begins with `start`, and returns its exit code and output. `place` adapts the line to the spec.
+-- If it ends with `code` (default 0), it must have printed what is shown.
+function reader.command(topic, start, place, code)
+  local line, shown = block_with(topic, "\n$ " .. start):gsub("\n%$ ", "\0")
+    :match("\0(" .. pattern_of(start) .. "[^\n\0]*)([^\0]*)")
+  local ended, text = cluster.execute("sh", { "-c", ("moonclave() { '%s' \"$@\"; }; "):format(cluster.program)
+    .. place(line) }, { limit_ms = 120000 })
+  if ended == (code or 0) then contains(text, shown) end
+  return ended, text
+end
+
 -- A command that only looks is repeated until it prints what is shown: people type more slowly than a spec.
 function reader:type(command, shown, varies)
   local job, name = command:match "^(.*) & (%w+)=%$!$"
@@ -80,7 +113,7 @@ function reader:type(command, shown, varies)
     return
   end
   local plain = varies and without_numbers or tostring
-  local pattern = "^" .. plain(shown):gsub("%p", "%%%0"):gsub("%%%.%%%.%%%.", ".*") .. "%s*$"
+  local pattern = "^" .. pattern_of(plain(shown)) .. "%s*$"
   local function prints_it()
     local _, text = cluster.execute("sh", self:shell(command), { cwd = self.folder })
     text = text:gsub(":%d+", self.shown):gsub(self.folder:gsub("%p", "%%%0"), "/srv"):gsub("\r\n", "\n")
