@@ -34,7 +34,8 @@ local function session(story)
     end)
   end
   function author.asks(path, body)
-    return shell.must("curl -s --noproxy '*' %s %s%s", body and "-d " .. shell.quote(body) or "", author.url, path)
+    return shell.must("LD_PRELOAD= curl -s --noproxy '*' %s %s%s",
+      body and "-d " .. shell.quote(body) or "", author.url, path)
   end
   story(author)
   author.screen:keys "C-c"

@@ -76,8 +76,8 @@ describe("moonclave monitor", function()
       local someone <close> = reader.new(folder)
       assert.equal(5, someone:follow "lua/moonclave/guide/monitoring.md")
       cluster.eventually("the leader knows its peers", function()
-        local served = shell.must("curl -s --noproxy '*' 'http://127.0.0.1:[%d-%d]/metrics'", someone.port + 3,
-          someone.port + 5)
+        local served = shell.must("LD_PRELOAD= curl -s --noproxy '*' 'http://127.0.0.1:[%d-%d]/metrics'",
+          someone.port + 3, someone.port + 5)
         for name in served:gmatch "# TYPE (%S+)" do assert(board:find(name .. "[_bucket]*{"), name) end
         for name in (board .. rules):gmatch "moonclave_[%w_]+" do
           if not served:find("\n" .. name .. "[ {]") then return false, name end
