@@ -128,7 +128,7 @@ describe("moonclave top", function()
     start()
     sees "leader n"
     local pane = shell.lines(tmux "list-panes -t top -F '#{pane_pid}'")[1]
-    local pid = shell.lines(shell.must("pgrep -P %s", pane))[1]
+    local pid = shell.lines(shell.must("LD_PRELOAD= pgrep -P %s", pane))[1]
     uv.kill(tonumber(pid), "sigterm")
     sees "ended 0"
     keys "'clear; stty -a' Enter"
