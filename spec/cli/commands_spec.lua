@@ -188,12 +188,12 @@ describe("snapshot", function()
 end)
 
 describe("a change of voters", function()
-  -- Five of them; n5 is dead, and the leader knows.
+  -- Five of them; n5 is dead, and the leader knows. The program calls these addresses: they must not be the demo's.
   local function members(silent)
     local list = {}
     for i = 1, 5 do
       local id = "n" .. i
-      list[i] = { id = id, address = "127.0.0.1:" .. 5000 + i, role = "voter",
+      list[i] = { id = id, address = "127.9.9.9:" .. 5000 + i, role = "voter",
         state = i == 1 and "leader" or "follower", match = 42, lag = 0, heard = not silent:find(id), contact_ms = 500 }
     end
     return list
@@ -227,7 +227,7 @@ describe("a change of voters", function()
   cluster.it("says whom it waits for", function()
     local code, text, asked = order("", "add", "n9", "127.0.0.1:1", "--learner")
     assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..
-      " start --join 127.0.0.1:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    (an empty folder)\n" ..
+      " start --join 127.9.9.9:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    (an empty folder)\n" ..
       "n9 is a learner\n", "admin/add" }, { code, text, asked[1] })
   end)
 
@@ -277,13 +277,13 @@ end)
 
 describe("status", function()
   local members = {
-    { id = "n1", address = "127.0.0.1:5001", role = "voter", state = "leader", match = 42, lag = 0 },
+    { id = "n1", address = "127.9.9.9:5001", role = "voter", state = "leader", match = 42, lag = 0 },
     { id = "node-2", address = "127.0.0.1:15002", role = "voter", state = "follower", match = 39, lag = 3,
       contact_ms = 12 },
   }
   local function answer(method)
     if method == "members" then return members end
-    return { id = "n1", leader = "n1", leader_address = "127.0.0.1:5001", term = 7, commit_index = 42, cluster = "00ab",
+    return { id = "n1", leader = "n1", leader_address = "127.9.9.9:5001", term = 7, commit_index = 42, cluster = "00ab",
       role = "leader" }
   end
 
@@ -291,9 +291,9 @@ describe("status", function()
     local node <close> = fake_node(answer)
     local text = expect.exit(0, run("status", "--addr", node.address))
     assert.are.equal([[
-cluster 00ab: leader n1 (127.0.0.1:5001), term 7, commit 42
+cluster 00ab: leader n1 (127.9.9.9:5001), term 7, commit 42
 id      address          role   state     match  lag  contact
-n1      127.0.0.1:5001   voter  leader       42    0        -
+n1      127.9.9.9:5001   voter  leader       42    0        -
 node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
 ]], text)
   end)
@@ -345,7 +345,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
     } do
       snapshot = row[1]
       local text = expect.exit(0, run("status", "--addr", node.address))
-      assert.are.equal("cluster 00ab: leader n1 (127.0.0.1:5001), term 7, commit 42\n" .. row[2], text)
+      assert.are.equal("cluster 00ab: leader n1 (127.9.9.9:5001), term 7, commit 42\n" .. row[2], text)
     end
   end)
 
