@@ -265,6 +265,11 @@ end
 -- The same for `moonclave` with these arguments.
 function M.moonclave(...) return M.execute(M.program, { ... }) end
 
+-- Starts a program of Node.js that may use the packages of spec/redis/package.json.
+function M.nodejs(arguments, options)
+  return M.process("env", { "NODE_PATH=build/redis/node_modules", "node", table.unpack(arguments) }, options)
+end
+
 -- ---- HTTP ----
 
 local client = {}
@@ -349,7 +354,8 @@ local cluster = {}
 cluster.__index = cluster
 cluster.__close = function(self) self:close() end
 
--- options: nodes (3), app ("examples/kv"; false: none given), flags (list, for every node).
+-- options: nodes (3), app ("examples/kv"; false: none given), flags (list, for every node), redis (true: all nodes
+-- serve the port `redis_port`, each at its own `redis_host`; n1 has 127.0.0.1).
 function M.new(options)
   options = options or {}
   local self = setmetatable({
@@ -361,8 +367,9 @@ function M.new(options)
     local name = "n" .. i
     self.names[i] = name
     self.nodes[name] = { id = name, port = free_port(self.claims), http_port = free_port(self.claims),
-       data = self.folder .. "/" .. name }
+       data = self.folder .. "/" .. name, redis_host = options.redis and "127.0.0." .. i }
   end
+  self.redis_port = options.redis and free_port(self.claims)
   return self
 end
 
@@ -424,6 +431,7 @@ function cluster:arguments(name, extra)
     arguments[#arguments + 1] = flag
   end
   if node.join and self.options.label then arguments[#arguments + 1] = "--label=" .. self.options.label end
+  if node.redis_host then arguments[#arguments + 1] = ("--redis=%s:%d"):format(node.redis_host, self.redis_port) end
   -- So every spec of a cluster runs both kinds of I/O.
   if name == "n3" and package.loaded.busted then arguments[#arguments + 1] = "--io-uring=false" end
   for _, list in ipairs { self.flags, extra or {} } do
