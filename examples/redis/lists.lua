@@ -1,0 +1,243 @@
+-- Lists: { list = { [place] = text } }. Places are integers in the order of the list, and may have gaps: at() finds the
+-- nth item in O(log n). A side is 1 for the left end and -1 for the right, as at() counts.
+local blocking = require "blocking"
+local keyspace = require "keyspace"
+local parse = require "parse"
+local registry = require "registry"
+
+local command, query, fail, OK = registry.command, registry.query, parse.fail, keyspace.OK
+local find, changed, at, count = keyspace.find, keyspace.changed, at, count
+
+local MIDDLE = 1 << 48 -- far from 1: the keys 1..n of a table are an array, whose first item is costly to remove
+local LEFT, RIGHT = 1, -1
+local SIDES = { LEFT = LEFT, RIGHT = RIGHT }
+local EMPTY = { list = {} }
+local BLOCKS = { blocks = true, noscript = true }
+
+local lists = {}
+
+-- A new value with these texts.
+function lists.of(texts) return { list = table.move(texts, 1, #texts, MIDDLE, {}) } end
+
+local function side_of(word) return SIDES[word:upper()] or parse.syntax() end
+
+-- The place and the text at an index of Redis, or nil.
+local function item_at(list, index)
+  if index == math.maxinteger then return nil end
+  return at(list, index < 0 and index or index + 1)
+end
+
+local function pusher(side, creates)
+  return function(state, args, _, database)
+    local list = find(state, database, args[1], "list")
+    if not (list or creates) then return 0 end
+    local place = list and at(list, side) or MIDDLE
+    list = list or keyspace.create(state, database, args[1], "list", EMPTY)
+    for i = 2, #args do list[place - side * (i - 1)] = args[i] end
+    changed(state, database, args[1])
+    return count(list)
+  end
+end
+
+local function take(list, side)
+  local place, text = at(list, side)
+  list[place] = nil
+  return text
+end
+
+-- Takes one text, or a list of at most `most`.
+local function pop(state, database, name, list, side, most)
+  local taken = most and {} or take(list, side)
+  for i = 1, most and math.min(most, count(list)) or 0 do taken[i] = take(list, side) end
+  if most ~= 0 then changed(state, database, name, list) end
+  return taken
+end
+
+local function popper(name, side)
+  return function(state, args, _, database)
+    if args[3] then parse.arity(name) end
+    local most = args[2] and parse.count(args[2])
+    local list = find(state, database, args[1], "list")
+    if list then return pop(state, database, args[1], list, side, most) end
+    return most and keyspace.NONE
+  end
+end
+
+local function pop_first(state, database, names, side, most)
+  for _, name in ipairs(names) do
+    local list = find(state, database, name, "list")
+    if list then return { name, pop(state, database, name, list, side, most) } end
+  end
+end
+
+local function move(state, database, args, from, to)
+  local source = find(state, database, args[1], "list")
+  if not source then return nil end
+  local target = find(state, database, args[2], "list") or keyspace.create(state, database, args[2], "list", EMPTY)
+  local text = take(source, from)
+  target[(at(target, to) or MIDDLE) - to] = text
+  changed(state, database, args[2])
+  changed(state, database, args[1], source)
+  return text
+end
+
+local function wait(database, names, timeout_ms)
+  return blocking.wait({ database = database, names = names, kind = "list" }, timeout_ms)
+end
+
+local function blocking_popper(side)
+  return function(state, args, ctx, database)
+    local timeout_ms, names = parse.timeout(args[#args], ctx), table.move(args, 1, #args - 1, 1, {})
+    return pop_first(state, database, names, side) or wait(database, names, timeout_ms)
+  end
+end
+
+-- Iterates over places and texts, from one side.
+local function from_side(list, side)
+  if side == LEFT then return pairs(list) end
+  return range(list, { reverse = true })
+end
+
+-- ---- the commands ----
+
+command("BLMOVE", 6, function(state, args, ctx, database)
+  local from, to, timeout_ms = side_of(args[3]), side_of(args[4]), parse.timeout(args[5], ctx)
+  return move(state, database, args, from, to) or wait(database, { args[1] }, timeout_ms)
+end, BLOCKS)
+
+command("BLMPOP", -5, function(state, args, ctx, database)
+  local names, side, most = parse.multiple_pop(args, 2, SIDES)
+  local timeout_ms = parse.timeout(args[1], ctx)
+  return pop_first(state, database, names, side, most) or wait(database, names, timeout_ms)
+end, { blocks = true })
+
+command("BLPOP", -3, blocking_popper(LEFT), BLOCKS)
+
+command("BRPOP", -3, blocking_popper(RIGHT), BLOCKS)
+
+command("BRPOPLPUSH", 4, function(state, args, ctx, database)
+  local timeout_ms = parse.timeout(args[3], ctx)
+  return move(state, database, args, RIGHT, LEFT) or wait(database, { args[1] }, timeout_ms)
+end, BLOCKS)
+
+query("LINDEX", 3, function(state, args, _, database)
+  local list = find(state, database, args[1], "list")
+  if not list then return nil end
+  local _, text = item_at(list, parse.integer(args[2]))
+  return text
+end)
+
+command("LINSERT", 5, function(state, args, _, database)
+  local step = ({ BEFORE = -1, AFTER = 1 })[args[2]:upper()] or parse.syntax()
+  local list = find(state, database, args[1], "list")
+  if not list then return 0 end
+  for place, text in pairs(list) do
+    if text == args[3] then
+      local carried = args[4]
+      for following = place + step, step * math.maxinteger, step do -- the neighbours move up to the next gap
+        list[following], carried = carried, list[following]
+        if not carried then break end
+      end
+      changed(state, database, args[1])
+      return count(list)
+    end
+  end
+  return -1
+end)
+
+query("LLEN", 2, keyspace.counter "list")
+
+command("LMOVE", 5, function(state, args, _, database)
+  return move(state, database, args, side_of(args[3]), side_of(args[4]))
+end)
+
+command("LMPOP", -4, function(state, args, _, database)
+  return pop_first(state, database, parse.multiple_pop(args, 1, SIDES)) or keyspace.NONE
+end)
+
+command("LPOP", -2, popper("lpop", LEFT))
+
+query("LPOS", -3, function(state, args, _, database)
+  local nth, most, looks = 1, nil, 0
+  for i = 3, #args, 2 do
+    local word, value = args[i]:upper(), args[i + 1] or parse.syntax()
+    if word == "RANK" then
+      nth = parse.signed(value)
+      if nth == 0 then
+        fail("RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
+          .. "or use negative to start from the end of the list")
+      end
+    elseif word == "COUNT" then
+      most = parse.at_least(value, 0, "COUNT can't be negative")
+    elseif word == "MAXLEN" then
+      looks = parse.at_least(value, 0, "MAXLEN can't be negative")
+    else
+      parse.syntax()
+    end
+  end
+  local list, found, seen, skips = find(state, database, args[1], "list"), {}, 0, math.abs(nth) - 1
+  for _, text in from_side(list or found, nth > 0 and LEFT or RIGHT) do
+    seen = seen + 1
+    if text == args[2] and skips > 0 then
+      skips = skips - 1
+    elseif text == args[2] then
+      found[#found + 1] = nth > 0 and seen - 1 or count(list) - seen
+      if #found == (most or 1) then break end
+    end
+    if seen == looks then break end
+  end
+  return most and found or found[1]
+end)
+
+command("LPUSH", -3, pusher(LEFT, true))
+
+command("LPUSHX", -3, pusher(LEFT, false))
+
+query("LRANGE", 4, function(state, args, _, database)
+  local start, stop = parse.integer(args[2]), parse.integer(args[3])
+  local list = find(state, database, args[1], "list")
+  local first, size = parse.span(start, stop, list and count(list) or 0)
+  return keyspace.slice(list, first, size, 1)
+end)
+
+command("LREM", 4, function(state, args, _, database)
+  local most, removed = parse.integer(args[2]), 0
+  local list = find(state, database, args[1], "list")
+  if not list then return 0 end
+  for place, text in from_side(list, most < 0 and RIGHT or LEFT) do
+    if text == args[3] then
+      list[place], removed = nil, removed + 1
+      if removed == most or removed == -most then break end
+    end
+  end
+  if removed > 0 then changed(state, database, args[1], list) end
+  return removed
+end)
+
+command("LSET", 4, function(state, args, _, database)
+  local list = find(state, database, args[1], "list") or fail "no such key"
+  list[item_at(list, parse.integer(args[2])) or fail "index out of range"] = args[3]
+  changed(state, database, args[1])
+  return OK
+end)
+
+command("LTRIM", 4, function(state, args, _, database)
+  local start, stop = parse.integer(args[2]), parse.integer(args[3])
+  local list = find(state, database, args[1], "list")
+  if not list then return OK end
+  local first, size = parse.span(start, stop, count(list))
+  for _ = 2, first do take(list, LEFT) end
+  for _ = size + 1, count(list) do take(list, RIGHT) end
+  changed(state, database, args[1], list)
+  return OK
+end)
+
+command("RPOP", -2, popper("rpop", RIGHT))
+
+command("RPOPLPUSH", 3, function(state, args, _, database) return move(state, database, args, RIGHT, LEFT) end)
+
+command("RPUSH", -3, pusher(RIGHT, true))
+
+command("RPUSHX", -3, pusher(RIGHT, false))
+
+return lists

@@ -1,0 +1,127 @@
+-- Reads arguments as Redis does, and raises its errors.
+local parse = {}
+
+local find, tonumber, huge, math_type = string.find, tonumber, math.huge, math.type
+
+-- ---- errors ----
+
+function parse.fail(message, code) error { code = code or "ERR", message = message } end
+
+local fail = parse.fail
+
+function parse.syntax() fail "syntax error" end
+
+function parse.arity(command) fail(("wrong number of arguments for '%s' command"):format(command)) end
+
+-- An argument as an error shows it: up to its first zero byte.
+function parse.shown(text) return text:match "^[^\0]*" end
+
+-- ---- integers ----
+
+-- Nil unless the text is the one way to write a 64-bit integer: "+1", "01" and "-0" are not.
+function parse.to_integer(text)
+  if text == "0" then return 0 end
+  if not find(text, "^%-?[1-9]%d*$") then return nil end
+  local number = tonumber(text)
+  if #text < 19 or math_type(number) == "integer" then return number end
+end
+
+local to_integer = parse.to_integer
+
+function parse.integer(text, message)
+  return to_integer(text) or fail(message or "value is not an integer or out of range")
+end
+
+function parse.between(text, least, most, message)
+  local number = parse.integer(text, message)
+  if number >= least and number <= most then return number end
+  fail(message or ("value is out of range, value must between %d and %d"):format(least, most))
+end
+
+function parse.at_least(text, least, message) return parse.between(text, least, math.maxinteger, message) end
+
+function parse.count(text) return parse.at_least(text, 0, "value is out of range, must be positive") end
+
+-- An integer that can be negated.
+function parse.signed(text) return parse.at_least(text, -math.maxinteger) end
+
+function parse.sum(a, b)
+  local sum = a + b
+  if (sum < a) ~= (b < 0) then fail "increment or decrement would overflow" end
+  return sum
+end
+
+-- Two indexes that count from 0, or from the end if negative: the first position, from 1, and the number of items.
+function parse.span(start, stop, length)
+  if start < 0 then start = start < -length and 0 or start + length end
+  if stop < 0 then stop = stop + length elseif stop >= length then stop = length - 1 end
+  if start > stop then return 1, 0 end
+  return start + 1, stop - start + 1
+end
+
+-- ---- floats ----
+
+local INFINITE = { inf = huge, infinity = huge }
+
+-- What C's strtod makes of the whole text; nil for NaN and for spaces.
+function parse.strtod(text)
+  if find(text, "^[1-9]%d*$") then return tonumber(text) + 0.0 end
+  local sign, digits = text:lower():match "^([+-]?)([%w.][%w.+-]*)$"
+  if not sign then return nil end
+  if find(digits, "^0x[^p]*$") then digits = digits .. "p0" end -- Lua would wrap a hexadecimal integer around
+  local number = INFINITE[digits] or tonumber(digits)
+  return number and number * (sign == "-" and -1.0 or 1.0)
+end
+
+-- Also refuses numbers that are too large or too small for a double.
+function parse.float(text, message)
+  local number = parse.strtod(text)
+  local lost = (number == huge or number == -huge) and find(text, "%d")
+    or number == 0 and find(text, "^[+-]?[0.xX]*[1-9]")
+  return not lost and number or fail(message or "value is not a valid float")
+end
+
+-- ---- times ----
+
+-- Milliseconds since 1970, from a number of `unit` milliseconds after `base`.
+function parse.time(number, unit, base, command)
+  local most = math.maxinteger // unit
+  if number > most or unit > 1 and number < -most or number * unit > math.maxinteger - base then
+    fail(("invalid expire time in '%s' command"):format(command))
+  end
+  return number * unit + base
+end
+
+-- How long a call may block, in milliseconds. The text has seconds, unless `in_ms`.
+function parse.timeout(text, ctx, in_ms)
+  local ms = in_ms and parse.integer(text, "timeout is not an integer or out of range")
+    or math.ceil(parse.float(text, "timeout is not a float or out of range") * 1000)
+  if ms < 0 then fail "timeout is negative" end
+  if ms > 1 << 62 and ms > math.maxinteger - ctx.time then fail "timeout is out of range" end
+  return ms
+end
+
+-- ---- lists of words ----
+
+-- The arguments of LMPOP and ZMPOP, from args[first] on: the keys, the value in `sides` of the side, and the count.
+function parse.multiple_pop(args, first, sides)
+  local size = parse.at_least(args[first], 1, "numkeys should be greater than 0")
+  if size >= #args - first then parse.syntax() end
+  local last = first + size
+  local side, most = sides[args[last + 1]:upper()] or parse.syntax(), nil
+  for i = last + 2, #args, 2 do
+    if most or args[i]:upper() ~= "COUNT" or not args[i + 1] then parse.syntax() end
+    most = parse.at_least(args[i + 1], 1, "count should be greater than 0")
+  end
+  return table.move(args, first + 1, last, 1, {}), side, most or 1
+end
+
+-- The count of HRANDFIELD and ZRANDMEMBER, and whether `word` follows it.
+function parse.sample(args, word)
+  local size = parse.signed(args[2])
+  if args[4] or args[3] and args[3]:upper() ~= word then parse.syntax() end
+  if args[3] and math.abs(size) > math.maxinteger // 2 then fail "value is out of range" end
+  return size, args[3] ~= nil
+end
+
+return parse

@@ -1,0 +1,31 @@
+-- The one table of commands. Each family's file adds its rows; fsm.lua, EXEC and scripts read them.
+--
+-- A row's `run(state, args, ctx, database)` gets the arguments without the command's name, as strings. It returns a
+-- reply or raises { code, message }. It checks before it writes: EXEC and scripts catch errors, and roll nothing back.
+local registry = { commands = {} }
+
+local function adder(kind)
+  return function(name, arity, run, flags)
+    assert(not registry.commands[name], name .. " is defined twice")
+    flags = flags or {}
+    registry.commands[name] = { kind, arity = arity, run = run, blocks = flags.blocks, noscript = flags.noscript }
+  end
+end
+
+-- (NAME, arity, run, flags). The arity counts the name, and a negative one is a minimum. A query cannot write.
+registry.command = adder "command"
+registry.query = adder "query"
+
+-- Whether `size` words, the name included, are right for this arity.
+function registry.fits(arity, size) return size == arity or arity < 0 and size >= -arity end
+
+-- Returns the row for a request that the door has not checked, or raises.
+function registry.check(name, args)
+  local row = registry.commands[name]
+  local good = row and type(args) == "table" and registry.fits(row.arity, #args + 1)
+  for i = 1, good and #args or 0 do good = good and type(args[i]) == "string" end
+  if good then return row end
+  error { code = "bad_request", message = ("%s takes a list of strings, as in Redis"):format(name) }
+end
+
+return registry

@@ -1,0 +1,410 @@
+-- Sorted sets: { zset = { member = score }, order = { [key(score, member)] = member } }. Scores are floats. Every range
+-- becomes a span of positions in `order`. A side is 1 for the lowest scores and -1 for the highest, as at() counts.
+local blocking = require "blocking"
+local keyspace = require "keyspace"
+local parse = require "parse"
+local registry = require "registry"
+local scanning = require "scanning"
+local sets = require "sets"
+
+local command, query, fail = registry.command, registry.query, parse.fail
+local find, changed, slice, at, count, key = keyspace.find, keyspace.changed, keyspace.slice, at, count, key
+
+local SMALL = 128
+local MIN, MAX = 1, -1
+local SIDES = { MIN = MIN, MAX = MAX }
+local EMPTY, NOTHING = { zset = {}, order = {} }, {}
+local BLOCKS = { blocks = true, noscript = true }
+
+-- A new value with these scores.
+local function sorted_set_of(scores)
+  local order = {}
+  for member, score in pairs(scores) do order[key(score, member)] = member end
+  return { zset = scores, order = order }
+end
+
+local function with_scores(members, scores)
+  local list = {}
+  for i = 1, #members do list[2 * i - 1], list[2 * i] = members[i], scores[members[i]] end
+  return list
+end
+
+local function shown(members, scores, shows_scores)
+  return shows_scores and { pairs = with_scores(members, scores) } or members
+end
+
+-- ---- adding and removing ----
+
+local ADD_OPTIONS = { NX = true, XX = true, GT = true, LT = true, CH = true, INCR = true }
+
+-- The options of ZADD, and the position of its first score.
+local function add_options(args, increases)
+  local options, first = increases and { INCR = true } or NOTHING, 2
+  while args[first] and #args[first] <= 4 and ADD_OPTIONS[args[first]:upper()] do
+    options, first = copy(options), first + 1
+    options[args[first - 1]:upper()] = true
+  end
+  if first > #args or (#args - first) % 2 == 0 then parse.syntax() end
+  if options.NX and options.XX then fail "XX and NX options at the same time are not compatible" end
+  if options.NX and (options.GT or options.LT) or options.GT and options.LT then
+    fail "GT, LT, and/or NX options at the same time are not compatible"
+  end
+  if options.INCR and #args > first + 1 then fail "INCR option supports a single increment-element pair" end
+  return options, first
+end
+
+local function add(state, args, database, increases)
+  local options, first = add_options(args, increases)
+  local score = parse.float(args[first])
+  for i = first + 2, #args, 2 do parse.float(args[i]) end
+  local scores, value = find(state, database, args[1], "zset")
+  if not scores and options.XX then return not options.INCR and 0 end
+  if not scores then scores, value = keyspace.create(state, database, args[1], "zset", EMPTY) end
+  local order, added, updated, allowed = value.order, 0, 0, false
+  for i = first, #args, 2 do
+    local member = args[i + 1]
+    local old = scores[member]
+    if i > first then score = parse.float(args[i]) end
+    if old and options.INCR and not options.NX then score = old + score end
+    if score ~= score then fail "resulting score is not a number (NaN)" end
+    allowed = not options.XX
+    if old then allowed = not (options.NX or options.GT and score <= old or options.LT and score >= old) end
+    if allowed and score ~= old then
+      if old then order[key(old, member)], updated = nil, updated + 1 else added = added + 1 end
+      scores[member], order[key(score, member)] = score, member
+    end
+  end
+  if added + updated > 0 then changed(state, database, args[1]) end
+  if options.INCR then return allowed and score end
+  return options.CH and added + updated or added
+end
+
+-- Removes `size` members at a position, and returns them with their scores.
+local function remove_at(state, database, name, value, position, size)
+  local scores, order, removed = value.zset, value.order, {}
+  for i = 1, size do
+    local place, member = at(order, position)
+    removed[2 * i - 1], removed[2 * i] = member, scores[member]
+    order[place], scores[member] = nil, nil
+  end
+  if size > 0 then changed(state, database, name, scores) end
+  return removed
+end
+
+local function pop(state, database, name, side, most)
+  local scores, value = find(state, database, name, "zset")
+  return scores and remove_at(state, database, name, value, side, math.min(most, count(scores)))
+end
+
+local function popper(side)
+  return function(state, args, _, database)
+    if args[3] then parse.syntax() end
+    local popped = pop(state, database, args[1], side, args[2] and parse.count(args[2]) or 1) or NOTHING
+    return args[2] and { pairs = popped } or popped
+  end
+end
+
+local function pop_first(state, database, names, side, most)
+  for _, name in ipairs(names) do
+    local popped, nested = pop(state, database, name, side, most or 1), {}
+    if popped and not most then return { name, popped[1], popped[2] } end
+    for i = 1, popped and #popped // 2 or 0 do nested[i] = { popped[2 * i - 1], popped[2 * i] } end
+    if popped then return { name, nested } end
+  end
+end
+
+local function wait(database, names, timeout_ms)
+  return blocking.wait({ database = database, names = names, kind = "zset" }, timeout_ms)
+end
+
+local function blocking_popper(side)
+  return function(state, args, ctx, database)
+    local timeout_ms, names = parse.timeout(args[#args], ctx), table.move(args, 1, #args - 1, 1, {})
+    return pop_first(state, database, names, side) or wait(database, names, timeout_ms)
+  end
+end
+
+-- ---- ranges ----
+
+-- A kind of range has `bound(text, is_upper)`, which reads one of its ends, and `span(order, low, high)`, which returns
+-- the position of the first member in the range and the number of members.
+local BY_RANK, BY_SCORE, BY_LEX = {}, {}, {}
+local AFTER = "\127" -- sorts after any further part of a key()
+
+local function span_between(order, low, high)
+  local before = count(order, { to = low })
+  return before + 1, math.max(count(order, { to = high }) - before, 0)
+end
+
+function BY_RANK.bound(text) return parse.integer(text) end
+
+function BY_RANK.span(order, start, stop) return parse.span(start, stop, count(order)) end
+
+function BY_SCORE.bound(text, is_upper)
+  local open, number = text:match "^(%(?)([^\0]*)"
+  local score = number == "" and 0 or parse.strtod(number:match "^%s*(.*)") or fail "min or max is not a float"
+  return is_upper == (open == "") and key(score) .. AFTER or key(score)
+end
+
+BY_SCORE.span = span_between
+
+function BY_LEX.bound(text, is_upper)
+  if text == "-" then return "" elseif text == "+" then return AFTER end
+  local bracket, member = text:match "^([[(])(.*)"
+  if not bracket then fail "min or max not valid string range item" end
+  return is_upper == (bracket == "[") and key(member) or key(member):sub(1, -2)
+end
+
+-- As in Redis, all members must have the same score.
+function BY_LEX.span(order, low, high)
+  local score = key((unkey((at(order, 1)))))
+  return span_between(order, score .. low, score .. high)
+end
+
+-- The value under the name, or nil; then the first position and the size of the range.
+local function find_range(state, database, name, by, min, max)
+  local low, high = by.bound(min, false), by.bound(max, true)
+  local scores, value = find(state, database, name, "zset")
+  if not scores then return nil, 1, 0 end
+  return value, by.span(value.order, low, high)
+end
+
+local function range_counter(by)
+  return function(state, args, _, database)
+    return (select(3, find_range(state, database, args[1], by, args[2], args[3])))
+  end
+end
+
+local function range_remover(by)
+  return function(state, args, _, database)
+    local value, first, size = find_range(state, database, args[1], by, args[2], args[3])
+    if value then remove_at(state, database, args[1], value, first, size) end
+    return size
+  end
+end
+
+-- ZRANGE and its relatives, whose key is args[from]. `by` and `side` are nil where options choose them.
+-- Returns the members, the table of their scores, and whether the reply shows scores.
+local function select_range(state, database, args, from, by, side)
+  local i, offset, most, shows_scores = from + 3, 0, -1, false
+  while args[i] do
+    local word = args[i]:upper()
+    if word == "WITHSCORES" and from == 1 then
+      shows_scores = true
+    elseif word == "LIMIT" and args[i + 2] then
+      offset, most, i = parse.integer(args[i + 1]), parse.integer(args[i + 2]), i + 2
+    elseif word == "REV" and not side then
+      side = MAX
+    else
+      by = not by and (word == "BYSCORE" and BY_SCORE or word == "BYLEX" and BY_LEX) or parse.syntax()
+    end
+    i = i + 1
+  end
+  by, side = by or BY_RANK, side or MIN
+  if by == BY_RANK and most ~= -1 then
+    fail "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
+  end
+  if by == BY_LEX and shows_scores then fail "syntax error, WITHSCORES not supported in combination with BYLEX" end
+  local min, max = args[from + 1], args[from + 2]
+  if side == MAX and by ~= BY_RANK then min, max = max, min end
+  local value, first, size = find_range(state, database, args[from], by, min, max)
+  if by == BY_RANK then offset = 0 end
+  if offset < 0 or offset >= size then return NOTHING end
+  if side == MAX then first = by == BY_RANK and -first or first + size - 1 end
+  size = most < 0 and size - offset or math.min(size - offset, most)
+  return slice(value.order, first + side * offset, size, side), value.zset, shows_scores
+end
+
+local function ranger(by, side)
+  return function(state, args, _, database) return shown(select_range(state, database, args, 1, by, side)) end
+end
+
+local function ranker(side)
+  return function(state, args, _, database)
+    local scores, value = find(state, database, args[1], "zset")
+    local score = scores and scores[args[2]]
+    local position = score and rank(value.order, key(score, args[2]))
+    return position and (side == MIN and position - 1 or count(scores) - position)
+  end
+end
+
+-- ---- unions, intersections and differences ----
+
+local function number_or_zero(score) return score == score and score or 0.0 end
+
+local AGGREGATES = {
+  SUM = function(a, b) return number_or_zero(a + b) end,
+  MIN = function(a, b) return b < a and b or a end,
+  MAX = function(a, b) return b > a and b or a end,
+}
+
+-- The inputs, whose number is args[from], and the options after them. `known`: the words that the command takes.
+local function inputs_of(state, database, args, from, name, known)
+  local size, inputs, options = parse.integer(args[from]), {}, { weights = {}, aggregate = AGGREGATES.SUM }
+  if size < 1 then fail(("at least 1 input key is needed for '%s' command"):format(name)) end
+  if size > #args - from then parse.syntax() end
+  for i = 1, size do
+    local value = keyspace.of(state, database)[args[from + i]]
+    inputs[i] = value and (value.set or find(state, database, args[from + i], "zset")) or NOTHING
+  end
+  local i = from + size + 1
+  while args[i] do
+    local word = args[i]:upper()
+    if not known[word] then parse.syntax() end
+    if word == "WITHSCORES" then
+      options.shows_scores, i = true, i + 1
+    elseif word == "WEIGHTS" and args[i + size] then
+      for n = 1, size do options.weights[n] = parse.float(args[i + n], "weight value is not a float") end
+      i = i + size + 1
+    elseif word == "AGGREGATE" and args[i + 1] then
+      options.aggregate, i = AGGREGATES[args[i + 1]:upper()] or parse.syntax(), i + 2
+    elseif word == "LIMIT" and args[i + 1] then
+      options.most, i = parse.at_least(args[i + 1], 0, "LIMIT can't be negative"), i + 2
+    else
+      parse.syntax()
+    end
+  end
+  return inputs, options
+end
+
+-- The scores of the members that `operation` selects. Redis adds them up from the smallest input to the largest.
+local function combine(operation, inputs, options)
+  local weighted = {}
+  for i, input in ipairs(inputs) do weighted[i] = { scores = input, weight = options.weights[i] or 1.0 } end
+  table.sort(weighted, function(a, b) return count(a.scores) < count(b.scores) end)
+  local result = {}
+  for member in pairs(operation(inputs)) do
+    local total
+    for _, input in ipairs(weighted) do
+      local score = input.scores[member]
+      score = score and (score == true and 1.0 or score) * input.weight
+      if score and (not total or operation == sets.union) then score = number_or_zero(score) end
+      total = total and score and options.aggregate(total, score) or total or score
+    end
+    result[member] = total
+  end
+  return result
+end
+
+local function combiner(name, operation, stores)
+  local weighs = operation ~= sets.difference
+  local known = { WEIGHTS = weighs, AGGREGATE = weighs, WITHSCORES = not stores }
+  return function(state, args, _, database)
+    local inputs, options = inputs_of(state, database, args, stores and 2 or 1, name, known)
+    local value, members = sorted_set_of(combine(operation, inputs, options)), {}
+    if stores then return keyspace.store(state, database, args[1], value, count(value.zset)) end
+    for _, member in pairs(value.order) do members[#members + 1] = member end
+    return shown(members, value.zset, options.shows_scores)
+  end
+end
+
+-- ---- the commands ----
+
+command("BZMPOP", -5, function(state, args, ctx, database)
+  local names, side, most = parse.multiple_pop(args, 2, SIDES)
+  local timeout_ms = parse.timeout(args[1], ctx)
+  return pop_first(state, database, names, side, most) or wait(database, names, timeout_ms)
+end, { blocks = true })
+
+command("BZPOPMAX", -3, blocking_popper(MAX), BLOCKS)
+
+command("BZPOPMIN", -3, blocking_popper(MIN), BLOCKS)
+
+command("ZADD", -4, function(state, args, _, database) return add(state, args, database, false) end)
+
+query("ZCARD", 2, keyspace.counter "zset")
+
+query("ZCOUNT", 4, range_counter(BY_SCORE))
+
+query("ZDIFF", -3, combiner("zdiff", sets.difference))
+
+command("ZDIFFSTORE", -4, combiner("zdiffstore", sets.difference, true))
+
+command("ZINCRBY", 4, function(state, args, _, database) return add(state, args, database, true) end)
+
+query("ZINTER", -3, combiner("zinter", sets.intersection))
+
+query("ZINTERCARD", -3, function(state, args, _, database)
+  local inputs, options = inputs_of(state, database, args, 1, "zintercard", { LIMIT = true })
+  return count(sets.intersection(inputs, options.most))
+end)
+
+command("ZINTERSTORE", -4, combiner("zinterstore", sets.intersection, true))
+
+query("ZLEXCOUNT", 4, range_counter(BY_LEX))
+
+command("ZMPOP", -4, function(state, args, _, database)
+  return pop_first(state, database, parse.multiple_pop(args, 1, SIDES)) or keyspace.NONE
+end)
+
+query("ZMSCORE", -3, function(state, args, _, database)
+  local scores, found = find(state, database, args[1], "zset"), {}
+  for i = 2, #args do found[i - 1] = scores and scores[args[i]] or false end
+  return found
+end)
+
+command("ZPOPMAX", -2, popper(MAX))
+
+command("ZPOPMIN", -2, popper(MIN))
+
+query("ZRANDMEMBER", -2, function(state, args, _, database)
+  local size, shows_scores = 1, false
+  if args[2] then size, shows_scores = parse.sample(args, "WITHSCORES") end
+  local scores = find(state, database, args[1], "zset")
+  local members = scores and keyspace.sample(scores, size) or NOTHING
+  return args[2] and shown(members, scores, shows_scores) or members[1]
+end)
+
+query("ZRANGE", -4, ranger())
+
+query("ZRANGEBYLEX", -4, ranger(BY_LEX, MIN))
+
+query("ZRANGEBYSCORE", -4, ranger(BY_SCORE, MIN))
+
+command("ZRANGESTORE", -5, function(state, args, _, database)
+  local members, scores = select_range(state, database, args, 2)
+  local chosen = {}
+  for _, member in ipairs(members) do chosen[member] = scores[member] end
+  return keyspace.store(state, database, args[1], sorted_set_of(chosen), #members)
+end)
+
+query("ZRANK", 3, ranker(MIN))
+
+command("ZREM", -3, function(state, args, _, database)
+  local scores, value = find(state, database, args[1], "zset")
+  local removed = 0
+  for i = 2, scores and #args or 0 do
+    local member = args[i]
+    local score = scores[member]
+    if score then scores[member], value.order[key(score, member)], removed = nil, nil, removed + 1 end
+  end
+  if removed > 0 then changed(state, database, args[1], scores) end
+  return removed
+end)
+
+command("ZREMRANGEBYLEX", 4, range_remover(BY_LEX))
+
+command("ZREMRANGEBYRANK", 4, range_remover(BY_RANK))
+
+command("ZREMRANGEBYSCORE", 4, range_remover(BY_SCORE))
+
+query("ZREVRANGE", -4, ranger(BY_RANK, MAX))
+
+query("ZREVRANGEBYLEX", -4, ranger(BY_LEX, MAX))
+
+query("ZREVRANGEBYSCORE", -4, ranger(BY_SCORE, MAX))
+
+query("ZREVRANK", 3, ranker(MAX))
+
+command("ZSCAN", -3, scanning.command("zset",
+  function(scores, value) return count(scores) <= SMALL and slice(value.order, 1, count(scores), 1) end,
+  function(score) return ("%.17g"):format(score) end))
+
+query("ZSCORE", 3, function(state, args, _, database)
+  local scores = find(state, database, args[1], "zset")
+  return scores and scores[args[2]]
+end)
+
+query("ZUNION", -3, combiner("zunion", sets.union))
+
+command("ZUNIONSTORE", -4, combiner("zunionstore", sets.union, true))

@@ -1,0 +1,45 @@
+-- EXEC and WATCH. The door keeps the queue of MULTI, and the tokens that WATCH returns.
+--
+-- WATCH marks a key with a number in state.watched, and any change of the key removes the mark (keyspace.changed).
+-- A key that expires or is flushed keeps its mark, so a token also says whether the key existed.
+local keyspace = require "keyspace"
+local registry = require "registry"
+
+local WATCH_MS = 3600 * 1000 -- a mark is dropped after this time, and the transaction then fails
+local NULL_IF_EMPTY = { BLMOVE = true, BRPOPLPUSH = true }
+
+local function is_unchanged(state, token)
+  local mark = state.watched and state.watched[key(token.database, token.name)]
+  return mark == token.mark and token.exists == (keyspace.of(state, token.database)[token.name] ~= nil)
+end
+
+local function run(state, request, ctx, database)
+  local name, args = request[1], table.move(request, 2, #request, 1, {})
+  local done, reply = pcall(registry.check(name, args).run, state, args, ctx, database)
+  if not done and type(reply) ~= "table" then error(reply, 0) end
+  if not done then return { err = reply.code .. " " .. reply.message } end
+  if type(reply) == "table" and reply.block then return not NULL_IF_EMPTY[name] and reply.otherwise end
+  return reply or false
+end
+
+registry.command("EXEC", 1, function(state, transaction, ctx, database)
+  for _, token in ipairs(transaction.tokens or {}) do
+    if not is_unchanged(state, token) then return keyspace.NONE end
+  end
+  local replies = {}
+  for i, request in ipairs(transaction.requests or {}) do replies[i] = run(state, request, ctx, database) end
+  return replies
+end, { noscript = true })
+
+registry.command("WATCH", -2, function(state, args, ctx, database)
+  state.watched = state.watched or {}
+  expire(state, "watched", ctx.time + WATCH_MS) -- writes are cheaper without this table
+  local keys, watched, tokens = keyspace.of(state, database), state.watched, {}
+  for i, name in ipairs(args) do
+    local place = key(database, name)
+    watched[place] = watched[place] or keyspace.serial(state)
+    expire(watched, place, ctx.time + WATCH_MS)
+    tokens[i] = { database = database, name = name, mark = watched[place], exists = keys[name] ~= nil }
+  end
+  return tokens
+end, { noscript = true })
