@@ -57,7 +57,7 @@ endif
 endif
 
 # ---- sources and products ----
-CORE_DIRS    := base raft state wire store http secure script $(addprefix host/,turn replica members front) sim
+CORE_DIRS    := base raft state wire store http resp secure script $(addprefix host/,turn replica members front) sim
 PROGRAM_DIRS := net node lua cli
 CORE_SRC     := $(foreach d,$(CORE_DIRS),$(wildcard $(SOURCE)/$(d)/*.c))
 PROGRAM_SRC  := $(CORE_SRC) $(foreach d,$(PROGRAM_DIRS),$(wildcard $(SOURCE)/$(d)/*.c)) $(SOURCE)/main.c

@@ -7,7 +7,7 @@ local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 -- ---- the rules ----
 
 local RAFT_TYPES = { "raft/types.h", "raft/entry.h", "raft/configuration.h", "raft/snapshot_meta.h" }
-local BELOW = { "base", "raft", "state", "wire", "store", "http", "secure", "net", "script", "host" }
+local BELOW = { "base", "raft", "state", "wire", "store", "http", "resp", "secure", "net", "script", "host" }
 
 -- What a folder includes besides itself: folders, or single headers.
 local MAY_INCLUDE = {
@@ -18,6 +18,7 @@ local MAY_INCLUDE = {
   store = { "base", table.unpack(RAFT_TYPES) },
   net = { "secure", "base" },
   http = { "base" },
+  resp = { "base" },
   secure = { "base" },
   script = { "state", "base" },
   host = { "raft", "state", "base" },
@@ -61,7 +62,7 @@ for name in ("assert ctype errno float inttypes limits math stdalign stdarg stdb
   PLAIN[name .. ".h"] = true
 end
 -- Those who do all their I/O through others: they include nothing else of the system.
-local PURE = { raft = true, state = true, wire = true, host = true }
+local PURE = { raft = true, state = true, wire = true, resp = true, host = true }
 -- And the rest of the system, for everyone else.
 local SYSTEM = {}
 for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob grp libgen link locale malloc netdb netinet/in " ..
