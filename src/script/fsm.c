@@ -7,6 +7,7 @@
  */
 #include "script/fsm_internal.h"
 
+#include "base/batch.h"
 #include "base/log.h"
 #include "base/memory.h"
 #include "base/request.h"
@@ -43,6 +44,10 @@ static int context_index(lua_State *L)
         uint64_t value;
         memcpy(&value, (const char *)&fsm_of(L)->entry + fields[i].offset, sizeof value);
         lua_pushinteger(L, (lua_Integer)value);
+        return 1;
+    }
+    if (strcmp(name, "publish") == 0 && budget_of(L)->script_level >= BATCH_LEVEL) {
+        lua_pushcfunction(L, fsm_publish);
         return 1;
     }
     if (strcmp(name, "random") != 0)
@@ -147,6 +152,8 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->traceback);
     buffer_deinit(&fsm->names);
     buffer_deinit(&fsm->types);
+    buffer_deinit(&fsm->redis);
+    buffer_deinit(&fsm->published);
     buffer_deinit(&fsm->app);
     buffer_deinit(&fsm->fired);
     buffer_deinit(&fsm->path);
@@ -299,7 +306,8 @@ static int run_named(lua_State *L)
     const char *objection = fsm_push_declared_arguments(L, 2, call->arguments);
     if (objection) return refuse(call, ERROR_BAD_REQUEST, objection);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->context);
-    lua_call(L, 3, 2);
+    if (call->has_database) lua_pushinteger(L, call->database);
+    lua_call(L, 3 + call->has_database, 2);
     if (lua_isnil(L, -2) && !lua_isnil(L, -1)) {
         call->code = ERROR_REJECTED;
         encode_refusal(L, lua_gettop(L), call->reply);
@@ -414,44 +422,67 @@ static void log_failure(struct fsm *fsm, struct slice name)
     buffer_deinit(&line);
 }
 
-static enum error_code answer(struct fsm *fsm, struct slice body, struct buffer *reply, enum fsm_mode mode)
+static enum error_code answer(struct fsm_call *call, enum fsm_mode mode)
 {
-    struct fsm_call call = {.fsm = fsm, .reply = reply};
-    size_t before = reply->size;
-    if (!read_body(body, &call)) {
-        reply_write_error(reply, ERROR_BAD_REQUEST, "a request is the msgpack array [name, arguments]");
-        return ERROR_BAD_REQUEST;
-    }
-    state_expect_among(fsm->state, call.arguments);
-    enum error_code code = fsm_run(fsm, run_named, &call, mode);
+    struct fsm *fsm = call->fsm;
+    size_t before = call->reply->size;
+    state_expect_among(fsm->state, call->arguments);
+    enum error_code code = fsm_run(fsm, run_named, call, mode);
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
-        reply->size = before;
-        fsm_write_failure(fsm, reply);
-        if (log_threshold == LOG_LEVEL_DEBUG) log_failure(fsm, call.name);
+        call->reply->size = before;
+        fsm_write_failure(fsm, call->reply);
+        if (log_threshold == LOG_LEVEL_DEBUG) log_failure(fsm, call->name);
     }
     return code;
 }
 
-enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
-                          struct buffer *reply)
+enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
 {
-    size_t told = reply->size;
-    begin_entry(fsm, entry);
+    struct fsm *fsm = call->fsm;
+    size_t told = call->reply->size;
     state_begin(fsm->state);
-    enum error_code code = answer(fsm, body, reply, FSM_COMMAND);
+    enum error_code code = answer(call, FSM_COMMAND);
     bool stopped = code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STATE;
     if (stopped || (code == ERROR_OK && fsm_is_full(fsm, before))) {
         char text[FSM_MESSAGE_MAX];
         code = ERROR_STATE_FULL;
-        reply->size = told;
-        reply_write_error(reply, code, fsm_full_text(fsm, text));
+        call->reply->size = told;
+        reply_write_error(call->reply, code, fsm_full_text(fsm, text));
     }
     if (code)
         state_rollback(fsm->state);
     else
         state_commit(fsm->state);
+    if (fsm->published.size > 0) fsm_end_published(fsm, code == ERROR_OK);
     state_pack(fsm->state, RECORDS_SPARED);
     return code;
+}
+
+enum error_code fsm_call_query(struct fsm_call *call)
+{
+    enum error_code code = answer(call, FSM_QUERY);
+    state_pack(call->fsm->state, RECORDS_SPARED);
+    return code;
+}
+
+/* `before`: null for a query. */
+static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before, struct buffer *reply)
+{
+    struct fsm_call call = {.fsm = fsm, .reply = reply};
+    if (!read_body(body, &call)) {
+        reply_write_error(reply, ERROR_BAD_REQUEST, "a request is the msgpack array [name, arguments]");
+        return ERROR_BAD_REQUEST;
+    }
+    if (slice_equal(call.name, slice_text(BATCH_NAME)) && fsm->budget.script_level >= BATCH_LEVEL)
+        return fsm_batch(fsm, call.arguments, before != NULL, reply);
+    return before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
+}
+
+enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
+                          struct buffer *reply)
+{
+    begin_entry(fsm, entry);
+    return call_body(fsm, body, &before, reply);
 }
 
 static enum error_code machine_apply(void *context, const struct machine_entry *entry,
@@ -467,9 +498,7 @@ static enum error_code machine_query(void *context, struct slice body, struct bu
     struct fsm *fsm = context;
     random_init(&fsm->random, fsm->entry.seed);
     fsm->saw_time = false;
-    enum error_code code = answer(fsm, body, reply, FSM_QUERY);
-    state_pack(fsm->state, RECORDS_SPARED);
-    return code;
+    return call_body(fsm, body, NULL, reply);
 }
 
 static uint64_t machine_hash(void *context)

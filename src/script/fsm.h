@@ -31,6 +31,24 @@ struct slice fsm_types(const struct fsm *fsm);
  * ...}, "arguments": {"command": {NAME: [the fields it reads]}, "query": ...}, "commands": [...], "queries": [...],
  * "types": as fsm_types}. Runs nothing. */
 void fsm_about(struct fsm *fsm, struct slice bundle, struct buffer *out);
+/* The app's table fsm.redis, sorted by name. Borrowed until the next call of the machine. */
+#define FSM_REDIS_NAME_MAX 32 /* with the final zero */
+struct fsm_redis {
+    char name[FSM_REDIS_NAME_MAX];
+    int64_t arity; /* words, with the name; negative: at least so many */
+    bool query, blocks;
+};
+const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count);
+
+/* Gets what commands give to ctx.publish, when they commit. `skipped`: the state was restored from a snapshot, so
+ * messages may be missing or repeated. Both are called within a call of the machine. */
+struct fsm_subscriber {
+    void *context;
+    void (*message)(void *context, struct slice channel, struct slice message);
+    void (*skipped)(void *context);
+};
+void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber); /* borrowed; null: none */
+
 /* Valid between two calls of the machine: a snapshot or an upgrade may replace it. */
 const struct state *fsm_state(const struct fsm *fsm);
 

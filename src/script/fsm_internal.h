@@ -6,6 +6,7 @@
  *   fsm_snapshot.c   snapshots of the state, and restoring them
  *   fsm_about.c      what the source says about commands and queries
  *   fsm_arguments.c  the arguments that an app declares; checks the arguments of a call
+ *   fsm_batch.c      for the Redis door: many calls in one, fsm.redis, ctx.publish
  *   fsm_upgrade.c    upgrades: another version of the app on the same state
  *   fsm_failure.c    error replies; the limit of the state's size
  *   fsm_state.c      `state`: handles to tables of the tree
@@ -68,6 +69,9 @@ struct fsm {
     struct buffer names;     /* for fsm_names */
     size_t commands_at, queries_at; /* where its two lists begin */
     struct buffer types;     /* for fsm_types */
+    struct buffer redis;     /* for fsm_redis_rows */
+    struct buffer published; /* by the command that runs: channels and messages, as msgpack */
+    const struct fsm_subscriber *subscriber;
     struct buffer app;       /* the bundle that is loaded */
     struct machine_entry app_entry; /* ... and the entry that it was loaded with */
     struct fsm_handle **handles;
@@ -99,6 +103,8 @@ struct fsm_call {
     struct slice name;
     struct slice arguments; /* one msgpack value, or empty */
     const struct slice *config; /* of a load; null: do not call init, the state comes from elsewhere */
+    bool has_database;          /* in a batch: the function gets it as a fourth parameter */
+    int64_t database;
     struct buffer *reply;
     enum error_code code;
 };
@@ -114,6 +120,8 @@ void fsm_limit(struct fsm *fsm, const struct settings *settings); /* the budget 
 /* One command in its own transaction. `before`: as for fsm_is_full. */
 enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
                           struct buffer *reply);
+enum error_code fsm_call_command(struct fsm_call *call, uint64_t before); /* the same, in the present entry */
+enum error_code fsm_call_query(struct fsm_call *call);
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out); /* raises */
 int fsm_push_context(lua_State *L); /* for init and migrate; returns 0 and pushes nothing below TIMERS_LEVEL */
 bool fsm_push_arguments(lua_State *L, struct slice bytes);
@@ -124,6 +132,12 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
  * it under others, newest first. So all nodes use the same rules, also those started from a snapshot. */
 enum error_code fsm_load_again(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                                const struct slice *config, struct error *error);
+
+/* ---- fsm_batch.c ---- */
+enum error_code fsm_batch(struct fsm *fsm, struct slice arguments, bool writes, struct buffer *reply);
+void fsm_take_redis(lua_State *L, int module); /* `module` is on top */
+int fsm_publish(lua_State *L);
+void fsm_end_published(struct fsm *fsm, bool committed);
 
 /* ---- fsm_snapshot.c ---- */
 enum error_code fsm_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,

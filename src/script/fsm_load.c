@@ -4,6 +4,7 @@
  */
 #include "script/fsm_internal.h"
 
+#include "base/batch.h"
 #include "base/guess.h"
 #include "base/mp.h"
 #include "script/bundle.h"
@@ -74,6 +75,7 @@ void fsm_clear_names(struct fsm *fsm)
 {
     buffer_clear(&fsm->names);
     buffer_clear(&fsm->types);
+    buffer_clear(&fsm->redis);
     struct mp_map map = mp_map_begin(&fsm->names);
     fsm->commands_at = mp_put(&map, "commands")->size;
     mp_write_array(&fsm->names, 0);
@@ -181,6 +183,7 @@ int fsm_load_app(lua_State *L)
     fsm->queries_at = mp_put(&map, "queries")->size;
     write_names(fsm, fsm->queries);
     fsm_take_arguments(L, module);
+    if (fsm->budget.script_level >= BATCH_LEVEL) fsm_take_redis(L, module);
     sandbox_freeze(fsm);
     if (fsm->budget.script_level > 1) frozen_close(L, module);
     if (call->config) make_first_state(L, module, *call->config);

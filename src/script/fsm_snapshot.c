@@ -68,6 +68,7 @@ static enum error_code restore_finish(void *context, const struct machine_entry 
     enum error_code code = state_restore_finish(fsm->restore, hash, fsm->state, error);
     fsm_restore_abandon(fsm);
     fsm->entry = *entry;
+    if (fsm->subscriber) fsm->subscriber->skipped(fsm->subscriber->context);
     return code;
 }
 

@@ -176,6 +176,7 @@ static void take_vm(struct fsm *fsm, const struct fsm *from)
     fsm->stage = before.stage;
     fsm->replaced = before.replaced;
     fsm->upgrade = before.upgrade;
+    fsm->subscriber = before.subscriber;
     *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
     lua_setallocf(fsm->L, budget_allocate, &fsm->budget);
 }

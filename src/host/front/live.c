@@ -4,6 +4,7 @@
  *
  * All requests for the same query and arguments share a view: the newest result, and what the query has read. A write
  * to any of that makes the view dirty. A dirty view runs at once, unless it has run within PACE_US.
+ * A batch has no such pause: a Redis client waits for it in a command that blocks.
  *
  * A request first takes part in a read round, so its result is not older than any result that a node has given before.
  * Indexes could not promise that: a cluster that was made from a backup has other ones. Only a tag of this very process
@@ -13,6 +14,7 @@
  */
 #include "host/front/front.h"
 
+#include "base/batch.h"
 #include "base/hash.h"
 #include "base/memory.h"
 #include "state/readers.h"
@@ -380,11 +382,12 @@ static void run(struct host *host, struct view *view)
     view->dirty = false;
     view->timed = host->machine.saw_time != NULL && host->machine.saw_time(host->machine.context);
     host_now(host);
-    move(host, view, VIEW_RESTING);
+    if (!batch_is(view->query)) move(host, view, VIEW_RESTING);
     for (struct waiter *waiter = view->waiters.first, *next; waiter != NULL; waiter = next) {
         next = waiter->next;
         offer(host, view, waiter);
     }
+    settle(host, view);
 }
 
 /* When the first view has been in the stage for so long; 0: there is none. */
