@@ -53,10 +53,10 @@ end
 local client = {}
 client.__index = client
 
--- Nil and the reason if nothing listens on that port of 127.0.0.1.
-function M.connect(port)
+-- Nil and the reason if nothing listens there. The default host is 127.0.0.1.
+function M.connect(port, host)
   local self = setmetatable({ socket = uv.new_tcp(), input = "", at = 1 }, client)
-  local problem = cluster.await(function(resume) self.socket:connect("127.0.0.1", port, resume) end)
+  local problem = cluster.await(function(resume) self.socket:connect(host or "127.0.0.1", port, resume) end)
   if problem then return self:close(), problem end
   self.socket:nodelay(true)
   return self

@@ -22,7 +22,7 @@ static const struct row rows[] = {
     ROW(data, TEXT),      ROW(app, TEXT),         ROW(log_level, TEXT),     ROW(peers, LIST),
     ROW(join, LIST),      ROW(labels, BYTES),     ROW(config, BYTES),       ROW(settings, SETTINGS),
     ROW(secret_file, TEXT), ROW(tls_cert, TEXT),  ROW(tls_key, TEXT),       ROW(insecure, BOOLEAN),
-    ROW(origins, LIST),   ROW(api_user, TEXT),
+    ROW(origins, LIST),   ROW(api_user, TEXT),    ROW(redis, TEXT),
     ROW(log_json, BOOLEAN), ROW(stop_with_stdin, BOOLEAN),
 };
 

@@ -25,6 +25,7 @@ struct backup;
 struct client;
 struct events;
 struct policy_vm;
+struct redis;
 struct repl;
 struct operation;
 struct peers;
@@ -103,6 +104,7 @@ struct node {
     struct door *door;
     struct net_listener *local; /* on the unix socket; null: there is none */
     struct net_listener *http; /* null: none */
+    struct redis *redis;       /* null: there is no Redis port */
     uv_timer_t sweep;          /* looks for idle HTTP connections */
     struct events *events;
     struct overview *overview;
@@ -206,6 +208,8 @@ enum error_code place_admits(struct node *node, struct place *place, const struc
 /* Does the app let this client call the command or query of the request? FORBIDDEN, UNAUTHORIZED. */
 enum error_code place_may_call(struct node *node, const struct access *access, const struct request *request,
                                struct slice from, struct error *error);
+enum error_code place_may_name(struct node *node, const struct access *access, struct slice name, struct slice from,
+                               struct error *error); /* the same, by its name */
 
 /* ---- guard.c: access control ---- */
 /* Reads the secret file and the certificate, if there are any, and watches them for changes. */
@@ -287,6 +291,13 @@ void peers_incoming(struct node *node, struct net_stream *stream);
 enum error_code web_open(struct node *node, struct error *error);
 void web_shut(struct node *node);
 void web_reply(void *connection, const struct reply *reply);
+
+/* ---- redis*.c: the Redis port (redis.h) ---- */
+enum error_code redis_open(struct node *node, struct error *error);
+void redis_shut(struct node *node); /* accepts no more connections */
+void redis_end(struct node *node);  /* after its connections are closed */
+void redis_waited(void *client, const struct reply *reply);
+void redis_batch_reply(void *batch, const struct reply *reply);
 
 /* ---- platform.c ---- */
 

@@ -190,6 +190,7 @@ static void node_stop(struct node *node, const char *why)
     log_write(LOG_LEVEL_INFO, "node", "%s", why);
     door_shut(node);
     web_shut(node);
+    redis_shut(node);
     files_hurry(node->files);
     host_stop(node->host);
     uv_timer_start(&node->stop_timer, stop_overdue, node->options->settings.stop_timeout_ms, 0);
@@ -310,6 +311,7 @@ static void close_all(struct node *node)
     net_file_wait(node->net);
     places_close(node);
     web_shut(node);
+    redis_end(node);
     local_close(node);
     door_close(node);
     guard_close(node);
@@ -337,7 +339,8 @@ static void close_all(struct node *node)
 
 static enum exit_status serve(struct node *node, struct slice bundle)
 {
-    static enum error_code (*const doors[])(struct node *, struct error *) = {guard_open, door_open, web_open};
+    static enum error_code (*const doors[])(struct node *, struct error *) = {guard_open, door_open, web_open,
+                                                                              redis_open};
     struct disk_events events = ports_disk_events;
     struct files_events files_events = ports_files_events;
     struct error error;
@@ -366,6 +369,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
                   "%s: moonclave %s, nodes and RPC on %s, HTTP on %s, data in %s", options->id,
                   MOONCLAVE_VERSION, options->address,
                   options->http ? options->http : "no port (--http-port)", options->data);
+        if (options->redis != NULL) log_write(LOG_LEVEL_INFO, "node", "Redis clients on %s", options->redis);
         if (options->insecure)
             log_write(LOG_LEVEL_WARN, "node", "--insecure: any client that reaches this node has full control");
         host_start(node->host, store_durable(node->store));

@@ -36,6 +36,7 @@ struct node_options {
     struct node_places join;  /* members, for a blank node that is to join */
     struct slice labels; /* with join: one msgpack map; empty: none */
     const char *http;    /* host:port; null: no HTTP */
+    const char *redis;   /* host:port; null: no Redis port */
     const char *data;    /* the data folder */
     const char *secret_file; /* null: everybody who reaches the node may do everything */
     const char *api_user;    /* that workers run as; null: the node's */
@@ -43,7 +44,7 @@ struct node_options {
     struct slice config; /* the app's: one msgpack value */
     struct settings settings;
     struct setting_sources sources; /* where each comes from */
-    const char *tls_cert, *tls_key; /* of the HTTP port; null: it does not speak TLS */
+    const char *tls_cert, *tls_key; /* of the HTTP and Redis ports; null: they do not speak TLS */
     struct node_places origins; /* of web pages that may ask: "https://shop.example" */
     bool insecure;       /* ... although other machines can reach it: said in the log and by `health` */
     const char *log_level; /* null: info */

@@ -10,6 +10,7 @@
  */
 #include "node/operations.h"
 
+#include "base/batch.h"
 #include "base/mp.h"
 
 #include <assert.h>
@@ -129,8 +130,16 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
     struct slice name;
     uint32_t two;
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
-    if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
     if (!called || !mp_read_array(&reader, &two) || !mp_read_string(&reader, &name)) return ERROR_OK;
+    return place_may_name(node, access, name, from, error);
+}
+
+enum error_code place_may_name(struct node *node, const struct access *access, struct slice name, struct slice from,
+                               struct error *error)
+{
+    if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
+    if (slice_equal(name, slice_text(BATCH_NAME))) /* it can call any name */
+        return check_role(node, access, ROLE_ADMIN, name, from, error);
     if (node->api_loading || node->load_due)
         return error_set(error, ERROR_UNAVAILABLE, "api.lua is loading, so the roles that it requires are not known "
                                                    "yet: try again");

@@ -98,6 +98,12 @@ static void reply(void *context, uint64_t number, const struct reply *answer)
     case TICKET_BACKUP:
         backup_reply(ticket.owner, answer);
         break;
+    case TICKET_REDIS_WAIT:
+        redis_waited(ticket.owner, answer);
+        break;
+    case TICKET_REDIS_BATCH:
+        redis_batch_reply(ticket.owner, answer);
+        break;
     case TICKET_EXCHANGE:
     case TICKET_EVENTS:
         break; /* not the host's to answer */

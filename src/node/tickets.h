@@ -19,6 +19,8 @@ enum ticket_kind {
     TICKET_BACKUP,   /* owner: a backup that waits for its snapshot */
     TICKET_LIVE,     /* owner: a listener of live.c */
     TICKET_EVENTS,   /* owner: a client that waits for events; id: its message id */
+    TICKET_REDIS_WAIT,  /* owner: a Redis client that waits for a live query */
+    TICKET_REDIS_BATCH, /* owner: a batch of redis_batch.c */
 };
 
 /* All tickets of one owner. */

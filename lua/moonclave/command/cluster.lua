@@ -7,9 +7,10 @@ local NAMES_SHOWN = 3
 
 -- ---- the welcome text ----
 
-local function how_to_try(names, is_kv, address, http_ports)
+local function how_to_try(names, is_kv, address, http_ports, redis_port)
   local lines = { "\nThe cluster is ready. Try it in another terminal, on any node:\n" }
   local function add(text, ...) lines[#lines + 1] = text:format(...) end
+  if redis_port then add("  redis-cli -p %d", redis_port) end
   if is_kv then
     add("  curl -X PUT --data-binary hello http://127.0.0.1:%d/kv/greeting", http_ports[1])
     add("  curl http://127.0.0.1:%d/kv/greeting", http_ports[#http_ports])
@@ -44,6 +45,8 @@ at the end, unless --data is given.
     { "port", "port of n1 for nodes and RPC; n2 has the next one, and so on (5001)", value = "PORT", least = 1,
       most = 65000 },
     { "http-port", "HTTP port of n1; n2 has the next one, and so on (9091)", value = "PORT", least = 1, most = 65000 },
+    { "redis-port", "port of n1 for Redis clients; n2 has the next one, and so on (none)", value = "PORT", least = 1,
+      most = 65000 },
     { "data", "keep data in DIR/n1 ... (a temporary folder, removed at the end)", value = "DIR" },
     { "log-level", "of every node: debug, info, warn, error (info)", value = "LEVEL",
       one_of = { "debug", "info", "warn", "error" } },
@@ -64,7 +67,7 @@ at the end, unless --data is given.
     return nil, nil, children.run {
       nodes = nodes, log = log, prompt = prompt, stop_s = (options.settings.stop_timeout_ms or 10000) / 1000,
       ready = function()
-        print(how_to_try(names, is_kv, nodes[1].address, http_ports))
+        print(how_to_try(names, is_kv, nodes[1].address, http_ports, options.redis_port))
         print(prompt and ("Or here. The nodes' logs continue in\n  %s\n"):format(log) or "Ctrl-C ends it.\n")
         io.stdout:flush()
       end,

@@ -83,7 +83,7 @@ local function check_own(options)
     usage("--id %s: must be 1 to 64 letters, digits, - _ .", options.id)
   end
   if not options.addr then usage "--addr is missing: where to listen, as in --addr 127.0.0.1:5001" end
-  for _, flag in ipairs { "addr", "advertise", "http" } do check_address("--" .. flag, options[flag]) end
+  for _, flag in ipairs { "addr", "advertise", "http", "redis" } do check_address("--" .. flag, options[flag]) end
 end
 
 -- Is the address reachable only from this machine? An address that cannot be resolved is reported elsewhere.
@@ -102,7 +102,7 @@ local function check_reach(options)
       .. "HOST:PORT, the address at which others reach this node", advertised)
   end
   if options.secret_file or options.insecure then return end
-  for _, flag in ipairs { "addr", "http" } do
+  for _, flag in ipairs { "addr", "http", "redis" } do
     if options[flag] and not is_local(options[flag]) then
       usage("other machines can reach --%s %s, and without a secret they could take over the cluster. Make one, and "
         .. "start each node with it:\n  %s secret > cluster.secret\n  %s start ... --secret-file cluster.secret\n"
@@ -161,10 +161,12 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
     { "label", "with --join: labels of this node, as in zone=a", value = "NAME=TEXT,..." },
     { "http-port", "port for HTTP, on the host of --addr", value = "PORT", least = 1, most = 65535 },
     { "http", "address for HTTP, if the host differs", value = "HOST:PORT" },
+    { "redis-port", "port for Redis clients, on the host of --addr", value = "PORT", least = 1, most = 65535 },
+    { "redis", "address for Redis clients, if the host differs", value = "HOST:PORT" },
     { "data", "data folder (./data/ID)", value = "DIR" },
     { "config", "a Lua file that returns a table of these flags", value = "FILE" },
     { "secret-file", "the cluster's secret, from `moonclave secret`", value = "FILE" },
-    { "tls-cert", "HTTPS: the HTTP port's certificate, PEM; read again when it changes", value = "FILE" },
+    { "tls-cert", "TLS for the HTTP and Redis ports: a certificate, PEM; read again when it changes", value = "FILE" },
     { "tls-key", "... and its private key, PEM", value = "FILE" },
     { "http-origins", "allow web pages from these sites, as in https://shop.example", value = "A,B,C" },
     { "api-user", "run api.lua as this user, who cannot read the data or the secret", value = "NAME" },
@@ -190,14 +192,17 @@ function start.run(options)
     usage "--peers starts a new cluster, --join joins one: give one of them"
   end
   options.secret_file = options.secret_file or os.getenv "MOONCLAVE_SECRET_FILE"
-  options.http = options.http or options.http_port and options.addr:match "^(.*:)" .. options.http_port
+  for _, door in ipairs { "http", "redis" } do
+    local port = options[door .. "_port"]
+    options[door] = options[door] or port and options.addr:match "^(.*:)" .. port
+  end
   if (options.tls_cert == nil) ~= (options.tls_key == nil) then usage "--tls-cert and --tls-key go together" end
   check_reach(options)
   return nil, nil, 0, { start = {
     id = options.id, address = options.addr, advertise = options.advertise or options.addr, peers = peers, join = join,
     labels = read_labels(options), settings = list_settings(file.settings, given),
     http = options.http, secret_file = options.secret_file, tls_cert = options.tls_cert, tls_key = options.tls_key,
-    insecure = options.insecure and not options.secret_file,
+    redis = options.redis, insecure = options.insecure and not options.secret_file,
     data = options.data or "./data/" .. options.id, app = options[1] or not options.join and "examples/kv" or nil,
     origins = read_origins(options), config = options.app_config, log_level = options.log_level,
     log_json = options.log_json, stop_with_stdin = options.stop_with_stdin, api_user = options.api_user,

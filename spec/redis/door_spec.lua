@@ -1,0 +1,366 @@
+-- The Redis door with real nodes and a small app of its own: the protocol, bad input, and what happens in elections.
+local cluster = require "support.cluster"
+local resp = require "support.resp"
+local uv = require "luv"
+
+local OK, QUEUED = { ok = "OK" }, { ok = "QUEUED" }
+
+local APP = [=[
+local fsm = { commands = {}, queries = {} }
+local commands, queries = fsm.commands, fsm.queries
+function fsm.init() return { keys = {}, jobs = {} } end
+function commands.SET(state, args, _, database) state.keys[database .. args[1]] = args[2] return { ok = "OK" } end
+function queries.GET(state, args, _, database) return state.keys[database .. args[1]] end
+function commands.INCR(state) state.n = (state.n or 0) + 1 return state.n end
+function commands.REFUSE(state, _, ctx)
+  state.n = -1
+  ctx.publish("news", "never")
+  error { code = "sold_out", message = "none\r\nleft" }
+end
+function commands.SESSION(_, _, ctx) return ctx.session end
+function commands.LOOP(state) state.n = -1 while true do end end
+function queries.VALUE(_, args) return load("return " .. args[1])() end
+function commands.PUBLISH(_, args, ctx) ctx.publish(args[1], args[2]) return { receivers = args[1] } end
+function commands.PUSH(state, args) table.insert(state.jobs, args[1]) return true end
+function queries.ready(state) return #state.jobs > 0 end
+function commands.TAKE(state, args)
+  return #state.jobs > 0 and { table.remove(state.jobs, 1), args[2] }
+    or { block = "ready", timeout = tonumber(args[1]), retry = { args[1], "again" }, otherwise = { none = true } }
+end
+function commands.WATCH(_, keys) return keys[1] ~= "bad" and keys or error "no token" end
+function commands.EXEC(_, args) return { args.tokens, args.requests } end
+fsm.redis = {
+  SET = { "command", arity = 3 }, GET = { "query", arity = 2 }, INCR = "command", REFUSE = "command", LOOP = "command",
+  VALUE = "query", PUBLISH = "command", PUSH = "command", TAKE = { "command", arity = -2, blocks = true },
+  WATCH = "command", EXEC = "command", SESSION = "command",
+}
+return fsm
+]=]
+
+local function start(nodes, flags)
+  local c = cluster.new { nodes = nodes, redis = true, flags = flags }
+  c.app = c.folder .. "/app.lua"
+  cluster.write_file(c.app, APP)
+  return c:start()
+end
+
+local function connect(c, name) return assert(resp.connect(c.redis_port, c.nodes[name or "n1"].redis_host)) end
+
+local function refused(pattern, reply) assert.matches(pattern, reply.err) end
+
+local function resident_bytes(c) return tonumber(c:status "n1":match '"resident_bytes":(%d+)') end
+
+describe("the Redis door of one node", function()
+  local c
+  setup(function()
+    cluster.run(function() c = start(1, { "--command-steps-max=1000000", "--client-queue-bytes-max=1MiB" }) end)
+  end)
+  teardown(function() cluster.run(function() c:stop "n1" c:close() end) end)
+
+  cluster.it("answers a pipeline in order, with its own replies between the app's", function()
+    local client <close> = connect(c)
+    client:write("SET a 1\r\nPING\r\nget a\r\nSELECT 1\r\nGET a\r\n")
+    client:write("SET a \"x\\ty\\x21\"\r\nHELLO 3\r\nGET b\r\nGET a\r\n")
+    for _, wanted in ipairs { "+OK", "+PONG", "$1\r\n1", "+OK", "$-1", "+OK", false, "_", "$4\r\nx\ty!" } do
+      local _, bytes = client:receive()
+      if wanted then assert.equal(wanted .. "\r\n", bytes) else assert.matches("^%%7\r\n.*proto\r\n:3\r\n", bytes) end
+    end
+  end)
+
+  cluster.it("shapes each value for RESP2 and for RESP3", function()
+    local two <close>, three = connect(c), connect(c)
+    three:call("HELLO", 3)
+    for _, row in ipairs {
+      { "{ false, true, math.mininteger }", "*3 $-1 :1 :-9223372036854775808", "*3 _ :1 :-9223372036854775808" },
+      { "{ 0.1, -1 / 0 }", "*2 $19 0.10000000000000001 $4 -inf", "*2 ,0.10000000000000001 ,-inf" },
+      { "{ map = { 'b', 1, 'a', 2 } }", "*4 $1 b :1 $1 a :2", "%2 $1 b :1 $1 a :2" },
+      { "{ set = { 1 } }", "*1 :1", "~1 :1" },
+      { "{ pairs = { 1, 2 } }", "*2 :1 :2", "*1 *2 :1 :2" },
+      { "{ keyed = { 1, 2 } }", "*1 *2 :1 :2", "%1 :1 :2" },
+      { "{ none = true }", "*-1", "_" },
+      { "{ { boolean = false }, { text = 'x' }, { big_number = '7' } }", "*3 :0 $1 x $1 7", "*3 #f =5 txt:x (7" },
+      { "{ { ok = 'A' }, { err = 'B' } }", "*2 +A -B", "*2 +A -B" },
+      { "{ ok = 1 }", "*2 $2 ok :1", "%1 $2 ok :1" },
+      { "{ map = { 1 } }", "*2 $3 map *1 :1", "%1 $3 map *1 :1" },
+    } do
+      for i, client in ipairs { two, three } do
+        client:send { "VALUE", row[1] }
+        assert.equal(row[i + 1]:gsub(" ", "\r\n") .. "\r\n", select(2, client:receive()))
+      end
+    end
+    three:close()
+  end)
+
+  cluster.it("rolls back a command that fails or loops, and no other of its batch", function()
+    local client <close> = connect(c)
+    local before = client:call "INCR"
+    client:write "INCR\r\nREFUSE\r\nINCR\r\nLOOP\r\nINCR\r\nVALUE nil+1\r\nNOPE a b\r\nGET\r\nINCR\r\n"
+    assert.equal(before + 1, (client:receive()))
+    assert.same({ err = "SOLD_OUT none  left" }, (client:receive()))
+    assert.equal(before + 2, (client:receive()))
+    refused("^BUSY .*command_steps_max", client:receive())
+    assert.equal(before + 3, (client:receive()))
+    refused("^ERR .*arithmetic", client:receive())
+    assert.same({ err = "ERR unknown command 'NOPE', with args beginning with: 'a' 'b' " }, (client:receive()))
+    assert.same({ err = "ERR wrong number of arguments for 'get' command" }, (client:receive()))
+    assert.equal(before + 4, (client:receive()))
+  end)
+
+  cluster.it("waits for the rest of half a frame, wherever it is cut", function()
+    local client <close>, other = connect(c), connect(c)
+    local bytes = resp.encode { "SET", "half", "a\r\nb" } .. "GET half\r\n"
+    for cut = 1, #bytes - 1 do
+      client:write(bytes:sub(1, cut))
+      other:call "PING"
+      client:write(bytes:sub(cut + 1))
+      assert.same({ OK, "a\r\nb" }, { client:receive(), (client:receive()) })
+    end
+    other:close()
+  end)
+
+  cluster.it("refuses what is too large, skips it, and keeps the connection", function()
+    local client <close> = connect(c)
+    client:write("*2\r\n$3\r\nGET\r\n$" .. (1 << 40) .. "\r\n")
+    assert.same({ err = "ERR Protocol error: invalid bulk length" }, (client:receive()))
+    local before = client:call "INCR"
+    client:send { "SET", ("INCR\r\n"):rep(1 << 20), "INCR" }
+    refused("^ERR the command has more than", client:receive())
+    assert.equal(before + 1, client:call "INCR")
+    local most = ("v"):rep(2097152 - 200)
+    assert.same(OK, client:call("SET", "most", most))
+    assert.is_true(most == client:call("GET", "most"))
+  end)
+
+  cluster.it("closes a connection that does not speak the protocol, after the replies that are due", function()
+    for bytes, what in pairs {
+      ["*1\r\n:1\r\n"] = "expected '$', got ':'", ["*x\r\n"] = "invalid multibulk length",
+      ["*1\r\n$-5\r\n"] = "invalid bulk length", ["GET \"a\r\n"] = "unbalanced quotes in request",
+      [("x"):rep(65537)] = "too big inline request", ["POST / HTTP/1.1\r\n"] = "this port does not speak HTTP",
+    } do
+      local client <close> = connect(c)
+      client:write("SET a 1\r\n" .. bytes)
+      assert.same(OK, (client:receive()))
+      assert.same({ err = "ERR Protocol error: " .. what }, (client:receive()))
+      assert.same({ nil, "closed" }, { client:receive() })
+    end
+  end)
+
+  cluster.it("holds back a pipeline that is not read, and goes on when it is", function()
+    local client <close>, other = connect(c), connect(c)
+    local value = ("v"):rep(20000)
+    other:call("SET", "big", value)
+    local before, last = resident_bytes(c), nil
+    client:write(("GET big\r\n"):rep(10000))
+    cluster.eventually("the node stops serving it", function()
+      local now = c:status "n1":match '"reads":(%d+)'
+      return now == last or (function() last = now end)()
+    end)
+    assert.equal(value, other:call("GET", "big"))
+    if not os.getenv "LD_PRELOAD" then assert.is_true(resident_bytes(c) < before + (32 << 20)) end
+    for _ = 1, 10000 do assert(client:receive() == value) end
+    other:close()
+  end)
+
+  cluster.it("answers a client that has closed its sending side", function()
+    local client <close> = connect(c)
+    client:write "SET a 2\r\nHELLO 2\r\nGET a\r\n"
+    client.socket:shutdown()
+    assert.same({ OK, 14, "2" }, { client:receive(), #client:receive(), (client:receive()) })
+    assert.same({ nil, "closed" }, { client:receive() })
+  end)
+
+  cluster.it("gives EXEC the tokens of WATCH and the queued commands", function()
+    local client <close> = connect(c)
+    local function last(commands)
+      local reply
+      client:write((commands:gsub(";", "\r\n")))
+      for _ in commands:gmatch ";" do reply = client:receive() end
+      return reply
+    end
+    assert.same({ { "a", "b", "c" }, { { "SET", "k", "v" } } }, last "WATCH a b;WATCH c;MULTI;set k v;EXEC;")
+    assert.same({ {}, {} }, last "WATCH a;UNWATCH;MULTI;EXEC;")
+    assert.same({ {}, {} }, last "WATCH a;MULTI;INCR;DISCARD;MULTI;EXEC;")
+    assert.same(QUEUED, last "MULTI;GET a;")
+    for _, commands in ipairs { "GET;EXEC;", "MULTI;NOPE;EXEC;", "MULTI;SELECT 1;EXEC;", "WATCH bad;MULTI;EXEC;" } do
+      refused("^EXECABORT", last(commands))
+    end
+    refused("^ERR EXEC without MULTI", client:call "EXEC")
+  end)
+
+  cluster.it("blocks until there is something to take, or the time is over", function()
+    local taker <close>, pusher = connect(c), connect(c)
+    local began = uv.hrtime()
+    assert.equal(resp.null, taker:call("TAKE", 50))
+    assert.is_true(uv.hrtime() - began > 45e6)
+    taker:write "TAKE 0\r\nSET after 1\r\n"
+    assert.same({ nil, "timeout" }, { taker:receive(50) })
+    assert.equal(resp.null, pusher:call("GET", "after"))
+    pusher:call("PUSH", "job")
+    assert.same({ { "job", "again" }, OK }, { taker:receive(), (taker:receive()) })
+    pusher:close()
+  end)
+
+  cluster.it("takes nothing for a blocked client that has left", function()
+    local taker <close>, pusher = connect(c), connect(c)
+    taker:call("CLIENT", "SETNAME", "taker")
+    taker:send { "TAKE", 0 }
+    taker:receive(50)
+    taker:close()
+    cluster.eventually("it has left", function() return not pusher:call("CLIENT", "LIST"):find "name=taker" end)
+    pusher:call("PUSH", "job")
+    assert.same({ "job" }, pusher:call("TAKE", 1))
+    pusher:close()
+  end)
+
+  cluster.it("publishes only what commits, and drops a subscriber that does not read", function()
+    local reader <close>, writer = connect(c), connect(c)
+    assert.same({ "subscribe", "news", 1 }, reader:call("SUBSCRIBE", "news"))
+    assert.same({ "psubscribe", "n[a-e]*", 2 }, reader:call("PSUBSCRIBE", "n[a-e]*"))
+    refused("^ERR Can't execute 'get'", reader:call("GET", "a"))
+    writer:call "REFUSE"
+    assert.equal(2, writer:call("PUBLISH", "news", "first"))
+    assert.same({ "message", "news", "first" }, (reader:receive()))
+    assert.same({ "pmessage", "n[a-e]*", "news", "first" }, (reader:receive()))
+    assert.same({ "punsubscribe", "n[a-e]*", 1 }, reader:call "PUNSUBSCRIBE")
+    assert.same({ "news", 1, "other", 0 }, writer:call("PUBSUB", "NUMSUB", "news", "other"))
+    cluster.eventually("it is dropped", function() return writer:call("PUBLISH", "news", ("m"):rep(1 << 20)) == 0 end)
+    assert.matches("closed a subscriber.*client_queue_bytes_max", c:log "n1")
+    writer:close()
+  end)
+end)
+
+describe("the Redis door", function()
+  cluster.it("keeps connections, blocked commands and subscriptions through elections, and does each write once",
+    function()
+      local c <close> = start(3, { "--request-timeout-ms=60s", "--session-window=1" })
+      local total = 0
+      for _ = 1, 3 do
+        local leader = c:leader()
+        local others = c:others(leader)
+        local taker <close>, reader = connect(c, others[1]), connect(c, others[2])
+        local numbers, sent = {}, 0
+        reader:call("SUBSCRIBE", "news")
+        taker:send { "TAKE", 0 }
+        cluster.with_clients(6, function(i, going)
+          local client <close> = connect(c, others[i % 2 + 1])
+          while going() do
+            if i == 1 then
+              sent = sent + 1
+              assert.is_number(client:call("PUBLISH", "news", sent))
+            end
+            client:write "INCR\r\nINCR\r\n"
+            for _ = 1, 2 do table.insert(numbers, (client:receive())) end
+          end
+        end, function()
+          cluster.eventually("writes", function() return #numbers > 100 end)
+          c:kill(leader)
+          local before = #numbers
+          cluster.eventually("more writes", function() return #numbers > before + 100 end)
+        end)
+        table.sort(numbers)
+        for i, number in ipairs(numbers) do assert.equal(total + i, number) end
+        total = total + #numbers
+        for i = 1, sent do assert.same({ "message", "news", tostring(i) }, (reader:receive())) end
+        reader:close()
+        c:launch(leader)
+        local early <close> = cluster.eventually("its port", function()
+          return resp.connect(c.redis_port, c.nodes[leader].redis_host)
+        end)
+        assert.equal(1, early:call("PUSH", "job"))
+        assert.equal("job", taker:receive()[1])
+      end
+    end)
+
+  cluster.it("says what became of a command without a majority, and serves READONLY meanwhile", function()
+    local c <close> = start(3, { "--request-timeout-ms=2s" })
+    local leader = c:leader()
+    local client <close>, stale = connect(c, leader), connect(c, leader)
+    client:call("SET", "a", "1")
+    c:kill(table.unpack(c:others(leader)))
+    client:send { "SET", "a", "2" }
+    assert.same({ OK, "1" }, { stale:call "READONLY", stale:call("GET", "a") })
+    stale:call "READWRITE"
+    stale:send { "GET", "a" }
+    for _, reply in ipairs { client:receive(), (stale:receive()) } do
+      assert.truthy(reply.err:match "^TIMEOUT " or reply.err:match "^CLUSTERDOWN ")
+    end
+    stale:close()
+  end)
+
+  cluster.it("opens another session when its own has ended, and frees the replies that it has", function()
+    local c <close> = start(1, { "--session-bytes-max=2MiB" })
+    local client <close> = connect(c)
+    local value = ("v"):rep(300000)
+    client:call("SET", "a", value)
+    for i = 1, 20 do
+      client:write "INCR\r\nGET a\r\n"
+      assert.equal(i, (client:receive()))
+      assert.is_true(value == client:receive())
+    end
+    assert.equal('{"closed":true}', c:http("n1", "DELETE", "/v1/session/" .. client:call "SESSION").body:match "%S+")
+    assert.equal(21, client:call "INCR")
+  end)
+
+  cluster.it("closes subscribers of a node that skips entries with a snapshot", function()
+    local c <close> = start(3, { "--trailing-entries=0", "--append-window=1", "--snapshot-log-bytes=1" })
+    local leader = c:leader()
+    local slow = c:others(leader)[1]
+    local reader <close>, writer = connect(c, slow), connect(c, leader)
+    reader:call("SUBSCRIBE", "news")
+    c:signal(slow, "sigstop")
+    for i = 1, 200 do writer:call("PUBLISH", "news", i) end
+    writer:close()
+    assert.equal(200, c:http(leader, "POST", "/v1/snapshot").status)
+    c:signal(slow, "sigcont")
+    for i = 1, 201 do
+      local message, why = reader:receive()
+      if not message then return assert.equal("closed", why) end
+      assert.equal(tostring(i), message[3])
+    end
+  end)
+
+  cluster.it("calls an app without fsm.redis with names and values", function()
+    local c <close> = cluster.started { nodes = 1, redis = true }
+    local client <close> = connect(c)
+    assert.same({ "revision" }, { client:call("put", "key", "a", "value", "1")[1] })
+    assert.matches('1', c:http("n1", "GET", "/kv/a").body)
+    assert.equal("1", client:call("GET", "key", "a")[4])
+    refused("^ERR give the arguments as pairs", client:call("get", "a"))
+    refused("^ERR unknown command 'MULTI'", client:call "MULTI")
+  end)
+
+  cluster.it("needs script_level 4", function()
+    local c <close> = start(1, { "--script-level=3" })
+    local client <close> = connect(c)
+    refused("script_level=4", client:call "INCR")
+    assert.equal(0, (cluster.moonclave("config", "set", "script_level=4", "--addr", c:address "n1")))
+    assert.equal(1, client:call "INCR")
+  end)
+
+  cluster.it("takes a token as the password, and keeps to its role", function()
+    local c <close> = cluster.new { nodes = 1, redis = true, app = uv.cwd() .. "/examples/kv" }
+    local secret = c.folder .. "/secret"
+    cluster.write_file(secret, select(2, cluster.moonclave "secret"))
+    uv.fs_chmod(secret, 384)
+    c.flags = { "--secret-file=" .. secret }
+    c:start()
+    local function token(role)
+      return select(2, cluster.moonclave("token", "--role", role, "--name", role, "--secret-file", secret)):match "%S+"
+    end
+    local client <close> = connect(c)
+    for _, command in ipairs { { "get" }, { "nope" }, { "PING" }, { "HELLO", 3 }, { "SUBSCRIBE", "a" } } do
+      refused("^NOAUTH", client:call(table.unpack(command)))
+    end
+    refused("more than 16384 bytes", client:call("AUTH", ("x"):rep(20000)))
+    refused("^WRONGPASS", client:call("AUTH", "guess"))
+    assert.same(OK, client:call("AUTH", token "read"))
+    assert.equal(resp.null, client:call("get", "key", "a"))
+    refused("^NOPERM", client:call("put", "key", "a", "value", "1"))
+    assert.is_table(client:call("HELLO", 3, "AUTH", "default", token "write").map)
+    assert.equal("revision", client:call("put", "key", "a", "value", "1").map[1])
+    local bearer = { headers = { authorization = "Bearer " .. token "write" } }
+    assert.equal(403, c:http("n1", "POST", "/v1/command/%24redis", "[0]", bearer).status)
+    assert.same({ ok = "RESET" }, client:call "RESET")
+    refused("^NOAUTH", client:call("get", "key", "a"))
+  end)
+end)

@@ -1,0 +1,144 @@
+/*
+ * The Redis door (--redis-port): stock Redis clients call the app's commands and queries. guide/redis.md is its manual.
+ *
+ *   redis.c           a connection: its commands in, their replies out, in order; commands that block
+ *   redis_batch.c     the calls of all connections as few requests (base/batch.h), in the node's session
+ *   redis_commands.c  the commands that the door answers itself, and transactions
+ *   redis_channels.c  subscriptions
+ *
+ * A connection reads the commands that have arrived into `steps`, and reads no more until all are answered. It has
+ * calls in at most one batch at a time, because batches that are sent again may overtake each other.
+ */
+#ifndef MOONCLAVE_NODE_REDIS_H
+#define MOONCLAVE_NODE_REDIS_H
+
+#include "node/internal.h"
+#include "resp/resp.h"
+
+#define REDIS_DATABASES 16
+
+/* A step is this head, then `size` bytes: a call of a batch, or a reply that waits for the steps before it. */
+struct step {
+    uint32_t size;
+    enum step_kind { STEP_REPLY, STEP_CALL, STEP_WATCH, STEP_BLOCKS } kind; /* the last two end the steps */
+};
+
+enum redis_stage {
+    REDIS_READS,   /* has no steps */
+    REDIS_QUEUED,  /* in a lane, or in a batch */
+    REDIS_WAITS,   /* for a live query */
+    REDIS_RESUMES, /* its `later` goes on with the steps */
+};
+
+/* Values that a transaction collects, as msgpack. */
+struct redis_list {
+    struct buffer bytes;
+    uint32_t count;
+};
+
+struct redis_client {
+    struct redis *door;
+    struct place place;
+    struct net_stream *stream; /* null: the connection is closed, and a lane or a batch frees this */
+    struct resp_parser parser;
+    struct later later;
+    enum redis_stage stage;
+    struct buffer steps;
+    size_t steps_done;         /* bytes */
+    bool writes;               /* one of the steps is a command */
+    bool sealed;               /* no step may follow the last one */
+    struct redis_client *next; /* in its lane or batch */
+    uint32_t taken;            /* calls in that batch */
+    struct redis_wait *wait;   /* null: it does not wait for a live query */
+    struct ticket_list tickets;
+    enum { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED } awaited; /* by the next command: redis_await */
+    bool ended, quits; /* the client sends no more; the connection ends after the last step */
+    bool dropped;      /* it has missed a message: its `later` closes it */
+
+    uint64_t id, began_ms;
+    char *name; /* null: it has none */
+    bool three, stale; /* HELLO 3, READONLY */
+    unsigned database;
+    bool multi, aborted;
+    unsigned unwatched; /* WATCH commands that have given no tokens */
+    struct redis_list queued, watched;
+    size_t subscriptions, subscribed_bytes;
+};
+
+enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
+
+struct redis {
+    struct node *node;
+    struct net_listener *listener;
+    struct resp_command command; /* being served */
+    struct buffer reply;         /* ... and what the door itself answers */
+    uint64_t last_id, clients, commands;
+    struct redis_batches *batches;
+    struct subscription **subscriptions; /* in order */
+    size_t subscription_count, subscription_capacity;
+    struct fsm_subscriber subscriber;
+};
+
+/* A command that is being served. `out` takes a reply of the door itself. */
+struct redis_call {
+    struct redis_client *client;
+    const struct slice *words;
+    size_t count;
+    struct resp_writer out;
+    bool again; /* set it if the command must be served again later */
+};
+
+struct redis_command {
+    char name[FSM_REDIS_NAME_MAX];
+    int arity; /* words, with the name; negative: at least so many */
+    enum {
+        REDIS_ANYBODY = 1,    /* needs no token */
+        REDIS_ALONE = 2,      /* waits until the connection has no steps */
+        REDIS_IN_MULTI = 4,   /* is not queued */
+        REDIS_SUBSCRIBED = 8, /* is allowed while a RESP2 connection has subscriptions */
+    } flags;
+    void (*run)(struct redis_call *call);
+};
+
+/* ---- redis.c ---- */
+struct resp_writer redis_writer(struct redis_client *client); /* straight to the connection */
+void redis_close(void *client);
+void redis_free(struct redis_client *client);
+size_t redis_bytes_max(const struct redis_client *client); /* of one call */
+/* Serves the command again when this node has applied all that is committed; or answers with an error. */
+void redis_await(struct redis_call *call);
+/* Begins a step that calls the app. The caller writes the arguments to client->steps, and ends it. */
+size_t redis_begin_step(struct redis_client *client, struct slice name, bool query);
+void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, bool query);
+/* Moves *at to the next call, and past it. false: there is none. */
+bool redis_next_call(const struct redis_client *client, size_t *at, struct slice *call);
+void redis_answer(struct redis_client *client, const struct reply *reply); /* of its first call */
+void redis_resume(struct redis_client *client); /* after its batch */
+
+/* ---- redis_batch.c ---- */
+void batches_open(struct redis *door);
+void batches_close(struct redis *door);
+void batches_add(struct redis_client *client); /* it has steps */
+void batch_begin(struct buffer *body, uint64_t seed, uint32_t calls);
+/* The replies in a batch's result, one after another. */
+struct mp_reader;
+struct mp_reader batch_replies(struct slice result);
+bool batch_next_reply(struct mp_reader *replies, struct reply *reply);
+
+/* ---- redis_commands.c ---- */
+void redis_serve(struct redis_call *call);
+bool redis_is(struct slice word, const char *name); /* in upper or lower case */
+void redis_unknown_subcommand(struct redis_call *call, const char *command);
+void redis_watch(struct redis_client *client, struct slice tokens);
+void redis_forget(struct redis_client *client); /* its name, transaction and subscriptions */
+
+/* ---- redis_channels.c ---- */
+void channels_open(struct redis *door);
+void channels_subscribe(struct redis_call *call);
+void channels_unsubscribe(struct redis_call *call);
+void channels_describe(struct redis_call *call);
+void channels_leave(struct redis_client *client);
+uint64_t channels_receivers(void *door, struct slice channel);
+bool channels_match(struct slice pattern, struct slice text);
+
+#endif

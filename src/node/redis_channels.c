@@ -1,0 +1,266 @@
+/*
+ * Subscriptions of Redis clients. They belong to this node. Every node applies the command that publishes, and hands
+ * the message to its own subscribers. So a subscriber gets each message once and in order, also through elections.
+ * One that would miss a message is disconnected.
+ */
+#include "node/redis.h"
+
+#include "base/memory.h"
+
+#include <fnmatch.h>
+
+#define NAME_BYTES_MAX     1024 /* of a pattern, and of a channel that it can match */
+#define SUBSCRIPTION_BYTES 64   /* counted besides its name */
+
+struct subscription {
+    bool pattern;
+    struct slice name; /* after the struct */
+    struct redis_client *client;
+};
+
+bool channels_match(struct slice pattern, struct slice text)
+{
+    char texts[2][NAME_BYTES_MAX + 1];
+    const struct slice both[] = {pattern, text};
+    for (int i = 0; i < 2; i++) {
+        if (both[i].size > NAME_BYTES_MAX || memchr(both[i].data, 0, both[i].size) != NULL) return false;
+        memcpy(texts[i], both[i].data, both[i].size);
+        texts[i][both[i].size] = 0;
+    }
+    return fnmatch(texts[0], texts[1], 0) == 0;
+}
+
+/* ---- the list: channels, then patterns; by name; by client ---- */
+
+static int compare_names(const struct subscription *a, const struct subscription *b)
+{
+    return a->pattern != b->pattern ? a->pattern - b->pattern : slice_compare(a->name, b->name);
+}
+
+/* Where it is, or belongs. Without a client: the first of that name. */
+static size_t place_of(const struct redis *door, const struct subscription *wanted)
+{
+    size_t low = 0, high = door->subscription_count;
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        const struct subscription *one = door->subscriptions[middle];
+        int order = compare_names(one, wanted);
+        if (order < 0 || (order == 0 && wanted->client != NULL && one->client->id < wanted->client->id))
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+static bool is_at(const struct redis *door, size_t at, const struct subscription *wanted)
+{
+    return at < door->subscription_count && compare_names(door->subscriptions[at], wanted) == 0 &&
+           (wanted->client == NULL || door->subscriptions[at]->client == wanted->client);
+}
+
+static size_t first_pattern(const struct redis *door)
+{
+    return place_of(door, &(struct subscription){.pattern = true});
+}
+
+static void add(struct redis *door, size_t at, struct subscription wanted)
+{
+    struct subscription *copy = memory_alloc(sizeof *copy + wanted.name.size);
+    *copy = wanted;
+    copy->name.data = memcpy(copy + 1, wanted.name.data, wanted.name.size);
+    door->subscriptions = memory_room(door->subscriptions, door->subscription_count, &door->subscription_capacity,
+                                      sizeof(struct subscription *));
+    memmove(door->subscriptions + at + 1, door->subscriptions + at,
+            (door->subscription_count++ - at) * sizeof(struct subscription *));
+    door->subscriptions[at] = copy;
+    wanted.client->subscriptions++;
+    wanted.client->subscribed_bytes += SUBSCRIPTION_BYTES + wanted.name.size;
+}
+
+static void release(struct subscription *subscription)
+{
+    subscription->client->subscriptions--;
+    subscription->client->subscribed_bytes -= SUBSCRIPTION_BYTES + subscription->name.size;
+    memory_free(subscription);
+}
+
+/* ---- commands ---- */
+
+static void confirm(struct redis_call *call, const char *what, const struct slice *name, size_t count)
+{
+    resp_head(&call->out, RESP_PUSH, 3);
+    resp_text(&call->out, what);
+    if (name != NULL) resp_string(&call->out, *name);
+    else resp_null(&call->out);
+    resp_integer(&call->out, (int64_t)count);
+}
+
+/* This node first applies what is committed, so that older messages do not arrive. */
+void channels_subscribe(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    struct subscription wanted = {.pattern = redis_is(call->words[0], "PSUBSCRIBE"), .client = client};
+    if (client->awaited != AWAIT_DONE) {
+        redis_await(call);
+        return;
+    }
+    for (size_t i = 1; i < call->count; i++) {
+        wanted.name = call->words[i];
+        size_t at = place_of(client->door, &wanted);
+        if (client->subscribed_bytes > redis_bytes_max(client)) {
+            resp_error(&call->out, "ERR this connection has too many subscriptions: open another");
+        } else if (wanted.pattern && wanted.name.size > NAME_BYTES_MAX) {
+            resp_error(&call->out, "ERR a pattern has at most %d bytes", NAME_BYTES_MAX);
+        } else {
+            if (!is_at(client->door, at, &wanted)) add(client->door, at, wanted);
+            confirm(call, wanted.pattern ? "psubscribe" : "subscribe", &wanted.name, client->subscriptions);
+        }
+    }
+}
+
+/* With a call: those of one kind, and confirms each. */
+static void leave(struct redis_client *client, struct redis_call *call, bool pattern, const char *what)
+{
+    struct redis *door = client->door;
+    size_t kept = 0;
+    for (size_t i = 0; i < door->subscription_count; i++) {
+        struct subscription *one = door->subscriptions[i];
+        if (one->client != client || (call != NULL && one->pattern != pattern)) {
+            door->subscriptions[kept++] = one;
+            continue;
+        }
+        if (call != NULL) confirm(call, what, &one->name, client->subscriptions - 1);
+        release(one);
+    }
+    door->subscription_count = kept;
+}
+
+void channels_leave(struct redis_client *client)
+{
+    if (client->subscriptions > 0) leave(client, NULL, false, NULL);
+}
+
+void channels_unsubscribe(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    struct redis *door = client->door;
+    struct subscription wanted = {.pattern = redis_is(call->words[0], "PUNSUBSCRIBE"), .client = client};
+    const char *what = wanted.pattern ? "punsubscribe" : "unsubscribe";
+    if (call->count == 1) leave(client, call, wanted.pattern, what);
+    if (call->count == 1 && call->out.out->size == 0) confirm(call, what, NULL, client->subscriptions);
+    for (size_t i = 1; i < call->count; i++) {
+        wanted.name = call->words[i];
+        size_t at = place_of(door, &wanted);
+        if (is_at(door, at, &wanted)) {
+            release(door->subscriptions[at]);
+            memmove(door->subscriptions + at, door->subscriptions + at + 1,
+                    (--door->subscription_count - at) * sizeof(struct subscription *));
+        }
+        confirm(call, what, &wanted.name, client->subscriptions);
+    }
+}
+
+/* The different names from `at` to `end` that match the pattern, if there is one. Writes them if `out` is given. */
+static size_t list_names(const struct redis *door, size_t at, size_t end, const struct slice *pattern,
+                         const struct resp_writer *out)
+{
+    size_t count = 0;
+    for (; at < end; at++) {
+        const struct subscription *one = door->subscriptions[at];
+        if (at > 0 && compare_names(door->subscriptions[at - 1], one) == 0) continue;
+        if (pattern != NULL && !channels_match(*pattern, one->name)) continue;
+        if (out != NULL) resp_string(out, one->name);
+        count++;
+    }
+    return count;
+}
+
+void channels_describe(struct redis_call *call)
+{
+    const struct redis *door = call->client->door;
+    size_t patterns = first_pattern(door);
+    if (redis_is(call->words[1], "CHANNELS") && call->count <= 3) {
+        const struct slice *pattern = call->count == 3 ? &call->words[2] : NULL;
+        resp_head(&call->out, RESP_ARRAY, list_names(door, 0, patterns, pattern, NULL));
+        list_names(door, 0, patterns, pattern, &call->out);
+    } else if (redis_is(call->words[1], "NUMPAT") && call->count == 2) {
+        resp_integer(&call->out, (int64_t)list_names(door, patterns, door->subscription_count, NULL, NULL));
+    } else if (redis_is(call->words[1], "NUMSUB")) {
+        resp_head(&call->out, RESP_ARRAY, 2 * (call->count - 2));
+        for (size_t i = 2; i < call->count; i++) {
+            const struct subscription wanted = {.name = call->words[i]};
+            size_t first = place_of(door, &wanted), at = first;
+            while (is_at(door, at, &wanted)) at++;
+            resp_string(&call->out, wanted.name);
+            resp_integer(&call->out, (int64_t)(at - first));
+        }
+    } else {
+        redis_unknown_subcommand(call, "PUBSUB");
+    }
+}
+
+/* ---- messages; these run within the host ---- */
+
+static void drop(struct redis_client *client, const char *why)
+{
+    struct node *node = client->door->node;
+    if (!client->dropped && node_may_log(node, &node->bad_client, NULL))
+        log_write(LOG_LEVEL_WARN, "redis", "closed a subscriber, %s: %s", net_stream_name(client->stream), why);
+    client->dropped = true;
+    node_later(node, &client->later);
+}
+
+static void deliver(const struct subscription *to, struct slice channel, struct slice message)
+{
+    struct redis_client *client = to->client;
+    if (client->place.access.role < ROLE_READ) drop(client, "its token is no longer valid");
+    if (net_stream_queued(client->stream) > client->door->node->options->settings.client_queue_bytes_max)
+        drop(client, "it does not read its messages (client_queue_bytes_max)");
+    if (client->dropped) return;
+    const struct resp_writer out = redis_writer(client);
+    resp_head(&out, RESP_PUSH, to->pattern ? 4 : 3);
+    resp_text(&out, to->pattern ? "pmessage" : "message");
+    if (to->pattern) resp_string(&out, to->name);
+    resp_string(&out, channel);
+    resp_string(&out, message);
+}
+
+/* Without a message it only counts. */
+static uint64_t reach(const struct redis *door, struct slice channel, const struct slice *message)
+{
+    const struct subscription wanted = {.name = channel};
+    uint64_t count = 0;
+    for (size_t at = place_of(door, &wanted); is_at(door, at, &wanted); at++, count++) {
+        if (message != NULL) deliver(door->subscriptions[at], channel, *message);
+    }
+    for (size_t at = first_pattern(door); at < door->subscription_count; at++) {
+        if (!channels_match(door->subscriptions[at]->name, channel)) continue;
+        if (message != NULL) deliver(door->subscriptions[at], channel, *message);
+        count++;
+    }
+    return count;
+}
+
+uint64_t channels_receivers(void *door, struct slice channel)
+{
+    return reach(door, channel, NULL);
+}
+
+static void published(void *door, struct slice channel, struct slice message)
+{
+    reach(door, channel, &message);
+}
+
+static void skipped(void *context)
+{
+    const struct redis *door = context;
+    for (size_t i = 0; i < door->subscription_count; i++)
+        drop(door->subscriptions[i]->client, "this node has restored a snapshot, which holds no messages");
+}
+
+void channels_open(struct redis *door)
+{
+    door->subscriber = (struct fsm_subscriber){door, published, skipped};
+    fsm_subscribe(door->node->fsm, &door->subscriber);
+}

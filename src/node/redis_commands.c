@@ -1,0 +1,647 @@
+/*
+ * What becomes of a Redis command: the door answers it, queues it in a transaction, or calls the app. The door's own
+ * commands are about the connection and the server. Texts of errors are those of Redis 7.0, because clients match them.
+ */
+#include "node/redis.h"
+
+#include "base/batch.h"
+#include "base/memory.h"
+#include "base/mp_inline.h"
+
+#include <ctype.h>
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <strings.h>
+
+#define REDIS_VERSION "7.0.15" /* whose replies these are: clients choose their commands by it */
+#define SHOWN_MAX     128
+#define SHOWN(word)   (int)((word).size < SHOWN_MAX ? (word).size : SHOWN_MAX), (const char *)(word).data
+
+static const struct redis_command *own_rows(size_t *count);
+
+bool redis_is(struct slice word, const char *name)
+{
+    return word.size == strlen(name) && strncasecmp((const char *)word.data, name, word.size) == 0;
+}
+
+static void ok(struct redis_call *call)
+{
+    resp_status(&call->out, "OK");
+}
+
+/* Empty if it is too long for a name. */
+static const char *in_case(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX])
+{
+    size_t size = word.size < FSM_REDIS_NAME_MAX ? word.size : 0;
+    for (size_t i = 0; i < size; i++) {
+        uint8_t byte = word.data[i] != 0 ? word.data[i] : ' ';
+        name[i] = (char)(upper ? toupper(byte) : tolower(byte));
+    }
+    name[size] = 0;
+    return name;
+}
+
+/* Both kinds of rows begin with the name. */
+static const void *find_row(const char *name, const void *rows, size_t count, size_t size)
+{
+    return count > 0 ? bsearch(name, rows, count, size, (int (*)(const void *, const void *))strcmp) : NULL;
+}
+
+static const struct fsm_redis *app_row(const struct redis_call *call, const char *name)
+{
+    size_t count;
+    const struct fsm_redis *rows = fsm_redis_rows(call->client->door->node->fsm, &count);
+    return find_row(name, rows, count, sizeof *rows);
+}
+
+/* ---- errors ---- */
+
+static void wrong_arity(struct redis_call *call)
+{
+    char name[FSM_REDIS_NAME_MAX];
+    resp_error(&call->out, "ERR wrong number of arguments for '%s' command", in_case(call->words[0], false, name));
+}
+
+static bool fits(struct redis_call *call, int64_t arity)
+{
+    bool right = arity > 0 ? call->count == (uint64_t)arity : call->count >= -(uint64_t)arity;
+    if (!right) wrong_arity(call);
+    return right;
+}
+
+static void unknown(struct redis_call *call)
+{
+    char shown[2 * SHOWN_MAX] = "";
+    int size = 0;
+    for (size_t i = 1; i < call->count && size < SHOWN_MAX; i++) {
+        int most = call->words[i].size < (size_t)(SHOWN_MAX - size) ? (int)call->words[i].size : SHOWN_MAX - size;
+        size += snprintf(shown + size, sizeof shown - (size_t)size, "'%.*s' ", most, (const char *)call->words[i].data);
+    }
+    resp_error(&call->out, "ERR unknown command '%.*s', with args beginning with: %s", SHOWN(call->words[0]), shown);
+}
+
+void redis_unknown_subcommand(struct redis_call *call, const char *command)
+{
+    resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]), command);
+}
+
+static bool read_integer(struct redis_call *call, size_t at, int64_t *value)
+{
+    bool read = slice_integer(call->words[at], value);
+    if (!read) resp_error(&call->out, "ERR value is not an integer or out of range");
+    return read;
+}
+
+/* May the client use the app, and this command or query of it if `name` is not empty? */
+static bool admits(struct redis_call *call, enum role needed, struct slice name)
+{
+    struct redis_client *client = call->client;
+    struct node *node = client->door->node;
+    const struct access *access = &client->place.access;
+    struct error error;
+    if (access->role >= ROLE_ADMIN && access->until_s == 0 && !client->place.reserved) return true;
+    struct slice from = slice_text(net_stream_name(client->stream));
+    enum error_code code = place_admits(node, &client->place, NULL, needed, call->words[0], from, &error);
+    if (code == ERROR_OK && name.size > 0) code = place_may_name(node, access, name, from, &error);
+    if (code == ERROR_UNAVAILABLE)
+        redis_await(call);
+    else if (code == ERROR_UNAUTHORIZED)
+        resp_error(&call->out, "NOAUTH Authentication required.");
+    else if (code == ERROR_OVERLOADED)
+        resp_error(&call->out, "ERR max number of clients reached");
+    else if (code != ERROR_OK)
+        resp_failure(&call->out, code, slice_text(error.text));
+    return code == ERROR_OK;
+}
+
+/* ---- the app ---- */
+
+static void write_words(struct buffer *out, const struct slice *words, size_t count)
+{
+    for (size_t i = 0; i < count; i++) mp_write_string_inline(out, words[i]);
+}
+
+static void call_listed(struct redis_call *call, const struct fsm_redis *row, enum step_kind kind)
+{
+    size_t begun = redis_begin_step(call->client, slice_text(row->name), row->query);
+    mp_write_array(&call->client->steps, (uint32_t)call->count - 1);
+    write_words(&call->client->steps, call->words + 1, call->count - 1);
+    redis_end_step(call, begun, kind, row->query);
+}
+
+static void queue(struct redis_call *call, const struct fsm_redis *row)
+{
+    struct redis_list *queued = &call->client->queued;
+    if (queued->bytes.size > redis_bytes_max(call->client)) {
+        resp_error(&call->out, "ERR the transaction has more than %zu bytes (entry_bytes_max)",
+                   redis_bytes_max(call->client));
+        return;
+    }
+    mp_write_array(&queued->bytes, (uint32_t)call->count);
+    mp_write_text(&queued->bytes, row->name);
+    write_words(&queued->bytes, call->words + 1, call->count - 1);
+    queued->count++;
+    resp_status(&call->out, "QUEUED");
+}
+
+/* In an app without fsm.redis, the words are names and values. false: the app has no such command or query. */
+static bool call_named(struct redis_call *call, struct slice name)
+{
+    const struct fsm *fsm = call->client->door->node->fsm;
+    bool query = !fsm_has_command(fsm, name);
+    if (query && !fsm_has_query(fsm, name)) return false;
+    if (!admits(call, query ? ROLE_READ : ROLE_WRITE, name)) return true;
+    if (call->count % 2 == 0) {
+        resp_error(&call->out, "ERR give the arguments as pairs: %.*s NAME VALUE NAME VALUE ...", SHOWN(name));
+        return true;
+    }
+    size_t begun = redis_begin_step(call->client, name, query);
+    mp_write_map(&call->client->steps, (uint32_t)call->count / 2);
+    write_words(&call->client->steps, call->words + 1, call->count - 1);
+    redis_end_step(call, begun, STEP_CALL, query);
+    return true;
+}
+
+static void call_unlisted(struct redis_call *call)
+{
+    const struct node *node = call->client->door->node;
+    char lower[FSM_REDIS_NAME_MAX];
+    size_t listed;
+    fsm_redis_rows(node->fsm, &listed);
+    if (!admits(call, ROLE_READ, (struct slice){0})) return; /* a stranger must not learn which names exist */
+    if (!node->caught_up) /* the app may be an older version, or missing */
+        redis_await(call);
+    else if (fsm_level(node->fsm) < BATCH_LEVEL)
+        resp_error(&call->out, "ERR the Redis port needs newer rules: run `moonclave config set script_level=4`");
+    else if (listed > 0 || !(call_named(call, call->words[0]) ||
+                             call_named(call, slice_text(in_case(call->words[0], false, lower)))))
+        unknown(call);
+}
+
+static void call_app(struct redis_call *call, const char *name)
+{
+    const struct fsm_redis *row = app_row(call, name);
+    if (row == NULL) {
+        call_unlisted(call);
+    } else if (admits(call, row->query ? ROLE_READ : ROLE_WRITE, slice_text(name)) && fits(call, row->arity)) {
+        if (call->client->multi) queue(call, row);
+        else call_listed(call, row, row->blocks ? STEP_BLOCKS : STEP_CALL);
+    }
+}
+
+/* ---- transactions: the app's WATCH gives tokens, and its EXEC gets them with the queued commands ---- */
+
+static void empty(struct redis_list *list)
+{
+    buffer_deinit(&list->bytes);
+    list->count = 0;
+}
+
+static void end_transaction(struct redis_client *client)
+{
+    client->multi = client->aborted = false;
+    client->unwatched = 0;
+    empty(&client->queued);
+    empty(&client->watched);
+}
+
+/* The row of the app, if the client may call it. */
+static const struct fsm_redis *needs(struct redis_call *call, const char *name)
+{
+    const struct fsm_redis *row = app_row(call, name);
+    if (row == NULL) call_unlisted(call);
+    return row != NULL && admits(call, ROLE_WRITE, slice_text(name)) ? row : NULL;
+}
+
+static void multi(struct redis_call *call)
+{
+    if (call->client->multi) {
+        resp_error(&call->out, "ERR MULTI calls can not be nested");
+    } else if (app_row(call, "EXEC") == NULL) {
+        call_unlisted(call);
+    } else {
+        call->client->multi = true;
+        ok(call);
+    }
+}
+
+static void write_list(struct buffer *out, const struct redis_list *list)
+{
+    mp_write_array(out, list->count);
+    buffer_append_slice(out, buffer_slice(&list->bytes));
+}
+
+static void exec(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    if (!client->multi) {
+        resp_error(&call->out, "ERR EXEC without MULTI");
+        return;
+    }
+    if (client->aborted) {
+        resp_error(&call->out, "EXECABORT Transaction discarded because of previous errors.");
+    } else if (client->unwatched) {
+        resp_error(&call->out, "EXECABORT Transaction discarded because its WATCH has failed.");
+    } else if (needs(call, "EXEC") != NULL) {
+        size_t begun = redis_begin_step(client, slice_text("EXEC"), false);
+        struct mp_map map = mp_map_begin(&client->steps);
+        write_list(mp_put(&map, "requests"), &client->queued);
+        write_list(mp_put(&map, "tokens"), &client->watched);
+        redis_end_step(call, begun, STEP_CALL, false);
+    }
+    if (!call->again) end_transaction(client);
+}
+
+static void discard(struct redis_call *call)
+{
+    if (!call->client->multi) {
+        resp_error(&call->out, "ERR DISCARD without MULTI");
+        return;
+    }
+    end_transaction(call->client);
+    ok(call);
+}
+
+/* A client may send WATCH, MULTI and EXEC at once. So a transaction is refused unless all its tokens have come. */
+static void watch(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    const struct fsm_redis *row;
+    if (client->multi) {
+        resp_error(&call->out, "ERR WATCH inside MULTI is not allowed");
+        return;
+    }
+    if (client->watched.bytes.size > redis_bytes_max(client))
+        resp_error(&call->out, "ERR this connection watches too many keys: send UNWATCH");
+    else if ((row = needs(call, "WATCH")) != NULL)
+        call_listed(call, row, STEP_WATCH);
+    if (!call->again) client->unwatched++;
+}
+
+void redis_watch(struct redis_client *client, struct slice tokens)
+{
+    struct mp_reader reader = mp_reader_of(tokens);
+    uint32_t count;
+    if (!mp_read_array(&reader, &count)) return;
+    buffer_append(&client->watched.bytes, reader.at, (size_t)(reader.end - reader.at));
+    client->watched.count += count;
+    client->unwatched--;
+}
+
+static void unwatch(struct redis_call *call)
+{
+    end_transaction(call->client);
+    ok(call);
+}
+
+/* ---- the connection ---- */
+
+void redis_forget(struct redis_client *client)
+{
+    end_transaction(client);
+    channels_leave(client);
+    memory_free(client->name);
+    client->name = NULL;
+}
+
+/* The password is a token; the name of the user does not count. */
+static bool authenticate(struct redis_call *call, struct slice token)
+{
+    struct redis_client *client = call->client;
+    struct error error;
+    if (guard_token(client->door->node, &client->place, token, &error) == ERROR_OK) return true;
+    guard_note(client->door->node, EVENT_DENIED, "", slice_text("AUTH"), slice_text(net_stream_name(client->stream)));
+    resp_error(&call->out, "WRONGPASS invalid username-password pair: %s", error.text);
+    return false;
+}
+
+static void auth(struct redis_call *call)
+{
+    if (call->count > 3)
+        resp_error(&call->out, "ERR syntax error");
+    else if (call->count == 2 && !guard_asks(call->client->door->node))
+        resp_error(&call->out, "ERR AUTH <password> called without any password configured for the default user. "
+                               "Are you sure your configuration is correct?");
+    else if (authenticate(call, call->words[call->count - 1]))
+        ok(call);
+}
+
+static bool set_name(struct redis_call *call, struct slice name)
+{
+    for (size_t i = 0; i < name.size; i++) {
+        if (isgraph(name.data[i]) && i < NAME_MAX_BYTES) continue;
+        resp_error(&call->out, "ERR Client names cannot contain spaces, newlines or special characters.");
+        return false;
+    }
+    memory_free(call->client->name);
+    call->client->name = name.size > 0 ? memcpy(memory_zero(1, name.size + 1), name.data, name.size) : NULL;
+    return true;
+}
+
+static bool hello_options(struct redis_call *call)
+{
+    for (size_t i = 2; i < call->count; i += 2) {
+        if (redis_is(call->words[i], "AUTH") && i + 2 < call->count) {
+            if (!authenticate(call, call->words[++i + 1])) return false;
+        } else if (!redis_is(call->words[i], "SETNAME") || i + 1 == call->count) {
+            resp_error(&call->out, "ERR Syntax error in HELLO option '%.*s'", SHOWN(call->words[i]));
+            return false;
+        } else if (!set_name(call, call->words[i + 1])) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void hello(struct redis_call *call)
+{
+    static const char *const texts[] = {"server", "redis", "version", REDIS_VERSION, "proto", NULL, "id", NULL,
+                                        "mode", "standalone", "role", "master", "modules"};
+    struct redis_client *client = call->client;
+    int64_t version = client->three ? 3 : 2;
+    if (call->count > 1 && !slice_integer(call->words[1], &version)) {
+        resp_error(&call->out, "ERR Protocol version is not an integer or out of range");
+    } else if (version != 2 && version != 3) {
+        resp_error(&call->out, "NOPROTO unsupported protocol version");
+    } else if (hello_options(call) && admits(call, ROLE_READ, (struct slice){0})) {
+        call->out.three = client->three = version == 3;
+        resp_head(&call->out, RESP_MAP, 7);
+        for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
+            if (texts[i] != NULL) resp_text(&call->out, texts[i]);
+            else resp_integer(&call->out, i == 5 ? version : (int64_t)client->id);
+        }
+        resp_head(&call->out, RESP_ARRAY, 0);
+    }
+}
+
+static void describe_client(const struct redis_client *client, struct buffer *out)
+{
+    uint64_t now_ms = net_turn_ms(client->door->node->net);
+    buffer_append_format(out, "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
+                         "resp=%d\n", client->id, net_stream_name(client->stream), client->name ? client->name : "",
+                         (now_ms - client->began_ms) / 1000, (now_ms - net_stream_moved_ms(client->stream)) / 1000,
+                         client->database, client->subscriptions,
+                         client->place.access.name[0] ? client->place.access.name : "default", client->three ? 3 : 2);
+}
+
+static void client_command(struct redis_call *call)
+{
+    const struct redis_client *client = call->client;
+    struct slice what = call->words[1];
+    bool all = redis_is(what, "LIST"), bare = call->count == 2;
+    if (redis_is(what, "ID") && bare) {
+        resp_integer(&call->out, (int64_t)client->id);
+    } else if (redis_is(what, "GETNAME") && bare) {
+        if (client->name != NULL) resp_text(&call->out, client->name);
+        else resp_null(&call->out);
+    } else if (redis_is(what, "SETNAME") && call->count == 3) {
+        if (set_name(call, call->words[2])) ok(call);
+    } else if (redis_is(what, "SETINFO") && call->count == 4) {
+        ok(call);
+    } else if ((all || redis_is(what, "INFO")) && bare) {
+        struct buffer text = {0};
+        for (const struct place *at = client->door->node->places.newest; at != NULL; at = at->next) {
+            if (at->vacate == redis_close && (all || at->context == client)) describe_client(at->context, &text);
+        }
+        resp_verbatim(&call->out, buffer_slice(&text));
+        buffer_deinit(&text);
+    } else {
+        redis_unknown_subcommand(call, "CLIENT");
+    }
+}
+
+static void echo(struct redis_call *call)
+{
+    resp_string(&call->out, call->words[1]);
+}
+
+static void ping(struct redis_call *call)
+{
+    if (call->count > 2) {
+        wrong_arity(call);
+    } else if (call->client->subscriptions > 0 && !call->client->three) {
+        resp_head(&call->out, RESP_ARRAY, 2);
+        resp_text(&call->out, "pong");
+        resp_string(&call->out, call->count == 2 ? call->words[1] : slice_text(""));
+    } else if (call->count == 2) {
+        echo(call);
+    } else {
+        resp_status(&call->out, "PONG");
+    }
+}
+
+static void quit(struct redis_call *call)
+{
+    call->client->quits = true;
+    ok(call);
+}
+
+static void readonly(struct redis_call *call)
+{
+    call->client->stale = redis_is(call->words[0], "READONLY");
+    ok(call);
+}
+
+static void reset(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    redis_forget(client);
+    client->three = client->stale = false;
+    client->database = 0;
+    client->place.credential = (struct credential){0};
+    guard_greet(client->door->node, &client->place, client->stream);
+    resp_status(&call->out, "RESET");
+}
+
+static void select_database(struct redis_call *call)
+{
+    int64_t number;
+    if (!read_integer(call, 1, &number)) return;
+    if (number < 0 || number >= REDIS_DATABASES) {
+        resp_error(&call->out, "ERR DB index is out of range");
+        return;
+    }
+    call->client->database = (unsigned)number;
+    ok(call);
+}
+
+/* ---- the server ---- */
+
+static void describe_command(const struct resp_writer *out, const char *name, int64_t arity, const char *flag)
+{
+    char lower[FSM_REDIS_NAME_MAX];
+    resp_head(out, RESP_ARRAY, 10);
+    resp_text(out, in_case(slice_text(name), false, lower));
+    resp_integer(out, arity);
+    resp_head(out, RESP_SET, 1);
+    resp_status(out, flag);
+    for (int i = 0; i < 3; i++) resp_integer(out, 0); /* which words are keys: only clusters of Redis need that */
+    for (int i = 0; i < 4; i++) resp_head(out, RESP_SET, 0);
+}
+
+/* After the error for COMMAND DOCS, redis-cli uses the help that it has itself. */
+static void command(struct redis_call *call)
+{
+    struct buffer described = {0};
+    const struct resp_writer out = {.out = &described, .three = call->out.three};
+    size_t owns, apps, count = 0;
+    const struct redis_command *own = own_rows(&owns);
+    const struct fsm_redis *app = fsm_redis_rows(call->client->door->node->fsm, &apps);
+    for (size_t i = 0; i < owns; i++) {
+        if (app_row(call, own[i].name) != NULL) continue;
+        describe_command(&out, own[i].name, own[i].arity, "fast");
+        count++;
+    }
+    for (size_t i = 0; i < apps; i++)
+        describe_command(&out, app[i].name, app[i].arity, app[i].query ? "readonly" : "write");
+    if (call->count == 1) {
+        resp_head(&call->out, RESP_ARRAY, count + apps);
+        buffer_append_slice(call->out.out, buffer_slice(&described));
+    } else if (call->count == 2 && redis_is(call->words[1], "COUNT")) {
+        resp_integer(&call->out, (int64_t)(count + apps));
+    } else {
+        redis_unknown_subcommand(call, "COMMAND");
+    }
+    buffer_deinit(&described);
+}
+
+static void config(struct redis_call *call)
+{
+    static const char *const rows[][2] = {
+        {"appendfsync", "always"}, {"appendonly", "yes"}, {"databases", "16"}, {"maxmemory-policy", "noeviction"},
+        {"notify-keyspace-events", ""}, {"save", ""}, {"timeout", "0"},
+    };
+    const size_t count = sizeof rows / sizeof *rows;
+    bool asked[sizeof rows / sizeof *rows] = {0};
+    size_t found = 0;
+    if (!redis_is(call->words[1], "GET") || call->count < 3) {
+        resp_error(&call->out, "ERR only CONFIG GET is supported: `moonclave config` changes settings");
+        return;
+    }
+    for (size_t i = 0; i < count; found += asked[i++]) {
+        for (size_t word = 2; word < call->count; word++)
+            asked[i] = asked[i] || channels_match(call->words[word], slice_text(rows[i][0]));
+    }
+    resp_head(&call->out, RESP_MAP, found);
+    for (size_t i = 0; i < 2 * count; i++) {
+        if (asked[i / 2]) resp_text(&call->out, rows[i / 2][i % 2]);
+    }
+}
+
+__attribute__((format(printf, 4, 5)))
+static void info_section(const struct redis_call *call, struct buffer *out, const char *name, const char *format, ...)
+{
+    char text[512];
+    bool asked = call->count == 1;
+    for (size_t i = 1; i < call->count; i++) {
+        struct slice word = call->words[i];
+        asked |= redis_is(word, name) || redis_is(word, "all") || redis_is(word, "default") ||
+                 redis_is(word, "everything");
+    }
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    if (asked) buffer_append_format(out, "%s# %s\r\n%s\r\n", out->size > 0 ? "\r\n" : "", name, text);
+}
+
+/* Every node takes writes, so each says that it is a master. */
+static void info(struct redis_call *call)
+{
+    const struct redis *door = call->client->door;
+    const struct node *node = door->node;
+    const struct host_load load = host_load(node->host);
+    struct buffer text = {0};
+    info_section(call, &text, "Server", "redis_version:" REDIS_VERSION "\r\nredis_mode:standalone\r\nmoonclave_version:"
+                 MOONCLAVE_VERSION "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
+                 node->options->id, (int)uv_os_getpid(), (net_turn_ms(node->net) - node->started_ms) / 1000);
+    info_section(call, &text, "Clients", "connected_clients:%" PRIu64 "\r\nmaxclients:%zu", door->clients,
+                 node->clients_max);
+    info_section(call, &text, "Memory", "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64
+                 "\r\nmaxmemory_policy:noeviction", load.state_bytes, load.state_bytes_max);
+    info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
+    info_section(call, &text, "Stats", "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
+                 door->last_id, door->commands);
+    info_section(call, &text, "Replication", "role:master\r\nmoonclave_leader:%d", host_is_leader(node->host));
+    info_section(call, &text, "Cluster", "cluster_enabled:0");
+    resp_verbatim(&call->out, buffer_slice(&text));
+    buffer_deinit(&text);
+}
+
+/* Each write that was answered is on the disks of a majority: on one node, and on so many others. */
+static void wait_for_replicas(struct redis_call *call)
+{
+    struct node *node = call->client->door->node;
+    struct slice member, role;
+    int64_t number, voters = 0;
+    uint32_t count = 0;
+    if (!read_integer(call, 1, &number) || !read_integer(call, 2, &number)) return;
+    buffer_clear(&node->scratch);
+    host_members(node->host, &node->scratch);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&node->scratch));
+    for (mp_read_array(&reader, &count); count > 0 && mp_skip(&reader, &member); count--)
+        voters += mp_get_string(member, "role", &role) && redis_is(role, "voter");
+    resp_integer(&call->out, voters / 2);
+}
+
+/* ---- which one ---- */
+
+#define ALWAYS (REDIS_ANYBODY | REDIS_IN_MULTI | REDIS_SUBSCRIBED)
+
+static const struct redis_command *own_rows(size_t *count)
+{
+    static const struct redis_command rows[] = { /* by name */
+        {"AUTH", -2, REDIS_ANYBODY, auth},
+        {"CLIENT", -2, 0, client_command},
+        {"COMMAND", -1, REDIS_ALONE, command},
+        {"CONFIG", -2, 0, config},
+        {"DISCARD", 1, REDIS_IN_MULTI, discard},
+        {"ECHO", 2, 0, echo},
+        {"EXEC", 1, REDIS_IN_MULTI, exec},
+        {"HELLO", -1, REDIS_ANYBODY | REDIS_ALONE, hello},
+        {"INFO", -1, 0, info},
+        {"MULTI", 1, REDIS_IN_MULTI, multi},
+        {"PING", -1, REDIS_SUBSCRIBED, ping},
+        {"PSUBSCRIBE", -2, REDIS_ALONE | REDIS_SUBSCRIBED, channels_subscribe},
+        {"PUBSUB", -2, 0, channels_describe},
+        {"PUNSUBSCRIBE", -1, REDIS_ALONE | REDIS_SUBSCRIBED, channels_unsubscribe},
+        {"QUIT", -1, ALWAYS, quit},
+        {"READONLY", 1, REDIS_ALONE, readonly},
+        {"READWRITE", 1, REDIS_ALONE, readonly},
+        {"RESET", 1, ALWAYS | REDIS_ALONE, reset},
+        {"SELECT", 2, 0, select_database},
+        {"SUBSCRIBE", -2, REDIS_ALONE | REDIS_SUBSCRIBED, channels_subscribe},
+        {"UNSUBSCRIBE", -1, REDIS_ALONE | REDIS_SUBSCRIBED, channels_unsubscribe},
+        {"UNWATCH", 1, 0, unwatch},
+        {"WAIT", 3, 0, wait_for_replicas},
+        {"WATCH", -2, REDIS_IN_MULTI, watch},
+    };
+    *count = sizeof rows / sizeof *rows;
+    return rows;
+}
+
+void redis_serve(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    char name[FSM_REDIS_NAME_MAX];
+    size_t count;
+    const struct redis_command *own = own_rows(&count);
+    own = find_row(in_case(call->words[0], true, name), own, count, sizeof *own);
+    unsigned flags = own != NULL ? own->flags : 0;
+    bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
+    if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {
+        resp_error(&call->out, "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
+                   "are allowed in this context", in_case(call->words[0], false, name));
+    } else if (own == NULL || (queues && app_row(call, name) != NULL)) {
+        call_app(call, name);
+    } else if (queues) {
+        resp_error(&call->out, "ERR Command not allowed inside a transaction");
+    } else if ((flags & REDIS_ALONE) && client->steps.size > 0) {
+        call->again = true;
+    } else if (((flags & REDIS_ANYBODY) || admits(call, ROLE_READ, (struct slice){0})) && fits(call, own->arity)) {
+        checked = false;
+        own->run(call);
+    }
+    if (checked && client->multi && call->out.out->size > 0 && call->out.out->data[0] == '-') client->aborted = true;
+}
