@@ -297,7 +297,7 @@ describe("the Redis door", function()
       assert.equal(i, (client:receive()))
       assert.is_true(value == client:receive())
     end
-    assert.equal('{"closed":true}', c:http("n1", "DELETE", "/v1/session/" .. client:call "SESSION").body:match "%S+")
+    assert.equal('{"closed":true}', c:http("n1", "DELETE", "/v1/sessions/" .. client:call "SESSION").body:match "%S+")
     assert.equal(21, client:call "INCR")
   end)
 
