@@ -30,29 +30,29 @@ static void ok(struct redis_call *call)
     resp_status(&call->out, "OK");
 }
 
-/* Empty if it is too long for a name. */
+/* Filled with zeros. Empty if the word is too long for a name. */
 static const char *in_case(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX])
 {
-    size_t size = word.size < FSM_REDIS_NAME_MAX ? word.size : 0;
-    for (size_t i = 0; i < size; i++) {
+    memset(name, 0, FSM_REDIS_NAME_MAX);
+    for (size_t i = 0; word.size < FSM_REDIS_NAME_MAX && i < word.size; i++) {
         uint8_t byte = word.data[i] != 0 ? word.data[i] : ' ';
         name[i] = (char)(upper ? toupper(byte) : tolower(byte));
     }
-    name[size] = 0;
     return name;
 }
 
-/* Both kinds of rows begin with the name. */
-static const void *find_row(const char *name, const void *rows, size_t count, size_t size)
+/* Both kinds of rows begin with such a name. Most differ within eight bytes. */
+static inline int compare_names(const void *a, const void *b)
 {
-    return count > 0 ? bsearch(name, rows, count, size, (int (*)(const void *, const void *))strcmp) : NULL;
+    uint64_t first = __builtin_bswap64(get_u64(a)), second = __builtin_bswap64(get_u64(b));
+    return first != second ? (first < second ? -1 : 1) : memcmp(a, b, FSM_REDIS_NAME_MAX);
 }
 
-static const struct fsm_redis *app_row(const struct redis_call *call, const char *name)
+static const struct fsm_redis *app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX])
 {
     size_t count;
     const struct fsm_redis *rows = fsm_redis_rows(call->client->door->node->fsm, &count);
-    return find_row(name, rows, count, sizeof *rows);
+    return count > 0 ? bsearch(name, rows, count, sizeof *rows, compare_names) : NULL;
 }
 
 /* ---- errors ---- */
@@ -192,6 +192,8 @@ static void call_app(struct redis_call *call, const char *name)
 
 /* ---- transactions: the app's WATCH gives tokens, and its EXEC gets them with the queued commands ---- */
 
+static const char EXEC[FSM_REDIS_NAME_MAX] = "EXEC", WATCH[FSM_REDIS_NAME_MAX] = "WATCH";
+
 static void empty(struct redis_list *list)
 {
     buffer_deinit(&list->bytes);
@@ -218,7 +220,7 @@ static void multi(struct redis_call *call)
 {
     if (call->client->multi) {
         resp_error(&call->out, "ERR MULTI calls can not be nested");
-    } else if (app_row(call, "EXEC") == NULL) {
+    } else if (app_row(call, EXEC) == NULL) {
         call_unlisted(call);
     } else {
         call->client->multi = true;
@@ -243,8 +245,8 @@ static void exec(struct redis_call *call)
         resp_error(&call->out, "EXECABORT Transaction discarded because of previous errors.");
     } else if (client->unwatched) {
         resp_error(&call->out, "EXECABORT Transaction discarded because its WATCH has failed.");
-    } else if (needs(call, "EXEC") != NULL) {
-        size_t begun = redis_begin_step(client, slice_text("EXEC"), false);
+    } else if (needs(call, EXEC) != NULL) {
+        size_t begun = redis_begin_step(client, slice_text(EXEC), false);
         struct mp_map map = mp_map_begin(&client->steps);
         write_list(mp_put(&map, "requests"), &client->queued);
         write_list(mp_put(&map, "tokens"), &client->watched);
@@ -274,7 +276,7 @@ static void watch(struct redis_call *call)
     }
     if (client->watched.bytes.size > redis_bytes_max(client))
         resp_error(&call->out, "ERR this connection watches too many keys: send UNWATCH");
-    else if ((row = needs(call, "WATCH")) != NULL)
+    else if ((row = needs(call, WATCH)) != NULL)
         call_listed(call, row, STEP_WATCH);
     if (!call->again) client->unwatched++;
 }
@@ -627,7 +629,7 @@ void redis_serve(struct redis_call *call)
     char name[FSM_REDIS_NAME_MAX];
     size_t count;
     const struct redis_command *own = own_rows(&count);
-    own = find_row(in_case(call->words[0], true, name), own, count, sizeof *own);
+    own = bsearch(in_case(call->words[0], true, name), own, count, sizeof *own, compare_names);
     unsigned flags = own != NULL ? own->flags : 0;
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
     if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {

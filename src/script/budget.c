@@ -19,7 +19,7 @@
 #else
 #define SANITIZED 0
 #endif
-#define SPARE_BYTES_MAX 524288
+#define SPARE_BYTES_MAX 4194304 /* a collection frees about as much as the loaded app takes */
 
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
 {

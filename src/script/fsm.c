@@ -469,12 +469,11 @@ enum error_code fsm_call_query(struct fsm_call *call)
 static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before, struct buffer *reply)
 {
     struct fsm_call call = {.fsm = fsm, .reply = reply};
+    if (batch_is(body) && fsm->budget.script_level >= BATCH_LEVEL) return fsm_batch(fsm, body, before != NULL, reply);
     if (!read_body(body, &call)) {
         reply_write_error(reply, ERROR_BAD_REQUEST, "a request is the msgpack array [name, arguments]");
         return ERROR_BAD_REQUEST;
     }
-    if (slice_equal(call.name, slice_text(BATCH_NAME)) && fsm->budget.script_level >= BATCH_LEVEL)
-        return fsm_batch(fsm, call.arguments, before != NULL, reply);
     return before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
 }
 

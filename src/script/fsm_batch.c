@@ -3,7 +3,6 @@
  */
 #include "script/fsm_internal.h"
 
-#include "base/mp_inline.h"
 #include "base/request.h"
 #include "script/values.h"
 
@@ -38,13 +37,14 @@ static enum error_code tell_busy(struct fsm *fsm, struct buffer *reply, size_t t
     return ERROR_REJECTED;
 }
 
-enum error_code fsm_batch(struct fsm *fsm, struct slice arguments, bool writes, struct buffer *reply)
+enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply)
 {
-    struct mp_reader reader = mp_reader_of(arguments);
+    struct mp_reader reader = mp_reader_of(body);
     const size_t begin = reply->size;
     uint64_t seed, steps = 0;
     uint32_t count;
-    bool query, valid = mp_read_array(&reader, &count) && count > 0 && mp_read_u64(&reader, &seed);
+    bool query, valid = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count) &&
+                        count > 0 && mp_read_u64(&reader, &seed);
     if (!valid) {
         reply_write_error(reply, ERROR_BAD_REQUEST, "a batch is the array [seed, call, call ...]");
         return ERROR_BAD_REQUEST;

@@ -134,7 +134,7 @@ enum error_code fsm_load_again(struct fsm *fsm, const struct machine_entry *entr
                                const struct slice *config, struct error *error);
 
 /* ---- fsm_batch.c ---- */
-enum error_code fsm_batch(struct fsm *fsm, struct slice arguments, bool writes, struct buffer *reply);
+enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply);
 void fsm_take_redis(lua_State *L, int module); /* `module` is on top */
 int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
