@@ -26,6 +26,7 @@ enum metrics_route {
 
 struct metrics {
     struct histogram http[METRICS_ROUTES], rpc[METRICS_ROUTES];
+    uint64_t redis_commands;
     uint64_t responses[6]; /* HTTP: by status / 100; 0: any other */
 };
 

@@ -296,7 +296,7 @@ static bool read_commands(struct redis_client *client)
             redis_serve(&call);
             if (call.again) break;
             client->awaited = AWAIT_NONE;
-            door->commands++;
+            door->node->metrics.redis_commands++;
         }
         if (door->reply.size > 0) add_reply(client, buffer_slice(&door->reply));
         net_stream_consume(client->stream, used);

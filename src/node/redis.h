@@ -72,7 +72,7 @@ struct redis {
     struct net_listener *listener;
     struct resp_command command; /* being served */
     struct buffer reply;         /* ... and what the door itself answers */
-    uint64_t last_id, clients, commands;
+    uint64_t last_id, clients;
     struct redis_batches *batches;
     struct subscription **subscriptions; /* in order */
     size_t subscription_count, subscription_capacity;

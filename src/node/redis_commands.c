@@ -564,7 +564,7 @@ static void info(struct redis_call *call)
                  "\r\nmaxmemory_policy:noeviction", load.state_bytes, load.state_bytes_max);
     info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
     info_section(call, &text, "Stats", "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
-                 door->last_id, door->commands);
+                 door->last_id, node->metrics.redis_commands);
     info_section(call, &text, "Replication", "role:master\r\nmoonclave_leader:%d", host_is_leader(node->host));
     info_section(call, &text, "Cluster", "cluster_enabled:0");
     resp_verbatim(&call->out, buffer_slice(&text));

@@ -32,17 +32,21 @@ static struct buffer *put_own(struct status *status, const char *key)
     return mp_put(&status->map, key);
 }
 
+static void write_address(struct buffer *out, const char *address)
+{
+    if (address != NULL)
+        mp_write_text(out, address);
+    else
+        mp_write_nil(out);
+}
+
 bool tell_status(struct node *node, struct buffer *out)
 {
     struct buffer host = {0};
     host_status(node->host, &host);
     struct status status = {.map = mp_map_begin(out), .host = mp_reader_of(buffer_slice(&host))};
     (void)mp_read_map(&status.host, &status.left);
-    put_own(&status, "http");
-    if (node->options->http != NULL)
-        mp_write_text(out, node->options->http);
-    else
-        mp_write_nil(out);
+    write_address(put_own(&status, "http"), node->options->http);
     mp_write_boolean(put_own(&status, "insecure"), node->options->insecure);
     mp_write_text(put_own(&status, "io"), net_has_ring(node->net) ? "io_uring" : "libuv");
     struct mp_map counters = mp_map_begin(put_own(&status, "node_counters"));
@@ -53,6 +57,7 @@ bool tell_status(struct node *node, struct buffer *out)
     mp_put_u64(&process, "cpu_us", metrics_cpu_us());
     mp_put_u64(&process, "pid", (uint64_t)uv_os_getpid());
     mp_put_u64(&process, "resident_bytes", resident);
+    write_address(put_own(&status, "redis"), node->options->redis);
     tasks_status(node, put_own(&status, "tasks"));
     mp_write_u64(put_own(&status, "uptime_ms"), uv_now(&node->loop) - node->started_ms);
     copy_before(&status, NULL);
