@@ -2,7 +2,7 @@
 local shell = require "support.shell"
 
 describe("the corpus", function()
-  for _, target in ipairs { "http", "rpc", "frames", "hello" } do
+  for _, target in ipairs { "http", "rpc", "redis", "frames", "hello" } do
     it("of " .. target .. " does no harm", function()
       local folder <close> = shell.folder()
       shell.must("lua5.4 spec/fuzz/corpus.lua unpack %s '%s'", target, folder.path)
@@ -10,7 +10,7 @@ describe("the corpus", function()
         target, folder.path, folder.path)
       local inputs, proposals = text:match "(%d+) inputs, (%d+) proposals"
       assert.is_true(tonumber(inputs) > 50, text)
-      assert.equal(target == "http" or target == "rpc", tonumber(proposals) > 10, text) -- inputs reach the log
+      assert.equal(target ~= "frames" and target ~= "hello", tonumber(proposals) > 10, text) -- inputs reach the log
     end)
   end
 end)

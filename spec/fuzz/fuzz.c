@@ -10,6 +10,7 @@
 #include "http/json.h"
 #include "node/workers.h"
 #include "raft/configuration.h"
+#include "resp/resp.h"
 #include "secure/records.h"
 #include "wire/rpc.h"
 #include "wire/wire.h"
@@ -26,7 +27,7 @@
 enum { PIECES = 0x07, WITH_TOKEN = 0x08, OVER_TLS = 0x30, HANG_UP = 0xc0 };
 
 static struct node *node;
-static struct sockaddr_in node_port, http_port;
+static struct sockaddr_in node_port, http_port, redis_port;
 static struct credential writer;
 static char token[TOKEN_TEXT_MAX + 1];
 static void (*target)(uint8_t how, struct slice bytes);
@@ -56,7 +57,8 @@ static void settle(int connection, struct buffer *answers)
         struct net_counters before = net_counters(node->net);
         __real_uv_run(&node->loop, UV_RUN_NOWAIT);
         struct net_counters after = net_counters(node->net);
-        bool waits = host_load(node->host).waiting > 0 || workers_report(node).requests > 0;
+        bool waits = host_load(node->host).waiting > host_load(node->host).live_views /* BLPOP may wait for ever */ ||
+                     workers_report(node).requests > 0;
         bool moved = after.reads + after.writes != before.reads + before.writes || node->later != NULL;
         quiet = waits || moved ? 0 : quiet + 1;
         if (waits && !moved) usleep(1); /* for the disk thread, or the worker */
@@ -108,9 +110,10 @@ static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, st
     }
     close(connection);
     do settle(-1, NULL);
-    while (node->places.count > 0); /* libFuzzer reports an input that never ends */
+    while (node->places.count > 0 || host_load(node->host).waiting > 0); /* libFuzzer reports an input that never ends */
     struct host_counters after = host_counters(node->host);
-    assert(!stranger || (after.proposals == before.proposals && after.reads == before.reads));
+    uint64_t proposed = (after.proposals - after.clock_entries) - (before.proposals - before.clock_entries);
+    assert(!stranger || (proposed == 0 && after.reads == before.reads));
     static struct raft_status status;
     raft_status(host_raft(node->host), &status);
     assert(status.configuration_index == 0);
@@ -168,6 +171,19 @@ static void fuzz_rpc(uint8_t how, struct slice bytes)
     visit(&node_port, how, !(how & WITH_TOKEN), tls, buffer_slice(&sent));
     buffer_deinit(&sent);
     tls_free(tls);
+}
+
+/* WITH_TOKEN: after AUTH. */
+static void fuzz_redis(uint8_t how, struct slice bytes)
+{
+    struct buffer sent = {0};
+    struct resp_command command = {0};
+    if (how & WITH_TOKEN) buffer_append_format(&sent, "AUTH %s\r\n", token);
+    buffer_append_slice(&sent, bytes);
+    resp_parse(&(struct resp_parser){0}, bytes, bytes.size, &command, &(size_t){0}, NULL); /* as in fuzz_rpc */
+    resp_command_deinit(&command);
+    visit(&redis_port, how, !(how & WITH_TOKEN), NULL, buffer_slice(&sent));
+    buffer_deinit(&sent);
 }
 
 static void check_configuration(struct slice bytes)
@@ -295,16 +311,18 @@ int main(int count, char **words)
     static const struct {
         const char *name;
         void (*run)(uint8_t how, struct slice bytes);
-    } targets[] = {{"http", fuzz_http}, {"rpc", fuzz_rpc}, {"frames", fuzz_frames}, {"hello", fuzz_hello}};
+    } targets[] = {{"http", fuzz_http}, {"rpc", fuzz_rpc}, {"redis", fuzz_redis}, {"frames", fuzz_frames},
+                   {"hello", fuzz_hello}};
     if (count == 2 && strcmp(words[1], "worker") == 0) return (int)worker_run();
     for (size_t i = 0; count > 2 && i < sizeof targets / sizeof *targets; i++) {
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
     }
-    if (target == NULL) return fputs("usage: fuzz http|rpc|frames|hello FOLDER [ARGUMENT ...]\n", stderr), EXIT_USAGE;
+    if (target == NULL)
+        return fputs("usage: fuzz http|rpc|redis|frames|hello FOLDER [ARGUMENT ...]\n", stderr), EXIT_USAGE;
     argument_count = count - 2;
     arguments = words + 2;
 
-    char secret[SECRET_TEXT_SIZE + 1], secret_file[4096], data[4096], address[32], http[32];
+    char secret[SECRET_TEXT_SIZE + 1], secret_file[4096], data[4096], address[32], http[32], redis[32];
     struct secrets secrets;
     snprintf(secret_file, sizeof secret_file, "%s/secret", words[2]);
     snprintf(data, sizeof data, "%s/data", words[2]);
@@ -322,5 +340,10 @@ int main(int count, char **words)
     options.settings.snapshot_log_bytes = options.settings.tail_bytes_max = 1 << 20;
     options.settings.state_bytes_max = 1 << 16;
     options.settings.http_head_bytes_max = options.settings.http_body_bytes_max = 1024; /* within an input's reach */
+    if (target == fuzz_redis) {
+        options.app = "examples/redis";
+        options.redis = address_of(16380, &redis_port, redis);
+        options.settings.command_steps_max = 1000000;
+    }
     return (int)node_run(&options);
 }
