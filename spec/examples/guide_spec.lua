@@ -17,7 +17,7 @@ end
 
 describe("the commands of", function()
   follows "README.md"
-  for _, topic in ipairs { "apps", "operating", "backup", "security" } do
+  for _, topic in ipairs { "apps", "operating", "backup", "security", "redis" } do
     follows("lua/moonclave/guide/" .. topic .. ".md")
   end
 end)

@@ -17,7 +17,7 @@ describe("the commands of", function()
     assert.equal(1, someone:follow "lua/moonclave/guide/install.md")
   end)
 
-  for _, name in ipairs { "locks", "bank", "leaderboard", "queue", "scheduler" } do
+  for _, name in ipairs { "locks", "bank", "leaderboard", "queue", "scheduler", "redis" } do
     cluster.it(("the README of %s print what it shows"):format(name), function()
       local someone <close> = reader.new(uv.cwd())
       assert.is_true(someone:follow(("examples/%s/README.md"):format(name)) > 2)

@@ -13,7 +13,7 @@ local commands = require "moonclave.shell.commands"
 local reader = {}
 reader.__index = reader
 
-local PORTS = { "5001", "5002", "5003", "9091", "9092", "9093", "5004", "9094" }
+local PORTS = { "5001", "5002", "5003", "9091", "9092", "9093", "5004", "9094", "6380", "6381", "6382" }
 local LOOKS = { health = true, status = true, members = true, events = true }
 local UNITS = { us = "", ms = "", s = "", bytes = "", kB = "", MB = "" }
 
@@ -39,9 +39,10 @@ function reader:__close()
   for _, claim in ipairs(self.claims) do claim:close() end
 end
 
-function reader:start(app)
-  self.nodes = cluster.process(cluster.program,
-    { "cluster", app, "--port=" .. self.port, "--http-port=" .. self.port + 3 }, { cwd = self.folder })
+function reader:start(app, redis)
+  if self.nodes then stop(self.nodes, "sigterm") end
+  self.nodes = cluster.process(cluster.program, { "cluster", app, "--port=" .. self.port,
+    "--http-port=" .. self.port + 3, redis and "--redis-port=" .. self.real["6380"] or nil }, { cwd = self.folder })
   cluster.eventually("the cluster is ready", function()
     local said = cluster.read_file(self.nodes.log)
     return said:find "The cluster is ready", said
@@ -140,8 +141,8 @@ end
 function reader:follow(page)
   local count = 0
   for before, kind, note, block in cluster.read_file(page):gmatch "(.-)```(%l*) ?(%l*)\n(.-)```" do
-    local app = (kind == "sh" and block or before):match "moonclave cluster (%l[%w/.]*%w)"
-    if app then self:start(app) end
+    local app, flags = (kind == "sh" and block or before):match "moonclave cluster (%l[%w/.]*%w)([^`\n]*)"
+    if app then self:start(app, flags:find "redis%-port 6380") end
     assert(self:save(before, block) or kind ~= "lua", "this snippet is not saved:\n" .. block)
     local typed = kind == "text" and "" or "\n" .. block:gsub("\\\n", "")
     for command, shown in typed:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do

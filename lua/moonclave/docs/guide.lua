@@ -5,8 +5,8 @@ local M = {}
 
 -- In the order of reading.
 local NAMES = {
-  "tutorial", "install", "apps", "developing", "reference", "http", "clients", "operating", "page", "backup",
-  "monitoring", "security", "design",
+  "tutorial", "install", "apps", "developing", "reference", "http", "clients", "redis", "operating", "page",
+  "backup", "monitoring", "security", "design",
 }
 
 -- Only the program has the guide. In another Lua interpreter there are no topics.

@@ -40,6 +40,7 @@ or coroutines. `require` loads the app's own files, while the app loads. The san
 ---@field commands? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
 ---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any, any>
 ---@field arguments? table<string, table<string, moonclave.type>>              of commands and queries
+---@field redis? table<string, "command"|"query"|table>  the names that the Redis port serves: `moonclave help redis`
 
 ---@alias moonclave.type "any"|"boolean"|"integer"|"number"|"string"|"table"
 
@@ -83,6 +84,11 @@ function ctx.every(ms, command, argument) end
 ---@param id? integer
 ---@return boolean pending  false: the timer has run, was cancelled before, or never existed
 function ctx.cancel(id) end
+
+---Sends a message to the subscribers of the Redis port on all nodes, if the command commits.
+---@param channel string
+---@param message string
+function ctx.publish(channel, message) end
 
 ---Like math.random, seeded by the entry.
 ---@overload fun(): number
