@@ -75,6 +75,12 @@ describe("the reference", function()
     assert_same(real, written)
   end)
 
+  it("has everything in moonclave.lua51", function()
+    local real = fsm.value("local set = {} for name in pairs(lua51) do set['lua51.' .. name] = true end return set",
+      { before = 'local lua51 = require "moonclave.lua51"' })
+    assert_same(real, documented("lua51", {}))
+  end)
+
   it("has everything that a handler gets besides Lua", function()
     local node = control.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
       walk("cluster.", require "moonclave.cluster")

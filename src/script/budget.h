@@ -32,6 +32,7 @@ enum budget_stop { BUDGET_RUNS, BUDGET_STEPS, BUDGET_MEMORY, BUDGET_BLOCK, BUDGE
 struct budget {
     lua_State *L;
     unsigned script_level; /* the rules for its scripts: the setting of that name */
+    bool lua51;            /* a script in Lua 5.1 runs (lua51.h) */
     uint64_t steps_max, memory_max, block_max;
     const char *whose; /* the first word of their settings' names: "command" */
     int64_t steps_left;

@@ -7,6 +7,8 @@
  * Guards: two instructions go before every assignment to an upvalue or into a table. The first loads the table, or the
  * number of the upvalue, into an extra register. The second, MMBINI, calls the metamethod __mode of numbers with it
  * (frozen.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
+ *
+ * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
  */
 #include "script/bytecode.h"
 
@@ -21,9 +23,10 @@
 _Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 
 enum {
-    MOVE = 0, LOADI = 1, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, SETTABUP = 15, SETFIELD = 18,
-    NEWTABLE = 19, BAND = 41, BXOR = 43, MMBIN = 46, MMBINI = 47, MMBINK = 48, CLOSE = 54, JMP = 56, FORLOOP = 73,
-    FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, EXTRAARG = 82,
+    MOVE = 0, LOADI = 1, LOADF = 2, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, GETTABLE = 12,
+    SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, MODK = 25, MOD = 37, BAND = 41, BXOR = 43,
+    MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, JMP = 56, EQ = 57, EQK = 60, FORLOOP = 73,
+    FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, VARARG = 80, EXTRAARG = 82,
 };
 
 #define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
@@ -31,7 +34,8 @@ enum {
 #define LOADI_ZERO    0xffff
 #define MMBINI_ZERO   0x7f
 #define LOOP_MAX      0x1ffff
-#define EVENT_MODE    3u
+#define METHOD_GC     2u
+#define METHOD_MODE   3u
 #define LINE_ABSOLUTE 0x80
 #define LINES_BETWEEN 100 /* Lua expects an absolute line at least every 120 instructions */
 
@@ -53,7 +57,7 @@ struct function {
 
 struct pass {
     const uint8_t *at;
-    bool guards;
+    bool guards, lua51;
     int too_long; /* the line of a loop that has no room for guards; 0: none */
 };
 
@@ -235,15 +239,59 @@ static void place_code(struct function *f, bool guards)
     }
 }
 
-/* MMBINI puts its result into the register A of the instruction before it. */
+/* Loads a value into a register, and calls a metamethod of numbers with `number` and the value. MMBINI puts the result
+ * into the register A of the instruction before it. */
+static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_t method, uint32_t number)
+{
+    const uint32_t flipped = 1 << 15, call = MMBINI | flipped | (MMBINI_ZERO + number) << 16 | method << 24;
+    const uint32_t words[] = {load | into << 7, call | into << 7};
+    buffer_append(out, words, sizeof words);
+}
+
 static void write_guard(struct buffer *out, struct instruction write, uint32_t spare)
 {
-    uint32_t is_upvalue = op_of(write) == SETUPVAL, flipped = 1 << 15;
+    uint32_t is_upvalue = op_of(write) == SETUPVAL;
     uint32_t load = is_upvalue ? LOADI | (uint32_t)(LOADI_ZERO + b_of(write) + 1) << 15
                                : (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
-    uint32_t call = MMBINI | flipped | (MMBINI_ZERO + is_upvalue) << 16 | EVENT_MODE << 24;
-    const uint32_t words[] = {load | spare << 7, call | spare << 7};
-    buffer_append(out, words, sizeof words);
+    write_call(out, load, spare, METHOD_MODE, is_upvalue);
+}
+
+/* ---- Lua 5.1 ---- */
+
+static void write_event(struct buffer *out, int event, int from, int into)
+{
+    write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_GC, (uint32_t)event);
+}
+
+/* Appends what stands for the instruction at pc. `word` is that instruction with its new target. */
+static void write_51(const struct function *f, int pc, uint32_t word, struct buffer *out)
+{
+    struct instruction now = f->code[pc], before = f->code[pc > 0 ? pc - 1 : pc];
+    int op = op_of(now), a = a_of(now), key = op == SETTABLE ? b_of(now) : c_of(now);
+    bool has_key = op == GETTABLE || op == SETTABLE || (op == SELF && !(word >> 15 & 1));
+    bool is_number = op_of(before) == LOADF && a_of(before) == key && !now.reached;
+    if (has_key && !is_number) write_event(out, EVENT_WEIGH, key, f->registers);
+    for (int i = op == FORPREP ? 3 : op >= EQ && op <= EQK; i > 0; i--)
+        write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
+    if (op == VARARG) write_call(out, LOADI, (uint32_t)f->registers, METHOD_GC, EVENT_VARARGS);
+    if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */
+    if (op == LEN)
+        write_event(out, EVENT_LENGTH, b_of(now), a);
+    else
+        buffer_append(out, &word, sizeof word);
+    if (op == EXTRAARG && op_of(before) == NEWTABLE)
+        write_event(out, EVENT_TABLE + b_of(before), a_of(before), f->registers);
+}
+
+static void place_51(struct function *f)
+{
+    struct buffer words = {0};
+    find_targets(f);
+    for (int pc = 0; pc < f->count; pc++) {
+        write_51(f, pc, f->code[pc].word, &words);
+        f->code[pc + 1].place = (int)(words.size / 4);
+    }
+    buffer_deinit(&words);
 }
 
 /* ---- writing a dump ---- */
@@ -268,7 +316,7 @@ static void write_code(struct pass *pass, const struct function *f, struct buffe
     for (int pc = 0; pc < f->count; pc++) {
         uint32_t word = code[pc].word;
         int target = target_of(code, pc), next = code[pc + 1].place;
-        if (next > code[pc].place + 1) write_guard(out, code[pc], (uint32_t)f->registers);
+        if (next > code[pc].place + 1 && !pass->lua51) write_guard(out, code[pc], (uint32_t)f->registers);
         if (op_of(code[pc]) == JMP) {
             word = JMP | (uint32_t)(JUMP_ZERO + code[target].place - next) << 7;
         } else if (target >= 0) {
@@ -276,8 +324,32 @@ static void write_code(struct pass *pass, const struct function *f, struct buffe
             if (far > LOOP_MAX) pass->too_long = code[pc].line;
             word = (word & 0x7fff) | far << 15;
         }
-        buffer_append(out, &word, sizeof word);
+        if (pass->lua51)
+            write_51(f, pc, word, out);
+        else
+            buffer_append(out, &word, sizeof word);
     }
+}
+
+/* Gives the names that lua51_source.c has changed their old form. */
+static void write_constants_51(struct slice constants, struct buffer *out)
+{
+    const uint8_t *at = constants.data, *written = at;
+    const struct slice suffix = slice_text(BYTECODE_NAME_SUFFIX);
+    for (int left = read_number(&at); left > 0; left--) {
+        int tag = *at++;
+        if (tag % 16 == LUA_TNUMBER) at += sizeof(lua_Number);
+        if (tag % 16 != LUA_TSTRING) continue;
+        struct slice string = read_string(&at);
+        if (string.size <= suffix.size || !slice_equal(since(at - suffix.size, at), suffix)) continue;
+        struct slice name = since(string.data + 1, at - suffix.size);
+        if (!slice_is_listed(name, BYTECODE_NAMES)) continue;
+        buffer_append_slice(out, since(written, string.data));
+        write_number(out, (int)name.size + 1);
+        buffer_append_slice(out, name);
+        written = at;
+    }
+    buffer_append_slice(out, since(written, constants.data + constants.size));
 }
 
 static void write_debug(const struct function *f, struct buffer *out)
@@ -311,12 +383,18 @@ static void change_function(struct pass *pass, struct buffer *out)
 {
     struct function f = read_function(pass);
     repair(&f);
-    place_code(&f, pass->guards);
+    if (pass->lua51)
+        place_51(&f);
+    else
+        place_code(&f, pass->guards);
     if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);
     write_byte(out, f.registers + 1); /* the compiler uses at most 254 */
     write_code(pass, &f, out);
-    buffer_append_slice(out, f.constants);
+    if (pass->lua51)
+        write_constants_51(f.constants, out);
+    else
+        buffer_append_slice(out, f.constants);
     buffer_append_slice(out, buffer_slice(&f.inner));
     write_debug(&f, out);
     function_deinit(&f);
@@ -331,25 +409,43 @@ static int collect(lua_State *L, const void *bytes, size_t size, void *dump)
     return 0;
 }
 
+/* Replaces the function on top by its changed dump in `out`; false: by an error. */
+static bool change(lua_State *L, struct pass pass, const char *name, struct buffer *out)
+{
+    struct buffer dump = {0};
+    lua_dump(L, collect, &dump, false);
+    lua_pop(L, 1);
+    pass.at = dump.data + HEADER_BYTES;
+    buffer_append(out, dump.data, HEADER_BYTES);
+    change_function(&pass, out);
+    buffer_deinit(&dump);
+    if (!pass.too_long) return true;
+    buffer_deinit(out);
+    lua_pushfstring(L, "%s:%d: this block is too long: move parts of it into functions",
+                    *name == '@' ? name + 1 : "load", pass.too_long);
+    return false;
+}
+
 int bytecode_load(lua_State *L, struct slice text, const char *name)
 {
     int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
     if (status != LUA_OK || budget_of(L)->script_level < 2) return status;
-    struct buffer dump = {0}, changed = {0};
-    int below = lua_gettop(L) - 1;
-    lua_dump(L, collect, &dump, false);
+    struct buffer changed = {0};
     lua_pushinteger(L, 0);
-    struct pass pass = {.at = dump.data + HEADER_BYTES, .guards = lua_getmetatable(L, -1)};
-    lua_settop(L, below);
-    buffer_append(&changed, dump.data, HEADER_BYTES);
-    change_function(&pass, &changed);
-    if (!pass.too_long) status = luaL_loadbufferx(L, (const char *)changed.data, changed.size, name, "b");
-    buffer_deinit(&dump);
+    bool guards = lua_getmetatable(L, -1);
+    lua_pop(L, 1 + guards);
+    if (!change(L, (struct pass){.guards = guards}, name, &changed)) return LUA_ERRSYNTAX;
+    status = luaL_loadbufferx(L, (const char *)changed.data, changed.size, name, "b");
     buffer_deinit(&changed);
-    if (!pass.too_long) return status;
-    lua_pushfstring(L, "%s:%d: this block is too long: move parts of it into functions",
-                    *name == '@' ? name + 1 : "load", pass.too_long);
-    return LUA_ERRSYNTAX;
+    return status;
+}
+
+bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out)
+{
+    int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
+    if (status == LUA_OK && change(L, (struct pass){.lua51 = true}, name, out)) return true;
+    buffer_append_text(out, luaL_gsub(L, lua_tostring(L, -1), " <eof>", " '<eof>'"));
+    return false;
 }
 
 int bytecode_find_write(lua_State *L, int *upvalue)

@@ -20,6 +20,7 @@
  *   bytecode.c       repairs and guards in compiled code
  *   frozen.c         no changes to what the app made while it loaded
  *   budget.c         steps and memory
+ *   lua51*.c         scripts of clients, in Lua 5.1
  *
  * The only userdata that a script can hold is a handle, so a value of that type is always a handle.
  */
@@ -250,6 +251,7 @@ void sandbox_keep(lua_State *L, const char *library, const char *const *names, l
 /* Marks the metatable on top: its table shows another table, and rawget and rawset go through it too. */
 void sandbox_seal(lua_State *L);
 bool sandbox_sealed(lua_State *L, int at); /* has the table at `at` such a metatable? */
+lua_Integer sandbox_push_keys(lua_State *L, int at); /* a sorted list, for a Lua table; returns its length */
 int sandbox_tostring(lua_State *L);
 int sandbox_random(lua_State *L);
 

@@ -5,6 +5,7 @@
 #include <lauxlib.h>
 #include <math.h>
 #include <mpfr.h>
+#include <stdio.h>
 
 _Static_assert(FLT_EVAL_METHOD == 0 && sizeof(lua_Number) == 8 && sizeof(lua_Integer) == 8,
                "replicas need 64-bit numbers without excess precision");
@@ -126,4 +127,39 @@ void numbers_functions(lua_State *L)
     };
     numbers_verify();
     luaL_setfuncs(L, functions, 0);
+}
+
+/* ---- Lua 5.1 ---- */
+
+static int math_atan1(lua_State *L) { return call(L, mpfr_atan, NULL); }
+static int math_cosh(lua_State *L) { return call(L, mpfr_cosh, NULL); }
+static int math_ln(lua_State *L) { return call(L, mpfr_log, NULL); }
+static int math_log10(lua_State *L) { return call(L, mpfr_log10, NULL); }
+static int math_sinh(lua_State *L) { return call(L, mpfr_sinh, NULL); }
+static int math_tanh(lua_State *L) { return call(L, mpfr_tanh, NULL); }
+
+void numbers_functions_51(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"atan", math_atan1},  {"atan2", math_atan}, {"cosh", math_cosh}, {"log", math_ln},
+        {"log10", math_log10}, {"sinh", math_sinh},  {"tanh", math_tanh}, {NULL, NULL},
+    };
+    numbers_functions(L);
+    luaL_setfuncs(L, functions, 0);
+}
+
+/* Most numbers of scripts are whole, and printf takes ten times as long for them. */
+size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits)
+{
+    if (!(fabs(number) < (digits < 17 ? 1e14 : 1e17)) || number != (double)(int64_t)number)
+        return (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.*g", digits, isnan(number) ? copysign(NAN, -1) : number);
+    uint64_t whole = (uint64_t)fabs(number);
+    size_t length = signbit(number) ? 2 : 1;
+    for (uint64_t rest = whole; rest > 9; rest /= 10) length++;
+    char *at = text + length;
+    *at = 0;
+    *text = '-';
+    do *--at = (char)('0' + whole % 10);
+    while (whole /= 10);
+    return length;
 }

@@ -1,7 +1,7 @@
 /*
  * Lua's operators call the C library: `^` calls pow, and `..` calls snprintf, which prints the sign of a NaN. That sign
  * depends on the processor. "%q" calls snprintf too, whose form of a subnormal number depends on the C library. This
- * file steps between Lua and these functions.
+ * file steps between Lua and these functions. That is also where a float gets the text that it has in Lua 5.1.
  *
  * Defining them would not reach a stock lua5.4, which has bound them before it loads our modules. So their addresses
  * are replaced in the table of imports of the file that contains Lua. Each module has a copy of this code, which passes
@@ -47,17 +47,6 @@ double __wrap_pow(double x, double y)
     return running ? numbers_power(running, x, y) : next_power(x, y);
 }
 
-static bool text_may_differ(const char *format, va_list arguments)
-{
-    bool hexadecimal = strcmp(format, "%a") == 0;
-    if (!hexadecimal && strcmp(format, LUA_NUMBER_FMT) != 0) return false;
-    va_list copy;
-    va_copy(copy, arguments);
-    double number = va_arg(copy, double);
-    va_end(copy);
-    return hexadecimal ? fpclassify(number) == FP_SUBNORMAL : isnan(number);
-}
-
 /* A NaN without its sign, or a subnormal number in glibc's form. */
 static int print_portable(char *out, size_t size, double number)
 {
@@ -68,15 +57,26 @@ static int print_portable(char *out, size_t size, double number)
     return snprintf(out, size, "%s0x0.%0*llxp-1022", number < 0 ? "-" : "", digits, fraction);
 }
 
+/* Lua appends ".0" if it finds only digits up to the final zero, and otherwise takes the length that it was given. */
+static int print_51(char *out, double number)
+{
+    size_t length = numbers_text_51(out, number, 14);
+    memcpy(out + length, " ", 2);
+    return (int)length;
+}
+
 __attribute__((format(printf, 4, 0)))
 static int print_list(bool checked, char *out, size_t size, const char *format, va_list arguments)
 {
-    if (text_may_differ(format, arguments)) {
-        if (running) return print_portable(out, size, va_arg(arguments, double));
-        if (checked && next_checked) return next_checked(out, size, 1, size, format, va_arg(arguments, double));
-        if (!checked && next_print) return next_print(out, size, format, va_arg(arguments, double));
-    }
-    return vsnprintf(out, size, format, arguments);
+    bool hexadecimal = strcmp(format, "%a") == 0;
+    if (!hexadecimal && strcmp(format, LUA_NUMBER_FMT) != 0) return vsnprintf(out, size, format, arguments);
+    double number = va_arg(arguments, double);
+    if (running && running->lua51 && !hexadecimal && size >= NUMBER_TEXT_MAX) return print_51(out, number);
+    if (running && (hexadecimal ? fpclassify(number) == FP_SUBNORMAL : isnan(number)))
+        return print_portable(out, size, number);
+    if (checked && next_checked) return next_checked(out, size, 1, size, format, number);
+    if (!checked && next_print) return next_print(out, size, format, number);
+    return snprintf(out, size, hexadecimal ? "%.*a" : "%.*g", hexadecimal ? -1 : 14, number);
 }
 
 int __wrap_snprintf(char *out, size_t size, const char *format, ...)
@@ -164,8 +164,11 @@ static bool is_bound(lua_State *L)
     lua_arith(L, LUA_OPPOW);
     lua_pushnumber(L, copysign(NAN, -1));
     bool one_nan = strcmp(lua_tostring(L, -1), "nan") == 0;
+    budget.lua51 = true;
+    lua_pushnumber(L, 5);
+    bool whole = luaL_tolstring(L, -1, NULL) && lua_rawlen(L, -1) == 1;
     numbers_use(NULL);
-    return one_nan && budget.steps_left < INT64_MAX;
+    return one_nan && whole && budget.steps_left < INT64_MAX;
 }
 
 /* The loader runs one constructor at a time. The first test also makes it resolve lazy imports, which would otherwise

@@ -6,6 +6,7 @@
 
 #include "script/bytecode.h"
 #include "script/library.h"
+#include "script/lua51.h"
 #include "script/values.h"
 #include "state/readers.h"
 
@@ -70,9 +71,9 @@ static int compare_keys(const void *left, const void *right)
     return a->boolean - b->boolean;
 }
 
-/* Pushes a list of the keys of the table at 1. true: it is already in order. That differs between processes, so from
+/* Pushes a list of the keys of the table at `at`. true: it is already in order. That differs between processes, so from
  * script_level 3 on, every table whose keys are not 1..n pays for sorting. */
-static bool list_keys(lua_State *L, lua_Integer *count)
+static bool list_keys(lua_State *L, int at, lua_Integer *count)
 {
     struct sort_key last = {.kind = SORT_NUMBER}, key = last;
     bool sorted = true;
@@ -81,7 +82,7 @@ static bool list_keys(lua_State *L, lua_Integer *count)
     int list = lua_gettop(L);
     *count = 0;
     lua_pushnil(L);
-    while (lua_next(L, 1)) {
+    while (lua_next(L, at)) {
         lua_pop(L, 1);
         to_sort_key(L, -1, &key);
         if (*count > 0 && compare_keys(&last, &key) > 0) sorted = false;
@@ -117,6 +118,13 @@ static void sort_list(lua_State *L, lua_Integer count)
     lua_settop(L, list);
 }
 
+lua_Integer sandbox_push_keys(lua_State *L, int at)
+{
+    lua_Integer count;
+    if (!list_keys(L, at, &count)) sort_list(L, count);
+    return count;
+}
+
 /* Upvalues: the table, its keys, the place of the last one. Skips keys that have been deleted since. */
 static int pairs_step(lua_State *L)
 {
@@ -143,8 +151,7 @@ static int base_pairs(lua_State *L)
     }
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 1);
-    lua_Integer count;
-    if (!list_keys(L, &count)) sort_list(L, count);
+    sandbox_push_keys(L, 1);
     lua_pushinteger(L, 0);
     lua_pushcclosure(L, pairs_step, 3);
     return 1;
@@ -457,6 +464,7 @@ static int base_require(lua_State *L)
         lua_getglobal(L, name);
         return 1;
     }
+    if (loads && fsm->budget.script_level > 3 && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
     lua_settop(L, 1);
     return sandbox_require(L, fsm->bundle, fsm->modules,
                            loads ? NULL : "while a command runs: require modules at the top of the file");

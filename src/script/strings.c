@@ -1,6 +1,9 @@
 /*
  * The string functions of a state machine that differ from Lua's own: those with patterns (pattern.c charges their
  * work), rep, format and pack. Strings are charged when their blocks are allocated (budget.h).
+ *
+ * For a script in Lua 5.1 a search may begin after the end, an empty match may follow another match, and any character
+ * may follow a percent sign in a replacement.
  */
 #include "script/fsm_internal.h"
 #include "script/bytecode.h"
@@ -55,6 +58,7 @@ static int find_or_match(lua_State *L, bool find)
 {
     struct slice subject = check_slice(L, 1), text = check_slice(L, 2);
     size_t start = start_offset(L, 3, subject.size);
+    if (start > subject.size && budget_of(L)->lua51) start = subject.size;
     if (start > subject.size) {
         lua_pushnil(L);
         return 1;
@@ -105,7 +109,7 @@ static int gmatch_next(lua_State *L)
         pattern_finish(&pattern);
         lua_pushinteger(L, end - subject.data);
         lua_copy(L, -1, lua_upvalueindex(3));
-        lua_copy(L, -1, lua_upvalueindex(4));
+        if (end == at || !budget_of(L)->lua51) lua_copy(L, -1, lua_upvalueindex(4));
         return pattern_push_captures(&pattern, at, end, true);
     }
     pattern_finish(&pattern);
@@ -149,6 +153,8 @@ static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_
             luaL_tolstring(L, -1, NULL);
             lua_remove(L, -2);
             luaL_addvalue(out);
+        } else if (budget_of(L)->lua51) {
+            luaL_addchar(out, (char)c);
         } else {
             luaL_error(L, "invalid use of '%%' in replacement string");
         }
@@ -198,7 +204,8 @@ static int string_gsub(lua_State *L)
         if (end && end != last) {
             done++;
             (expanded ? add_expanded : add_computed)(&pattern, &out, at, end);
-            at = last = end;
+            if (end == at || !budget_of(L)->lua51) last = end;
+            at = end;
         } else if (at < pattern.subject_end) {
             luaL_addchar(&out, (char)*at++);
         } else {

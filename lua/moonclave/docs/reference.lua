@@ -2,7 +2,7 @@
 -- its chapter. Each function, value, class and alias gets an entry.
 local M = {}
 
-local FILES = { "fsm", "api", "cluster", "http", "policy", "sim" }
+local FILES = { "fsm", "lua51", "api", "cluster", "http", "policy", "sim" }
 
 -- The types of sim.lua are declared beside their code: a file, and patterns for the names of its entries.
 local SIM = {

@@ -1,0 +1,556 @@
+/*
+ * The tables of a script in Lua 5.1. Nothing here depends on how Lua 5.4 lays a table out, which differs between nodes.
+ *
+ * Every table has a private metatable: first the blank one that all share, later one of its own. Its __newindex lists
+ * the new keys, except positive integers. From that list follows the order in which Lua 5.1 would visit them.
+ *
+ * A metatable that the script sets is never Lua's: the private one looks into it at each event. So a script cannot make
+ * a table weak, and the events that are new in Lua 5.4 mean nothing.
+ */
+#include "script/lua51.h"
+
+#include "script/bytecode.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+/* Fields of a private metatable. From 1 on it has the list of keys. */
+enum {
+    OWN = 0,        /* the number of keys that the table's constructor had room for; nil in the blank one */
+    METATABLE = -1, /* the script's */
+    FOLLOWERS = -2, /* for next: each key's follower; the private metatable stands for the beginning and the end */
+    CURRENT = -3,   /* true: no key was added since */
+    VIEW = -4,      /* true: the table is empty, and shows __index */
+};
+
+#define HOLES_MAX 4 /* in a row, that `#` looks past */
+
+static int assign(lua_State *L);
+
+/* ---- private metatables ---- */
+
+static void push_private(lua_State *L, lua_CFunction newindex, int keys)
+{
+    lua_createtable(L, keys, 4);
+    lua_pushcfunction(L, newindex);
+    lua_setfield(L, -2, "__newindex");
+    lua_pushboolean(L, false);
+    lua_setfield(L, -2, "__metatable");
+}
+
+void lua51_tables_open(lua_State *L)
+{
+    push_private(L, assign, 0);
+    lua51_set(L, SLOT_BLANK);
+}
+
+/* Pushes a field of the private metatable; nil if the value has none. */
+static int push_field(lua_State *L, int at, int field)
+{
+    if (!lua_istable(L, at) || !lua_getmetatable(L, at)) {
+        lua_pushnil(L);
+        return LUA_TNIL;
+    }
+    int type = lua_rawgeti(L, -1, field);
+    lua_replace(L, -2);
+    return type;
+}
+
+static bool has_field(lua_State *L, int at, int field)
+{
+    bool has = push_field(L, at, field) != LUA_TNIL;
+    lua_pop(L, 1);
+    return has;
+}
+
+/* Pushes the table's own metatable, and makes it if necessary. */
+static void push_own(lua_State *L, int at, int room)
+{
+    if (has_field(L, at, OWN)) {
+        lua_getmetatable(L, at);
+        return;
+    }
+    budget_charge(L, 8);
+    push_private(L, assign, room > 4 ? room : 4);
+    lua_pushinteger(L, room);
+    lua_rawseti(L, -2, OWN);
+    lua_pushvalue(L, -1);
+    lua_setmetatable(L, at);
+}
+
+void lua51_new_table(lua_State *L, int elements)
+{
+    lua_createtable(L, elements, 0);
+    lua51_get(L, SLOT_BLANK);
+    lua_setmetatable(L, -2);
+}
+
+/* ---- views ---- */
+
+static int refuse_change(lua_State *L)
+{
+    return luaL_error(L, "Attempt to modify a readonly table");
+}
+
+void lua51_view(lua_State *L)
+{
+    lua_newtable(L);
+    push_private(L, refuse_change, 0);
+    lua_pushboolean(L, true);
+    lua_rawseti(L, -2, VIEW);
+    lua_rotate(L, -3, -1);
+    lua_setfield(L, -2, "__index");
+    lua_setmetatable(L, -2);
+}
+
+bool lua51_push_shown(lua_State *L, int at)
+{
+    return has_field(L, at, VIEW) && luaL_getmetafield(L, at, "__index") == LUA_TTABLE;
+}
+
+/* Replaces a view by a table with the same contents. The globals are two tables, one behind the other. */
+static void copy_view(lua_State *L, int at)
+{
+    int copy = lua_gettop(L) + 1;
+    lua51_new_table(L, 0);
+    for (; luaL_getmetafield(L, at, "__index") == LUA_TTABLE; lua_settop(L, copy)) {
+        lua_replace(L, at);
+        for (lua_Integer i = 1, count = sandbox_push_keys(L, at); i <= count; i++) {
+            lua_rawgeti(L, copy + 1, i);
+            lua_pushvalue(L, -1);
+            lua_rawget(L, at);
+            lua51_put(L, copy);
+        }
+    }
+    lua_settop(L, copy);
+    lua_replace(L, at);
+}
+
+/* ---- changes ---- */
+
+static bool is_place(lua_State *L, int at)
+{
+    return lua_type(L, at) == LUA_TNUMBER && lua_tointeger(L, at) > 0;
+}
+
+void lua51_will_change(lua_State *L, int at)
+{
+    if (!lua_getmetatable(L, at)) return;
+    if (lua_rawgeti(L, -1, VIEW) != LUA_TNIL) {
+        lua_pushliteral(L, "Attempt to modify a readonly table");
+        lua_error(L);
+    }
+    if (lua_rawgeti(L, -2, CURRENT) != LUA_TNIL) {
+        lua_pushnil(L);
+        lua_rawseti(L, -4, CURRENT);
+    }
+    lua_pop(L, 3);
+}
+
+void lua51_put(lua_State *L, int at)
+{
+    int key = lua_gettop(L) - 1;
+    lua51_will_change(L, at);
+    if (lua_isnil(L, key)) luaL_error(L, "table index is nil");
+    if (lua_type(L, key) == LUA_TNUMBER && !lua_rawequal(L, key, key)) luaL_error(L, "table index is NaN");
+    if (!is_place(L, key) && !lua_isnil(L, -1)) {
+        lua_pushvalue(L, key);
+        if (lua_rawget(L, at) == LUA_TNIL) {
+            push_own(L, at, 0);
+            lua_pushvalue(L, key);
+            lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
+        }
+        lua_settop(L, key + 1);
+    }
+    budget_charge(L, 4);
+    lua_rawset(L, at);
+}
+
+static int assign(lua_State *L)
+{
+    if (!lua51_push_handler(L, 1, "__newindex")) {
+        lua51_put(L, 1);
+    } else if (lua_isfunction(L, 4)) {
+        lua_insert(L, 1);
+        lua_call(L, 3, 0);
+    } else {
+        lua_replace(L, 1);
+        lua_settable(L, 1);
+    }
+    return 0;
+}
+
+/* ---- the script's metatables ---- */
+
+bool lua51_push_handler(lua_State *L, int at, const char *event)
+{
+    if (push_field(L, at, METATABLE) == LUA_TTABLE && budget_of(L)->lua51) {
+        lua_pushstring(L, event);
+        bool found = lua_rawget(L, -2) != LUA_TNIL;
+        lua_replace(L, -2);
+        if (found) return true;
+    }
+    lua_pop(L, 1);
+    return false;
+}
+
+static int call_handler(lua_State *L)
+{
+    lua_insert(L, 1);
+    budget_charge(L, (uint64_t)lua_gettop(L));
+    lua_call(L, lua_gettop(L) - 1, LUA_MULTRET);
+    return lua_gettop(L);
+}
+
+static int on_index(lua_State *L)
+{
+    budget_charge(L, 4);
+    if (!lua51_push_handler(L, 1, "__index")) return 0;
+    if (lua_isfunction(L, 3)) return call_handler(L);
+    lua_pushvalue(L, 2);
+    lua_gettable(L, 3);
+    return 1;
+}
+
+static int on_call(lua_State *L)
+{
+    return lua51_push_handler(L, 1, "__call") ? call_handler(L) : luaL_error(L, "attempt to call a table value");
+}
+
+static int on_concat(lua_State *L)
+{
+    if (lua51_push_handler(L, 1, "__concat") || lua51_push_handler(L, 2, "__concat")) return call_handler(L);
+    return luaL_error(L, "attempt to concatenate a %s value", luaL_typename(L, lua_isstring(L, 1) ? 2 : 1));
+}
+
+/* A comparison needs the same handler on both sides. Leaves its result on top; false: there is none. */
+static bool compare(lua_State *L, const char *event)
+{
+    bool same = lua51_push_handler(L, 1, event) && lua51_push_handler(L, 2, event) && lua_rawequal(L, 3, 4);
+    lua_settop(L, 2 + same);
+    if (same) call_handler(L);
+    if (same) lua_settop(L, 1);
+    return same;
+}
+
+static int on_equal(lua_State *L)
+{
+    return compare(L, "__eq");
+}
+
+static int on_less(lua_State *L)
+{
+    if (compare(L, "__lt")) return 1;
+    if (lua_type(L, 1) == lua_type(L, 2)) return luaL_error(L, "attempt to compare two table values");
+    return luaL_error(L, "attempt to compare %s with %s", luaL_typename(L, 1), luaL_typename(L, 2));
+}
+
+static int on_less_or_equal(lua_State *L)
+{
+    if (compare(L, "__le")) return 1;
+    lua_insert(L, 1);
+    on_less(L);
+    lua_pushboolean(L, !lua_toboolean(L, -1));
+    return 1;
+}
+
+int lua51_getmetatable(lua_State *L)
+{
+    luaL_checkany(L, 1);
+    if (!lua51_push_handler(L, 1, "__metatable")) push_field(L, 1, METATABLE);
+    return 1;
+}
+
+int lua51_setmetatable(lua_State *L)
+{
+    static const luaL_Reg events[] = {
+        {"__index", on_index}, {"__call", on_call},        {"__concat", on_concat}, {"__eq", on_equal},
+        {"__lt", on_less},     {"__le", on_less_or_equal}, {NULL, NULL},
+    };
+    luaL_checktype(L, 1, LUA_TTABLE);
+    luaL_argcheck(L, lua_isnil(L, 2) || lua_istable(L, 2), 2, "nil or table expected");
+    if (lua51_push_handler(L, 1, "__metatable")) return luaL_error(L, "cannot change a protected metatable");
+    lua51_will_change(L, 1);
+    budget_charge(L, 64);
+    push_own(L, 1, 0);
+    luaL_setfuncs(L, events, 0);
+    lua51_arithmetic(L);
+    lua_pushvalue(L, 2);
+    lua_rawseti(L, -2, METATABLE);
+    lua_settop(L, 1);
+    return 1;
+}
+
+/* ---- length ---- */
+
+static bool holds(lua_State *L, int at, lua_Integer place)
+{
+    bool held = lua_rawgeti(L, at, place) != LUA_TNIL;
+    lua_pop(L, 1);
+    return held;
+}
+
+/* Any border is a valid length. This one follows from the contents alone. It lies after small holes, as the length of
+ * `{ 1, nil, 3 }` does in Lua 5.1. */
+lua_Integer lua51_length(lua_State *L, int at)
+{
+    for (lua_Integer low = 0, stride = 1;; stride = 1) {
+        while (stride <= HOLES_MAX + 1 && !holds(L, at, low + stride)) stride++;
+        if (stride > HOLES_MAX + 1) return low;
+        uint64_t steps = 4;
+        for (low += stride, stride = 1; low < INT32_MAX && holds(L, at, low + stride); stride *= 2, steps++)
+            low += stride;
+        while ((stride /= 2) > 0) low += holds(L, at, low + stride) ? stride : 0;
+        budget_charge(L, steps);
+    }
+}
+
+/* ---- the order of keys ---- */
+
+/* Lua 5.1 visits a table's hash part slot by slot. A key that finds its slot taken moves to the last free one, unless
+ * the key that is there is a guest itself: then that one moves. */
+struct slot {
+    uint32_t key;  /* its place in the list; 0: free */
+    uint32_t next; /* 1 + the next slot of its chain; 0: none */
+    uint32_t hash;
+    bool is_number;
+};
+
+struct layout {
+    lua_State *L;
+    int list;
+    struct slot *slots;
+    uint32_t size, free; /* there is no free slot from `free` on */
+};
+
+static struct slot slot_for(lua_State *L, int list, uint32_t key)
+{
+    struct slot slot = {.key = key, .hash = key};
+    int type = lua_rawgeti(L, list, key);
+    if (type == LUA_TBOOLEAN) slot.hash = (uint32_t)lua_toboolean(L, -1);
+    if (type == LUA_TNUMBER) {
+        uint64_t bits;
+        memcpy(&bits, &(double){lua_tonumber(L, -1) + 0.0}, sizeof bits);
+        slot = (struct slot){.key = key, .hash = (uint32_t)bits + (uint32_t)(bits >> 32), .is_number = true};
+    } else if (type == LUA_TSTRING) {
+        struct slice text = value_text(L, -1);
+        budget_charge(L, text.size / 2);
+        slot.hash = (uint32_t)text.size;
+        while (text.size > 0) slot.hash ^= (slot.hash << 5) + (slot.hash >> 2) + text.data[--text.size];
+    } else if (type != LUA_TBOOLEAN) {
+        slot.hash = 0; /* an address differs between nodes */
+    }
+    lua_pop(L, 1);
+    return slot;
+}
+
+static struct slot *home_of(const struct layout *layout, struct slot slot)
+{
+    return &layout->slots[slot.is_number ? slot.hash % ((layout->size - 1) | 1) : slot.hash & (layout->size - 1)];
+}
+
+static struct slot *follow(const struct layout *layout, const struct slot *slot)
+{
+    budget_charge(layout->L, 1);
+    return slot->next ? &layout->slots[slot->next - 1] : NULL;
+}
+
+/* A key that was deleted and set again is twice in the list. */
+static bool is_placed(const struct layout *layout, struct slot new)
+{
+    bool same = false;
+    for (const struct slot *old = home_of(layout, new); old && old->key && !same; old = follow(layout, old)) {
+        if (old->hash != new.hash) continue;
+        lua_rawgeti(layout->L, layout->list, old->key);
+        if (lua_rawgeti(layout->L, layout->list, new.key) == LUA_TSTRING)
+            budget_charge_bytes(layout->L, lua_rawlen(layout->L, -1));
+        same = lua_rawequal(layout->L, -1, -2);
+        lua_pop(layout->L, 2);
+    }
+    return same;
+}
+
+/* false: no slot is free. */
+static bool place(struct layout *layout, struct slot new)
+{
+    struct slot *home = home_of(layout, new);
+    new.next = 0;
+    if (home->key) {
+        while (layout->free > 0 && layout->slots[layout->free - 1].key) layout->free--;
+        if (layout->free == 0) return false;
+        struct slot *spare = &layout->slots[layout->free - 1], *before = home_of(layout, *home);
+        if (before == home) {
+            new.next = home->next;
+            home = spare;
+        } else {
+            while (follow(layout, before) != home) before = follow(layout, before);
+            *spare = *home;
+        }
+        before->next = layout->free;
+    }
+    *home = new;
+    return true;
+}
+
+/* The slots are a userdata on top, which this replaces. The keys move from the last slot to the first. */
+static void resize(struct layout *layout, uint32_t size)
+{
+    struct layout old = *layout;
+    budget_charge(old.L, size);
+    layout->slots = memset(lua_newuserdatauv(old.L, size * sizeof *old.slots, 0), 0, size * sizeof *old.slots);
+    layout->size = layout->free = size;
+    while (old.size > 0) place(layout, old.slots[--old.size]);
+    lua_replace(old.L, -2);
+}
+
+static int compare_places(const void *a, const void *b)
+{
+    return (*(const lua_Integer *)a > *(const lua_Integer *)b) - (*(const lua_Integer *)a < *(const lua_Integer *)b);
+}
+
+/* Pushes the positive integer keys as a sorted userdata, and returns their number. */
+static size_t push_places(lua_State *L, int at)
+{
+    size_t count = 0, all = 0;
+    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1), all++) count += is_place(L, -2);
+    budget_charge(L, 8 + 4 * all + 8 * count);
+    lua_Integer *places = lua_newuserdatauv(L, count * sizeof *places, 0);
+    if (count == 0) return 0;
+    count = 0;
+    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
+        if (is_place(L, -2)) places[count++] = lua_tointeger(L, -2);
+    }
+    qsort(places, count, sizeof *places, compare_places);
+    return count;
+}
+
+/* Lua 5.1 keeps the keys up to the highest power of two in an array, of which more than half is used. */
+static size_t count_in_array(const lua_Integer *places, size_t count)
+{
+    size_t in_array = 0, below = 0;
+    for (lua_Integer size = 1; (size_t)size / 2 < count; size *= 2) {
+        while (below < count && places[below] <= size) below++;
+        if (below > (size_t)size / 2) in_array = below;
+    }
+    return in_array;
+}
+
+lua_Integer lua51_push_keys(lua_State *L, int at)
+{
+    luaL_checkstack(L, 12, NULL);
+    if (has_field(L, at, VIEW)) copy_view(L, at);
+    int keys = lua_gettop(L) + 1, others = keys + 1;
+    lua_newtable(L);
+    lua_newtable(L);
+    size_t places = push_places(L, at);
+    const lua_Integer *sorted = lua_touserdata(L, -1);
+    lua_Integer count = (lua_Integer)count_in_array(sorted, places);
+    uint32_t hashed = 0, room = 0;
+    for (lua_Integer i = 0; i < (lua_Integer)places; i++) {
+        lua51_push_whole(L, sorted[i]);
+        lua_rawseti(L, i < count ? keys : others, i < count ? i + 1 : ++hashed);
+    }
+    if (push_field(L, at, OWN) != LUA_TNIL) {
+        room = (uint32_t)lua_tointeger(L, -1);
+        lua_getmetatable(L, at);
+        for (lua_Integer i = 1; lua_rawgeti(L, -1, i) != LUA_TNIL; i++) lua_rawseti(L, others, ++hashed);
+    }
+    budget_charge(L, 8 * (uint64_t)hashed);
+    struct layout layout = {.L = L, .list = others};
+    resize(&layout, room ? room : 1);
+    for (uint32_t key = 1; key <= hashed; key++) {
+        struct slot new = slot_for(L, others, key);
+        if (is_placed(&layout, new) || place(&layout, new)) continue;
+        resize(&layout, 2 * layout.size);
+        place(&layout, new);
+    }
+    for (uint32_t i = 0; i < layout.size; i++) {
+        if (!layout.slots[i].key) continue;
+        lua_rawgeti(L, others, layout.slots[i].key);
+        lua_rawseti(L, keys, ++count);
+    }
+    lua_settop(L, keys);
+    return count;
+}
+
+/* Pushes new followers for the table at 1, whose own metatable is at 3. */
+static void push_followers(lua_State *L)
+{
+    lua_settop(L, 3);
+    lua_Integer count = lua51_push_keys(L, 1);
+    lua_newtable(L);
+    for (lua_Integer i = 0; i <= count; i++) {
+        for (lua_Integer place = i; place <= i + 1; place++) {
+            if (lua_rawgeti(L, 4, place) == LUA_TNIL) lua_copy(L, 3, -1);
+        }
+        lua_rawset(L, 5);
+    }
+    lua_replace(L, 4);
+    lua_pushvalue(L, 4);
+    lua_rawseti(L, 3, FOLLOWERS);
+    lua_pushboolean(L, true);
+    lua_rawseti(L, 3, CURRENT);
+}
+
+static bool push_follower(lua_State *L)
+{
+    lua_pushvalue(L, 2);
+    return lua_istable(L, 4) && lua_rawget(L, 4) != LUA_TNIL;
+}
+
+/* A traversal keeps the order that it began with. */
+int lua51_next(lua_State *L)
+{
+    luaL_checktype(L, 1, LUA_TTABLE);
+    lua_settop(L, 2);
+    if (has_field(L, 1, VIEW)) copy_view(L, 1);
+    push_own(L, 1, 0);
+    bool outdated = lua_isnil(L, 2) && !has_field(L, 1, CURRENT);
+    if (lua_isnil(L, 2)) lua_copy(L, 3, 2);
+    lua_rawgeti(L, 3, FOLLOWERS);
+    if (outdated || !push_follower(L)) {
+        push_followers(L);
+        if (!push_follower(L)) return luaL_error(L, "invalid key to 'next'");
+    }
+    for (; !lua_rawequal(L, 5, 3); lua_rawget(L, 4)) {
+        budget_charge(L, 4 + (lua_type(L, 5) == LUA_TSTRING ? lua_rawlen(L, 5) / BYTES_PER_STEP : 0));
+        lua_pushvalue(L, 5);
+        if (lua_rawget(L, 1) != LUA_TNIL) return 2;
+        lua_pop(L, 1);
+    }
+    lua_pushnil(L);
+    return 1;
+}
+
+/* ---- what compiled code calls ---- */
+
+static void weigh_varargs(lua_State *L)
+{
+    lua_Debug caller;
+    int count = 16;
+    lua_getstack(L, 1, &caller);
+    for (; lua_getlocal(L, &caller, -count); count *= 2) lua_pop(L, 1);
+    budget_charge(L, (uint64_t)count / 16);
+}
+
+/* (event, value) */
+int lua51_event(lua_State *L)
+{
+    int event = (int)lua_tointeger(L, 1), type = lua_type(L, 2);
+    if (event == EVENT_WEIGH) {
+        if (type == LUA_TSTRING) budget_charge(L, lua_rawlen(L, 2) / 64);
+    } else if (event == EVENT_LENGTH) {
+        if (type == LUA_TSTRING) return lua51_push_whole(L, (int64_t)lua_rawlen(L, 2));
+        if (type == LUA_TTABLE) return lua51_push_whole(L, lua51_length(L, 2));
+        return luaL_error(L, "attempt to get length of a %s value", luaL_typename(L, 2));
+    } else if (event == EVENT_VARARGS) {
+        weigh_varargs(L);
+    } else if (event == EVENT_TABLE) {
+        lua51_get(L, SLOT_BLANK);
+        lua_setmetatable(L, 2);
+    } else {
+        push_own(L, 2, 1 << (event - EVENT_TABLE - 1));
+        lua_pop(L, 1);
+    }
+    return 1;
+}
