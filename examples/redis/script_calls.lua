@@ -1,0 +1,248 @@
+-- What a client's script sees: the table `redis`, and replies as Lua values in both directions. The language itself,
+-- with cjson, cmsgpack, struct and bit, is moonclave.lua51.
+--
+-- A `run` has what one call of a script needs: state, ctx, database, read_only, and resp, which is 2 or 3.
+local keyspace = require "keyspace"
+local lua51 = require "moonclave.lua51"
+local parse = require "parse"
+local registry = require "registry"
+
+local calls = {}
+
+local commands, fits, strings = registry.commands, registry.fits, lua51.strings
+local type, math_type, pcall, null = type, math.type, pcall, null
+
+local DEPTH_MAX = 20 -- of tables in a reply
+local OF_THE_DOOR = {}
+for name in ([[AUTH CLIENT COMMAND CONFIG DISCARD HELLO INFO MULTI PSUBSCRIBE PUBSUB PUNSUBSCRIBE QUIT READONLY
+  READWRITE RESET SUBSCRIBE UNSUBSCRIBE UNWATCH WAIT]]):gmatch "%S+" do
+  OF_THE_DOOR[name] = { arity = -1, noscript = true }
+end
+
+local function line_of(text) return (parse.shown(text):gsub("[\r\n]", " ")) end
+
+local function trimmed(text) return (parse.shown(text):gsub("%f[\r\n][\r\n]+$", "")) end
+
+local function refusal(message) return { err = "ERR " .. message } end
+
+function calls.raise(message) error(refusal(message)) end
+
+local raise = calls.raise
+
+-- A string or a number as a string; nil for other values.
+function calls.text(value)
+  if type(value) == "number" then return value ~= value and "-nan" or ("%.14g"):format(value) end
+  return type(value) == "string" and value or nil
+end
+
+-- ---- from a command's reply to a script's value ----
+
+local to_value
+
+local function to_list(items, resp)
+  local list = {}
+  for i = 1, #items do
+    local item = items[i]
+    if type(item) == "string" then list[i] = item else list[i] = to_value(item, resp) end
+  end
+  return list
+end
+
+local function to_pairs(flat, resp)
+  local list = {}
+  for i = 2, #flat, 2 do list[i // 2] = { to_value(flat[i - 1], resp), to_value(flat[i], resp) } end
+  return list
+end
+
+local function to_map(flat, step)
+  local map = {}
+  for i = 1, #flat, step do map[to_value(flat[i], 3)] = step == 1 or to_value(flat[i + 1], 3) end
+  return map
+end
+
+function to_value(reply, resp)
+  if not reply or reply == null then
+    if resp == 2 then return false end
+    return nil
+  end
+  local kind = type(reply)
+  if kind == "number" and math_type(reply) == "float" then
+    return resp == 2 and strings(reply)[1] or { double = reply }
+  end
+  if kind ~= "table" or reply.ok or reply.err then return reply == true and 1 or reply end
+  if reply[1] ~= nil then return to_list(reply, resp) end
+  if reply.none or reply.block then return to_value(nil, resp) end
+  if reply.receivers then return 0 end
+  if resp == 2 then
+    return reply.keyed and to_pairs(reply.keyed, 2) or reply.text
+      or to_list(reply.map or reply.set or reply.pairs or reply, 2)
+  end
+  if reply.map or reply.keyed then return { map = to_map(reply.map or reply.keyed, 2) } end
+  if reply.text then return { verbatim_string = { format = "txt", string = reply.text } } end
+  return reply.set and { set = to_map(reply.set, 1) } or to_pairs(reply.pairs or reply, 3)
+end
+
+-- ---- from a script's value to its reply ----
+
+local function to_reply(value, resp, depth)
+  local kind = type(value)
+  if kind == "string" then return value end
+  if kind == "number" then return math.tointeger((math.modf(value))) or math.mininteger end
+  if kind == "boolean" then return resp == 3 and { boolean = value } or value end
+  if kind ~= "table" then return false end
+  if depth > DEPTH_MAX then return refusal "reached lua stack limit" end
+  if type(value.err) == "string" then return { err = line_of(trimmed(value.err)) } end
+  if type(value.ok) == "string" then return { ok = line_of(value.ok) } end
+  if type(value.double) == "number" then return value.double end
+  if type(value.big_number) == "string" then return { big_number = (value.big_number:gsub("[\r\n]", " ")) } end
+  local verbatim, list = value.verbatim_string, {}
+  if type(verbatim) == "table" and type(verbatim.format) == "string" and type(verbatim.string) == "string" then
+    return { text = verbatim.string }
+  end
+  local field = type(value.map) == "table" and "map" or type(value.set) == "table" and "set"
+  if not field then
+    for i, item in ipairs(value) do list[i] = to_reply(item, resp, depth + 1) end
+    return list
+  end
+  for _, name in ipairs(lua51.keys(value[field])) do
+    list[#list + 1] = to_reply(name, resp, depth + 2)
+    if field == "map" then list[#list + 1] = to_reply(value.map[name], resp, depth + 2) end
+  end
+  return { [field] = list }
+end
+
+-- The text of what a script has raised.
+function calls.error_text(problem)
+  if type(problem) ~= "table" then return line_of("ERR " .. (calls.text(problem) or tostring(problem))) end
+  return line_of(calls.text(problem.err) or "ERR unknown error")
+end
+
+-- Runs a script or a function. `label` names it in errors. What it has written before an error stays.
+function calls.run(run, label, code, ...)
+  local done, value, source, line = lua51.call(run, code, ...)
+  if done then return to_reply(value, run.resp, 1) end
+  return { err = line_of(("%s script: %s, on %s:%s."):format(calls.error_text(value), label, source, line)) }
+end
+
+-- ---- redis.call ----
+
+local function failure(message, code)
+  return { err = (code or "ERR") .. " " .. message, ignore_error_stats_update = true }, true
+end
+
+local function asks_to_block(args)
+  for i = args[1]:upper() == "GROUP" and 4 or 1, #args do
+    local word = args[i]:upper()
+    if word == "BLOCK" or word == "STREAMS" then return word == "BLOCK" end
+  end
+end
+
+-- SELECT changes the database for the rest of the script only.
+local SELECT = { "query", arity = 2, run = function(_, args, _, _, run)
+  local database = parse.integer(args[1])
+  if database < 0 or database > 15 then parse.fail "DB index is out of range" end
+  run.database = database
+  return keyspace.OK
+end }
+
+local function find_row(name)
+  name = name:upper()
+  return commands[name] or name == "SELECT" and SELECT or OF_THE_DOOR[name]
+end
+
+-- Returns the command's reply as a script's value, and true if that is an error.
+local function execute(run, name, ...)
+  local args = strings(...)
+  local row = args and commands[name]
+  if not row then
+    if name == nil and args and #args == 0 then
+      return failure "Please specify at least one argument for this redis lib call"
+    end
+    name = args and calls.text(name)
+    if not name then return failure "Lua redis lib command arguments must be strings or integers" end
+    row = find_row(name)
+    if not row then return failure "Unknown Redis command called from script" end
+  end
+  if not fits(row.arity, #args + 1) then return failure "Wrong number of args calling Redis command from script" end
+  if row.noscript then return failure "This Redis command is not allowed from script" end
+  if run.read_only and row[1] == "command" and not name:upper():find "SCAN$" then
+    return failure "Write commands are not allowed from read-only scripts."
+  end
+  if row.blocks and name:find "^[Xx]" and asks_to_block(args) then
+    return failure(name .. " command is not allowed with BLOCK option from scripts")
+  end
+  local done, reply = pcall(row.run, run.state, args, run.ctx, run.database, run)
+  if done then return to_value(reply, run.resp) end
+  if type(reply) ~= "table" then return failure(reply) end
+  return failure(reply.message, reply.code)
+end
+
+-- ---- the table `redis`: each function gets the run before the script's arguments ----
+
+local redis = {
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  REDIS_VERSION = "7.0.15", REDIS_VERSION_NUM = 0x07000f,
+}
+
+function redis.log(_, level, ...)
+  if select("#", ...) == 0 then raise "redis.log() requires two arguments or more." end
+  level = tonumber(level) or raise "First argument must be a number (log level)."
+  if not (level > -1 and level < 4) then raise "Invalid debug level." end
+  if level >= 2 then log(table.concat(strings(...) or {}, " ")) end
+end
+
+-- A library has only so much while it loads.
+calls.loading = {}
+for name, value in pairs(redis) do calls.loading[name] = value end
+
+redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
+
+-- A client that may run a script may run every command.
+function redis.acl_check_cmd(_, name)
+  name = calls.text(name) or raise "Please specify at least one argument for this redis lib call"
+  return find_row(name) and true or raise "Invalid command passed to redis.acl_check_cmd()"
+end
+
+function redis.call(...)
+  local value, failed = execute(...)
+  return failed and error(value) or value
+end
+
+function redis.error_reply(_, text, more)
+  if type(text) ~= "string" or more ~= nil then return refusal "wrong number or type of arguments" end
+  text = trimmed(text):gsub("^%-", "")
+  return text:find(" ", 1, true) and { err = text } or refusal(text)
+end
+
+redis.pcall = execute
+
+function redis.replicate_commands() return true end
+
+-- Every write is replicated, whatever the script asks for.
+function redis.set_repl(_, flags)
+  if flags == nil then raise "redis.set_repl() requires two arguments." end
+  flags = tonumber(flags) or 0
+  if flags < 0 or flags >= 4 then
+    raise "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE."
+  end
+end
+
+function redis.setresp(run, version)
+  if version == nil then raise "redis.setresp() requires one argument." end
+  version = tonumber(version)
+  if version ~= 2 and version ~= 3 then raise "RESP version must be 2 or 3." end
+  run.resp = math.tointeger(version)
+end
+
+function redis.sha1hex(_, ...)
+  if select("#", ...) ~= 1 then raise "wrong number of arguments" end
+  return lua51.sha1(calls.text(...) or "")
+end
+
+function redis.status_reply(_, text, more)
+  return type(text) == "string" and more == nil and { ok = text } or refusal "wrong number or type of arguments"
+end
+
+calls.globals = lua51.globals { redis = redis }
+
+return calls
