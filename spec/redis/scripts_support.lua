@@ -289,7 +289,7 @@ math.randomseed(ARGV[1])
 local made, listed, fields = {}, {}, {}
 for i = 1, math.random(40) do
   local name = ("k"):rep(math.random(50)) .. math.random(1000)
-  made[name], fields[i] = i, ("%q:%d"):format(name, i)
+  made[name], fields[i] = math.random(4) > 1 and i or nil, ("%q:%d"):format(name, i)
 end
 local decoded = cjson.decode("{" .. table.concat(fields, ",") .. "}")
 local unpacked = cmsgpack.unpack(cmsgpack.pack(decoded))

@@ -3,7 +3,8 @@
  *
  *   lua51.c          the module: calls, read-only views, and the border between the app and a script
  *   lua51_source.c   rewrites the text for Lua 5.4; the cache of compiled scripts
- *   lua51_tables.c   the private metatables, `#`, and the order of keys
+ *   lua51_tables.c   the private metatables, `#` and `next`
+ *   lua51_order.c    the order in which Lua 5.1 visits keys
  *   lua51_base.c     the base functions and `table`
  *   lua51_strings.c  `string`, `struct` and SHA-1
  *   lua51_numbers.c  numbers from and to text, arithmetic, `math` and `bit`
@@ -74,6 +75,11 @@ int lua51_next(lua_State *L);
 int lua51_getmetatable(lua_State *L);
 int lua51_setmetatable(lua_State *L);
 bool lua51_push_handler(lua_State *L, int at, const char *event); /* of the script's metatable; false: none */
+
+/* ---- lua51_order.c ---- */
+/* As lua51_push_keys. On top is the table's own metatable with its list of keys, or nil. `room`: for how many keys its
+ * constructor made room. */
+lua_Integer lua51_order(lua_State *L, int at, uint32_t room);
 
 /* ---- lua51_numbers.c ---- */
 bool lua51_to_number(lua_State *L, int at, double *number); /* also of a string */

@@ -30,7 +30,7 @@ static int call_protected(lua_State *L, int handler)
     int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, handler);
     budget_rethrow(L, status);
     luaL_checkstack(L, LUA_MINSTACK, NULL);
-    budget_charge(L, 8 + (uint64_t)lua_gettop(L));
+    budget_charge(L, status == LUA_OK ? 8 + (uint64_t)lua_gettop(L) : 400); /* to word an error takes microseconds */
     lua_pushboolean(L, status == LUA_OK);
     lua_replace(L, 1);
     return lua_gettop(L);

@@ -36,8 +36,8 @@ static int adapted(lua_State *L)
         lua_replace(L, at);
     }
     int results = lua_tocfunction(L, lua_upvalueindex(1))(L);
-    if (results > LUA51_VALUES_MAX) return luaL_error(L, "stack overflow (string slice too long)");
     budget_charge(L, (uint64_t)(count + results));
+    if (results > LUA51_VALUES_MAX) return luaL_error(L, "stack overflow (string slice too long)");
     luaL_checkstack(L, 1, NULL);
     for (int at = -results; at < 0; at++) {
         if (!lua_isinteger(L, at)) continue;

@@ -2,7 +2,8 @@
  * The tables of a script in Lua 5.1. Nothing here depends on how Lua 5.4 lays a table out, which differs between nodes.
  *
  * Every table has a private metatable: first the blank one that all share, later one of its own. Its __newindex lists
- * the new keys, except positive integers. From that list follows the order in which Lua 5.1 would visit them.
+ * the new keys, except positive integers. From that list follows the order in which Lua 5.1 would visit them
+ * (lua51_order.c).
  *
  * A metatable that the script sets is never Lua's: the private one looks into it at each event. So a script cannot make
  * a table weak, and the events that are new in Lua 5.4 mean nothing.
@@ -11,10 +12,8 @@
 
 #include "script/bytecode.h"
 
-#include <stdlib.h>
-#include <string.h>
-
-/* Fields of a private metatable. From 1 on it has the list of keys. */
+/* Fields of a private metatable. From 1 on it has the list of keys. A key that was set to nil takes a slot in Lua 5.1,
+ * too: before such a key the list has the private metatable itself. */
 enum {
     OWN = 0,        /* the number of keys that the table's constructor had room for; nil in the blank one */
     METATABLE = -1, /* the script's */
@@ -147,21 +146,26 @@ void lua51_will_change(lua_State *L, int at)
     lua_pop(L, 3);
 }
 
+/* To the list on top. */
+static void append(lua_State *L, int at)
+{
+    lua_pushvalue(L, at);
+    lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
+}
+
 void lua51_put(lua_State *L, int at)
 {
     int key = lua_gettop(L) - 1;
     lua51_will_change(L, at);
     if (lua_isnil(L, key)) luaL_error(L, "table index is nil");
     if (lua_type(L, key) == LUA_TNUMBER && !lua_rawequal(L, key, key)) luaL_error(L, "table index is NaN");
-    if (!is_place(L, key) && !lua_isnil(L, -1)) {
-        lua_pushvalue(L, key);
-        if (lua_rawget(L, at) == LUA_TNIL) {
-            push_own(L, at, 0);
-            lua_pushvalue(L, key);
-            lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
-        }
-        lua_settop(L, key + 1);
+    lua_pushvalue(L, key);
+    if (!is_place(L, key) && lua_rawget(L, at) == LUA_TNIL) {
+        push_own(L, at, 0);
+        if (lua_isnil(L, key + 1)) append(L, -1);
+        append(L, key);
     }
+    lua_settop(L, key + 1);
     budget_charge(L, 4);
     lua_rawset(L, at);
 }
@@ -307,169 +311,15 @@ lua_Integer lua51_length(lua_State *L, int at)
 
 /* ---- the order of keys ---- */
 
-/* Lua 5.1 visits a table's hash part slot by slot. A key that finds its slot taken moves to the last free one, unless
- * the key that is there is a guest itself: then that one moves. */
-struct slot {
-    uint32_t key;  /* its place in the list; 0: free */
-    uint32_t next; /* 1 + the next slot of its chain; 0: none */
-    uint32_t hash;
-    bool is_number;
-};
-
-struct layout {
-    lua_State *L;
-    int list;
-    struct slot *slots;
-    uint32_t size, free; /* there is no free slot from `free` on */
-};
-
-static struct slot slot_for(lua_State *L, int list, uint32_t key)
-{
-    struct slot slot = {.key = key, .hash = key};
-    int type = lua_rawgeti(L, list, key);
-    if (type == LUA_TBOOLEAN) slot.hash = (uint32_t)lua_toboolean(L, -1);
-    if (type == LUA_TNUMBER) {
-        uint64_t bits;
-        memcpy(&bits, &(double){lua_tonumber(L, -1) + 0.0}, sizeof bits);
-        slot = (struct slot){.key = key, .hash = (uint32_t)bits + (uint32_t)(bits >> 32), .is_number = true};
-    } else if (type == LUA_TSTRING) {
-        struct slice text = value_text(L, -1);
-        budget_charge(L, text.size / 2);
-        slot.hash = (uint32_t)text.size;
-        while (text.size > 0) slot.hash ^= (slot.hash << 5) + (slot.hash >> 2) + text.data[--text.size];
-    } else if (type != LUA_TBOOLEAN) {
-        slot.hash = 0; /* an address differs between nodes */
-    }
-    lua_pop(L, 1);
-    return slot;
-}
-
-static struct slot *home_of(const struct layout *layout, struct slot slot)
-{
-    return &layout->slots[slot.is_number ? slot.hash % ((layout->size - 1) | 1) : slot.hash & (layout->size - 1)];
-}
-
-static struct slot *follow(const struct layout *layout, const struct slot *slot)
-{
-    budget_charge(layout->L, 1);
-    return slot->next ? &layout->slots[slot->next - 1] : NULL;
-}
-
-/* A key that was deleted and set again is twice in the list. */
-static bool is_placed(const struct layout *layout, struct slot new)
-{
-    bool same = false;
-    for (const struct slot *old = home_of(layout, new); old && old->key && !same; old = follow(layout, old)) {
-        if (old->hash != new.hash) continue;
-        lua_rawgeti(layout->L, layout->list, old->key);
-        if (lua_rawgeti(layout->L, layout->list, new.key) == LUA_TSTRING)
-            budget_charge_bytes(layout->L, lua_rawlen(layout->L, -1));
-        same = lua_rawequal(layout->L, -1, -2);
-        lua_pop(layout->L, 2);
-    }
-    return same;
-}
-
-/* false: no slot is free. */
-static bool place(struct layout *layout, struct slot new)
-{
-    struct slot *home = home_of(layout, new);
-    new.next = 0;
-    if (home->key) {
-        while (layout->free > 0 && layout->slots[layout->free - 1].key) layout->free--;
-        if (layout->free == 0) return false;
-        struct slot *spare = &layout->slots[layout->free - 1], *before = home_of(layout, *home);
-        if (before == home) {
-            new.next = home->next;
-            home = spare;
-        } else {
-            while (follow(layout, before) != home) before = follow(layout, before);
-            *spare = *home;
-        }
-        before->next = layout->free;
-    }
-    *home = new;
-    return true;
-}
-
-/* The slots are a userdata on top, which this replaces. The keys move from the last slot to the first. */
-static void resize(struct layout *layout, uint32_t size)
-{
-    struct layout old = *layout;
-    budget_charge(old.L, size);
-    layout->slots = memset(lua_newuserdatauv(old.L, size * sizeof *old.slots, 0), 0, size * sizeof *old.slots);
-    layout->size = layout->free = size;
-    while (old.size > 0) place(layout, old.slots[--old.size]);
-    lua_replace(old.L, -2);
-}
-
-static int compare_places(const void *a, const void *b)
-{
-    return (*(const lua_Integer *)a > *(const lua_Integer *)b) - (*(const lua_Integer *)a < *(const lua_Integer *)b);
-}
-
-/* Pushes the positive integer keys as a sorted userdata, and returns their number. */
-static size_t push_places(lua_State *L, int at)
-{
-    size_t count = 0, all = 0;
-    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1), all++) count += is_place(L, -2);
-    budget_charge(L, 8 + 4 * all + 8 * count);
-    lua_Integer *places = lua_newuserdatauv(L, count * sizeof *places, 0);
-    if (count == 0) return 0;
-    count = 0;
-    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
-        if (is_place(L, -2)) places[count++] = lua_tointeger(L, -2);
-    }
-    qsort(places, count, sizeof *places, compare_places);
-    return count;
-}
-
-/* Lua 5.1 keeps the keys up to the highest power of two in an array, of which more than half is used. */
-static size_t count_in_array(const lua_Integer *places, size_t count)
-{
-    size_t in_array = 0, below = 0;
-    for (lua_Integer size = 1; (size_t)size / 2 < count; size *= 2) {
-        while (below < count && places[below] <= size) below++;
-        if (below > (size_t)size / 2) in_array = below;
-    }
-    return in_array;
-}
-
 lua_Integer lua51_push_keys(lua_State *L, int at)
 {
-    luaL_checkstack(L, 12, NULL);
+    luaL_checkstack(L, LUA_MINSTACK, NULL);
     if (has_field(L, at, VIEW)) copy_view(L, at);
-    int keys = lua_gettop(L) + 1, others = keys + 1;
-    lua_newtable(L);
-    lua_newtable(L);
-    size_t places = push_places(L, at);
-    const lua_Integer *sorted = lua_touserdata(L, -1);
-    lua_Integer count = (lua_Integer)count_in_array(sorted, places);
-    uint32_t hashed = 0, room = 0;
-    for (lua_Integer i = 0; i < (lua_Integer)places; i++) {
-        lua51_push_whole(L, sorted[i]);
-        lua_rawseti(L, i < count ? keys : others, i < count ? i + 1 : ++hashed);
-    }
-    if (push_field(L, at, OWN) != LUA_TNIL) {
-        room = (uint32_t)lua_tointeger(L, -1);
-        lua_getmetatable(L, at);
-        for (lua_Integer i = 1; lua_rawgeti(L, -1, i) != LUA_TNIL; i++) lua_rawseti(L, others, ++hashed);
-    }
-    budget_charge(L, 8 * (uint64_t)hashed);
-    struct layout layout = {.L = L, .list = others};
-    resize(&layout, room ? room : 1);
-    for (uint32_t key = 1; key <= hashed; key++) {
-        struct slot new = slot_for(L, others, key);
-        if (is_placed(&layout, new) || place(&layout, new)) continue;
-        resize(&layout, 2 * layout.size);
-        place(&layout, new);
-    }
-    for (uint32_t i = 0; i < layout.size; i++) {
-        if (!layout.slots[i].key) continue;
-        lua_rawgeti(L, others, layout.slots[i].key);
-        lua_rawseti(L, keys, ++count);
-    }
-    lua_settop(L, keys);
+    push_field(L, at, OWN);
+    uint32_t room = (uint32_t)lua_tointeger(L, -1);
+    if (!lua_isnil(L, -1) && lua_getmetatable(L, at)) lua_replace(L, -2);
+    lua_Integer count = lua51_order(L, at, room);
+    lua_replace(L, -2);
     return count;
 }
 
