@@ -110,7 +110,7 @@ static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, st
     }
     close(connection);
     do settle(-1, NULL);
-    while (node->places.count > 0 || host_load(node->host).waiting > 0); /* libFuzzer reports an input that never ends */
+    while (node->places.count + host_load(node->host).waiting > 0); /* libFuzzer reports an input that never ends */
     struct host_counters after = host_counters(node->host);
     uint64_t proposed = (after.proposals - after.clock_entries) - (before.proposals - before.clock_entries);
     assert(!stranger || (proposed == 0 && after.reads == before.reads));
