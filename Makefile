@@ -74,7 +74,7 @@ OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c)
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
                   lua/moonclave/guide/README.md)
 
-.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-level bench-live bench-scale bench-snapshots soak lint clean help install uninstall program
+.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-jobs bench-level bench-live bench-redis bench-scale bench-snapshots soak lint clean help install uninstall program
 all: program
 
 # What is installed: the contents of a rock.
@@ -184,6 +184,10 @@ bench-live: all $(BUILD)/spec/native/bench.so
 	@./scripts/deps --bench
 	@ulimit -n 4096; $(BENCH_LUA) scripts/bench/live.lua $(BENCH)
 
+bench-redis bench-jobs: all $(BUILD)/spec/native/bench.so
+	@./scripts/deps --bench
+	@$(BENCH_LUA) scripts/bench/$(@:bench-%=%).lua $(BENCH)
+
 bench-scale: all $(BUILD)/spec/native/bench.so
 	@$(BENCH_LUA) scripts/bench/scale.lua $(BENCH)
 
@@ -236,6 +240,8 @@ help:
 	@echo 'make mutants    switches every guard of src/raft and src/host off in turn: some seed or spec must notice'
 	@echo 'make bench      speed, memory, restarts and failover, beside etcd, Redis and an older build; BENCH=--help'
 	@echo 'make bench-live   live queries beside watches of etcd and subscriptions of Redis'
+	@echo 'make bench-redis  examples/redis beside one Redis: SET, GET, pipelines and BullMQ'
+	@echo 'make bench-jobs   100,000 BullMQ jobs while leaders are killed, beside Redis with Sentinel: what is lost'
 	@echo 'make bench-scale  cost and memory as items, values, nodes and connections grow'
 	@echo 'make bench-failover, bench-snapshots, bench-level  writes during failover; snapshot cost; long-run resource use'
 	@echo 'make bench-client  the cost of the client library, compared with the load generator'

@@ -93,6 +93,7 @@ local function processor_seconds(c)
   end
   return sum
 end
+M.processor_seconds = processor_seconds
 
 -- Resident bytes of the largest node.
 function M.resident(c)
@@ -136,15 +137,22 @@ local function run(load, phase, seconds)
   return over, state
 end
 
-local function connect(c, work)
-  local servers, digits = {}, {}
-  for i, name in ipairs(options.leader and { c:leader() } or c.names) do
-    servers[i] = { "127.0.0.1", c.nodes[name][c.over_http and "http_port" or "port"] }
+-- Where clients connect: a list of { host, port }.
+function M.servers(c)
+  local servers = {}
+  for i, name in ipairs((options.leader or c.only_leader) and { c:leader() } or c.names) do
+    local node = c.nodes[name]
+    servers[i] = { node.redis_host or "127.0.0.1", c.redis_port or node[c.over_http and "http_port" or "port"] }
   end
+  return servers
+end
+
+local function connect(c, work)
+  local digits = {}
   for i = 1, work.size // 16 + 1 do digits[i] = ("%016x"):format(math.random(0)) end
   local put, get = c.requests(M.KEY, table.concat(digits):sub(1, work.size))
-  local load = engine.open { servers = servers, protocol = c.protocol, token = c.token, put = put, get = get or put,
-    http = c.over_http, job = c.job, take = c.take, ack = c.ack,
+  local load = engine.open { servers = M.servers(c), protocol = c.protocol, token = c.token, put = put,
+    get = get or put, http = c.over_http, job = c.job, take = c.take, ack = c.ack,
     clients = work.clients, pipeline = work.pipeline or 1, keys = work.keys, reads = work.gets and 100 or 0 }
   assert(run(load, "connect", 60), "not all clients could connect: raise the limit of open files")
   return load
@@ -190,6 +198,17 @@ function M.measure(c, work)
   assert(count > 0, "no request succeeded")
   return { rate = count / seconds, p50_ms = figures.p50_ms, p99_ms = figures.p99_ms, server_us = server * 1e6 / count,
     client_us = client * 1e6 / count, resident = resident }
+end
+
+-- Runs a program of Node.js to its end, and returns what it printed.
+function M.nodejs(arguments)
+  local process = cluster.nodejs(arguments)
+  local ended, code = pcall(cluster.wait, process, LIMIT_S * 1000)
+  cluster.signal(process, "sigkill")
+  local text = cluster.read_file(process.log)
+  os.remove(process.log)
+  assert(ended and code == 0, text)
+  return text
 end
 
 -- ---- rounds ----

@@ -17,9 +17,9 @@ local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
 
--- options: program, nodes, flags, secret, app (the program's own kv).
+-- options: program, nodes, flags, secret, app (the program's own kv), redis.
 function M.moonclave(options)
-  local c = cluster.new { nodes = options.nodes, app = options.app or false, patient = true,
+  local c = cluster.new { nodes = options.nodes, app = options.app or false, patient = true, redis = options.redis,
     flags = { table.unpack(options.flags) },
     wrap = function(_, _, program, arguments) return options.program or program, arguments end }
   if options.secret then
@@ -95,6 +95,15 @@ local function resp(...)
   return text
 end
 
+local function set_and_get(key, value) return resp("SET", key, value), resp("GET", key) end
+
+-- Moonclave with examples/redis. options: nodes, flags.
+function M.door(options)
+  local c = M.moonclave { nodes = options.nodes, flags = options.flags, app = "examples/redis", redis = true }
+  c.protocol, c.requests = native.resp, set_and_get
+  return c
+end
+
 local PUBLISH = "redis.call('PUBLISH',KEYS[1],ARGV[1]) return redis.call('SET',KEYS[1],ARGV[1])"
 
 -- options.publish: a put also publishes its value.
@@ -103,10 +112,9 @@ function M.redis(options)
     return "redis-server", { "--bind", "127.0.0.1", "--port", tostring(c.nodes[name].port), "--dir", c.folder,
       "--appendonly", "yes", "--appendfsync", "always", "--save", "" }
   end }
-  c.protocol = native.resp
-  function c.requests(key, value)
-    local put = options and options.publish and resp("EVAL", PUBLISH, "1", key, value) or resp("SET", key, value)
-    return put, resp("GET", key)
+  c.protocol, c.requests = native.resp, set_and_get
+  if options and options.publish then
+    function c.requests(key, value) return resp("EVAL", PUBLISH, "1", key, value), resp("GET", key) end
   end
   c.acknowledgement = "\r\n"
   function c.listen(node, key) return node.port, resp("SUBSCRIBE", key), "subscribe" end

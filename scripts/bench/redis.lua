@@ -1,0 +1,74 @@
+-- `make bench-redis`: examples/redis beside one Redis that syncs every write, and its targets (README.md).
+local kit = require "scripts.bench.kit"
+local shell = require "support.shell"
+local systems = require "scripts.bench.systems"
+
+local options = kit.options { { "rounds", 3, "how often each figure is measured" } }
+local KEYS, SIZE, CLIENTS, JOBS = kit.shrunk(10000), 256, 256, kit.shrunk(math.ceil(5000 * options.seconds))
+local targets = { { "", "Redis per second", "3 nodes", "least to most", "target", "reached", "at the leader",
+  "1 node" } }
+local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
+
+local function report(title, target, subjects, results)
+  for i, c in ipairs(subjects) do
+    local cells = { i == 1 and title or "", c.title }
+    for j, field in ipairs { "rate", "p50_ms", "p99_ms", "server_us", "client_us" } do
+      cells[j + 2] = kit.median(results[c.name], field)
+    end
+    details[#details + 1] = cells
+  end
+  local function ratio(name) return kit.number(kit.median(results[name], "rate", results.redis)) .. "x" end
+  local median, least, most = kit.median(results.spread, "rate", results.redis)
+  targets[#targets + 1] = { title, kit.median(results.redis, "rate"), ratio "spread",
+    kit.number(least) .. " to " .. kit.number(most), ("≥ %gx"):format(target), median >= target and "yes" or "no",
+    ratio "leader", ratio "single" }
+end
+
+-- Each section has new servers. prepare(c) runs once for each of them, and measure(c) in each round.
+local function section(name, title, target, prepare, measure)
+  return { name, function()
+    local redis <close> = systems.redis()
+    local spread <close> = systems.door { flags = kit.split(options.flags) }
+    local single <close> = systems.door { flags = kit.split(options.flags), nodes = 1 }
+    local leader = setmetatable({ name = "leader", title = "3 nodes, at the leader", only_leader = true },
+      { __index = spread })
+    redis.name, redis.title = "redis", "Redis"
+    spread.name, spread.title = "spread", "3 nodes"
+    single.name, single.title = "single", "1 node"
+    for _, c in ipairs { redis, spread, single } do prepare(c:start()) end
+    local subjects = { redis, spread, leader, single }
+    report(title, target, subjects, kit.alternate(subjects, measure))
+  end }
+end
+
+local function requests(name, title, target, work)
+  work.clients, work.keys, work.size = CLIENTS, KEYS, SIZE
+  return section(name, title, target, function(c) kit.fill(c, KEYS, SIZE) end,
+    function(c) return kit.measure(c, work) end)
+end
+
+local function jobs(c)
+  local arguments = { "scripts/bench/bullmq.js", tostring(JOBS) }
+  for i, server in ipairs(kit.servers(c)) do arguments[i + 2] = table.concat(server, ":") end
+  local before = kit.processor_seconds(c)
+  local text = kit.nodejs(arguments)
+  local result = assert(load("return " .. text), text)()
+  result.server_us = (kit.processor_seconds(c) - before) * 1e6 / result.jobs
+  kit.settle(c)
+  return result
+end
+
+kit.main({
+  requests("set", "SET", 0.8, {}),
+  requests("get", "GET", 0.5, { gets = true }),
+  requests("pipelined-set", "SET, 16 deep", 0.5, { pipeline = 16 }),
+  requests("pipelined-get", "GET, 16 deep", 0.5, { pipeline = 16, gets = true }),
+  section("bullmq", "BullMQ jobs", 0.8, kit.settle, jobs),
+}, function()
+  print(("%s. Medians of %d rounds of %g s, or of %s jobs."):format(kit.machine(), options.rounds, options.seconds,
+    kit.number(JOBS)))
+  print(("Against one Redis %s with `appendfsync always`. The clients of \"3 nodes\" are %s."):format(
+    shell.output "redis-server --version":match "%d[%d.]+", options.leader and "at the leader" or "spread over them"))
+  kit.markdown(targets)
+  kit.markdown(details)
+end)
