@@ -94,15 +94,18 @@ describe("a leader", function()
     assert.same({ 2, 2 }, { c.b.applied, c.c.applied })
   end)
 
-  it("tells an eager follower of a commit at once", function()
-    local c = leader()
-    c.a:propose "x"
-    c.a:persist()
-    c:take "b"
-    c:take "c"
-    c.a:receive { type = "append_result", from = "b", to = "a", term = c.a:status().term, success = true, match = 2,
-      eager = true }
-    assert.same({ 2, 0 }, { c:take "b" [1].commit, #c:take "c" })
+  it("tells an eager follower of a commit at once, unless many more entries are under way", function()
+    for under_way, told in pairs { [0] = 2, [8] = 2, [9] = false } do
+      local c = leader()
+      c.a:propose(("abcdefghij"):match(("(.)"):rep(under_way + 1)))
+      c.a:persist()
+      c:take "b"
+      c:take "c"
+      c.a:receive { type = "append_result", from = "b", to = "a", term = c.a:status().term, success = true, match = 2,
+        last_index = 2, eager = true }
+      local append = c:take "b" [1]
+      assert.same({ told, 0 }, { append ~= nil and append.commit, #c:take "c" })
+    end
   end)
 
   it("never sends a commit index past what its message verifies (bugs 22, 36)", function()

@@ -29,6 +29,7 @@
 
 #define WINDOW_FULL_APPENDS  16 /* the window in bytes, as appends of append_bytes_max */
 #define COMMIT_PUSH_FRACTION 8  /* of a heartbeat: an idle follower may learn of a commit this late */
+#define EAGER_UNDER_WAY_MAX  8  /* entries; with more, the next append or commit is not far */
 
 /* ---- what a leader knows about its followers ---- */
 
@@ -162,10 +163,11 @@ static void settle(struct raft *raft)
     }
 }
 
-/* Without the delay of push_commit. While more entries are under way, a later append or commit tells the followers. */
+/* Without the delay of push_commit. Under load, a later append or commit tells the followers. */
 static void tell_eager(struct raft *raft)
 {
-    for (size_t i = 0; i < raft->peers.count && raft->commit_index == raft->log.last_index; i++) {
+    if (raft->log.last_index - raft->commit_index > EAGER_UNDER_WAY_MAX) return;
+    for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
         if (peer->eager && peer->progress == RAFT_REPLICATE) peer->speak = true;
     }
