@@ -1,4 +1,6 @@
 -- What locks, bank, leaderboard and queue promise, in simulated clusters on virtual time.
+local machines = require "script.fsm_support"
+local read_file = require "support.cluster".read_file
 local sim = require "moonclave.sim"
 
 local function refusal(_, err) return err and err.code end
@@ -72,5 +74,18 @@ describe("the queue example", function()
     assert(c:propose("revive", { id = id }))
     assert(c:propose("ack", { id = id, attempt = c:propose("take", {}).attempt }))
     assert.same({ pushed = 1, ready = 0, dead = 0, done = 1 }, c:query("counts", {}))
+  end)
+
+  it("takes and acknowledges the first job of a backlog within a small budget", function()
+    local machine = machines.machine(read_file "examples/queue/fsm.lua", { settings = { command_steps_max = 5000 } })
+    local index = 1
+    local function run(name, arguments)
+      index = index + 1
+      local code, reply = machine:apply({ index = index }, name, arguments)
+      assert.equal("ok", code, name)
+      return reply
+    end
+    for _ = 1, 2000 do run("push", { body = "x" }) end
+    run("ack", { id = run("take", {}).id, attempt = 1 })
   end)
 end)
