@@ -40,13 +40,13 @@ end
 -- known to be committed from its acknowledgement or its first receipt, whichever comes first.
 local function delay(c, count, keys, gap_ms)
   local sent, committed, due, samples, whole, ready = {}, {}, {}, {}, {}, false
-  local _ <close> = listen(wishes_of(c, count, keys), function() ready = true end, function(i, number)
-    local now = uv.hrtime()
+  local listeners <close> = listen(wishes_of(c, count, keys), function() ready = true end, true)
+  local function heard(i, number, now)
     for write = due[i] or (i - 1) % keys + 1, number, keys do
-      committed[write], due[i] = committed[write] or now, write + keys
+      committed[write], due[i] = math.min(committed[write] or now, now), write + keys
       samples[#samples + 1], whole[#whole + 1] = (now - committed[write]) / 1e6, (now - sent[write]) / 1e6
     end
-  end)
+  end
   cluster.eventually("all listen", function() return ready end)
   local writer = uv.new_tcp()
   local port = c.nodes[c:leader()].port
@@ -69,8 +69,12 @@ local function delay(c, count, keys, gap_ms)
     writer:write(request)
     cluster.sleep(gap_ms)
   end
+  kit.settle(c) -- parsing would delay the last receipts
   collectgarbage "restart"
-  cluster.eventually("all writes are received", function() return #samples == #sent * count // keys end)
+  cluster.eventually("all writes are received", function()
+    listeners:parse(heard)
+    return #samples == #sent * count // keys
+  end)
   cluster.eventually("all writes are acknowledged", function() return acknowledged == #sent, acknowledged end)
   writer:close()
   table.sort(samples)
