@@ -129,6 +129,19 @@ describe("a worker", function()
     end)
   end
 
+  cluster.it("gets quick answers in order, whether or not they fit its box, and sleeps afterwards", function()
+    local c <close> = node {}
+    assert.equal("1000", run(c:start(), [[
+      local function long(i) return ("k"):rep(i % 100 == 0 and 9000 or 1) end
+      for i = 1, 1000 do
+        if i % 250 == 0 then assert(cluster.propose("add", { key = "n" }) == i // 250 and cluster.status().id) end
+        assert(cluster.query("get", { key = "n", padding = long(i) }) == i // 250)
+      end
+      return 200, 1000]]).body)
+    local stat = "/proc/" .. pid(c) .. "/stat"
+    cluster.eventually("the worker sleeps", function() return cluster.read_file(stat):find "%) S" end)
+  end)
+
   cluster.it("has key and unkey", function()
     local c <close> = node {}
     assert.equal('["a",-7]', run(c:start(), "return 200, { moonclave.unkey(moonclave.key('a', -7)) }").body)

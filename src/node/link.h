@@ -7,6 +7,7 @@
 #define MOONCLAVE_NODE_LINK_H
 
 #include "base/request.h"
+#include "net/box.h"
 
 #include <signal.h>
 #include <stdatomic.h>
@@ -55,6 +56,7 @@ struct link_page {
     _Atomic uint64_t beat;    /* changes whenever the worker begins some work; 0: it is idle */
     _Atomic uint64_t running; /* the exchange whose handler runs; 0: none */
     _Atomic uint64_t stalled; /* from the node: the beat that LINK_INTERRUPT is meant for */
+    struct box to_worker, to_node;
 };
 
 /* Appends a message whose body is `first` and `second`. */
