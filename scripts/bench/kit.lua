@@ -138,9 +138,9 @@ local function run(load, phase, seconds)
 end
 
 -- Where clients connect: a list of { host, port }.
-function M.servers(c)
+function M.servers(c, clients)
   local servers = {}
-  for i, name in ipairs((options.leader or c.only_leader) and { c:leader() } or c.names) do
+  for i, name in ipairs((options.leader or c.only_leader or clients == 1) and { c:leader() } or c.names) do
     local node = c.nodes[name]
     servers[i] = { node.redis_host or "127.0.0.1", c.redis_port or node[c.over_http and "http_port" or "port"] }
   end
@@ -151,7 +151,7 @@ local function connect(c, work)
   local digits = {}
   for i = 1, work.size // 16 + 1 do digits[i] = ("%016x"):format(math.random(0)) end
   local put, get = c.requests(M.KEY, table.concat(digits):sub(1, work.size))
-  local load = engine.open { servers = M.servers(c), protocol = c.protocol, token = c.token, put = put,
+  local load = engine.open { servers = M.servers(c, work.clients), protocol = c.protocol, token = c.token, put = put,
     get = get or put, http = c.over_http, job = c.job, take = c.take, ack = c.ack,
     clients = work.clients, pipeline = work.pipeline or 1, keys = work.keys, reads = work.gets and 100 or 0 }
   assert(run(load, "connect", 60), "not all clients could connect: raise the limit of open files")
