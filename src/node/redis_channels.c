@@ -7,8 +7,6 @@
 
 #include "base/memory.h"
 
-#include <fnmatch.h>
-
 #define NAME_BYTES_MAX     1024 /* of a pattern, and of a channel that it can match */
 #define SUBSCRIPTION_BYTES 64   /* counted besides its name */
 
@@ -18,16 +16,47 @@ struct subscription {
     struct redis_client *client;
 };
 
+/* Does the part of the pattern at *at, which is not a star, stand for this byte? Moves *at past the part. */
+static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte)
+{
+    const uint8_t *p = *at;
+    if (*p != '[') {
+        bool escaped = *p == '\\' && p + 1 < end;
+        *at = p + 1 + escaped;
+        return *p == '?' || p[escaped] == byte;
+    }
+    bool negated = ++p < end && *p == '^', listed = false;
+    for (p += negated; p < end && *p != ']'; p++) {
+        uint8_t from = *p, to = *p;
+        if (*p == '\\' && p + 1 < end) from = to = *++p;
+        else if (end - p > 2 && p[1] == '-') to = *(p += 2);
+        listed |= (from <= byte && byte <= to) || (to <= byte && byte <= from);
+    }
+    *at = p < end ? p + 1 : end;
+    return listed != negated;
+}
+
+/* Redis' patterns differ from those of fnmatch: in [!a], [c-a] and [^], and they match zero bytes. */
 bool channels_match(struct slice pattern, struct slice text)
 {
-    char texts[2][NAME_BYTES_MAX + 1];
-    const struct slice both[] = {pattern, text};
-    for (int i = 0; i < 2; i++) {
-        if (both[i].size > NAME_BYTES_MAX || memchr(both[i].data, 0, both[i].size) != NULL) return false;
-        memcpy(texts[i], both[i].data, both[i].size);
-        texts[i][both[i].size] = 0;
+    if (pattern.size > NAME_BYTES_MAX || text.size > NAME_BYTES_MAX) return false;
+    if (pattern.size == 0 || text.size == 0) return pattern.size == text.size;
+    const uint8_t *at = pattern.data, *end = at + pattern.size, *after_star = NULL;
+    for (size_t i = 0, retry = 0; i < text.size;) {
+        if (at < end && *at == '*') {
+            after_star = ++at;
+            retry = i;
+        } else if (at < end && part_matches(&at, end, text.data[i])) {
+            i++;
+        } else if (after_star != NULL) {
+            at = after_star;
+            i = ++retry;
+        } else {
+            return false;
+        }
     }
-    return fnmatch(texts[0], texts[1], 0) == 0;
+    while (at < end && *at == '*') at++;
+    return at == end;
 }
 
 /* ---- the list: channels, then patterns; by name; by client ---- */

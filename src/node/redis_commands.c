@@ -237,6 +237,12 @@ static void write_list(struct buffer *out, const struct redis_list *list)
 static void exec(struct redis_call *call)
 {
     struct redis_client *client = call->client;
+    if (call->count > 1) {
+        resp_error(&call->out, "EXECABORT Transaction discarded because of: "
+                               "wrong number of arguments for 'exec' command");
+        end_transaction(client);
+        return;
+    }
     if (!client->multi) {
         resp_error(&call->out, "ERR EXEC without MULTI");
         return;
@@ -460,12 +466,14 @@ static void select_database(struct redis_call *call)
 {
     int64_t number;
     if (!read_integer(call, 1, &number)) return;
-    if (number < 0 || number >= REDIS_DATABASES) {
+    if (number < INT32_MIN || number > INT32_MAX) {
+        resp_error(&call->out, "ERR value is out of range, value must between %d and %d", INT32_MIN, INT32_MAX);
+    } else if (number < 0 || number >= REDIS_DATABASES) {
         resp_error(&call->out, "ERR DB index is out of range");
-        return;
+    } else {
+        call->client->database = (unsigned)number;
+        ok(call);
     }
-    call->client->database = (unsigned)number;
-    ok(call);
 }
 
 /* ---- the server ---- */
@@ -600,7 +608,7 @@ static const struct redis_command *own_rows(size_t *count)
         {"CONFIG", -2, 0, config},
         {"DISCARD", 1, REDIS_IN_MULTI, discard},
         {"ECHO", 2, 0, echo},
-        {"EXEC", 1, REDIS_IN_MULTI, exec},
+        {"EXEC", -1, REDIS_IN_MULTI, exec},
         {"HELLO", -1, REDIS_ANYBODY | REDIS_ALONE, hello},
         {"INFO", -1, 0, info},
         {"MULTI", 1, REDIS_IN_MULTI, multi},
