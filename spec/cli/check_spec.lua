@@ -233,7 +233,7 @@ return {
     assert.equal("app/fsm.lua: nothing reads `querys`: write `queries`, or make it a local [loading]", lines[1])
     _, lines = check(app, "--entries 0 --script-level 2")
     assert.equal("app/fsm.lua: nothing reads `querys`: a state machine has version, init, commands, queries, " ..
-      "arguments and migrate [unread]", lines[1])
+      "arguments, redis and migrate [unread]", lines[1])
   end)
 
   it("names what fails every time: that was not checked", function()

@@ -30,7 +30,8 @@ return { commands = {}, queries = { fields = function()
   return list
 end } }]]
 
-local READ = { version = true, init = true, migrate = true, arguments = true, commands = true, queries = true }
+local READ = { version = true, init = true, migrate = true, arguments = true, commands = true, queries = true,
+  redis = true }
 
 -- Finds mistyped fields: `querys` would be ignored.
 local function check_fields(files, level, findings)
@@ -42,7 +43,7 @@ local function check_fields(files, level, findings)
   for _, name in ipairs(fields) do
     if not READ[name] then
       findings[#findings + 1] = finding_of("fsm.lua", "unread", ("nothing reads `%s`: a state machine has version, " ..
-        "init, commands, queries, arguments and migrate"):format(name))
+        "init, commands, queries, arguments, redis and migrate"):format(name))
     end
   end
 end
