@@ -2,7 +2,7 @@
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
--- app, mistake, the right text, the wrong text, what the simulator says
+-- app, mistake, the right text, the wrong text, what the simulator says, the file (fsm.lua)
 local MISTAKES = {
   { "locks", "never expires", "expire(state.leases, name, lease.ends)", "", "model" },
   { "locks", "expires early", "name, lease.ends)", "name, ctx.time + 1)", "model" },
@@ -12,26 +12,30 @@ local MISTAKES = {
   { "queue", "leaves a taken job ready", "state.ready[id] = nil", "", "one_place" },
   { "queue", "accepts a late ack", ' or job.status ~= "taken"', "", "one_place" },
   { "scheduler", "calls a removed schedule", "  state.due[key(schedule.time, command.name)] = nil", "", "alive" },
+  { "redis", "hides writes from WATCH", "watched[key(database, name)] = nil", "", "model", "keyspace.lua" },
+  { "redis", "leaves old scores", "order[key(old, member)], updated = nil,", "updated =", "scores_ordered",
+    "sorted_sets.lua" },
 }
 
 describe("under the simulator's faults", function()
-  for _, app in ipairs { "locks", "bank", "leaderboard", "queue", "scheduler" } do
+  for _, app in ipairs { "locks", "bank", "leaderboard", "queue", "scheduler", "redis" } do
     it(app .. " is sound", function()
-      sim.check("examples/" .. app, { seeds = 5 })
+      sim.check("examples/" .. app, { seeds = app == "redis" and 2 or 5 })
       local code, findings = shell.moonclave { "check", "examples/" .. app, "--entries=500" }
       assert.equal(0, code, findings)
     end)
   end
 
   for _, row in ipairs(MISTAKES) do
-    local app, mistake, right, wrong, said = table.unpack(row)
+    local app, mistake, right, wrong, said, file = table.unpack(row)
     it(("a copy of %s that %s is caught"):format(app, mistake), function()
       local temporary <close> = shell.folder()
       local folder = temporary.path
+      local path = folder .. "/" .. (file or "fsm.lua")
       shell.must("cp examples/%s/*.lua %s", app, shell.quote(folder))
-      local text, found = shell.read(folder .. "/fsm.lua"):gsub(right:gsub("%p", "%%%0"), wrong)
+      local text, found = shell.read(path):gsub(right:gsub("%p", "%%%0"), wrong)
       assert.equal(1, found)
-      shell.write(folder .. "/fsm.lua", text)
+      shell.write(path, text)
       assert.error_matches(function() sim.check(folder, { seeds = 100, shrink_seconds = 0 }) end,
         said .. " does not hold")
     end)
