@@ -86,7 +86,7 @@ local function deliver_new(value, group, options, ctx)
   return list
 end
 
-local function deliver_again(value, group, after, options, ctx)
+local function deliver_again(value, group, options, ctx, after)
   local list = {}
   for id in range(group.consumers[options.consumer].pending, { after = after, limit = options.most }) do
     local fields, pending = value.stream[id], group.pending[id]
@@ -96,28 +96,12 @@ local function deliver_again(value, group, after, options, ctx)
   return list
 end
 
--- ---- subcommands ----
-
--- `rows`: NAME -> { arity, function }. The arity counts both names.
-local function dispatcher(name, rows)
-  return function(state, args, ctx, database)
-    local row = rows[args[1]:upper()]
-    if not row then fail(("unknown subcommand '%s'. Try %s HELP."):format(shown(args[1]):sub(1, 128), name)) end
-    if not registry.fits(row[1], #args + 1) then parse.arity((name .. "|" .. args[1]):lower()) end
-    return row[2](state, args, ctx, database)
-  end
-end
-
-local function misused(name, args)
-  fail(("unknown subcommand or wrong number of arguments for '%s'. Try %s HELP."):format(args[1], name))
-end
+-- ---- XGROUP ----
 
 local function named_group(value, args)
   return value.groups[args[3]]
     or fail(("No such consumer group '%s' for key name '%s'"):format(shown(args[3]), shown(args[2])), "NOGROUP")
 end
-
--- ---- XGROUP ----
 
 local function stream_for_xgroup(state, database, name)
   return select(2, find(state, database, name, "stream")) or fail("The XGROUP subcommand requires the key to exist. "
@@ -135,7 +119,7 @@ local function xgroup_options(args, creates)
       read, i = parse.integer(args[i + 1]), i + 2
       if read < UNKNOWN then fail "value for ENTRIESREAD must be positive or -1" end
     else
-      misused("XGROUP", args)
+      parse.misused("XGROUP", args)
     end
   end
   return read, makes
@@ -147,7 +131,7 @@ XGROUP.CREATE = { -5, function(state, args, _, database)
   local read, makes = xgroup_options(args, true)
   local _, value = find(state, database, args[2], "stream")
   if not makes then value = stream_for_xgroup(state, database, args[2]) end
-  if #args > 7 then misused("XGROUP", args) end
+  if #args > 7 then parse.misused("XGROUP", args) end
   local last = args[4] ~= "$" and ids.parse(args[4]) or value and value.last or ids.MIN
   if not value then
     _, value = streams.create(state, database, args[2])
@@ -184,7 +168,7 @@ end }
 XGROUP.SETID = { -5, function(state, args, _, database)
   local read, value = xgroup_options(args, false), stream_for_xgroup(state, database, args[2])
   local group = named_group(value, args)
-  if #args > 6 then misused("XGROUP", args) end
+  if #args > 6 then parse.misused("XGROUP", args) end
   group.last, group.read = args[4] == "$" and value.last or ids.bound(args[4]), read
   return OK
 end }
@@ -242,7 +226,7 @@ XINFO.STREAM = { -3, function(state, args, _, database)
   local value = stream_for_xinfo(state, database, args[2])
   local entries, words = value.stream, table.concat(args, " ", 3, math.min(#args, 4)):upper()
   if not (#args == 2 or #args == 3 and words == "FULL" or #args == 5 and words == "FULL COUNT") then
-    misused("XINFO", args)
+    parse.misused("XINFO", args)
   end
   local rest
   if args[3] then
@@ -346,9 +330,9 @@ command("XCLAIM", -6, function(state, args, ctx, database)
   return claimed
 end)
 
-command("XGROUP", -2, dispatcher("XGROUP", XGROUP))
+command("XGROUP", -2, registry.subcommands("XGROUP", XGROUP))
 
-query("XINFO", -2, dispatcher("XINFO", XINFO))
+query("XINFO", -2, registry.subcommands("XINFO", XINFO))
 
 local function summary(group)
   if count(group.pending) == 0 then return { 0, false, false, keyspace.NONE } end
@@ -378,7 +362,7 @@ query("XPENDING", -3, function(state, args, ctx, database)
 end)
 
 command("XREADGROUP", -7, function(state, args, ctx, database)
-  local options, reads, found = streams.read_options(args, ctx, true), {}, {}
+  local options, reads, found = streams.read_options(args, true), {}, {}
   if not options.group then fail "Missing GROUP option for XREADGROUP" end
   for i, name in ipairs(options.names) do
     local group, value = group_of(state, database, name, options.group, " in XREADGROUP with GROUP option")
@@ -390,10 +374,12 @@ command("XREADGROUP", -7, function(state, args, ctx, database)
     reads[i] = { group = group, value = value, after = options.ids[i] == ">" and ids.MAX or ids.parse(options.ids[i]) }
   end
   for i, read in ipairs(reads) do
-    meet(read.group, options.consumer, ctx)
-    local again = read.after ~= ids.MAX and deliver_again(read.value, read.group, read.after, options, ctx)
-    local list = again or deliver_new(read.value, read.group, options, ctx)
-    if again or list[1] then table.move({ options.names[i], list }, 1, 2, #found + 1, found) end
+    local group, value, again = read.group, read.value, read.after ~= ids.MAX
+    if again or (at(value.stream, -1) or "") > group.last then
+      meet(group, options.consumer, ctx)
+      append(found, options.names[i])
+      append(found, (again and deliver_again or deliver_new)(value, group, options, ctx, read.after))
+    end
   end
   if found[1] then return { keyed = found } end
   if not options.timeout_ms then return keyspace.NONE end

@@ -86,8 +86,8 @@ local function wait(database, names, timeout_ms)
 end
 
 local function blocking_popper(side)
-  return function(state, args, ctx, database)
-    local timeout_ms, names = parse.timeout(args[#args], ctx), table.move(args, 1, #args - 1, 1, {})
+  return function(state, args, _, database)
+    local timeout_ms, names = parse.timeout(args[#args]), table.move(args, 1, #args - 1, 1, {})
     return pop_first(state, database, names, side) or wait(database, names, timeout_ms)
   end
 end
@@ -100,14 +100,14 @@ end
 
 -- ---- the commands ----
 
-command("BLMOVE", 6, function(state, args, ctx, database)
-  local from, to, timeout_ms = side_of(args[3]), side_of(args[4]), parse.timeout(args[5], ctx)
+command("BLMOVE", 6, function(state, args, _, database)
+  local from, to, timeout_ms = side_of(args[3]), side_of(args[4]), parse.timeout(args[5])
   return move(state, database, args, from, to) or wait(database, { args[1] }, timeout_ms)
 end, BLOCKS)
 
-command("BLMPOP", -5, function(state, args, ctx, database)
+command("BLMPOP", -5, function(state, args, _, database)
   local names, side, most = parse.multiple_pop(args, 2, SIDES)
-  local timeout_ms = parse.timeout(args[1], ctx)
+  local timeout_ms = parse.timeout(args[1])
   return pop_first(state, database, names, side, most) or wait(database, names, timeout_ms)
 end, { blocks = true })
 
@@ -115,8 +115,8 @@ command("BLPOP", -3, blocking_popper(LEFT), BLOCKS)
 
 command("BRPOP", -3, blocking_popper(RIGHT), BLOCKS)
 
-command("BRPOPLPUSH", 4, function(state, args, ctx, database)
-  local timeout_ms = parse.timeout(args[3], ctx)
+command("BRPOPLPUSH", 4, function(state, args, _, database)
+  local timeout_ms = parse.timeout(args[3])
   return move(state, database, args, RIGHT, LEFT) or wait(database, { args[1] }, timeout_ms)
 end, BLOCKS)
 

@@ -5,13 +5,18 @@ local find, tonumber, huge, math_type = string.find, tonumber, math.huge, math.t
 
 -- ---- errors ----
 
-function parse.fail(message, code) error { code = code or "ERR", message = message } end
+function parse.fail(message, code) error { code = code or "ERR", message = message:match "^.*[^\r\n]" } end
 
 local fail = parse.fail
 
 function parse.syntax() fail "syntax error" end
 
 function parse.arity(command) fail(("wrong number of arguments for '%s' command"):format(command)) end
+
+-- For a subcommand with wrong options.
+function parse.misused(command, args)
+  fail(("unknown subcommand or wrong number of arguments for '%s'. Try %s HELP."):format(args[1], command))
+end
 
 -- An argument as an error shows it: up to its first zero byte.
 function parse.shown(text) return text:match "^[^\0]*" end
@@ -93,11 +98,10 @@ function parse.time(number, unit, base, command)
 end
 
 -- How long a call may block, in milliseconds. The text has seconds, unless `in_ms`.
-function parse.timeout(text, ctx, in_ms)
+function parse.timeout(text, in_ms)
   local ms = in_ms and parse.integer(text, "timeout is not an integer or out of range")
-    or math.ceil(parse.float(text, "timeout is not a float or out of range") * 1000)
-  if ms < 0 then fail "timeout is negative" end
-  if ms > 1 << 62 and ms > math.maxinteger - ctx.time then fail "timeout is out of range" end
+    or math.ceil((parse.strtod(text) or fail "timeout is not a float or out of range") * 1000)
+  if ms < 0 or ms > math.maxinteger then fail "timeout is negative" end
   return ms
 end
 

@@ -2,13 +2,16 @@
 --
 -- A row's `run(state, args, ctx, database)` gets the arguments without the command's name, as strings. It returns a
 -- reply or raises { code, message }. It checks before it writes: EXEC and scripts catch errors, and roll nothing back.
+local parse = require "parse"
+
 local registry = { commands = {} }
 
 local function adder(kind)
   return function(name, arity, run, flags)
     assert(not registry.commands[name], name .. " is defined twice")
     flags = flags or {}
-    registry.commands[name] = { kind, arity = arity, run = run, blocks = flags.blocks, noscript = flags.noscript }
+    local row = { kind, arity = arity, run = run, blocks = flags.blocks, noscript = flags.noscript }
+    registry.commands[name] = row -- check: ignore (rows are added only while the app loads)
   end
 end
 
@@ -18,6 +21,16 @@ registry.query = adder "query"
 
 -- Whether `size` words, the name included, are right for this arity.
 function registry.fits(arity, size) return size == arity or arity < 0 and size >= -arity end
+
+-- The `run` of a command with subcommands. `rows`: NAME -> { arity, run }; the arity counts both names.
+function registry.subcommands(name, rows)
+  return function(state, args, ctx, database)
+    local row = rows[args[1]:upper()]
+      or parse.fail(("unknown subcommand '%s'. Try %s HELP."):format(parse.shown(args[1]):sub(1, 128), name))
+    if not registry.fits(row[1], #args + 1) then parse.arity((name .. "|" .. args[1]):lower()) end
+    return row[2](state, args, ctx, database)
+  end
+end
 
 -- Returns the row for a request that the door has not checked, or raises.
 function registry.check(name, args)

@@ -153,11 +153,12 @@ local function caller(read_only)
   end
 end
 
--- ---- subcommands: { least arguments, most arguments, function } ----
+-- ---- subcommands: { arity, run } ----
 
 local function flusher(field, message)
   return function(state, args)
     local mode = (args[2] or "SYNC"):upper()
+    if args[3] and field == "functions" then parse.misused("FUNCTION", args) end
     if args[3] or mode ~= "SYNC" and mode ~= "ASYNC" then fail(message) end
     state[field] = nil
     return keyspace.OK
@@ -165,29 +166,29 @@ local function flusher(field, message)
 end
 
 -- A script ends by itself, at the latest when its budget is spent, and no other command runs meanwhile.
-local KILL = { 0, 0, function() fail("No scripts in execution right now.", "NOTBUSY") end }
+local KILL = { 2, function() fail("No scripts in execution right now.", "NOTBUSY") end }
 
 local SCRIPT = { KILL = KILL }
 
-SCRIPT.EXISTS = { 1, math.huge, function(state, args)
+SCRIPT.EXISTS = { -3, function(state, args)
   local found = {}
   for i = 2, #args do found[i - 1] = state.scripts and state.scripts[args[i]:lower()] and 1 or 0 end
   return found
 end }
 
-SCRIPT.FLUSH = { 0, math.huge, flusher("scripts", "SCRIPT FLUSH only support SYNC|ASYNC option") }
+SCRIPT.FLUSH = { -2, flusher("scripts", "SCRIPT FLUSH only support SYNC|ASYNC option") }
 
-SCRIPT.LOAD = { 1, 1, function(state, args) return store_script(state, args[2]) end }
+SCRIPT.LOAD = { 3, function(state, args) return store_script(state, args[2]) end }
 
 local FUNCTION = { KILL = KILL }
 
-FUNCTION.DELETE = { 1, 1, function(state, args)
+FUNCTION.DELETE = { 3, function(state, args)
   if not functions_of(state).libraries[args[2]] then fail "Library not found" end
   remove_library(state.functions, args[2])
   return keyspace.OK
 end }
 
-FUNCTION.FLUSH = { 0, math.huge, flusher("functions", "FUNCTION FLUSH only supports SYNC|ASYNC option") }
+FUNCTION.FLUSH = { -2, flusher("functions", "FUNCTION FLUSH only supports SYNC|ASYNC option") }
 
 local function describe_library(name, library, with_code)
   local functions = {}
@@ -202,7 +203,7 @@ local function describe_library(name, library, with_code)
   return { map = fields }
 end
 
-FUNCTION.LIST = { 0, math.huge, function(state, args)
+FUNCTION.LIST = { -2, function(state, args)
   local list, at, with_code, pattern = {}, 2, false, nil
   while args[at] do
     if not with_code and args[at]:upper() == "WITHCODE" then
@@ -220,7 +221,7 @@ FUNCTION.LIST = { 0, math.huge, function(state, args)
   return list
 end }
 
-FUNCTION.LOAD = { 1, math.huge, function(state, args)
+FUNCTION.LOAD = { -3, function(state, args)
   for i = 2, #args - 1 do
     if args[i]:upper() ~= "REPLACE" then fail("Unknown option given: " .. parse.shown(args[i])) end
   end
@@ -241,15 +242,6 @@ FUNCTION.LOAD = { 1, math.huge, function(state, args)
   return name
 end }
 
-local function container(command, subcommands)
-  return function(state, args)
-    local row = subcommands[args[1]:upper()]
-      or fail(("unknown subcommand '%s'. Try %s HELP."):format(parse.shown(args[1]):sub(1, 128), command))
-    if #args - 1 < row[1] or #args - 1 > row[2] then parse.arity((command .. "|" .. args[1]):lower()) end
-    return row[3](state, args)
-  end
-end
-
 -- ---- commands ----
 
 registry.command("EVAL", -3, evaluator(false, false), NO_SCRIPT)
@@ -258,5 +250,5 @@ registry.command("EVALSHA", -3, evaluator(true, false), NO_SCRIPT)
 registry.query("EVALSHA_RO", -3, evaluator(true, true), NO_SCRIPT)
 registry.command("FCALL", -3, caller(false), NO_SCRIPT)
 registry.query("FCALL_RO", -3, caller(true), NO_SCRIPT)
-registry.command("FUNCTION", -2, container("FUNCTION", FUNCTION), NO_SCRIPT)
-registry.command("SCRIPT", -2, container("SCRIPT", SCRIPT), NO_SCRIPT)
+registry.command("FUNCTION", -2, registry.subcommands("FUNCTION", FUNCTION), NO_SCRIPT)
+registry.command("SCRIPT", -2, registry.subcommands("SCRIPT", SCRIPT), NO_SCRIPT)

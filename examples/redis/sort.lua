@@ -5,6 +5,8 @@ local parse = require "parse"
 local registry = require "registry"
 local sets = require "sets"
 
+local NOT_A_NUMBER = "One or more scores can't be converted into double"
+
 local function options_of(args, stores)
   local options, i = { offset = 0, most = -1, gets = {} }, 2
   while args[i] do
@@ -40,8 +42,10 @@ local function look_up(keys, pattern, item)
 end
 
 local function number_of(text)
-  text = parse.shown(text):match "^%s*(%S.*)" or not text:find "^%s" and "0"
-  return parse.float(text or "", "One or more scores can't be converted into double")
+  text = parse.shown(text)
+  local number = text == "" and 0 or parse.float(text:match "^%s*(.*)", NOT_A_NUMBER)
+  if number ~= 0 and math.abs(number) < 0x1p-1022 then parse.fail(NOT_A_NUMBER) end
+  return number
 end
 
 local function order(keys, items, options)

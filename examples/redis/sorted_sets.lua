@@ -18,9 +18,9 @@ local BLOCKS = { blocks = true, noscript = true }
 
 -- A new value with these scores.
 local function sorted_set_of(scores)
-  local order = {}
-  for member, score in pairs(scores) do order[key(score, member)] = member end
-  return { zset = scores, order = order }
+  local zset, order = {}, {}
+  for member, score in pairs(scores) do zset[member], order[key(score, member)] = score + 0.0, member end
+  return { zset = zset, order = order }
 end
 
 local function with_scores(members, scores)
@@ -71,7 +71,7 @@ local function add(state, args, database, increases)
     if old then allowed = not (options.NX or options.GT and score <= old or options.LT and score >= old) end
     if allowed and score ~= old then
       if old then order[key(old, member)], updated = nil, updated + 1 else added = added + 1 end
-      scores[member], order[key(score, member)] = score, member
+      scores[member], order[key(score, member)] = score + 0.0, member -- -0 becomes 0
     end
   end
   if added + updated > 0 then changed(state, database, args[1]) end
@@ -118,8 +118,8 @@ local function wait(database, names, timeout_ms)
 end
 
 local function blocking_popper(side)
-  return function(state, args, ctx, database)
-    local timeout_ms, names = parse.timeout(args[#args], ctx), table.move(args, 1, #args - 1, 1, {})
+  return function(state, args, _, database)
+    local timeout_ms, names = parse.timeout(args[#args]), table.move(args, 1, #args - 1, 1, {})
     return pop_first(state, database, names, side) or wait(database, names, timeout_ms)
   end
 end
@@ -291,18 +291,19 @@ local function combiner(name, operation, stores)
   local known = { WEIGHTS = weighs, AGGREGATE = weighs, WITHSCORES = not stores }
   return function(state, args, _, database)
     local inputs, options = inputs_of(state, database, args, stores and 2 or 1, name, known)
-    local value, members = sorted_set_of(combine(operation, inputs, options)), {}
-    if stores then return keyspace.store(state, database, args[1], value, count(value.zset)) end
+    local scores = combine(operation, inputs, options)
+    local value, members = sorted_set_of(scores), {}
+    if stores then return keyspace.store(state, database, args[1], value, count(scores)) end
     for _, member in pairs(value.order) do members[#members + 1] = member end
-    return shown(members, value.zset, options.shows_scores)
+    return shown(members, scores, options.shows_scores)
   end
 end
 
 -- ---- the commands ----
 
-command("BZMPOP", -5, function(state, args, ctx, database)
+command("BZMPOP", -5, function(state, args, _, database)
   local names, side, most = parse.multiple_pop(args, 2, SIDES)
-  local timeout_ms = parse.timeout(args[1], ctx)
+  local timeout_ms = parse.timeout(args[1])
   return pop_first(state, database, names, side, most) or wait(database, names, timeout_ms)
 end, { blocks = true })
 
@@ -398,7 +399,7 @@ query("ZREVRANK", 3, ranker(MAX))
 
 command("ZSCAN", -3, scanning.command("zset",
   function(scores, value) return count(scores) <= SMALL and slice(value.order, 1, count(scores), 1) end,
-  function(score) return ("%.17g"):format(score) end))
+  function(score) return (score % 1 == 0 and math.abs(score) <= 1 << 62 and "%d" or "%.17g"):format(score) end))
 
 query("ZSCORE", 3, function(state, args, _, database)
   local scores = find(state, database, args[1], "zset")

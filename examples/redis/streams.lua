@@ -80,23 +80,26 @@ local function trim_options(args, adds)
   return i, must_exist, threshold, roughly and (most == 0 and math.maxinteger or most or 100 * NODE)
 end
 
--- Records that a node has `left` entries.
-local function shrink(value, node, left)
-  if left == 0 and node == at(value.nodes, -1) then value.room = 0 end
-  value.nodes[node] = left > 0 and left or nil
+local function remove_node(value, node)
+  if node == at(value.nodes, -1) then value.room = 0 end
+  value.nodes[node] = nil
 end
 
 local function trim(entries, value, threshold, most)
   local length, by_id, removed = count(entries), type(threshold) == "string", 0
-  while removed < length and (by_id or length - removed > threshold) do
+  while by_id or length - removed > threshold do
     local node, size = at(value.nodes, 1)
-    local excess = by_id and length - removed - count(entries, { from = threshold }) or length - removed - threshold
-    if excess > size then excess = size end
-    if most and (excess < size or removed + size > most or by_id and node >= threshold) then break end
-    for _ = 1, excess do entries[at(entries, 1)] = nil end
-    shrink(value, node, size - excess)
-    removed = removed + excess
-    if excess < size then break end
+    if not node then break end
+    local excess = length - removed - (by_id and count(entries, { from = threshold }) or threshold)
+    local whole = excess >= size and not (by_id and node >= threshold)
+    if most and (not whole or removed + size > most) then break end
+    for _ = 1, whole and size or excess do entries[at(entries, 1)] = nil end
+    if not whole then
+      value.nodes[node] = size - excess
+      return removed + excess
+    end
+    remove_node(value, node)
+    removed = removed + size
   end
   return removed
 end
@@ -120,12 +123,12 @@ local function only_for_groups(word)
 end
 
 -- The options of XREAD or XREADGROUP: names, ids (as texts), most, timeout_ms, group, consumer, forgets.
-function streams.read_options(args, ctx, in_group)
+function streams.read_options(args, in_group)
   local options, i = {}, 1
   while not options.names do
     local word, value = (args[i] or parse.syntax()):upper(), args[i + 1]
     if word == "BLOCK" and value then
-      options.timeout_ms, i = parse.timeout(value, ctx, true), i + 2
+      options.timeout_ms, i = parse.timeout(value, true), i + 2
     elseif word == "COUNT" and value then
       local most = parse.integer(value)
       options.most, i = most > 0 and most or nil, i + 2
@@ -175,7 +178,7 @@ command("XDEL", -3, function(state, args, _, database)
   for _, id in ipairs(doomed) do
     if entries[id] then
       local node, size = range(value.nodes, { from = id })()
-      shrink(value, node, size - 1)
+      if size > 1 then value.nodes[node] = size - 1 else remove_node(value, node) end
       entries[id], deleted = nil, deleted + 1
       if id > value.deleted then value.deleted = id end
     end
@@ -188,8 +191,8 @@ query("XLEN", 2, keyspace.counter "stream")
 
 query("XRANGE", -4, ranger(false))
 
-query("XREAD", -4, function(state, args, ctx, database)
-  local options, after, found = streams.read_options(args, ctx, false), {}, {}
+query("XREAD", -4, function(state, args, _, database)
+  local options, after, found = streams.read_options(args, false), {}, {}
   for i, name in ipairs(options.names) do
     local entries, value = find(state, database, name, "stream")
     if options.ids[i] == ">" then
@@ -225,11 +228,12 @@ command("XSETID", -3, function(state, args, _, database)
   end
   local entries, value = find(state, database, args[1], "stream")
   if not entries then fail "no such key" end
-  if id < value.deleted then fail "The ID specified in XSETID is smaller than current max_deleted_entry_id" end
   if id < (at(entries, -1) or id) then fail "The ID specified in XSETID is smaller than the target stream top item" end
   if added and added < count(entries) then
     fail "The entries_added specified in XSETID is smaller than the target stream length"
   end
+  local node, size = at(value.nodes, -1)
+  if node and node > id then value.nodes[node], value.nodes[id] = nil, size end
   value.last, value.added = id, added or value.added
   if deleted ~= ids.MIN then value.deleted = deleted end
   return keyspace.OK
