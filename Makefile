@@ -74,7 +74,7 @@ OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c)
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
                   lua/moonclave/guide/README.md)
 
-.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-jobs bench-level bench-live bench-redis bench-scale bench-snapshots soak lint clean help install uninstall program
+.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-jobs bench-level bench-live bench-redis bench-scale bench-snapshots compare-redis soak lint clean help install uninstall program
 all: program
 
 # What is installed: the contents of a rock.
@@ -196,6 +196,11 @@ bench-scale: all $(BUILD)/spec/native/bench.so
 bench-client bench-failover bench-level bench-snapshots: all
 	$(BENCH_LUA) scripts/$@.lua $(BENCH)
 
+# COMPARE='REQUESTS FIRST_SEED' (scripts/redis/README.md)
+compare-redis: all
+	@./scripts/deps --test
+	$(BENCH_LUA) scripts/redis/run.lua $(COMPARE)
+
 # Each target of spec/fuzz for a given time: make fuzz MINUTES=60
 fuzz:
 	./scripts/deps --fuzz
@@ -248,6 +253,7 @@ help:
 	@echo 'make bench-failover, bench-snapshots, bench-level  writes during failover; snapshot cost; long-run resource use'
 	@echo 'make bench-client  the cost of the client library, compared with the load generator'
 	@echo 'make fuzz       libFuzzer on HTTP, RPC, frames and hellos for MINUTES=$(MINUTES) (spec/fuzz/README.md)'
+	@echo 'make compare-redis  the same requests to examples/redis and a real Redis; writes its COMMANDS.md'
 	@echo 'make differ     random scripts in the sandbox, on two releases of Lua: no outcome may differ'
 	@echo 'make soak       simulated clusters for MINUTES=$(MINUTES), on the disk model and on the real store'
 	@echo 'make reference  the reference of the guide, after a change in lua/moonclave/meta'

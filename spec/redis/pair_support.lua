@@ -4,12 +4,13 @@ local resp = require "support.resp"
 
 local M = {}
 
--- Returns { redis, ours }, a client of each, and `redis_port`. Close it.
+-- Returns { redis, ours }, a client of each, and their `redis_port` and `port`. Close it.
+-- `hz` lets Redis end short waits soon.
 function M.start()
   local c = cluster.new { nodes = 1, redis = true, app = "examples/redis" }
-  local pair = setmetatable({ redis_port = cluster.free_port(c.claims), folder = c.folder }, {})
+  local pair = setmetatable({ redis_port = cluster.free_port(c.claims), port = c.redis_port, folder = c.folder }, {})
   local server = cluster.process("env", { "LC_ALL=C", "redis-server", "--bind", "127.0.0.1", "--port",
-    tostring(pair.redis_port), "--save", "", "--dir", c.folder }, { log = c.folder .. "/redis.log" })
+    tostring(pair.redis_port), "--save", "", "--hz", "500", "--dir", c.folder }, { log = c.folder .. "/redis.log" })
   getmetatable(pair).__close = function()
     for _, client in ipairs { pair.redis, pair.ours } do client:close() end
     cluster.signal(server, "sigkill")

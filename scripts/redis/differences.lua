@@ -1,0 +1,69 @@
+-- What COMMANDS.md says about the commands that differ from Redis' or are missing.
+--
+-- A difference is { names, text, requests }. The run sends the requests, and fails unless the replies differ. `NAME`
+-- in them stands for each of the names. The generated requests avoid these cases.
+local function times(count, words) return (" " .. words):rep(count) end
+
+local function numbered(count, format)
+  local words = {}
+  for i = 1, count do words[i] = format:gsub("#", i) end
+  return table.concat(words)
+end
+
+local FAR = "a time after the year 287,396 (2^53 ms) is lowered to that"
+local CURSOR = "walks in the order of names, and returns each once. A cursor is kept in the state, so the command is a "
+  .. "write; after an hour the scan begins again"
+local LATE = "no HELP. In MULTI, a wrong subcommand fails in EXEC and does not abort it"
+local WHOLE = "copies the string, which may have at most 16 MiB (`block_bytes_max`)"
+local NODES = "with `~`, removes whole runs of 100 entries; Redis also ends a run at 4 kB"
+
+local different = {
+  { "AUTH", "the password is a token of the cluster; there are no users", "AUTH ann any" },
+  { "CLIENT", "only GETNAME, ID, INFO, LIST, SETINFO and SETNAME, about this node", "CLIENT NO-EVICT off" },
+  { "COMMAND", "only the list and COUNT, without the positions of keys", "COMMAND INFO get" },
+  { "CONFIG", "only GET, of a few names; `moonclave config` changes settings", "CONFIG SET timeout 0" },
+  { "INFO", "has the fields that clients read, and some of Moonclave", "INFO commandstats" },
+  { "READONLY READWRITE", "allows or ends stale reads; Redis has it only in a cluster", "NAME" },
+  { "WAIT", "answers at once, because a write is on a majority before its reply", "WAIT 1 -1" },
+  { "MULTI", "refuses the commands about connection and server, such as SELECT", "MULTI; SELECT 1; DISCARD" },
+  { "PUBSUB", "describes this node's subscribers; no SHARDCHANNELS and SHARDNUMSUB", "PUBSUB SHARDCHANNELS" },
+  { "LPOS", "refuses the RANK -2^63, which overflows in Redis", "LPOS k v RANK -9223372036854775808" },
+  { "EXPIRE EXPIREAT PEXPIRE PEXPIREAT", FAR, "SET k v; NAME k 9100000000000000; PEXPIRETIME k" },
+  { "SETEX PSETEX", FAR, "NAME k 9100000000000000 v; PEXPIRETIME k" },
+  { "SET", FAR, "SET k v PXAT 9100000000000000; PEXPIRETIME k" },
+  { "GETEX", FAR, "SET k v; GETEX k PXAT 9100000000000000; PEXPIRETIME k" },
+  { "APPEND", WHOLE, "SETRANGE k 16777000 v; APPEND k " .. ("v"):rep(300) },
+  { "SETBIT", WHOLE, "SETBIT k 140000000 1" },
+  { "BITFIELD", WHOLE .. ". WATCH also sees a failed write that has made the string longer",
+    "BITFIELD k SET u1 140000000 1" },
+  { "SETRANGE", WHOLE, "SETRANGE k 17000000 v" },
+  { "SCAN", CURSOR, "MSET" .. numbered(600, " k# v") .. "; SCAN 0" },
+  { "HSCAN", CURSOR, "HSET k" .. numbered(600, " f# v") .. "; HSCAN k 0" },
+  { "SSCAN", CURSOR, "SADD k" .. numbered(600, " m#") .. "; SSCAN k 0" },
+  { "ZSCAN", CURSOR, "ZADD k" .. numbered(600, " 1 m#") .. "; ZSCAN k 0" },
+  { "ZADD ZINCRBY", "stores the score -0 as 0; Redis does that only in a small set",
+    "ZADD k" .. numbered(200, " 1 m#") .. "; NAME k -0 a; ZSCORE k a" },
+  { "XADD", NODES, numbered(60, "XADD k MAXLEN ~ 1 #" .. times(10, "field value") .. "; ") .. "XLEN k" },
+  { "XTRIM", NODES, numbered(60, "XADD k #" .. times(10, "field a-longer-value") .. "; ") .. "XTRIM k MAXLEN ~ 1" },
+  { "XGROUP SCRIPT", LATE, "NAME HELP" },
+  { "XINFO", LATE .. ". `radix-tree-nodes` is an estimate", "XINFO HELP" },
+  { "FUNCTION", "no DUMP, RESTORE and STATS; " .. LATE, "FUNCTION STATS" },
+  { "EVAL EVAL_RO", "syntax errors have other words. A script that uses up `command_steps_max` changes nothing",
+    "NAME for\ti=1,6e7\tdo\tend 0" },
+}
+
+local missing = {
+  ["ASKING CLUSTER MIGRATE RESTORE-ASKING SPUBLISH SSUBSCRIBE SUNSUBSCRIBE"] = "there are no shards",
+  ["FAILOVER PSYNC REPLCONF REPLICAOF ROLE SLAVEOF SYNC"] = "Raft replicates and elects; see `moonclave status`",
+  ["BGREWRITEAOF BGSAVE LASTSAVE SAVE"] = "every write is on disk; see `moonclave backup`",
+  ["DUMP RESTORE"] = "they use the format of Redis' files",
+  ["DEBUG LATENCY MEMORY MONITOR OBJECT SLOWLOG"] = "about Redis' internals; see `moonclave top` and `moonclave log`",
+  ["GEOADD GEODIST GEOHASH GEOPOS GEOSEARCH GEOSEARCHSTORE"] = "left out to keep the app small",
+  ["GEORADIUS GEORADIUS_RO GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO"] = "left out to keep the app small",
+  ["LCS LOLWUT PFADD PFCOUNT PFDEBUG PFMERGE PFSELFTEST"] = "left out to keep the app small",
+  ACL = "tokens and roles are the cluster's",
+  MODULE = "add commands to the app, in Lua",
+  SHUTDOWN = "stop the node with a signal",
+}
+
+return { different = different, missing = missing }

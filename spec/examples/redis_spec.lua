@@ -1,0 +1,178 @@
+-- examples/redis beside a real Redis; and what a comparison cannot show: expiry, scans under change, waiting, costs.
+package.path = "scripts/?.lua;" .. package.path
+
+local cluster = require "support.cluster"
+local compare = require "redis.compare"
+local first_difference = require "redis.judge"
+local fsm = require "native.machine"
+local pair_support = require "redis.pair_support"
+local report = require "redis.report"
+local resp = require "support.resp"
+
+local function words(line)
+  local list = {}
+  for word in line:gmatch "%S+" do list[#list + 1] = word end
+  return list
+end
+
+describe("beside a real Redis, examples/redis", function()
+  cluster.it("answers generated requests alike, and differs as COMMANDS.md says", function()
+    local pair <close> = pair_support.start()
+    for seed = 1, 28 do assert.is_nil((select(2, compare.round(pair, seed, {})))) end
+    local function without_counts(text) return (text:gsub("| %d* |", "|"):gsub("Last run.-\n", "")) end
+    assert.equal(without_counts(cluster.read_file "examples/redis/COMMANDS.md"), without_counts((report(pair, {}))))
+  end)
+
+  it("is judged strictly, also where replies may differ", function()
+    local function agrees(line, theirs, ours)
+      local function replies(bytes)
+        bytes = bytes:gsub(" ", "\r\n") .. "\r\n"
+        return { { value = { "a", "b" }, bytes = "" }, { value = select(2, resp.decode(bytes, 1)), bytes = bytes } }
+      end
+      return not first_difference({ { "PING" }, words(line) }, replies(theirs), replies(ours))
+    end
+    for _, row in ipairs { -- a request, Redis' reply, one that is as good, and a wrong one
+      { "LPOP k 1", "*-1", "*-1", "$-1" },
+      { "SMEMBERS k", "*2 $1 a $1 b", "*2 $1 b $1 a", "*2 $1 a $1 a" },
+      { "SMEMBERS INTEGERS", "*2 $1 1 $1 2", "*2 $1 1 $1 2", "*2 $1 2 $1 1" },
+      { "HGETALL LARGE", "*4 $1 a $1 1 $1 b $1 2", "*4 $1 b $1 2 $1 a $1 1", "*4 $1 a $1 2 $1 b $1 1" },
+      { "SRANDMEMBER k", "$1 a", "$1 b", "$1 c" },
+      { "SRANDMEMBER k 2", "*2 $1 a $1 b", "*2 $1 b $1 a", "*2 $1 b $1 b" },
+      { "TTL k", ":1000", ":999", ":-1" },
+      { "PEXPIRETIME k", ":4000000000000", ":4000000000000", ":4000000000001" },
+      { "XPENDING k g - + 1", "*1 *4 $1 1 $1 c :5 :1", "*1 *4 $1 1 $1 c :9 :1", "*1 *4 $1 1 $1 c :5 :2" },
+    } do
+      assert(agrees(row[1], row[2], row[3]), row[1])
+      assert(not agrees(row[1], row[2], row[4]), row[1])
+    end
+  end)
+
+  cluster.it("wakes the same clients with the same replies", function()
+    local pair <close> = pair_support.start()
+    local function waits(line, ...)
+      local answers = {}
+      for i, port in ipairs { pair.redis_port, pair.port } do
+        local waiter <close>, other = assert(resp.connect(port)), i == 1 and pair.redis or pair.ours
+        waiter:write(resp.encode { "PING" } .. resp.encode(words(line)))
+        assert(waiter:receive())
+        assert.same({ nil, "timeout" }, { waiter:receive(30) })
+        for _, write in ipairs { ... } do other:call(table.unpack(words(write))) end
+        answers[i] = select(2, assert(waiter:receive()))
+      end
+      assert.equal(answers[1], answers[2])
+    end
+    compare.ask(pair, { words "XADD events 1 old 1", words "XGROUP CREATE events g $" })
+    waits("BLPOP a b 0", "SET a string", "DEL a", "RPUSH b 1")
+    waits("BRPOP c 0", "RPUSH other 1 2", "RENAME other c")
+    waits("BLMOVE d e LEFT RIGHT 0", "MULTI", "RPUSH d 1", "DEL d", "EXEC", "RPUSH d 2")
+    waits("BZPOPMIN z 0", "ZADD z 2 b 1 a")
+    waits("XREADGROUP GROUP g ann BLOCK 0 STREAMS events >", "XADD events 2 new 2")
+    waits("XREAD BLOCK 0 STREAMS events 3", "XADD events 3 early 3", "XADD events 4 new 4")
+  end)
+end)
+
+describe("in one machine, examples/redis", function()
+  local machine, now
+
+  local function apply(name, args)
+    machine:advance { time = now }
+    local code, reply = machine:apply({ time = now }, name, args)
+    if code == "no_such_command" then code, reply = machine:query(name, args) end
+    return reply, code
+  end
+
+  local function call(format, ...)
+    local args = words(format:format(...))
+    local reply, code = apply(table.remove(args, 1), args)
+    assert(code == "ok", code ~= "ok" and reply.message)
+    return reply
+  end
+
+  before_each(function()
+    machine, now = fsm.new(), 1000
+    assert.equal("ok", machine:load(fsm.bundle "examples/redis", {}, { time = now }))
+  end)
+
+  it("ends keys at their time, whatever has changed or moved them", function()
+    for _, line in ipairs { "SET n 1 PX 100", "INCR n", "SET kept 1 PX 100", "SET kept 2 KEEPTTL", "HSET h f 1",
+      "PEXPIRE h 100", "HSET h g 2", "RENAME h renamed", "COPY renamed copied", "SWAPDB 0 1", "SWAPDB 1 0",
+      "SET reset 1 PX 100", "SET reset 2", "RPUSH l 1", "PEXPIRE l 100", "LPOP l", "RPUSH l 2" } do call(line) end
+    now = 1099
+    assert.same({ "copied", "kept", "l", "n", "renamed", "reset" }, call "KEYS *")
+    now = 1100
+    assert.same({ "l", "reset" }, call "KEYS *")
+  end)
+
+  it("fails a transaction whose key has expired, and leaves no mark behind", function()
+    local function exec(tokens) return (apply("EXEC", { tokens = tokens, requests = { { "PING" } } })) end
+    call "SET k 1 PX 100"
+    call "DEL k"
+    local bytes = machine:bytes()
+    call "SET k 1 PX 100"
+    local tokens = call "WATCH k other"
+    assert.same({ { ok = "PONG" } }, exec(tokens))
+    now = 1100
+    assert.same({ none = true }, exec(tokens))
+    now = now + 3600 * 1000
+    call "PING"
+    assert.equal(bytes, machine:bytes())
+  end)
+
+  it("scans each name that stays, once, while others come and go", function()
+    for scan, change in pairs {
+      ["SCAN"] = { "SET %s 1", "DEL %s" }, ["HSCAN h"] = { "HSET h %s 1", "HDEL h %s" },
+      ["SSCAN s"] = { "SADD s %s", "SREM s %s" }, ["ZSCAN z"] = { "ZADD z 1 %s", "ZREM z %s" },
+    } do
+      for i = 1, 600 do call(change[1], "name:" .. i) end
+      local cursor, seen, pages = "0", {}, 0
+      repeat
+        local page = call("%s %s MATCH name:* COUNT 7", scan, cursor)
+        cursor, pages = page[1], pages + 1
+        for i = 1, #page[2], (scan == "SCAN" or scan == "SSCAN s") and 1 or 2 do
+          seen[page[2][i]] = (seen[page[2][i]] or 0) + 1
+          call(change[2], page[2][i]:find "[13579]$" and page[2][i] or "name:" .. 600 - pages * 2 + 1)
+        end
+        call(change[1], "name:" .. pages * 37 % 600 .. "x")
+      until cursor == "0"
+      assert.is_true(pages > 50)
+      for i = 2, 600, 2 do assert.equal(1, seen["name:" .. i]) end
+    end
+  end)
+
+  it("waits for what follows the id that $ had at first, and for a group to end", function()
+    call "XADD s 5 f 1"
+    call "XGROUP CREATE s g $"
+    local read, in_group = call "XREAD BLOCK 9 STREAMS s $", call "XREADGROUP GROUP g ann BLOCK 9 STREAMS s >"
+    assert.same({ false, false }, { apply(read.block, read.arguments), (apply(in_group.block, in_group.arguments)) })
+    call "XGROUP DESTROY s g"
+    assert.is_true((apply(in_group.block, in_group.arguments)))
+    call "XADD s 6 f 2"
+    assert.is_true((apply(read.block, read.arguments)))
+    assert.same({ keyed = { "s", { { "6-0", { "f", "2" } } } } }, (apply("XREAD", read.retry)))
+  end)
+
+  it("takes few steps for one item of a large value", function()
+    machine:configure { command_steps_max = 4000 }
+    for i = 1, 6000 do
+      for _, line in ipairs { "RPUSH l #", "SADD s #", "HSET h # 1", "ZADD z # #", "XADD x # f 1" } do
+        call((line:gsub("#", i)))
+      end
+    end
+    for _, line in ipairs { "LPOP l", "LPUSH l 0", "LINDEX l 3000", "LSET l 3000 v", "LRANGE l 3000 3005", "SPOP s",
+      "SREM s 1", "SSCAN s 0", "HDEL h 1", "HRANDFIELD h 3", "ZRANK z 3000", "ZCOUNT z 10 5900", "ZPOPMIN z",
+      "ZRANGEBYSCORE z 10 5900 LIMIT 5000 2", "XDEL x 3000", "XRANGE x 3000 + COUNT 2", "XTRIM x MAXLEN 5990" } do
+      call(line)
+    end
+    assert.error_matches(function() call "LRANGE l 0 -1" end, "command_steps_max")
+  end)
+
+  it("refuses arguments that are not strings, also within a transaction", function()
+    for _, request in ipairs {
+      { "SET", { "k", 1 } }, { "SET", { "k" } }, { "SET", { key = "k" } }, { "SET", "k" },
+      { "EXEC", { requests = { { "SET", "k", "1" }, { "SET", "k", { "1" } } } } },
+    } do
+      assert.equal("bad_request", apply(table.unpack(request)).code)
+    end
+    assert.equal(0, call "DBSIZE")
+  end)
+end)
