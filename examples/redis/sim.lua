@@ -209,7 +209,7 @@ return {
     ZRANGE = always("board", "0", "-1", "WITHSCORES"),
   },
   weights = { RPOPLPUSH = 2, LREM = 3 },
-  settings = { clients = 4 },
+  settings = { clients = 4, duration = 10 }, -- each restart of a node loads the app again, which takes time
   answered = function(operation)
     if learned[operation.name] then learned[operation.name] = operation.result or learned[operation.name] end
   end,
