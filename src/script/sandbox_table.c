@@ -171,11 +171,13 @@ static int table_move(lua_State *L)
         lua_Integer count = last - first + 1;
         luaL_argcheck(L, to <= LUA_MAXINTEGER - count + 1, 4, "destination wrap around");
         bool backward = to > first && to <= last && lua_compare(L, 1, target, LUA_OPEQ);
+        bool plain = !lua_getmetatable(L, 1) && !lua_getmetatable(L, target); /* then one check holds for all */
         for (lua_Integer i = 0; i < count; i++) {
             lua_Integer at = backward ? count - 1 - i : i;
             budget_charge(L, 2);
             lua_geti(L, 1, first + at);
-            set(L, target, to + at);
+            if (i == 0 || !plain) frozen_check(L, target);
+            lua_seti(L, target, to + at);
         }
     }
     lua_pushvalue(L, target);
