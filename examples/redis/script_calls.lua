@@ -35,15 +35,21 @@ function calls.text(value)
   return type(value) == "string" and value or nil
 end
 
+local function to_number(value) return strings(value) and tonumber(value) end -- `strings` charges for a long one
+
 -- ---- from a command's reply to a script's value ----
 
 local to_value
 
+-- A list of strings needs no change.
 local function to_list(items, resp)
-  local list = {}
+  local list = items
   for i = 1, #items do
     local item = items[i]
-    if type(item) == "string" then list[i] = item else list[i] = to_value(item, resp) end
+    if item and type(item) ~= "string" or not item and resp == 3 then
+      if list == items then list = table.move(items, 1, #items, 1, {}) end
+      list[i] = to_value(item, resp)
+    end
   end
   return list
 end
@@ -127,7 +133,7 @@ end
 -- ---- redis.call ----
 
 local function failure(message, code)
-  return { err = (code or "ERR") .. " " .. message, ignore_error_stats_update = true }, true
+  return { err = (code or "ERR") .. " " .. message, ignore_error_stats_update = true }
 end
 
 local function asks_to_block(args)
@@ -150,31 +156,40 @@ local function find_row(name)
   return commands[name] or name == "SELECT" and SELECT or OF_THE_DOOR[name]
 end
 
--- Returns the command's reply as a script's value, and true if that is an error.
-local function execute(run, name, ...)
-  local args = strings(...)
-  local row = args and commands[name]
-  if not row then
-    if name == nil and args and #args == 0 then
-      return failure "Please specify at least one argument for this redis lib call"
-    end
-    name = args and calls.text(name)
-    if not name then return failure "Lua redis lib command arguments must be strings or integers" end
-    row = find_row(name)
-    if not row then return failure "Unknown Redis command called from script" end
+-- Returns the command's row, or nil and why a script cannot call it.
+local function check(run, name, args)
+  if name == nil and args and #args == 0 then
+    return nil, "Please specify at least one argument for this redis lib call"
   end
-  if not fits(row.arity, #args + 1) then return failure "Wrong number of args calling Redis command from script" end
-  if row.noscript then return failure "This Redis command is not allowed from script" end
+  name = args and calls.text(name)
+  if not name then return nil, "Lua redis lib command arguments must be strings or integers" end
+  local row = find_row(name)
+  if not row then return nil, "Unknown Redis command called from script" end
+  if not fits(row.arity, #args + 1) then return nil, "Wrong number of args calling Redis command from script" end
+  if row.noscript then return nil, "This Redis command is not allowed from script" end
   if run.read_only and row[1] == "command" and not name:upper():find "SCAN$" then
-    return failure "Write commands are not allowed from read-only scripts."
+    return nil, "Write commands are not allowed from read-only scripts."
   end
   if row.blocks and name:find "^[Xx]" and asks_to_block(args) then
-    return failure(name .. " command is not allowed with BLOCK option from scripts")
+    return nil, name .. " command is not allowed with BLOCK option from scripts"
   end
-  local done, reply = pcall(row.run, run.state, args, run.ctx, run.database, run)
-  if done then return to_value(reply, run.resp) end
-  if type(reply) ~= "table" then return failure(reply) end
-  return failure(reply.message, reply.code)
+  return row
+end
+
+-- redis.call or redis.pcall. `failed` gets the error.
+local function caller(failed)
+  return function(run, name, ...)
+    local args, row = strings(...), commands[name]
+    local arity = args and row and not (row.noscript or row.blocks or run.read_only) and row.arity
+    if not arity or arity ~= #args + 1 and (arity > 0 or #args + 1 < -arity) then -- most calls need no more checks
+      local why
+      row, why = check(run, name, args)
+      if not row then return failed(failure(why)) end
+    end
+    local done, reply = pcall(row.run, run.state, args, run.ctx, run.database, run)
+    if not done then return failed(type(reply) == "table" and failure(reply.message, reply.code) or failure(reply)) end
+    return to_value(reply, run.resp)
+  end
 end
 
 -- ---- the table `redis`: each function gets the run before the script's arguments ----
@@ -186,7 +201,7 @@ local redis = {
 
 function redis.log(_, level, ...)
   if select("#", ...) == 0 then raise "redis.log() requires two arguments or more." end
-  level = tonumber(level) or raise "First argument must be a number (log level)."
+  level = to_number(level) or raise "First argument must be a number (log level)."
   if not (level > -1 and level < 4) then raise "Invalid debug level." end
   if level >= 2 then log(table.concat(strings(...) or {}, " ")) end
 end
@@ -203,10 +218,7 @@ function redis.acl_check_cmd(_, name)
   return find_row(name) and true or raise "Invalid command passed to redis.acl_check_cmd()"
 end
 
-function redis.call(...)
-  local value, failed = execute(...)
-  return failed and error(value) or value
-end
+redis.call = caller(error)
 
 function redis.error_reply(_, text, more)
   if type(text) ~= "string" or more ~= nil then return refusal "wrong number or type of arguments" end
@@ -214,14 +226,14 @@ function redis.error_reply(_, text, more)
   return text:find(" ", 1, true) and { err = text } or refusal(text)
 end
 
-redis.pcall = execute
+redis.pcall = caller(function(problem) return problem end)
 
 function redis.replicate_commands() return true end
 
 -- Every write is replicated, whatever the script asks for.
 function redis.set_repl(_, flags)
   if flags == nil then raise "redis.set_repl() requires two arguments." end
-  flags = tonumber(flags) or 0
+  flags = to_number(flags) or 0
   if flags < 0 or flags >= 4 then
     raise "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE."
   end
@@ -229,7 +241,7 @@ end
 
 function redis.setresp(run, version)
   if version == nil then raise "redis.setresp() requires one argument." end
-  version = tonumber(version)
+  version = to_number(version)
   if version ~= 2 and version ~= 3 then raise "RESP version must be 2 or 3." end
   run.resp = math.tointeger(version)
 end
