@@ -109,6 +109,9 @@ math.max()
 bit.band(0xff, 0x0f, 7), bit.bor(1, 2, "4"), bit.bxor(5, 1), bit.rshift(-1, 1), bit.ror(1, 1), bit.lshift(1, 33)
 bit.tohex(255, -4), bit.tohex(255, 0), bit.tohex(-1, 20), bit.rol(7, 0), bit.arshift(-8, 0)
 bit.band({})
+bit.band(cjson.null)
+pcall(error, "a\0b"), tonumber("0b1", 2)
+struct.pack("=i", 1)
 cjson.encode({}), cjson.encode({ {}, cjson.null, true }), cjson.encode("a/\"\\\0\1\127\200\n\t"), cjson.encode(nil)
 cjson.encode({ [1] = 1, [4] = 4 }), cjson.encode({ 1, 2, a = 3 }), cjson.encode({ [0] = 1 }),
   cjson.encode({ [1.5] = 1 })
@@ -257,6 +260,7 @@ rawset(_G, "a", 1)
 setmetatable(_G, {})
 table.insert(math, 1)
 local a return a.b
+local close = 1 close()
 local t = {} t.a.b = 1
 local t = {} t.a()
 local t = {} t:a()

@@ -62,6 +62,13 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
     }
     lua_settop(L, from + 1);
     if (listed == count) return;
+    if (count == 1) { /* as in { ok = "OK" }: there is nothing to sort */
+        lua_pushnil(L);
+        lua_next(L, from);
+        import(L, depth + 1, read_only);
+        lua51_put(L, from + 1);
+        return;
+    }
     sandbox_push_keys(L, from);
     for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, from + 2, i);
@@ -81,7 +88,7 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
 static void import(lua_State *L, int depth, bool read_only)
 {
     int at = lua_gettop(L), type = lua_type(L, at);
-    if (type == LUA_TSTRING) return;
+    if (type == LUA_TSTRING || type == LUA_TBOOLEAN || type == LUA_TNIL) return;
     if (depth > VALUE_DEPTH_MAX) luaL_error(L, "a value for a script is nested too deep");
     luaL_checkstack(L, 12, NULL);
     if (type == LUA_TNUMBER) lua_pushnumber(L, lua51_one_nan(lua_tonumber(L, at)));
@@ -113,6 +120,10 @@ static void reword_loop(lua_State *L, const char *text)
 void lua51_reword(lua_State *L)
 {
     if (lua_type(L, -1) != LUA_TSTRING || lua_rawlen(L, -1) > MESSAGE_BYTES_MAX) return;
+    if (strlen(lua_tostring(L, -1)) < lua_rawlen(L, -1)) return;
+    luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), BYTECODE_NAME_SUFFIX, ""), "got light userdata)", "got userdata)");
+    lua_replace(L, -3);
+    lua_pop(L, 1);
     reword_loop(L, lua_tostring(L, -1));
     const char *text = lua_tostring(L, -1), *attempt = strstr(text, "attempt to ");
     const char *kind = attempt ? strstr(attempt, " a ") : NULL, *name = kind ? strstr(kind, " value (") : NULL;
@@ -220,8 +231,8 @@ static struct slice check_text(lua_State *L, int at)
 
 static int module_check(lua_State *L)
 {
-    if (lua51_load(L, check_text(L, 1), luaL_checkstring(L, 2), true)) return 0;
-    return 1;
+    const char *name = luaL_checkstring(L, 2);
+    return !lua51_load(L, check_text(L, 1), name, true);
 }
 
 static void end_call(lua_State *L)
@@ -294,7 +305,8 @@ static int module_keys(lua_State *L)
 static int module_strings(lua_State *L)
 {
     int count = lua_gettop(L);
-    budget_charge(L, (uint64_t)count);
+    uint64_t bytes = 0;
+    bool complete = true;
     lua_createtable(L, count, 0);
     for (int i = 1; i <= count; i++) {
         char text[NUMBER_TEXT_MAX];
@@ -304,10 +316,13 @@ static int module_strings(lua_State *L)
         else if (type == LUA_TNUMBER)
             lua_pushlstring(L, text, numbers_text_51(text, lua_tonumber(L, i), 17));
         else
-            return 0;
+            lua_pushnil(L);
+        complete = complete && !lua_isnil(L, -1);
+        bytes += type == LUA_TSTRING ? lua_rawlen(L, i) : 64;
         lua_rawseti(L, count + 1, i);
     }
-    return 1;
+    budget_charge(L, (uint64_t)count + bytes / BYTES_PER_STEP); /* for what the app will do with them */
+    return complete;
 }
 
 /* ---- opening ---- */

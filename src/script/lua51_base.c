@@ -3,6 +3,7 @@
 
 #include <ctype.h>
 #include <stdlib.h>
+#include <string.h>
 
 /* ---- errors ---- */
 
@@ -109,7 +110,7 @@ static bool to_number_in_base(lua_State *L, int64_t base, double *number)
     luaL_argcheck(L, base >= 2 && base <= 36, 2, "base out of range");
     budget_charge(L, lua_rawlen(L, 1));
     *number = (double)strtoull(text, &end, (int)base);
-    if (end == text) return false;
+    if (end == text || (base == 2 && strpbrk(text, "bB"))) return false; /* only some C libraries take 0b */
     while (isspace((uint8_t)*end)) end++;
     return *end == 0;
 }
@@ -260,7 +261,7 @@ static int table_concat(lua_State *L)
     lua_Integer last = optional_place(L, 4, check_length(L));
     buffer_clear(&fsm_of(L)->scratch);
     for (lua_Integer i = optional_place(L, 3, 1); i <= last; i++, lua_pop(L, 1)) {
-        if (lua_rawgeti(L, 1, i) == LUA_TNUMBER) budget_charge(L, 16);
+        lua_rawgeti(L, 1, i);
         if (!lua_isstring(L, -1))
             return luaL_error(L, "invalid value (%s) at index %d in table for 'concat'", luaL_typename(L, -1), (int)i);
         struct slice text = value_text(L, -1);

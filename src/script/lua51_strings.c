@@ -281,7 +281,8 @@ static int struct_unpack(lua_State *L)
         luaL_checkstack(L, 8, "too many results");
         const char *bytes = (const char *)data.data + at;
         if (layout.option == 's') {
-            layout.size = strlen(lua_pushstring(L, bytes)) + 1;
+            layout.size = strlen(bytes) + 1;
+            lua_pushlstring(L, bytes, layout.size - 1); /* lua_pushstring has a cache, which would change the steps */
             if (layout.size > data.size - at) return luaL_error(L, "unfinished string in data");
         } else if (layout.option == 'c') {
             if (layout.size == 0) layout.size = pop_size(L, data.size - at);

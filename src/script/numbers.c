@@ -98,6 +98,7 @@ static int call(lua_State *L, unary *one, binary *two)
 {
     double x = luaL_checknumber(L, 1), y = two ? luaL_optnumber(L, 2, 1) : 0;
     budget_charge(L, STEPS_PER_CALL);
+    if (budget_of(L)->lua51) budget_charge(L, lua_rawlen(L, 1) + (two ? lua_rawlen(L, 2) : 0)); /* of strings */
     lua_pushnumber(L, rounded(one, two, x, y));
     return 1;
 }

@@ -57,10 +57,12 @@ static int print_portable(char *out, size_t size, double number)
     return snprintf(out, size, "%s0x0.%0*llxp-1022", number < 0 ? "-" : "", digits, fraction);
 }
 
-/* Lua appends ".0" if it finds only digits up to the final zero, and otherwise takes the length that it was given. */
+/* Lua appends ".0" if it finds only digits up to the final zero, and otherwise takes the length that it was given.
+ * The next tick notices the steps. */
 static int print_51(char *out, double number)
 {
     size_t length = numbers_text_51(out, number, 14);
+    running->steps_left -= (int64_t)(4 * length);
     memcpy(out + length, " ", 2);
     return (int)length;
 }
@@ -164,11 +166,12 @@ static bool is_bound(lua_State *L)
     lua_arith(L, LUA_OPPOW);
     lua_pushnumber(L, copysign(NAN, -1));
     bool one_nan = strcmp(lua_tostring(L, -1), "nan") == 0;
+    bool charged = budget.steps_left < INT64_MAX;
     budget.lua51 = true;
     lua_pushnumber(L, 5);
     bool whole = luaL_tolstring(L, -1, NULL) && lua_rawlen(L, -1) == 1;
     numbers_use(NULL);
-    return one_nan && whole && budget.steps_left < INT64_MAX;
+    return one_nan && whole && charged;
 }
 
 /* The loader runs one constructor at a time. The first test also makes it resolve lazy imports, which would otherwise
