@@ -46,7 +46,7 @@ double lua51_check_number(lua_State *L, int at)
 
 int64_t lua51_whole(double number)
 {
-    return number >= -0x1p63 && number < 0x1p63 ? (int64_t)number : INT64_MIN;
+    return fabs(number) < 0x1p63 ? (int64_t)number : INT64_MIN;
 }
 
 int64_t lua51_check_whole(lua_State *L, int at)

@@ -118,7 +118,7 @@ static int string_format(lua_State *L)
             lua51_write(L, at, 1);
             continue;
         }
-        luaL_argcheck(L, ++argument <= top, argument, "no value");
+        if (++argument > top) return luaL_argerror(L, argument, "no value");
         at = read_form(L, at, form);
         write_item(L, argument, form, *at);
     }
@@ -323,9 +323,9 @@ static uint32_t rotate(uint32_t word, int count)
 static void sha1_block(uint32_t hash[5], const uint8_t *block)
 {
     uint32_t words[80], a = hash[0], b = hash[1], c = hash[2], d = hash[3], e = hash[4];
+    for (int t = 0; t < 16; t++) words[t] = __builtin_bswap32(get_u32(block + 4 * t));
+    for (int t = 16; t < 80; t++) words[t] = rotate(words[t - 3] ^ words[t - 8] ^ words[t - 14] ^ words[t - 16], 1);
     for (int t = 0; t < 80; t++) {
-        words[t] = t < 16 ? __builtin_bswap32(get_u32(block + 4 * t))
-                          : rotate(words[t - 3] ^ words[t - 8] ^ words[t - 14] ^ words[t - 16], 1);
         uint32_t mixed = t < 20   ? ((b & c) | (~b & d)) + 0x5a827999
                          : t < 40 ? (b ^ c ^ d) + 0x6ed9eba1
                          : t < 60 ? ((b & c) | (b & d) | (c & d)) + 0x8f1bbcdc
