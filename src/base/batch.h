@@ -12,15 +12,22 @@
 #ifndef MOONCLAVE_BASE_BATCH_H
 #define MOONCLAVE_BASE_BATCH_H
 
-#include "base/buffer.h"
+#include "base/mp.h"
+#include "base/request.h"
 
-#define BATCH_NAME  "$redis"
-#define BATCH_LEVEL 4 /* the script_level from which there are batches */
+#define BATCH_NAME        "$redis"
+#define BATCH_LEVEL       4       /* the script_level from which there are batches */
+#define BATCH_REPLY_BYTES 1048576 /* a batch ends after the call with which its result reaches this size */
 
 static inline bool batch_is(struct slice body)
 {
     static const char head[] = "\x92\xa6" BATCH_NAME;
     return body.size >= sizeof head && memcmp(body.data, head, sizeof head - 1) == 0;
 }
+
+void batch_begin(struct buffer *body, uint64_t seed, uint32_t calls);
+/* The replies in a batch's result, one after another. */
+struct mp_reader batch_replies(struct slice result);
+bool batch_next_reply(struct mp_reader *replies, struct reply *reply);
 
 #endif

@@ -4,7 +4,21 @@
  */
 #include "node/peers.h"
 
+#include "base/batch.h"
+
 #include <string.h>
+
+#define AT_TYPE    4    /* in a frame's header */
+#define REPLY_ROOM 4096 /* for what a frame and a batch add to a reply */
+
+/* The app decides how large a reply is. A node that refused one would ask again, and break the connection again. */
+static size_t frame_bytes_max(const struct node *node, struct slice input)
+{
+    const struct settings *settings = &node->options->settings;
+    size_t reply = settings->block_bytes_max + BATCH_REPLY_BYTES + REPLY_ROOM;
+    bool replies = input.size > AT_TYPE && input.data[AT_TYPE] == WIRE_FORWARD_REPLY;
+    return replies && reply > settings->frame_bytes_max ? reply : settings->frame_bytes_max;
+}
 
 /* OK with *size: a frame; `blob`, if not null, holds its bytes. OK with *size 0: more bytes are needed. */
 static enum error_code next_frame(struct node *node, struct net_stream *stream, bool *magic_seen,
@@ -22,10 +36,10 @@ static enum error_code next_frame(struct node *node, struct net_stream *stream, 
         input = net_stream_input(stream);
     }
     size_t whole;
-    enum error_code code = wire_frame_size(input, node->options->settings.frame_bytes_max, &whole, error);
+    enum error_code code = wire_frame_size(input, frame_bytes_max(node, input), &whole, error);
     if (code != ERROR_OK || whole == 0 || input.size < whole) return code;
     struct slice bytes = slice_of(input.data, whole);
-    if (bytes.data[4] == RAFT_APPEND) { /* where the header has the type */
+    if (bytes.data[AT_TYPE] == RAFT_APPEND) {
         *blob = blob_new(bytes.data, bytes.size);
         bytes.data = (*blob)->data;
     }

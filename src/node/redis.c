@@ -7,6 +7,7 @@
  */
 #include "node/redis.h"
 
+#include "base/batch.h"
 #include "base/memory.h"
 #include "base/mp.h"
 
@@ -17,6 +18,7 @@
 #define KEPT_BYTES         4096    /* of the steps' memory, between commands */
 #define STRANGER_BYTES_MAX 16384   /* of a command, and of unsent replies, until a client has given a token */
 #define BATCH_HEAD_BYTES   64
+#define SERVING_US         250     /* for the door's own replies to one connection; then the others have their turn */
 
 struct redis_wait {
     struct buffer query;     /* a batch; without a call for redis_await */
@@ -135,16 +137,25 @@ void redis_await(struct redis_call *call)
         begin_wait(call->client, 0, 0);
 }
 
+static uint64_t timeout_ends_ms(struct slice result, uint64_t now_ms)
+{
+    struct slice timeout;
+    struct mp_item item;
+    if (!mp_map_get(result, "timeout", &timeout)) return UINT64_MAX;
+    struct mp_reader reader = mp_reader_of(timeout);
+    if (!mp_read(&reader, &item)) return UINT64_MAX;
+    double ms = item.type == MP_FLOAT ? item.number : item.type == MP_INTEGER ? (double)item.integer : 0;
+    return ms < 0 ? now_ms : ms > 0 && ms < 0x1p63 ? now_ms + (uint64_t)ms : UINT64_MAX;
+}
+
 /* false: the result is the command's reply. */
 static bool block(struct redis_client *client, struct slice call, struct slice result)
 {
     struct slice query, name, value, nil = slice_text("\xc0");
     struct mp_reader reader = mp_reader_of(call);
-    uint64_t timeout_ms = 0, now_ms = net_turn_ms(client->door->node->net);
     uint32_t four;
     if (!mp_get_string(result, "block", &query)) return false;
-    (void)mp_get_u64(result, "timeout", &timeout_ms);
-    uint64_t until_ms = timeout_ms > 0 ? now_ms + timeout_ms : UINT64_MAX;
+    uint64_t until_ms = timeout_ends_ms(result, net_turn_ms(client->door->node->net));
     begin_wait(client, client->wait != NULL ? client->wait->until_ms : until_ms, 1);
     struct buffer *out = &client->wait->query;
     mp_write_array(out, 4);
@@ -203,9 +214,11 @@ static void blocked_waited(struct redis_client *client, struct reply reply)
     }
     /* A prompt refusal would be repeated without a pause. */
     bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && now_ms > wait->asked_ms;
-    if (reply.code != ERROR_OK && !leaderless)
+    if (is_stranger(client)) /* its token has become invalid meanwhile */
+        give(client, &(struct reply){.code = ERROR_UNAUTHORIZED});
+    else if (reply.code != ERROR_OK && !leaderless)
         give(client, &reply);
-    else if (!ready && now_ms >= wait->until_ms)
+    else if (now_ms >= wait->until_ms)
         give(client, &(struct reply){ERROR_OK, buffer_slice(&wait->otherwise)});
     else if (!ready)
         client->stage = REDIS_WAITS;
@@ -278,6 +291,7 @@ static void add_reply(struct redis_client *client, struct slice reply)
 static bool read_commands(struct redis_client *client)
 {
     struct redis *door = client->door;
+    uint64_t until_us = 0;
     while (!client->sealed && !client->quits && client->steps.size < STEPS_BYTES && has_room(client)) {
         struct redis_call call = {client, .out = {&door->reply, client->three, channels_receivers, door}};
         struct error error;
@@ -298,8 +312,15 @@ static bool read_commands(struct redis_client *client)
             client->awaited = AWAIT_NONE;
             door->node->metrics.redis_commands++;
         }
-        if (door->reply.size > 0) add_reply(client, buffer_slice(&door->reply));
         net_stream_consume(client->stream, used);
+        if (door->reply.size == 0) continue;
+        add_reply(client, buffer_slice(&door->reply));
+        if (until_us == 0) {
+            until_us = net_now_us() + SERVING_US;
+        } else if (net_now_us() >= until_us) {
+            node_later(door->node, &client->later);
+            break;
+        }
     }
     return false;
 }

@@ -96,6 +96,7 @@ struct redis_command {
         REDIS_ALONE = 2,      /* waits until the connection has no steps */
         REDIS_IN_MULTI = 4,   /* is not queued */
         REDIS_SUBSCRIBED = 8, /* is allowed while a RESP2 connection has subscriptions */
+        REDIS_RELIED_ON = 16, /* by the next commands of a pipeline: so it is not refused for a reason that passes */
     } flags;
     void (*run)(struct redis_call *call);
 };
@@ -119,11 +120,6 @@ void redis_resume(struct redis_client *client); /* after its batch */
 void batches_open(struct redis *door);
 void batches_close(struct redis *door);
 void batches_add(struct redis_client *client); /* it has steps */
-void batch_begin(struct buffer *body, uint64_t seed, uint32_t calls);
-/* The replies in a batch's result, one after another. */
-struct mp_reader;
-struct mp_reader batch_replies(struct slice result);
-bool batch_next_reply(struct mp_reader *replies, struct reply *reply);
 
 /* ---- redis_commands.c ---- */
 void redis_serve(struct redis_call *call);

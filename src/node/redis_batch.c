@@ -15,6 +15,7 @@
 #define BATCH_BYTES        262144  /* no further call is added */
 #define IN_FLIGHT_MAX      2       /* batches of a lane */
 #define UNACKNOWLEDGED_MAX 262144  /* bytes of replies that the session keeps, also after this node has died */
+#define SESSION_SHARES     16      /* ... and at most one of so many parts of session_bytes_max */
 
 struct queue {
     struct redis_client *first, *last;
@@ -51,28 +52,6 @@ static struct redis_client *take_first(struct queue *queue)
     struct redis_client *client = queue->first;
     if (client != NULL) queue->first = client->next;
     return client;
-}
-
-/* ---- bytes ---- */
-
-void batch_begin(struct buffer *body, uint64_t seed, uint32_t calls)
-{
-    mp_write_array(body, 2);
-    mp_write_text(body, BATCH_NAME);
-    mp_write_array(body, 1 + calls);
-    mp_write_u64(body, seed);
-}
-
-struct mp_reader batch_replies(struct slice result)
-{
-    struct mp_reader reader = mp_reader_of(result);
-    struct slice replies = {0};
-    return mp_reader_of(mp_read_string(&reader, &replies) ? replies : (struct slice){0});
-}
-
-bool batch_next_reply(struct mp_reader *replies, struct reply *reply)
-{
-    return !mp_at_end(replies) && error_from_number(*replies->at++, &reply->code) && mp_skip(replies, &reply->body);
 }
 
 /* ---- sending ---- */
@@ -153,10 +132,21 @@ static bool may_send(const struct redis *door, enum redis_lane lane)
            batches->sequence - answered_up_to(batches) < host_settings(door->node->host)->session_window;
 }
 
+static void acknowledge(struct redis *door)
+{
+    struct redis_batches *batches = door->batches;
+    uint64_t share = host_settings(door->node->host)->session_bytes_max / SESSION_SHARES;
+    if (batches->session == 0 || (batches->unacknowledged < UNACKNOWLEDGED_MAX && batches->unacknowledged < share))
+        return;
+    batches->unacknowledged = 0;
+    send_session(door, SESSION_RENEW, answered_up_to(batches));
+}
+
 static void send_lanes(void *context)
 {
     struct redis *door = context;
     struct redis_batches *batches = door->batches;
+    acknowledge(door); /* first, because it makes room for the batches */
     for (enum redis_lane lane = 0; lane < LANES; lane++) {
         while (batches->lanes[lane].first != NULL && may_send(door, lane)) {
             if (lane == LANE_WRITE && batches->session == 0)
@@ -165,9 +155,6 @@ static void send_lanes(void *context)
                 send_batch(door, lane);
         }
     }
-    if (batches->session == 0 || batches->unacknowledged < UNACKNOWLEDGED_MAX) return;
-    batches->unacknowledged = 0;
-    send_session(door, SESSION_RENEW, answered_up_to(batches));
 }
 
 void batches_add(struct redis_client *client)
@@ -211,6 +198,12 @@ static void opened(struct redis_batches *batches, const struct reply *reply)
     fail(&batches->lanes[LANE_WRITE], error_is_definite(reply->code) ? reply : &unavailable, true);
 }
 
+/* The session has ended, or another client has used its numbers. */
+static bool session_is_lost(enum error_code code)
+{
+    return code == ERROR_SESSION_EXPIRED || code == ERROR_FORGOTTEN || code == ERROR_REUSED;
+}
+
 void redis_batch_reply(void *context, const struct reply *reply)
 {
     struct batch *batch = context;
@@ -220,7 +213,7 @@ void redis_batch_reply(void *context, const struct reply *reply)
     *at = batch->next;
     if (batch->lane == LANE_WRITE && batch->sequence == 0) {
         opened(batches, reply);
-    } else if (reply->code == ERROR_SESSION_EXPIRED) { /* not done: the calls go into the next session */
+    } else if (session_is_lost(reply->code)) { /* not done: the calls go into the next session */
         if (batch->session == batches->session) batches->session = batches->sequence = 0;
         share_out(&batch->clients, (struct slice){0});
     } else if (reply->code == ERROR_OK) {

@@ -174,8 +174,8 @@ static void call_unlisted(struct redis_call *call)
         redis_await(call);
     else if (fsm_level(node->fsm) < BATCH_LEVEL)
         resp_error(&call->out, "ERR the Redis port needs newer rules: run `moonclave config set script_level=4`");
-    else if (listed > 0 || !(call_named(call, call->words[0]) ||
-                             call_named(call, slice_text(in_case(call->words[0], false, lower)))))
+    else if (listed > 0 || call->client->multi ||
+             !(call_named(call, call->words[0]) || call_named(call, slice_text(in_case(call->words[0], false, lower)))))
         unknown(call);
 }
 
@@ -220,7 +220,7 @@ static void multi(struct redis_call *call)
 {
     if (call->client->multi) {
         resp_error(&call->out, "ERR MULTI calls can not be nested");
-    } else if (app_row(call, EXEC) == NULL) {
+    } else if (app_row(call, EXEC) == NULL && call->client->door->node->caught_up) {
         call_unlisted(call);
     } else {
         call->client->multi = true;
@@ -318,7 +318,9 @@ static bool authenticate(struct redis_call *call, struct slice token)
 {
     struct redis_client *client = call->client;
     struct error error;
+    const struct access before = client->place.access;
     if (guard_token(client->door->node, &client->place, token, &error) == ERROR_OK) return true;
+    client->place.access = before;
     guard_note(client->door->node, EVENT_DENIED, "", slice_text("AUTH"), slice_text(net_stream_name(client->stream)));
     resp_error(&call->out, "WRONGPASS invalid username-password pair: %s", error.text);
     return false;
@@ -606,26 +608,26 @@ static const struct redis_command *own_rows(size_t *count)
         {"CLIENT", -2, 0, client_command},
         {"COMMAND", -1, REDIS_ALONE, command},
         {"CONFIG", -2, 0, config},
-        {"DISCARD", 1, REDIS_IN_MULTI, discard},
+        {"DISCARD", 1, REDIS_ANYBODY | REDIS_IN_MULTI, discard},
         {"ECHO", 2, 0, echo},
-        {"EXEC", -1, REDIS_IN_MULTI, exec},
+        {"EXEC", -1, REDIS_ANYBODY | REDIS_IN_MULTI, exec},
         {"HELLO", -1, REDIS_ANYBODY | REDIS_ALONE, hello},
         {"INFO", -1, 0, info},
-        {"MULTI", 1, REDIS_IN_MULTI, multi},
+        {"MULTI", 1, REDIS_RELIED_ON | REDIS_IN_MULTI, multi},
         {"PING", -1, REDIS_SUBSCRIBED, ping},
         {"PSUBSCRIBE", -2, REDIS_ALONE | REDIS_SUBSCRIBED, channels_subscribe},
         {"PUBSUB", -2, 0, channels_describe},
         {"PUNSUBSCRIBE", -1, REDIS_ALONE | REDIS_SUBSCRIBED, channels_unsubscribe},
         {"QUIT", -1, ALWAYS, quit},
         {"READONLY", 1, REDIS_ALONE, readonly},
-        {"READWRITE", 1, REDIS_ALONE, readonly},
+        {"READWRITE", 1, REDIS_RELIED_ON | REDIS_ALONE, readonly},
         {"RESET", 1, ALWAYS | REDIS_ALONE, reset},
-        {"SELECT", 2, 0, select_database},
+        {"SELECT", 2, REDIS_RELIED_ON, select_database},
         {"SUBSCRIBE", -2, REDIS_ALONE | REDIS_SUBSCRIBED, channels_subscribe},
         {"UNSUBSCRIBE", -1, REDIS_ALONE | REDIS_SUBSCRIBED, channels_unsubscribe},
         {"UNWATCH", 1, 0, unwatch},
         {"WAIT", 3, 0, wait_for_replicas},
-        {"WATCH", -2, REDIS_IN_MULTI, watch},
+        {"WATCH", -2, REDIS_RELIED_ON | REDIS_IN_MULTI, watch},
     };
     *count = sizeof rows / sizeof *rows;
     return rows;
@@ -640,6 +642,7 @@ void redis_serve(struct redis_call *call)
     own = bsearch(in_case(call->words[0], true, name), own, count, sizeof *own, compare_names);
     unsigned flags = own != NULL ? own->flags : 0;
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
+    bool admitted = (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->place.access.role >= ROLE_READ);
     if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {
         resp_error(&call->out, "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
                    "are allowed in this context", in_case(call->words[0], false, name));
@@ -649,7 +652,7 @@ void redis_serve(struct redis_call *call)
         resp_error(&call->out, "ERR Command not allowed inside a transaction");
     } else if ((flags & REDIS_ALONE) && client->steps.size > 0) {
         call->again = true;
-    } else if (((flags & REDIS_ANYBODY) || admits(call, ROLE_READ, (struct slice){0})) && fits(call, own->arity)) {
+    } else if ((admitted || admits(call, ROLE_READ, (struct slice){0})) && fits(call, own->arity)) {
         checked = false;
         own->run(call);
     }

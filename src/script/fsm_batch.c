@@ -3,16 +3,15 @@
  */
 #include "script/fsm_internal.h"
 
-#include "base/request.h"
+#include "base/batch.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>
 
-/* A batch ends after a call that reaches one of these. Outcomes depend on them, so they are frozen. */
-#define BATCH_STEPS       2000000
-#define BATCH_REPLY_BYTES 1048576
-#define BATCH_CALLS       8192
+/* A batch ends after a call that reaches one of these, or BATCH_REPLY_BYTES. All are frozen, as outcomes are. */
+#define BATCH_STEPS 2000000
+#define BATCH_CALLS 8192
 
 #define STRING_HEAD 5 /* bytes of msgpack's longest head of a binary string */
 
