@@ -27,21 +27,37 @@ function commands.TAKE(state, args)
   return #state.jobs > 0 and { table.remove(state.jobs, 1), args[2] }
     or { block = "ready", timeout = tonumber(args[1]), retry = { args[1], "again" }, otherwise = { none = true } }
 end
+function queries.always() return true end
+function commands.NEVER(_, args) return { block = args[1], timeout = tonumber(args[2]), otherwise = "over" } end
 function commands.WATCH(_, keys) return keys[1] ~= "bad" and keys or error "no token" end
 function commands.EXEC(_, args) return { args.tokens, args.requests } end
 fsm.redis = {
   SET = { "command", arity = 3 }, GET = { "query", arity = 2 }, INCR = "command", REFUSE = "command", LOOP = "command",
   VALUE = "query", PUBLISH = "command", PUSH = "command", TAKE = { "command", arity = -2, blocks = true },
-  WATCH = "command", EXEC = "command", SESSION = "command",
+  WATCH = "command", EXEC = "command", SESSION = "command", NEVER = { "command", blocks = true },
 }
 return fsm
 ]=]
 
-local function start(nodes, flags)
+local function new(nodes, flags)
   local c = cluster.new { nodes = nodes, redis = true, flags = flags }
   c.app = c.folder .. "/app.lua"
   cluster.write_file(c.app, APP)
-  return c:start()
+  return c
+end
+
+local function start(nodes, flags) return new(nodes, flags):start() end
+
+-- Starts the cluster with a secret. Returns a function that makes a token, named as its role; and the secret's flag.
+local function start_with_secret(c)
+  local secret = c.folder .. "/secret"
+  cluster.write_file(secret, select(2, cluster.moonclave "secret"))
+  uv.fs_chmod(secret, 384)
+  c.flags = { "--secret-file=" .. secret }
+  c:start()
+  return function(role)
+    return select(2, cluster.moonclave("token", "--role", role, "--name", role, c.flags[1])):match "%S+"
+  end, c.flags[1]
 end
 
 local function connect(c, name) return assert(resp.connect(c.redis_port, c.nodes[name or "n1"].redis_host)) end
@@ -200,6 +216,34 @@ describe("the Redis door of one node", function()
     pusher:close()
   end)
 
+  cluster.it("ends a wait in time if every attempt fails, or the timeout is a float or negative", function()
+    local client <close> = connect(c)
+    for _, words in ipairs { "always 20", "ready 20.5", "ready -1" } do
+      client:write("NEVER " .. words .. "\r\n")
+      assert.equal("over", (client:receive(10000)))
+    end
+  end)
+
+  cluster.it("serves others during a long pipeline of its own commands", function()
+    local one <close>, two, pusher = connect(c), connect(c), connect(c)
+    local count, first, last = 500, {}, {}
+    for _, client in ipairs { one, two } do
+      client:write("TAKE 0\r\nINFO stats\r\n" .. ("COMMAND COUNT\r\n"):rep(count) .. "INFO stats\r\n")
+      client:receive(50)
+    end
+    pusher:write "PUSH a\r\nPUSH b\r\n"
+    for i, client in ipairs { one, two } do
+      local function served() return tonumber(client:receive():match "commands_processed:(%d+)") end
+      client:receive()
+      first[i] = served()
+      for _ = 1, count do client:receive() end
+      last[i] = served()
+    end
+    assert.is_true(first[1] < last[2] and first[2] < last[1])
+    two:close()
+    pusher:close()
+  end)
+
   cluster.it("takes nothing for a blocked client that has left", function()
     local taker <close>, pusher = connect(c), connect(c)
     taker:call("CLIENT", "SETNAME", "taker")
@@ -299,6 +343,73 @@ describe("the Redis door", function()
     end
     assert.equal('{"closed":true}', c:http("n1", "DELETE", "/v1/sessions/" .. client:call "SESSION").body:match "%S+")
     assert.equal(21, client:call "INCR")
+    local headers = { ["moonclave-session"] = tostring(client:call "SESSION"), ["moonclave-sequence"] = "1000" }
+    assert.equal(200, c:http("n1", "POST", "/v1/command/INCR", "[]", { headers = headers }).status)
+    assert.equal(23, client:call "INCR")
+  end)
+
+  cluster.it("does not fill a small session_bytes_max", function()
+    local c <close> = start(1, { "--session-bytes-max=64KiB" })
+    local client <close> = connect(c)
+    for i, size in ipairs { 20000, 20000, 20000, 20000, 70000, 1 } do
+      client:write(("INCR\r\nVALUE string.rep([[v]],%d)\r\n"):format(size))
+      assert.same({ i, size }, { client:receive(), #client:receive() })
+    end
+  end)
+
+  cluster.it("gets a reply from the leader that is larger than frame_bytes_max", function()
+    local c <close> = start(3, { "--frame-bytes-max=3MiB", "--block-bytes-max=3MiB" })
+    local client <close> = connect(c, c:others(c:leader())[1])
+    client:write "INCR\r\nVALUE string.rep([[v]],900000)\r\nVALUE string.rep([[v]],3000000)\r\n"
+    assert.same({ 1, 900000, 3000000 }, { client:receive(), #client:receive(), #client:receive() })
+  end)
+
+  cluster.it("keeps to MULTI and SELECT that come while it cannot serve the client", function()
+    local c <close> = start(1, { "--clients-max=4" })
+    local others = {}
+    for i = 1, 4 do others[i] = connect(c) end
+    local client <close> = connect(c)
+    client:write "SELECT 1\r\nMULTI\r\nINCR\r\n"
+    client:receive()
+    client:receive()
+    local full = client:receive()
+    refused("max number of clients", full)
+    for _, other in ipairs(others) do other:close() end
+    cluster.eventually("there is room", function() return client:call("GET", "a").err ~= full.err end)
+    assert.same(QUEUED, client:call "INCR")
+    refused("^EXECABORT", client:call "EXEC")
+    assert.matches(" db=1 ", client:call("CLIENT", "INFO"))
+  end)
+
+  cluster.it("keeps to a MULTI that comes before the first leader", function()
+    local c <close> = new(3, { "--request-timeout-ms=1s" })
+    c:launch "n1"
+    local client <close> = cluster.eventually("its port", function()
+      return resp.connect(c.redis_port, c.nodes.n1.redis_host)
+    end)
+    assert.same(OK, client:call "MULTI")
+    refused("^CLUSTERDOWN", client:call "INCR")
+    refused("^EXECABORT", client:call "EXEC")
+  end)
+
+  cluster.it("takes nothing for a blocked client whose token was revoked, and ends its transaction", function()
+    local c <close> = new(1)
+    local token, secret = start_with_secret(c)
+    local taker <close>, other, pusher = connect(c), connect(c), connect(c)
+    for _, client in ipairs { taker, other } do client:call("AUTH", token "write") end
+    pusher:call("AUTH", token "admin")
+    taker:send { "TAKE", 0 }
+    other:call "MULTI"
+    assert.equal(0, (cluster.moonclave("token", "--revoke", "write", "--addr", c:address "n1", secret)))
+    cluster.eventually("it is refused", function() return other:call "INCR".err end)
+    pusher:call("PUSH", "job")
+    local reply = taker:receive()
+    if reply then refused("^NOAUTH", reply) end -- or its grace is over, and it is closed
+    assert.same({ "job" }, pusher:call("TAKE", 1))
+    refused("^EXECABORT", other:call "EXEC")
+    assert.same(OK, other:call("AUTH", token "admin"))
+    other:close()
+    pusher:close()
   end)
 
   cluster.it("closes subscribers of a node that skips entries with a snapshot", function()
@@ -329,6 +440,21 @@ describe("the Redis door", function()
     refused("^ERR unknown command 'MULTI'", client:call "MULTI")
   end)
 
+  cluster.it("has its calls tried by `deploy`, and their answers shown by `replay`", function()
+    local c <close> = start(1)
+    local client <close> = connect(c)
+    client:write "INCR\r\nREFUSE\r\nINCR\r\n"
+    for _ = 1, 3 do client:receive() end
+    cluster.write_file(c.app, (APP:gsub("state.n = %(state.n or 0%)", "state.n = state.missing")))
+    local code, printed = cluster.moonclave("deploy", c.app, "--yes", "--addr", c:address "n1")
+    assert.matches("the log's last 3 commands: 2 fail, and 0 with", printed)
+    assert.matches("every INCR fails with the new version", printed)
+    assert.equal(1, code)
+    c:stop "n1"
+    assert.matches('"answer":%[{"answer":1,"code":"ok"},{"answer":{"code":"sold_out".-"code":"rejected"},{"answer":2,',
+      (select(2, cluster.moonclave("replay", c.nodes.n1.data, "--json"))))
+  end)
+
   cluster.it("needs script_level 4", function()
     local c <close> = start(1, { "--script-level=3" })
     local client <close> = connect(c)
@@ -339,14 +465,7 @@ describe("the Redis door", function()
 
   cluster.it("takes a token as the password, and keeps to its role", function()
     local c <close> = cluster.new { nodes = 1, redis = true, app = uv.cwd() .. "/examples/kv" }
-    local secret = c.folder .. "/secret"
-    cluster.write_file(secret, select(2, cluster.moonclave "secret"))
-    uv.fs_chmod(secret, 384)
-    c.flags = { "--secret-file=" .. secret }
-    c:start()
-    local function token(role)
-      return select(2, cluster.moonclave("token", "--role", role, "--name", role, "--secret-file", secret)):match "%S+"
-    end
+    local token = start_with_secret(c)
     local client <close> = connect(c)
     for _, command in ipairs { { "get" }, { "nope" }, { "PING" }, { "HELLO", 3 }, { "SUBSCRIBE", "a" } } do
       refused("^NOAUTH", client:call(table.unpack(command)))
@@ -354,6 +473,7 @@ describe("the Redis door", function()
     refused("more than 16384 bytes", client:call("AUTH", ("x"):rep(20000)))
     refused("^WRONGPASS", client:call("AUTH", "guess"))
     assert.same(OK, client:call("AUTH", token "read"))
+    refused("^WRONGPASS", client:call("AUTH", "guess")) -- and the token before it still counts
     assert.equal(resp.null, client:call("get", "key", "a"))
     refused("^NOPERM", client:call("put", "key", "a", "value", "1"))
     assert.is_table(client:call("HELLO", 3, "AUTH", "default", token "write").map)

@@ -2,6 +2,7 @@
  * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state machine logs is kept
  * until `logged` is called. `ranges` has the functions of script/ranges.h, for plain tables.
  */
+#include "base/batch.h"
 #include "lua/changes.h"
 #include "lua/machine.h"
 #include "lua/modules.h"
@@ -46,6 +47,23 @@ static int verify(lua_State *L)
 {
     struct error error;
     return push_error(L, bundle_verify(check_slice(L, 1), &error), &error);
+}
+
+/* batch_replies(bytes of a batch's result): a list of { code, answer } */
+static int replies_of_batch(lua_State *L)
+{
+    luaL_checkstring(L, 1);
+    struct mp_reader replies = batch_replies(value_text(L, 1));
+    struct reply reply;
+    lua_newtable(L);
+    for (lua_Integer i = 1; batch_next_reply(&replies, &reply); i++) {
+        struct mp_reader reader = mp_reader_of(reply.body);
+        lua_createtable(L, 0, 2);
+        set_slice(L, "code", slice_text(error_name(reply.code)));
+        if (value_push_data(L, &reader)) lua_setfield(L, -2, "answer");
+        lua_rawseti(L, -2, i);
+    }
+    return 1;
 }
 
 /* files(bundle): {path = contents}, and the hash */
@@ -282,7 +300,8 @@ int luaopen_moonclave_fsm(lua_State *L)
         {"upgrade", machine_upgrade_whole}, {"advance", machine_advance}, {"__gc", machine_gc}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"new", new_machine}, {"bundle", make_bundle}, {"verify", verify}, {"files", files}, {NULL, NULL},
+        {"new", new_machine}, {"bundle", make_bundle}, {"verify", verify}, {"files", files},
+        {"batch_replies", replies_of_batch}, {NULL, NULL},
     };
     define_type(L, MACHINE, methods);
     luaL_newlib(L, functions);
@@ -294,5 +313,6 @@ int luaopen_moonclave_fsm(lua_State *L)
     lua_setfield(L, -2, "object");
     value_push_null(L);
     lua_setfield(L, -2, "null");
+    set_slice(L, "BATCH", slice_text(BATCH_NAME));
     return 1;
 }

@@ -98,6 +98,12 @@ function Run:answer(outcome)
   return (outcome.code == "ok" and "" or outcome.code .. " ") .. self:text(outcome.answer)
 end
 
+-- The answer to a batch of the Redis port becomes a list, with the answer to each call that has run.
+local function unpack_batch(entry, outcome)
+  if not outcome or outcome.code ~= "ok" or type(entry.payload) ~= "table" then return end
+  if entry.payload.command == fsm.BATCH then outcome.answer = fsm.batch_replies(outcome.bytes) end
+end
+
 -- The changes that --key selects, each one once.
 function Run:select(changes)
   local list, seen = {}, {}
@@ -120,6 +126,8 @@ end
 function Run:print(entry, outcome, changes, other)
   local command, committed = entry.type == "command", entry.index <= self.committed
   self.shown = self.shown + 1
+  unpack_batch(entry, outcome)
+  unpack_batch(entry, other)
   if self.options.json then
     local payload = command and type(entry.payload) == "table" and entry.payload or {}
     return io.write(printer.json { index = entry.index, term = entry.term, type = entry.type, time_ms = entry.time_ms,

@@ -53,14 +53,30 @@ end
 -- Converts an unsigned 64-bit number, which arrives as a float if it is large.
 local function integer(number) return math.tointeger(number) or math.tointeger(number - 2.0 ^ 64) end
 
--- Applies the log's commands, and calls note(i, name, code, reply) for each, until that returns true.
+-- Applies the log's commands, and calls note(i, name, code, reply) for each, until that returns true. Each call in a
+-- batch of the Redis port counts as a command.
 local function apply_each(machine, log, index, note)
-  for i, entry in ipairs(log) do
-    local _, time, seed, session, command = table.unpack(entry)
-    local code, reply = machine:apply({ index = index + i, term = 1, time = time, seed = integer(seed),
-      session = integer(session) }, command[1], command[2])
+  local count = 0
+  local function apply(entry, name, arguments, call)
+    local code, reply, bytes = machine:apply(entry, name, arguments)
     if code == "internal" then check("", code) end
-    if note(i, command[1], code, reply) then return end
+    local inner = call and code == "ok" and fsm.batch_replies(bytes)[1]
+    if inner then code, reply = inner.code, inner.answer end
+    count = count + 1
+    return note(count, call and call[1] or name, code, reply)
+  end
+  for i, logged in ipairs(log) do
+    local _, time, seed, session, command = table.unpack(logged)
+    local entry = { index = index + i, term = 1, time = time, seed = integer(seed), session = integer(session) }
+    local name, arguments = command[1], command[2]
+    if name == fsm.BATCH and type(arguments) == "table" then
+      for at = 2, #arguments do
+        local call = arguments[at]
+        if type(call) == "table" and call[1] and apply(entry, name, { arguments[1], call }, call) then return end
+      end
+    elseif apply(entry, name, arguments) then
+      return
+    end
   end
 end
 
