@@ -463,6 +463,28 @@ describe("the Redis door", function()
     assert.equal(1, client:call "INCR")
   end)
 
+  cluster.it("keeps little input of clients that have no token and do not read", function()
+    local c <close> = new(1)
+    local token = start_with_secret(c)
+    local client <close> = connect(c)
+    client:call("AUTH", token "read")
+    local function count(name) return tonumber(client:call "INFO":match(name .. ":(%d+)")) end
+    local status = "/proc/" .. count "process_id" .. "/status"
+    local function resident() return cluster.read_file(status):match "VmRSS:%s*(%d+)" * 1024 end
+    local before, strangers, last = resident(), {}, 0
+    for i = 1, 16 do
+      strangers[i] = connect(c)
+      strangers[i]:write(("x\n"):rep(1 << 20))
+    end
+    cluster.eventually("the node stops serving them", function()
+      local served = count "commands_processed" - last
+      last = last + served
+      return served == 1 and last > 100
+    end)
+    if not os.getenv "LD_PRELOAD" then assert.is_true(resident() < before + (12 << 20)) end
+    for _, stranger in ipairs(strangers) do stranger:close() end
+  end)
+
   cluster.it("takes a token as the password, and keeps to its role", function()
     local c <close> = cluster.new { nodes = 1, redis = true, app = uv.cwd() .. "/examples/kv" }
     local token = start_with_secret(c)

@@ -16,7 +16,7 @@
 #define STEPS_BYTES        65536   /* no further command is read into the steps */
 #define AHEAD_BYTES        1048576 /* of input, while the connection waits */
 #define KEPT_BYTES         4096    /* of the steps' memory, between commands */
-#define STRANGER_BYTES_MAX 16384   /* of a command, and of unsent replies, until a client has given a token */
+#define STRANGER_BYTES_MAX 16384   /* of a command, of input and of unsent replies, until a client has given a token */
 #define BATCH_HEAD_BYTES   64
 #define SERVING_US         250     /* for the door's own replies to one connection; then the others have their turn */
 
@@ -351,7 +351,8 @@ static void go_on(struct redis_client *client)
     }
     if (client->stage == REDIS_RESUMES && has_room(client)) batches_add(client);
     if (client->stage == REDIS_WAITS && client->tickets.count == 0) ask(client);
-    if (!starves && net_stream_input(client->stream).size > AHEAD_BYTES)
+    size_t ahead = is_stranger(client) ? STRANGER_BYTES_MAX : AHEAD_BYTES;
+    if (!starves && net_stream_input(client->stream).size > ahead)
         net_stream_pause(client->stream);
     else
         net_stream_resume(client->stream);
