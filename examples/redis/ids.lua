@@ -18,11 +18,11 @@ end
 
 function ids.text(id)
   local ms, sequence = unpack(">i8i8", id)
+  if ms | sequence >= 0 then return ms .. "-" .. sequence end
   return digits_of(ms) .. "-" .. digits_of(sequence)
 end
 
--- Nil after the last id.
-function ids.after(id)
+local function after(id)
   local ms, sequence = unpack(">i8i8", id)
   return id ~= ids.MAX and ids.of(sequence == -1 and ms + 1 or ms, sequence + 1) or nil
 end
@@ -58,7 +58,7 @@ end
 -- The first id of a range. "(" excludes the id that follows it.
 function ids.start(text)
   if not text:find "^%(." then return ids.bound(text, 0) end
-  return ids.after(ids.parse(text:sub(2), 0)) or parse.fail "invalid start ID for the interval"
+  return after(ids.parse(text:sub(2), 0)) or parse.fail "invalid start ID for the interval"
 end
 
 -- The last id of a range.

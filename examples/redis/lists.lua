@@ -204,10 +204,16 @@ command("LREM", 4, function(state, args, _, database)
   local most, removed = parse.integer(args[2]), 0
   local list = find(state, database, args[1], "list")
   if not list then return 0 end
-  for place, text in from_side(list, most < 0 and RIGHT or LEFT) do
-    if text == args[3] then
-      list[place], removed = nil, removed + 1
-      if removed == most or removed == -most then break end
+  local side, wanted = most < 0 and RIGHT or LEFT, args[3]
+  local first, its_text = at(list, side)
+  if most == side and its_text == wanted then -- as in a queue, whose oldest job ends first
+    list[first], removed = nil, 1
+  else
+    for place, text in from_side(list, side) do
+      if text == wanted then
+        list[place], removed = nil, removed + 1
+        if removed == most * side then break end
+      end
     end
   end
   if removed > 0 then changed(state, database, args[1], list) end

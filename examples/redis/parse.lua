@@ -23,9 +23,12 @@ function parse.shown(text) return text:match "^[^\0]*" end
 
 -- ---- integers ----
 
+local COMMON = {} -- saves reading the most frequent numbers
+for number = -10, 100 do COMMON[number .. ""] = number end
+
 -- Nil unless the text is the one way to write a 64-bit integer: "+1", "01" and "-0" are not.
 function parse.to_integer(text)
-  if text == "0" then return 0 end
+  if COMMON[text] then return COMMON[text] end
   if not find(text, "^%-?[1-9]%d*$") then return nil end
   local number = tonumber(text)
   if #text < 19 or math_type(number) == "integer" then return number end
@@ -34,7 +37,7 @@ end
 local to_integer = parse.to_integer
 
 function parse.integer(text, message)
-  return to_integer(text) or fail(message or "value is not an integer or out of range")
+  return COMMON[text] or to_integer(text) or fail(message or "value is not an integer or out of range")
 end
 
 function parse.between(text, least, most, message)
@@ -70,7 +73,7 @@ local INFINITE = { inf = huge, infinity = huge }
 
 -- What C's strtod makes of the whole text; nil for NaN and for spaces.
 function parse.strtod(text)
-  if find(text, "^[1-9]%d*$") then return tonumber(text) + 0.0 end
+  if find(text, "^%d+$") then return tonumber(text) + 0.0 end
   local sign, digits = text:lower():match "^([+-]?)([%w.][%w.+-]*)$"
   if not sign then return nil end
   if find(digits, "^0x[^p]*$") then digits = digits .. "p0" end -- Lua would wrap a hexadecimal integer around
@@ -80,6 +83,7 @@ end
 
 -- Also refuses numbers that are too large or too small for a double.
 function parse.float(text, message)
+  if COMMON[text] then return COMMON[text] + 0.0 end
   local number = parse.strtod(text)
   local lost = (number == huge or number == -huge) and find(text, "%d")
     or number == 0 and find(text, "^[+-]?[0.xX]*[1-9]")

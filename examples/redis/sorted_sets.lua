@@ -40,7 +40,8 @@ local ADD_OPTIONS = { NX = true, XX = true, GT = true, LT = true, CH = true, INC
 -- The options of ZADD, and the position of its first score.
 local function add_options(args, increases)
   local options, first = increases and { INCR = true } or NOTHING, 2
-  while args[first] and #args[first] <= 4 and ADD_OPTIONS[args[first]:upper()] do
+  if #args == 3 and not args[2]:find "^%a" then return options, first end
+  while args[first] and ADD_OPTIONS[args[first]:upper()] do
     options, first = copy(options), first + 1
     options[args[first - 1]:upper()] = true
   end
@@ -141,9 +142,12 @@ function BY_RANK.bound(text) return parse.integer(text) end
 function BY_RANK.span(order, start, stop) return parse.span(start, stop, count(order)) end
 
 function BY_SCORE.bound(text, is_upper)
-  local open, number = text:match "^(%(?)([^\0]*)"
-  local score = number == "" and 0 or parse.strtod(number:match "^%s*(.*)") or fail "min or max is not a float"
-  return is_upper == (open == "") and key(score) .. AFTER or key(score)
+  local score, open = parse.to_integer(text), ""
+  if not score then
+    open, text = text:match "^(%(?)([^\0]*)"
+    score = text == "" and 0 or parse.strtod(text:match "^%s*(.*)") or fail "min or max is not a float"
+  end
+  return is_upper == (open == "") and key(score + 0.0) .. AFTER or key(score + 0.0)
 end
 
 BY_SCORE.span = span_between

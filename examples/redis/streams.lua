@@ -108,7 +108,8 @@ end
 local function next_id(text, last, now)
   if last == ids.MAX then fail "The stream has exhausted the last possible ID, unable to add more items" end
   local ms, sequence = ids.parts(last)
-  if text == "*" then return math.ult(ms, now) and ids.of(now, 0) or ids.after(last) end
+  if text == "*" and math.ult(ms, now) then return ids.of(now, 0) end
+  if text == "*" then return ids.of(sequence == -1 and ms + 1 or ms, sequence + 1) end
   local time = text:match "^(.*)%-%*$"
   local id = ids.parse(time or text)
   if time and ids.parts(id) == ms then id = ids.of(ms, sequence + 1) end

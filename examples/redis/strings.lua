@@ -20,7 +20,7 @@ local SET_OPTIONS = {
 local function options_of(args, i, known)
   local options = {}
   while args[i] do
-    local word = args[i]:upper()
+    local word = known[args[i]] and args[i] or args[i]:upper()
     local group = known[word] or parse.syntax()
     if (options[group] or word) ~= word then parse.syntax() end
     options[group], i = word, i + 1

@@ -19,7 +19,8 @@ reply is one that Redis could give. Some things hold for all commands:
 - Keys are never evicted, and there are no keyspace notifications.
 - `PUBLISH` reaches the subscribers of all nodes, and counts those of the node that was asked.
 - A pattern of `PSUBSCRIBE`, and a channel that it is to match, may have 1 KiB.
-- Clients that wait for the same key are served in any order.
+- Clients that wait for the same key are served in any order. A waiting `XREADGROUP` whose key is deleted gets
+  `NOGROUP`, not `UNBLOCKED`.
 - `EXEC` fails if its `WATCH` is older than an hour.
 
 | command | here | requests | how, or why |
