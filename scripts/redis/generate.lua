@@ -85,7 +85,8 @@ local function draw(family, round, queued)
   if #requests == 1 and spoilable and random(10) == 1 then spoil(requests[1], round) end
   if name == "LPOS" and has(requests[1], tostring(math.mininteger)) then return {} end -- see differences.lua
   if requests[#requests][1]:find "^SORT" then table.insert(requests, 1, CLEARS_ERRNO) end
-  if #requests == 1 and not OUTSIDE[name] and not SUBCOMMANDS[name] and random(20) == 1 then
+  local relayable = not (OUTSIDE[name] or SUBCOMMANDS[name] or has(requests[1], "BLOCK"))
+  if #requests == 1 and relayable and random(20) == 1 then
     requests[1] = table.move(requests[1], 1, #requests[1], #RELAY + 1, { relays = requests[1], table.unpack(RELAY) })
   end
   return requests

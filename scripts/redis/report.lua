@@ -16,6 +16,7 @@ Of %d commands, %d are the same, %d differ as described, and %d are missing.
 reply is one that Redis could give. Some things hold for all commands:
 
 - A request may have 2 MiB, and a reply 16 MiB ([limits](../../lua/moonclave/guide/redis.md#limits)).
+- A command that walks a whole value is much slower than in Redis, and fails if it needs more than its budget.
 - Keys are never evicted, and there are no keyspace notifications.
 - `PUBLISH` reaches the subscribers of all nodes, and counts those of the node that was asked.
 - A pattern of `PSUBSCRIBE`, and a channel that it is to match, may have 1 KiB.

@@ -25,7 +25,7 @@ local FLOATS = split([[inf -inf +inf Infinity nan -0 0.1 -0.3 1e17 1e308 -1e308 
   0x10 0x1.8p1 .5 5. 1e 1e+2 --1 4503599627370497.5 123456789012345678901234567890]], "", " 1", "1 ")
 local LAST = "18446744073709551615"
 local ODD_IDS = split("0 0-0 0-1 - + $ > 1- -1 1-2-3 +2-01 18446744073709551616", "", LAST, LAST .. "-" .. LAST,
-  "3-" .. LAST)
+  "1000000-" .. LAST)
 
 local function keys_of(text)
   local own = split(text)
