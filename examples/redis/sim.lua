@@ -40,25 +40,26 @@ function model.INCR(keys) return add(keys, 1) end
 function model.EVAL(keys) return add(keys, 2) end
 function model.GET(keys) return keys.counter and tostring(keys.counter) end
 
+-- A mark lasts for an hour after the last WATCH, and clocks jump.
+local function mark_at(keys, time) return keys.mark and time < keys.watched + 3600 * 1000 and keys.mark or nil end
+
 function model.WATCH(keys, args, operation)
-  keys.mark = keys.mark or operation.result and operation.result[1].mark
+  keys.mark = mark_at(keys, operation.time) or operation.result and operation.result[1].mark
+  keys.watched = operation.time
   return { { database = 0, name = args[1], mark = keys.mark, exists = keys.counter ~= nil } }
 end
 
-function model.EXEC(keys, transaction)
+function model.EXEC(keys, transaction, operation)
   local token = transaction.tokens[1]
-  if token and token.mark ~= keys.mark then return NONE end
+  if token and token.mark ~= mark_at(keys, operation.time) then return NONE end
   return { add(keys, 1), { err = "WRONGTYPE Operation against a key holding the wrong kind of value" }, add(keys, 1) }
 end
 
--- SET lock owner NX PX ms. After a request without an answer, the end of the lock is unknown.
+-- SET lock owner NX PX ms.
 function model.SET(keys, args, operation)
-  if operation.unknown then
-    keys.ends = nil
-  elseif keys.ends and keys.ends <= operation.time or not keys.ends and operation.result then
-    keys.ends = operation.time + tonumber(args[5])
-    return OK
-  end
+  if operation.time < keys.ends then return nil end
+  keys.ends = operation.time + tonumber(args[5])
+  return OK
 end
 
 function model.LPUSH(keys, args)
@@ -219,6 +220,7 @@ return {
       return model[operation.name] ~= nil and (PARTS[operation.name] or operation.arguments[1])
     end,
     step = function(before, operation)
+      if operation.unknown and not operation.time then return false end -- it is in no log
       local keys = clone(before)
       local reply = model[operation.name](keys, operation.arguments, operation)
       return operation.unknown or not operation.error and same(reply, operation.result), keys
