@@ -4,6 +4,7 @@
  *   redis.c           a connection: its commands in, their replies out, in order; commands that block
  *   redis_batch.c     the calls of all connections as few requests (base/batch.h), in the node's session
  *   redis_commands.c  the commands that the door answers itself, and transactions
+ *   redis_server.c    of those, the ones about the server: CLIENT, COMMAND, CONFIG, INFO, WAIT
  *   redis_channels.c  subscriptions
  *
  * A connection reads the commands that have arrived into `steps`, and reads no more until all are answered. It has
@@ -16,6 +17,7 @@
 #include "resp/resp.h"
 
 #define REDIS_DATABASES 16
+#define REDIS_VERSION   "7.0.15" /* whose replies these are: clients choose their commands by it */
 
 /* A step is this head, then `size` bytes: a call of a batch, or a reply that waits for the steps before it. */
 struct step {
@@ -124,9 +126,23 @@ void batches_add(struct redis_client *client); /* it has steps */
 /* ---- redis_commands.c ---- */
 void redis_serve(struct redis_call *call);
 bool redis_is(struct slice word, const char *name); /* in upper or lower case */
+/* Returns `name`: the word in one case, filled with zeros. Empty if the word is too long. */
+const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX]);
+const struct redis_command *redis_own_rows(size_t *count);
+const struct fsm_redis *redis_app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX]);
+/* false: these two have replied with an error. */
+bool redis_integer(struct redis_call *call, size_t at, int64_t *value);
+bool redis_set_name(struct redis_call *call, struct slice name);
 void redis_unknown_subcommand(struct redis_call *call, const char *command);
 void redis_watch(struct redis_client *client, struct slice tokens);
 void redis_forget(struct redis_client *client); /* its name, transaction and subscriptions */
+
+/* ---- redis_server.c ---- */
+void server_client(struct redis_call *call);
+void server_command(struct redis_call *call);
+void server_config(struct redis_call *call);
+void server_info(struct redis_call *call);
+void server_wait(struct redis_call *call);
 
 /* ---- redis_channels.c ---- */
 void channels_open(struct redis *door);

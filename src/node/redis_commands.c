@@ -9,16 +9,11 @@
 #include "base/mp_inline.h"
 
 #include <ctype.h>
-#include <inttypes.h>
-#include <stdarg.h>
 #include <stdlib.h>
 #include <strings.h>
 
-#define REDIS_VERSION "7.0.15" /* whose replies these are: clients choose their commands by it */
-#define SHOWN_MAX     128
-#define SHOWN(word)   (int)((word).size < SHOWN_MAX ? (word).size : SHOWN_MAX), (const char *)(word).data
-
-static const struct redis_command *own_rows(size_t *count);
+#define SHOWN_MAX   128
+#define SHOWN(word) (int)((word).size < SHOWN_MAX ? (word).size : SHOWN_MAX), (const char *)(word).data
 
 bool redis_is(struct slice word, const char *name)
 {
@@ -30,8 +25,7 @@ static void ok(struct redis_call *call)
     resp_status(&call->out, "OK");
 }
 
-/* Filled with zeros. Empty if the word is too long for a name. */
-static const char *in_case(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX])
+const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX])
 {
     memset(name, 0, FSM_REDIS_NAME_MAX);
     for (size_t i = 0; word.size < FSM_REDIS_NAME_MAX && i < word.size; i++) {
@@ -48,7 +42,7 @@ static inline int compare_names(const void *a, const void *b)
     return first != second ? (first < second ? -1 : 1) : memcmp(a, b, FSM_REDIS_NAME_MAX);
 }
 
-static const struct fsm_redis *app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX])
+const struct fsm_redis *redis_app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX])
 {
     size_t count;
     const struct fsm_redis *rows = fsm_redis_rows(call->client->door->node->fsm, &count);
@@ -60,7 +54,7 @@ static const struct fsm_redis *app_row(const struct redis_call *call, const char
 static void wrong_arity(struct redis_call *call)
 {
     char name[FSM_REDIS_NAME_MAX];
-    resp_error(&call->out, "ERR wrong number of arguments for '%s' command", in_case(call->words[0], false, name));
+    resp_error(&call->out, "ERR wrong number of arguments for '%s' command", redis_name(call->words[0], false, name));
 }
 
 static bool fits(struct redis_call *call, int64_t arity)
@@ -86,7 +80,7 @@ void redis_unknown_subcommand(struct redis_call *call, const char *command)
     resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]), command);
 }
 
-static bool read_integer(struct redis_call *call, size_t at, int64_t *value)
+bool redis_integer(struct redis_call *call, size_t at, int64_t *value)
 {
     bool read = slice_integer(call->words[at], value);
     if (!read) resp_error(&call->out, "ERR value is not an integer or out of range");
@@ -166,7 +160,8 @@ static bool call_named(struct redis_call *call, struct slice name)
 static void call_unlisted(struct redis_call *call)
 {
     const struct node *node = call->client->door->node;
-    char lower[FSM_REDIS_NAME_MAX];
+    char name[FSM_REDIS_NAME_MAX];
+    const struct slice lower = slice_text(redis_name(call->words[0], false, name));
     size_t listed;
     fsm_redis_rows(node->fsm, &listed);
     if (!admits(call, ROLE_READ, (struct slice){0})) return; /* a stranger must not learn which names exist */
@@ -174,14 +169,13 @@ static void call_unlisted(struct redis_call *call)
         redis_await(call);
     else if (fsm_level(node->fsm) < BATCH_LEVEL)
         resp_error(&call->out, "ERR the Redis port needs newer rules: run `moonclave config set script_level=4`");
-    else if (listed > 0 || call->client->multi ||
-             !(call_named(call, call->words[0]) || call_named(call, slice_text(in_case(call->words[0], false, lower)))))
+    else if (listed > 0 || call->client->multi || !(call_named(call, call->words[0]) || call_named(call, lower)))
         unknown(call);
 }
 
 static void call_app(struct redis_call *call, const char *name)
 {
-    const struct fsm_redis *row = app_row(call, name);
+    const struct fsm_redis *row = redis_app_row(call, name);
     if (row == NULL) {
         call_unlisted(call);
     } else if (admits(call, row->query ? ROLE_READ : ROLE_WRITE, slice_text(name)) && fits(call, row->arity)) {
@@ -211,7 +205,7 @@ static void end_transaction(struct redis_client *client)
 /* The row of the app, if the client may call it. */
 static const struct fsm_redis *needs(struct redis_call *call, const char *name)
 {
-    const struct fsm_redis *row = app_row(call, name);
+    const struct fsm_redis *row = redis_app_row(call, name);
     if (row == NULL) call_unlisted(call);
     return row != NULL && admits(call, ROLE_WRITE, slice_text(name)) ? row : NULL;
 }
@@ -220,7 +214,7 @@ static void multi(struct redis_call *call)
 {
     if (call->client->multi) {
         resp_error(&call->out, "ERR MULTI calls can not be nested");
-    } else if (app_row(call, EXEC) == NULL && call->client->door->node->caught_up) {
+    } else if (redis_app_row(call, EXEC) == NULL && call->client->door->node->caught_up) {
         call_unlisted(call);
     } else {
         call->client->multi = true;
@@ -337,7 +331,7 @@ static void auth(struct redis_call *call)
         ok(call);
 }
 
-static bool set_name(struct redis_call *call, struct slice name)
+bool redis_set_name(struct redis_call *call, struct slice name)
 {
     for (size_t i = 0; i < name.size; i++) {
         if (isgraph(name.data[i]) && i < NAME_MAX_BYTES) continue;
@@ -357,7 +351,7 @@ static bool hello_options(struct redis_call *call)
         } else if (!redis_is(call->words[i], "SETNAME") || i + 1 == call->count) {
             resp_error(&call->out, "ERR Syntax error in HELLO option '%.*s'", SHOWN(call->words[i]));
             return false;
-        } else if (!set_name(call, call->words[i + 1])) {
+        } else if (!redis_set_name(call, call->words[i + 1])) {
             return false;
         }
     }
@@ -382,42 +376,6 @@ static void hello(struct redis_call *call)
             else resp_integer(&call->out, i == 5 ? version : (int64_t)client->id);
         }
         resp_head(&call->out, RESP_ARRAY, 0);
-    }
-}
-
-static void describe_client(const struct redis_client *client, struct buffer *out)
-{
-    uint64_t now_ms = net_turn_ms(client->door->node->net);
-    buffer_append_format(out, "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
-                         "resp=%d\n", client->id, net_stream_name(client->stream), client->name ? client->name : "",
-                         (now_ms - client->began_ms) / 1000, (now_ms - net_stream_moved_ms(client->stream)) / 1000,
-                         client->database, client->subscriptions,
-                         client->place.access.name[0] ? client->place.access.name : "default", client->three ? 3 : 2);
-}
-
-static void client_command(struct redis_call *call)
-{
-    const struct redis_client *client = call->client;
-    struct slice what = call->words[1];
-    bool all = redis_is(what, "LIST"), bare = call->count == 2;
-    if (redis_is(what, "ID") && bare) {
-        resp_integer(&call->out, (int64_t)client->id);
-    } else if (redis_is(what, "GETNAME") && bare) {
-        if (client->name != NULL) resp_text(&call->out, client->name);
-        else resp_null(&call->out);
-    } else if (redis_is(what, "SETNAME") && call->count == 3) {
-        if (set_name(call, call->words[2])) ok(call);
-    } else if (redis_is(what, "SETINFO") && call->count == 4) {
-        ok(call);
-    } else if ((all || redis_is(what, "INFO")) && bare) {
-        struct buffer text = {0};
-        for (const struct place *at = client->door->node->places.newest; at != NULL; at = at->next) {
-            if (at->vacate == redis_close && (all || at->context == client)) describe_client(at->context, &text);
-        }
-        resp_verbatim(&call->out, buffer_slice(&text));
-        buffer_deinit(&text);
-    } else {
-        redis_unknown_subcommand(call, "CLIENT");
     }
 }
 
@@ -467,7 +425,7 @@ static void reset(struct redis_call *call)
 static void select_database(struct redis_call *call)
 {
     int64_t number;
-    if (!read_integer(call, 1, &number)) return;
+    if (!redis_integer(call, 1, &number)) return;
     if (number < INT32_MIN || number > INT32_MAX) {
         resp_error(&call->out, "ERR value is out of range, value must between %d and %d", INT32_MIN, INT32_MAX);
     } else if (number < 0 || number >= REDIS_DATABASES) {
@@ -478,141 +436,22 @@ static void select_database(struct redis_call *call)
     }
 }
 
-/* ---- the server ---- */
-
-static void describe_command(const struct resp_writer *out, const char *name, int64_t arity, const char *flag)
-{
-    char lower[FSM_REDIS_NAME_MAX];
-    resp_head(out, RESP_ARRAY, 10);
-    resp_text(out, in_case(slice_text(name), false, lower));
-    resp_integer(out, arity);
-    resp_head(out, RESP_SET, 1);
-    resp_status(out, flag);
-    for (int i = 0; i < 3; i++) resp_integer(out, 0); /* which words are keys: only clusters of Redis need that */
-    for (int i = 0; i < 4; i++) resp_head(out, RESP_SET, 0);
-}
-
-/* After the error for COMMAND DOCS, redis-cli uses the help that it has itself. */
-static void command(struct redis_call *call)
-{
-    struct buffer described = {0};
-    const struct resp_writer out = {.out = &described, .three = call->out.three};
-    size_t owns, apps, count = 0;
-    const struct redis_command *own = own_rows(&owns);
-    const struct fsm_redis *app = fsm_redis_rows(call->client->door->node->fsm, &apps);
-    for (size_t i = 0; i < owns; i++) {
-        if (app_row(call, own[i].name) != NULL) continue;
-        describe_command(&out, own[i].name, own[i].arity, "fast");
-        count++;
-    }
-    for (size_t i = 0; i < apps; i++)
-        describe_command(&out, app[i].name, app[i].arity, app[i].query ? "readonly" : "write");
-    if (call->count == 1) {
-        resp_head(&call->out, RESP_ARRAY, count + apps);
-        buffer_append_slice(call->out.out, buffer_slice(&described));
-    } else if (call->count == 2 && redis_is(call->words[1], "COUNT")) {
-        resp_integer(&call->out, (int64_t)(count + apps));
-    } else {
-        redis_unknown_subcommand(call, "COMMAND");
-    }
-    buffer_deinit(&described);
-}
-
-static void config(struct redis_call *call)
-{
-    static const char *const rows[][2] = {
-        {"appendfsync", "always"}, {"appendonly", "yes"}, {"databases", "16"}, {"maxmemory-policy", "noeviction"},
-        {"notify-keyspace-events", ""}, {"save", ""}, {"timeout", "0"},
-    };
-    const size_t count = sizeof rows / sizeof *rows;
-    bool asked[sizeof rows / sizeof *rows] = {0};
-    size_t found = 0;
-    if (!redis_is(call->words[1], "GET") || call->count < 3) {
-        resp_error(&call->out, "ERR only CONFIG GET is supported: `moonclave config` changes settings");
-        return;
-    }
-    for (size_t i = 0; i < count; found += asked[i++]) {
-        for (size_t word = 2; word < call->count; word++)
-            asked[i] = asked[i] || channels_match(call->words[word], slice_text(rows[i][0]));
-    }
-    resp_head(&call->out, RESP_MAP, found);
-    for (size_t i = 0; i < 2 * count; i++) {
-        if (asked[i / 2]) resp_text(&call->out, rows[i / 2][i % 2]);
-    }
-}
-
-__attribute__((format(printf, 4, 5)))
-static void info_section(const struct redis_call *call, struct buffer *out, const char *name, const char *format, ...)
-{
-    char text[512];
-    bool asked = call->count == 1;
-    for (size_t i = 1; i < call->count; i++) {
-        struct slice word = call->words[i];
-        asked |= redis_is(word, name) || redis_is(word, "all") || redis_is(word, "default") ||
-                 redis_is(word, "everything");
-    }
-    va_list arguments;
-    va_start(arguments, format);
-    vsnprintf(text, sizeof text, format, arguments);
-    va_end(arguments);
-    if (asked) buffer_append_format(out, "%s# %s\r\n%s\r\n", out->size > 0 ? "\r\n" : "", name, text);
-}
-
-/* Every node takes writes, so each says that it is a master. */
-static void info(struct redis_call *call)
-{
-    const struct redis *door = call->client->door;
-    const struct node *node = door->node;
-    const struct host_load load = host_load(node->host);
-    struct buffer text = {0};
-    info_section(call, &text, "Server", "redis_version:" REDIS_VERSION "\r\nredis_mode:standalone\r\nmoonclave_version:"
-                 MOONCLAVE_VERSION "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
-                 node->options->id, (int)uv_os_getpid(), (net_turn_ms(node->net) - node->started_ms) / 1000);
-    info_section(call, &text, "Clients", "connected_clients:%" PRIu64 "\r\nmaxclients:%zu", door->clients,
-                 node->clients_max);
-    info_section(call, &text, "Memory", "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64
-                 "\r\nmaxmemory_policy:noeviction", load.state_bytes, load.state_bytes_max);
-    info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
-    info_section(call, &text, "Stats", "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
-                 door->last_id, node->metrics.redis_commands);
-    info_section(call, &text, "Replication", "role:master\r\nmoonclave_leader:%d", host_is_leader(node->host));
-    info_section(call, &text, "Cluster", "cluster_enabled:0");
-    resp_verbatim(&call->out, buffer_slice(&text));
-    buffer_deinit(&text);
-}
-
-/* Each write that was answered is on the disks of a majority: on one node, and on so many others. */
-static void wait_for_replicas(struct redis_call *call)
-{
-    struct node *node = call->client->door->node;
-    struct slice member, role;
-    int64_t number, voters = 0;
-    uint32_t count = 0;
-    if (!read_integer(call, 1, &number) || !read_integer(call, 2, &number)) return;
-    buffer_clear(&node->scratch);
-    host_members(node->host, &node->scratch);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&node->scratch));
-    for (mp_read_array(&reader, &count); count > 0 && mp_skip(&reader, &member); count--)
-        voters += mp_get_string(member, "role", &role) && redis_is(role, "voter");
-    resp_integer(&call->out, voters / 2);
-}
-
 /* ---- which one ---- */
 
 #define ALWAYS (REDIS_ANYBODY | REDIS_IN_MULTI | REDIS_SUBSCRIBED)
 
-static const struct redis_command *own_rows(size_t *count)
+const struct redis_command *redis_own_rows(size_t *count)
 {
     static const struct redis_command rows[] = { /* by name */
         {"AUTH", -2, REDIS_ANYBODY, auth},
-        {"CLIENT", -2, 0, client_command},
-        {"COMMAND", -1, REDIS_ALONE, command},
-        {"CONFIG", -2, 0, config},
+        {"CLIENT", -2, 0, server_client},
+        {"COMMAND", -1, REDIS_ALONE, server_command},
+        {"CONFIG", -2, 0, server_config},
         {"DISCARD", 1, REDIS_ANYBODY | REDIS_IN_MULTI, discard},
         {"ECHO", 2, 0, echo},
         {"EXEC", -1, REDIS_ANYBODY | REDIS_IN_MULTI, exec},
         {"HELLO", -1, REDIS_ANYBODY | REDIS_ALONE, hello},
-        {"INFO", -1, 0, info},
+        {"INFO", -1, 0, server_info},
         {"MULTI", 1, REDIS_RELIED_ON | REDIS_IN_MULTI, multi},
         {"PING", -1, REDIS_SUBSCRIBED, ping},
         {"PSUBSCRIBE", -2, REDIS_ALONE | REDIS_SUBSCRIBED, channels_subscribe},
@@ -626,7 +465,7 @@ static const struct redis_command *own_rows(size_t *count)
         {"SUBSCRIBE", -2, REDIS_ALONE | REDIS_SUBSCRIBED, channels_subscribe},
         {"UNSUBSCRIBE", -1, REDIS_ALONE | REDIS_SUBSCRIBED, channels_unsubscribe},
         {"UNWATCH", 1, 0, unwatch},
-        {"WAIT", 3, 0, wait_for_replicas},
+        {"WAIT", 3, 0, server_wait},
         {"WATCH", -2, REDIS_RELIED_ON | REDIS_IN_MULTI, watch},
     };
     *count = sizeof rows / sizeof *rows;
@@ -638,15 +477,15 @@ void redis_serve(struct redis_call *call)
     struct redis_client *client = call->client;
     char name[FSM_REDIS_NAME_MAX];
     size_t count;
-    const struct redis_command *own = own_rows(&count);
-    own = bsearch(in_case(call->words[0], true, name), own, count, sizeof *own, compare_names);
+    const struct redis_command *own = redis_own_rows(&count);
+    own = bsearch(redis_name(call->words[0], true, name), own, count, sizeof *own, compare_names);
     unsigned flags = own != NULL ? own->flags : 0;
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
     bool admitted = (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->place.access.role >= ROLE_READ);
     if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {
         resp_error(&call->out, "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
-                   "are allowed in this context", in_case(call->words[0], false, name));
-    } else if (own == NULL || (queues && app_row(call, name) != NULL)) {
+                   "are allowed in this context", redis_name(call->words[0], false, name));
+    } else if (own == NULL || (queues && redis_app_row(call, name) != NULL)) {
         call_app(call, name);
     } else if (queues) {
         resp_error(&call->out, "ERR Command not allowed inside a transaction");
