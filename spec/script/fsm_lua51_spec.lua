@@ -100,7 +100,7 @@ describe("moonclave.lua51", function()
   end)
 
   it("ends a script that spends its budget, whatever it catches", function()
-    local m = machine { command_steps_max = 300000, command_memory_max = 4 << 20, block_bytes_max = 1 << 20 }
+    local m = machine { command_steps_max = 1500000, command_memory_max = 4 << 20, block_bytes_max = 1 << 20 }
     local long = "local a, b = ('0'):rep(400000), ('0'):rep(400000) local t = { [a] = 1 } for i = 1, 100 do %s end"
     local texts = {
       "while true do pcall(function() while true do end end) end",

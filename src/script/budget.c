@@ -7,6 +7,7 @@
 #include <time.h>
 
 #define BETWEEN_TICKS 2 /* times memory_max may be in use between two ticks */
+#define SCRIPT_PARTS  5
 #define STRINGS_AT_FIRST 128 /* entries in the table of all short strings of a new VM, in every Lua 5.4 */
 #define SHORT_STRING_BYTES \
     96 /* the block of a string that Lua may share: whether it is allocated depends on the past */
@@ -86,8 +87,9 @@ static bool is_full(struct budget *budget)
 /* The error's position is on top. */
 static int raise_spent(lua_State *L, const struct budget *budget)
 {
-    lua_pushfstring(L, "more than %I steps (%s_steps_max): is there an endless loop?", (LUAI_UACINT)budget->steps_max,
-                    budget->whose);
+    lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
+                    (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),
+                    budget->in_script ? "a fifth of " : "", budget->whose);
     lua_concat(L, 2);
     return lua_error(L);
 }
@@ -214,6 +216,21 @@ void budget_slice(struct budget *budget, uint64_t steps)
 {
     budget->sliced = true;
     budget->slice_left = steps < INT64_MAX ? (int64_t)steps : INT64_MAX;
+}
+
+int64_t budget_begin_script(struct budget *budget)
+{
+    int64_t withheld = budget->steps_left - (int64_t)(budget->steps_max / SCRIPT_PARTS);
+    budget->in_script = withheld > 0;
+    if (withheld <= 0) return 0;
+    budget->steps_left -= withheld;
+    return withheld;
+}
+
+void budget_end_script(struct budget *budget, int64_t withheld)
+{
+    budget->steps_left += withheld;
+    budget->in_script = false;
 }
 
 void budget_pause(struct budget *budget)

@@ -38,6 +38,7 @@ struct budget {
     int64_t steps_left;
     int64_t slice_left; /* steps until a sliced coroutine yields */
     bool sliced;
+    bool in_script; /* budget_begin_script */
     uint64_t memory_used;
     enum budget_stop stop; /* why the command was ended */
     bool block_refused;    /* the last refused block was above block_max */
@@ -67,6 +68,10 @@ void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); 
 void budget_begin(struct budget *budget); /* a new command, with the full budget */
 /* For a coroutine: the hook yields after about `steps`, as soon as Lua can. */
 void budget_slice(struct budget *budget, uint64_t steps);
+/* Any client can send a script that loops, and a whole budget may last longer than an election timeout. So a script
+ * gets a fifth. Returns the steps that are withheld until its end. */
+int64_t budget_begin_script(struct budget *budget);
+void budget_end_script(struct budget *budget, int64_t withheld);
 void budget_pause(struct budget *budget); /* between commands: removes the hook */
 
 /* Takes steps; raises when too few are left. */

@@ -274,7 +274,9 @@ static int module_call(lua_State *L)
     lua_pushvalue(L, 1);
     lua51_set(L, SLOT_RUN);
     switch_rules(L, true);
+    int64_t withheld = budget_begin_script(budget_of(L));
     int status = lua_pcall(L, arguments, 1, handler);
+    budget_end_script(budget_of(L), withheld);
     switch_rules(L, false);
     end_call(L);
     budget_rethrow(L, status);
