@@ -90,7 +90,8 @@ local function value_after(field, old)
   local sum, rises = base + field.number, field.number >= 0
   if sum >= least and sum <= most and (sum >= base) == rises then return sum end
   if field.overflow == "WRAP" then return wrapped(field, sum) end
-  return field.overflow == "SAT" and ((rises or not field.signed and not field.adds) and most or least)
+  local seems_large = not field.adds and (not field.signed or most - sum < 0) -- as Redis' 64 bits wrap around
+  return field.overflow == "SAT" and ((rises or seems_large) and most or least)
 end
 
 local function bitfield(state, args, database, writes)

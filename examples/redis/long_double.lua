@@ -72,7 +72,10 @@ function long_double.read(text)
   local hex, whole, fraction, power = text:lower():match "^[+-]?0(x)(%x*)%.?(%x*)p?(.*)"
   if not hex then whole, fraction, power = text:match "^[+-]?(%d*)%.?(%d*)[eE]?(.*)" end
   local n = { negative = text:find "^%-" ~= nil, exponent = 0 }
-  for digit in (whole .. fraction):gmatch "." do multiply(n, hex and 16 or 10, tonumber(digit, 16)) end
+  local base = hex and 16 or 10
+  for digits in (whole .. fraction):gmatch "..?.?.?.?.?.?" do
+    multiply(n, math.tointeger(base ^ #digits), tonumber(digits, base))
+  end
   if not n[1] then return n end
   power = tonumber(power) or 0
   if power > 40000 or power < -40000 then return nil end

@@ -19,6 +19,10 @@ describe("beside a real Redis, examples/redis", function()
   cluster.it("answers generated requests alike, and differs as COMMANDS.md says", function()
     local pair <close> = pair_support.start()
     for seed = 1, 28 do assert.is_nil((select(2, compare.round(pair, seed, {})))) end
+    assert.is_nil((select(2, compare.replies(pair, { -- what only longer runs come upon
+      words "BITFIELD bits OVERFLOW SAT SET i8 0 -9223372036854775808 GET i8 0", words "SET vast 7e4900",
+      words "INCRBYFLOAT vast 1", { "EVAL", "return redis.call('INCRBYFLOAT', 'vast', '1e308')", "0" },
+    }))))
     local function without_counts(text) return (text:gsub("| %d* |", "|"):gsub("Last run.-\n", "")) end
     assert.equal(without_counts(cluster.read_file "examples/redis/COMMANDS.md"), without_counts((report(pair, {}))))
   end)
