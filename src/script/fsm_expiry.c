@@ -81,13 +81,14 @@ static void enqueue(struct fsm *fsm, struct slice path, struct state_value time,
 /* A nil time removes the expiry. */
 static void set(struct fsm *fsm, struct slice path, struct state_value time)
 {
-    if (time.type == STATE_NIL && !home_of(fsm, path)) return;
+    const struct state_table *home = home_of(fsm, path);
+    struct state_value old = home ? state_get(home, state_key_string(path)) : state_nil();
+    if (time.type == STATE_NIL && old.type == STATE_NIL) return;
     timers_prepare(fsm);
     if (is_aside(path) && !fsm->aside) fsm->aside = state_build(true);
-    struct state_table *home = home_of(fsm, path);
-    enqueue(fsm, path, state_get(home, state_key_string(path)), state_nil());
+    enqueue(fsm, path, old, state_nil());
     enqueue(fsm, path, time, state_boolean(true));
-    state_put(fsm->state, home, state_key_string(path), time);
+    state_put(fsm->state, home_of(fsm, path), state_key_string(path), time);
 }
 
 /* Adds the expiries below fsm->path to fsm->carried, each as its time, `lead`, and the rest of its path. */

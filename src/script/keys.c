@@ -12,6 +12,7 @@
 #include "script/ranges.h"
 
 #include "script/budget.h"
+#include "script/numbers.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -65,7 +66,7 @@ static void add_number(lua_State *L, int at, luaL_Buffer *out)
     if (isnan(number)) luaL_error(L, "key: part %d is NaN, which has no order", at);
     digits[0] = '\0';
     if (is_integer) {
-        snprintf(digits, sizeof digits, "%llu", number < 0 ? 0 - integer : integer);
+        numbers_text_whole(digits, false, number < 0 ? 0 - integer : integer);
     } else if (!isinf(number)) {
         ranges_charge(L, FLOAT_STEPS);
         write_float(digits, fabs(number));

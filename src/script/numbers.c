@@ -150,12 +150,9 @@ void numbers_functions_51(lua_State *L)
 }
 
 /* Most numbers of scripts are whole, and printf takes ten times as long for them. */
-size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits)
+size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole)
 {
-    if (!(fabs(number) < (digits < 17 ? 1e14 : 1e17)) || number != (double)(int64_t)number)
-        return (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.*g", digits, isnan(number) ? copysign(NAN, -1) : number);
-    uint64_t whole = (uint64_t)fabs(number);
-    size_t length = signbit(number) ? 2 : 1;
+    size_t length = negative ? 2 : 1;
     for (uint64_t rest = whole; rest > 9; rest /= 10) length++;
     char *at = text + length;
     *at = 0;
@@ -163,4 +160,11 @@ size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits)
     do *--at = (char)('0' + whole % 10);
     while (whole /= 10);
     return length;
+}
+
+size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits)
+{
+    if (!(fabs(number) < (digits < 17 ? 1e14 : 1e17)) || number != (double)(int64_t)number)
+        return (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.*g", digits, isnan(number) ? copysign(NAN, -1) : number);
+    return numbers_text_whole(text, signbit(number), (uint64_t)fabs(number));
 }

@@ -14,6 +14,7 @@ double numbers_power(struct budget *budget, double x, double y);
 #define NUMBER_TEXT_MAX 32
 /* As "%.*g" on x86-64, where a computed NaN is "-nan". At least 14 digits. Returns the length. */
 size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits);
+size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole); /* faster than snprintf */
 
 /* From now on, in this thread, `^` is numbers_power and a NaN becomes "nan" as text. Null: both are the C library's.
  * While the budget says `lua51`, a float becomes text as in Lua 5.1: "5", not "5.0".

@@ -70,6 +70,10 @@ static int print_51(char *out, double number)
 __attribute__((format(printf, 4, 0)))
 static int print_list(bool checked, char *out, size_t size, const char *format, va_list arguments)
 {
+    if (size >= NUMBER_TEXT_MAX && strcmp(format, LUA_INTEGER_FMT) == 0) {
+        lua_Integer integer = va_arg(arguments, lua_Integer);
+        return (int)numbers_text_whole(out, integer < 0, integer < 0 ? 0 - (uint64_t)integer : (uint64_t)integer);
+    }
     bool hexadecimal = strcmp(format, "%a") == 0;
     if (!hexadecimal && strcmp(format, LUA_NUMBER_FMT) != 0) return vsnprintf(out, size, format, arguments);
     double number = va_arg(arguments, double);

@@ -318,11 +318,19 @@ static void make_portable(lua_State *L)
     lua_replace(L, 1);
 }
 
+/* Whether the format names its byte order, and has only integers of a given size. */
+static bool is_portable(lua_State *L)
+{
+    const char *format = lua_tostring(L, 1);
+    return budget_of(L)->script_level > 3 && *format == '>' && !format[strspn(format, ">iI12345678")];
+}
+
 /* pack, packsize, unpack: little-endian on every machine, unless the format says otherwise. */
 static int string_packed(lua_State *L)
 {
     check_slice(L, 1);
     if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
+    if (is_portable(L)) return lua_tocfunction(L, lua_upvalueindex(1))(L);
     if (budget_of(L)->script_level > 1) make_portable(L);
     lua_pushliteral(L, "<");
     lua_pushvalue(L, 1);
