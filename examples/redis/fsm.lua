@@ -8,7 +8,6 @@ require "groups"
 require "hashes"
 require "keys"
 require "lists"
-require "scripting"
 require "server"
 require "sets"
 require "sort"
@@ -16,6 +15,7 @@ require "sorted_sets"
 require "streams"
 require "strings"
 require "transactions"
+require "scripting" -- last, because it reads the table of commands while it loads
 
 local fsm = { version = 1, init = keyspace.init, commands = {}, queries = { ready = blocking.ready }, redis = {} }
 

@@ -1,7 +1,7 @@
 -- Reads arguments as Redis does, and raises its errors.
 local parse = {}
 
-local find, tonumber, huge, math_type = string.find, tonumber, math.huge, math.type
+local find, tonumber, huge, math_type, unpack = string.find, tonumber, math.huge, math.type, table.unpack
 
 -- ---- errors ----
 
@@ -29,9 +29,8 @@ for number = -10, 100 do COMMON[number .. ""] = number end
 -- Nil unless the text is the one way to write a 64-bit integer: "+1", "01" and "-0" are not.
 function parse.to_integer(text)
   if COMMON[text] then return COMMON[text] end
-  if not find(text, "^%-?[1-9]%d*$") then return nil end
-  local number = tonumber(text)
-  if #text < 19 or math_type(number) == "integer" then return number end
+  local number = #text <= 20 and tonumber(text)
+  return number and math_type(number) == "integer" and number .. "" == text and number or nil
 end
 
 local to_integer = parse.to_integer
@@ -111,6 +110,12 @@ end
 
 -- ---- lists of words ----
 
+-- A new list of the words from `first` to `last`. A constructor is faster, but its words must fit on the stack.
+function parse.words(args, first, last)
+  if last - first < 1000 then return { unpack(args, first, last) } end
+  return table.move(args, first, last, 1, {})
+end
+
 -- The arguments of LMPOP and ZMPOP, from args[first] on: the keys, the value in `sides` of the side, and the count.
 function parse.multiple_pop(args, first, sides)
   local size = parse.at_least(args[first], 1, "numkeys should be greater than 0")
@@ -121,7 +126,7 @@ function parse.multiple_pop(args, first, sides)
     if most or args[i]:upper() ~= "COUNT" or not args[i + 1] then parse.syntax() end
     most = parse.at_least(args[i + 1], 1, "count should be greater than 0")
   end
-  return table.move(args, first + 1, last, 1, {}), side, most or 1
+  return parse.words(args, first + 1, last), side, most or 1
 end
 
 -- The count of HRANDFIELD and ZRANDMEMBER, and whether `word` follows it.

@@ -10,7 +10,7 @@ local registry = require "registry"
 local calls = {}
 
 local commands, fits, strings = registry.commands, registry.fits, lua51.strings
-local type, math_type, pcall, null = type, math.type, pcall, null
+local type, math_type, tointeger, null = type, math.type, math.tointeger, null
 
 local DEPTH_MAX = 20 -- of tables in a reply
 local OF_THE_DOOR = {}
@@ -90,13 +90,10 @@ end
 
 -- ---- from a script's value to its reply ----
 
-local function to_reply(value, resp, depth)
-  local kind = type(value)
-  if kind == "string" then return value end
-  if kind == "number" then return math.tointeger((math.modf(value))) or math.mininteger end
-  if kind == "boolean" then return resp == 3 and { boolean = value } or value end
-  if kind ~= "table" then return false end
-  if depth > DEPTH_MAX then return refusal "reached lua stack limit" end
+local to_reply
+
+-- The reply for a table that is not a list; nil for a list.
+local function to_named(value, resp, depth)
   if type(value.err) == "string" then return { err = line_of(trimmed(value.err)) } end
   if type(value.ok) == "string" then return { ok = line_of(value.ok) } end
   if type(value.double) == "number" then return value.double end
@@ -106,15 +103,31 @@ local function to_reply(value, resp, depth)
     return { text = verbatim.string }
   end
   local field = type(value.map) == "table" and "map" or type(value.set) == "table" and "set"
-  if not field then
-    for i, item in ipairs(value) do list[i] = to_reply(item, resp, depth + 1) end
-    return list
-  end
+  if not field then return nil end
   for _, name in ipairs(lua51.keys(value[field])) do
     list[#list + 1] = to_reply(name, resp, depth + 2)
     if field == "map" then list[#list + 1] = to_reply(value.map[name], resp, depth + 2) end
   end
   return { [field] = list }
+end
+
+function to_reply(value, resp, depth)
+  local kind = type(value)
+  if kind == "string" then return value end
+  if kind == "number" then return tointeger(value) or tointeger((math.modf(value))) or math.mininteger end
+  if kind == "boolean" then return resp == 3 and { boolean = value } or value end
+  if kind ~= "table" then return false end
+  if depth > DEPTH_MAX then return refusal "reached lua stack limit" end
+  local named = (value.err or value.ok or value.double or value.big_number or value.verbatim_string or value.map
+    or value.set) and to_named(value, resp, depth)
+  if named then return named end
+  local size = 0
+  while value[size + 1] ~= nil do size = size + 1 end
+  local list = parse.words(value, 1, size)
+  for i = 1, size do
+    if type(list[i]) ~= "string" then list[i] = to_reply(list[i], resp, depth + 1) end
+  end
+  return list
 end
 
 -- The text of what a script has raised.
@@ -176,20 +189,23 @@ local function check(run, name, args)
   return row
 end
 
+local function run_checked(run, name, args)
+  local row, why = check(run, name, args)
+  if not row then error { message = why } end
+  return row.run(run.state, args, run.ctx, run.database, run)
+end
+
+local UNCHECKED = {} -- the rows that need no check but that of their arity
+for name, row in pairs(commands) do
+  if not (row.noscript or row.blocks) then UNCHECKED[name], UNCHECKED[name:lower()] = row, row end
+end
+
 -- redis.call or redis.pcall. `failed` gets the error.
 local function caller(failed)
-  return function(run, name, ...)
-    local args, row = strings(...), commands[name]
-    local arity = args and row and not (row.noscript or row.blocks or run.read_only) and row.arity
-    if not arity or arity ~= #args + 1 and (arity > 0 or #args + 1 < -arity) then -- most calls need no more checks
-      local why
-      row, why = check(run, name, args)
-      if not row then return failed(failure(why)) end
-    end
-    local done, reply = pcall(row.run, run.state, args, run.ctx, run.database, run)
-    if not done then return failed(type(reply) == "table" and failure(reply.message, reply.code) or failure(reply)) end
-    return to_value(reply, run.resp)
-  end
+  return lua51.caller(UNCHECKED, run_checked, function(run, done, reply)
+    if done then return to_value(reply, run.resp) end
+    return failed(type(reply) == "table" and failure(reply.message, reply.code) or failure(reply))
+  end)
 end
 
 -- ---- the table `redis`: each function gets the run before the script's arguments ----

@@ -10,7 +10,7 @@ local parse = require "parse"
 local registry = require "registry"
 local scanning = require "scanning"
 
-local fail, raise, move = parse.fail, calls.raise, table.move
+local fail, raise = parse.fail, calls.raise
 
 local NO_SCRIPT = { noscript = true }
 local FLAGS = { "no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys" }
@@ -24,7 +24,7 @@ local function split(args, message)
   local size = parse.integer(args[2], message)
   if size > #args - 2 then fail "Number of keys can't be greater than number of args" end
   if size < 0 then fail "Number of keys can't be negative" end
-  return move(args, 3, size + 2, 1, {}), move(args, size + 3, #args, 1, {})
+  return parse.words(args, 3, size + 2), parse.words(args, size + 3, #args)
 end
 
 -- `writes` is true or false if the code has flags, and nil if it has none.
@@ -67,7 +67,8 @@ local function evaluator(by_sha, read_only)
     if by_sha and #args[1] ~= 40 then fail("No matching script. Please use EVAL.", "NOSCRIPT") end
     local keys, others = split(args)
     local sha = by_sha and args[1]:lower() or store_script(state, args[1])
-    local script = state.scripts and state.scripts[sha] or fail("No matching script. Please use EVAL.", "NOSCRIPT")
+    local scripts = state.scripts
+    local script = scripts and scripts[sha] or fail("No matching script. Please use EVAL.", "NOSCRIPT")
     local run = run_of(state, ctx, database, read_only, script.writes)
     run.variables = { KEYS = keys, ARGV = others }
     return calls.run(run, sha, script)

@@ -53,6 +53,7 @@ struct function {
     const uint8_t *locals, *end;  /* the names of its variables */
     struct instruction *code;     /* one more than count */
     int count, line, registers;
+    bool has_long_string; /* among its constants; a short one is compared by its address */
 };
 
 struct pass {
@@ -99,16 +100,19 @@ static struct slice read_string(const uint8_t **at)
     return since(start, *at);
 }
 
-/* Includes the upvalues that follow them. */
-static void skip_constants(const uint8_t **at)
+/* Includes the upvalues that follow them. true: one is a long string. */
+static bool skip_constants(const uint8_t **at)
 {
+    bool has_long = false;
     for (int left = read_number(at); left > 0; left--) {
         int tag = *(*at)++;
+        has_long = has_long || tag == LUA_TSTRING + 16;
         if (tag % 16 == LUA_TSTRING) read_string(at);
         if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
     }
     int upvalues = read_number(at);
     *at += 3 * upvalues;
+    return has_long;
 }
 
 static void read_debug(const uint8_t **at, struct function *f)
@@ -148,7 +152,7 @@ static struct function read_function(struct pass *pass)
     f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
     for (int pc = 0; pc < f.count; pc++, *at += 4) memcpy(&f.code[pc].word, *at, 4);
     start = *at;
-    skip_constants(at);
+    f.has_long_string = skip_constants(at);
     int inner = read_number(at);
     f.constants = since(start, *at);
     for (; inner > 0; inner--) change_function(pass, &f.inner);
@@ -271,7 +275,8 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
     bool has_key = op == GETTABLE || op == SETTABLE || (op == SELF && !(word >> 15 & 1));
     bool is_number = op_of(before) == LOADF && a_of(before) == key && !now.reached;
     if (has_key && !is_number) write_event(out, EVENT_WEIGH, key, f->registers);
-    for (int i = op == FORPREP ? 3 : op >= EQ && op <= EQK; i > 0; i--)
+    bool compares = op == EQK ? f->has_long_string : op >= EQ && op < EQK;
+    for (int i = op == FORPREP ? 3 : compares; i > 0; i--)
         write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
     if (op == VARARG) write_call(out, LOADI, (uint32_t)f->registers, METHOD_GC, EVENT_VARARGS);
     if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */

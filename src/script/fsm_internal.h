@@ -88,6 +88,7 @@ struct fsm {
     struct state_table *aside;   /* the same; null: empty */
     /* References in the registry; 0: none. */
     int handle_anchors, handle_metatable, context, commands, queries, arguments, migrate, modules;
+    int lua51_slots[11]; /* enum lua51_slot */
     int64_t version; /* of the app; 0: it has none */
     void (*log)(void *context, const char *text);
     void *log_context;

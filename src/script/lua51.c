@@ -8,22 +8,18 @@
 #include "script/lua51.h"
 
 #include "script/bytecode.h"
-#include "script/numbers.h"
 #include "state/readers.h"
 
 #include <string.h>
 
 #define MESSAGE_BYTES_MAX 512 /* a longer error is not one of Lua's own */
 
-const char lua51_slots[SLOT_COUNT];
-
 /* ---- the border ---- */
 
-/* Allocates nothing, so it cannot fail. */
-static void switch_rules(lua_State *L, bool script)
+void lua51_switch(lua_State *L, bool script)
 {
     budget_of(L)->lua51 = script;
-    lua_pushliteral(L, "__index"); /* a string that always exists */
+    lua51_get(L, SLOT_TEXT);
     lua51_get(L, script ? SLOT_STRINGS : SLOT_STRINGS_APP);
     lua_setmetatable(L, -2);
     lua_pushinteger(L, 0);
@@ -32,7 +28,15 @@ static void switch_rules(lua_State *L, bool script)
     lua_pop(L, 2);
 }
 
-static void import(lua_State *L, int depth, bool read_only);
+int lua51_cross(lua_State *L, int arguments)
+{
+    lua51_switch(L, false);
+    int status = lua_pcall(L, arguments, 1, 0);
+    lua51_switch(L, true);
+    budget_rethrow(L, status);
+    lua51_import(L, 0, false);
+    return status == LUA_OK ? 1 : lua_error(L);
+}
 
 /* Calls the app's function, the upvalue, with the run before the script's arguments. */
 static int call_app(lua_State *L)
@@ -41,12 +45,7 @@ static int call_app(lua_State *L)
     lua_pushvalue(L, lua_upvalueindex(1));
     lua51_get(L, SLOT_RUN);
     lua_rotate(L, 1, 2);
-    switch_rules(L, false);
-    int status = lua_pcall(L, lua_gettop(L) - 1, 1, 0);
-    switch_rules(L, true);
-    budget_rethrow(L, status);
-    import(L, 0, false);
-    return status == LUA_OK ? 1 : lua_error(L);
+    return lua51_cross(L, lua_gettop(L) - 1);
 }
 
 /* Pushes a copy of the table at `from`. Keys that are not those of a list are put in their sorted order. */
@@ -55,9 +54,9 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
     lua_Integer count = 0, listed = 0;
     for (lua_pushnil(L); lua_next(L, from); lua_pop(L, 1)) count++;
     budget_charge(L, 4 + 2 * (uint64_t)count);
-    lua51_new_table(L, (int)count);
+    lua51_new_table(L, (int)count, 0);
     for (; listed < count && lua_rawgeti(L, from, listed + 1) != LUA_TNIL; listed++) {
-        import(L, depth + 1, read_only);
+        lua51_import(L, depth + 1, read_only);
         lua_rawseti(L, from + 1, listed + 1);
     }
     lua_settop(L, from + 1);
@@ -65,7 +64,7 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
     if (count == 1) { /* as in { ok = "OK" }: there is nothing to sort */
         lua_pushnil(L);
         lua_next(L, from);
-        import(L, depth + 1, read_only);
+        lua51_import(L, depth + 1, read_only);
         lua51_put(L, from + 1);
         return;
     }
@@ -78,21 +77,20 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
         }
         lua_pushvalue(L, -1);
         lua_rawget(L, from);
-        import(L, depth + 1, read_only);
+        lua51_import(L, depth + 1, read_only);
         lua51_put(L, from + 1);
     }
     lua_pop(L, 1);
 }
 
-/* Replaces the app's value on top by one for a script. */
-static void import(lua_State *L, int depth, bool read_only)
+void lua51_import(lua_State *L, int depth, bool read_only)
 {
     int at = lua_gettop(L), type = lua_type(L, at);
     if (type == LUA_TSTRING || type == LUA_TBOOLEAN || type == LUA_TNIL) return;
     if (depth > VALUE_DEPTH_MAX) luaL_error(L, "a value for a script is nested too deep");
     luaL_checkstack(L, 12, NULL);
     if (type == LUA_TNUMBER) lua_pushnumber(L, lua51_one_nan(lua_tonumber(L, at)));
-    if (type == LUA_TFUNCTION) lua_pushcclosure(L, call_app, 1);
+    if (type == LUA_TFUNCTION && lua_tocfunction(L, at) != lua51_call_command) lua_pushcclosure(L, call_app, 1);
     if (type == LUA_TUSERDATA) fsm_copy_out(L, fsm_table_of(L, at));
     if (type == LUA_TUSERDATA || type == LUA_TTABLE) {
         import_table(L, lua_gettop(L), depth, read_only);
@@ -205,9 +203,15 @@ static void show_globals(lua_State *L)
 static void push_globals(lua_State *L, int run)
 {
     int at = lua_gettop(L) + 1;
-    if (lua_getfield(L, run, "variables") != LUA_TTABLE) lua_newtable(L);
-    import(L, 0, false);
-    lua_copy(L, -1, at);
+    lua_createtable(L, 0, 2);
+    lua_Integer count = lua_getfield(L, run, "variables") == LUA_TTABLE ? sandbox_push_keys(L, at + 1) : 0;
+    for (lua_Integer i = 1; i <= count; i++) {
+        lua_rawgeti(L, at + 2, i);
+        lua_pushvalue(L, -1);
+        lua_rawget(L, at + 1);
+        lua51_import(L, 1, false);
+        lua_rawset(L, at);
+    }
     lua_settop(L, at);
     lua_getfield(L, run, "globals");
     luaL_argcheck(L, lua51_push_shown(L, at + 1), run, "`globals` must come from lua51.globals");
@@ -266,18 +270,18 @@ static int module_call(lua_State *L)
     }
     for (int i = 0; i < arguments; i++) {
         lua_pushvalue(L, 3 + i);
-        import(L, 0, false);
+        lua51_import(L, 0, false);
     }
     push_globals(L, 1);
     /* From here to the end of the call nothing can raise. */
     show_globals(L);
     lua_pushvalue(L, 1);
     lua51_set(L, SLOT_RUN);
-    switch_rules(L, true);
+    lua51_switch(L, true);
     int64_t withheld = budget_begin_script(budget_of(L));
     int status = lua_pcall(L, arguments, 1, handler);
     budget_end_script(budget_of(L), withheld);
-    switch_rules(L, false);
+    lua51_switch(L, false);
     end_call(L);
     budget_rethrow(L, status);
     lua_pushboolean(L, status == LUA_OK);
@@ -302,29 +306,6 @@ static int module_keys(lua_State *L)
         lua_rawseti(L, 3, ++kept);
     }
     return 1;
-}
-
-static int module_strings(lua_State *L)
-{
-    int count = lua_gettop(L);
-    uint64_t bytes = 0;
-    bool complete = true;
-    lua_createtable(L, count, 0);
-    for (int i = 1; i <= count; i++) {
-        char text[NUMBER_TEXT_MAX];
-        int type = lua_type(L, i);
-        if (type == LUA_TSTRING)
-            lua_pushvalue(L, i);
-        else if (type == LUA_TNUMBER)
-            lua_pushlstring(L, text, numbers_text_51(text, lua_tonumber(L, i), 17));
-        else
-            lua_pushnil(L);
-        complete = complete && !lua_isnil(L, -1);
-        bytes += type == LUA_TSTRING ? lua_rawlen(L, i) : 64;
-        lua_rawseti(L, count + 1, i);
-    }
-    budget_charge(L, (uint64_t)count + bytes / BYTES_PER_STEP); /* for what the app will do with them */
-    return complete;
 }
 
 /* ---- opening ---- */
@@ -368,12 +349,16 @@ static void open_metatable(lua_State *L, enum lua51_slot of_app, enum lua51_slot
 void lua51_provide(lua_State *L, const char *name)
 {
     static const luaL_Reg functions[] = {
-        {"call", module_call}, {"check", module_check},     {"globals", module_globals}, {"keys", module_keys},
-        {"sha1", lua51_sha1},  {"strings", module_strings}, {NULL, NULL},
+        {"call", module_call}, {"caller", lua51_caller}, {"check", module_check},    {"globals", module_globals},
+        {"keys", module_keys}, {"sha1", lua51_sha1},     {"strings", lua51_strings}, {NULL, NULL},
     };
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->modules);
     int modules = lua_gettop(L);
     if (lua_getfield(L, modules, name) != LUA_TNIL) return;
+    for (int slot = 0; slot < SLOT_COUNT; slot++) {
+        lua_pushliteral(L, "");
+        fsm_of(L)->lua51_slots[slot] = luaL_ref(L, LUA_REGISTRYINDEX);
+    }
     lua51_cache_open(L);
     lua51_tables_open(L);
     open_libraries(L);

@@ -2,6 +2,7 @@
  * moonclave.lua51: runs a client's text as Lua 5.1, with the libraries of Redis' scripts, in the VM of the app.
  *
  *   lua51.c          the module: calls, read-only views, and the border between the app and a script
+ *   lua51_caller.c   the usual path of redis.call
  *   lua51_source.c   rewrites the text for Lua 5.4; the cache of compiled scripts
  *   lua51_tables.c   the private metatables, `#` and `next`
  *   lua51_order.c    the order in which Lua 5.1 visits keys
@@ -38,21 +39,30 @@ enum lua51_slot {
     SLOT_STRINGS,
     SLOT_NUMBERS_APP,
     SLOT_NUMBERS,
+    SLOT_TEXT,        /* any string */
     SLOT_COUNT
 };
-extern const char lua51_slots[SLOT_COUNT];
+_Static_assert(SLOT_COUNT == sizeof((struct fsm *)0)->lua51_slots / sizeof(int), "each slot has a reference");
 static inline int lua51_get(lua_State *L, enum lua51_slot slot)
 {
-    return lua_rawgetp(L, LUA_REGISTRYINDEX, &lua51_slots[slot]);
+    return lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->lua51_slots[slot]);
 }
 static inline void lua51_set(lua_State *L, enum lua51_slot slot)
 {
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &lua51_slots[slot]);
+    lua_rawseti(L, LUA_REGISTRYINDEX, fsm_of(L)->lua51_slots[slot]);
 }
 
 /* ---- lua51.c ---- */
 void lua51_provide(lua_State *L, const char *name); /* adds it to the modules of the app that loads, once */
 void lua51_reword(lua_State *L);                    /* gives the error on top the words of Lua 5.1 */
+void lua51_switch(lua_State *L, bool script);       /* to a script's rules, or the app's; cannot fail */
+int lua51_cross(lua_State *L, int arguments);       /* calls the app for a script; returns as a C function does */
+void lua51_import(lua_State *L, int depth, bool read_only); /* replaces the app's value on top by one for a script */
+
+/* ---- lua51_caller.c ---- */
+int lua51_caller(lua_State *L);
+int lua51_call_command(lua_State *L); /* the function that it makes, which crosses the border by itself */
+int lua51_strings(lua_State *L);
 
 /* ---- lua51_source.c ---- */
 void lua51_cache_open(lua_State *L);
@@ -63,7 +73,7 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared);
 /* ---- lua51_tables.c: `at` is an absolute index ---- */
 void lua51_tables_open(lua_State *L);
 int lua51_event(lua_State *L); /* what compiled code calls: enum bytecode_event */
-void lua51_new_table(lua_State *L, int elements);
+void lua51_new_table(lua_State *L, int elements, int fields);
 void lua51_put(lua_State *L, int at);         /* as lua_rawset, and remembers the order of keys; raises for a view */
 void lua51_will_change(lua_State *L, int at); /* before lua_rawseti; raises for a view */
 lua_Integer lua51_length(lua_State *L, int at);

@@ -261,7 +261,7 @@ static void decode_table(struct parser *p, int closing)
     lua_State *L = p->L;
     if (++p->depth > LUA51_DEPTH_MAX || !lua_checkstack(L, 12))
         luaL_error(L, "Found too many nested data structures (%d) at character %d", p->depth, (int)(p->at - p->text));
-    lua51_new_table(L, 0);
+    lua51_new_table(L, 0, 0);
     int table = lua_gettop(L), kind = read_token(p);
     for (lua_Integer count = 1; kind != closing || count > 1; count++, kind = read_token(p)) {
         if (closing == '}') {

@@ -142,7 +142,8 @@ static void unpack(lua_State *L, struct slice *rest, int depth);
 
 static void unpack_table(lua_State *L, struct slice *rest, uint64_t count, bool is_map, int depth)
 {
-    lua51_new_table(L, is_map || count > 64 ? 0 : (int)count);
+    int room = count > 64 ? 0 : (int)count;
+    lua51_new_table(L, is_map ? 0 : room, is_map ? room : 0);
     int table = lua_gettop(L);
     for (uint64_t i = 1; i <= count; i++) {
         unpack(L, rest, depth + 1);

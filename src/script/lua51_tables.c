@@ -65,21 +65,22 @@ static bool has_field(lua_State *L, int at, int field)
 /* Pushes the table's own metatable, and makes it if necessary. */
 static void push_own(lua_State *L, int at, int room)
 {
-    if (has_field(L, at, OWN)) {
-        lua_getmetatable(L, at);
-        return;
+    if (lua_getmetatable(L, at)) {
+        bool own = lua_rawgeti(L, -1, OWN) != LUA_TNIL;
+        lua_pop(L, 2 - own);
+        if (own) return;
     }
     budget_charge(L, 8);
-    push_private(L, assign, room > 4 ? room : 4);
+    push_private(L, assign, room > 8 ? room : 8);
     lua_pushinteger(L, room);
     lua_rawseti(L, -2, OWN);
     lua_pushvalue(L, -1);
     lua_setmetatable(L, at);
 }
 
-void lua51_new_table(lua_State *L, int elements)
+void lua51_new_table(lua_State *L, int elements, int fields)
 {
-    lua_createtable(L, elements, 0);
+    lua_createtable(L, elements, fields);
     lua51_get(L, SLOT_BLANK);
     lua_setmetatable(L, -2);
 }
@@ -111,7 +112,7 @@ bool lua51_push_shown(lua_State *L, int at)
 static void copy_view(lua_State *L, int at)
 {
     int copy = lua_gettop(L) + 1;
-    lua51_new_table(L, 0);
+    lua51_new_table(L, 0, 0);
     for (; luaL_getmetafield(L, at, "__index") == LUA_TTABLE; lua_settop(L, copy)) {
         lua_replace(L, at);
         for (lua_Integer i = 1, count = sandbox_push_keys(L, at); i <= count; i++) {
