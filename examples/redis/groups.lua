@@ -240,8 +240,9 @@ XINFO.STREAM = { -3, function(state, args, _, database)
       "last-entry", streams.entries(entries, { limit = 1, reverse = true })[1] or false,
     }
   end
+  local nodes = streams.count_nodes(value)
   return { map = {
-    "length", count(entries), "radix-tree-keys", count(value.nodes), "radix-tree-nodes", count(value.nodes) + 1,
+    "length", count(entries), "radix-tree-keys", nodes, "radix-tree-nodes", nodes + 1,
     "last-generated-id", ids.text(value.last), "max-deleted-entry-id", ids.text(value.deleted),
     "entries-added", value.added, "recorded-first-entry-id", ids.text(at(entries, 1) or ids.MIN), table.unpack(rest),
   } }

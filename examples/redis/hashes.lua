@@ -10,17 +10,30 @@ local command, query, fail = registry.command, registry.query, parse.fail
 local find, changed = keyspace.find, keyspace.changed
 
 local SMALL = 512
-local EMPTY = { hash = {}, order = {} }
 
 local function get(state, database, name, field)
   local fields = find(state, database, name, "hash")
   return fields and fields[field]
 end
 
--- `args` has the key, then fields and their values. Returns how many fields are new.
-local function set(state, database, args)
-  local fields, hash = find(state, database, args[1], "hash")
-  if not fields then fields, hash = keyspace.create(state, database, args[1], "hash", EMPTY) end
+-- One write of a whole table costs less than a write for each field.
+local function create(state, database, args)
+  local fields, order, size = {}, {}, 0
+  for i = 2, #args, 2 do
+    local field = args[i]
+    if not fields[field] then
+      size = size + 1
+      order[size] = field
+    end
+    fields[field] = args[i + 1]
+  end
+  keyspace.put(state, database, args[1], { hash = fields, order = size <= SMALL and order or nil })
+  return size
+end
+
+-- `args` has the key, then fields and their values. `fields` and `hash` are from `find`. Returns how many are new.
+local function set_found(state, database, args, fields, hash)
+  if not fields then return create(state, database, args) end
   local added, order, size = 0, nil, nil
   for i = 2, #args, 2 do
     local field = args[i]
@@ -37,6 +50,10 @@ local function set(state, database, args)
   end
   changed(state, database, args[1])
   return added
+end
+
+local function set(state, database, args)
+  return set_found(state, database, args, find(state, database, args[1], "hash"))
 end
 
 local function in_order(_, hash) return hash.order and copy(hash.order) end
@@ -86,9 +103,10 @@ query("HGET", 3, function(state, args, _, database) return get(state, database, 
 query("HGETALL", 2, function(state, args, _, database) return { map = with_values(all(state, database, args[1])) } end)
 
 command("HINCRBY", 4, function(state, args, _, database)
-  local amount, old = parse.integer(args[3]), get(state, database, args[1], args[2])
+  local amount, fields, hash = parse.integer(args[3]), find(state, database, args[1], "hash")
+  local old = fields and fields[args[2]]
   local sum = old and parse.sum(parse.integer(old, "hash value is not an integer"), amount) or amount
-  set(state, database, { args[1], args[2], sum .. "" })
+  set_found(state, database, { args[1], args[2], sum .. "" }, fields, hash)
   return sum
 end)
 

@@ -16,11 +16,12 @@ local function digits_of(number)
   return tens .. number - tens * 10
 end
 
-function ids.text(id)
-  local ms, sequence = unpack(">i8i8", id)
+function ids.join(ms, sequence)
   if ms | sequence >= 0 then return ms .. "-" .. sequence end
   return digits_of(ms) .. "-" .. digits_of(sequence)
 end
+
+function ids.text(id) return ids.join(unpack(">i8i8", id)) end
 
 local function after(id)
   local ms, sequence = unpack(">i8i8", id)

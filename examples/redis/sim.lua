@@ -146,7 +146,7 @@ invariants.scores_ordered = every("zset", function(value)
 end)
 
 invariants.nodes_counted = every("stream", function(value)
-  local entries = 0
+  local entries = value.added - value.counted
   for _, left in pairs(value.nodes) do entries = entries + left end
   return entries == size(value.stream)
 end)

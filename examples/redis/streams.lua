@@ -6,6 +6,7 @@
 --   deleted   the greatest id that XDEL has removed
 --   nodes     the last id of each run of 100 entries -> how many of them are left; trimming with ~ removes whole nodes
 --   room      how many more entries the last node takes
+--   counted   what `added` was when `nodes` and `room` were last brought up to date
 --   groups    name -> group
 local blocking = require "blocking"
 local ids = require "ids"
@@ -17,7 +18,8 @@ local command, query, fail = registry.command, registry.query, parse.fail
 local find, changed, at, count = keyspace.find, keyspace.changed, at, count
 
 local NODE = 100
-local EMPTY = { stream = {}, last = ids.MIN, added = 0, deleted = ids.MIN, nodes = {}, room = 0, groups = {} }
+local EMPTY =
+  { stream = {}, last = ids.MIN, added = 0, deleted = ids.MIN, nodes = {}, room = 0, counted = 0, groups = {} }
 
 local streams = {}
 
@@ -80,6 +82,25 @@ local function trim_options(args, adds)
   return i, must_exist, threshold, roughly and (most == 0 and math.maxinteger or most or 100 * NODE)
 end
 
+-- Puts the latest entries into nodes. XADD does that only now and then, so it must be done before an entry goes.
+local function settle(entries, value)
+  local loose, nodes = value.added - value.counted, value.nodes
+  if loose == 0 then return end
+  local room = value.room
+  while loose > 0 do
+    local node, size = at(nodes, -1)
+    if room > 0 then nodes[node] = nil else size, room = 0, NODE end
+    local taken = math.min(loose, room)
+    loose, room = loose - taken, room - taken
+    nodes[at(entries, -loose - 1)] = size + taken
+  end
+  value.room, value.counted = room, value.added
+end
+
+function streams.count_nodes(value)
+  return count(value.nodes) + (value.added - value.counted - value.room + NODE - 1) // NODE
+end
+
 local function remove_node(value, node)
   if node == at(value.nodes, -1) then value.room = 0 end
   value.nodes[node] = nil
@@ -88,6 +109,7 @@ end
 local function trim(entries, value, threshold, most)
   local length, by_id, removed = count(entries), type(threshold) == "string", 0
   while by_id or length - removed > threshold do
+    if count(value.nodes) < 2 then settle(entries, value) end -- only the last node can be out of date
     local node, size = at(value.nodes, 1)
     if not node then break end
     local excess = length - removed - (by_id and count(entries, { from = threshold }) or threshold)
@@ -104,17 +126,17 @@ local function trim(entries, value, threshold, most)
   return removed
 end
 
--- The id of a new entry, from XADD's "*", "time-*" or whole id.
+-- The two parts of the id of a new entry, from XADD's "*", "time-*" or whole id.
 local function next_id(text, last, now)
   if last == ids.MAX then fail "The stream has exhausted the last possible ID, unable to add more items" end
   local ms, sequence = ids.parts(last)
-  if text == "*" and math.ult(ms, now) then return ids.of(now, 0) end
-  if text == "*" then return ids.of(sequence == -1 and ms + 1 or ms, sequence + 1) end
+  if text == "*" and ms >= 0 and ms < now then return now, 0 end
+  if text == "*" then return sequence == -1 and ms + 1 or ms, sequence + 1 end
   local time = text:match "^(.*)%-%*$"
   local id = ids.parse(time or text)
   if time and ids.parts(id) == ms then id = ids.of(ms, sequence + 1) end
   if id <= last then fail "The ID specified in XADD is equal or smaller than the target stream top item" end
-  return id
+  return ids.parts(id)
 end
 
 -- ---- reading ----
@@ -144,7 +166,7 @@ function streams.read_options(args, in_group)
         fail "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified."
       end
       local last = (#args + i) // 2
-      options.names, options.ids = table.move(args, i + 1, last, 1, {}), table.move(args, last + 1, #args, 1, {})
+      options.names, options.ids = parse.words(args, i + 1, last), parse.words(args, last + 1, #args)
     else
       parse.syntax()
     end
@@ -155,20 +177,20 @@ end
 -- ---- the commands ----
 
 command("XADD", -5, function(state, args, ctx, database)
-  local i, must_exist, threshold, most = trim_options(args, true)
+  local i, must_exist, threshold, most = 2, false, nil, nil
+  if args[2] ~= "*" then i, must_exist, threshold, most = trim_options(args, true) end
   if #args - i < 2 or (#args - i) % 2 == 1 then parse.arity "xadd" end
   if args[i] ~= "*" and ids.read(args[i]) == ids.MIN then fail "The ID specified in XADD must be greater than 0-0" end
   local entries, value = find(state, database, args[1], "stream")
   if not entries and must_exist then return nil end
   if not entries then entries, value = streams.create(state, database, args[1]) end
-  local id, nodes, room = next_id(args[i], value.last, ctx.time), value.nodes, value.room
-  entries[id] = #args < 100 and { table.unpack(args, i + 1) } or table.move(args, i + 1, #args, 1, {})
-  value.last, value.added, value.room = id, value.added + 1, (room - 1) % NODE
-  local node, size = at(nodes, -1)
-  if room > 0 then nodes[node], nodes[id] = nil, size + 1 else nodes[id] = 1 end
+  local ms, sequence = next_id(args[i], value.last, ctx.time)
+  local id, added = ids.of(ms, sequence), value.added + 1
+  entries[id], value.last, value.added = parse.words(args, i + 1, #args), id, added
+  if added % NODE == 0 then settle(entries, value) end
   if threshold then trim(entries, value, threshold, most) end
   changed(state, database, args[1])
-  return ids.text(id)
+  return ids.join(ms, sequence)
 end)
 
 command("XDEL", -3, function(state, args, _, database)
@@ -176,6 +198,7 @@ command("XDEL", -3, function(state, args, _, database)
   if not entries then return 0 end
   local doomed, deleted = {}, 0
   for i = 2, #args do doomed[i - 1] = ids.parse(args[i]) end
+  settle(entries, value)
   for _, id in ipairs(doomed) do
     if entries[id] then
       local node, size = range(value.nodes, { from = id })()
@@ -233,9 +256,11 @@ command("XSETID", -3, function(state, args, _, database)
   if added and added < count(entries) then
     fail "The entries_added specified in XSETID is smaller than the target stream length"
   end
+  settle(entries, value)
   local node, size = at(value.nodes, -1)
   if node and node > id then value.nodes[node], value.nodes[id] = nil, size end
-  value.last, value.added = id, added or value.added
+  value.last = id
+  if added then value.added, value.counted = added, added end
   if deleted ~= ids.MIN then value.deleted = deleted end
   return keyspace.OK
 end)
