@@ -33,6 +33,7 @@ struct budget {
     lua_State *L;
     unsigned script_level; /* the rules for its scripts: the setting of that name */
     bool lua51;            /* a script in Lua 5.1 runs (lua51.h) */
+    int frozen;            /* the set of frozen.c, in the registry; 0: there is none yet */
     uint64_t steps_max, memory_max, block_max;
     const char *whose; /* the first word of their settings' names: "command" */
     int64_t steps_left;

@@ -14,22 +14,19 @@
 #define INSTEAD   "a restart would lose the change. Keep the value in `state`, or in a local of the command"
 #define VARIABLE  "'%s' is outside the state and cannot be changed after loading: " INSTEAD
 
-static const char set_key; /* in the registry */
-
 /* ---- refusing ---- */
 
 bool frozen_is_closed(lua_State *L)
 {
-    bool closed = lua_rawgetp(L, LUA_REGISTRYINDEX, &set_key) != LUA_TNIL;
-    lua_pop(L, 1);
-    return closed;
+    return budget_of(L)->frozen != 0;
 }
 
 static bool is_frozen(lua_State *L, const void *address)
 {
-    bool closed = lua_rawgetp(L, LUA_REGISTRYINDEX, &set_key) != LUA_TNIL;
-    bool frozen = closed && lua_rawgetp(L, -1, address) != LUA_TNIL;
-    lua_pop(L, 1 + closed);
+    if (!frozen_is_closed(L)) return false;
+    lua_rawgeti(L, LUA_REGISTRYINDEX, budget_of(L)->frozen);
+    bool frozen = lua_rawgetp(L, -1, address) != LUA_TNIL;
+    lua_pop(L, 2);
     return frozen;
 }
 
@@ -178,5 +175,5 @@ void frozen_close(lua_State *L, int module)
         lua_pop(L, 1);
     }
     lua_pop(L, 1);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &set_key);
+    budget_of(L)->frozen = luaL_ref(L, LUA_REGISTRYINDEX);
 }
