@@ -27,6 +27,24 @@ describe("beside a real Redis, examples/redis", function()
     assert.equal(without_counts(cluster.read_file "examples/redis/COMMANDS.md"), without_counts((report(pair, {}))))
   end)
 
+  cluster.it("trims long streams by the same nodes", function()
+    local pair <close> = pair_support.start()
+    local requests, id = {}, 0
+    local function ask(format, ...) requests[#requests + 1] = words(format:format(...)) end
+    for round = 1, 60 do
+      for _ = 1, round * 37 % 170 do
+        id = id + 1
+        ask("XADD s %s %d f v", round % 4 == 0 and "MAXLEN ~ 120" or "", id)
+      end
+      ask("XINFO STREAM s")
+      if round % 3 == 0 then ask("XDEL s %d %d", id, id - round) end
+      if round % 7 == 0 then ask("XSETID s %d ENTRIESADDED %d", id, id + round) end
+      if round % 5 == 0 then ask("XTRIM s MINID %s %d", round % 2 == 0 and "~" or "=", id - round) end
+      if round % 11 == 0 then ask("XTRIM s MAXLEN ~ %d", round - 11) end
+    end
+    assert.is_nil((select(2, compare.replies(pair, requests))))
+  end)
+
   it("is judged strictly, also where replies may differ", function()
     local function agrees(line, theirs, ours)
       local function replies(bytes)
