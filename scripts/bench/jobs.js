@@ -1,11 +1,14 @@
 // The producer and the workers of jobs.lua. SERVERS is "moonclave:PORT:NODE" or "sentinel:PORT".
-//   node jobs.js SERVERS work FILE          a worker; appends its records to FILE
+//   node jobs.js SERVERS work FILE          a worker; appends its records to FILE, until SIGTERM
 //   node jobs.js SERVERS add FIRST LAST PID adds these jobs, and kills PID when half of them are acknowledged
 //   node jobs.js SERVERS drain              waits until no job is left, and prints how many are completed
+const { once } = require("node:events");
 const fs = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Queue, Worker } = require("bullmq");
 
+const UNLOCKED = /^(Missing lock|Lock mismatch|could not renew lock) for job /;
+const BROKEN = /^E(CONNREFUSED|CONNRESET|PIPE)$/;
 const [servers, role, ...rest] = process.argv.slice(2);
 const [system, port, node] = servers.split(":");
 const retry = () => 50;
@@ -19,27 +22,31 @@ const connection = {
 const open = () => new Queue("jobs", { connection }).on("error", () => {});
 
 const roles = {
-  // A record has the worker's pid, and then: "run ID" when a job begins; "completed ID" when the server has
-  // acknowledged its end; "unlocked ID" when the server has refused its end for want of the lock; "broken" for a
-  // lost connection; "error TEXT". All workers append to one file, so the records are in the order of time.
-  work(path) {
+  // The records: "run ID" when a job begins; "unlocked ID" when the server refuses the end of that run for want of the
+  // lock; "broken" for a lost connection; "error TEXT".
+  async work(path) {
     const file = fs.openSync(path, "a");
-    const record = (text) => fs.writeSync(file, `${process.pid} ${text}\n`);
-    const worker = new Worker("jobs", async ({ id }) => record(`run ${id}`) && sleep(5),
-      { connection, concurrency: 16, lockDuration: 2000, stalledInterval: 1000, maxStalledCount: 100 });
+    const record = (text) => fs.writeSync(file, `${text}\n`);
     let connected = false;
-    worker.on("completed", ({ id }) => record(`completed ${id}`));
-    worker.on("active", () => (connected = true));
+    const worker = new Worker("jobs", async (job) => {
+      connected = true;
+      record(`run ${job.id}`);
+      const complete = job.moveToCompleted.bind(job);
+      job.moveToCompleted = (...words) => complete(...words).catch((error) => {
+        if (UNLOCKED.test(error.message)) record(`unlocked ${job.id}`);
+        throw error;
+      });
+      await sleep(5);
+    }, { connection, concurrency: 16, lockDuration: 2000, stalledInterval: 1000, maxStalledCount: 100 });
     worker.on("ioredis:close", () => {
       if (connected) record("broken");
       connected = false;
     });
     worker.on("error", ({ code, message }) => {
-      const id = message.match(/^(?:Missing lock|Lock mismatch) for job (j\d+)\./)?.[1];
-      if (id) record(`unlocked ${id}`);
-      else if (!/^E(CONNREFUSED|CONNRESET|PIPE)$/.test(code)) record(`error ${message.replace(/j\d+|\n/g, "*")}`);
+      if (!UNLOCKED.test(message) && !BROKEN.test(code)) record(`error ${message.replaceAll("\n", " ")}`);
     });
-    return new Promise(() => {});
+    await once(process, "SIGTERM");
+    await worker.close();
   },
 
   // A job has its own id, so an add that ioredis sends again does not make a second job.

@@ -11,8 +11,8 @@ local FIGURES = {
   { "failovers", "failovers" },
   { "broken", "times that a worker lost its connection" },
   { "lost", "**jobs never done**" },
-  { "twice", "jobs done again after their worker had lost its lock" },
-  { "unexplained", "**jobs done again otherwise**" },
+  { "twice", "jobs done twice where a worker had lost its lock" },
+  { "unexplained", "**jobs done twice otherwise**" },
   { "completed", "jobs that the server lists as completed" },
   { "error", "other errors that workers saw" },
   { "seconds", "seconds" },
@@ -20,31 +20,18 @@ local FIGURES = {
 local rows = { { "" } }
 for i, figure in ipairs(FIGURES) do rows[i + 1] = { figure[2] } end
 
--- What the workers' records say (jobs.js). Each run of a job except the last must have ended without its lock.
+-- What the workers' records say (jobs.js). Of the runs of a job, all but one must have ended without their lock.
 local function judge(records)
   local figures = { added = JOBS, lost = 0, twice = 0, unexplained = 0, broken = 0, error = 0 }
   local jobs = {}
-  for id = 1, JOBS do jobs["j" .. id] = {} end
-  for worker, kind, rest in records:gmatch "(%d+) (%a+) ?([^\n]*)\n" do
+  for id = 1, JOBS do jobs["j" .. id] = { run = 0, unlocked = 0 } end
+  for kind, rest in records:gmatch "(%a+) ?([^\n]*)\n" do
     if kind == "error" then kit.say("a worker saw: %s", rest) end
-    if figures[kind] then
-      figures[kind] = figures[kind] + 1
-    elseif kind == "run" then
-      table.insert(jobs[rest], { worker = worker })
-    else
-      for _, run in ipairs(jobs[rest]) do
-        if run.worker == worker and not run.outcome then
-          run.outcome = kind
-          break
-        end
-      end
-    end
+    local counts = figures[kind] and figures or jobs[rest]
+    counts[kind] = counts[kind] + 1
   end
-  for _, runs in pairs(jobs) do
-    local verdict = #runs == 0 and "lost" or #runs > 1 and "twice"
-    for i = 1, #runs - 1 do
-      if runs[i].outcome ~= "unlocked" then verdict = "unexplained" end
-    end
+  for _, job in pairs(jobs) do
+    local verdict = job.run == 0 and "lost" or job.run > job.unlocked + 1 and "unexplained" or job.run > 1 and "twice"
     if verdict then figures[verdict] = figures[verdict] + 1 end
   end
   return figures
@@ -69,7 +56,11 @@ local function run(title, c)
     c.rejoin(name)
   end
   local completed = tonumber(kit.nodejs { PROGRAM, c.servers(0), "drain" })
-  for _, worker in ipairs(workers) do assert(not worker.exited, cluster.read_file(worker.log)) end
+  for _, worker in ipairs(workers) do cluster.signal(worker, "sigterm") end
+  for _, worker in ipairs(workers) do
+    cluster.wait(worker)
+    assert(worker.code == 0, cluster.read_file(worker.log))
+  end
   local figures = judge(cluster.read_file(records))
   figures.completed, figures.failovers, figures.seconds = completed, c.failovers(), kit.now() - began
   table.insert(rows[1], title)
