@@ -68,8 +68,9 @@ local function run(title, c)
   return figures
 end
 
+-- A restarted node runs the scripts since its last snapshot again. Early snapshots keep that short.
 local function moonclave()
-  local c <close> = systems.door { flags = kit.split(options.flags) }
+  local c <close> = systems.door { flags = kit.split("--snapshot-log-bytes=4194304," .. options.flags) }
   local failovers = 0
   function c.servers(number) return ("moonclave:%d:%d"):format(c.redis_port, number % 3) end
   function c.failovers() return failovers end
