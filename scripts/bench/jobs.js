@@ -1,7 +1,7 @@
 // The producer and the workers of jobs.lua. SERVERS is "moonclave:PORT:NODE" or "sentinel:PORT".
 //   node jobs.js SERVERS work FILE          a worker; appends its records to FILE, until SIGTERM
 //   node jobs.js SERVERS add FIRST LAST PID adds these jobs, and kills PID when half of them are acknowledged
-//   node jobs.js SERVERS drain              waits until no job is left, and prints how many are completed
+//   node jobs.js SERVERS drain              waits until no job is left
 const { once } = require("node:events");
 const fs = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
@@ -49,7 +49,7 @@ const roles = {
     await worker.close();
   },
 
-  // A job has its own id, so an add that ioredis sends again does not make a second job.
+  // A job has its own id, and is kept for a while. So an add that ioredis sends again does not make a second job.
   async add(...words) {
     const [first, last, pid] = words.map(Number);
     const queue = open();
@@ -57,7 +57,7 @@ const roles = {
     let acknowledged = 0;
     await Promise.all(Array.from({ length: 16 }, async () => {
       while (next <= last) {
-        await queue.add("job", {}, { jobId: `j${next++}` });
+        await queue.add("job", {}, { jobId: `j${next++}`, removeOnComplete: 10000 });
         if (++acknowledged === Math.ceil((last - first + 1) / 2)) process.kill(pid, "SIGKILL");
       }
     }));
@@ -66,7 +66,6 @@ const roles = {
   async drain() {
     const queue = open();
     while ((await queue.getJobCountByTypes("waiting", "active")) > 0) await sleep(100);
-    console.log(await queue.getCompletedCount());
   },
 };
 

@@ -1,4 +1,4 @@
--- The scripts of `make bench` and `make bench-scale`, with tiny sizes. No figure is judged.
+-- The scripts of `make bench` and its relatives, with tiny sizes. No figure is judged.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local kit = require "scripts.bench.kit"
@@ -6,8 +6,8 @@ local shell = require "support.shell"
 local systems = require "scripts.bench.systems"
 
 local function run(script, folder, more)
-  return shell.run("lua5.4 scripts/bench/%s.lua --folder=%s --rounds=1 --seconds=0.02 --shrink=5000 %s", script,
-    shell.quote(folder), more)
+  return shell.run("lua5.4 scripts/bench/%s.lua --folder=%s %s --seconds=0.02 --shrink=5000 %s", script,
+    shell.quote(folder), script == "jobs" and "--kills=1" or "--rounds=1", more)
 end
 
 describe("the benchmarks", function()
@@ -44,6 +44,14 @@ describe("the benchmarks", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("live", folder, "--only=hot,writes --without=etcd,redis"))
       assert.equal(5, select(2, text:gsub("| moonclave | %d", "")), text)
+    end)
+  end)
+
+  it("compare examples/redis with Redis, and account for each job while a leader is killed", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("redis", folder, "--only=pipelined-get,bullmq"))
+      assert.equal(2, select(2, text:gsub("| ≥ 0%.%dx | %a+ +| [%d.]+x +| [%d.]+x +|", "")), text)
+      assert.matches("never done%*%* +| 0 ", expect.exit(0, run("jobs", folder, "--only=moonclave")))
     end)
   end)
 
