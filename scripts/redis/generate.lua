@@ -84,6 +84,7 @@ local function draw(family, round, queued)
   local spoilable = not (queued and SUBCOMMANDS[name]) and (queued or not may_block(requests[1]))
   if #requests == 1 and spoilable and random(10) == 1 then spoil(requests[1], round) end
   if name == "LPOS" and has(requests[1], tostring(math.mininteger)) then return {} end -- see differences.lua
+  if name:find "SCAN$" and (requests[1][name == "SCAN" and 2 or 3] or ""):find "^%-" then return {} end -- no cursor
   if requests[#requests][1]:find "^SORT" then table.insert(requests, 1, CLEARS_ERRNO) end
   local relayable = not (OUTSIDE[name] or SUBCOMMANDS[name] or has(requests[1], "BLOCK"))
   if #requests == 1 and relayable and random(20) == 1 then

@@ -14,7 +14,8 @@ local SCAN_OPTIONS = " (COUNT 1000) [MATCH glob]"
 
 return {
   keys = {
-    "COPY key key [DB database] [REPLACE]", "DBSIZE", "DEL {key}", "EXISTS {key}", "EXPIRE key seconds" .. CONDITION,
+    "COPY key key [DB database] [REPLACE]", "KEYS *; DBSIZE", "DEL {key}", "EXISTS {key}",
+    "EXPIRE key seconds" .. CONDITION,
     "EXPIREAT key second" .. CONDITION, "EXPIRETIME key", "FLUSHALL [SYNC|ASYNC]", "FLUSHDB [SYNC|ASYNC]", "KEYS glob",
     "MOVE key database", "PERSIST key", "PEXPIRE key ms" .. CONDITION, "PEXPIREAT key moment" .. CONDITION,
     "PEXPIRETIME key", "PTTL key", "KEYS *; RANDOMKEY", "RENAME key key", "RENAMENX key key",

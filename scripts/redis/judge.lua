@@ -82,6 +82,9 @@ for name, unit in pairs { TTL = 1000, PTTL = 1, EXPIRETIME = 1000, PEXPIRETIME =
   end
 end
 
+-- Redis also counts keys that have expired, until it has collected them. The witness lists the others.
+function rules.DBSIZE(theirs, ours, _, witness) return ours.value == #witness and theirs.value > ours.value end
+
 -- Only the line of a syntax error is the same.
 for name in ("EVAL EVAL_RO SCRIPT"):gmatch "%S+" do
   rules[name] = function(theirs, ours)
