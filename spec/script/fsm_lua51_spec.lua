@@ -10,6 +10,8 @@ local globals = lua51.globals { app = {
   fail = function() error(SHARED) end,
   text = function(_, x) return x .. "" end,
   field = function(_, t) return t.x end,
+  echo = function(_, x) return x end,
+  keyed = function(_, zero) return { [zero and 0 or SHARED] = true } end,
   nested = function(run) return lua51.call(run, "return 1") end,
 } }
 local function run(state, command)
@@ -39,6 +41,9 @@ describe("moonclave.lua51", function()
     for _, row in ipairs {
       { "app.shared().list[1] = 2 app.stored().n = 2 return app.stored().n", 1 },
       { "xpcall(app.fail, function(e) e.list[1] = 2 end) return app.shared().list[1]", 1 },
+      { "return (pcall(function() app.echo(function(run) run.state.stored.n = 2 end)() end))", false },
+      { "return (pcall(function() app.echo { rawset } end))", false },
+      { "next(app.keyed()).list[1] = 2 return 1 / -next(app.keyed(true))", -math.huge },
       { "return app.text(5) .. 5", "5.05" },
       { "return app.field(setmetatable({}, { __index = error })) == nil", true },
       { "return getmetatable('') or getmetatable(1) or getmetatable(_G) or getmetatable(cjson.null) or 0", 0 },

@@ -1,9 +1,9 @@
 /*
  * The module moonclave.lua51 (lua51.h), and the border between the app and a script.
  *
- * What the app gives to a script is copied: integers become floats, tables become the script's own, and functions are
- * wrapped, so that they run under the app's rules. What a script gives to the app is not copied. The app sees such
- * tables without the script's metamethods, so a script's code runs only within lua51.call.
+ * What the app gives to a script is copied: integers become floats, tables become the script's own, and the functions
+ * among its globals are wrapped, so that they run under the app's rules. What a script gives to the app is not copied.
+ * The app sees such tables without the script's metamethods, so a script's code runs only within lua51.call.
  */
 #include "script/lua51.h"
 
@@ -48,6 +48,16 @@ static int call_app(lua_State *L)
     return lua51_cross(L, lua_gettop(L) - 1);
 }
 
+/* Pops the app's key and value, and puts copies into the table at `at`. */
+static void import_field(lua_State *L, int at, int depth, bool read_only)
+{
+    for (int i = 0; i < 2; i++) {
+        lua_insert(L, -2);
+        lua51_import(L, depth + 1, read_only);
+    }
+    lua51_put(L, at);
+}
+
 /* Pushes a copy of the table at `from`. Keys that are not those of a list are put in their sorted order. */
 static void import_table(lua_State *L, int from, int depth, bool read_only)
 {
@@ -64,8 +74,7 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
     if (count == 1) { /* as in { ok = "OK" }: there is nothing to sort */
         lua_pushnil(L);
         lua_next(L, from);
-        lua51_import(L, depth + 1, read_only);
-        lua51_put(L, from + 1);
+        import_field(L, from + 1, depth, read_only);
         return;
     }
     sandbox_push_keys(L, from);
@@ -77,8 +86,7 @@ static void import_table(lua_State *L, int from, int depth, bool read_only)
         }
         lua_pushvalue(L, -1);
         lua_rawget(L, from);
-        lua51_import(L, depth + 1, read_only);
-        lua51_put(L, from + 1);
+        import_field(L, from + 1, depth, read_only);
     }
     lua_pop(L, 1);
 }
@@ -88,6 +96,8 @@ void lua51_import(lua_State *L, int depth, bool read_only)
     int at = lua_gettop(L), type = lua_type(L, at);
     if (type == LUA_TSTRING || type == LUA_TBOOLEAN || type == LUA_TNIL) return;
     if (depth > VALUE_DEPTH_MAX) luaL_error(L, "a value for a script is nested too deep");
+    /* It may be the script's own function, which would then get the run. */
+    if (type == LUA_TFUNCTION && !read_only) luaL_error(L, "only lua51.globals can give a function to a script");
     luaL_checkstack(L, 12, NULL);
     if (type == LUA_TNUMBER) lua_pushnumber(L, lua51_one_nan(lua_tonumber(L, at)));
     if (type == LUA_TFUNCTION && lua_tocfunction(L, at) != lua51_call_command) lua_pushcclosure(L, call_app, 1);
