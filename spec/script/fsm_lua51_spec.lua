@@ -173,6 +173,11 @@ describe("moonclave.lua51", function()
       local m = machine(settings)
       for i = 1, 600 do assert.equal(i, outcome(m, ("local a = '%s' return %d"):format(("x"):rep(30000), i))) end
       assert.equal(1, outcome(m, text))
+      -- Lua frees only half of its spare call frames in one collection.
+      for n = 4000, 12000, 2000 do
+        assert.equal(1, outcome(m, ("local function f(n) return n < 1 and 1 or f(n - 1) end return f(%d)"):format(n)))
+        assert.equal(1, outcome(m, text), n)
+      end
     end)
   end)
 end)

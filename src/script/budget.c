@@ -76,12 +76,19 @@ static void end_slice(lua_State *L, struct budget *budget)
 }
 
 /* Memory in use includes everything reachable, so if this is true on one node, it is true on every node. Nodes may
- * differ in whether they have to collect first, but not in the answer. */
+ * differ in whether they have to collect first, but not in the answer.
+ *
+ * A collection frees only half of the call frames, and of the table of short strings, that earlier commands have left.
+ * So from level 4 on it is repeated while the other half could be enough. */
 static bool is_full(struct budget *budget)
 {
-    if (budget->memory_used <= budget->memory_max) return false;
-    lua_gc(budget->L, LUA_GCCOLLECT);
-    return budget->memory_used > budget->memory_max;
+    for (uint64_t freed = UINT64_MAX; budget->memory_used > budget->memory_max;) {
+        uint64_t before = budget->memory_used;
+        if (freed < before - budget->memory_max) return true;
+        lua_gc(budget->L, LUA_GCCOLLECT);
+        freed = budget->script_level > 3 && budget->memory_used < before ? before - budget->memory_used : 0;
+    }
+    return false;
 }
 
 /* The error's position is on top. */
