@@ -61,7 +61,8 @@ static void write_quoted(lua_State *L, struct slice text)
 }
 
 /* Copies flags, width and precision to `form`; returns the conversion's letter. Leaves out the flags that C does not
- * define for it, and the # of %g, on which C libraries disagree. */
+ * define for it, and the # of %g, on which C libraries disagree. %g gets an l, which changes nothing: in the static
+ * program, numbers_bind.c would take "%.14g" for Lua's own conversion. */
 static const char *read_form(lua_State *L, const char *at, char *form)
 {
     size_t flags = strspn(at, "-+ #0");
@@ -76,7 +77,7 @@ static const char *read_form(lua_State *L, const char *at, char *form)
     for (size_t i = 0; at + i < letter; i++) {
         if (i >= flags || strchr(defined, at[i])) *form++ = at[i];
     }
-    sprintf(form, "%s%c", strchr("diouxX", *letter) ? "ll" : "", *letter);
+    sprintf(form, "%s%c", strchr("diouxX", *letter) ? "ll" : *letter == 'g' ? "l" : "", *letter);
     return letter;
 }
 
