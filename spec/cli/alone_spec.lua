@@ -67,6 +67,15 @@ describe("the program alone in an empty " .. (rooted and "root" or "folder"), fu
     assert.is_true(text == select(2, cluster.execute(cluster.program, read)))
   end)
 
+  cluster.it("gives the numbers of a client's script their text in Lua 5.1", function()
+    shell.write(folder.path .. "/client.lua", [[
+      local lua51 = require "moonclave.lua51"
+      local _, text = lua51.call({ globals = lua51.globals {}, name = "@s" }, "return ('%.14g'):format(5) .. 10 / 2")
+      assert(text == "55", text)
+      return { commands = { nothing = function() end } }]])
+    alone("check", "client.lua", "--entries=1")
+  end)
+
   cluster.it("says to other Lua programs that they need more", function()
     local text = expect.exit(1, cluster.execute(command { "env" }))
     assert.matches("moonclave.sim is not found: other Lua programs need the library as files", text, 1, true)
