@@ -12,7 +12,7 @@ end
 
 local FAR = "a time after the year 287,396 (2^53 ms) is lowered to that"
 local CURSOR = "walks in the order of names, and returns each once. A cursor is kept in the state, so the command is a "
-  .. "write; after an hour the scan begins again"
+  .. "write, and fails in EVALSHA_RO and FCALL_RO if there is a next page; after an hour the scan begins again"
 local LATE = "no HELP. In MULTI, a wrong subcommand fails in EXEC and does not abort it"
 local WHOLE = "copies the string, which may have at most 16 MiB (`block_bytes_max`)"
 local NODES = "with `~`, removes whole runs of 100 entries; Redis also ends a run at 4 kB"

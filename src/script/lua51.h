@@ -1,10 +1,10 @@
 /*
  * moonclave.lua51: runs a client's text as Lua 5.1, with the libraries of Redis' scripts, in the VM of the app.
  *
- *   lua51.c          the module: calls, read-only views, and the border between the app and a script
+ *   lua51.c          the module: calls, globals, and the border between the app and a script
  *   lua51_caller.c   the usual path of redis.call
  *   lua51_source.c   rewrites the text for Lua 5.4; the cache of compiled scripts
- *   lua51_tables.c   the private metatables, `#` and `next`
+ *   lua51_tables.c   the private metatables, read-only views, `#` and `next`
  *   lua51_order.c    the order in which Lua 5.1 visits keys
  *   lua51_base.c     the base functions and `table`
  *   lua51_strings.c  `string`, `struct` and SHA-1
@@ -27,7 +27,7 @@
 #define LUA51_VALUES_MAX 8000 /* on the stack of a C function of Lua 5.1 */
 #define LUA51_DEPTH_MAX  1000 /* of JSON and msgpack */
 
-/* Values in the registry, where frozen.c does not look. None of them carries anything from one call to the next. */
+/* Values in the registry, where frozen.c does not look. Only the cache carries anything to the next call. */
 enum lua51_slot {
     SLOT_RUN,         /* the first argument of the running lua51.call; false: none runs */
     SLOT_ENVIRONMENT, /* a view, which shows the globals of the running call */
