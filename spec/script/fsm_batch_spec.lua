@@ -41,8 +41,9 @@ describe("a batch", function()
   end)
 
   it("ends after much work, a spent budget or a large result, and leaves the rest undone", function()
-    for _, code in ipairs { "for _ = 1, 2100000 do end", "while true do end", "return ('x'):rep(1 << 20)" } do
-      local machine = load(nil, { command_steps_max = 3000000 })
+    for _, code in ipairs { "for _ = 1, 50000 do local _ = state.a end", "for _ = 1, 10100000 do end",
+      "while true do end", "return ('x'):rep(1 << 20)" } do
+      local machine = load(nil, { command_steps_max = 11000000 })
       apply(machine, command "state.a = 1", command(code), command "state.a = 2")
       assert.equal(result { OK, 1 }, apply(machine, query "return state.a"))
     end

@@ -9,8 +9,10 @@
 #include <lauxlib.h>
 #include <stdlib.h>
 
-/* A batch ends after a call that reaches one of these, or BATCH_REPLY_BYTES. All are frozen, as outcomes are. */
-#define BATCH_STEPS 2000000
+/* A batch ends after a call that reaches one of these, or BATCH_REPLY_BYTES. All are frozen, as outcomes are. Releases
+ * of Lua may count other steps, so an ordinary batch must reach its reads first. */
+#define BATCH_READS 50000
+#define BATCH_STEPS 10000000
 #define BATCH_CALLS 8192
 
 #define STRING_HEAD 5 /* bytes of msgpack's longest head of a binary string */
@@ -48,6 +50,7 @@ enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struc
         reply_write_error(reply, ERROR_BAD_REQUEST, "a batch is the array [seed, call, call ...]");
         return ERROR_BAD_REQUEST;
     }
+    fsm->reads = 0;
     random_init(&fsm->random, fsm->entry.seed ^ seed);
     buffer_append(reply, (uint8_t[STRING_HEAD]){0xc6}, STRING_HEAD);
     for (uint32_t i = 1; i < count && i <= BATCH_CALLS; i++) {
@@ -60,7 +63,9 @@ enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struc
         if (code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STEPS) code = tell_busy(fsm, reply, told);
         reply->data[told - 1] = (uint8_t)code;
         steps += fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
-        if (fsm->budget.stop != BUDGET_RUNS || steps >= BATCH_STEPS || reply->size - begin >= BATCH_REPLY_BYTES) break;
+        if (fsm->budget.stop != BUDGET_RUNS || fsm->reads >= BATCH_READS || steps >= BATCH_STEPS ||
+            reply->size - begin >= BATCH_REPLY_BYTES)
+            break;
     }
     put_u32(reply->data + begin + 1, __builtin_bswap32((uint32_t)(reply->size - begin - STRING_HEAD)));
     return ERROR_OK;

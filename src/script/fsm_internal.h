@@ -83,6 +83,7 @@ struct fsm {
     size_t copy_capacity;
     uint64_t timer, due_ms;      /* of the timer whose command runs; 0: none */
     struct buffer fired;         /* that timer */
+    uint64_t reads;              /* of values in the state, since the last batch began */
     bool saw_time;               /* ctx.time was read since the last query began */
     struct buffer path, carried; /* fsm_expiry.c */
     struct state_table *aside;   /* the same; null: empty */

@@ -136,6 +136,7 @@ void fsm_end_handles(struct fsm *fsm)
 
 void fsm_push_value(struct fsm *fsm, struct state_value value)
 {
+    fsm->reads++;
     if (!tree_push_plain(fsm->L, value)) fsm_push_table(fsm, value.table);
 }
 
