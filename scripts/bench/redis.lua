@@ -4,7 +4,7 @@ local shell = require "support.shell"
 local systems = require "scripts.bench.systems"
 
 local options = kit.options { { "rounds", 3, "how often each figure is measured" } }
-local KEYS, SIZE, CLIENTS, JOBS = kit.shrunk(10000), 256, 256, kit.shrunk(math.ceil(5000 * options.seconds))
+local KEYS, SIZE, CLIENTS, JOBS = kit.shrunk(10000), 256, 256, kit.shrunk(math.ceil(3000 * options.seconds))
 local targets = { { "", "Redis per second", "3 nodes", "least to most", "target", "reached", "at the leader",
   "1 node" } }
 local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
