@@ -27,7 +27,7 @@
 #define GATHER_US  1000 /* in a longer turn, the node gets the first messages meanwhile */
 #define WATCH_US   400  /* for the node's next message: enough for a query in a local network */
 #define STREAK     16   /* before the worker watches */
-#define REST       50   /* after a watch that took too long, none for so many times its length */
+#define REST       10   /* after a watch that took too long, none for so many times its length */
 #define BUCKETS    4093 /* of sleepers */
 #define NOTHING    ((struct slice){0})
 #define NOTE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
