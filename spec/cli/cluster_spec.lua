@@ -41,3 +41,16 @@ describe("moonclave cluster --no-repl", function()
     end)
   end
 end)
+
+describe("moonclave cluster", function()
+  cluster.it("opens its prompt if the config file names a secret", function()
+    cluster.in_folder(function(folder)
+      cluster.write_file(folder .. "/secret", select(2, cluster.moonclave "secret"))
+      uv.fs_chmod(folder .. "/secret", tonumber("600", 8))
+      cluster.write_file(folder .. "/node.lua", ("return { secret_file = %q }"):format(folder .. "/secret"))
+      local screen <close> = screens.open({ cluster.program, "cluster", "examples/counter.lua", "--nodes=1",
+        "--config=" .. folder .. "/node.lua" }, { columns = 200, rows = 100, environment = { TMPDIR = folder } })
+      screen:expect("#%d+>", 60000)
+    end)
+  end)
+end)

@@ -1,4 +1,5 @@
 local children = require "moonclave.shell.children"
+local config = require "moonclave.shell.config"
 local flags = require "moonclave.shell.flags"
 local setup = require "moonclave.shell.setup"
 local tty = require "moonclave.tty"
@@ -10,8 +11,9 @@ local NAMES_SHOWN = 3
 local function how_to_try(names, is_kv, address, http_ports, redis_port)
   local lines = { "\nThe cluster is ready. Try it in another terminal, on any node:\n" }
   local function add(text, ...) lines[#lines + 1] = text:format(...) end
-  if redis_port then add("  redis-cli -p %d", redis_port) end
-  if is_kv then
+  if redis_port then
+    add("  redis-cli -p %d", redis_port)
+  elseif is_kv then
     add("  curl -X PUT --data-binary hello http://127.0.0.1:%d/kv/greeting", http_ports[1])
     add("  curl http://127.0.0.1:%d/kv/greeting", http_ports[#http_ports])
   else
@@ -23,7 +25,7 @@ local function how_to_try(names, is_kv, address, http_ports, redis_port)
     end
   end
   add("  curl http://127.0.0.1:%d/v1/status\n  %s status --addr %s\n", http_ports[1], arg[0], address)
-  if not is_kv then add "Arguments: JSON after -d for commands, ?name=value for queries." end
+  if not (is_kv or redis_port) then add "Arguments: JSON after -d for commands, ?name=value for queries." end
   return table.concat(lines, "\n")
 end
 
@@ -58,6 +60,7 @@ at the end, unless --data is given.
     flags.check_settings(options.settings)
     local names, is_kv = setup.read_app(options[1], options)
     local ports, http_ports = setup.choose_ports(options)
+    local secret_file = options.config and config.read(options.config).secret_file
     local folder <close> = setup.make_folder(options.data)
     local log, prompt = folder.path .. "/cluster.log", not options.no_repl and tty.isatty(0) and tty.isatty(1)
     local nodes = setup.plan_nodes(options, folder.path, ports, http_ports)
@@ -66,6 +69,7 @@ at the end, unless --data is given.
     io.stdout:flush()
     return nil, nil, children.run {
       nodes = nodes, log = log, prompt = prompt, stop_s = (options.settings.stop_timeout_ms or 10000) / 1000,
+      secret_file = secret_file,
       ready = function()
         print(how_to_try(names, is_kv, nodes[1].address, http_ports, options.redis_port))
         print(prompt and ("Or here. The nodes' logs continue in\n  %s\n"):format(log) or "Ctrl-C ends it.\n")

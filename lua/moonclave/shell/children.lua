@@ -20,6 +20,7 @@ local SIGINT, SIGTERM = 2, 15
 ---@field ready fun()       called when all nodes are ready
 ---@field prompt boolean    open a REPL then; when the REPL ends, the nodes stop
 ---@field log string        the file for the nodes' logs while there is a REPL
+---@field secret_file? string
 ---@field print? fun(self, number: integer, line: string)  takes the lines of the logs, in place of the terminal
 ---@field tick? fun(self)   called in each turn while the cluster runs
 ---@field asked? integer    afterwards: the signal that asked this process to end
@@ -100,15 +101,16 @@ end
 
 -- ---- waiting until all are ready ----
 
-local function is_ready(node)
-  local client <close> = moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false }
+local function is_ready(node, secret_file)
+  local client <close> = moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false,
+    secret_file = secret_file }
   local status = client and client:call("status", nil, { address = node.address, timeout = ASK_S })
   return status and status.ready
 end
 
 function children:await()
   for _, node in ipairs(self.nodes) do
-    node.ready = node.ready or is_ready(node)
+    node.ready = node.ready or is_ready(node, self.secret_file)
     if not node.ready then return end
   end
   self.all_ready = true
@@ -116,7 +118,8 @@ function children:await()
   if not self.prompt then return end
   local addresses = {}
   for i, node in ipairs(self.nodes) do addresses[i] = node.address end
-  self.repl = workers.run(program.path(), { arg[0], "repl", table.concat(addresses, ",") }, true)
+  self.repl = workers.run(program.path(), { arg[0], "repl", table.concat(addresses, ","),
+    self.secret_file and "--secret-file=" .. self.secret_file or nil }, true)
   self.output = io.open(self.log, "a")
 end
 
