@@ -133,7 +133,7 @@ const struct fsm_redis *redis_app_row(const struct redis_call *call, const char 
 /* false: these two have replied with an error. */
 bool redis_integer(struct redis_call *call, size_t at, int64_t *value);
 bool redis_set_name(struct redis_call *call, struct slice name);
-void redis_unknown_subcommand(struct redis_call *call, const char *command);
+void redis_other_subcommand(struct redis_call *call, const char *command, const char *known); /* HELP, or an error */
 void redis_watch(struct redis_client *client, struct slice tokens);
 void redis_forget(struct redis_client *client); /* its name, transaction and subscriptions */
 

@@ -225,7 +225,7 @@ void channels_describe(struct redis_call *call)
             resp_integer(&call->out, (int64_t)(at - first));
         }
     } else {
-        redis_unknown_subcommand(call, "PUBSUB");
+        redis_other_subcommand(call, "PUBSUB", "CHANNELS, NUMPAT or NUMSUB");
     }
 }
 

@@ -75,9 +75,12 @@ static void unknown(struct redis_call *call)
     resp_error(&call->out, "ERR unknown command '%.*s', with args beginning with: %s", SHOWN(call->words[0]), shown);
 }
 
-void redis_unknown_subcommand(struct redis_call *call, const char *command)
+void redis_other_subcommand(struct redis_call *call, const char *command, const char *known)
 {
-    resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]), command);
+    if (redis_is(call->words[1], "HELP"))
+        resp_status(&call->out, known);
+    else
+        resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]), command);
 }
 
 bool redis_integer(struct redis_call *call, size_t at, int64_t *value)

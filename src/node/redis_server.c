@@ -38,7 +38,7 @@ void server_client(struct redis_call *call)
         resp_verbatim(&call->out, buffer_slice(&text));
         buffer_deinit(&text);
     } else {
-        redis_unknown_subcommand(call, "CLIENT");
+        redis_other_subcommand(call, "CLIENT", "GETNAME, ID, INFO, LIST, SETINFO or SETNAME");
     }
 }
 
@@ -75,7 +75,7 @@ void server_command(struct redis_call *call)
     } else if (call->count == 2 && redis_is(call->words[1], "COUNT")) {
         resp_integer(&call->out, (int64_t)(count + apps));
     } else {
-        redis_unknown_subcommand(call, "COMMAND");
+        redis_other_subcommand(call, "COMMAND", "COUNT");
     }
     buffer_deinit(&described);
 }
@@ -137,7 +137,7 @@ void server_info(struct redis_call *call)
     info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
     info_section(call, &text, "Stats", "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
                  door->last_id, node->metrics.redis_commands);
-    info_section(call, &text, "Replication", "role:master\r\nmoonclave_leader:%d", host_is_leader(node->host));
+    info_section(call, &text, "Replication", "role:master\r\nmoonclave_is_leader:%d", host_is_leader(node->host));
     info_section(call, &text, "Cluster", "cluster_enabled:0");
     resp_verbatim(&call->out, buffer_slice(&text));
     buffer_deinit(&text);
