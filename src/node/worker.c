@@ -47,7 +47,7 @@ static struct {
     uint64_t beats, taken;
     uint64_t received;           /* bytes from the socket */
     uint64_t idle_us, rested_us; /* when the last message was done; when watching may begin again */
-    uint64_t streak;             /* messages in a row that came alone, and within WATCH_US */
+    uint64_t streak;             /* messages that came alone, and within WATCH_US; any other turn halves it */
     bool watches;                /* its box, in the next turn */
     volatile sig_atomic_t faulted, luv_faulted; /* the latter: outside a handler, so luv's loop must not go on */
 } self;
@@ -443,7 +443,8 @@ static void turn(uv_prepare_t *prepare)
     if (self.luv.loop != NULL && (descriptor >= 0) != uv_is_active((uv_handle_t *)&self.luv))
         uv_poll_start(&self.luv, descriptor >= 0 ? UV_READABLE : 0, readable);
     flush();
-    self.streak = self.taken == taken + 1 && now_us - self.idle_us < WATCH_US ? self.streak + 1 : 0;
+    bool quick = self.taken == taken + 1 && now_us - self.idle_us < WATCH_US;
+    self.streak = quick ? self.streak + (self.streak < 4 * STREAK) : self.streak / 2;
     self.watches = self.streak >= STREAK && now_us >= self.rested_us;
     if (self.taken > taken) self.idle_us = net_now_us();
     if (self.watches) wait_ms = 0;

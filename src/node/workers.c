@@ -28,7 +28,7 @@
 #define PAUSE_DOUBLINGS 6
 #define FINISH_MS       1000  /* for handlers that still wait when the node has stopped */
 #define FAULT_MS        60000 /* a fault counts for this long: for pauses, and for health */
-#define WATCH_US        50    /* for the answer of a worker that is awake */
+#define WATCH_US        120   /* for the answer of a worker that is awake */
 #define NOTHING         ((struct slice){0})
 
 struct job {
