@@ -9,10 +9,15 @@
 #     SORT numbers                        1.5 2.5
 #     ZCOUNT other 0 1e400, SORT numbers  0, ERR One or more scores can't be converted into double
 #
-# Needs redis-server and redis-cli 7.0.15. All is in a temporary folder, without a port. Exits 0 while it is so.
+# Needs apt. All is in a temporary folder, without a port. Exits 0 while it is so.
 set -eu
-redis-server --version | grep 'v=7\.0\.15 '
 folder=$(mktemp -d)
+cd "$folder"
+apt-get -qq -o APT::Sandbox::User=root download 'redis-tools=5:7.0.15-*' libjemalloc2 liblzf1 libatomic1
+for package in *.deb; do dpkg-deb -x "$package" .; done
+ln -s redis-check-rdb usr/bin/redis-server # one program, which goes by its name
+export PATH="$folder/usr/bin:$PATH" LD_LIBRARY_PATH="$(echo "$folder"/usr/lib/*-linux-gnu)"
+redis-server --version | grep 'v=7\.0\.15 '
 redis-server --port 0 --unixsocket "$folder/socket" --dir "$folder" --save '' >"$folder/log" &
 server=$!
 trap 'kill "$server"; wait; rm -rf "$folder"' EXIT
