@@ -1,17 +1,21 @@
-// The load of BullMQ for redis.lua: node bullmq.js JOBS HOST:PORT ...
+// The load of BullMQ for redis.lua: node bullmq.js JOBS QUEUES WORKERS DEPTH HOST:PORT ...
+// A queue has one connection, and a worker has two. Each of them keeps DEPTH jobs in flight.
 // Prints a Lua table of figures. A job's latency runs from its add until its worker knows that it is completed.
 const assert = require("node:assert/strict");
 const { Queue, Worker } = require("bullmq");
 
-const IN_FLIGHT = 64;
-const count = Number(process.argv[2]);
+const [count, queueCount, workerCount, depth] = process.argv.slice(2, 6).map(Number);
 const warmup = Math.ceil(count / 4);
-const servers = process.argv.slice(3).map((text) => ({ host: text.split(":")[0], port: Number(text.split(":")[1]) }));
+const servers = process.argv.slice(6).map((text) => ({ host: text.split(":")[0], port: Number(text.split(":")[1]) }));
 const at = (i) => ({ connection: servers[i % servers.length] });
 
-const queue = new Queue("bench", { ...at(4), defaultJobOptions: { removeOnComplete: true } });
-const workers = [0, 1, 2, 3].map((i) => new Worker("bench", async () => {}, { ...at(i), concurrency: IN_FLIGHT }));
-for (const part of [queue, ...workers]) part.on("error", (error) => process.nextTick(assert.ifError, error));
+const several = (length, make) => Array.from({ length }, (_, i) => make(i));
+
+const queues = several(queueCount, (i) => new Queue("bench", {
+  ...at(workerCount + i), defaultJobOptions: { removeOnComplete: true } }));
+const workers = several(workerCount, (i) => new Worker("bench", async () => {}, { ...at(i), concurrency: depth }));
+const parts = [...queues, ...workers];
+for (const part of parts) part.on("error", (error) => process.nextTick(assert.ifError, error));
 
 // Adds so many jobs, waits until they are done, and returns their latencies.
 async function pass(jobs) {
@@ -23,7 +27,8 @@ async function pass(jobs) {
     });
   }));
   let left = jobs;
-  await Promise.all(Array.from({ length: IN_FLIGHT }, async () => {
+  await Promise.all(several(queueCount * depth, async (i) => {
+    const queue = queues[i % queueCount];
     while (left-- > 0) await queue.add("job", { added: performance.now(), body: "x".repeat(256) });
   }));
   await done;
@@ -38,5 +43,5 @@ async function pass(jobs) {
   const quantile = (part) => latencies[Math.floor(count * part)];
   console.log(`{ jobs = ${warmup + count}, rate = ${(count * 1000) / ms}, client_us = ${(user + system) / count},
     p50_ms = ${quantile(0.5)}, p99_ms = ${quantile(0.99)} }`);
-  await Promise.all([queue, ...workers].map((part) => part.close()));
+  await Promise.all(parts.map((part) => part.close()));
 })();

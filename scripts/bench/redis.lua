@@ -47,15 +47,17 @@ local function requests(name, title, target, work)
     function(c) return kit.measure(c, work) end)
 end
 
-local function jobs(c)
-  local arguments = { "scripts/bench/bullmq.js", tostring(JOBS) }
-  for i, server in ipairs(kit.servers(c)) do arguments[i + 2] = table.concat(server, ":") end
-  local before = kit.processor_seconds(c)
-  local text = kit.nodejs(arguments)
-  local result = assert(load("return " .. text), text)()
-  result.server_us = (kit.processor_seconds(c) - before) * 1e6 / result.jobs
-  kit.settle(c)
-  return result
+local function jobs(name, title, target, queues, workers, depth)
+  return section(name, title, target, kit.settle, function(c)
+    local arguments = { "scripts/bench/bullmq.js", JOBS .. "", queues .. "", workers .. "", depth .. "" }
+    for _, server in ipairs(kit.servers(c)) do arguments[#arguments + 1] = table.concat(server, ":") end
+    local before = kit.processor_seconds(c)
+    local text = kit.nodejs(arguments)
+    local result = assert(load("return " .. text), text)()
+    result.server_us = (kit.processor_seconds(c) - before) * 1e6 / result.jobs
+    kit.settle(c)
+    return result
+  end)
 end
 
 kit.main({
@@ -63,7 +65,8 @@ kit.main({
   requests("get", "GET", 0.5, { gets = true }),
   requests("pipelined-set", "SET, 16 deep", 0.5, { pipeline = 16 }),
   requests("pipelined-get", "GET, 16 deep", 0.5, { pipeline = 16, gets = true }),
-  section("bullmq", "BullMQ jobs", 0.8, kit.settle, jobs),
+  jobs("bullmq", "BullMQ jobs", 0.8, 64, 96, 1),
+  jobs("pipelined-bullmq", "BullMQ jobs, 9 connections", 0.8, 1, 4, 64),
 }, function()
   print(("%s. Medians of %d rounds of %g s, or of %s jobs."):format(kit.machine(), options.rounds, options.seconds,
     kit.number(JOBS)))
