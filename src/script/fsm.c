@@ -22,6 +22,7 @@
 #include <string.h>
 
 #define BALLAST_BYTES 98304
+#define YOUNG_PERCENT 10
 
 /* ---- ctx: one object for all commands, which reads the entry being applied ---- */
 
@@ -70,8 +71,9 @@ int fsm_push_context(lua_State *L)
 
 /* ---- life ---- */
 
-/* Lua collects whenever its memory has doubled, which in a small VM is every few dozen commands. A block that is never
- * touched makes that rarer. The budget does not count it. */
+/* The collector is generational: it frees what the last commands have left while that is still in the processor's
+ * cache. It runs when memory has grown by YOUNG_PERCENT, which in a small VM is every few commands. A block that is
+ * never touched makes that rarer. The budget does not count it. */
 static void add_ballast(struct fsm *fsm)
 {
     lua_newuserdatauv(fsm->L, BALLAST_BYTES, 0);
@@ -93,6 +95,7 @@ static int open_vm(lua_State *L)
     lua_setmetatable(L, -2);
     fsm->context = luaL_ref(L, LUA_REGISTRYINDEX);
     add_ballast(fsm);
+    lua_gc(L, LUA_GCGEN, YOUNG_PERCENT, 0);
     return 0;
 }
 
