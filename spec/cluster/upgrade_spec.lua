@@ -33,7 +33,7 @@ describe("a cluster of version " .. VERSION, function()
     local function command(name, verb, ...)
       return cluster.moonclave(verb, "--addr=" .. c:address(name), secret, ...)
     end
-    local function raise() return command("n1", "config", "set", "script_level=4") end
+    local function raise() return command("n1", "config", "set", "script_level=5") end
     local function version(name) return c:http(name, "GET", "/metrics").body:match 'version="([%d.]+)"' end
     local function each_takes_writes(names)
       through = {}
@@ -75,7 +75,7 @@ describe("a cluster of version " .. VERSION, function()
         assert.equal(require "moonclave.channel".version, version(name))
         lead(name)
       end
-      assert.matches("script_level is 4 in the cluster", expect.exit(0, raise()))
+      assert.matches("script_level is 5 in the cluster", expect.exit(0, raise()))
       each_takes_writes(c.names)
     end)
 

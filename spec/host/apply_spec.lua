@@ -352,7 +352,7 @@ describe("INIT", function()
         .. "\xB1command_steps_max\xCE\x02\xFA\xF0\x80"
         .. "\xB5idempotency_bytes_max\xCE\x04\x00\x00\x00" .. "\xB4idempotency_keys_max\xCE\x00\x03\xD0\x90"
         .. "\xB6idempotency_timeout_ms\xCE\x05\x26\x5C\x00" .. "\xB2migrate_memory_max\xCE\x40\x00\x00\x00"
-        .. "\xB1migrate_steps_max\xCE\x77\x35\x94\x00" .. "\xACscript_level\x04"
+        .. "\xB1migrate_steps_max\xCE\x77\x35\x94\x00" .. "\xACscript_level\x05"
         .. "\xB1session_bytes_max\xCE\x10\x00\x00\x00"
         .. "\xB2session_timeout_ms\xCE\x00\x36\xEE\x80" .. "\xAEsession_window\xCC\x80"
         .. "\xACsessions_max\xCD\x27\x10", init.payload)

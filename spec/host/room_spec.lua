@@ -68,9 +68,9 @@ end)
 describe("script_level of a new cluster", function()
   local function value(node) return node.host:config().settings.script_level.value end
 
-  it("is 4", function()
+  it("is 5", function()
     local w <close> = cluster { GIB, GIB, GIB }
-    assert.same({ 4, 4 }, { value(w.n2), w.n2.machine.settings.script_level })
+    assert.same({ 5, 5 }, { value(w.n2), w.n2.machine.settings.script_level })
   end)
 
   it("is 0 where a member's program does not know it", function()

@@ -9,7 +9,8 @@ end
 describe("random programs", function()
   -- After a change to the grammar: run the same command with build/differ/lua/bin/lua, as scripts/differ/run does.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
-    for level, sum in pairs { [2] = "3868465951 979260\n", [3] = "3772759610 976134\n" } do
+    local later = "3772759610 976134\n"
+    for level, sum in pairs { [2] = "3868465951 979260\n", [3] = later, [5] = later } do
       assert.equal(sum,
         output('LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua ' .. level .. " 5000 | cksum"))
     end

@@ -68,13 +68,6 @@ static bool fits(struct budget *budget, const void *block, size_t before, size_t
     return !large && room;
 }
 
-/* A hook must return after this. */
-static void end_slice(lua_State *L, struct budget *budget)
-{
-    budget->slice_left -= STEPS_PER_TICK;
-    if (budget->slice_left <= 0 && lua_isyieldable(L)) lua_yield(L, 0);
-}
-
 /* Memory in use includes everything reachable, so if this is true on one node, it is true on every node. Nodes may
  * differ in whether they have to collect first, but not in the answer.
  *
@@ -101,22 +94,48 @@ static int raise_spent(lua_State *L, const struct budget *budget)
     return lua_error(L);
 }
 
+/* false: the command ends. */
+static bool take_tick(struct budget *budget, int64_t steps)
+{
+    if (budget->stop != BUDGET_RUNS) return false;
+    budget->steps_left -= steps;
+    budget->slice_left -= steps;
+    if (budget->steps_left < 0)
+        budget->stop = BUDGET_STEPS;
+    else if (is_full(budget))
+        budget->stop = BUDGET_MEMORY;
+    return budget->stop == BUDGET_RUNS;
+}
+
+static bool slice_ends(lua_State *L, const struct budget *budget)
+{
+    return budget->sliced && budget->slice_left <= 0 && lua_isyieldable(L);
+}
+
 static void tick(lua_State *L, lua_Debug *where)
 {
     struct budget *budget = budget_of(L);
-    if (budget->stop == BUDGET_RUNS) {
-        budget->steps_left -= STEPS_PER_TICK;
-        bool steps = budget->steps_left < 0, memory = !steps && is_full(budget);
-        if (!steps && !memory) {
-            if (budget->sliced) end_slice(L, budget);
-            return;
-        }
-        budget->stop = steps ? BUDGET_STEPS : BUDGET_MEMORY;
-        lua_sethook(L, tick, LUA_MASKCOUNT, 1);
+    if (take_tick(budget, STEPS_PER_TICK)) {
+        if (slice_ends(L, budget)) lua_yield(L, 0);
+        return;
     }
+    lua_sethook(L, tick, LUA_MASKCOUNT, 1);
     lua_getinfo(L, "Sl", where);
     lua_pushfstring(L, "%s:%d: ", where->short_src, where->currentline);
     raise_spent(L, budget);
+}
+
+/* (0, what is left in the counter: at most 0) */
+static int tick_counted(lua_State *L)
+{
+    struct budget *budget = budget_of(L);
+    if (!take_tick(budget, STEPS_PER_TICK - lua_tointeger(L, 2))) return budget_end(L, budget->stop);
+    return slice_ends(L, budget) ? lua_yield(L, 0) : 0;
+}
+
+void budget_interrupt(struct budget *budget)
+{
+    lua_sethook(budget->L, tick, LUA_MASKCOUNT, 1);
 }
 
 /* ---- blocks: a command needs about the same ones as the command before it ---- */
@@ -185,7 +204,7 @@ __attribute__((noinline)) static void *allocate(struct budget *budget, void *blo
     note_strings(budget, block, grown, size);
     if (!block && old_size == LUA_TSTRING && size > SHORT_STRING_BYTES) {
         budget->steps_left -= (int64_t)(size / BYTES_PER_STEP);
-        if (budget->steps_left < 0 && budget->L) lua_sethook(budget->L, tick, LUA_MASKCOUNT, 1);
+        if (budget->steps_left < 0 && budget->L) budget_interrupt(budget);
     }
     return grown;
 }
@@ -211,12 +230,42 @@ enum budget_stop budget_memory_stop(const struct budget *budget)
     return budget->block_refused ? BUDGET_BLOCK : BUDGET_MEMORY;
 }
 
+static void fill_counter(const struct budget *budget)
+{
+    lua_rawgeti(budget->L, LUA_REGISTRYINDEX, budget->counter);
+    lua_pushinteger(budget->L, STEPS_PER_TICK);
+    lua_setupvalue(budget->L, -2, 1);
+    lua_pop(budget->L, 1);
+}
+
+void budget_set_event(lua_State *L)
+{
+    lua_pushcfunction(L, tick_counted);
+    lua_setfield(L, -2, "__gc");
+}
+
+void budget_open_counter(lua_State *L)
+{
+    struct budget *budget = budget_of(L);
+    lua_pushinteger(L, 0);
+    lua_getmetatable(L, -1);
+    budget_set_event(L);
+    lua_pop(L, 2);
+    if (luaL_loadstring(L, "") != LUA_OK) lua_error(L);
+    budget->counter = luaL_ref(L, LUA_REGISTRYINDEX);
+    fill_counter(budget);
+    budget_pause(budget);
+}
+
 void budget_begin(struct budget *budget)
 {
     budget->steps_left = (int64_t)budget->steps_max;
     budget->stop = BUDGET_RUNS;
     budget->block_refused = false;
-    lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
+    if (budget_counts(budget))
+        fill_counter(budget);
+    else
+        lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
 }
 
 void budget_slice(struct budget *budget, uint64_t steps)

@@ -1,10 +1,10 @@
 /*
  * The budget of one command or query: steps and memory, counted so that every node stops it at the same place.
  *
- * Steps: the VM's count hook takes STEPS_PER_TICK at a time. C functions that work for long charge by the byte or the
- * element. Every string longer than a name is charged when its block is allocated, because the hook does not see the
- * bytes that `..` copies. A spent budget raises in every further instruction until the outermost call has ended: a
- * pcall cannot catch it.
+ * Steps: a tick takes about STEPS_PER_TICK. Compiled code ticks when it has used up its counter (bytecode.c); in a VM
+ * without a counter, Lua's count hook ticks. C functions that work for long charge by the byte or the element. Every
+ * string longer than a name is charged when its block is allocated, because no tick sees the bytes that `..` copies.
+ * A spent budget raises in every further instruction until the outermost call has ended: a pcall cannot catch it.
  *
  * Memory: all blocks of the VM come from budget_allocate, which refuses a block above block_max. At every tick, when
  * more than memory_max is in use, all garbage is collected, and the command ends if more is still in use: garbage of
@@ -34,6 +34,7 @@ struct budget {
     unsigned script_level; /* the rules for its scripts: the setting of that name */
     bool lua51;            /* a script in Lua 5.1 runs (lua51.h) */
     int frozen;            /* the set of frozen.c, in the registry; 0: there is none yet */
+    int counter;           /* the same for a function whose upvalue has the steps until the next tick */
     uint64_t steps_max, memory_max, block_max;
     const char *whose; /* the first word of their settings' names: "command" */
     int64_t steps_left;
@@ -66,14 +67,22 @@ void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a
 uint64_t budget_cpu_ns(void); /* processor time of this thread */
 
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
+/* Code that is loaded from now on counts its own steps; there must be no other. Call it after frozen_open. */
+void budget_open_counter(lua_State *L);
+void budget_set_event(lua_State *L); /* what such code calls, into the metatable of numbers on top */
+static inline bool budget_counts(const struct budget *budget)
+{
+    return budget->counter != 0;
+}
 void budget_begin(struct budget *budget); /* a new command, with the full budget */
-/* For a coroutine: the hook yields after about `steps`, as soon as Lua can. */
+/* For a coroutine: a tick yields after about `steps`, as soon as Lua can. */
 void budget_slice(struct budget *budget, uint64_t steps);
 /* Any client can send a script that loops, and a whole budget may last longer than an election timeout. So a script
  * gets a fifth. Returns the steps that are withheld until its end. */
 int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
-void budget_pause(struct budget *budget); /* between commands: removes the hook */
+void budget_pause(struct budget *budget);     /* between commands: removes the hook */
+void budget_interrupt(struct budget *budget); /* no steps are left: the next instruction raises */
 
 /* Takes steps; raises when too few are left. */
 void budget_charge(lua_State *L, uint64_t steps);

@@ -9,6 +9,9 @@
  * (frozen.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
  *
  * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
+ *
+ * Counting: from level 5 on, every function gets one more upvalue, the counter of budget.h. It takes steps from it when
+ * it begins, and at the head of each loop. Lua's count hook would instead slow down every instruction.
  */
 #include "script/bytecode.h"
 
@@ -24,15 +27,17 @@ _Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 
 enum {
     MOVE = 0, LOADI = 1, LOADF = 2, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, GETTABLE = 12,
-    SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, MODK = 25, MOD = 37, BAND = 41, BXOR = 43,
-    MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, JMP = 56, EQ = 57, EQK = 60, FORLOOP = 73,
-    FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, VARARG = 80, EXTRAARG = 82,
+    SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, ADDI = 21, MODK = 25, MOD = 37, BAND = 41,
+    BXOR = 43, MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, JMP = 56, EQ = 57, EQK = 60, GTI = 64,
+    TESTSET = 67, RETURN = 70, RETURN1 = 72, FORLOOP = 73, FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, VARARG = 80,
+    VARARGPREP = 81, EXTRAARG = 82,
 };
 
 #define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
 #define JUMP_ZERO     0xffffff /* signed operands are stored with these added */
 #define LOADI_ZERO    0xffff
-#define MMBINI_ZERO   0x7f
+#define SMALL_ZERO    0x7f
+#define UPVALUES_MAX  255
 #define LOOP_MAX      0x1ffff
 #define METHOD_GC     2u
 #define METHOD_MODE   3u
@@ -44,22 +49,26 @@ struct instruction {
     int line;
     int locals;  /* the registers from this one on are temporary */
     int reached; /* 1 + the first instruction that jumps here; 0: none does */
-    int place;   /* in the new code: of its guard, if it has one */
+    int place;   /* in the new code: of what is put before it, if anything is */
+    int depth;   /* instructions on the longest way here without a jump back */
+    int steps;   /* taken from the counter before it */
+    bool guarded;
 };
 
 struct function {
-    struct slice head, constants; /* copied as they are */
-    struct buffer inner;          /* the functions within, already changed */
-    const uint8_t *locals, *end;  /* the names of its variables */
-    struct instruction *code;     /* one more than count */
-    int count, line, registers;
+    struct slice head, constants, upvalues; /* copied as they are; an upvalue has three bytes */
+    struct buffer inner;                    /* the functions within, already changed, and their number */
+    const uint8_t *locals, *end;            /* the names of its variables */
+    struct instruction *code;               /* one more than count */
+    int count, line, registers, counter;    /* the last is the number of its upvalues */
     bool has_long_string; /* among its constants; a short one is compared by its address */
 };
 
 struct pass {
     const uint8_t *at;
-    bool guards, lua51;
+    bool guards, counts, lua51;
     int too_long; /* the line of a loop that has no room for guards; 0: none */
+    int too_wide; /* the same of a function that has none for the counter */
 };
 
 static int op_of(struct instruction i) { return i.word & 0x7f; }
@@ -100,7 +109,7 @@ static struct slice read_string(const uint8_t **at)
     return since(start, *at);
 }
 
-/* Includes the upvalues that follow them. true: one is a long string. */
+/* true: one is a long string. */
 static bool skip_constants(const uint8_t **at)
 {
     bool has_long = false;
@@ -110,8 +119,6 @@ static bool skip_constants(const uint8_t **at)
         if (tag % 16 == LUA_TSTRING) read_string(at);
         if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
     }
-    int upvalues = read_number(at);
-    *at += 3 * upvalues;
     return has_long;
 }
 
@@ -136,7 +143,8 @@ static void read_debug(const uint8_t **at, struct function *f)
     f->end = *at;
 }
 
-static void change_function(struct pass *pass, struct buffer *out);
+static void write_number(struct buffer *out, int number);
+static void change_function(struct pass *pass, int outer_counter, struct buffer *out);
 
 static struct function read_function(struct pass *pass)
 {
@@ -153,9 +161,13 @@ static struct function read_function(struct pass *pass)
     for (int pc = 0; pc < f.count; pc++, *at += 4) memcpy(&f.code[pc].word, *at, 4);
     start = *at;
     f.has_long_string = skip_constants(at);
-    int inner = read_number(at);
     f.constants = since(start, *at);
-    for (; inner > 0; inner--) change_function(pass, &f.inner);
+    f.counter = read_number(at);
+    f.upvalues = slice_of(*at, 3 * (size_t)f.counter);
+    *at += f.upvalues.size;
+    int inner = read_number(at);
+    write_number(&f.inner, inner);
+    for (; inner > 0; inner--) change_function(pass, f.counter, &f.inner);
     read_debug(at, &f);
     return f;
 }
@@ -224,11 +236,10 @@ static void repair(struct function *f)
 
 /* ---- guards ---- */
 
-/* Leaves room for guards. A table needs none while its constructor runs: it cannot have a metatable yet. */
-static void place_code(struct function *f, bool guards)
+/* A table needs no guard while its constructor runs: it cannot have a metatable yet. */
+static void find_guarded(struct function *f)
 {
     uint64_t fresh = 0;
-    find_targets(f);
     for (int pc = 0; pc < f->count; pc++) {
         int op = op_of(f->code[pc]), a = a_of(f->code[pc]);
         uint64_t bit = a < 64 ? (uint64_t)1 << a : 0;
@@ -239,7 +250,7 @@ static void place_code(struct function *f, bool guards)
         else if (op != EXTRAARG && (op < MMBIN || op > MMBINK))
             fresh &= bit - 1; /* an instruction writes no register below its A */
         if (op == NEWTABLE) fresh |= bit;
-        f->code[pc + 1].place = f->code[pc].place + (guards && guarded ? 3 : 1);
+        f->code[pc].guarded = guarded;
     }
 }
 
@@ -247,7 +258,7 @@ static void place_code(struct function *f, bool guards)
  * into the register A of the instruction before it. */
 static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_t method, uint32_t number)
 {
-    const uint32_t flipped = 1 << 15, call = MMBINI | flipped | (MMBINI_ZERO + number) << 16 | method << 24;
+    const uint32_t flipped = 1 << 15, call = MMBINI | flipped | (SMALL_ZERO + number) << 16 | method << 24;
     const uint32_t words[] = {load | into << 7, call | into << 7};
     buffer_append(out, words, sizeof words);
 }
@@ -260,11 +271,54 @@ static void write_guard(struct buffer *out, struct instruction write, uint32_t s
     write_call(out, load, spare, METHOD_MODE, is_upvalue);
 }
 
+/* ---- counting ---- */
+
+static void deepen(struct instruction *to, int depth)
+{
+    if (to->depth < depth) to->depth = depth;
+}
+
+/* A call pays for the longest way through its function, and each round of a loop for the depth that it goes back. Every
+ * other instruction leads deeper, so no more are run than are paid for. */
+static void find_steps(struct function *f)
+{
+    struct instruction *code = f->code;
+    int longest = 0;
+    for (int pc = 0; pc < f->count; pc++) {
+        int op = op_of(code[pc]), target = target_of(code, pc), before = pc > 0 ? op_of(code[pc - 1]) : MOVE;
+        bool is_part = (op >= MMBIN && op <= MMBINK) || op == EXTRAARG || (before >= EQ && before <= TESTSET);
+        int depth = code[pc].depth + !is_part; /* Lua does not run these on their own */
+        if (op != JMP && (op < RETURN || op > RETURN1)) deepen(&code[pc + 1], depth);
+        if (op >= EQ && op <= TESTSET) deepen(&code[pc + 2], depth);
+        if (target > pc) deepen(&code[target], depth);
+        if (target >= 0 && target <= pc) {
+            int round = depth > code[target].depth ? depth - code[target].depth : 1;
+            if (round > code[target].steps) code[target].steps = round;
+        }
+        if (depth > longest) longest = depth;
+    }
+    code[op_of(code[0]) == VARARGPREP].steps += longest;
+}
+
+/* counter = counter - steps; when it is not positive, __gc of numbers gets it, and it is filled again. */
+static void write_count(struct buffer *out, int steps, uint32_t counter, uint32_t spare)
+{
+    const uint32_t a = spare << 7, b = spare << 16, if_true = 1 << 15, full = LOADI_ZERO + STEPS_PER_TICK;
+    buffer_append(out, &(uint32_t){GETUPVAL | a | counter << 16}, 4);
+    for (; steps > 0; steps -= SMALL_ZERO) { /* an addition skips the next instruction */
+        uint32_t minus = (uint32_t)(steps < SMALL_ZERO ? SMALL_ZERO - steps : 0);
+        buffer_append(out, (uint32_t[]){ADDI | a | b | minus << 24, MOVE | a | b}, 8);
+    }
+    buffer_append(out, (uint32_t[]){GTI | a | if_true | SMALL_ZERO << 16, JMP | (JUMP_ZERO + 3u) << 7}, 8);
+    write_call(out, MOVE | b, spare, METHOD_GC, 0);
+    buffer_append(out, (uint32_t[]){LOADI | a | full << 15, SETUPVAL | a | counter << 16}, 8);
+}
+
 /* ---- Lua 5.1 ---- */
 
 static void write_event(struct buffer *out, int event, int from, int into)
 {
-    write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_GC, (uint32_t)event);
+    write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_MODE, (uint32_t)event);
 }
 
 /* Appends what stands for the instruction at pc. `word` is that instruction with its new target. */
@@ -278,7 +332,7 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
     bool compares = op == EQK ? f->has_long_string : op >= EQ && op < EQK;
     for (int i = op == FORPREP ? 3 : compares; i > 0; i--)
         write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
-    if (op == VARARG) write_call(out, LOADI, (uint32_t)f->registers, METHOD_GC, EVENT_VARARGS);
+    if (op == VARARG) write_call(out, LOADI, (uint32_t)f->registers, METHOD_MODE, EVENT_VARARGS);
     if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */
     if (op == LEN)
         write_event(out, EVENT_LENGTH, b_of(now), a);
@@ -286,17 +340,6 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
         buffer_append(out, &word, sizeof word);
     if (op == EXTRAARG && op_of(before) == NEWTABLE)
         write_event(out, EVENT_TABLE + b_of(before), a_of(before), f->registers);
-}
-
-static void place_51(struct function *f)
-{
-    struct buffer words = {0};
-    find_targets(f);
-    for (int pc = 0; pc < f->count; pc++) {
-        write_51(f, pc, f->code[pc].word, &words);
-        f->code[pc + 1].place = (int)(words.size / 4);
-    }
-    buffer_deinit(&words);
 }
 
 /* ---- writing a dump ---- */
@@ -314,6 +357,28 @@ static void write_number(struct buffer *out, int number)
     write_byte(out, number | 0x80);
 }
 
+/* Appends the instruction at pc with all that goes before it. `word` is that instruction with its new target. */
+static void write_instruction(const struct pass *pass, const struct function *f, int pc, uint32_t word,
+                              struct buffer *out)
+{
+    if (f->code[pc].steps > 0) write_count(out, f->code[pc].steps, (uint32_t)f->counter, (uint32_t)f->registers);
+    if (f->code[pc].guarded) write_guard(out, f->code[pc], (uint32_t)f->registers);
+    if (pass->lua51)
+        write_51(f, pc, word, out);
+    else
+        buffer_append(out, &word, sizeof word);
+}
+
+static void place_code(const struct pass *pass, struct function *f)
+{
+    struct buffer words = {0};
+    for (int pc = 0; pc < f->count; pc++) {
+        write_instruction(pass, f, pc, f->code[pc].word, &words);
+        f->code[pc + 1].place = (int)(words.size / 4);
+    }
+    buffer_deinit(&words);
+}
+
 static void write_code(struct pass *pass, const struct function *f, struct buffer *out)
 {
     const struct instruction *code = f->code;
@@ -321,18 +386,15 @@ static void write_code(struct pass *pass, const struct function *f, struct buffe
     for (int pc = 0; pc < f->count; pc++) {
         uint32_t word = code[pc].word;
         int target = target_of(code, pc), next = code[pc + 1].place;
-        if (next > code[pc].place + 1 && !pass->lua51) write_guard(out, code[pc], (uint32_t)f->registers);
         if (op_of(code[pc]) == JMP) {
             word = JMP | (uint32_t)(JUMP_ZERO + code[target].place - next) << 7;
         } else if (target >= 0) {
-            uint32_t far = (uint32_t)abs(code[target].place - next);
+            /* The beginning of a `for` must point at the very instruction, also if an empty loop counts before it. */
+            uint32_t far = (uint32_t)(target > pc ? code[target + 1].place - 1 - next : next - code[target].place);
             if (far > LOOP_MAX) pass->too_long = code[pc].line;
             word = (word & 0x7fff) | far << 15;
         }
-        if (pass->lua51)
-            write_51(f, pc, word, out);
-        else
-            buffer_append(out, &word, sizeof word);
+        write_instruction(pass, f, pc, word, out);
     }
 }
 
@@ -357,7 +419,7 @@ static void write_constants_51(struct slice constants, struct buffer *out)
     buffer_append_slice(out, since(written, constants.data + constants.size));
 }
 
-static void write_debug(const struct function *f, struct buffer *out)
+static void write_debug(const struct function *f, bool counts, struct buffer *out)
 {
     struct buffer absolute = {0};
     int count = 0, line = f->line;
@@ -381,17 +443,20 @@ static void write_debug(const struct function *f, struct buffer *out)
         buffer_append_slice(out, read_string(&at));
         for (int i = 0; i < 2; i++) write_number(out, f->code[read_number(&at)].place);
     }
+    write_number(out, read_number(&at) + counts);
     buffer_append_slice(out, since(at, f->end));
+    if (counts) write_number(out, 0); /* the counter has no name */
 }
 
-static void change_function(struct pass *pass, struct buffer *out)
+static void change_function(struct pass *pass, int outer_counter, struct buffer *out)
 {
     struct function f = read_function(pass);
     repair(&f);
-    if (pass->lua51)
-        place_51(&f);
-    else
-        place_code(&f, pass->guards);
+    find_targets(&f);
+    if (pass->guards) find_guarded(&f);
+    if (pass->counts) find_steps(&f);
+    place_code(pass, &f);
+    if (pass->counts && f.counter == UPVALUES_MAX) pass->too_wide = f.line;
     if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);
     write_byte(out, f.registers + 1); /* the compiler uses at most 254 */
@@ -400,8 +465,11 @@ static void change_function(struct pass *pass, struct buffer *out)
         write_constants_51(f.constants, out);
     else
         buffer_append_slice(out, f.constants);
+    write_number(out, f.counter + pass->counts);
+    buffer_append_slice(out, f.upvalues);
+    if (pass->counts) buffer_append(out, (uint8_t[]){false, (uint8_t)outer_counter, 0}, 3);
     buffer_append_slice(out, buffer_slice(&f.inner));
-    write_debug(&f, out);
+    write_debug(&f, pass->counts, out);
     function_deinit(&f);
 }
 
@@ -422,13 +490,25 @@ static bool change(lua_State *L, struct pass pass, const char *name, struct buff
     lua_pop(L, 1);
     pass.at = dump.data + HEADER_BYTES;
     buffer_append(out, dump.data, HEADER_BYTES);
-    change_function(&pass, out);
+    out->data[out->size - 1] = (uint8_t)(1 + pass.counts); /* the upvalues of the chunk */
+    change_function(&pass, 0, out);
     buffer_deinit(&dump);
-    if (!pass.too_long) return true;
+    if (!pass.too_long && !pass.too_wide) return true;
     buffer_deinit(out);
-    lua_pushfstring(L, "%s:%d: this block is too long: move parts of it into functions",
-                    *name == '@' ? name + 1 : "load", pass.too_long);
+    lua_pushfstring(L, pass.too_long ? "%s:%d: this block is too long: move parts of it into functions"
+                                     : "%s:%d: this function has 255 upvalues: put some of them into a table",
+                    *name == '@' ? name + 1 : "load", pass.too_long ? pass.too_long : pass.too_wide);
     return false;
+}
+
+int bytecode_undump(lua_State *L, struct slice dump, const char *name)
+{
+    int status = luaL_loadbufferx(L, (const char *)dump.data, dump.size, name, "b");
+    if (status != LUA_OK || !budget_counts(budget_of(L))) return status;
+    lua_rawgeti(L, LUA_REGISTRYINDEX, budget_of(L)->counter);
+    lua_upvaluejoin(L, -2, 2, -1, 1);
+    lua_pop(L, 1);
+    return LUA_OK;
 }
 
 int bytecode_load(lua_State *L, struct slice text, const char *name)
@@ -439,16 +519,17 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
     lua_pushinteger(L, 0);
     bool guards = lua_getmetatable(L, -1);
     lua_pop(L, 1 + guards);
-    if (!change(L, (struct pass){.guards = guards}, name, &changed)) return LUA_ERRSYNTAX;
-    status = luaL_loadbufferx(L, (const char *)changed.data, changed.size, name, "b");
+    if (!change(L, (struct pass){.guards = guards, .counts = budget_counts(budget_of(L))}, name, &changed))
+        return LUA_ERRSYNTAX;
+    status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);
     return status;
 }
 
-bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out)
+bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, bool counts, struct buffer *out)
 {
     int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
-    if (status == LUA_OK && change(L, (struct pass){.lua51 = true}, name, out)) return true;
+    if (status == LUA_OK && change(L, (struct pass){.counts = counts, .lua51 = true}, name, out)) return true;
     buffer_append_text(out, luaL_gsub(L, lua_tostring(L, -1), " <eof>", " '<eof>'"));
     return false;
 }
@@ -462,7 +543,7 @@ int bytecode_find_write(lua_State *L, int *upvalue)
     int line = 0;
     for (int pc = 0; pc < f.count && line == 0; pc++) {
         int op = op_of(f.code[pc]), top = lua_gettop(L);
-        if (op != SETUPVAL && op != SETTABUP) continue;
+        if ((op != SETUPVAL || a_of(f.code[pc]) == f.registers - 1) && op != SETTABUP) continue; /* or it counts */
         *upvalue = 1 + (op == SETUPVAL ? b_of(f.code[pc]) : a_of(f.code[pc]));
         lua_getupvalue(L, top, *upvalue);
         if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1))) line = f.code[pc].line;

@@ -161,6 +161,7 @@ int fsm_load_app(lua_State *L)
     (void)found;
     if (fsm->budget.script_level > 0) sandbox_add_later(L);
     if (fsm->budget.script_level > 1) frozen_open(L);
+    if (fsm->budget.script_level > 4) budget_open_counter(L);
     sandbox_run_file(L, "fsm.lua", source);
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;

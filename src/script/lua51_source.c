@@ -182,11 +182,11 @@ void lua51_cache_open(lua_State *L)
 }
 
 /* Without steps, the compiler folds only the powers that are free. */
-static void compile(struct compiled *into, struct slice text, const char *name)
+static void compile(struct compiled *into, struct slice text, const char *name, bool counts)
 {
     struct heap heap = {0};
     struct budget none = {.L = lua_newstate(heap_allocate, &heap), .lua51 = true}, *outer = numbers_use(&none);
-    into->valid = bytecode_compile_51(none.L, text, name, &into->dump);
+    into->valid = bytecode_compile_51(none.L, text, name, counts, &into->dump);
     numbers_use(outer);
     lua_close(none.L);
 }
@@ -209,7 +209,7 @@ static struct compiled *find_or_compile(lua_State *L, struct slice text, const c
     if (cache->count == CACHED_MAX || cache->bytes > CACHE_BYTES_MAX) cache_clear(L);
     buffer_append_text(&new.name, name);
     buffer_append_slice(&new.text, text);
-    compile(&new, buffer_slice(rewritten), name);
+    compile(&new, buffer_slice(rewritten), name, budget_counts(budget_of(L)));
     cache->bytes += new.name.size + new.text.size + new.dump.size;
     cache->all[cache->count++] = new;
     lua_getiuservalue(L, -1, 1);
@@ -225,7 +225,7 @@ static void push_function(lua_State *L, const struct compiled *compiled)
     struct budget *budget = budget_of(L);
     int64_t steps = budget->steps_left;
     budget->steps_left = INT64_MAX;
-    int status = luaL_loadbufferx(L, (const char *)compiled->dump.data, compiled->dump.size, "", "b");
+    int status = bytecode_undump(L, buffer_slice(&compiled->dump), "");
     budget->steps_left = steps;
     budget_rethrow(L, status);
     if (status != LUA_OK) lua_error(L);

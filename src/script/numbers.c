@@ -63,7 +63,7 @@ double numbers_power(struct budget *budget, double x, double y)
     if (whole_power(x, y, &result)) return result;
     if (budget_take(budget, STEPS_PER_CALL)) return rounded(NULL, mpfr_pow, x, y);
     budget->steps_left = -1;
-    lua_sethook(budget->L, lua_gethook(budget->L), LUA_MASKCOUNT, 1);
+    budget_interrupt(budget);
     return NAN;
 }
 

@@ -32,7 +32,7 @@ bundled library. Exits with 1 if there are findings.
     { "entries", "how many commands to replay (2000; 0: none)", value = "N", least = 0, most = 10000000,
       default = 2000 },
     { "seed", "the seed they are drawn from (1)", value = "S", least = 0, most = math.maxinteger, default = 1 },
-    { "script-level", "the rules of a cluster that has this script_level (4)", value = "N", least = 1, most = 4 },
+    { "script-level", "the rules of a cluster that has this script_level (5)", value = "N", least = 1, most = 5 },
     { "json", "one JSON object: {files, entries, findings}" },
   },
   run = function(options)
