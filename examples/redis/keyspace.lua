@@ -96,7 +96,7 @@ local changed = keyspace.changed
 -- Replaces the key, or removes it if the value is nil. The key loses its time to live.
 function keyspace.put(state, database, name, value)
   state[DATABASES[database]][name] = value
-  changed(state, database, name)
+  if state.watched then changed(state, database, name) end
 end
 
 -- Replaces a string. The key keeps its time to live.

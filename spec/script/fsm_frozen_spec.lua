@@ -30,6 +30,17 @@ describe("what an app makes while it loads", function()
     end)
   end
 
+  it("can be returned again and again, between tables that commands make", function()
+    local machine = support.machine(support.app("return REPLIES[command.n] or { n = command.n }",
+      "local REPLIES = { { ok = 'OK' }, { 1, 2 }, { ok = ('x'):rep(30) } }"))
+    for i = 1, 5000 do
+      local n = i // 2 % 10
+      local expected = ({ { ok = "OK" }, { 1, 2 }, { ok = ("x"):rep(30) } })[n] or { n = n }
+      assert.same(expected, (select(2, machine:apply({ index = i }, "run", { n = n }))))
+    end
+    for i = 1, 5000 do assert.equal(-i, select(2, machine:query("run", { n = -i })).n) end
+  end)
+
   it("can be read, and what a command makes is free", function()
     assert.same({ 3, "312", 7, 8, 2, { 3, 1, 2, 4 }, { 3, 1, 2 }, true }, support.value([[
       local own, count = setmetatable({}, class), counter()

@@ -31,6 +31,7 @@ void frozen_open(lua_State *L); /* before the app loads */
 /* Freezes all that the app can reach. `module` is what fsm.lua returned. Raises if a command or query writes to it. */
 void frozen_close(lua_State *L, int module);
 bool frozen_is_closed(lua_State *L);
+bool frozen_has(lua_State *L, const void *address); /* of a table or an upvalue */
 void frozen_check_raw(lua_State *L, int at); /* raises if the value is a frozen table */
 void frozen_check(lua_State *L, int at);     /* the same for an assignment, which follows __newindex */
 /* The position of the running iterator, which must be its third upvalue. Raises if the iterator is frozen. */

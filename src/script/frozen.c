@@ -21,7 +21,7 @@ bool frozen_is_closed(lua_State *L)
     return budget_of(L)->frozen != 0;
 }
 
-static bool is_frozen(lua_State *L, const void *address)
+bool frozen_has(lua_State *L, const void *address)
 {
     if (!frozen_is_closed(L)) return false;
     lua_rawgeti(L, LUA_REGISTRYINDEX, budget_of(L)->frozen);
@@ -32,7 +32,7 @@ static bool is_frozen(lua_State *L, const void *address)
 
 void frozen_check_raw(lua_State *L, int at)
 {
-    if (lua_istable(L, at) && is_frozen(L, lua_topointer(L, at)))
+    if (lua_istable(L, at) && frozen_has(L, lua_topointer(L, at)))
         fsm_raise(L, "this table is outside the state and cannot be changed after loading: " INSTEAD);
 }
 
@@ -48,7 +48,7 @@ void frozen_check(lua_State *L, int at)
         }
         int next = lua_gettop(L);
         lua_pushnil(L);
-        if (is_frozen(L, lua_topointer(L, at)) && lua_next(L, at)) frozen_check_raw(L, at);
+        if (frozen_has(L, lua_topointer(L, at)) && lua_next(L, at)) frozen_check_raw(L, at);
         lua_copy(L, next, at = top + 1);
         lua_settop(L, at);
         budget_charge(L, 1);
@@ -74,7 +74,7 @@ static int guard(lua_State *L)
     int upvalue = (int)lua_tointeger(L, 2);
     lua_getstack(L, 1, &caller);
     lua_getinfo(L, "f", &caller);
-    if (!is_frozen(L, lua_upvalueid(L, 3, upvalue))) return 0;
+    if (!frozen_has(L, lua_upvalueid(L, 3, upvalue))) return 0;
     return luaL_error(L, VARIABLE, lua_getupvalue(L, 3, upvalue));
 }
 

@@ -49,6 +49,13 @@ struct fsm_copy {
     struct state_key key;
 };
 
+/* A frozen table, and its msgpack. */
+struct fsm_constant {
+    const void *table; /* null: none yet */
+    size_t size;
+    uint8_t bytes[24];
+};
+
 struct fsm {
     struct budget budget; /* first: budget_of */
     struct settings settings; /* the budget has the script_level that the app was loaded with */
@@ -75,6 +82,7 @@ struct fsm {
     const struct fsm_subscriber *subscriber;
     struct buffer app;       /* the bundle that is loaded */
     struct machine_entry app_entry; /* ... and the entry that it was loaded with */
+    struct fsm_constant constant;   /* that a call has returned last */
     struct fsm_handle **handles;
     uint32_t handle_count;
     size_t handle_capacity;
