@@ -190,7 +190,10 @@ describe("committed entries", function()
     assert.are.equal("ok done 4 c4", w.n1:answer(tickets[4]))
     assert.is_nil(w.n1:answer(tickets[5]))
     assert.is_true(w.n1.host:turn())
+    assert.are.equal(4, #w.n1.machine.commands) -- ... and before each further slice
+    assert.is_true(w.n1.host:turn())
     assert.are.equal(8, #w.n1.machine.commands)
+    assert.is_true(w.n1.host:turn())
     assert.is_false(w.n1.host:turn())
     assert.are.equal(10, #w.n1.machine.commands)
     assert.are.equal(w.n1.host:status().commit_index, w.n1.host:status().applied_index)
@@ -285,6 +288,29 @@ describe("a machine that gets no memory", function()
 
   it("for a query stops the node, and there is no answer", function()
     ends(function(node) return node:query "exhaust" end)
+  end)
+end)
+
+describe("after an entry that took long", function()
+  -- Are the writes of a new command handed over a turn before the committed one is applied?
+  local function writes_first(apply_us)
+    local w <close> = world.lone { apply_slice_us = 1000 }
+    w.n1.on_apply = function() w.now = w.now + apply_us end
+    commands(w, 1)
+    w.n1:submit "committed"
+    w.n1:turn()
+    w.n1:flush()
+    w.n1:submit "new"
+    local more = w.n1.host:turn()
+    assert.equal(1, #w.n1.writes)
+    local deferred = more and #w.n1.machine.commands == 1
+    w.n1.host:turn()
+    assert.equal(2, #w.n1.machine.commands)
+    return deferred
+  end
+
+  it("the next one is applied while the disk works", function()
+    assert.same({ false, true }, { writes_first(10), writes_first(500) })
   end)
 end)
 

@@ -93,7 +93,8 @@ static bool turn(void *context)
     if (node->host == NULL || node->workers == NULL) return false;
     run_later(node);
     bool more = host_turn(node->host);
-    for (int i = 0; i < LATER_ROUNDS && run_later(node); i++) more = host_turn(node->host);
+    /* A host that has more to do gets its next turn when the messages and writes of this one have left. */
+    for (int i = 0; i < LATER_ROUNDS && run_later(node) && !more; i++) more = host_turn(node->host);
     disk_committed(node->disk, host_committed(node->host));
     if (node->load_due) app_load(node);
     tasks_turn(node);

@@ -34,11 +34,13 @@ size_t live_views(const struct host *host);
 bool live_turn(struct host *host, uint64_t until_us); /* true: more to do */
 uint64_t live_wakes_us(const struct host *host);
 
-#define APPLY_BATCH_MIN 8 /* entries that take much longer to apply than an extra turn does */
+#define APPLY_BATCH_MIN 8   /* entries that take much longer to apply than an extra turn does */
+#define APPLY_LONG_US   100 /* ... or the time that the last slice took, because one entry may hold many calls */
 
 struct front {
     size_t apply_slice_us;
-    bool applies;         /* the last turn has left entries to apply */
+    bool applied_long;    /* for APPLY_LONG_US */
+    bool deferred;        /* the last turn has left its entries to this one */
     uint64_t arrivals_us; /* of the first request in this turn; 0: none yet */
     uint64_t timer_us;    /* as last passed to ports.timer */
     uint64_t due_us;      /* when a timer of the app needs a turn; 0: never */

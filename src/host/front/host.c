@@ -398,14 +398,18 @@ void host_start(struct host *host, const struct raft_durable *durable)
     leave(host);
 }
 
-/* Messages and writes leave when a turn ends. So a batch of entries is applied one turn later, while the disk and the
- * other nodes work. true: more to do. */
+/* Messages and writes leave when a turn ends. So a long slice of entries is applied one turn later, while the disk and
+ * the other nodes work. true: more to do. */
 static bool apply_turn(struct host *host, uint64_t until_us)
 {
     struct front *front = host->front;
-    bool batch = until_us > 0 && host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
-    front->applies = (batch && !front->applies) || apply_run(host, until_us);
-    return front->applies;
+    bool many = host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
+    front->deferred = until_us > 0 && (many || front->applied_long) && !front->deferred;
+    if (front->deferred) return true;
+    uint64_t began_us = host->now_us;
+    bool more = apply_run(host, until_us);
+    front->applied_long = host->now_us - began_us >= APPLY_LONG_US;
+    return more;
 }
 
 /*
