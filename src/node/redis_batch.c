@@ -13,7 +13,7 @@
 
 #define CALLS_MAX          4096    /* of a batch */
 #define BATCH_BYTES        262144  /* no further call is added */
-#define IN_FLIGHT_MAX      2       /* batches of a lane */
+#define IN_FLIGHT_MAX      4       /* batches of a lane */
 #define UNACKNOWLEDGED_MAX 262144  /* bytes of replies that the session keeps, also after this node has died */
 #define SESSION_SHARES     16      /* ... and at most one of so many parts of session_bytes_max */
 
