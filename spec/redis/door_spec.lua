@@ -423,6 +423,15 @@ describe("the Redis door", function()
       (select(2, cluster.moonclave("replay", c.nodes.n1.data, "--json"))))
   end)
 
+  cluster.it("says that the app did not load", function()
+    local c <close> = new(1)
+    cluster.write_file(c.app, "return { commands = {}, init = function(_, ctx) assert(ctx.index < 2) return {} end }")
+    c:launch "n1"
+    cluster.eventually("it has tried", function() return c:log("n1"):find "assertion failed", c:log "n1" end)
+    local client <close> = connect(c)
+    refused("^ERR the app did not load", client:call "INCR")
+  end)
+
   cluster.it("needs script_level 4", function()
     local c <close> = start(1, { "--script-level=3" })
     local client <close> = connect(c)

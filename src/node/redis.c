@@ -130,8 +130,10 @@ static void begin_wait(struct redis_client *client, uint64_t until_ms, uint32_t 
 
 void redis_await(struct redis_call *call)
 {
-    call->again = call->client->awaited != AWAIT_FAILED;
-    if (!call->again)
+    call->again = call->client->awaited < AWAIT_FAILED;
+    if (call->client->awaited == AWAIT_NO_APP)
+        resp_error(&call->out, "ERR the app did not load: `moonclave status` says why");
+    else if (!call->again)
         resp_error(&call->out, "CLUSTERDOWN this node has not found a leader in time: the command was not done");
     else if (call->client->steps.size == 0)
         begin_wait(call->client, 0, 0);
@@ -234,6 +236,7 @@ void redis_waited(void *context, const struct reply *reply)
         blocked_waited(client, *reply);
     } else {
         client->awaited = reply->code == ERROR_OK ? AWAIT_DONE : AWAIT_FAILED;
+        if (reply->code == ERROR_SCRIPT) client->awaited = AWAIT_NO_APP;
         end_wait(client);
     }
     node_later(client->door->node, &client->later);

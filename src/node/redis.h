@@ -53,7 +53,7 @@ struct redis_client {
     uint32_t taken;            /* calls in that batch */
     struct redis_wait *wait;   /* null: it does not wait for a live query */
     struct ticket_list tickets;
-    enum { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED } awaited; /* by the next command: redis_await */
+    enum { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED, AWAIT_NO_APP } awaited; /* by the next command: redis_await */
     bool ended, quits; /* the client sends no more; the connection ends after the last step */
     bool dropped;      /* it has missed a message: its `later` closes it */
 
