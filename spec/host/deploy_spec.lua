@@ -367,7 +367,7 @@ describe("a deploy that takes many turns", function()
     w:settle()
     local ticket, steps = halfway(w, w.n1, 1, 100)
     local done = steps()
-    w.n1.host:turn()
+    for _ = 1, 2 do w.n1.host:turn() end -- messages and writes leave in the first
     assert.equal(done + 5, steps())
     w:settle()
     assert.equal("ok", (w.n1:told(ticket)))

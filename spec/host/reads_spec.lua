@@ -44,7 +44,7 @@ describe("queries of one turn", function()
     assert.is_true(w.n1.host:turn()) -- a slice of four is applied
     assert.are.equal(4, #w.n1.machine.commands)
     assert.is_nil(w.n1:answer(q))
-    assert.is_true(w.n1.host:turn())
+    for _ = 1, 3 do assert.is_true(w.n1.host:turn()) end -- another slice, between two turns for messages
     assert.is_nil(w.n1:answer(q))
     w.n1.host:turn()
     assert.are.equal("ok answer 10 q", w.n1:answer(q))
