@@ -27,7 +27,7 @@ describe("counted code", function()
         "while true do end",
         "repeat until false",
         "::again:: goto again",
-        "goto b ::a:: state.x = 1 ::b:: goto a",
+        "local x goto b ::a:: x = 1 ::b:: goto a",
         "for _ = 1, math.huge do end",
         "for _ in math.abs, 1 do end",
         "local function f(...) while true do end end f(1)",
@@ -35,7 +35,9 @@ describe("counted code", function()
         "return setmetatable({}, { __index = function(t, n) return n > 0 and (t[n - 1] or t[n - 1]) end })[99]",
         "while true do pcall(function() while true do end end) end",
       } do
-        assert.matches("^fsm.lua:3: more than 100000 steps", (support.failure(body, options(level, 100000))), body)
+        local message, reply = support.failure(body, options(level, 100000))
+        assert.matches("^fsm.lua:3: more than 100000 steps", message, body)
+        assert.not_matches("'eq'", reply.traceback) -- the metamethod that counted code calls
       end
       assert.matches("more than 100000 steps", (support.failure("load 'while true do end'()", options(level, 100000))))
     end)
@@ -50,6 +52,13 @@ describe("counted code", function()
       "local function f(x) " .. long .. " end for _ = 1, 300 do f(0) end",
       "local x for i = 1, 2000 do if i < 0 then " .. branches .. " end end",
       "local x = 0 for _ = 1, 100 do for j = 1, 100 do while x < j do x = x + 1 end end x = 0 end",
+      "local function f(n, x) while n > 0 do n = n - 1 end " .. long .. " end f(20000, 0)",
+      "local function f(...) local x = 0 repeat x = x + 1 until x > 20000 " .. long .. " end f()",
+      "local x, n = 0, 0 for i = 1, 2 do while n < i * 10000 do n = n + 1 end " .. long .. " end",
+      "local n = 0 while n < 20000 do n = n + 1 if " .. numbered("n ~= -#", 20, " and ") .. " then n = n + 0 end end",
+      "local x = 0 for _ = 1, 100 do " .. long:rep(5, " ") .. " end",
+      "local function f(x) " .. long:rep(200, " ") .. " end for _ = 1, 20 do f(0) end",
+      "local t = {} for i = 1, 20000 do t.a, t.b, t.c, t.d = i, i, i, i end",
       "local function f(n) if n < 2 then return n end return f(n - 1) + f(n - 2) end f(20)",
       "for _ = 1, 1000 do for _, v in ipairs { 1, 2, 3, 4, 5, 6, 7, 8 } do if v > 6 then break end end end",
     } do

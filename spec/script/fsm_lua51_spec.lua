@@ -32,6 +32,12 @@ local function outcome(of, text)
 end
 
 describe("moonclave.lua51", function()
+  it("does not let a function of the app change a frozen table", function()
+    local before = "local lua51 = require 'moonclave.lua51' local globals, T = lua51.globals {}, { n = 0 }"
+    assert.equal(0, support.value("local t = T lua51.call({ globals = globals }, function() t.n = 1 end) return T.n",
+      { before = before }))
+  end)
+
   it("does not exist below level 4", function()
     assert.error_matches(function() machine { script_level = 3 } end, "the app has no module 'moonclave.lua51'")
   end)

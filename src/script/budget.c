@@ -8,6 +8,8 @@
 
 #define BETWEEN_TICKS 2 /* times memory_max may be in use between two ticks */
 #define SCRIPT_PARTS  5
+#define YOUNG_PERCENT 10     /* of growth between two collections */
+#define TIDY_BYTES    262144 /* less is not worth a full collection */
 #define STRINGS_AT_FIRST 128 /* entries in the table of all short strings of a new VM, in every Lua 5.4 */
 #define SHORT_STRING_BYTES \
     96 /* the block of a string that Lua may share: whether it is allocated depends on the past */
@@ -68,6 +70,24 @@ static bool fits(struct budget *budget, const void *block, size_t before, size_t
     return !large && room;
 }
 
+/* Returns the bytes that it has freed. Leaves the generational mode until the next command. */
+static uint64_t collect(struct budget *budget)
+{
+    uint64_t before = budget->memory_used;
+    budget->tidy_from = 0;
+    lua_gc(budget->L, LUA_GCINC, 0, 0, 0);
+    lua_gc(budget->L, LUA_GCCOLLECT);
+    return budget->memory_used < before ? before - budget->memory_used : 0;
+}
+
+/* Frees what a large command has left. */
+static void tidy(struct budget *budget)
+{
+    while (budget->memory_used > TIDY_BYTES && collect(budget) > TIDY_BYTES) continue;
+    lua_gc(budget->L, LUA_GCGEN, YOUNG_PERCENT, 0);
+    budget->tidy_from = 2 * budget->memory_used + TIDY_BYTES;
+}
+
 /* Memory in use includes everything reachable, so if this is true on one node, it is true on every node. Nodes may
  * differ in whether they have to collect first, but not in the answer.
  *
@@ -76,10 +96,9 @@ static bool fits(struct budget *budget, const void *block, size_t before, size_t
 static bool is_full(struct budget *budget)
 {
     for (uint64_t freed = UINT64_MAX; budget->memory_used > budget->memory_max;) {
-        uint64_t before = budget->memory_used;
-        if (freed < before - budget->memory_max) return true;
-        lua_gc(budget->L, LUA_GCCOLLECT);
-        freed = budget->script_level > 3 && budget->memory_used < before ? before - budget->memory_used : 0;
+        if (freed < budget->memory_used - budget->memory_max) return true;
+        freed = collect(budget);
+        if (budget->script_level < 4) freed = 0;
     }
     return false;
 }
@@ -126,7 +145,7 @@ static void tick(lua_State *L, lua_Debug *where)
 }
 
 /* (0, what is left in the counter: at most 0) */
-static int tick_counted(lua_State *L)
+int budget_tick(lua_State *L)
 {
     struct budget *budget = budget_of(L);
     if (!take_tick(budget, STEPS_PER_TICK - lua_tointeger(L, 2))) return budget_end(L, budget->stop);
@@ -240,8 +259,8 @@ static void fill_counter(const struct budget *budget)
 
 void budget_set_event(lua_State *L)
 {
-    lua_pushcfunction(L, tick_counted);
-    lua_setfield(L, -2, "__gc");
+    lua_pushcfunction(L, budget_tick);
+    lua_setfield(L, -2, "__eq");
 }
 
 void budget_open_counter(lua_State *L)
@@ -259,6 +278,7 @@ void budget_open_counter(lua_State *L)
 
 void budget_begin(struct budget *budget)
 {
+    if (budget->memory_used >= budget->tidy_from) tidy(budget);
     budget->steps_left = (int64_t)budget->steps_max;
     budget->stop = BUDGET_RUNS;
     budget->block_refused = false;

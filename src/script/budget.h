@@ -11,6 +11,9 @@
  * earlier commands does not count. Between ticks twice as much may be in use; above that allocations fail (Lua then
  * collects and asks again before it gives up).
  *
+ * The collector is generational, so it frees what the last commands have left while that is still in the processor's
+ * cache. But in that mode Lua never shrinks a stack. So full collections are made in the other mode.
+ *
  * All of this is the same on every node. One case is not: the system has no memory for a block within these limits.
  * Then the VM never gets memory again, and its caller must stop the node (`exhausted`), whatever the script did.
  */
@@ -42,6 +45,7 @@ struct budget {
     bool sliced;
     bool in_script; /* budget_begin_script */
     uint64_t memory_used;
+    uint64_t tidy_from;    /* of memory_used: the next command begins with a full collection */
     enum budget_stop stop; /* why the command was ended */
     bool block_refused;    /* the last refused block was above block_max */
     void *strings;         /* Lua's table of all short strings */
@@ -70,6 +74,7 @@ void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); 
 /* Code that is loaded from now on counts its own steps; there must be no other. Call it after frozen_open. */
 void budget_open_counter(lua_State *L);
 void budget_set_event(lua_State *L); /* what such code calls, into the metatable of numbers on top */
+int budget_tick(lua_State *L);       /* ... which is this */
 static inline bool budget_counts(const struct budget *budget)
 {
     return budget->counter != 0;

@@ -11,7 +11,7 @@
  * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
  *
  * Counting: from level 5 on, every function gets one more upvalue, the counter of budget.h. It takes steps from it when
- * it begins, and at the head of each loop. Lua's count hook would instead slow down every instruction.
+ * it begins, and before each jump back. Lua's count hook would instead slow down every instruction.
  */
 #include "script/bytecode.h"
 
@@ -29,8 +29,8 @@ enum {
     MOVE = 0, LOADI = 1, LOADF = 2, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, GETTABLE = 12,
     SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, ADDI = 21, MODK = 25, MOD = 37, BAND = 41,
     BXOR = 43, MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, JMP = 56, EQ = 57, EQK = 60, GTI = 64,
-    TESTSET = 67, RETURN = 70, RETURN1 = 72, FORLOOP = 73, FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, VARARG = 80,
-    VARARGPREP = 81, EXTRAARG = 82,
+    TESTSET = 67, RETURN = 70, RETURN1 = 72, FORLOOP = 73, FORPREP = 74, TFORPREP = 75, TFORCALL = 76, TFORLOOP = 77,
+    VARARG = 80, VARARGPREP = 81, EXTRAARG = 82,
 };
 
 #define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
@@ -41,6 +41,7 @@ enum {
 #define LOOP_MAX      0x1ffff
 #define METHOD_GC     2u
 #define METHOD_MODE   3u
+#define METHOD_EQ     5u
 #define LINE_ABSOLUTE 0x80
 #define LINES_BETWEEN 100 /* Lua expects an absolute line at least every 120 instructions */
 
@@ -50,7 +51,7 @@ struct instruction {
     int locals;  /* the registers from this one on are temporary */
     int reached; /* 1 + the first instruction that jumps here; 0: none does */
     int place;   /* in the new code: of what is put before it, if anything is */
-    int depth;   /* instructions on the longest way here without a jump back */
+    int depth;   /* instructions on the longest way here that no loop has paid for */
     int steps;   /* taken from the counter before it */
     bool guarded;
 };
@@ -61,6 +62,7 @@ struct function {
     const uint8_t *locals, *end;            /* the names of its variables */
     struct instruction *code;               /* one more than count */
     int count, line, registers, counter;    /* the last is the number of its upvalues */
+    int steps;                              /* taken from the counter when it begins */
     bool has_long_string; /* among its constants; a short one is compared by its address */
 };
 
@@ -278,47 +280,56 @@ static void deepen(struct instruction *to, int depth)
     if (to->depth < depth) to->depth = depth;
 }
 
-/* A call pays for the longest way through its function, and each round of a loop for the depth that it goes back. Every
- * other instruction leads deeper, so no more are run than are paid for. */
-static void find_steps(struct function *f)
+/* A call pays for the greatest depth in its function. Before a jump back, the code pays for the difference to the depth
+ * of its target. Every other instruction leads deeper, so no more are run than are paid for.
+ * Call it after place_code: guards and the calls of Lua 5.1 are paid for, too. */
+static void find_steps(struct function *f, bool lua51)
 {
     struct instruction *code = f->code;
-    int longest = 0;
     for (int pc = 0; pc < f->count; pc++) {
-        int op = op_of(code[pc]), target = target_of(code, pc), before = pc > 0 ? op_of(code[pc - 1]) : MOVE;
-        bool is_part = (op >= MMBIN && op <= MMBINK) || op == EXTRAARG || (before >= EQ && before <= TESTSET);
-        int depth = code[pc].depth + !is_part; /* Lua does not run these on their own */
-        if (op != JMP && (op < RETURN || op > RETURN1)) deepen(&code[pc + 1], depth);
-        if (op >= EQ && op <= TESTSET) deepen(&code[pc + 2], depth);
-        if (target > pc) deepen(&code[target], depth);
+        int op = op_of(code[pc]), next = op_of(code[pc + 1]), depth = code[pc].depth;
+        bool is_test = op >= EQ && op <= TESTSET, is_pair = is_test || op == TFORCALL; /* Lua runs both as one */
+        int target = target_of(code, pc + is_pair);
+        depth += code[pc + 1].place - code[pc].place;
+        if (depth > f->steps) f->steps = depth;
         if (target >= 0 && target <= pc) {
-            int round = depth > code[target].depth ? depth - code[target].depth : 1;
-            if (round > code[target].steps) code[target].steps = round;
+            code[pc].steps = depth > code[target].depth ? depth - code[target].depth : 1;
+            depth -= code[pc].steps;
         }
-        if (depth > longest) longest = depth;
+        if (target > pc) deepen(&code[target], depth);
+        if (op == JMP || (op >= RETURN && op <= RETURN1)) continue;
+        bool skips = next >= MMBIN && next <= MMBINK && !(lua51 && (op == MOD || op == MODK)); /* for numbers */
+        pc += is_pair || skips || next == EXTRAARG;
+        deepen(&code[pc + 1], depth);
     }
-    code[op_of(code[0]) == VARARGPREP].steps += longest;
 }
 
-/* counter = counter - steps; when it is not positive, __gc of numbers gets it, and it is filled again. */
-static void write_count(struct buffer *out, int steps, uint32_t counter, uint32_t spare)
+/* counter = counter - steps. When it is not positive, __eq of numbers gets it, and it is filled again. Steps that would
+ * always empty it go past it. */
+static void write_count(const struct function *f, int steps, struct buffer *out)
 {
-    const uint32_t a = spare << 7, b = spare << 16, if_true = 1 << 15, full = LOADI_ZERO + STEPS_PER_TICK;
-    buffer_append(out, &(uint32_t){GETUPVAL | a | counter << 16}, 4);
+    const uint32_t spare = (uint32_t)f->registers, a = spare << 7, b = spare << 16, if_true = 1 << 15;
+    const uint32_t counter = (uint32_t)f->counter << 16, full = LOADI_ZERO + STEPS_PER_TICK;
+    for (int part; steps > STEPS_PER_TICK; steps -= part) {
+        part = steps < LOADI_ZERO ? steps : LOADI_ZERO;
+        write_call(out, LOADI | (full - (uint32_t)part) << 15, spare, METHOD_EQ, 0);
+    }
+    if (steps == 0) return;
+    buffer_append(out, &(uint32_t){GETUPVAL | a | counter}, 4);
     for (; steps > 0; steps -= SMALL_ZERO) { /* an addition skips the next instruction */
         uint32_t minus = (uint32_t)(steps < SMALL_ZERO ? SMALL_ZERO - steps : 0);
         buffer_append(out, (uint32_t[]){ADDI | a | b | minus << 24, MOVE | a | b}, 8);
     }
     buffer_append(out, (uint32_t[]){GTI | a | if_true | SMALL_ZERO << 16, JMP | (JUMP_ZERO + 3u) << 7}, 8);
-    write_call(out, MOVE | b, spare, METHOD_GC, 0);
-    buffer_append(out, (uint32_t[]){LOADI | a | full << 15, SETUPVAL | a | counter << 16}, 8);
+    write_call(out, MOVE | b, spare, METHOD_EQ, 0);
+    buffer_append(out, (uint32_t[]){LOADI | a | full << 15, SETUPVAL | a | counter}, 8);
 }
 
 /* ---- Lua 5.1 ---- */
 
 static void write_event(struct buffer *out, int event, int from, int into)
 {
-    write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_MODE, (uint32_t)event);
+    write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_GC, (uint32_t)event);
 }
 
 /* Appends what stands for the instruction at pc. `word` is that instruction with its new target. */
@@ -332,7 +343,7 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
     bool compares = op == EQK ? f->has_long_string : op >= EQ && op < EQK;
     for (int i = op == FORPREP ? 3 : compares; i > 0; i--)
         write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
-    if (op == VARARG) write_call(out, LOADI, (uint32_t)f->registers, METHOD_MODE, EVENT_VARARGS);
+    if (op == VARARG) write_call(out, LOADI, (uint32_t)f->registers, METHOD_GC, EVENT_VARARGS);
     if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */
     if (op == LEN)
         write_event(out, EVENT_LENGTH, b_of(now), a);
@@ -361,17 +372,26 @@ static void write_number(struct buffer *out, int number)
 static void write_instruction(const struct pass *pass, const struct function *f, int pc, uint32_t word,
                               struct buffer *out)
 {
-    if (f->code[pc].steps > 0) write_count(out, f->code[pc].steps, (uint32_t)f->counter, (uint32_t)f->registers);
+    write_count(f, f->code[pc].steps, out);
     if (f->code[pc].guarded) write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (pass->lua51)
         write_51(f, pc, word, out);
     else
         buffer_append(out, &word, sizeof word);
+    if (op_of(f->code[pc]) == VARARGPREP) write_count(f, f->steps, out);
+}
+
+/* No jump leads here. */
+static void write_beginning(const struct function *f, struct buffer *out)
+{
+    if (op_of(f->code[0]) != VARARGPREP) write_count(f, f->steps, out);
 }
 
 static void place_code(const struct pass *pass, struct function *f)
 {
     struct buffer words = {0};
+    write_beginning(f, &words);
+    f->code[0].place = (int)(words.size / 4);
     for (int pc = 0; pc < f->count; pc++) {
         write_instruction(pass, f, pc, f->code[pc].word, &words);
         f->code[pc + 1].place = (int)(words.size / 4);
@@ -383,13 +403,14 @@ static void write_code(struct pass *pass, const struct function *f, struct buffe
 {
     const struct instruction *code = f->code;
     write_number(out, code[f->count].place);
+    write_beginning(f, out);
     for (int pc = 0; pc < f->count; pc++) {
         uint32_t word = code[pc].word;
         int target = target_of(code, pc), next = code[pc + 1].place;
         if (op_of(code[pc]) == JMP) {
             word = JMP | (uint32_t)(JUMP_ZERO + code[target].place - next) << 7;
         } else if (target >= 0) {
-            /* The beginning of a `for` must point at the very instruction, also if an empty loop counts before it. */
+            /* The beginning of a `for` must point at the very instruction, not at the count before it. */
             uint32_t far = (uint32_t)(target > pc ? code[target + 1].place - 1 - next : next - code[target].place);
             if (far > LOOP_MAX) pass->too_long = code[pc].line;
             word = (word & 0x7fff) | far << 15;
@@ -454,8 +475,11 @@ static void change_function(struct pass *pass, int outer_counter, struct buffer 
     repair(&f);
     find_targets(&f);
     if (pass->guards) find_guarded(&f);
-    if (pass->counts) find_steps(&f);
     place_code(pass, &f);
+    if (pass->counts) {
+        find_steps(&f, pass->lua51);
+        place_code(pass, &f);
+    }
     if (pass->counts && f.counter == UPVALUES_MAX) pass->too_wide = f.line;
     if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);

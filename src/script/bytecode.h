@@ -14,7 +14,7 @@ int bytecode_undump(lua_State *L, struct slice dump, const char *name); /* the s
 int bytecode_find_write(lua_State *L, int *upvalue);
 
 /* Code in Lua 5.1 calls a metamethod of numbers with one of these and a value (lua51_event). */
-#define BYTECODE_EVENT_NAME "__mode"
+#define BYTECODE_EVENT_NAME "__gc"
 enum bytecode_event {
     EVENT_LENGTH,  /* in place of `#value` */
     EVENT_WEIGH,   /* before an instruction whose time grows with the value, if that is a string */

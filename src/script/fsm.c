@@ -23,7 +23,6 @@
 #include <string.h>
 
 #define BALLAST_BYTES 98304
-#define YOUNG_PERCENT 10
 
 /* ---- ctx: one object for all commands, which reads the entry being applied ---- */
 
@@ -72,8 +71,7 @@ int fsm_push_context(lua_State *L)
 
 /* ---- life ---- */
 
-/* The collector is generational: it frees what the last commands have left while that is still in the processor's
- * cache. It runs when memory has grown by YOUNG_PERCENT, which in a small VM is every few commands. A block that is
+/* Lua collects whenever its memory has grown by a tenth, which in a small VM is every few commands. A block that is
  * never touched makes that rarer. The budget does not count it. */
 static void add_ballast(struct fsm *fsm)
 {
@@ -96,7 +94,6 @@ static int open_vm(lua_State *L)
     lua_setmetatable(L, -2);
     fsm->context = luaL_ref(L, LUA_REGISTRYINDEX);
     add_ballast(fsm);
-    lua_gc(L, LUA_GCGEN, YOUNG_PERCENT, 0);
     return 0;
 }
 

@@ -32,10 +32,12 @@ int fsm_raise(lua_State *L, const char *text)
  * between nodes. */
 static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
 {
-    lua_getinfo(L, "Snl", frame);
+    lua_getinfo(L, "Snlf", frame);
+    bool is_tick = lua_tocfunction(L, -1) == budget_tick;
+    lua_pop(L, 1);
     bool is_guard = slice_equal(slice_text(frame->namewhat), slice_text("metamethod")) &&
                     slice_equal(slice_text(frame->name), slice_text("mode")); /* see bytecode.c */
-    if (is_guard) return;
+    if (is_guard || is_tick) return;
     if (frame->currentline > 0)
         buffer_append_format(out, "\n%s:%d: in ", frame->short_src, frame->currentline);
     else
