@@ -49,7 +49,7 @@ describe("the benchmarks", function()
 
   it("compare examples/redis with Redis, and account for each job while a leader is killed", function()
     cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("redis", folder, "--only=pipelined-get,bullmq"))
+      local text = expect.exit(0, run("redis", folder, "--only=pipelined-get,pipelined-bullmq"))
       assert.equal(2, select(2, text:gsub("| ≥ 0%.%dx | %a+ +| [%d.]+x +| [%d.]+x +|", "")), text)
       assert.matches("never done%*%* +| 0 ", expect.exit(0, run("jobs", folder, "--only=moonclave")))
     end)
