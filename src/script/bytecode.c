@@ -462,7 +462,9 @@ static void write_debug(const struct function *f, bool counts, struct buffer *ou
     const uint8_t *at = f->locals;
     for (write_number(out, count = read_number(&at)); count > 0; count--) {
         buffer_append_slice(out, read_string(&at));
-        for (int i = 0; i < 2; i++) write_number(out, f->code[read_number(&at)].place);
+        int first = read_number(&at);
+        write_number(out, first > 0 ? f->code[first].place : 0); /* Lua names the parameters by that 0 */
+        write_number(out, f->code[read_number(&at)].place);
     }
     write_number(out, read_number(&at) + counts);
     buffer_append_slice(out, since(at, f->end));
