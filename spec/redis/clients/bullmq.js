@@ -13,7 +13,7 @@ async function open(name, work, options) {
   await Promise.all([queue, events, worker].map((part) => part.waitUntilReady()));
   events.setMaxListeners(0);
   queue.setMaxListeners(0);
-  return { queue, done, finish: (...jobs) => Promise.all(jobs.map((job) => job.waitUntilFinished(events))) };
+  return { queue, events, done, finish: (...jobs) => Promise.all(jobs.map((job) => job.waitUntilFinished(events))) };
 }
 
 const bulk = (list, options = () => ({})) => list.map((n) => ({ name: "job", data: { n }, opts: options(n) }));
@@ -21,6 +21,8 @@ const taken = (done) => done.splice(0).map((job) => job.data.n);
 
 run(async () => {
   const plain = await open("plain", (job) => job.data.n * 2, { concurrency: 4 });
+  const activated = []; // a worker with several slots may start its jobs in another order than it got them
+  plain.events.on("active", ({ jobId }) => activated.push(jobId));
   const delayed = await open("delayed", () => Date.now());
   const retried = await open("retried", (job) => job.attemptsMade || Promise.reject(new Error("not yet")));
   const repeated = await open("repeated", () => {});
@@ -38,7 +40,8 @@ run(async () => {
     async adds(round) {
       const jobs = await Promise.all(numbers(5, round).map((n) => plain.queue.add("job", { n })));
       assert.deepEqual(await plain.finish(...jobs), numbers(5, round).map((n) => n * 2));
-      assert.deepEqual(taken(plain.done), numbers(5, round));
+      assert.deepEqual(activated.splice(0), jobs.map((job) => job.id));
+      assert.deepEqual(taken(plain.done).sort((a, b) => a - b), numbers(5, round));
       assert.equal(await plain.queue.getCompletedCount(), 5 * round);
     },
     async delays(round) {
