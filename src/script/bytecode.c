@@ -288,7 +288,7 @@ static void find_steps(struct function *f, bool lua51)
     struct instruction *code = f->code;
     for (int pc = 0; pc < f->count; pc++) {
         int op = op_of(code[pc]), next = op_of(code[pc + 1]), depth = code[pc].depth;
-        bool is_test = op >= EQ && op <= TESTSET, is_pair = is_test || op == TFORCALL; /* Lua runs both as one */
+        bool is_pair = (op >= EQ && op <= TESTSET) || op == TFORCALL; /* Lua runs it and the next jump as one */
         int target = target_of(code, pc + is_pair);
         depth += code[pc + 1].place - code[pc].place;
         if (depth > f->steps) f->steps = depth;
@@ -569,7 +569,8 @@ int bytecode_find_write(lua_State *L, int *upvalue)
     int line = 0;
     for (int pc = 0; pc < f.count && line == 0; pc++) {
         int op = op_of(f.code[pc]), top = lua_gettop(L);
-        if ((op != SETUPVAL || a_of(f.code[pc]) == f.registers - 1) && op != SETTABUP) continue; /* or it counts */
+        if (op != SETUPVAL && op != SETTABUP) continue;
+        if (op == SETUPVAL && a_of(f.code[pc]) == f.registers - 1) continue; /* only a count uses that register */
         *upvalue = 1 + (op == SETUPVAL ? b_of(f.code[pc]) : a_of(f.code[pc]));
         lua_getupvalue(L, top, *upvalue);
         if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1))) line = f.code[pc].line;
