@@ -9,7 +9,7 @@ stds.fsm = {
     "assert", "error", "getmetatable", "ipairs", "log", "math", "next", "pairs", "pcall", "require",
     "select", "setmetatable", "string", "table", "tonumber", "tostring", "type", "utf8", "xpcall",
     "expire", "expires",
-    "scan", "count", "copy", "load", "moonclave", "null", "rawequal", "rawget", "rawlen", "rawset",
+    "count", "copy", "load", "moonclave", "null", "rawequal", "rawget", "rawlen", "rawset",
   },
 }
 files["examples/**/fsm.lua"] = { std = "fsm" }

@@ -61,8 +61,8 @@ function fsm.queries.get(state, query) return state.items[query.key] end
 -- Up to `limit` items in the order of their keys, with keys that begin with `prefix` and follow `after`.
 function fsm.queries.list(state, query)
   local list, bytes = {}, 0
-  local range = { prefix = query.prefix, from = query.after and query.after .. "\0", limit = query.limit or 100 }
-  for key, item in scan(state.items, range) do
+  local page = { prefix = query.prefix, after = query.after, limit = query.limit or 100 }
+  for key, item in range(state.items, page) do
     bytes = bytes + #item.value
     if bytes > PAGE_BYTES and #list > 0 then break end
     list[#list + 1] = { key = key, value = item.value, revision = item.revision }

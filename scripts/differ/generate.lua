@@ -29,7 +29,7 @@ local rules = {
   v = list [[$i;$f;$s;($f $c $i);($s $c $s);($v and $v or $v);word[n $c $d];math.type($f);math.ult($i,$i);
     rawequal($v,$v);rawget($t,$v);string.find($s,$p);string.match($s,$p);string.unpack($k,$s);table.unpack($t);
     assert($v);getmetatable($t);next({$v});(function(...) return $v,... end)($v)]],
-  y = list [[out(count(state.t),#copy(state.t));for k,v in scan(state.t,{from=$i}) do out(k,v) end;
+  y = list [[out(count(state.t),#copy(state.t));for k,v in range(state.t,{from=$i})do out(k,v) end;
     out(key($f,$s,$i));out(unkey(key($f,$s)));out(unkey($s));out(at(state.t,$i));out(rank($t,$v));
     out(count(state.t,{after=$i}));for k,v in range($t,{to=$v,reverse=$v}) do out(k,v) end;
     out(math.random($i));out(require("moonclave").object());log($v)]], -- only the sandbox has these

@@ -1,7 +1,7 @@
--- side.lua LEVEL PROGRAMS: prints the outcome of each program, in the sandbox at that script_level or in "bare" Lua.
--- The level "kinds" is bare Lua too: it removes the known causes of differences one by one, and prints each outcome.
+-- side.lua WHERE PROGRAMS: prints the outcome of each program, in the "sandbox" or in "bare" Lua.
+-- "kinds" is bare Lua too: it removes the known causes of differences one by one, and prints each outcome.
 -- PROGRAMS is a count, or a file with a seed at the start of each line.
-local level, programs = ...
+local where, programs = ...
 local generate = require "differ.generate"
 local app = [[
 return { commands = { run = function(state, command)
@@ -19,8 +19,7 @@ return { commands = { run = function(state, command)
   return table.concat(seen, " ")
 end } }]]
 local bare = load(app, "@fsm.lua")().commands.run
-local machine = tonumber(level)
-  and require("script.fsm_support").machine(app, { settings = { script_level = tonumber(level) } })
+local machine = where == "sandbox" and require("script.fsm_support").machine(app)
 local function escape(byte) return "\\" .. byte:byte() end
 
 local index = 1
@@ -47,7 +46,7 @@ local function run(seed)
   local text, body = generate(seed)
   local command = { text = text, mode = #text % 2 == 0 and 2 or nil }
   local result = outcome(command)
-  if level ~= "kinds" then return write(seed, body, result) end
+  if where ~= "kinds" then return write(seed, body, result) end
   for at, kind in ipairs(require "differ.kinds") do
     for i = 3, #kind do text = text:gsub(table.unpack(kind[i])) end
     if text ~= command.text then

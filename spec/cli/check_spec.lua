@@ -102,7 +102,7 @@ describe("moonclave check", function()
     { "local last = 0 last = last + 1 return last", "local last = 7\n" },
     { "return limits.most + #limits + get(limits)", "local limits = { most = 3 } local function get() return 1 end\n" },
     { "return step[command.kind]", "local step = {} for i = 1, 3 do step[i] = i end step.x = function() end\n" },
-    { "return scan(state.items), count(state.items), log 'x', math.floor(1.5), string.rep('x', 3), ctx.time" },
+    { "return range(state.items), count(state.items), log 'x', math.floor(1.5), string.rep('x', 3), ctx.time" },
     { "return pairs, ipairs, next, tostring, utf8.char(65), table.unpack, setmetatable, moonclave.object {}" },
     { "local m = { __lt = rawequal, __le = rawequal } return math.sin(2 ^ 0.3)" },
     { "return range(state), nth(state, 1), rank(state, 1), unkey(key 'a'), pcall(key, 1)", "local nth = at\n" },

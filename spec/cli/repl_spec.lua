@@ -477,9 +477,9 @@ error "not reached"
       run { address, "-e", 'for i = 1, 9 do put{ key = "k" .. i, value = ("v"):rep(i) } end' }
       local code, text, complaint = run { data, "-e", "status().id", "-e",
         "while status().applied_index < status().commit_index do end", "-e", "state.items.k3.value", "-e",
-        "count(scan and state.items) >= 9, type(state), #state.items", "-e",
-        'for k, v in scan(state.items, { prefix = "k", from = "k2", limit = 2 }) do print(k, v.value) end', "-e",
-        'for k in scan(state.items, { to = "k9", reverse = true, limit = 1 }) do print(k) end', "-e",
+        "count(range and state.items) >= 9, type(state), #state.items", "-e",
+        'for k, v in range(state.items, { prefix = "k", from = "k2", limit = 2 }) do print(k, v.value) end', "-e",
+        'for k in range(state.items, { to = "k9", reverse = true, limit = 1 }) do print(k) end', "-e",
         "n = 0; for key in pairs(state.items) do n = n + 1 end", "-e", "n == count(state.items)", "-e", "#members()",
         "-e", "tostring(state.items.k1)", "-e", "state.items.none, io, os.execute", "-e", "next(state) ~= nil" }
       assert.equal("", complaint)

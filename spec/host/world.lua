@@ -261,7 +261,7 @@ function Node:start(overrides)
     first_configuration = self.disk.configuration, standing = self.disk.standing, discreet = o.discreet,
     address = o.address, peers = not o.join and (o.peers or world.peers) or nil, join = o.join,
     labels = o.labels, bundle = o.bundle or "BUNDLE", config = o.config or "\xC0",
-    lua_release = o.lua_release or "5.4.4", script_level = o.script_level or 5, memory_bytes = o.memory_bytes,
+    lua_release = o.lua_release or "5.4.4", memory_bytes = o.memory_bytes,
     seed = o.seed or #self.id * 1000 + self.disk.incarnation,
     apply_slice_us = o.apply_slice_us or 0, settings = settings, ports = ports_of(self), machine = machine_of(self),
   }
@@ -472,7 +472,7 @@ local function link_name(a, b) return a < b and a .. "-" .. b or b .. "-" .. a e
 function World:hello(a, b, change)
   local from, to = self[a], self[b]
   local said = from.host:hello()
-  if from.options.older then said.life, said.memory_bytes, said.script_level = 0, 0, 0 end -- not in its program
+  if from.options.older then said.life, said.memory_bytes = 0, 0 end -- not in its program
   for k, v in pairs(change or {}) do said[k] = v end
   local ok, code, text = to.host:receive_hello(said)
   if ok then

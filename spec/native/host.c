@@ -81,7 +81,7 @@ static bool has_function(lua_State *L, const char *table, const char *name)
 
 static struct platform check_platform(lua_State *L, int table)
 {
-    struct platform platform = {.script_level = field_u64(L, table, "script_level")};
+    struct platform platform = {0};
     field_copy_text(L, table, "lua_release", platform.lua, sizeof platform.lua);
     return platform;
 }
@@ -332,7 +332,6 @@ static int hello(lua_State *L)
     set_u64(L, "protocol_max", said.protocol_max);
     set_u64(L, "format_level", said.format_level);
     set_text(L, "lua_release", said.platform.lua);
-    set_u64(L, "script_level", said.platform.script_level);
     set_u64(L, "peers_hash", said.peers_hash);
     set_boolean(L, "joining", said.joining);
     set_u64(L, "member_until", said.member_until);

@@ -5,15 +5,15 @@
 
 #include "script/bundle.h"
 
-/* check(bundle, config, settings, is_new): code, text */
+/* check(bundle, config, settings): code, text */
 static int check(lua_State *L)
 {
     struct settings settings;
     struct error error;
-    lua_settop(L, 4);
+    lua_settop(L, 3);
     check_settings(L, 3, &settings);
     struct slice config = push_encoded(L, 2);
-    return push_error(L, fsm_check(check_slice(L, 1), config, &settings, lua_toboolean(L, 4), &error), &error);
+    return push_error(L, fsm_check(check_slice(L, 1), config, &settings, &error), &error);
 }
 
 static int machine_configure(lua_State *L)

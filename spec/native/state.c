@@ -248,7 +248,7 @@ static int scan_next(lua_State *L)
 static int table_scan(lua_State *L)
 {
     struct state_table *table = to_table(L, 1);
-    tree_take_options(L, "scan", TREE_OPTIONS_NO_AFTER);
+    tree_take_options(L, "scan");
     struct scan *scan = lua_newuserdatauv(L, sizeof *scan, 1);
     tree_read_range(L, 2, "scan", &scan->options);
     state_scan(&scan->cursor, table, &scan->options.range);

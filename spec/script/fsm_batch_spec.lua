@@ -64,10 +64,9 @@ describe("a batch", function()
     assert.not_equal(twice, select(2, load():apply({ seed = 1 }, "$redis", { 1, draw, draw })))
   end)
 
-  it("ends at a call that is malformed, and does not exist below script_level 4", function()
+  it("ends at a call that is malformed", function()
     assert.equal(result { OK, 1 }, apply(load(), query "return 1", { "RUN" }, query "return 2"))
     assert.equal("bad_request", (load():apply({}, "$redis", "x")))
-    assert.equal("no_such_command", (load(nil, { script_level = 3 }):apply({}, "$redis", { 0 })))
   end)
 end)
 

@@ -127,15 +127,13 @@ describe("memory", function()
   end)
 
   it("does not count the stack that an earlier query has used", function()
-    for level = 3, 5 do
-      local machine = support.machine(support.app([[
-        local held = { deep(command.depth) }
-        for i = 1, command.strings do held[i] = ("x"):rep(100000) .. i end
-        for _ = 1, 2000 do end]], "local function deep(n) return n > 0 and 1 + deep(n - 1) or 0 end"),
-        { settings = { script_level = level, command_memory_max = 16 << 20 } })
-      assert.equal("ok", (machine:query("run", { depth = 80000, strings = 0 })))
-      assert.equal("ok", (machine:apply({ index = 1 }, "run", { depth = 0, strings = 160 })))
-    end
+    local machine = support.machine(support.app([[
+      local held = { deep(command.depth) }
+      for i = 1, command.strings do held[i] = ("x"):rep(100000) .. i end
+      for _ = 1, 2000 do end]], "local function deep(n) return n > 0 and 1 + deep(n - 1) or 0 end"),
+      { settings = { command_memory_max = 16 << 20 } })
+    assert.equal("ok", (machine:query("run", { depth = 80000, strings = 0 })))
+    assert.equal("ok", (machine:apply({ index = 1 }, "run", { depth = 0, strings = 160 })))
   end)
 
   it("counts neither spare blocks nor the collector's ballast", function()

@@ -9,17 +9,15 @@ end
 describe("random programs", function()
   -- After a change to the grammar: run the same command with build/differ/lua/bin/lua, as scripts/differ/run does.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
-    local later = "3772759610 976134\n"
-    for level, sum in pairs { [2] = "3868465951 979260\n", [3] = later, [5] = later } do
-      assert.equal(sum,
-        output('LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua ' .. level .. " 5000 | cksum"))
-    end
+    assert.equal("2588258299 976134\n",
+      output 'LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua sandbox 5000 | cksum')
   end)
 
   -- A script cannot list a library, so it tries every name that the sandbox's source has in quotes.
   it("use every function of the sandbox", function()
     local names = {}
     for name in output("cat src/script/*.c"):gmatch '"([%w_]+)"' do names[name] = true end
+    names.expire, names.expires = nil, nil -- timers use nothing that depends on Lua's release
     local found = support.value([[
       local found = {}
       for _, library in ipairs { _G, math, string, table, utf8, moonclave, os, io, package, debug, coroutine } do
@@ -27,7 +25,7 @@ describe("random programs", function()
           if type(rawget(library, name)) == "function" then found[#found + 1] = name end
         end
       end
-      return found]], { arguments = names, settings = { script_level = 2 } })
+      return found]], { arguments = names })
     assert.is_true(#found > 70)
     local generate, texts = dofile "scripts/differ/generate.lua", { "setmetatable(" } -- object() in side.lua calls it
     for seed = 1, 5000 do texts[#texts + 1] = generate(seed) end

@@ -1,4 +1,4 @@
--- From script_level 2 on: no state outside the state (frozen.c), and repairs of compiled code (bytecode.c).
+-- No state outside the state (frozen.c), and repairs of compiled code (bytecode.c).
 local fsm = require "native.machine"
 local support = require "script.fsm_support"
 
@@ -26,7 +26,6 @@ describe("what an app makes while it loads", function()
       assert.matches("^fsm.lua:[13]: .* outside the state", message)
       assert.not_matches("mode", reply.traceback)
       assert.equal(message, select(2, machine:query "run").message)
-      assert.equal("ok", (support.run(body, { before = BEFORE, settings = { script_level = 1 } })))
     end)
   end
 
@@ -60,8 +59,7 @@ describe("what an app makes while it loads", function()
     } do
       local bundle = fsm.bundle { ["fsm.lua"] = source, ["late.lua"] = "return {}" }
       assert.matches(expected, select(2, fsm.new():load(bundle)))
-      assert.matches(expected, select(2, fsm.check(bundle, nil, nil, true)))
-      assert.equal("ok", (fsm.check(bundle))) -- on a node of an older cluster
+      assert.matches(expected, select(2, fsm.check(bundle)))
     end
   end)
 end)

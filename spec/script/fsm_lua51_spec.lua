@@ -38,10 +38,6 @@ describe("moonclave.lua51", function()
       { before = before }))
   end)
 
-  it("does not exist below level 4", function()
-    assert.error_matches(function() machine { script_level = 3 } end, "the app has no module 'moonclave.lua51'")
-  end)
-
   it("lets a script reach nothing of the app", function()
     local m = machine()
     for _, row in ipairs {

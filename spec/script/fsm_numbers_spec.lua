@@ -4,7 +4,6 @@ local policyvm = require "moonclave.policyvm"
 local support = require "script.fsm_support"
 
 local value, failure = support.value, support.failure
-local FORMER = { settings = { script_level = 1 } }
 local INF, NAN = math.huge, 0 / 0
 
 -- The function, its result, its arguments. The results are mpmath's with 400 bits; glibc 2.36 misses many of them.
@@ -88,14 +87,12 @@ describe("mathematics", function()
     assert(policyvm.new():load(fsm.bundle { ["fsm.lua"] = app, ["policy.lua"] = test .. "return {}" }))
   end)
 
-  it("is the C library's at level 1 and outside of machines", function()
+  it("is the C library's outside of machines", function()
     local source = "return ('%.17g '):format(10 ^ 23) .. 0 / 0 .. -(0 / 0)"
     local stock <close> = io.popen(('lua5.4 -e "io.write(load[[%s]]())"'):format(source))
     local expected = stock:read "a"
     assert.not_equal(expected, value(source))
     assert.equal(expected, load(source)())
-    assert.equal(expected, value(source, FORMER))
-    assert.matches("math.sin is not available in a state machine: its result differs", (failure("math.sin(1)", FORMER)))
   end)
 
   it("is charged, except for exact powers", function()
@@ -135,7 +132,6 @@ describe("the libraries", function()
         failure(("string.format(%q, 1)"):format(format)), 1, true)
     end
     assert.equal("+01.50 0x1 a  ", value "return ('%+06.2f %#x %-3.1s'):format(1.5, 1, 'ab')")
-    assert.equal("1.00000", value("return ('%#g'):format(1)", FORMER))
   end)
 
   it("refuse stray bytes in utf8.codes", function()

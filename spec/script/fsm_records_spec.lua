@@ -24,7 +24,7 @@ return fsm]]
 
 describe("records in a large table", function()
   it("are changed, rolled back, swapped and deleted like any table", function()
-    local machine, index = fsm.new { script_level = 1 }, 1
+    local machine, index = fsm.new(), 1
     assert.equal("ok", (machine:load(fsm.bundle { ["fsm.lua"] = APP }, {}, { index = 1 })))
     local function apply(expected, name, arguments)
       index = index + 1

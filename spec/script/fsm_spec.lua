@@ -86,7 +86,7 @@ describe("a state machine", function()
     assert.equal("rejected", (support.machine(support.app "error { code = 'x' }"):query "run"))
     code, reply = support.run "error { status = 404, message = 'no such job' }"
     assert.same({ "rejected", { code = "rejected", status = 404, message = "no such job" } }, { code, reply })
-    code, reply = support.run "error { code = 'x', print = scan }"
+    code, reply = support.run "error { code = 'x', print = range }"
     assert.equal("command_failed", code)
     assert.truthy(reply.message:find("a function is not plain data", 1, true), reply.message)
     code, reply = support.run "state.t = { 1, 2 } error { code = 'x', of = state.t }"
@@ -292,18 +292,11 @@ describe("two nodes", function()
 end)
 
 describe("null in arguments", function()
-  -- The results of the program that had no null: a log that it has written must lead to the same state for ever.
-  it("is left out where script_level is 0, and a value where it is 1", function()
-    local before, now = {}, {}
-    for value, results in pairs { [0] = before, [1] = now } do
-      local machine = support.machine("return { commands = { put = function(_, c) return c.doc end } }",
-        { settings = { script_level = value } })
-      for i, doc in ipairs { "\x82\xa1a\xc0\xa1b\x02", "\x93\x01\xc0\x03", "\x81\xa1a\xc0", "\x91\xc0", "\x80" } do
-        local _, _, bytes = machine:apply_bytes({ index = i + 1 }, "\x92\xa3put\x81\xa3doc" .. doc)
-        results[i] = bytes
-      end
+  it("is a value in maps and in lists", function()
+    local machine = support.machine "return { commands = { put = function(_, c) return c.doc end } }"
+    for i, doc in ipairs { "\x82\xa1a\xc0\xa1b\x02", "\x93\x01\xc0\x03", "\x81\xa1a\xc0", "\x91\xc0", "\x80" } do
+      local _, _, bytes = machine:apply_bytes({ index = i + 1 }, "\x92\xa3put\x81\xa3doc" .. doc)
+      assert.equal(doc, bytes)
     end
-    assert.same({ "\x81\xa1b\x02", "\x82\x01\x01\x03\x03", "\x90", "\x90", "\x80" }, before)
-    assert.same({ "\x82\xa1a\xc0\xa1b\x02", "\x93\x01\xc0\x03", "\x81\xa1a\xc0", "\x91\xc0", "\x80" }, now)
   end)
 end)

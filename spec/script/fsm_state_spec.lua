@@ -35,15 +35,15 @@ describe("a table of the state", function()
   it("scans ranges", function()
     assert.same({ { "ab", "ac" }, { "c", "b" }, { "a", "ab", "ac" }, { "ab", "ac", "b" } }, value [[
       state.t = { a = 1, ab = 2, ac = 3, b = 4, c = 5, 6 }
-      local function keys(range)
+      local function keys(options)
         local list = {}
-        for k, v in scan(state.t, range) do list[#list + 1] = k end
+        for k, v in range(state.t, options) do list[#list + 1] = k end
         return list
       end
       return { keys { prefix = "a", from = "ab" }, keys { reverse = true, limit = 2 }, keys { prefix = "a" },
         keys { from = "ab", to = "b" } }]])
-    assert.matches("range: from is a string or an integer, not a boolean", (failure "scan(state, { from = true })"))
-    assert.matches("range: limit is an integer", (failure "scan(state, { limit = 'x' })"))
+    assert.matches("range: from is a string or an integer, not a boolean", (failure "range(state, { from = true })"))
+    assert.matches("range: limit is an integer", (failure "range(state, { limit = 'x' })"))
   end)
 
   it("works with the table library", function()
@@ -152,19 +152,8 @@ describe("assignment", function()
 end)
 
 describe("a handle", function()
-  it("is dead after its command", function()
-    local machine = support.machine([[
-      local kept
-      return { commands = {
-        keep = function(state) state.t = {} kept = state.t end,
-        use = function(state) return kept.x end,
-        put = function(state) state.y = kept end,
-      } }]], { settings = { script_level = 1 } }) -- level 2 refuses to keep it
-    assert.equal("ok", (machine:apply({ index = 1 }, "keep")))
-    local _, reply = machine:apply({ index = 2 }, "use")
-    assert.equal("fsm.lua:4: a table of the state was kept after its command had ended", reply.message)
-    _, reply = machine:apply({ index = 3 }, "put")
-    assert.equal("fsm.lua:5: a table of the state was kept after its command had ended", reply.message)
+  it("cannot be kept for a later command", function()
+    assert.matches("outside the state", (failure("kept[1] = state", { before = "local kept = {}" })))
   end)
 
   it("takes what libraries make: copies with their metatables, and tables that bear a mark", function()

@@ -110,21 +110,6 @@ describe("a timer", function()
     assert.matches("a query cannot set", select(2, machine:query("run", "ctx.after(1, 'note')")).message)
     assert.matches("a query cannot change", select(2, machine:query("run", "expire(state, 't', 1)")).message)
   end)
-
-  it("does not exist at level 2, and leaves no trace when the level is lowered", function()
-    local hash = machine:hash()
-    run "ctx.cancel(ctx.after(1, 'note'))"
-    machine:configure { script_level = 2 }
-    assert.same({ {}, hash }, { run "return { ctx.at, ctx.cancel, expire, expires }", machine:hash() })
-  end)
-
-  it("keeps a backup out of a cluster whose members may not know timers", function()
-    run "ctx.after(1, 'note')"
-    local hash, older = machine:snapshot_begin(), new()
-    older:stage_begin(bundle(), INIT)
-    older:stage_feed((machine:snapshot_step(1 << 20)))
-    assert.matches("script_level=3", select(2, older:stage_take(bundle(), INIT, INIT, hash)))
-  end)
 end)
 
 describe("an expiry", function()

@@ -76,19 +76,16 @@ describe("another version of the app", function()
     assert.not_same({ machine_with(old, 5):query "drawn" }, { machine:query "drawn" })
   end)
 
-  it("goes on as what comes out of a snapshot would, whatever migrate has left outside of the state", function()
+  it("goes on as what comes out of a snapshot would, and migrate can leave nothing outside the state", function()
+    local keeping = app(2, "local kept function fsm.migrate(state) kept = 1 return state end")
+    assert.matches("'kept' is outside the state", (select(2, machine_with(app(1), 2):upgrade(keeping, DEPLOY))))
     local young = app(2, [[
-local kept = "as loaded"
-function fsm.migrate(state) kept = "by migrate" math.random() log "migrates" return state end
-function fsm.queries.kept() return kept end
-function fsm.commands.keep(state) state.kept = kept end
+function fsm.migrate(state) math.random() log "migrates" return state end
+function fsm.commands.keep(state) state.kept = math.random(1 << 40) end
 log "loads"]])
-    assert.matches("'kept' is outside the state", (select(2, machine_with(app(1), 2):upgrade(young, DEPLOY))))
     local machine = machine_with(app(1), 2)
-    machine:configure { script_level = 1 }
     assert.equal("ok", (machine:upgrade(young, DEPLOY)))
     local other = restored(machine, young, DEPLOY, DEPLOY)
-    assert.equal("as loaded", (select(2, machine:query "kept")))
     assert.same({ machine:query "chance" }, { other:query "chance" })
     for _, one in ipairs { machine, other } do one:apply({ index = 51, time = 6000, seed = 1 }, "keep", {}) end
     assert.equal(other:hash(), machine:hash())

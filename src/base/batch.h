@@ -16,7 +16,6 @@
 #include "base/request.h"
 
 #define BATCH_NAME        "$redis"
-#define BATCH_LEVEL       4       /* the script_level from which there are batches */
 #define BATCH_REPLY_BYTES 1048576 /* a batch ends after the call with which its result reaches this size */
 
 static inline bool batch_is(struct slice body)

@@ -32,7 +32,6 @@ struct platform {
     char libc[32];         /* "glibc 2.36" */
     char processor[32];    /* "x86_64 without FMA" */
     char version[32];      /* of the program */
-    uint64_t script_level; /* the newest that the program knows */
 };
 
 /* The first message on every connection between nodes, in both directions. Slices are borrowed for the call. */

@@ -30,7 +30,6 @@ struct machine_versions {
     int64_t from, to;
 };
 
-#define TIMERS_LEVEL  3 /* the script_level from which there are timers */
 #define MACHINE_NEVER UINT64_MAX
 
 /* What has fired. The slices are borrowed until the next one fires. */

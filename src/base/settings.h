@@ -78,11 +78,8 @@
     X(idempotency_timeout_ms,  86400000, 1000, 2592000000, "ms", REPLICATED, true, "how long an idempotency key is kept, at least, by the replicated clock") \
     X(idempotency_keys_max,    250000, 1, 10000000, "keys", REPLICATED, true, "idempotency keys kept at once; above this new ones are refused") \
     X(idempotency_bytes_max,   67108864, 65536, 17179869184, "bytes", REPLICATED, true, "keys and replies kept for them; above this new ones are refused") \
-    X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, "memory that the app's state may take; above this, commands that add to it are refused. 0: no limit. By default a new cluster uses what its smallest node has room for") \
-    X(script_level,            0, 0, SCRIPT_LEVEL, "level", REPLICATED, true, "the rules for the app's fsm.lua. 5: commands run faster, and their steps are an upper estimate. 4: the Redis port, and scripts in Lua 5.1. 3: timers, expiry and ranks. 2: mathematics is correctly rounded, and a module keeps no state of its own; 1: null is a value, error{ code = ... } refuses a command, fsm.arguments counts; 0: as in programs that do not know this setting. By default a new cluster uses 5")
+    X(state_bytes_max,         0, 0, 1099511627776, "bytes", REPLICATED, true, "memory that the app's state may take; above this, commands that add to it are refused. 0: no limit. By default a new cluster uses what its smallest node has room for")
 /* clang-format on */
-
-#define SCRIPT_LEVEL 5 /* the newest script_level (script/README.md) */
 
 enum setting_scope { SETTING_NODE, SETTING_REPLICATED };
 

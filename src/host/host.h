@@ -344,7 +344,6 @@ struct host_load {
     uint64_t state_bytes, state_bytes_max; /* the app's state and its limit; 0: no limit */
     uint64_t memory_bytes;            /* that this node may use; 0: not known */
     struct machine_pending pending;
-    uint64_t script_level;
     uint64_t live_views;
     uint64_t apply_pending;           /* entries */
     uint64_t sessions, session_bytes, keys, key_bytes;

@@ -41,7 +41,6 @@ static inline struct box *to_box(lua_State *L, int at)
 static inline void check_settings(lua_State *L, int at, struct settings *settings)
 {
     settings_init(settings);
-    settings->script_level = SCRIPT_LEVEL;
     if (!lua_istable(L, at)) return;
     struct error error;
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {

@@ -298,7 +298,6 @@ static inline void box_read_numbers(lua_State *L, struct sim_options *options)
 #define ROW(name, member) {name, FIELD_PLAIN(struct sim_options, member)}
     static const struct field fields[] = {
         ROW("seed", seed), ROW("nodes", nodes), ROW("clients", clients), ROW("duration_us", safety_us),
-        ROW("script_level", script_level),
         ROW("state_bytes_max", state_bytes_max), ROW("steps", steps_max), ROW("outcome_only", outcome_only),
         ROW("poison", poison), ROW("copies", copies), ROW("late", late), ROW("drift", drift), ROW("manual", manual),
         ROW("restores", restores), ROW("kinds", trim.kinds), ROW("calm", trim.calm),

@@ -450,16 +450,6 @@ static void open_log(const struct node_options *options)
     if (log_as_json) log_sink = log_to_stderr_as_json;
 }
 
-static enum error_code check_app(const struct node_options *options, struct slice bundle, struct error *error)
-{
-    struct settings settings = options->settings;
-    if (options->sources.of[SETTING_PLACE_script_level] == SETTING_DEFAULT) settings.script_level = SCRIPT_LEVEL;
-    char database[PATH_MAX];
-    snprintf(database, sizeof database, "%s/moonclave.db", options->data);
-    bool is_new = options->join.count == 0 && stat(database, &(struct stat){0}) != 0;
-    return fsm_check(bundle, options->config, &settings, is_new, error);
-}
-
 static enum error_code find_api_user(struct node *node, struct error *error)
 {
     const char *name = node->options->api_user;
@@ -487,7 +477,7 @@ enum exit_status node_run(const struct node_options *options)
         code = bundle_read(options->app, &bundle, &error);
         if (code == ERROR_OK) {
             struct error reason;
-            code = check_app(options, buffer_slice(&bundle), &reason);
+            code = fsm_check(buffer_slice(&bundle), options->config, &options->settings, &reason);
             if (code == ERROR_OK) code = policy_check(buffer_slice(&bundle), &reason);
             if (code != ERROR_OK) error_set(&error, code, "%s: %s", options->app, reason.text);
         }

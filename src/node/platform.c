@@ -19,7 +19,7 @@
 
 struct platform platform_own(void)
 {
-    struct platform own = {.version = MOONCLAVE_VERSION, .script_level = SCRIPT_LEVEL};
+    struct platform own = {.version = MOONCLAVE_VERSION};
     struct utsname system = {0};
     uname(&system);
     snprintf(own.lua, sizeof own.lua, "%s", library_lua_release());
@@ -35,9 +35,6 @@ struct platform platform_own(void)
 void platform_compare(struct node *node, struct verdict *verdict)
 {
     const struct platform own = platform_own();
-    bool portable = fsm_level(node->fsm) >= 2;
-    const char *remedy = host_load(node->host).script_level < 2 ? "set script_level=2"
-                                                                : "deploy an app that loads at script_level 2";
     for (size_t i = 0; i < verdict->server_count; i++) {
         const char *id = verdict->servers[i].id;
         const struct platform *other = host_platform(node->host, id);
@@ -47,12 +44,7 @@ void platform_compare(struct node *node, struct verdict *verdict)
                                 "has Lua %s, %s has %s: budgets and error texts may differ; install one release",
                                 other->lua, verdict->id, own.lua);
         if (strcmp(other->version, own.version) != 0)
-            verdict_add_problem(verdict, "version", id, false, true, "runs %s, %s runs %s",
-                                other->version[0] != 0 ? other->version : "an older version", verdict->id, own.version);
-        if (portable || other->libc[0] == 0) continue;
-        if (strcmp(other->libc, own.libc) != 0 || strcmp(other->processor, own.processor) != 0)
-            verdict_add_problem(verdict, "platform", id, false, false,
-                                "has %s on %s, %s has %s on %s: numbers may differ; %s", other->libc,
-                                other->processor, verdict->id, own.libc, own.processor, remedy);
+            verdict_add_problem(verdict, "version", id, false, true, "runs %s, %s runs %s", other->version,
+                                verdict->id, own.version);
     }
 }

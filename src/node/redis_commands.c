@@ -170,8 +170,6 @@ static void call_unlisted(struct redis_call *call)
     if (!admits(call, ROLE_READ, (struct slice){0})) return; /* a stranger must not learn which names exist */
     if (!node->caught_up) /* the app may be an older version, or missing */
         redis_await(call);
-    else if (fsm_level(node->fsm) < BATCH_LEVEL)
-        resp_error(&call->out, "ERR the Redis port needs newer rules: run `moonclave config set script_level=4`");
     else if (listed > 0 || call->client->multi || !(call_named(call, call->words[0]) || call_named(call, lower)))
         unknown(call);
 }

@@ -92,13 +92,12 @@ static void tidy(struct budget *budget)
  * differ in whether they have to collect first, but not in the answer.
  *
  * A collection frees only half of the call frames, and of the table of short strings, that earlier commands have left.
- * So from level 4 on it is repeated while the other half could be enough. */
+ * So it is repeated while the other half could be enough. */
 static bool is_full(struct budget *budget)
 {
     for (uint64_t freed = UINT64_MAX; budget->memory_used > budget->memory_max;) {
         if (freed < budget->memory_used - budget->memory_max) return true;
         freed = collect(budget);
-        if (budget->script_level < 4) freed = 0;
     }
     return false;
 }

@@ -34,7 +34,6 @@ enum budget_stop { BUDGET_RUNS, BUDGET_STEPS, BUDGET_MEMORY, BUDGET_BLOCK, BUDGE
 
 struct budget {
     lua_State *L;
-    unsigned script_level; /* the rules for its scripts: the setting of that name */
     bool lua51;            /* a script in Lua 5.1 runs (lua51.h) */
     int frozen;            /* the set of frozen.c, in the registry; 0: there is none yet */
     int counter;           /* the same for a function whose upvalue has the steps until the next tick */

@@ -1,5 +1,5 @@
 /*
- * Compiles scripts. From script_level 2 on, a chunk is dumped, changed, and loaded again. The format of a dump and the
+ * Compiles scripts. A chunk is dumped, changed, and loaded again. The format of a dump and the
  * instructions are the same in all releases of Lua 5.4. Only dumps that Lua has just written are read here.
  *
  * Repairs: where older releases generate wrong code, it is put in the order that newer ones generate.
@@ -10,7 +10,7 @@
  *
  * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
  *
- * Counting: from level 5 on, every function gets one more upvalue, the counter of budget.h. It takes steps from it when
+ * Counting: every function gets one more upvalue, the counter of budget.h. It takes steps from it when
  * it begins, and before each jump back. Lua's count hook would instead slow down every instruction.
  */
 #include "script/bytecode.h"
@@ -540,7 +540,7 @@ int bytecode_undump(lua_State *L, struct slice dump, const char *name)
 int bytecode_load(lua_State *L, struct slice text, const char *name)
 {
     int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
-    if (status != LUA_OK || budget_of(L)->script_level < 2) return status;
+    if (status != LUA_OK) return status;
     struct buffer changed = {0};
     lua_pushinteger(L, 0);
     bool guards = lua_getmetatable(L, -1);

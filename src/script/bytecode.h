@@ -1,4 +1,4 @@
-/* From script_level 2 on: repairs of compiled code (bytecode.c), and no state outside the state (frozen.c). */
+/* Repairs of compiled code (bytecode.c), and no state outside the state (frozen.c). */
 #ifndef MOONCLAVE_SCRIPT_BYTECODE_H
 #define MOONCLAVE_SCRIPT_BYTECODE_H
 

@@ -39,7 +39,6 @@ void frozen_check_raw(lua_State *L, int at)
 /* An empty table with a __newindex is never changed itself. */
 void frozen_check(lua_State *L, int at)
 {
-    if (budget_of(L)->script_level < 2) return;
     int top = lua_gettop(L);
     for (int i = 0; i <= CHAIN_MAX && lua_istable(L, at); i++) {
         if (luaL_getmetafield(L, at, "__newindex") == LUA_TNIL) {

@@ -47,12 +47,11 @@ static int context_index(lua_State *L)
         lua_pushinteger(L, (lua_Integer)value);
         return 1;
     }
-    if (strcmp(name, "publish") == 0 && budget_of(L)->script_level >= BATCH_LEVEL) {
+    if (strcmp(name, "publish") == 0) {
         lua_pushcfunction(L, fsm_publish);
         return 1;
     }
-    if (strcmp(name, "random") != 0)
-        return budget_of(L)->script_level >= TIMERS_LEVEL ? timers_context_field(L, name) : 0;
+    if (strcmp(name, "random") != 0) return timers_context_field(L, name);
     lua_pushvalue(L, lua_upvalueindex(1));
     return 1;
 }
@@ -62,11 +61,9 @@ static int context_newindex(lua_State *L)
     return luaL_error(L, "ctx cannot be changed");
 }
 
-int fsm_push_context(lua_State *L)
+void fsm_push_context(lua_State *L)
 {
-    if (budget_of(L)->script_level < TIMERS_LEVEL) return 0;
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->context);
-    return 1;
 }
 
 /* ---- life ---- */
@@ -205,7 +202,6 @@ void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
         .foreign = fsm_encode_handle,
         .bytes_max = before + fsm->budget.block_max,
         .refuse_metatables = true,
-        .former = fsm->budget.script_level == 0,
     };
     value_encode_with(L, at, out, &rules);
     budget_charge_bytes(L, out->size - before);
@@ -241,10 +237,9 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     lua_pushcfunction(L, fsm_trace);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, call);
-    struct budget *outer = numbers_use(fsm->budget.script_level > 1 ? &fsm->budget : NULL);
+    struct budget *outer = numbers_use(&fsm->budget);
     int status = lua_pcall(L, 1, 0, 1);
-    if (status == LUA_ERRRUN && call->reply && fsm->budget.stop == BUDGET_RUNS && lua_istable(L, -1) &&
-        fsm->budget.script_level > 0) {
+    if (status == LUA_ERRRUN && call->reply && fsm->budget.stop == BUDGET_RUNS && lua_istable(L, -1)) {
         lua_pushcfunction(L, refuse_raised);
         lua_insert(L, -2);
         lua_pushlightuserdata(L, call);
@@ -272,7 +267,7 @@ bool fsm_push_arguments(lua_State *L, struct slice bytes)
 {
     struct mp_reader reader = mp_reader_of(bytes);
     if (bytes.size > 0) {
-        if (!(budget_of(L)->script_level > 0 ? value_push_arguments : value_push_former)(L, &reader)) return false;
+        if (!value_push_arguments(L, &reader)) return false;
         if (!lua_isnil(L, -1)) return true;
         lua_pop(L, 1);
     }
@@ -346,10 +341,7 @@ static void begin_entry(struct fsm *fsm, const struct machine_entry *entry)
 
 static void machine_configure(void *context, const struct settings *settings)
 {
-    struct fsm *fsm = context;
-    uint64_t level = fsm->settings.script_level;
-    fsm_limit(fsm, settings);
-    if (fsm->loaded && fsm->settings.script_level != level) fsm_upgrade_rules(fsm);
+    fsm_limit(context, settings);
 }
 
 static enum error_code machine_load(void *context, const struct machine_entry *entry,
@@ -368,7 +360,6 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     enum error_code code = bundle_verify(bundle, error);
     if (code) return code;
     begin_entry(fsm, entry);
-    fsm->budget.script_level = (unsigned)fsm->settings.script_level;
     fsm->bundle = bundle;
     struct fsm_call call = {.fsm = fsm, .config = config};
     state_begin(fsm->state);
@@ -385,29 +376,6 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     buffer_clear(&fsm->app);
     buffer_append_slice(&fsm->app, bundle);
     return ERROR_OK;
-}
-
-enum error_code fsm_load_again(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
-                               const struct slice *config, struct error *error)
-{
-    struct error ignored;
-    uint64_t level = fsm->settings.script_level;
-    enum error_code code = fsm_load(fsm, entry, bundle, config, error);
-    if (code != ERROR_SCRIPT) return code;
-    enum error_code other = ERROR_SCRIPT;
-    for (uint64_t older = 0; older <= SCRIPT_LEVEL && other == ERROR_SCRIPT; older++) {
-        fsm->settings.script_level = SCRIPT_LEVEL - older;
-        if (fsm->settings.script_level == level) continue;
-        fsm_reset(fsm);
-        other = fsm_load(fsm, entry, bundle, config, &ignored);
-    }
-    fsm->settings.script_level = level;
-    return other == ERROR_OK || other == ERROR_INTERNAL ? other : code;
-}
-
-uint64_t fsm_level(const struct fsm *fsm)
-{
-    return fsm->loaded ? fsm->budget.script_level : fsm->settings.script_level;
 }
 
 /* [name, arguments] */
@@ -488,7 +456,7 @@ enum error_code fsm_call_query(struct fsm_call *call)
 static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before, struct buffer *reply)
 {
     struct fsm_call call = {.fsm = fsm, .reply = reply};
-    if (batch_is(body) && fsm->budget.script_level >= BATCH_LEVEL) return fsm_batch(fsm, body, before != NULL, reply);
+    if (batch_is(body)) return fsm_batch(fsm, body, before != NULL, reply);
     if (!read_body(body, &call)) {
         reply_write_error(reply, ERROR_BAD_REQUEST, "a request is the msgpack array [name, arguments]");
         return ERROR_BAD_REQUEST;
@@ -559,11 +527,11 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
 }
 
 enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,
-                          bool is_new, struct error *error)
+                          struct error *error)
 {
     struct fsm *fsm = fsm_new(settings, NULL, NULL);
     const struct machine_entry entry = {.index = 1, .term = 1};
-    enum error_code code = (is_new ? fsm_load : fsm_load_again)(fsm, &entry, bundle, &config, error);
+    enum error_code code = fsm_load(fsm, &entry, bundle, &config, error);
     fsm_free(fsm);
     return code;
 }

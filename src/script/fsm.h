@@ -16,9 +16,6 @@ struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, 
 void fsm_free(struct fsm *fsm);
 void fsm_machine(struct fsm *fsm, struct machine *machine); /* fills the table; context is the fsm */
 
-/* The script_level that the app runs at. It differs from the setting if the app does not load at that level. */
-uint64_t fsm_level(const struct fsm *fsm);
-
 /* Does the app have a command, or a query, of this name? false for both before it is loaded. */
 bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
@@ -62,9 +59,8 @@ void fsm_fail_allocation(struct fsm *fsm, uint64_t nth);
 bool fsm_exhausted(const struct fsm *fsm);
 
 /* Loads the app in a temporary VM and makes its first state from config: `start` does this before it opens anything.
- * SCRIPT with file, line and reason. The app of a new cluster must load at the script_level of `settings`. Any level
- * will do for another app, because its cluster may be older. */
+ * SCRIPT with file, line and reason. */
 enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,
-                          bool is_new, struct error *error);
+                          struct error *error);
 
 #endif

@@ -149,7 +149,7 @@ void fsm_take_arguments(lua_State *L, int module)
     struct slice name, fields;
     uint32_t count = 0;
     fsm->arguments = 0;
-    if (fsm->budget.script_level == 0 || lua_getfield(L, module, "arguments") == LUA_TNIL) {
+    if (lua_getfield(L, module, "arguments") == LUA_TNIL) {
         lua_settop(L, module);
         return;
     }
@@ -228,8 +228,7 @@ static const char *fit_all(lua_State *L, const char *name, struct slice fields)
     uint32_t count, known = 0, given = 0;
     if (!read_names(&reader, &count)) return NULL;
     for (lua_pushnil(L); lua_next(L, arguments); lua_pop(L, 1)) given++;
-    bool all = budget_of(L)->script_level < 3; /* there a very long name costs steps even if it is not given */
-    while ((all || known < given) && mp_read_string(&reader, &field) && mp_read_string(&reader, &type)) {
+    while (known < given && mp_read_string(&reader, &field) && mp_read_string(&reader, &type)) {
         const char *text = value_push_text(L, field);
         lua_pushvalue(L, -1);
         if (lua_rawget(L, arguments) == LUA_TNIL) {

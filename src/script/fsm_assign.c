@@ -24,7 +24,6 @@ struct builder {
     lua_State *L;
     uint64_t steps, steps_max;
     uint64_t bytes, bytes_max; /* the size of the tables, as state_bytes counts it */
-    bool former;               /* at script_level 0 */
 };
 
 /* ---- building, without ever raising ---- */
@@ -83,7 +82,7 @@ static struct state_table *build_keys(struct builder *builder, int at, unsigned 
     while (lua_next(L, at)) {
         struct state_key key;
         struct state_value value;
-        bool good = tree_to_key(L, -2, &key) && (builder->former || !state_has_twin(table, key)) &&
+        bool good = tree_to_key(L, -2, &key) && !state_has_twin(table, key) &&
                     spend(builder, key.is_string ? key.string.size : 0) &&
                     build_value(builder, lua_gettop(L), room - 1, &value);
         if (!good) {
@@ -109,7 +108,7 @@ static struct state_table *build(struct builder *builder, int at, unsigned room)
         return state_copy(handle->table);
     }
     if (lua_type(L, at) != LUA_TTABLE || room == 0 || !lua_checkstack(L, 4)) return NULL;
-    if (!(builder->former ? value_is_bare : value_is_plain)(L, at)) return NULL;
+    if (!value_is_plain(L, at)) return NULL;
     struct state_table *table = build_record(builder, at);
     if (!table) table = build_keys(builder, at, room);
     if (!table || takes(builder, state_weight(table))) return table;
@@ -126,7 +125,6 @@ static _Noreturn void explain(lua_State *L, int at, unsigned depth)
         .depth = (int)depth - 1,
         .bytes_max = fsm->budget.block_max,
         .refuse_metatables = true,
-        .former = fsm->budget.script_level == 0,
     };
     buffer_clear(&fsm->scratch);
     value_encode_with(L, at, &fsm->scratch, &rules);
@@ -185,7 +183,6 @@ struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
         .L = L,
         .steps_max = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0,
         .bytes_max = fsm_growth_max(fsm_of(L)),
-        .former = budget->script_level == 0,
     };
     if (depth > VALUE_DEPTH_MAX) explain(L, at, depth);
     struct state_table *built = build(&builder, at, VALUE_DEPTH_MAX - depth + 1);
@@ -218,11 +215,10 @@ static void put(lua_State *L, struct state_table *table, struct state_key key, s
     fsm_charge_written(L, before);
 }
 
-/* Refuses 1 beside "1". An older state that already has both can still be changed. */
+/* Refuses 1 beside "1". */
 static void refuse_twin(lua_State *L, const struct state_table *table, struct state_key key)
 {
-    if (budget_of(L)->script_level == 0) return;
-    if (!state_has_twin(table, key) || state_get(table, key).type != STATE_NIL) return;
+    if (!state_has_twin(table, key)) return;
     tree_push_key(L, key);
     luaL_error(L, VALUE_TWIN, lua_tostring(L, -1));
 }
@@ -244,8 +240,7 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
     if (expiries) expiry_depart(L, at);
     put(L, table, key, value);
     if (expiries) expiry_arrive(L, table, &key);
-    if (handle && handle->table != value.table && budget_of(L)->script_level > 0)
-        note_copy(fsm_of(L), handle, table, key, value.table);
+    if (handle && handle->table != value.table) note_copy(fsm_of(L), handle, table, key, value.table);
 }
 
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key)

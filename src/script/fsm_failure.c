@@ -139,8 +139,7 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
  * the same size, still work, also after the limit was lowered below the size of the state.
  *
  * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may add at most
- * state_bytes_max, and at most its own memory limit, whatever it deletes. This rule applies only if there is a limit:
- * older programs without the limit must get the same results.
+ * state_bytes_max, and at most its own memory limit, whatever it deletes. This rule applies only if there is a limit.
  */
 
 bool fsm_is_full(const struct fsm *fsm, uint64_t before)

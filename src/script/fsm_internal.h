@@ -58,7 +58,7 @@ struct fsm_constant {
 
 struct fsm {
     struct budget budget; /* first: budget_of */
-    struct settings settings; /* the budget has the script_level that the app was loaded with */
+    struct settings settings;
     lua_State *L;
     struct state *state;
     struct state_snapshot *snapshot; /* being written; null: none */
@@ -134,15 +134,11 @@ enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, st
 enum error_code fsm_call_command(struct fsm_call *call, uint64_t before); /* the same, in the present entry */
 enum error_code fsm_call_query(struct fsm_call *call);
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out); /* raises */
-int fsm_push_context(lua_State *L); /* for init and migrate; returns 0 and pushes nothing below TIMERS_LEVEL */
+void fsm_push_context(lua_State *L); /* ctx, for init and migrate */
 bool fsm_push_arguments(lua_State *L, struct slice bytes);
 void fsm_reset(struct fsm *fsm); /* a new VM and an empty state, with the same limits */
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                          const struct slice *config, struct error *error);
-/* For an app that may have been loaded before script_level changed: if it does not load under the current rules, loads
- * it under others, newest first. So all nodes use the same rules, also those started from a snapshot. */
-enum error_code fsm_load_again(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
-                               const struct slice *config, struct error *error);
 
 /* ---- fsm_batch.c ---- */
 enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply);
@@ -159,7 +155,6 @@ void fsm_restore_abandon(struct fsm *fsm);
 /* ---- fsm_upgrade.c ---- */
 void fsm_machine_upgrade(struct machine *machine); /* fills its part of the table */
 void fsm_upgrade_abandon(void *context);
-void fsm_upgrade_rules(struct fsm *fsm); /* loads the app again after script_level has changed */
 uint64_t fsm_upgrade_hash(const struct fsm *fsm); /* the state's hash before the upgrade that is under way */
 
 /* ---- fsm_load.c ---- */
@@ -201,8 +196,6 @@ void fsm_copy_out(lua_State *L, struct state_table *table); /* pushes its conten
 int fsm_handle_index(lua_State *L);                         /* handle, key -> value */
 int fsm_handle_newindex(lua_State *L);                      /* handle, key, value */
 int fsm_handle_length(lua_State *L);                        /* handle -> the n of 1..n */
-int fsm_scan(lua_State *L);                                 /* scan(t, range) */
-int fsm_count(lua_State *L);                                /* count(t) */
 int fsm_state_pairs(lua_State *L);                          /* pairs of a handle at 1 */
 int fsm_state_next(lua_State *L);                           /* next of a handle at 1 */
 int fsm_copy(lua_State *L);                                 /* copy(value) */
@@ -240,7 +233,6 @@ void expiry_happen(struct fsm *fsm, struct slice path); /* removes the key, in a
 
 /* ---- sandbox*.c ---- */
 void sandbox_open(struct fsm *fsm);   /* sets up the globals and libraries */
-void sandbox_add_later(lua_State *L); /* before load: adds the functions of script_level 1 */
 void sandbox_freeze(struct fsm *fsm); /* after load: makes the globals read-only */
 /* Compiles and calls a file; pushes one result, returns 1. Raises. */
 int sandbox_run_file(lua_State *L, const char *path, struct slice source);

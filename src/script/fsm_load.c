@@ -145,7 +145,8 @@ static void make_first_state(lua_State *L, int module, struct slice config)
     if (type != LUA_TFUNCTION)
         luaL_error(L, "fsm.lua: `init` must be a function, it is a %s", luaL_typename(L, -1));
     if (!fsm_push_arguments(L, config)) luaL_error(L, "the config is no plain data");
-    lua_call(L, 1 + fsm_push_context(L), 1);
+    fsm_push_context(L);
+    lua_call(L, 2, 1);
     if (!lua_istable(L, -1))
         luaL_error(L, "fsm.init must return a table, the first state; it returned %s", luaL_typename(L, -1));
     state_put_root(fsm->state, fsm_build(L, lua_gettop(L), 1));
@@ -159,21 +160,18 @@ int fsm_load_app(lua_State *L)
     bool found = bundle_file(fsm->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked */
     (void)found;
-    if (fsm->budget.script_level > 0) sandbox_add_later(L);
-    if (fsm->budget.script_level > 1) frozen_open(L);
-    if (fsm->budget.script_level > 4) budget_open_counter(L);
+    frozen_open(L);
+    budget_open_counter(L);
     sandbox_run_file(L, "fsm.lua", source);
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
     lua_settop(L, module);
-    if (fsm->budget.script_level > 2) {
-        refuse_mistyped(L, module, "arguments", LUA_TTABLE);
-        refuse_mistyped(L, module, "init", LUA_TFUNCTION);
-        refuse_mistyped(L, module, "migrate", LUA_TFUNCTION);
-        refuse_mistyped(L, module, "queries", LUA_TTABLE);
-        refuse_mistyped(L, module, "version", LUA_TNUMBER);
-    }
+    refuse_mistyped(L, module, "arguments", LUA_TTABLE);
+    refuse_mistyped(L, module, "init", LUA_TFUNCTION);
+    refuse_mistyped(L, module, "migrate", LUA_TFUNCTION);
+    refuse_mistyped(L, module, "queries", LUA_TTABLE);
+    refuse_mistyped(L, module, "version", LUA_TNUMBER);
     take_version(L, module);
     fsm->commands = take_functions(L, module, "commands");
     fsm->queries = take_functions(L, module, "queries");
@@ -184,9 +182,9 @@ int fsm_load_app(lua_State *L)
     fsm->queries_at = mp_put(&map, "queries")->size;
     write_names(fsm, fsm->queries);
     fsm_take_arguments(L, module);
-    if (fsm->budget.script_level >= BATCH_LEVEL) fsm_take_redis(L, module);
+    fsm_take_redis(L, module);
     sandbox_freeze(fsm);
-    if (fsm->budget.script_level > 1) frozen_close(L, module);
+    frozen_close(L, module);
     if (call->config) make_first_state(L, module, *call->config);
     return 0;
 }

@@ -50,7 +50,7 @@ enum error_code fsm_restore_begin(void *context, const struct machine_entry *ent
     none.command_steps_max = INT64_MAX;
     none.command_memory_max = none.block_bytes_max = SIZE_MAX;
     fsm_limit(fsm, &none);
-    enum error_code code = fsm_load_again(fsm, entry, bundle, NULL, error);
+    enum error_code code = fsm_load(fsm, entry, bundle, NULL, error);
     fsm_limit(fsm, &limits);
     if (code == ERROR_OK) fsm->restore = state_restore_begin();
     return code;
@@ -93,7 +93,7 @@ static enum error_code stage_begin(void *context, const struct settings *setting
     struct fsm *fsm = context;
     struct fsm *trial = fsm_new(settings, NULL, NULL);
     assert(fsm->stage == NULL);
-    enum error_code code = fsm_load_again(trial, entry, bundle, NULL, error);
+    enum error_code code = fsm_load(trial, entry, bundle, NULL, error);
     if (trial->budget.exhausted) fsm->budget.exhausted = true;
     fsm_free(trial);
     if (code == ERROR_OK) fsm->stage = state_restore_begin();
@@ -130,8 +130,6 @@ static enum error_code stage_take(void *context, const struct settings *settings
     struct fsm *fsm = context;
     struct state *next = state_new();
     enum error_code code = check_size(fsm->stage, settings->state_bytes_max, error); /* the limit may have changed */
-    if (settings->script_level < TIMERS_LEVEL && state_restore_has_annex(fsm->stage))
-        code = error_set(error, ERROR_CORRUPT, "its app uses timers: run `moonclave config set script_level=3` first");
     if (code == ERROR_OK) code = state_restore_finish(fsm->stage, hash, next, error);
     if (code != ERROR_OK) {
         state_free(next);
@@ -144,7 +142,7 @@ static enum error_code stage_take(void *context, const struct settings *settings
     fsm->state = state_new();
     fsm_reset(fsm);
     fsm_limit(fsm, settings);
-    code = fsm_load_again(fsm, entry, bundle, NULL, error);
+    code = fsm_load(fsm, entry, bundle, NULL, error);
     assert(code == ERROR_OK || code == ERROR_INTERNAL); /* it did load in stage_begin */
     state_free(fsm->state);
     fsm->state = next;

@@ -46,8 +46,6 @@ struct state_table *fsm_table_of(lua_State *L, int at)
     if (!fsm_is_handle(L, at)) luaL_typeerror(L, at, "a table of the state");
     const struct fsm_handle *handle = lua_touserdata(L, at);
     if (!handle->table) fsm_raise(L, "a table of the state was kept after its command had ended");
-    if (budget_of(L)->script_level == 0 && !state_table_alive(handle->table))
-        fsm_raise(L, "this table is no part of the state any more: it was deleted or replaced");
     return handle->table;
 }
 
@@ -72,14 +70,14 @@ struct state_table *fsm_check_writable(lua_State *L, int at)
 
 /* ---- values out ---- */
 
-/* Pushes a handle that the anchors protect from collection. From level 3 on, handles of earlier commands are used
- * again: no script can have kept one (frozen.c). */
+/* Pushes a handle that the anchors protect from collection. Handles of earlier commands are used again:
+ * no script can have kept one (frozen.c). */
 static struct fsm_handle *push_blank_handle(struct fsm *fsm)
 {
     lua_State *L = fsm->L;
     lua_Integer number = (lua_Integer)fsm->handle_count + 1;
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
-    if (lua_rawgeti(L, -1, number) == LUA_TNIL || fsm->budget.script_level < 3) {
+    if (lua_rawgeti(L, -1, number) == LUA_TNIL) {
         lua_pop(L, 1);
         *(struct fsm_handle *)lua_newuserdatauv(L, sizeof(struct fsm_handle), 0) = (struct fsm_handle){0};
         lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
@@ -147,7 +145,7 @@ void fsm_copy_out(lua_State *L, struct state_table *table)
     bool list = !state_is_object(table);
     int hint = state_count(table) < 65536 ? (int)state_count(table) : 65536;
     lua_createtable(L, list ? hint : 0, list ? 0 : hint);
-    if (!list && hint == 0 && budget_of(L)->script_level > 0) value_mark_object(L, -1);
+    if (!list && hint == 0) value_mark_object(L, -1);
     struct state_cursor cursor;
     struct state_key key;
     struct state_value value;
@@ -201,10 +199,8 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     struct state_table *table = fsm_check_table(L, at);
     if (state_reading) state_read_deep(table);
     if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX) luaL_error(L, "nested too deep");
-    if (!state_encode_within(table, out, fsm->budget.block_max)) {
-        if (fsm->budget.script_level == 0) luaL_error(L, "the value is too large");
+    if (!state_encode_within(table, out, fsm->budget.block_max))
         luaL_error(L, "the value is too large: block_bytes_max is %I", (LUAI_UACINT)fsm->budget.block_max);
-    }
     return true;
 }
 
@@ -236,23 +232,6 @@ int fsm_handle_newindex(lua_State *L)
 int fsm_handle_length(lua_State *L)
 {
     lua_pushinteger(L, state_length(fsm_check_table(L, 1)));
-    return 1;
-}
-
-/* Below script_level 3. */
-int fsm_count(lua_State *L)
-{
-    if (budget_of(L)->script_level > 0 && !lua_isnoneornil(L, 2)) {
-        luaL_error(L, "count: it takes a table and no options, and counts all keys: "
-                      "for a range, count what scan gives");
-    }
-    if (fsm_is_handle(L, 1)) {
-        lua_pushinteger(L, (lua_Integer)state_count(fsm_check_table(L, 1)));
-        return 1;
-    }
-    lua_Integer count = tree_count(L);
-    budget_charge(L, (uint64_t)count);
-    lua_pushinteger(L, count);
     return 1;
 }
 
@@ -328,16 +307,8 @@ int fsm_state_next(lua_State *L)
 static int walk_range(lua_State *L)
 {
     struct walk *walk = new_walk(L);
-    tree_read_range(L, 2, budget_of(L)->script_level > 2 ? "range" : "scan", &walk->options);
+    tree_read_range(L, 2, "range", &walk->options);
     return push_walk(L, walk, &walk->options.range);
-}
-
-/* Below script_level 3. */
-int fsm_scan(lua_State *L)
-{
-    fsm_table_of(L, 1);
-    tree_take_options(L, "scan", budget_of(L)->script_level > 0 ? TREE_OPTIONS_NO_AFTER : TREE_OPTIONS_UNCHECKED);
-    return walk_range(L);
 }
 
 static const struct state_table *ranked_table(lua_State *L, int at)

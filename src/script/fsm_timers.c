@@ -236,14 +236,14 @@ static uint64_t machine_advance(void *context, uint64_t time_ms)
 {
     struct fsm *fsm = context;
     const struct state_table *queue = timers_part(fsm, PART_QUEUE);
-    if (fsm->budget.script_level >= TIMERS_LEVEL) fsm->entry.time_ms = time_ms;
+    fsm->entry.time_ms = time_ms;
     return queue && state_count(queue) > 0 ? get_sorted(state_key_at(queue, 0).string.data) : MACHINE_NEVER;
 }
 
 static bool machine_saw_time(void *context)
 {
     const struct fsm *fsm = context;
-    return fsm->saw_time && fsm->budget.script_level >= TIMERS_LEVEL;
+    return fsm->saw_time;
 }
 
 static struct machine_pending machine_pending(void *context)

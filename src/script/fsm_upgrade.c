@@ -71,7 +71,8 @@ static int run_migrate(lua_State *L)
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->migrate);
     fsm_push_table(fsm, state_root(fsm->state));
     lua_pushinteger(L, upgrade->from_version);
-    return migrate_returned(L, lua_pcallk(L, 2 + fsm_push_context(L), 1, 2, 0, migrate_returned), 0);
+    fsm_push_context(L);
+    return migrate_returned(L, lua_pcallk(L, 3, 1, 2, 0, migrate_returned), 0);
 }
 
 /* ---- migrate ---- */
@@ -149,7 +150,7 @@ static enum error_code step_migrate(struct fsm_upgrade *upgrade, uint64_t work_m
     next->L = co;
     next->mode = FSM_COMMAND;
     budget_slice(&next->budget, work_max);
-    struct budget *outer = numbers_use(next->budget.script_level > 1 ? &next->budget : NULL);
+    struct budget *outer = numbers_use(&next->budget);
     int status = lua_resume(co, upgrade->main, lua_status(co) == LUA_OK ? 1 : 0, &results);
     numbers_use(outer);
     next->L = upgrade->main;
@@ -288,35 +289,4 @@ void fsm_machine_upgrade(struct machine *machine)
     machine->upgrade_begin = upgrade_begin;
     machine->upgrade_step = upgrade_step;
     machine->upgrade_end = fsm_upgrade_abandon;
-}
-
-/* ---- other rules ---- */
-
-/* Modules may find other functions under the new rules, and a node that starts from a snapshot loads them under these.
- * While an upgrade is under way, settings change only with a snapshot, which loads the app anyway. */
-void fsm_upgrade_rules(struct fsm *fsm)
-{
-    struct error error;
-    if (fsm->upgrade) return;
-    if (fsm->settings.script_level < TIMERS_LEVEL) { /* nothing is pending, and older programs cannot read an annex */
-        state_begin(fsm->state);
-        state_put_annex(fsm->state, NULL);
-        state_commit(fsm->state);
-    }
-    struct fsm *next = fsm_new_beside(fsm);
-    next->log = NULL; /* it would repeat its lines */
-    enum error_code code = fsm_restore_begin(next, &fsm->app_entry, buffer_slice(&fsm->app), &error);
-    assert(code == ERROR_OK || code == ERROR_INTERNAL); /* it did load before */
-    fsm_restore_abandon(next);
-    next->log = fsm->log;
-    next->entry = fsm->entry;
-    if (code == ERROR_OK && next->budget.script_level != fsm->settings.script_level && fsm->log) {
-        char text[FSM_MESSAGE_MAX];
-        snprintf(text, sizeof text, "the app runs at script_level %u until a deploy corrects this: %s",
-                 next->budget.script_level, error.text);
-        fsm->log(fsm->log_context, text);
-    }
-    if (code == ERROR_OK) change_places(fsm, next);
-    if (code == ERROR_INTERNAL) fsm->budget.exhausted = true;
-    fsm_free(next);
 }

@@ -198,7 +198,6 @@ enum error_code policy_vm_load(struct policy_vm *vm, struct slice bundle, struct
         .steps_max = STEPS_MAX,
         .memory_max = SIZE_MAX, /* until scripts of the app run */
         .block_max = SIZE_MAX,
-        .script_level = SCRIPT_LEVEL, /* its answers are not part of the state */
     };
     vm->L = vm->budget.L = lua_newstate(budget_allocate, &vm->budget);
     if (vm->L) *(struct policy_vm **)lua_getextraspace(vm->L) = vm;

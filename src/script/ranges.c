@@ -137,7 +137,7 @@ static int range_step(lua_State *L)
 
 static int range(lua_State *L)
 {
-    tree_take_options(L, "range", TREE_OPTIONS_ALL);
+    tree_take_options(L, "range");
     if (check_table(L)) return host_of(L)->range(L);
     struct keys keys = keys_of(L, "range");
     struct span span = span_of(L, &keys, "range");
@@ -161,7 +161,7 @@ static int count(lua_State *L)
         if (!table) ranges_charge(L, (uint64_t)lua_tointeger(L, -1));
         return 1;
     }
-    tree_take_options(L, "count", TREE_OPTIONS_ALL);
+    tree_take_options(L, "count");
     struct keys keys = keys_of(L, "count");
     lua_pushinteger(L, span_of(L, &keys, "count").count);
     return 1;
@@ -200,8 +200,8 @@ static int rank(lua_State *L)
 void ranges_functions(lua_State *L, const struct ranges_host *host)
 {
     static const luaL_Reg functions[] = {
-        {"range", range}, {"scan", range},     {"count", count},        {"at", at},
-        {"rank", rank},   {"key", ranges_key}, {"unkey", ranges_unkey}, {NULL, NULL},
+        {"range", range},    {"count", count},        {"at", at},   {"rank", rank},
+        {"key", ranges_key}, {"unkey", ranges_unkey}, {NULL, NULL},
     };
     lua_pushlightuserdata(L, (void *)host);
     luaL_setfuncs(L, functions, 1);

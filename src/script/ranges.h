@@ -14,7 +14,7 @@ struct ranges_host {
 };
 extern const struct ranges_host fsm_ranges; /* of commands and queries */
 
-/* Adds the six functions to the table on top, and scan, the old name of range. Keeps the pointer. */
+/* Adds the six functions to the table on top. Keeps the pointer. */
 void ranges_functions(lua_State *L, const struct ranges_host *host);
 
 /* The host is each function's upvalue. */

@@ -26,8 +26,6 @@ struct absent {
     const char *instead;
 };
 
-static const char differs[] = "its result differs between machines"; /* below script_level 2 */
-
 /* The first row that matches counts. */
 static const struct absent absent[] = {
     {"os", "time, clock, date", "use ctx.time"},
@@ -39,23 +37,19 @@ static const struct absent absent[] = {
     {"coroutine", NULL, "a command runs from beginning to end"},
     {"string", "dump", "code is replicated as text"},
     {"math", "randomseed", "math.random is seeded for every entry"},
-    {"math", "sin, cos, tan, asin, acos, atan, exp, log, log10, pow", differs},
+    {"math", "log10, pow", "use x ^ y or math.log(x, 10)"},
     {NULL, "print, warn", "use log(...)"},
     {NULL, "dofile, loadfile", "use require"},
     {NULL, "loadstring", "use load"},
     {NULL, "collectgarbage", "memory is the host's business"},
-    {NULL, "rawget", "use t[key]"}, /* these three: at script_level 0 */
-    {NULL, "rawset", "use t[key] = value"},
-    {NULL, "rawlen", "use #t"},
     {NULL, "unpack", "use table.unpack"},
 };
 
 static const char *const kept_base[] = {"assert", "error", "ipairs", "rawequal", "select", "tonumber", NULL};
-static const char *const kept_math[] = {"abs",        "ceil", "floor",      "fmod", "huge", "max",
-                                        "maxinteger", "min",  "mininteger", "modf", "pi",   "sqrt",
-                                        "tointeger",  "type", "ult",        NULL};
-static const char *const kept_utf8[] = {"char", "charpattern", "codes", NULL};
-static const char *const empty_libraries[] = {"os", "io", "package", "debug", "coroutine", NULL};
+static const char *const kept_math[] = {"abs", "ceil", "deg", "floor", "huge", "max", "maxinteger", "min", "mininteger",
+                                        "modf", "pi", "rad", "sqrt", "tointeger", "type", "ult", NULL};
+static const char *const kept_utf8[] = {"char", "charpattern", NULL};
+static const char *const empty_libraries[] = {"os", "io", "debug", "coroutine", NULL};
 
 /* ---- stock libraries, kept where no script can reach them ---- */
 
@@ -131,9 +125,8 @@ static int touch(lua_State *L)
         if ((row->library == NULL) != (library == NULL)) continue;
         if (library && strcmp(row->library, library) != 0) continue;
         if (row->names && !slice_is_listed(slice_text(name), row->names)) continue;
-        bool has_other = budget_of(L)->script_level > 1 && row->instead == differs;
         return luaL_error(L, "%s%s%s is not available in a state machine: %s", library ? library : "",
-                          library ? "." : "", name, has_other ? "use x ^ y or math.log(x, 10)" : row->instead);
+                          library ? "." : "", name, row->instead);
     }
     return 0;
 }
@@ -224,12 +217,15 @@ static void add_libraries(lua_State *L)
 {
     lua_newtable(L);
     sandbox_keep(L, LUA_MATHLIBNAME, kept_math, NULL);
+    sandbox_keep(L, LUA_MATHLIBNAME, (const char *const[]){"fmod", NULL}, first_checked);
+    numbers_functions(L);
     lua_pushcfunction(L, sandbox_random);
     lua_setfield(L, -2, "random");
     add_guarded(L, "math");
 
     lua_newtable(L);
     sandbox_keep(L, LUA_UTF8LIBNAME, kept_utf8, NULL);
+    sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"codes", NULL}, codes);
     sandbox_charged_functions(L, LUA_UTF8LIBNAME);
     add_guarded(L, "utf8");
 
@@ -249,7 +245,14 @@ static void add_libraries(lua_State *L)
     value_push_object_function(L);
     lua_pushcclosure(L, mark_object, 1);
     lua_setfield(L, -2, "object");
+    value_push_null(L);
+    lua_setfield(L, -2, "null");
     add_guarded(L, "moonclave");
+
+    lua_newtable(L);
+    lua_pushliteral(L, "/\n;\n?\n!\n-\n"); /* libraries read the form of paths there */
+    lua_setfield(L, -2, "config");
+    add_guarded(L, "package");
 
     for (const char *const *name = empty_libraries; *name; name++) {
         lua_newtable(L);
@@ -290,15 +293,19 @@ void sandbox_freeze(struct fsm *fsm)
 /* The real globals are on the stack until the end; then the environment becomes the VM's global table. */
 void sandbox_open(struct fsm *fsm)
 {
+    static const luaL_Reg functions[] = {
+        {"copy", fsm_copy}, {"expire", fsm_expire}, {"expires", fsm_expires}, {NULL, NULL},
+    };
     lua_State *L = fsm->L;
     library_open_pure(L, false);
     lua_newtable(L);
     sandbox_keep(L, LUA_GNAME, kept_base, NULL);
     sandbox_base_functions(L);
-    lua_pushcfunction(L, fsm_scan);
-    lua_setfield(L, -2, "scan");
-    lua_pushcfunction(L, fsm_count);
-    lua_setfield(L, -2, "count");
+    sandbox_raw_functions(L);
+    ranges_functions(L, &fsm_ranges);
+    luaL_setfuncs(L, functions, 0);
+    value_push_null(L);
+    lua_setfield(L, -2, "null");
     value_name_null(L);
     lua_pushliteral(L, LUA_VERSION);
     lua_setfield(L, -2, "_VERSION");
@@ -306,42 +313,4 @@ void sandbox_open(struct fsm *fsm)
     make_environment(L);
     lua_newtable(L);
     fsm->modules = luaL_ref(L, LUA_REGISTRYINDEX);
-}
-
-/* Pushes the table that is behind a library or, if null, behind the environment. */
-static void push_shown(lua_State *L, const char *library)
-{
-    lua_pushglobaltable(L);
-    if (library) lua_getfield(L, -1, library);
-    luaL_getmetafield(L, -1, "__index");
-}
-
-void sandbox_add_later(lua_State *L)
-{
-    int top = lua_gettop(L);
-    push_shown(L, NULL);
-    sandbox_raw_functions(L);
-    if (budget_of(L)->script_level > 2) ranges_functions(L, &fsm_ranges);
-    lua_pushcfunction(L, fsm_copy);
-    lua_setfield(L, -2, "copy");
-    if (budget_of(L)->script_level >= TIMERS_LEVEL)
-        luaL_setfuncs(L, (const luaL_Reg[]){{"expire", fsm_expire}, {"expires", fsm_expires}, {NULL, NULL}}, 0);
-    value_push_null(L);
-    lua_setfield(L, -2, "null");
-    push_shown(L, "moonclave");
-    value_push_null(L);
-    lua_setfield(L, -2, "null");
-    push_shown(L, "package");
-    lua_pushliteral(L, "/\n;\n?\n!\n-\n"); /* libraries read the form of paths there */
-    lua_setfield(L, -2, "config");
-    if (budget_of(L)->script_level > 1) {
-        lua_settop(L, top);
-        push_shown(L, "math");
-        numbers_functions(L);
-        sandbox_keep(L, LUA_MATHLIBNAME, (const char *const[]){"fmod", NULL}, first_checked);
-        sandbox_keep(L, LUA_MATHLIBNAME, (const char *const[]){"deg", "rad", NULL}, NULL);
-        push_shown(L, "utf8");
-        sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"codes", NULL}, codes);
-    }
-    lua_settop(L, top);
 }

@@ -71,8 +71,8 @@ static int compare_keys(const void *left, const void *right)
     return a->boolean - b->boolean;
 }
 
-/* Pushes a list of the keys of the table at `at`. true: it is already in order. That differs between processes, so from
- * script_level 3 on, every table whose keys are not 1..n pays for sorting. */
+/* Pushes a list of the keys of the table at `at`. true: it is already in order. That differs between processes, so
+ * every table whose keys are not 1..n pays for sorting. */
 static bool list_keys(lua_State *L, int at, lua_Integer *count)
 {
     struct sort_key last = {.kind = SORT_NUMBER}, key = last;
@@ -92,7 +92,7 @@ static bool list_keys(lua_State *L, int at, lua_Integer *count)
         lua_pushvalue(L, -1);
         lua_rawseti(L, list, ++*count);
     }
-    budget_charge(L, (uint64_t)*count * (budget_of(L)->script_level > 2 && highest > (uint64_t)*count ? 12 : 4));
+    budget_charge(L, (uint64_t)*count * (highest > (uint64_t)*count ? 12 : 4));
     return sorted;
 }
 
@@ -108,7 +108,6 @@ static void sort_list(lua_State *L, lua_Integer count)
         lua_pop(L, 1);
     }
     qsort(keys, (size_t)count, sizeof *keys, compare_keys);
-    if (budget_of(L)->script_level < 3) budget_charge(L, (uint64_t)count * 8);
     lua_createtable(L, count < INT32_MAX ? (int)count : 0, 0);
     for (lua_Integer i = 0; i < count; i++) {
         lua_rawgeti(L, list, keys[i].at);
@@ -162,8 +161,6 @@ static int base_pairs(lua_State *L)
 static int base_next(lua_State *L)
 {
     lua_settop(L, 2);
-    if (!lua_isnil(L, 2) && budget_of(L)->script_level == 0)
-        return luaL_error(L, "next(t, key) is not available in a state machine: use pairs");
     if (fsm_is_handle(L, 1)) return fsm_state_next(L);
     luaL_checktype(L, 1, LUA_TTABLE);
     struct sort_key least = {.kind = SORT_NUMBER}, key = least, last = least;
@@ -287,7 +284,7 @@ static int base_getmetatable(lua_State *L)
 {
     luaL_checkany(L, 1);
     bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* frozen.c gives numbers a metatable */
-    if (hidden || (fsm_is_handle(L, 1) && budget_of(L)->script_level > 0) || !lua_getmetatable(L, 1))
+    if (hidden || fsm_is_handle(L, 1) || !lua_getmetatable(L, 1))
         lua_pushnil(L);
     else
         luaL_getmetafield(L, 1, "__metatable");
@@ -297,9 +294,7 @@ static int base_getmetatable(lua_State *L)
 /* Makes all tables strong: a weak table would show when memory is collected. */
 static int base_setmetatable(lua_State *L)
 {
-    bool former = budget_of(L)->script_level == 0;
-    if (fsm_is_handle(L, 1) && !former)
-        return luaL_error(L, "a table of the state has no metatable: give one to copy(t)");
+    if (fsm_is_handle(L, 1)) return luaL_error(L, "a table of the state has no metatable: give one to copy(t)");
     luaL_checktype(L, 1, LUA_TTABLE);
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
     if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL)
@@ -307,13 +302,10 @@ static int base_setmetatable(lua_State *L)
     frozen_check_raw(L, 1);
     lua_settop(L, 2);
     if (lua_istable(L, 2)) {
-        for (int i = 0; i < (former ? 2 : 1); i++) {
-            const char *name = i == 0 ? "__gc" : "__mode";
-            lua_pushstring(L, name);
-            if (lua_rawget(L, 2) == LUA_TNIL) continue;
-            return luaL_error(L, "%s is not available in a state machine: when memory is collected differs between "
-                                 "nodes", name);
-        }
+        lua_pushliteral(L, "__gc");
+        if (lua_rawget(L, 2) != LUA_TNIL)
+            return luaL_error(L, "__gc is not available in a state machine: when memory is collected differs between "
+                                 "nodes");
         lua_pushliteral(L, "__mode");
         lua_pushnil(L);
         lua_rawset(L, 2);
@@ -459,12 +451,12 @@ static int base_require(lua_State *L)
     struct slice source;
     const char *name = luaL_checkstring(L, 1);
     bool named = slice_is_listed(slice_text(name), libraries); /* as in `local string = require "string"` */
-    bool library = named && fsm->budget.script_level > 0 && !library_find(L, fsm->bundle, name, &source);
+    bool library = named && !library_find(L, fsm->bundle, name, &source);
     if (library || strcmp(name, "moonclave") == 0) {
         lua_getglobal(L, name);
         return 1;
     }
-    if (loads && fsm->budget.script_level > 3 && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
+    if (loads && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
     lua_settop(L, 1);
     return sandbox_require(L, fsm->bundle, fsm->modules,
                            loads ? NULL : "while a command runs: require modules at the top of the file");
@@ -476,7 +468,7 @@ bool sandbox_in_module(lua_State *L)
     lua_Debug frame;
     bool found = false;
     int level = 0;
-    if (fsm_of(L)->mode != FSM_LOADING || budget_of(L)->script_level == 0) return false;
+    if (fsm_of(L)->mode != FSM_LOADING) return false;
     for (; !found && lua_getstack(L, level, &frame); level++) {
         lua_getinfo(L, "f", &frame);
         found = lua_tocfunction(L, -1) == base_require;

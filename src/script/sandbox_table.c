@@ -75,15 +75,11 @@ static int table_insert(lua_State *L)
     return 0;
 }
 
-/* At script_level 0 a removed table is returned as a copy. */
 static int remove_from_state(lua_State *L, lua_Integer length, lua_Integer at)
 {
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_value value = state_get(table, state_key_integer(at));
-    if (value.type == STATE_TABLE && budget_of(L)->script_level == 0)
-        fsm_copy_out(L, value.table);
-    else
-        fsm_push_value(fsm_of(L), value);
+    fsm_push_value(fsm_of(L), value);
     if (value.type == STATE_NIL) return 1;
     if (at <= length) {
         rotate(L, table, at, length);

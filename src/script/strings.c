@@ -232,10 +232,8 @@ static int string_rep(lua_State *L)
         return 1;
     }
     uint64_t most = budget_of(L)->block_max / (text.size + separator.size);
-    if ((lua_Unsigned)count > most) {
-        if (budget_of(L)->script_level == 0) return luaL_error(L, "resulting string too large");
+    if ((lua_Unsigned)count > most)
         return luaL_error(L, "resulting string too large: block_bytes_max is %I", (LUAI_UACINT)budget_of(L)->block_max);
-    }
     luaL_Buffer out;
     luaL_buffinitsize(L, &out, (size_t)count * (text.size + separator.size));
     for (lua_Integer i = 0; i < count; i++) {
@@ -298,7 +296,7 @@ static int string_format(lua_State *L)
             return luaL_error(L, "string.format: %%%c is not available in a state machine: "
                                  "it differs between nodes", conversion);
         }
-        if (budget_of(L)->script_level > 1) check_conversion(L, from, (const char *)format.data + i);
+        check_conversion(L, from, (const char *)format.data + i);
         if (++at <= arguments) make_printable(L, at, conversion);
     }
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
@@ -322,7 +320,7 @@ static void make_portable(lua_State *L)
 static bool is_portable(lua_State *L)
 {
     const char *format = lua_tostring(L, 1);
-    return budget_of(L)->script_level > 3 && *format == '>' && !format[strspn(format, ">iI12345678")];
+    return *format == '>' && !format[strspn(format, ">iI12345678")];
 }
 
 /* pack, packsize, unpack: little-endian on every machine, unless the format says otherwise. */
@@ -331,7 +329,7 @@ static int string_packed(lua_State *L)
     check_slice(L, 1);
     if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
     if (is_portable(L)) return lua_tocfunction(L, lua_upvalueindex(1))(L);
-    if (budget_of(L)->script_level > 1) make_portable(L);
+    make_portable(L);
     lua_pushliteral(L, "<");
     lua_pushvalue(L, 1);
     lua_concat(L, 2);

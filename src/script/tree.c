@@ -101,8 +101,9 @@ lua_Integer tree_count(lua_State *L)
 
 /* Refuses unknown options, which would have no effect. Reports the first by name: Lua's tables have no order that is
  * the same on every node. */
-static void check_options(lua_State *L, const char *function, const char *known)
+static void check_options(lua_State *L, const char *function)
 {
+    static const char known[] = "from, to, after, prefix, limit";
     const char *first = NULL;
     for (lua_pushnil(L); lua_next(L, 2); lua_pop(L, 1)) {
         const char *name = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : "";
@@ -114,16 +115,14 @@ static void check_options(lua_State *L, const char *function, const char *known)
                *first ? first : "without a name", known);
 }
 
-void tree_take_options(lua_State *L, const char *function, enum tree_options rules)
+void tree_take_options(lua_State *L, const char *function)
 {
     static const char *const names[] = {"from", "to", "prefix", "reverse", "limit", "after"};
-    bool all = rules == TREE_OPTIONS_ALL;
     lua_settop(L, 2);
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
-    if (!lua_isnil(L, 2) && rules != TREE_OPTIONS_UNCHECKED)
-        check_options(L, function, all ? "from, to, after, prefix, limit" : "from, to, prefix, limit");
+    if (!lua_isnil(L, 2)) check_options(L, function);
     lua_newtable(L);
-    for (size_t i = 0; i < sizeof names / sizeof *names - !all && !lua_isnil(L, 2); i++) {
+    for (size_t i = 0; i < sizeof names / sizeof *names && !lua_isnil(L, 2); i++) {
         lua_getfield(L, 2, names[i]);
         lua_setfield(L, -2, names[i]);
     }

@@ -22,14 +22,8 @@ bool tree_next(const struct state_table *table, struct state_range range, const 
 /* count(t) of a plain Lua table at 1: how many keys. */
 lua_Integer tree_count(lua_State *L);
 
-/* The rules for the options of a range. */
-enum tree_options {
-    TREE_OPTIONS_UNCHECKED, /* script_level 0: unknown names and `after` are ignored */
-    TREE_OPTIONS_NO_AFTER,  /* 1 and 2: both are refused */
-    TREE_OPTIONS_ALL,
-};
 /* Replaces the options at 2, or nil, by a private copy, which keeps their strings alive. Raises for `function`. */
-void tree_take_options(lua_State *L, const char *function, enum tree_options rules);
+void tree_take_options(lua_State *L, const char *function);
 
 /* Points into itself, and borrows strings from that copy. */
 struct tree_range {

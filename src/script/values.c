@@ -13,7 +13,6 @@
 #define FEW_KEYS 16
 #define RECORD_FIELDS 8
 #define NAME_BYTES 40 /* encode_map copies longer keys, which a budget may count */
-#define NO_NULLS (VALUE_DEPTH_MAX + 1) /* for nulls_from: null is left out of lists too */
 #define TABLE_HINT_MAX 4096 /* the most room that is reserved for a count before its elements are read */
 
 /* The place in a value, for error texts: a list on the C stack, from the innermost step outwards. */
@@ -71,13 +70,6 @@ bool value_is_plain(lua_State *L, int index)
         return false;
     }
     return true;
-}
-
-bool value_is_bare(lua_State *L, int index)
-{
-    if (value_is_object(L, index) || !lua_getmetatable(L, index)) return true;
-    lua_pop(L, 1);
-    return false;
 }
 
 bool value_is_null(lua_State *L, int index)
@@ -218,7 +210,7 @@ static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, i
     for (uint32_t i = 1; i <= count; i++) {
         struct mp_item item;
         if (!mp_read(reader, &item)) return false;
-        if (item.type == MP_NIL && nulls_from != NO_NULLS)
+        if (item.type == MP_NIL)
             value_push_null(L);
         else if (!push_item(L, reader, &item, depth + 1, nulls_from))
             return false;
@@ -242,7 +234,7 @@ static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int
             return false;
         lua_rawset(L, -3);
     }
-    if (count == 0 || (count == left_out && nulls_from != NO_NULLS)) value_mark_object(L, -1);
+    if (count == left_out) value_mark_object(L, -1);
     return true;
 }
 
@@ -305,11 +297,6 @@ bool value_push_data(lua_State *L, struct mp_reader *reader)
 bool value_push_arguments(lua_State *L, struct mp_reader *reader)
 {
     return push(L, reader, 1);
-}
-
-bool value_push_former(lua_State *L, struct mp_reader *reader)
-{
-    return push(L, reader, NO_NULLS);
 }
 
 /* ---- Lua to bytes ---- */
@@ -408,7 +395,7 @@ static void encode_map(struct encoder *encoder, int index, size_t count, int dep
     if (count > FEW_KEYS) keys = lua_newuserdatauv(L, count * sizeof *keys, 0);
     gather_keys(encoder, index, keys, count, where);
     if (count > 1) qsort(keys, count, sizeof *keys, compare_keys);
-    if (!encoder->rules->former) refuse_twins(encoder, keys, count, where);
+    refuse_twins(encoder, keys, count, where);
     mp_write_map(encoder->out, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
         const struct state_key *key = &keys[i];
@@ -459,7 +446,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
     if (depth >= VALUE_DEPTH_MAX) refuse(encoder, where, "nested too deep, or within itself", NULL);
     luaL_checkstack(L, 2 * RECORD_FIELDS + 8, "in a nested value");
     const struct value_rules *rules = encoder->rules;
-    if (rules->refuse_metatables && !(rules->former ? value_is_bare : value_is_plain)(L, index))
+    if (rules->refuse_metatables && !value_is_plain(L, index))
         refuse(encoder, where, "a table with a metatable is not plain data", NULL);
     if (encode_record(encoder, index, depth, where)) return;
     lua_Integer count = 0, last = 0;
@@ -488,7 +475,6 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
     struct slice text = type == LUA_TSTRING ? value_text(L, index) : (struct slice){0};
     if (rules->bytes_max > 0 && encoder->out->size + text.size > rules->bytes_max) {
         char most[32];
-        if (rules->former) refuse(encoder, where, "the value is too large", NULL);
         snprintf(most, sizeof most, "%zu", rules->bytes_max - encoder->least);
         refuse(encoder, where, "the value is too large: block_bytes_max is %s", most);
     }

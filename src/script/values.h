@@ -33,8 +33,6 @@ static inline const char *value_push_text(lua_State *L, struct slice text)
 bool value_push(lua_State *L, struct mp_reader *reader);           /* left out: for what nodes report */
 bool value_push_data(lua_State *L, struct mp_reader *reader);      /* `null`: for the data of apps */
 bool value_push_arguments(lua_State *L, struct mp_reader *reader); /* left out of the outermost map, else `null` */
-/* Left out everywhere, in lists too, as before null was a value: for script_level 0. */
-bool value_push_former(lua_State *L, struct mp_reader *reader);
 
 /* Appends the value at `index` in canonical form. Raises if it contains anything but plain data, and says what and
  * where: ".items[3]: a function is not plain data". Then `out` has a part of it, which the caller removes. */
@@ -48,7 +46,6 @@ struct value_rules {
     int depth;        /* containers around the value */
     size_t bytes_max; /* of `out` as a whole; 0: no limit */
     bool refuse_metatables;
-    bool former; /* as at script_level 0 */
 };
 void value_encode_with(lua_State *L, int index, struct buffer *out, const struct value_rules *rules);
 
@@ -56,7 +53,6 @@ void value_encode_with(lua_State *L, int index, struct buffer *out, const struct
 void value_push_object_function(lua_State *L);
 bool value_is_object(lua_State *L, int index);   /* has the mark */
 bool value_is_plain(lua_State *L, int index);    /* a table whose metatable, if any, does not change its contents */
-bool value_is_bare(lua_State *L, int index);     /* a table without a metatable, except the mark */
 void value_mark_object(lua_State *L, int index); /* a table without a metatable */
 
 /* Is it an app's own error: a table whose `code` is a string, or whose `status` is a number? */

@@ -379,8 +379,7 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         .first_configuration = node->disk.configuration
                                    ? slice_of(node->disk.configuration->data, node->disk.configuration->size)
                                    : (struct slice){0},
-        .platform = {.lua = "5.4.4", .script_level = SCRIPT_LEVEL},
-        .sources = &(struct setting_sources){.of[SETTING_PLACE_script_level] = SETTING_FLAG},
+        .platform = {.lua = "5.4.4"},
         .seed = random_next(&sim->world.random[STREAM_NODES]),
         .deaths = sim->own ? sim->own->deaths(node) : (struct host_deaths){0},
         .standing = node->disk.standing,

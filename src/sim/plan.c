@@ -276,7 +276,6 @@ void plan_draw(struct sim *sim)
     calm_down(plan, sim->options.trim.calm);
     drift_draw(sim);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
-    plan->settings.script_level = sim->options.script_level ? sim->options.script_level : SCRIPT_LEVEL;
 }
 
 bool trim_leaves_out(const uint32_t *numbers, size_t count, bool only, uint64_t number)

@@ -130,7 +130,6 @@ struct sim_options {
     unsigned nodes;      /* the first members; 0: drawn, 3 or 5. Spares are added, up to SIM_NODES_MAX */
     unsigned clients;    /* 0: drawn, 1 to 20 */
     uint64_t safety_us;  /* virtual length of the safety phase; 0: drawn */
-    uint64_t script_level;    /* the cluster's setting; 0: the newest */
     uint64_t state_bytes_max; /* the cluster's setting; 0: no limit */
     enum sim_disk_kind disk;
     enum sim_policy policy;

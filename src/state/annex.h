@@ -10,7 +10,6 @@
 
 struct state_table *state_annex(const struct state *state);           /* null: none */
 void state_put_annex(struct state *state, struct state_table *built); /* from state_build; null removes the annex */
-bool state_restore_has_annex(const struct state_restore *restore);    /* known from the first byte on */
 
 /* The table that holds this table, and the key there. Null: it is a root, or this transaction took it out. Not for
  * tables that are being built. */

@@ -212,11 +212,6 @@ bool state_restore_whole(const struct state_restore *restore)
     return restore->whole;
 }
 
-bool state_restore_has_annex(const struct state_restore *restore)
-{
-    return restore->annexed;
-}
-
 uint64_t state_restore_bytes(const struct state_restore *restore)
 {
     uint64_t bytes = restore->state->bytes;

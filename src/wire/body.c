@@ -34,7 +34,6 @@ static const struct field control_fields[][23] = {
         {.name = "libc", PLAIN(hello.platform.libc), .later = true},
         {.name = "processor", PLAIN(hello.platform.processor), .later = true},
         {.name = "version", PLAIN(hello.platform.version), .later = true},
-        {.name = "script_level", PLAIN(hello.platform.script_level), .later = true},
         {.name = "configuration", AT(hello.configuration), .kind = FIELD_REST},
     },
     [WIRE_HELLO_REFUSED - WIRE_HELLO] = {

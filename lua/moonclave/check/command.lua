@@ -34,10 +34,10 @@ local READ = { version = true, init = true, migrate = true, arguments = true, co
   redis = true }
 
 -- Finds mistyped fields: `querys` would be ignored.
-local function check_fields(files, level, findings)
+local function check_fields(files, findings)
   local around = { ["fsm.lua"] = FIELDS, ["the app.lua"] = files["fsm.lua"] }
   for path, text in pairs(files) do around[path] = around[path] or text end
-  local machine = fsm.new { script_level = level }
+  local machine = fsm.new()
   if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return end
   local _, fields = machine:query "fields"
   for _, name in ipairs(fields) do
@@ -60,10 +60,10 @@ local function kept_outside(text, findings)
 end
 
 -- Loads each file in the VM that runs it on a node.
-local function check_loading(bundle, files, level, findings)
-  local code, text = fsm.new { script_level = level }:load(bundle, {}, { index = 1, term = 1 })
+local function check_loading(bundle, files, findings)
+  local code, text = fsm.new():load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
-    check_fields(files, level, findings)
+    check_fields(files, findings)
   elseif not kept_outside(text, findings) then
     findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
   end
@@ -99,7 +99,7 @@ local function check_statuses(tally, findings)
 end
 
 local function check_replay(path, options, findings)
-  local app, problem = apps.load(path, options.script_level)
+  local app, problem = apps.load(path)
   if not app then
     local file = path:match "%.lua$" and "fsm.lua" or "sim.lua"
     if problem:sub(1, #path + 2) == path .. ": " then problem = problem:sub(#path + 3) end
@@ -157,8 +157,8 @@ end
 -- Returns the findings, the app's files, and how many entries were replayed.
 function M.find(bundle, options)
   local files = fsm.files(bundle)
-  local findings, entries, level = {}, 0, options.script_level
-  if source.check(files, findings, level) and check_loading(bundle, files, level, findings) and options.entries > 0 then
+  local findings, entries = {}, 0
+  if source.check(files, findings) and check_loading(bundle, files, findings) and options.entries > 0 then
     entries = check_replay(options.app, options, findings)
   end
   return findings, files, entries

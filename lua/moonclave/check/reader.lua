@@ -273,7 +273,6 @@ function expression(self, limit)
   local operator = self.tokens[self.at]
   while BINARY[operator.type] and BINARY[operator.type][1] > limit do
     take(self)
-    say(self, "operator", operator.type, operator.line)
     local right = expression(self, BINARY[operator.type][2])
     -- `a or {}` may be either
     node = { kind = "other", line = token.line, left = node, right = right, operator = operator.type }
@@ -436,7 +435,7 @@ end
 
 ---Parses `text` and calls the listener's methods: name(node), index(node), call(node), field(key, line, value),
 ---declare(variable, scope), assign(target, value, scope), enter(scope), test(condition), length(node, line),
----tail_call(node, the values of a generic `for` around it), operator(text, line). Then it calls those of
+---tail_call(node, the values of a generic `for` around it). Then it calls those of
 ---`listener.second`.
 ---@param text string
 ---@param listener table

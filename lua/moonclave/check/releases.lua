@@ -8,7 +8,7 @@ M.__index = M
 local WORDING = "Lua's own error texts differ between its releases"
 local MEASURES = { ["table.unpack"] = 3, ["table.concat"] = 4, ["table.insert"] = 4, ["table.remove"] = 3,
   ["table.sort"] = 3, rawlen = 2 } -- with fewer arguments than this, the function takes the length of the first
-local ITERATORS = { pairs = true, ipairs = true, scan = true, range = true,
+local ITERATORS = { pairs = true, ipairs = true, range = true,
   ["string.gmatch"] = true, ["utf8.codes"] = true }
 
 ---@param find fun(line: integer, rule: string, text: string)

@@ -14,7 +14,7 @@ local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
 -- A machine that has loaded the app and created its first state.
 local function loaded(app)
-  local machine = fsm.new { script_level = app.level }
+  local machine = fsm.new()
   local code, text = machine:load(app.bundle, {}, INIT)
   if code ~= "ok" then error(text, 0) end
   return machine
@@ -25,7 +25,7 @@ local function restored(app, machine, last)
   local hash, parts, more = machine:snapshot_begin(), {}, true
   while more do parts[#parts + 1], more = machine:snapshot_step(100000) end
   machine:snapshot_end()
-  local fresh = fsm.new { script_level = app.level }
+  local fresh = fsm.new()
   local code, text = fresh:restore_begin(app.bundle, INIT)
   if code == "ok" then code, text = fresh:restore_feed(table.concat(parts)) end
   if code == "ok" then code, text = fresh:restore_finish(last, hash) end

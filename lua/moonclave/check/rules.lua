@@ -112,12 +112,6 @@ function listener:index(node)
   end
 end
 
-function listener:operator(text, line)
-  if text ~= "^" or self.level ~= 1 then return end
-  find(self, line, "power", "at script_level 1, the last digit of `^` can differ between machines: multiply " ..
-    "instead, or raise script_level")
-end
-
 local function kept_outside(self, node, variable, what)
   find(self, node.line, "kept outside", "%s changes %s, which is not in the state. Nodes refuse that after " ..
     "loading. Keep the value in `state`, or in a local of the command", what, variable.name)
@@ -246,12 +240,10 @@ end
 ---@param file string
 ---@param text string
 ---@param sandbox fun(path: string): string?  what is wrong with a global or its member; nil: it exists
----@param level? integer  script_level; nil: the newest
 ---@return moonclave.check.finding[]
-function M.check(file, text, sandbox, level)
+function M.check(file, text, sandbox)
   local self = setmetatable({ file = file, findings = {}, globals = {}, written = {}, copied = {} }, listener)
   self.second = releases.new(self, function(line, rule, what) find(self, line, rule, "%s", what) end)
-  self.level = level
   local comments = reader.read(text, self)
   check_globals(self, sandbox)
   self.second:finish()

@@ -61,7 +61,7 @@ function M.finding_of(file, rule, text)
 end
 
 -- files: contents by path. Adds to the findings. false: a file does not compile.
-function M.check(files, findings, level)
+function M.check(files, findings)
   local ask, of_fsm, of_api, compiles = sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
   local shared = {} -- api.globals, which the other files need first
   if of_api["api.lua"] and load(files["api.lua"], "=", "t") then rules.check_api("", files["api.lua"], shared) end
@@ -72,7 +72,7 @@ function M.check(files, findings, level)
       compiles = false
     elseif of_fsm[path] or of_api[path] then
       local text = files[path]
-      local found = of_fsm[path] and rules.check(path, text, ask, level) or rules.check_api(path, text, shared)
+      local found = of_fsm[path] and rules.check(path, text, ask) or rules.check_api(path, text, shared)
       table.move(found, 1, #found, #findings + 1, findings)
     end
   end

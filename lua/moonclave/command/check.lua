@@ -7,11 +7,10 @@ what to do about it:
 
   not there     a global that state machines do not have: os, io, print ...
   global        an assignment to a global in the state machine, or in a handler or task of api.lua
-  power         `^` with --script-level 1: its last digit differs between machines
   order         __lt without __le: `<=` differs between builds of Lua
   release       code whose outcome differs between releases of Lua: a caught error text in the state, a __close that
                 raises, the length of a list with a nil in it ...
-  kept outside  a variable outside the state that a function changes after loading; script_level 2 refuses that
+  kept outside  a variable outside the state that a function changes after loading
   lost write    a change to a table after it was copied into the state
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
   never done    a command or query that always fails
@@ -32,7 +31,6 @@ bundled library. Exits with 1 if there are findings.
     { "entries", "how many commands to replay (2000; 0: none)", value = "N", least = 0, most = 10000000,
       default = 2000 },
     { "seed", "the seed they are drawn from (1)", value = "S", least = 0, most = math.maxinteger, default = 1 },
-    { "script-level", "the rules of a cluster that has this script_level (5)", value = "N", least = 1, most = 5 },
     { "json", "one JSON object: {files, entries, findings}" },
   },
   run = function(options)

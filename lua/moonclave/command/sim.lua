@@ -40,7 +40,6 @@ a violation (or an app or sim.lua that does not load), 2 wrong usage.
     { "no-shrink", "print the failing run without shrinking it" },
     { "shrink-seconds", "how long to search for a shorter run (20)", value = "S", least = 1, most = 86400 },
     { "replay", "with --seed: repeat a printed failure", value = "TEXT" },
-    { "script-level", "the rules of a cluster that has this script_level (5)", value = "N", least = 1, most = 5 },
     { "json", "one JSON object" },
   },
   run = function(options)

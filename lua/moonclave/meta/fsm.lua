@@ -134,9 +134,6 @@ function copy(value) end
 ---@return fun(): any, any
 function range(table, options) end
 
----The old name of range, and its only name below script_level 3.
-scan = range
-
 ---The number of keys in a table, or of those that range gives.
 ---@param table table
 ---@param options? moonclave.range

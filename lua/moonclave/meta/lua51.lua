@@ -3,7 +3,7 @@
 --[[
 ## Scripts of clients, from fsm.lua
 
-From `script_level` 4 on, `local lua51 = require "moonclave.lua51"` runs a text as Redis runs a script: as Lua 5.1,
+`local lua51 = require "moonclave.lua51"` runs a text as Redis runs a script: as Lua 5.1,
 whose numbers are all doubles, with `string`, `table`, `math`, `bit`, `struct`, `cjson` and `cmsgpack`. A script may
 spend a fifth of its command's steps. It reaches only what the app gives it, and keeps nothing between calls.
 

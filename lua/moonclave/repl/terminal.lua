@@ -177,7 +177,7 @@ local function inside_context(session)
     ids = function() return {} end, topics = function() return {} end,
     keys_of = function(path, prefix)
       local list = {}
-      local text = ("local keys = {} for k in scan(%s, { prefix = %q, limit = 200 }) do keys[#keys + 1] = k end " ..
+      local text = ("local keys = {} for k in range(%s, { prefix = %q, limit = 200 }) do keys[#keys + 1] = k end " ..
         "return keys"):format(path, prefix)
       local result = session.client:call("console/eval", { text }, { address = session.socket, timeout = 0.5 })
       for _, key in ipairs(result and result.values[1] or {}) do

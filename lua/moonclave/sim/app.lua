@@ -68,8 +68,8 @@ local function scenario_path(path)
 end
 
 -- The names that the app serves; or nil, and what is wrong with it. Loads the app as a node does, without a config.
-local function served_by(bundle, level)
-  local machine = fsm.new { script_level = level }
+local function served_by(bundle)
+  local machine = fsm.new()
   local code, why = machine:load(bundle, fsm.object {}, { index = 1, term = 1 })
   if code ~= "ok" then return nil, why end
   local served = machine:names()
@@ -79,15 +79,14 @@ end
 
 ---Loads an app's folder or file. nil, text: what is wrong with it.
 ---@param path string
----@param level? integer  the cluster's script_level; default: the newest
 ---@return moonclave.sim.app? app
 ---@return string? problem
-function M.load(path, level)
+function M.load(path)
   local bundle, _, problem = fsm.bundle(path)
   if not bundle then return nil, problem end
-  local served, why = served_by(bundle, level)
+  local served, why = served_by(bundle)
   if not served then return nil, path .. ": " .. why end
-  local self = setmetatable({ path = path, bundle = bundle, names = served, level = level }, app)
+  local self = setmetatable({ path = path, bundle = bundle, names = served }, app)
   self.scenario_path = scenario_path(path)
   if self.scenario_path then
     local file = assert(io.open(self.scenario_path, "rb"))
@@ -218,7 +217,7 @@ end
 function app:followed_by(path)
   local bundle, _, problem = fsm.bundle(path)
   if not bundle then return nil, problem end
-  local served, why = served_by(bundle, self.level)
+  local served, why = served_by(bundle)
   if not served then return nil, path .. ": " .. why end
   if bundle == self.bundle then return nil, path .. ": this is the same app: there is nothing to deploy" end
   self.next_path, self.next_bundle = path, bundle

@@ -233,7 +233,7 @@ function M.main(options)
   local fine, trim = pcall(run_trim, options)
   if not fine then return fail(USAGE, (options.replay and "--replay: " or "--faults: ") .. trim) end
   if options.replay and not options.seed then return fail(USAGE, "--replay needs the --seed that it belongs to") end
-  local app, problem = apps.load(options.app, options.script_level)
+  local app, problem = apps.load(options.app)
   if app and options.deploy then app, problem = app:followed_by(options.deploy) end
   if not app then return fail(SCRIPT, problem) end
   local first, last = range(options)

@@ -59,7 +59,7 @@ function M.run(app, options)
   local workload = workloads.new(app:scenario())
   local given = {
     seed = options.seed, bundle = app.bundle, disk = options.disk, trace = options.trace,
-    steps = options.steps, next_bundle = app.next_bundle, script_level = app.level, drift = options.drift,
+    steps = options.steps, next_bundle = app.next_bundle, drift = options.drift,
   }
   local deployed = {}
   function given.deployed(time_us, what)

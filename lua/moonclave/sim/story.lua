@@ -8,14 +8,13 @@ local function quote(text) return "'" .. text:gsub("'", "'\\''") .. "'" end
 
 local function plain(text) return text:find "^[%w_./@%%+=:,-]+$" and text or quote(text) end
 
----@param options { app: string, deploy?: string, disk?: string, script_level?: integer, program?: string }
+---@param options { app: string, deploy?: string, disk?: string, program?: string }
 ---  program: its name in the command
 ---@param seed integer
 ---@param trim moonclave.sim.trim
 function M.replay_command(options, seed, trim)
   local parts = { options.program or "moonclave", "sim", plain(options.app), "--seed", tostring(seed) }
   if options.deploy then parts[#parts + 1] = "--deploy " .. plain(options.deploy) end
-  if options.script_level then parts[#parts + 1] = "--script-level " .. options.script_level end
   if options.disk and options.disk ~= "model" then parts[#parts + 1] = "--disk " .. options.disk end
   local text = trims.text(trim)
   if text ~= "" then parts[#parts + 1] = "--replay " .. quote(text) end

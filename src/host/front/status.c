@@ -244,7 +244,6 @@ struct host_load host_load(const struct host *host)
         .pending = timers_pending(host),
         .state_bytes_max = host->settings.state_bytes_max,
         .memory_bytes = host->memory_bytes,
-        .script_level = host->settings.script_level,
         .apply_pending = host->apply->committed - host->apply->applied,
         .sessions = sessions->count,
         .session_bytes = sessions->bytes,

@@ -261,7 +261,7 @@ static void beat(struct host *host)
     if (!comparing(host) && !state_drifted(host)) drift_stand(host, HOST_SOUND);
     for (size_t i = 0; self != NULL && comparing(host) && i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
-        if (member != self && member->said.platform.script_level >= NOTE_LEVEL) tell(host, member);
+        if (member != self) tell(host, member);
     }
     if (state_drifted(host) && host->role == RAFT_LEADER) hand_over(host);
     drift->beat_us = retry_at(host);

@@ -144,7 +144,6 @@ void settings_propose(struct host *host, struct waiter *waiter, struct slice arg
         code = error_set(&error, ERROR_BAD_REQUEST, "these are settings of a node: ask that node itself");
     if (code == ERROR_OK && !host->system->initialised)
         code = error_set(&error, ERROR_UNAVAILABLE, "the cluster has no app yet, with which its settings come");
-    if (code == ERROR_OK) code = room_check_known(host, &change, &error);
     if (code != ERROR_OK) {
         refuse(host, waiter, &error);
         return;

@@ -28,7 +28,6 @@ struct clock_reading {
 /* From the last hello of a node; all 0 before one has come. */
 struct said {
     uint64_t memory_bytes; /* 0: not known */
-    bool older;            /* its program does not know the later settings (base/settings.h) */
     struct platform platform;
 };
 
@@ -178,9 +177,7 @@ void compare_choose(struct host *host, struct waiter *waiter, const char *id); /
 /* ---- room.c ---- */
 void room_heard(struct host *host, const struct hello *hello); /* of a node that was accepted */
 struct said room_said(const struct host *host, const struct member *member);
-void room_choose(const struct host *host, struct settings *settings); /* the later settings, for INIT */
-/* VERSION: a member's program does not know a setting of the change, and would stop. */
-enum error_code room_check_known(const struct host *host, const struct settings_change *change, struct error *error);
+void room_choose(const struct host *host, struct settings *settings); /* the default of state_bytes_max, for INIT */
 
 /* ---- bootstrap.c ---- */
 enum bootstrap_stage {

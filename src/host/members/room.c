@@ -1,14 +1,9 @@
 /*
  * Memory limits for the state. The default of state_bytes_max for a new cluster follows from the memory of the nodes.
- * Settings of later programs are kept from clusters with older programs, which would stop at them.
  *
  * Every node has the whole state in memory, so the smallest node decides. The default is two fifths of the memory that
  * it has left after the replies kept for sessions and keys. A backup being restored grows next to the state and may be
  * as large, which takes another two fifths. The last fifth is for everything else.
- *
- * A cluster that an older program started has no limit until somebody sets one, because an upgrade must not refuse what
- * fitted before. Its nodes only warn (node/health.c). For the same reason script_level stays 0 there: nodes with both
- * programs, and logs that are replayed after the upgrade, must give the same state.
  */
 #include "host/members/members.h"
 
@@ -21,7 +16,6 @@ void room_heard(struct host *host, const struct hello *hello)
     const char *id = hello->identity.id;
     const struct said said = {
         .memory_bytes = hello->memory_bytes,
-        .older = hello->memory_bytes == 0 && hello->life == 0,
         .platform = hello->platform,
     };
     struct member *member = member_find(host, id);
@@ -51,45 +45,16 @@ const struct platform *host_platform(struct host *host, const char *id)
     return member != NULL && member->said.platform.lua[0] != 0 ? &member->said.platform : NULL;
 }
 
-/* The newest script_level that a node is known to follow. Programs that do not tell theirs know level 1. */
-static uint64_t level_known(const struct said *said)
-{
-    if (said->platform.lua[0] == 0) return SCRIPT_LEVEL;
-    return said->platform.script_level > 0 ? said->platform.script_level : 1;
-}
-
 void room_choose(const struct host *host, struct settings *settings)
 {
-    uint64_t least = host->memory_bytes, level = SCRIPT_LEVEL;
+    uint64_t least = host->memory_bytes;
     uint64_t kept = settings->session_bytes_max + settings->idempotency_bytes_max;
-    bool older = false, given = host->sources.of[SETTING_PLACE_state_bytes_max] != SETTING_DEFAULT;
+    bool given = host->sources.of[SETTING_PLACE_state_bytes_max] != SETTING_DEFAULT;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct said *said = &host->roster->members[i].said;
-        older = older || said->older;
-        if (level_known(said) < level) level = level_known(said);
         if (said->memory_bytes != 0 && (least == 0 || said->memory_bytes < least)) least = said->memory_bytes;
     }
-    if (older) return; /* later settings stay 0, because that node would stop */
-    if (host->sources.of[SETTING_PLACE_script_level] == SETTING_DEFAULT) settings->script_level = level;
     if (given || least == 0) return;
     uint64_t room = (least / 2 > kept ? least - kept : least / 2) / 5 * 2;
     settings->state_bytes_max = room > ROUND ? room / ROUND * ROUND : room;
-}
-
-enum error_code room_check_known(const struct host *host, const struct settings_change *change, struct error *error)
-{
-    unsigned count;
-    const struct setting_row *rows = settings_rows(&count);
-    for (unsigned i = 0; i < count; i++) {
-        if (!change->named[i] || !settings_came_later(&rows[i])) continue;
-        for (size_t j = 0; j < host->roster->member_count; j++) {
-            const struct said *said = &host->roster->members[j].said;
-            bool too_new = i == SETTING_PLACE_script_level && change->values.script_level > level_known(said);
-            if (!said->older && !too_new) continue;
-            return error_set(error, ERROR_VERSION,
-                             "%s runs an older program, which does not know %s%s and would stop: upgrade it first",
-                             host->roster->members[j].id.text, too_new ? "this " : "", rows[i].name);
-        }
-    }
-    return ERROR_OK;
 }

@@ -11,7 +11,6 @@
 #include "host/turn/turn.h"
 
 #define NOTE_TICKET 0
-#define NOTE_LEVEL  2 /* programs that know this script_level know notes */
 #define HASHES_KEPT 4096 /* of the newest entries, and as many of every HASH_STRIDE-th entry */
 #define HASH_STRIDE 1024
 #define LEND_TOKEN  (UINT64_C(7) << 61) /* marks reads of a snapshot for another node's repair */
@@ -83,7 +82,7 @@ static inline bool depends_on_state(unsigned entry_type)
 }
 static inline bool comparing(const struct host *host)
 {
-    return host->settings.compare_states != 0 && host->platform.script_level >= NOTE_LEVEL;
+    return host->settings.compare_states != 0;
 }
 static inline void hash_keep(struct drift *drift, raft_index index, uint64_t hash)
 {

@@ -93,10 +93,6 @@ enum error_code settings_applied(struct host *host, const struct raft_entry *ent
     settings_change_make(&change, &after);
     if (settings_check_change(&host->settings, &after, true, &error) != ERROR_OK)
         return apply_refuse(host, ERROR_CONFLICT, "another change came first, and together they are unsafe");
-    bool lowers = after.script_level < TIMERS_LEVEL && after.script_level != host->settings.script_level;
-    if (lowers && host->apply->timers.due_ms != MACHINE_NEVER)
-        return apply_refuse(host, ERROR_CONFLICT, "timers or expiries are pending, and need script_level 3: cancel "
-                            "them, or wait until they are due");
     log_changes(host, &change, entry->index);
     if (change.revoked.size > 0)
         host_log(host, LOG_LEVEL_INFO, "tokens of %.*s are revoked, by index %" PRIu64, (int)change.revoked.size,
