@@ -15,7 +15,7 @@
 #include <string.h>
 
 #define FEW_KEYS 32
-static const char bytes_name[] = "$bytes";
+static const char bytes_name[] = "$bytes", float_name[] = "$float";
 
 static enum error_code write_json(const json_t *json, bool nulls, struct buffer *out, struct error *error);
 static bool read_value(struct mp_reader *reader, struct buffer *out, int depth);
@@ -241,14 +241,24 @@ static enum error_code write_object(const json_t *json, bool nulls, struct buffe
     return code;
 }
 
-static bool is_bytes(const json_t *json)
+/* Returns the string in an object of the form {name: string}, or null for any other object. */
+static const json_t *tagged_text(const json_t *json, const char *name)
 {
-    return json_object_size(json) == 1 && json_is_string(json_object_get(json, bytes_name));
+    const json_t *text = json_object_size(json) == 1 ? json_object_get(json, name) : NULL;
+    return json_is_string(text) ? text : NULL;
 }
 
-static enum error_code write_bytes(const json_t *json, struct buffer *out, struct error *error)
+static enum error_code write_float(const json_t *text, struct buffer *out, struct error *error)
 {
-    const json_t *text = json_object_get(json, bytes_name);
+    struct slice name = slice_of(json_string_value(text), json_string_length(text));
+    if (!slice_is_listed(name, "inf, -inf, nan"))
+        return error_set(error, ERROR_BAD_REQUEST, "the string of \"%s\" must be inf, -inf or nan", float_name);
+    mp_write_float(out, strtod(json_string_value(text), NULL));
+    return ERROR_OK;
+}
+
+static enum error_code write_bytes(const json_t *text, struct buffer *out, struct error *error)
+{
     struct buffer bytes = {0};
     enum error_code code = ERROR_OK;
     if (decode_base64(json_string_value(text), json_string_length(text), &bytes))
@@ -261,9 +271,12 @@ static enum error_code write_bytes(const json_t *json, struct buffer *out, struc
 
 static enum error_code write_json(const json_t *json, bool nulls, struct buffer *out, struct error *error)
 {
+    const json_t *text;
     switch (json_typeof(json)) {
     case JSON_OBJECT:
-        return is_bytes(json) ? write_bytes(json, out, error) : write_object(json, nulls, out, error);
+        if ((text = tagged_text(json, bytes_name))) return write_bytes(text, out, error);
+        if ((text = tagged_text(json, float_name))) return write_float(text, out, error);
+        return write_object(json, nulls, out, error);
     case JSON_ARRAY:
         return write_array(json, nulls, out, error);
     case JSON_STRING:
@@ -362,7 +375,7 @@ static void append_number(struct buffer *out, double number)
 {
     char text[32];
     if (!isfinite(number)) {
-        buffer_append_text(out, "null");
+        buffer_append_format(out, "{\"%s\":\"%s\"}", float_name, isnan(number) ? "nan" : number > 0 ? "inf" : "-inf");
         return;
     }
     for (int digits = 15; digits <= 17; digits++) {

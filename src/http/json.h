@@ -1,7 +1,8 @@
 /*
  * JSON text to msgpack values and back, on jansson. Integers of up to 64 bits stay exact, larger ones become
  * floats. Depth is limited; errors have line and column. Bytes that are not UTF-8 are {"$bytes": base64} both
- * ways; as the key of a map "$bytes:base64" (out only). null is nil, but in a map its key is left out.
+ * ways; as the key of a map "$bytes:base64" (out only). The floats that JSON lacks are {"$float": "inf"}, "-inf" and
+ * "nan", both ways. null is nil, but in a map its key is left out.
  */
 #ifndef MOONCLAVE_HTTP_JSON_H
 #define MOONCLAVE_HTTP_JSON_H
@@ -18,7 +19,7 @@ enum error_code json_to_value(struct slice json, struct buffer *out, struct erro
 /* The same for apps: a null in a map stays, as nil. */
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
 /* Appends compact JSON. Map keys that are integers become strings. BAD_REQUEST: the bytes are not a
- * value; `out` is then as before. NaN and infinities become null. */
+ * value; `out` is then as before. */
 enum error_code json_from_value(struct slice value, struct buffer *out, struct error *error);
 
 #endif
