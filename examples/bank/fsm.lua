@@ -3,7 +3,7 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 local TOTAL_MAX = 1 << 53 -- JSON clients read integers up to here exactly
 
-function fsm.init() return { balances = moonclave.object {}, ledger = moonclave.object {}, lines = 0, total = 0 } end
+function fsm.init() return { balances = {}, ledger = {}, lines = 0, total = 0 } end
 
 fsm.arguments = {
   open = { account = "string", amount = "integer" },

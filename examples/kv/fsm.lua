@@ -5,7 +5,7 @@ local fsm = { version = 1, commands = {}, queries = {} }
 local PAGE_BYTES = 4 * 1024 * 1024 -- a list ends after this many bytes, whatever its limit
 
 function fsm.init(config)
-  return { items = moonclave.object {}, value_bytes_max = config.value_bytes_max or 1024 * 1024 }
+  return { items = {}, value_bytes_max = config.value_bytes_max or 1024 * 1024 }
 end
 
 -- The arguments of queries and commands. In a URL everything is text: these types turn `?limit=10` into a number.

@@ -1,7 +1,7 @@
 -- A leaderboard. `order` is an index of `scores`: its keys sort by score, highest first, and then by name.
 local fsm = { version = 1, commands = {}, queries = {} }
 
-function fsm.init() return { scores = moonclave.object {}, order = moonclave.object {} } end
+function fsm.init() return { scores = {}, order = {} } end
 
 fsm.arguments = {
   score = { player = "string", points = "integer" },

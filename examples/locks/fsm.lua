@@ -3,7 +3,7 @@ local fsm = { version = 1, commands = {}, queries = {} }
 
 local DAY_MS = 24 * 60 * 60 * 1000
 
-function fsm.init() return { leases = moonclave.object {} } end
+function fsm.init() return { leases = {} } end
 
 fsm.arguments = {
   acquire = { name = "string", owner = "string", ttl_ms = "integer" },

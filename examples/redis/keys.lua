@@ -15,12 +15,12 @@ local function check_different(same)
   if same then fail "source and destination objects are the same" end
 end
 
--- Copies or moves a key with its time to live. A table that was taken out of the state is not copied.
+-- Copies or moves a key with its time to live.
 local function transfer(state, database, name, to_database, to_name, keeps)
   local keys = keys_of(state, database)
   local value, time = keys[name], expires(keys, name)
   if not keeps then put(state, database, name, nil) end
-  put(state, to_database, to_name, value)
+  put(state, to_database, to_name, keeps and copy(value) or value)
   if time then keyspace.expire(state, to_database, to_name, time) end
   return 1
 end

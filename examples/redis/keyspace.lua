@@ -108,11 +108,10 @@ function keyspace.update(state, database, name, text)
   changed(state, database, name)
 end
 
--- Stores a value that the caller will fill, and returns what `find` does.
-function keyspace.create(state, database, name, kind, value)
-  local keys = state[DATABASES[database]]
-  keys[name] = value
-  value = keys[name]
+-- Stores a copy of an empty value for the caller to fill, and returns what `find` does.
+function keyspace.create(state, database, name, kind, empty)
+  local value = copy(empty)
+  state[DATABASES[database]][name] = value
   return value[kind], value
 end
 

@@ -6,7 +6,7 @@ local fsm = { version = 1, commands = {}, queries = {} }
 local ATTEMPTS = 5
 
 -- A schedule has at most one call under way. `due` has the names of those whose call can be made now, oldest first.
-function fsm.init() return { schedules = moonclave.object {}, due = moonclave.object {} } end
+function fsm.init() return { schedules = {}, due = {} } end
 
 fsm.arguments = {
   set = { name = "string", cron = "string", url = "string" },

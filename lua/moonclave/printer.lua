@@ -308,8 +308,10 @@ local function json_key(key)
 end
 
 -- Recognizes tables that are marked as maps.
-local map_mark = getmetatable(channel.object {})
-local function is_marked(t) return getmetatable(t) == map_mark end
+local function is_marked(t)
+  local meta = getmetatable(t)
+  return type(meta) == "table" and meta.__jsontype == "object"
+end
 
 local function json(value, is_object, seen)
   local kind = type(value)
@@ -317,14 +319,15 @@ local function json(value, is_object, seen)
   if kind == "boolean" then return tostring(value) end
   if kind == "string" then return json_string(value) end
   if kind == "number" then
-    if value ~= value or value == math.huge or value == -math.huge then return "null" end
+    if value ~= value then return '{"$float":"nan"}' end
+    if math.abs(value) == math.huge then return ('{"$float":"%s"}'):format(value > 0 and "inf" or "-inf") end
     return M.number(value)
   end
   if kind ~= "table" then return json_string(scalar(value)) end
   if seen[value] then error("a table that contains itself cannot be shown as JSON", 0) end
   seen[value] = true
   local parts = {}
-  local as_list = is_list(value) and not (next(value) == nil and is_object(value))
+  local as_list = is_list(value) and not is_object(value)
   if as_list then
     for i, item in ipairs(value) do parts[i] = json(item, is_object, seen) end
   else
@@ -337,7 +340,7 @@ local function json(value, is_object, seen)
   return as_list and "[" .. text .. "]" or "{" .. text .. "}"
 end
 
--- JSON on one line. look: { is_object = says whether an empty table is a map }; default: if moonclave.object marked it.
+-- JSON on one line. look: { is_object = says whether a list is really a map }; default: if moonclave.object marked it.
 function M.json(value, look) return json(value, look and look.is_object or is_marked, {}) end
 
 -- ---- in a format ----

@@ -32,7 +32,7 @@ local rules = {
   y = list [[out(count(state.t),#copy(state.t));for k,v in range(state.t,{from=$i})do out(k,v) end;
     out(key($f,$s,$i));out(unkey(key($f,$s)));out(unkey($s));out(at(state.t,$i));out(rank($t,$v));
     out(count(state.t,{after=$i}));for k,v in range($t,{to=$v,reverse=$v}) do out(k,v) end;
-    out(math.random($i));out(require("moonclave").object());log($v)]], -- only the sandbox has these
+    out(math.random($i));out(require("moonclave").object(),moonclave.array());log($v)]], -- only the sandbox has these
   x = list [[out($v);out($f);out($s);out($i);state.x=$v out(state.x);if $v then $x else $x end;for n=1,3 do $x end;
     if null then state.t=$t $y end;for i=1,16 do out(($d.$d$d+i/97)^$d.$d$d) end;
     for k,v in pairs({$v,$v}) do out(k,v) end;for k,v in ipairs($t) do out(k,v) end;

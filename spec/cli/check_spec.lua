@@ -22,6 +22,21 @@ end
 describe("moonclave check", function()
   teardown(function() folder.remove() end)
 
+  it("notes a result that is an array in one call and an object in another", function()
+    local app = [[
+      local function toggle(state) state.on = not state.on end
+      local function users(state)
+        local online = %s
+        if state.on then online.ann = true end
+        return { { online = online } }
+      end
+      return { commands = { toggle = toggle }, queries = { users = users } }]]
+    local code, lines = check({ ["fsm.lua"] = app:format "{}" }, "--entries 20")
+    assert.same({ 0, "app/fsm.lua: users: result[].online is a JSON array in one call and an object in another: " ..
+      "make it with moonclave.object {} or moonclave.array {} [json type]" }, { code, lines[1] })
+    assert.equal(1, #select(2, check({ ["fsm.lua"] = app:format "moonclave.object {}" }, "--entries 20")))
+  end)
+
   it("has nothing to say about the examples", function()
     for app, files in pairs { ["examples/kv"] = "3 files", ["examples/counter.lua"] = "1 file" } do
       assert.same({ 0, ("check: %s, 0 findings; 300 entries applied alike by three machines\n"):format(files) },
@@ -71,10 +86,6 @@ describe("moonclave check", function()
     { "local c = cache.x or {} c.n = 1", 2, "kept outside", "changes cache", "local cache = {}\n" },
     { "for _, c in pairs(cache) do c.n = 1 end", 2, "kept outside", "changes cache", "local cache = {}\n" },
     { "local function f() last = 1 end f()", 2, "kept outside", "changes last", "local last\n" },
-    { "local t = {} state.x = t\nt.y = 1", 2, "lost write", "a table after it was copied into the state in line 1" },
-    { "local t = {} state.items[1] = t\nt.a.b = 1", 2, "lost write", "in line 1" },
-    { "local t = {} table.insert(state.list, t)\nt.y = 1", 2, "lost write", "in line 1" },
-    { "local l = state.list local t = {} l[1] = t\ntable.insert(t, 1)", 2, "lost write", "`table.insert` changes" },
   } do
     it(("finds: %s"):format(row[1]:gsub("\n", " ")), function()
       local lines, text = expect.exit(1, check { ["fsm.lua"] = machine(row[1], row[5]) })

@@ -282,7 +282,7 @@ end)
 describe("sessions as bytes", function()
   it("have these", function()
     local s = sessions.new { session_window = 2 }
-    assert.are.equal("\x85\xA6age_ms\x00\xA8clock_ms\x00\xA4keys\x90\xA4open\x90\xA7version\x01", s:encode())
+    assert.are.equal("\x85\xA6age_ms\x00\xA8clock_ms\x00\xA4keys\x80\xA4open\x80\xA7version\x01", s:encode())
     s:advance(5)
     open(s, 3)
     command(s, 3, 2, "b", "r")

@@ -148,7 +148,7 @@ describe("a client of three nodes", function()
         assert.are.same(value, read)
       end
       local object = client:propose("echo", moonclave.object {})
-      assert.are.equal("moonclave.object", getmetatable(object))
+      assert.are.equal("object", getmetatable(object).__jsontype)
       assert.are.same({ n = 2 }, table.pack(client:propose "nothing")) -- no result, and no error
       local text = ("0123456789"):rep(200000)
       assert.is_true(text:rep(5) == client:query("repeated", { text = text, times = 5 }, { timeout = 20 }))

@@ -44,7 +44,7 @@ describe("what an app makes while it loads", function()
     assert.same({ 3, "312", 7, 8, 2, { 3, 1, 2, 4 }, { 3, 1, 2 }, true }, support.value([[
       local own, count = setmetatable({}, class), counter()
       local inherited = own.n
-      own.n, state.list = inherited + count(), list
+      own.n, state.list = inherited + count(), copy(list)
       table.insert(state.list, 4)
       return { #list, table.concat(list), inherited, own.n, count(), state.list, list, getmetatable(1) == nil }
     ]], { before = BEFORE }))

@@ -56,7 +56,7 @@ describe("range, count, at and rank", function()
 
   it("cost steps for each key of a plain table, but not of the state", function()
     for _, call in ipairs { "at(%s, 7)", "rank(%s, 7)", "count(%s, { to = 7 })", "range(%s)" } do
-      local body = "local t = {} for i = 1, 500 do t[-i] = i end state.t = t for _ = 1, 100 do " .. call .. " end"
+      local body = "local t = {} for i = 1, 500 do t[-i] = i end state.t = copy(t) for _ = 1, 100 do " .. call .. " end"
       local options = { settings = { command_steps_max = 100000 } }
       value(body:format "state.t", options)
       assert.matches("command_steps_max", (failure(body:format "t", options)))

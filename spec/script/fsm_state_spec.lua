@@ -1,3 +1,4 @@
+local printer = require "moonclave.printer"
 local support = require "script.fsm_support"
 local value, failure = support.value, support.failure
 
@@ -85,18 +86,7 @@ describe("a table of the state", function()
 end)
 
 describe("assignment", function()
-  it("copies a table in: later changes to it are lost", function()
-    assert.same({ x = { n = 1 } }, value "local t = { n = 1 } state.x = t t.n = 2 return state")
-  end)
-
-  it("copies what is in the state already", function()
-    assert.same({ a = { n = 1 }, b = { n = 2 }, c = { d = { n = 1 } } }, value [[
-      state.a = { n = 1 }
-      state.b = state.a
-      state.c = { d = state.a }
-      state.b.n = 2
-      return state]])
-    assert.same({ a = { b = 1, me = { b = 1 } } }, value "state.a = { b = 1 } state.a.me = state.a return state")
+  it("changes nothing where the table is there already", function()
     assert.same({ true, 1 }, value "state.a = { n = 1 } local a = state.a state.a = a return { state.a == a, a.n }")
   end)
 
@@ -143,11 +133,50 @@ describe("assignment", function()
   it("changes nothing when it is refused", function()
     assert.same({ x = 1 }, value "state.x = 1 pcall(function() state.x = { a = 1, b = log } end) return state")
   end)
+end)
 
-  it("marks empty objects", function()
-    local _, _, machine = support.run("state.a, state.b, state.c = {}, moonclave.object{}, command.empty",
-      { arguments = { empty = require("moonclave.fsm").object {} } })
-    assert.equal("\x83\xa1a\x90\xa1b\x80\xa1c\x80", machine:encode())
+describe("the JSON type of a table", function()
+  -- Runs each text as a command, and returns state.t as JSON after each.
+  local function json_after(...)
+    local machine = support.machine(support.app "load('local state = ... ' .. command)(state) return state.t")
+    local texts = {}
+    for i, code in ipairs { ... } do
+      local _, reply = machine:apply({ index = i + 1 }, "run", code)
+      texts[i] = printer.json(reply)
+    end
+    return table.concat(texts, " ")
+  end
+
+  it("is an object for a map, whatever keys it has", function()
+    assert.equal('{} {"1":true} {"1":true,"5":true} {"1":true} {}',
+      json_after("state.t = {}", "state.t[1] = true", "state.t[5] = true", "state.t[5] = nil", "state.t[1] = nil"))
+    assert.equal('{"1":true} {"1":true}', json_after("state.t = moonclave.object { true }", "state.t = copy(state.t)"))
+  end)
+
+  it("is an array for a list, also when it is empty", function()
+    assert.equal("[] [1] [] []",
+      json_after("state.t = moonclave.array {}", "state.t[1] = 1", "state.t[1] = nil", "state.t = copy(state.t)"))
+    assert.equal("[1,2] [3,2]", json_after("state.t = { 1, 2 }", "state.t[1] = nil state.t[1] = 3"))
+    assert.equal("[]", json_after "state.t = setmetatable({}, { __jsontype = 'array' })")
+  end)
+
+  it("becomes an array at the first append", function()
+    for _, append in ipairs { "table.insert(state.t, 7)", "state.t[#state.t + 1] = 7" } do
+      assert.equal("{} [7] []", json_after("state.t = {}", append, "state.t[1] = nil"))
+      assert.matches(" {}$", json_after("state.t = {}", append .. " error 'undone'", ""))
+    end
+  end)
+
+  it("is what the client has sent", function()
+    local object = require("moonclave.fsm").object
+    local _, _, machine = support.run("state.t = command", { arguments = { {}, object {}, object { 1 } } })
+    assert.equal("\x81\xa1t\x93\x90\x80\x81\1\1", machine:encode())
+  end)
+
+  it("does not stand in the way of a metatable", function()
+    assert.same({ "nil", 7 }, value([[
+      return { tostring(getmetatable(command[1])), setmetatable(command[1], { __index = { n = 7 } }).n }]],
+      { arguments = { {} } }))
   end)
 end)
 
@@ -224,10 +253,6 @@ describe("a table that was taken out of the state", function()
       tags[2] = 2
       assert(state.running.k == job and state.running.k.tags == tags)
       return state]])
-    assert.same({ a = { n = 2 }, b = { n = 1 } }, value [[ -- once: then it is in the state, and a copy is made
-      state.x = { n = 1 } local x = state.x state.x = nil
-      state.a = x state.b = x x.n = 2
-      return state]])
   end)
 
   it("swaps, and turns three round, as Lua does", function()
@@ -262,33 +287,14 @@ describe("a table that was taken out of the state", function()
       return state]])
   end)
 
-  it("keeps copies that were made to be copies", function()
-    assert.same({ log = { { n = 3 } }, items = {}, item = { n = 0 } }, value [[
-      state.items, state.log = { k = { n = 3 } }, {}
-      local item = state.items.k
-      state.log[1] = item
-      item.n = 0
-      state.items.k = nil
-      return { log = state.log, items = state.items, item = item }]])
-  end)
-
-  it("says so where a change would be lost", function()
-    local message = "fsm.lua:%d: this table was copied into the state and then deleted or replaced: the change " ..
-      "would be lost. Change the copy in the state, or what copy(t) gives"
-    assert.equal(message:format(7), (failure [[
+  it("moves into a new table", function()
+    assert.same({ from = {}, to = { k = { job = { n = 1, at = 3 } } } }, value [[
       state.from, state.to = { k = { n = 1 } }, {}
       local job = state.from.k
       state.to.k = { job = job }
       state.from.k = nil
-      job.at = 3]]))
-    assert.same({ n = 1, at = 3 }, value [[
-      state.from, state.to = { k = { n = 1 } }, {}
-      local job = state.from.k
-      state.to.k = { job = job }
-      state.from.k = nil
-      job = copy(job)
       job.at = 3
-      return job]])
+      return state]])
   end)
 
   it("never comes to be within itself, nor too deep", function()

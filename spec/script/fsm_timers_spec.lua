@@ -105,7 +105,7 @@ describe("a timer", function()
     refused("ctx.at(0/0, 'note')", "milliseconds below 2^53")
     refused("ctx.every(0, 'note')", "at least 1 ms")
     refused("expire(state, 't')", "milliseconds since 1970")
-    refused("expire({}, 1, 1)", "store this one")
+    refused("expire({}, 1, 1)", "store this table")
     refused("ctx.after('5s', 'note')", "milliseconds expected, got string")
     assert.matches("a query cannot set", select(2, machine:query("run", "ctx.after(1, 'note')")).message)
     assert.matches("a query cannot change", select(2, machine:query("run", "expire(state, 't', 1)")).message)
@@ -149,16 +149,25 @@ describe("an expiry", function()
     assert.same({ old = { t = {} }, t = { k = 1 }, notes = { "a 1001 1999" } }, run("return state", 2000))
   end)
 
+  it("follows its table when a migrate makes that the whole state", function()
+    local next = "fsm.version = 1 function fsm.migrate(state) state.t.u = state.u return state.t end"
+    run "state.u = { 1, 2 } expire(state.u, 2, 2000)"
+    assert.equal("ok", (machine:upgrade(bundle(next), INIT)))
+    assert.same({ k = { 1 }, u = { 1, 2 } }, run("return state", 1999))
+    assert.same({ u = { 1 } }, run("return state", 2000))
+  end)
+
   it("is charged when it is copied", function()
     machine = new { command_memory_max = 4 << 20 }
     run "for i = 1, 1000 do state.t[i] = i expire(state.t, i, 2000) end"
-    refused("local out = state.notes state.notes = nil out[('x'):rep(100000)] = state.t", "command_memory_max")
+    refused("state[('x'):rep(100000)] = state.t", "command_memory_max")
   end)
 
   -- Each number in the state is the time at which it must expire; `true` never expires.
   local SHUFFLE = [[
     local function check(t, ctx, tables)
-      tables[#tables + 1] = t
+      if tables[t] then return tables end
+      tables[#tables + 1], tables[t] = t, true
       for k, v in pairs(t) do
         if type(v) == "table" then check(v, ctx, tables) else
           assert(expires(t, k) == tonumber(v) and (v == true or v > ctx.time), "a wrong expiry")
@@ -191,7 +200,7 @@ describe("an expiry", function()
     local function shuffle(one, time)
       one:advance { time = time }
       local code, reply = one:apply({ time = time, seed = time }, "shuffle")
-      assert(code == "ok" or code == "rejected", reply and reply.message)
+      assert(code == "ok" or code == "rejected" or reply.message:find "within itself", reply and reply.message)
     end
     local time = 1000
     while time < 3500 do

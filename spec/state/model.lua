@@ -1,5 +1,5 @@
 -- The state tree in plain Lua, slow and obvious: what the real one is held against.
--- A node is { values = {key -> scalar or node}, object = kind when empty }.
+-- A node is { values = {key -> scalar or node}, object = its kind }.
 local model = {}
 
 function model.node(object)
@@ -28,28 +28,38 @@ function model.length(node)
   return n
 end
 
+function model.is_object(node)
+  return node.object or #model.keys(node) > model.length(node)
+end
+
+-- An array with other keys than 1..n becomes an object for good when it is built, and at each commit.
+function model.fix_kinds(node)
+  node.object = model.is_object(node)
+  for _, value in pairs(node.values) do
+    if is_node(value) then model.fix_kinds(value) end
+  end
+  return node
+end
+
 function model.put(node, key, value)
-  local only = next(node.values, next(node.values)) == nil
-  if value == nil and node.values[key] ~= nil and only then node.object = key ~= 1 end
   node.values[key] = value
 end
 
 function model.copy(value)
   if not is_node(value) then return value end
-  local copy = model.node(value.object)
+  local copy = model.node(model.is_object(value))
   for key, inner in pairs(value.values) do copy.values[key] = model.copy(inner) end
   return copy
 end
 
--- As the Lua table that goes into a tree: nested tables first to last, empty objects marked.
+-- As the Lua table that goes into a tree: nested tables first to last, objects marked.
 function model.plain(node, object)
   local plain = {}
-  if next(node.values) == nil and node.object then return object(plain) end
   for key, value in pairs(node.values) do
     plain[key] = is_node(value) and model.plain(value, object) or value
     if not is_node(value) then plain[key] = value end
   end
-  return plain
+  return node.object and object(plain) or plain
 end
 
 -- Every node below, with its path.

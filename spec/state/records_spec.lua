@@ -54,7 +54,7 @@ local function random_node(depth)
     local key = chance(3) and random(-1, 20) or list and i or i > 4 and "n" .. i or random_name()
     node.values[key] = nests and i < 5 and random_node(depth + 1) or random_scalar()
   end
-  return node
+  return model.fix_kinds(node)
 end
 
 local History = {}
@@ -91,7 +91,8 @@ end
 function History:read(table, node, may_write)
   local keys, reverse = model.keys(node), chance(20)
   assert(table:count() == #keys and table:length() == model.length(node))
-  if #keys == 0 then return assert(table:is_object() == node.object and table:scan()() == nil) end
+  assert(table:is_object() == model.is_object(node))
+  if #keys == 0 then return assert(table:scan()() == nil) end
   local first = random(#keys)
   local last, seen = math.min(first + random(0, 16), #keys), 0
   for key, value in table:scan { from = keys[first], to = keys[last], reverse = reverse } do
@@ -114,6 +115,10 @@ function History:change()
   local at, node = self:place()
   local key, length, value = self:key_in(node, at:depth()), model.length(node), nil
   if chance(10) then return self:read(at, node, true) end
+  if node.object and next(node.values) == nil and chance(30) then
+    node.object = false
+    return at:make_array()
+  end
   if length > 1 and chance(10) then
     local from, old = {}, table.move(node.values, 1, length, 1, {})
     for i = 1, length do from[i], node.values[i] = i % length + 1, old[i % length + 1] end
@@ -147,7 +152,7 @@ function History:transaction()
   for _ = 1, random(10) do self:change() end
   for _, number in ipairs { tree:hash(), tree:written(), tree:bytes() } do self.digest = self.digest * 31 + number end
   if before then tree:rollback() else tree:commit() end
-  self.world, self.taken = before or self.world, {}
+  self.world, self.taken = before or model.fix_kinds(self.world), {}
 end
 
 -- One table stays referenced meanwhile.
@@ -188,7 +193,7 @@ end
 local function play(seed)
   math.randomseed(seed)
   local tree = state.new()
-  local history = setmetatable({ tree = tree, world = model.node(), keys = pick { 3, 15, 150 }, handles = {},
+  local history = setmetatable({ tree = tree, world = model.node(true), keys = pick { 3, 15, 150 }, handles = {},
     taken = {}, digest = 0 }, History)
   for _ = 1, 4 do
     for _ = 1, 10 do history:turn() end
@@ -207,8 +212,8 @@ describe("records", function()
       assert(ok, ("seed %d: %s"):format(seed, result))
       if seed <= 60 then digest = digest * 31 + result end
     end
-    -- Computed by the version without packed records, which may be in the same cluster.
-    assert.equal("5463022175845545740", tostring(digest))
+    -- Nodes compare hashes and refuse commands by these counts, so a change here is a change of the format.
+    assert.equal("5347911220040181670", tostring(digest))
   end)
 
   it("are packed again after a change, once a snapshot no longer needs them", function()
@@ -238,7 +243,7 @@ describe("records", function()
         local letters = "abcdefghijklmnopqrstuvwxyz0123456789"
         local text, tree = (letters:sub(1, at - 1) .. "\x80" .. letters):sub(1, size), state.new()
         in_transaction(tree, function(root) root:put_record(1, { [text] = text }) end)
-        assert_alike(tree_of { { [text] = text } }, tree)
+        assert_alike(tree_of(state.object { { [text] = text } }), tree)
       end
     end
   end)

@@ -257,7 +257,7 @@ describe("a restore", function()
     end
     local restore = state.restore()
     assert(restore:feed "")
-    assert(restore:feed "\x90")
+    assert(restore:feed "\x80")
     assert(restore:feed "")
     assert(restore:finish(state.new():hash(), state.new()))
   end)

@@ -219,6 +219,18 @@ describe("the state tree", function()
     assert.equal(tree:hash(), again:hash())
   end)
 
+  it("turns an array into an object for good only if a commit finds other keys than 1..n in it", function()
+    local tree = tree_of { 1, 2 }
+    in_transaction(tree, function(root)
+      root:put(1, nil)
+      root:put(1, 1)
+    end)
+    assert.equal("\x92\1\2", tree:encode())
+    in_transaction(tree, function(root) root:put(1, nil) end)
+    in_transaction(tree, function(root) root:put(1, 1) end)
+    assert.equal("\x82\1\1\2\2", tree:encode())
+  end)
+
   it("gives a rolled back empty table its kind again", function()
     local tree = tree_of { map = {} }
     local hash, bytes = tree:hash(), tree:encode()
@@ -234,7 +246,8 @@ describe("the state tree", function()
     local different = {
       {}, state.object {}, { 1 }, { 1.0 }, { "1" }, { true }, { false }, { a = 1 }, { b = 1 }, { a = { 1 } },
       { a = {} },
-      { a = state.object {} }, { a = { a = 1 } }, { a = 1, b = 2 }, { a = 2, b = 1 }, { [0] = 1 }, { [-1] = 1 },
+      state.object { 1 }, { a = state.object {} },
+      { a = { a = 1 } }, { a = 1, b = 2 }, { a = 2, b = 1 }, { [0] = 1 }, { [-1] = 1 },
       { ["1"] = 1 },
       { { 1 }, { 2 } }, { { 2 }, { 1 } }, { "" }, { a = { b = { c = 1 } } }, { a = { c = { b = 1 } } }, { 0.0 },
       { -0.0 },
@@ -330,7 +343,7 @@ describe("the state tree", function()
     end
     assert.is_true(tree:decode(("\x91"):rep(24) .. "\x01"))
     tree:rollback()
-    assert.equal("\x90", tree:encode())
+    assert.equal("\x80", tree:encode())
   end)
 end)
 
@@ -357,8 +370,7 @@ describe("against the model", function()
     if depth < 4 and math.random(6) == 1 then
       local node = model.node(math.random(2) == 1)
       for _ = 1, math.random(0, 5) do node.values[random_key(20)] = random_value(depth + 1) end
-      if next(node.values) then node.object = false end
-      return node
+      return model.fix_kinds(node)
     end
     return scalars[math.random(#scalars)]()
   end
@@ -439,7 +451,7 @@ describe("against the model", function()
     for seed = 1, 40 do
       math.randomseed(seed)
       local few = ({ 5, 30, 300 })[seed % 3 + 1]
-      local tree, world = state.new(), model.node()
+      local tree, world = state.new(), model.node(true)
       for _ = 1, 30 do
         local before, bytes, hash, weight = model.copy(world), tree:encode(), tree:hash(), tree:bytes()
         tree:begin()
@@ -453,6 +465,7 @@ describe("against the model", function()
           assert.equal(weight, (tree:bytes()))
         else
           tree:commit()
+          model.fix_kinds(world)
         end
       end
       check(tree, world)
@@ -462,7 +475,7 @@ describe("against the model", function()
   it("stays in order while a large table grows and shrinks", function()
     for seed, shape in ipairs { "user/account/%06d", "%06d", "%d" } do
       math.randomseed(seed)
-      local tree, world = state.new(), model.node()
+      local tree, world = state.new(), model.node(true)
       for round = 1, 6 do
         tree:begin()
         local root = tree:root()

@@ -409,7 +409,7 @@ static int packed_free(lua_State *L)
 
 static int pack(lua_State *L)
 {
-    static const struct value_rules rules = {.refuse_metatables = true};
+    static const struct value_rules rules = {.accepts = value_is_plain};
     lua_settop(L, 1);
     struct buffer *out = lua_touserdata(L, lua_upvalueindex(1));
     buffer_clear(out);

@@ -208,6 +208,11 @@ static int scan(lua_State *L)
     return 1;
 }
 
+static const struct state_table *ranked_table(lua_State *L, int at)
+{
+    return lua_type(L, at) == LUA_TUSERDATA ? console_table(L, at) : NULL;
+}
+
 void console_state_open(lua_State *L)
 {
     static const luaL_Reg methods[] = {
@@ -215,7 +220,7 @@ void console_state_open(lua_State *L)
         {"__tostring", handle_text}, {"__pairs", handle_pairs},    {NULL, NULL},
     };
     static const luaL_Reg functions[] = {{"next", next_key}, {"type", type_of}, {NULL, NULL}};
-    static const struct ranges_host ranges = {.table = console_table, .range = scan};
+    static const struct ranges_host ranges = {.table = ranked_table, .range = scan};
     luaL_newmetatable(L, HANDLE);
     luaL_setfuncs(L, methods, 0);
     lua_pushliteral(L, "state");

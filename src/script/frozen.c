@@ -33,7 +33,8 @@ bool frozen_has(lua_State *L, const void *address)
 void frozen_check_raw(lua_State *L, int at)
 {
     if (lua_istable(L, at) && frozen_has(L, lua_topointer(L, at)))
-        fsm_raise(L, "this table is outside the state and cannot be changed after loading: " INSTEAD);
+        fsm_raise(L, "this table is outside the state and cannot be changed after loading: " INSTEAD
+                     ". If it is a template for the state, store copy(t)");
 }
 
 /* An empty table with a __newindex is never changed itself. */

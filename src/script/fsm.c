@@ -82,7 +82,7 @@ static int open_vm(lua_State *L)
     static const luaL_Reg events[] = {{"__index", context_index}, {"__newindex", context_newindex}, {NULL, NULL}};
     struct fsm *fsm = fsm_of(L);
     sandbox_open(fsm);
-    fsm_state_open(fsm);
+    fsm_handles_open(fsm);
     lua_newtable(L);
     lua_createtable(L, 0, 3);
     lua_pushcfunction(L, sandbox_random);
@@ -158,7 +158,6 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->path);
     buffer_deinit(&fsm->carried);
     memory_free(fsm->handles);
-    memory_free(fsm->copies);
     memory_free(fsm);
 }
 
@@ -170,7 +169,7 @@ void fsm_reset(struct fsm *fsm)
     fsm_limit(fsm, &before.settings);
     fsm->budget.exhausted = before.budget.exhausted;
     fsm->budget.fail_in = before.budget.fail_in;
-    fsm->handle_count = fsm->copy_count = 0;
+    fsm->handle_count = 0;
     fsm->loaded = false;
 }
 
@@ -201,7 +200,7 @@ void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
     struct value_rules rules = {
         .foreign = fsm_encode_handle,
         .bytes_max = before + fsm->budget.block_max,
-        .refuse_metatables = true,
+        .accepts = value_is_plain,
     };
     value_encode_with(L, at, out, &rules);
     budget_charge_bytes(L, out->size - before);
@@ -209,9 +208,9 @@ void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
 
 static void encode_refusal(lua_State *L, int at, struct buffer *out)
 {
+    fsm_make_plain(L, at);
     if (lua_type(L, at) != LUA_TSTRING && !lua_istable(L, at))
-        luaL_error(L, "the error of a refused command is a string or a plain table, not a %s",
-                   fsm_is_handle(L, at) ? "table of the state" : luaL_typename(L, at));
+        luaL_error(L, "the error of a refused command is a string or a plain table, not a %s", luaL_typename(L, at));
     value_push_refusal(L, at, error_help(ERROR_REJECTED));
     fsm_encode_plain(L, lua_gettop(L), out);
 }
@@ -221,6 +220,7 @@ static int refuse_raised(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 2);
     lua_settop(L, 1);
+    fsm_make_plain(L, 1);
     if (!value_is_refusal(L, 1)) return lua_error(L);
     call->code = ERROR_REJECTED;
     encode_refusal(L, 1, call->reply);
@@ -239,7 +239,8 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     lua_pushlightuserdata(L, call);
     struct budget *outer = numbers_use(&fsm->budget);
     int status = lua_pcall(L, 1, 0, 1);
-    if (status == LUA_ERRRUN && call->reply && fsm->budget.stop == BUDGET_RUNS && lua_istable(L, -1)) {
+    if (status == LUA_ERRRUN && call->reply && fsm->budget.stop == BUDGET_RUNS &&
+        (lua_istable(L, -1) || fsm_is_handle(L, -1))) {
         lua_pushcfunction(L, refuse_raised);
         lua_insert(L, -2);
         lua_pushlightuserdata(L, call);
@@ -326,6 +327,7 @@ static int run_named(lua_State *L)
         call->code = ERROR_REJECTED;
         encode_refusal(L, lua_gettop(L), call->reply);
     } else {
+        fsm_resolve_links(L);
         encode_result(L, lua_gettop(L) - 1, call->reply);
     }
     return 0;

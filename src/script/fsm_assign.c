@@ -4,21 +4,22 @@
  * value_encode_with walks the table again in the order of its keys to find the reason, so that the error is the same on
  * every node.
  *
- * A table of the state has one place, so assigning it copies it. Two exceptions make swaps and moves work as in Lua. A
- * table that this command took out of the state is put back itself. And when a table leaves its place after it was
- * copied to another, it replaces the copy, provided that both are equal and no script has seen the copy. This changes
- * only which table a script holds, never the contents of the state.
+ * Afterwards the Lua table becomes the handle of what was built (fsm_adopt).
+ *
+ * The kind of a table decides whether clients get a JSON array or an object. A table that is stored with the keys 1..n
+ * is an array, and any other, also an empty one, is an object. A mark (values.h) overrides that. Only the idioms that
+ * append to a list turn an empty object into an array, because Lua writes an empty list as {} too.
  */
 #include "script/fsm_internal.h"
 
-#include "base/memory.h"
 #include "script/tree.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>
 
-#define ITEM_STEPS 8 /* for each element, in addition to its bytes */
+#define ITEM_STEPS  8 /* for each element, in addition to its bytes */
+#define STACK_SLOTS 8 /* for each level of tables; fsm_adopt relies on them too */
 
 struct builder {
     lua_State *L;
@@ -52,7 +53,7 @@ static bool takes(struct builder *builder, uint64_t bytes)
 }
 
 /* Null, and nothing is spent: not a record, or too many steps. Costs the same steps as build_keys. */
-static struct state_table *build_record(struct builder *builder, int at)
+static struct state_table *build_record(struct builder *builder, int at, enum value_mark mark)
 {
     lua_State *L = builder->L;
     struct state_field fields[STATE_FIELDS_MAX];
@@ -68,15 +69,16 @@ static struct state_table *build_record(struct builder *builder, int at)
         lua_pop(L, 2);
         return NULL;
     }
-    struct state_table *record = state_build_record(fields, count, count == 0 && value_is_object(L, at));
+    bool object = mark == VALUE_OBJECT || (count == 0 && mark != VALUE_ARRAY);
+    struct state_table *record = state_build_record(fields, count, object);
     if (record) builder->steps = trial.steps;
     return record;
 }
 
-static struct state_table *build_keys(struct builder *builder, int at, unsigned room)
+static struct state_table *build_keys(struct builder *builder, int at, enum value_mark mark, unsigned room)
 {
     lua_State *L = builder->L;
-    struct state_table *table = state_build(value_is_object(L, at));
+    struct state_table *table = state_build(mark == VALUE_OBJECT);
     int top = lua_gettop(L);
     lua_pushnil(L);
     while (lua_next(L, at)) {
@@ -100,17 +102,12 @@ static struct state_table *build_keys(struct builder *builder, int at, unsigned 
 static struct state_table *build(struct builder *builder, int at, unsigned room)
 {
     lua_State *L = builder->L;
-    if (fsm_is_handle(L, at)) {
-        struct fsm_handle *handle = lua_touserdata(L, at);
-        if (!handle->table || state_height(handle->table) > room) return NULL;
-        if (!takes(builder, state_weight_deep(handle->table))) return NULL;
-        handle->copied = true;
-        return state_copy(handle->table);
-    }
-    if (lua_type(L, at) != LUA_TTABLE || room == 0 || !lua_checkstack(L, 4)) return NULL;
-    if (!value_is_plain(L, at)) return NULL;
-    struct state_table *table = build_record(builder, at);
-    if (!table) table = build_keys(builder, at, room);
+    if (room == 0 || !lua_checkstack(L, STACK_SLOTS)) return NULL;
+    if (fsm_is_handle(L, at)) return state_build(true);
+    if (!lua_istable(L, at) || !value_is_storable(L, at)) return NULL;
+    enum value_mark mark = value_mark_of(L, at);
+    struct state_table *table = build_record(builder, at, mark);
+    if (!table) table = build_keys(builder, at, mark, room);
     if (!table || takes(builder, state_weight(table))) return table;
     state_discard(table);
     return NULL;
@@ -124,56 +121,12 @@ static _Noreturn void explain(lua_State *L, int at, unsigned depth)
         .foreign = fsm_encode_handle,
         .depth = (int)depth - 1,
         .bytes_max = fsm->budget.block_max,
-        .refuse_metatables = true,
+        .accepts = value_is_storable,
     };
     buffer_clear(&fsm->scratch);
     value_encode_with(L, at, &fsm->scratch, &rules);
     budget_end(L, BUDGET_STEPS);
     abort(); /* budget_end raises */
-}
-
-/* ---- tables of the state that move ---- */
-
-static struct state_value bring_table(lua_State *L, const struct state_table *table, int at)
-{
-    if (fsm_is_handle(L, at) && state_table_alive(table)) {
-        struct fsm_handle *handle = lua_touserdata(L, at);
-        bool fits = state_depth(table) + state_height(handle->table) <= VALUE_DEPTH_MAX;
-        if (fits && state_table_returns(handle->table)) {
-            handle->copied = false;
-            return state_of_table(handle->table);
-        }
-    }
-    return state_of_table(fsm_build(L, at, state_depth(table) + 1));
-}
-
-static void note_copy(struct fsm *fsm, struct fsm_handle *handle, struct state_table *parent, struct state_key key,
-                      struct state_table *copy)
-{
-    struct state_cursor cursor;
-    struct state_value value;
-    const struct state_range range = {.from = &key};
-    fsm->copies = memory_room(fsm->copies, fsm->copy_count, &fsm->copy_capacity, sizeof *fsm->copies);
-    struct fsm_copy *noted = &fsm->copies[fsm->copy_count++];
-    *noted = (struct fsm_copy){.table = copy, .parent = parent};
-    state_scan(&cursor, parent, &range);
-    state_scan_next(&cursor, &noted->key, &value); /* the tree keeps its string at least until the transaction ends */
-    handle->copy = fsm->copy_count;
-}
-
-/* `gone` has just left its place. If no handle was ever made for a copy, no script has seen it. */
-static void follow_copy(struct fsm *fsm, struct state_table *gone)
-{
-    uint32_t tag = state_table_tag(gone);
-    if (tag == 0 || tag > fsm->handle_count) return;
-    struct fsm_handle *handle = fsm->handles[tag - 1];
-    if (handle->table != gone || handle->copy == 0) return;
-    const struct fsm_copy *copy = &fsm->copies[handle->copy - 1];
-    handle->copy = 0;
-    if (!state_table_returns(gone) || !state_table_alive(copy->parent) || state_table_tag(copy->table) != 0) return;
-    if (state_get_table(copy->parent, copy->key) != copy->table || !state_equal(gone, copy->table)) return;
-    state_put(fsm->state, copy->parent, copy->key, state_of_table(gone));
-    handle->copied = false;
 }
 
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
@@ -203,15 +156,21 @@ void fsm_charge_written(lua_State *L, uint64_t before)
     fsm_check_growth(L, state_grown(fsm->state));
 }
 
-/* Never too deep: bring_table has checked. */
+/* Returns true for the first table.insert(t, x) or t[#t + 1] = x on an empty object. */
+static bool starts_list(const struct fsm *fsm, const struct state_table *table, struct state_key key)
+{
+    return !key.is_string && key.integer == 1 && state_count(table) == 0 && state_is_object(table) &&
+           fsm_handle_of(fsm, table)->was_measured;
+}
+
+/* A table is never too deep here, because fsm_build has checked. */
 static void put(lua_State *L, struct state_table *table, struct state_key key, struct state_value value)
 {
     struct fsm *fsm = fsm_of(L);
     uint64_t before = state_written(fsm->state);
-    struct state_table *gone = fsm->copy_count > 0 ? state_get_table(table, key) : NULL;
-    if (expiry_exists(fsm)) expiry_leave(fsm, table, key);
+    if (value.type != STATE_NIL && starts_list(fsm, table, key)) state_make_array(fsm->state, table);
+    expiry_leave(fsm, table, key);
     state_put(fsm->state, table, key, value);
-    if (gone) follow_copy(fsm, gone);
     fsm_charge_written(L, before);
 }
 
@@ -232,15 +191,11 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
         return;
     }
     state_expect(table, key);
-    struct fsm_handle *handle = fsm_is_handle(L, at) ? lua_touserdata(L, at) : NULL;
-    if (handle && fsm_check_table(L, at) == state_get_table(table, key)) return;
+    struct state_table *there = fsm_is_handle(L, at) ? state_get_table(table, key) : NULL;
+    if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
     refuse_twin(L, table, key);
-    value = bring_table(L, table, at);
-    bool expiries = expiry_exists(fsm_of(L));
-    if (expiries) expiry_depart(L, at);
-    put(L, table, key, value);
-    if (expiries) expiry_arrive(L, table, &key);
-    if (handle && handle->table != value.table) note_copy(fsm_of(L), handle, table, key, value.table);
+    put(L, table, key, state_of_table(fsm_build(L, at, state_depth(table) + 1)));
+    fsm_adopt(L, at, state_get_table(table, key));
 }
 
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key)

@@ -2,8 +2,8 @@
  * Keys that expire: expire(t, key, time) and expires(t, key).
  *
  * The annex (fsm_timers.c) has each expiry under the path of its key: all keys from the root on, as msgpack. So the
- * expiries within a table are those whose paths begin with the table's path. When a table is assigned, they are
- * gathered, and then planted under the new path.
+ * expiries within a table are those whose paths begin with the table's path. When a table moves or is copied, they
+ * are gathered, and then planted under the new path.
  *
  * A table that a command has taken out of the state may come back. Meanwhile its expiries are in fsm->aside, under a
  * path that begins with the table's address.
@@ -91,8 +91,8 @@ static void set(struct fsm *fsm, struct slice path, struct state_value time)
     state_put(fsm->state, home_of(fsm, path), state_key_string(path), time);
 }
 
-/* Adds the expiries below fsm->path to fsm->carried, each as its time, `lead`, and the rest of its path. */
-static void gather(struct fsm *fsm, struct slice lead)
+/* Adds the expiries below fsm->path to fsm->carried, each as its time and the rest of its path. */
+static void gather(struct fsm *fsm)
 {
     const struct slice path = buffer_slice(&fsm->path);
     struct state_cursor cursor;
@@ -103,9 +103,7 @@ static void gather(struct fsm *fsm, struct slice lead)
     while (state_scan_next(&cursor, &key, &time)) {
         if (key.string.size == path.size) continue;
         mp_write_integer(&fsm->carried, time.integer);
-        mp_write_string(&fsm->carried, lead);
         mp_write_string(&fsm->carried, slice_of(key.string.data + path.size, key.string.size - path.size));
-        if (lead.size > 0 && fsm->carried.size > fsm->budget.memory_max) return; /* expiry_arrive ends the command */
     }
 }
 
@@ -116,14 +114,13 @@ static uint64_t plant(struct fsm *fsm, size_t from, bool removes, const uint32_t
     if (fsm->carried.size == from) return 0;
     struct mp_reader reader = mp_reader_of(slice_of(fsm->carried.data + from, fsm->carried.size - from));
     const size_t size = fsm->path.size;
-    struct slice lead, rest;
+    struct slice rest;
     struct mp_item time;
     uint64_t planted = 0;
-    while (mp_read(&reader, &time) && mp_read_string(&reader, &lead) && mp_read_string(&reader, &rest)) {
+    while (mp_read(&reader, &time) && mp_read_string(&reader, &rest)) {
         struct mp_reader keys = mp_reader_of(rest);
         struct state_key first = read_key(&keys);
         if (!first.is_string && first.integer >= 1 && first.integer <= count) first.integer = places[first.integer - 1];
-        buffer_append_slice(&fsm->path, lead);
         tree_write_key(first, &fsm->path);
         buffer_append(&fsm->path, keys.at, (size_t)(keys.end - keys.at));
         set(fsm, buffer_slice(&fsm->path), removes ? state_nil() : state_integer(time.integer));
@@ -138,58 +135,51 @@ static uint64_t plant(struct fsm *fsm, size_t from, bool removes, const uint32_t
 static size_t uproot(struct fsm *fsm)
 {
     size_t from = fsm->carried.size;
-    gather(fsm, slice_text(""));
+    gather(fsm);
     plant(fsm, from, true, NULL, 0, UINT64_MAX);
     return from;
 }
 
 /* ---- when the state changes ---- */
 
-bool expiry_exists(const struct fsm *fsm)
+static bool expiry_exists(const struct fsm *fsm)
 {
     return state_annex(fsm->state) && (fsm->aside || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
 }
 
-void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state_key key)
+/* Moves the expiries below fsm->path, which is the path of `table`, to the path that the table has outside the tree. */
+static void set_aside(struct fsm *fsm, const struct state_table *table)
 {
-    struct state_value gone = state_get(table, key);
-    if (gone.type == STATE_NIL) return;
-    set(fsm, find_path(fsm, table, &key), state_nil());
-    if (gone.type != STATE_TABLE) return;
     size_t from = uproot(fsm);
     if (fsm->mode != FSM_IDLE) {
         buffer_clear(&fsm->path);
-        write_aside(gone.table, &fsm->path);
-        fsm->carried.size = uproot(fsm); /* the table may have been out before */
+        write_aside(table, &fsm->path);
         plant(fsm, from, false, NULL, 0, UINT64_MAX);
     }
     fsm->carried.size = from;
 }
 
-/* fsm->scratch has the keys that lead to the value at `at`. Building it has made room on the stack. */
-static void gather_value(lua_State *L, int at)
+void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state_key key)
 {
-    struct fsm *fsm = fsm_of(L);
-    struct state_key key;
-    if (fsm_is_handle(L, at)) {
-        find_path(fsm, ((const struct fsm_handle *)lua_touserdata(L, at))->table, NULL);
-        gather(fsm, buffer_slice(&fsm->scratch));
-        return;
-    }
-    const size_t size = fsm->scratch.size;
-    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
-        if (!(lua_istable(L, -1) || fsm_is_handle(L, -1)) || !tree_to_key(L, -2, &key)) continue;
-        tree_write_key(key, &fsm->scratch);
-        if (fsm->carried.size <= fsm->budget.memory_max) gather_value(L, lua_gettop(L));
-        fsm->scratch.size = size;
-    }
+    if (!expiry_exists(fsm)) return;
+    struct state_value gone = state_get(table, key);
+    if (gone.type == STATE_NIL) return;
+    set(fsm, find_path(fsm, table, &key), state_nil());
+    if (gone.type == STATE_TABLE) set_aside(fsm, gone.table);
 }
 
-void expiry_depart(lua_State *L, int at)
+void expiry_leave_root(struct fsm *fsm)
 {
-    buffer_clear(&fsm_of(L)->carried);
-    buffer_clear(&fsm_of(L)->scratch);
-    gather_value(L, at);
+    buffer_clear(&fsm->path);
+    if (expiry_exists(fsm)) set_aside(fsm, state_root(fsm->state));
+}
+
+void expiry_depart(struct fsm *fsm, const struct state_table *table)
+{
+    buffer_clear(&fsm->carried);
+    if (!expiry_exists(fsm)) return;
+    find_path(fsm, table, NULL);
+    gather(fsm);
 }
 
 static void plant_charged(lua_State *L, const uint32_t *places, uint32_t count)
@@ -203,12 +193,10 @@ static void plant_charged(lua_State *L, const uint32_t *places, uint32_t count)
     fsm_charge_written(L, before);
 }
 
-void expiry_arrive(lua_State *L, const struct state_table *table, const struct state_key *key)
+void expiry_arrive(lua_State *L, const struct state_table *table)
 {
-    struct fsm *fsm = fsm_of(L);
-    if (key && fsm->carried.size == 0) return;
-    find_path(fsm, table, key);
-    if (!key) fsm->carried.size = uproot(fsm);
+    if (fsm_of(L)->carried.size == 0) return;
+    find_path(fsm_of(L), table, NULL);
     plant_charged(L, NULL, 0);
 }
 
@@ -249,7 +237,8 @@ static struct state_key check_key(lua_State *L)
 int fsm_expire(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    luaL_argcheck(L, !lua_istable(L, 1), 1, "a table of the state expected: store this one, then pass state.NAME");
+    bool is_plain = lua_istable(L, 1) && !fsm_is_handle(L, 1);
+    luaL_argcheck(L, !is_plain, 1, "store this table, or a copy(t), in the state first");
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_key key = check_key(L);
     luaL_argexpected(L, !lua_isnone(L, 3), 3, "a time in milliseconds since 1970, or nil,");

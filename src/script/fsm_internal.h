@@ -9,8 +9,10 @@
  *   fsm_batch.c      for the Redis door: many calls in one, fsm.redis, ctx.publish
  *   fsm_upgrade.c    upgrades: another version of the app on the same state
  *   fsm_failure.c    error replies; the limit of the state's size
- *   fsm_state.c      `state`: handles to tables of the tree
+ *   fsm_handles.c    the Lua values that stand for tables of the state
+ *   fsm_state.c      reading, writing and walking those tables
  *   fsm_assign.c     Lua values into the tree
+ *   fsm_links.c      one table in several places of the state
  *   fsm_timers.c     timers, and the queue of what is due
  *   fsm_expiry.c     keys that expire
  *   sandbox.c        the globals and libraries of a state machine; hints for what is missing
@@ -22,7 +24,8 @@
  *   budget.c         steps and memory
  *   lua51*.c         scripts of clients, in Lua 5.1
  *
- * The only userdata that a script can hold is a handle, so a value of that type is always a handle.
+ * Every userdata that a script can hold is a handle. A Lua table can be a handle too, so a function that reads or
+ * writes a script's table without metamethods must ask fsm_is_handle first.
  */
 #ifndef MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 #define MOONCLAVE_SCRIPT_FSM_INTERNAL_H
@@ -36,17 +39,14 @@
 
 enum fsm_mode { FSM_IDLE, FSM_LOADING, FSM_COMMAND, FSM_QUERY };
 
-/* A userdata. It holds a reference to the table until the command ends; then the table is null. */
+/* What the running command knows about a table of the state. It holds a reference to the table. A pointer to this
+ * struct is valid until the next handle is made. */
 struct fsm_handle {
     struct state_table *table;
-    uint32_t copy; /* the last copy that this command assigned: its number in `copies`; 0: none */
-    bool copied;   /* it was copied into the state, at any depth */
-};
-
-/* A copy of a table that was assigned to parent[key]; the tree owns the key's string. */
-struct fsm_copy {
-    struct state_table *table, *parent;
-    struct state_key key;
+    struct state_table *target; /* If not null, `table` is the placeholder of a link to this table. */
+    bool has_links;             /* The table may have links in it, at any depth. */
+    bool is_adopted;            /* Its Lua value is a Lua table, not a userdata. */
+    bool was_measured;          /* The script has asked for its length. */
 };
 
 /* A frozen table, and its msgpack. */
@@ -83,12 +83,9 @@ struct fsm {
     struct buffer app;       /* the bundle that is loaded */
     struct machine_entry app_entry; /* ... and the entry that it was loaded with */
     struct fsm_constant constant;   /* that a call has returned last */
-    struct fsm_handle **handles;
+    struct fsm_handle *handles;
     uint32_t handle_count;
     size_t handle_capacity;
-    struct fsm_copy *copies; /* of tables of the state, made by this command */
-    uint32_t copy_count;
-    size_t copy_capacity;
     uint64_t timer, due_ms;      /* of the timer whose command runs; 0: none */
     struct buffer fired;         /* that timer */
     uint64_t reads;              /* of values in the state, since the last batch began */
@@ -182,17 +179,37 @@ const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 uint64_t fsm_growth_max(const struct fsm *fsm);
 void fsm_check_growth(lua_State *L, uint64_t grown); /* ends the command if it has added more */
 
-/* ---- fsm_state.c ---- */
-void fsm_state_open(struct fsm *fsm); /* makes the metatable */
-void fsm_push_table(struct fsm *fsm, struct state_table *table);
-void fsm_push_value(struct fsm *fsm, struct state_value value);
-void fsm_end_handles(struct fsm *fsm); /* after a command: its handles cannot be used any more */
+/* ---- fsm_handles.c ---- */
+void fsm_handles_open(struct fsm *fsm);
 bool fsm_is_handle(lua_State *L, int at);
+struct fsm_handle *fsm_check_handle(lua_State *L, int at); /* Raises if the value is not a handle. */
+/* Returns null if the table has no handle in this command. */
+struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table);
+/* Returns the target if the table is the placeholder of a link, and otherwise the table itself. */
+struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *table);
+struct fsm_handle *fsm_add_handle(struct fsm *fsm, struct state_table *table); /* The table must not have one yet. */
+void fsm_push_table(struct fsm *fsm, struct state_table *table);
+/* Makes the Lua table at `at`, and every table within it, the handle of its copy. `copy` is what fsm_build has made of
+ * it, after it was put into the state. Where a table is a handle already, its copy becomes a link. */
+void fsm_adopt(lua_State *L, int at, struct state_table *copy);
+void fsm_end_handles(struct fsm *fsm); /* Ends all handles, after a command or query. */
+
+/* ---- fsm_links.c ---- */
+/* Makes a table that was just put into the state, and has no handle, a link to a table that has one. */
+void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state_table *target);
+/* Replaces all links in the state by tables, when the script has returned. Raises if a table is within itself. */
+void fsm_resolve_links(lua_State *L);
+/* Makes the Lua table or handle at `at` the whole state. Raises. Call fsm_resolve_links afterwards. */
+void fsm_replace_root(lua_State *L, int at);
+
+/* ---- fsm_state.c ---- */
+void fsm_push_value(struct fsm *fsm, struct state_value value);
 struct state_table *fsm_check_table(lua_State *L, int at);    /* a handle of this command; raises */
 struct state_table *fsm_table_of(lua_State *L, int at); /* the same, but the caller notes what a live query reads */
 struct state_table *fsm_check_writable(lua_State *L, int at); /* the same, for a change; raises */
 bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth); /* a value_foreign */
-void fsm_copy_out(lua_State *L, struct state_table *table); /* pushes its contents as a Lua table */
+void fsm_make_plain(lua_State *L, int at); /* Replaces a handle by a plain copy, and leaves other values alone. */
+lua_Integer fsm_length(lua_State *L, int at); /* Returns the n of a handle's keys 1..n. */
 int fsm_handle_index(lua_State *L);                         /* handle, key -> value */
 int fsm_handle_newindex(lua_State *L);                      /* handle, key, value */
 int fsm_handle_length(lua_State *L);                        /* handle -> the n of 1..n */
@@ -205,7 +222,8 @@ int fsm_copy(lua_State *L);                                 /* copy(value) */
 void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, int at);
 void fsm_charge_written(lua_State *L, uint64_t before); /* for the work since state_written was `before`; raises */
 void fsm_delete(lua_State *L, struct state_table *table, struct state_key key);
-/* Copies the table at `at` to one that is not in the tree yet, for a place at `depth`; raises. */
+/* Copies the table at `at` to one that is not in the tree yet, for a place at `depth`; raises. A handle is not copied:
+ * it yields an empty table, which fsm_adopt turns into a link. */
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
 
 /* ---- fsm_timers.c ---- */
@@ -223,11 +241,13 @@ static inline void put_sorted(uint8_t *at, uint64_t number) /* big-endian */
 /* ---- fsm_expiry.c ---- */
 int fsm_expire(lua_State *L);
 int fsm_expires(lua_State *L);
-bool expiry_exists(const struct fsm *fsm); /* false: the next three need not be called */
-void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state_key key); /* before the key changes */
-/* The table at `at` was built: before it is put, and after. A null key: it has become the root. arrive raises. */
-void expiry_depart(lua_State *L, int at);
-void expiry_arrive(lua_State *L, const struct state_table *table, const struct state_key *key);
+/* These two end expiries before a key changes, or the root is replaced. Those within a table stay with that table. */
+void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state_key key);
+void expiry_leave_root(struct fsm *fsm);
+/* These two pass on the expiries within a table. Call expiry_depart before the table is moved or copied, and
+ * expiry_arrive with the table or its copy at the new place. expiry_arrive raises. */
+void expiry_depart(struct fsm *fsm, const struct state_table *table);
+void expiry_arrive(lua_State *L, const struct state_table *table);
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count); /* raises */
 void expiry_happen(struct fsm *fsm, struct slice path); /* removes the key, in a transaction */
 

@@ -35,18 +35,12 @@ struct fsm_upgrade {
 /* migrate returns the state that it was given, or a table that replaces it. */
 static int take_result(lua_State *L)
 {
-    struct fsm *fsm = fsm_of(L);
-    if (fsm_is_handle(L, 1) && fsm_check_table(L, 1) == state_root(fsm->state)) return 0;
     if (!fsm_is_handle(L, 1) && !lua_istable(L, 1)) {
         return luaL_error(L, "it must return the state, or a table to take its place; it returned %s",
                           luaL_typename(L, 1));
     }
-    uint64_t before = state_written(fsm->state);
-    struct state_table *root = fsm_build(L, 1, 1);
-    if (expiry_exists(fsm)) expiry_depart(L, 1);
-    state_put_root(fsm->state, root);
-    fsm_charge_written(L, before);
-    if (expiry_exists(fsm)) expiry_arrive(L, root, NULL);
+    fsm_replace_root(L, 1);
+    fsm_resolve_links(L);
     return 0;
 }
 

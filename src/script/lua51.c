@@ -101,8 +101,8 @@ void lua51_import(lua_State *L, int depth, bool read_only)
     luaL_checkstack(L, 12, NULL);
     if (type == LUA_TNUMBER) lua_pushnumber(L, lua51_one_nan(lua_tonumber(L, at)));
     if (type == LUA_TFUNCTION && lua_tocfunction(L, at) != lua51_call_command) lua_pushcclosure(L, call_app, 1);
-    if (type == LUA_TUSERDATA) fsm_copy_out(L, fsm_table_of(L, at));
     if (type == LUA_TUSERDATA || type == LUA_TTABLE) {
+        fsm_make_plain(L, at);
         import_table(L, lua_gettop(L), depth, read_only);
         if (read_only) lua51_view(L);
     }
@@ -180,6 +180,7 @@ static int refuse_missing(lua_State *L)
 /* lua51.globals(values, bare) */
 static int module_globals(lua_State *L)
 {
+    fsm_make_plain(L, 1);
     luaL_checktype(L, 1, LUA_TTABLE);
     bool bare = lua_toboolean(L, 2);
     lua_settop(L, 1);
@@ -214,7 +215,9 @@ static void push_globals(lua_State *L, int run)
 {
     int at = lua_gettop(L) + 1;
     lua_createtable(L, 0, 2);
-    lua_Integer count = lua_getfield(L, run, "variables") == LUA_TTABLE ? sandbox_push_keys(L, at + 1) : 0;
+    lua_getfield(L, run, "variables");
+    fsm_make_plain(L, at + 1);
+    lua_Integer count = lua_istable(L, at + 1) ? sandbox_push_keys(L, at + 1) : 0;
     for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, at + 2, i);
         lua_pushvalue(L, -1);

@@ -39,9 +39,15 @@ struct keys {
 /* Null: a plain table. */
 static const struct state_table *check_table(lua_State *L)
 {
-    if (lua_type(L, 1) == LUA_TUSERDATA && host_of(L)->table) return host_of(L)->table(L, 1);
-    luaL_checktype(L, 1, LUA_TTABLE);
-    return NULL;
+    const struct state_table *table = host_of(L)->table ? host_of(L)->table(L, 1) : NULL;
+    if (!table) luaL_checktype(L, 1, LUA_TTABLE);
+    return table;
+}
+
+static void take_options(lua_State *L, const char *name)
+{
+    if (host_of(L)->make_plain) host_of(L)->make_plain(L, 2);
+    tree_take_options(L, name);
 }
 
 static void note_read(const struct state_table *table, const struct state_range *range)
@@ -129,7 +135,7 @@ static int range_step(lua_State *L)
         lua_pushinteger(L, place);
         lua_replace(L, lua_upvalueindex(3));
         lua_pushvalue(L, -1);
-        if (lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL) return 2;
+        if (lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) return 2; /* The table may have become a handle. */
         lua_pop(L, 2);
     }
     return 1;
@@ -137,7 +143,7 @@ static int range_step(lua_State *L)
 
 static int range(lua_State *L)
 {
-    tree_take_options(L, "range");
+    take_options(L, "range");
     if (check_table(L)) return host_of(L)->range(L);
     struct keys keys = keys_of(L, "range");
     struct span span = span_of(L, &keys, "range");
@@ -161,7 +167,7 @@ static int count(lua_State *L)
         if (!table) ranges_charge(L, (uint64_t)lua_tointeger(L, -1));
         return 1;
     }
-    tree_take_options(L, "count");
+    take_options(L, "count");
     struct keys keys = keys_of(L, "count");
     lua_pushinteger(L, span_of(L, &keys, "count").count);
     return 1;

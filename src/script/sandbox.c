@@ -206,11 +206,20 @@ static void replace_string_metatable(lua_State *L, int string_library)
     lua_pop(L, 2);
 }
 
-/* moonclave.object, the upvalue, sets a metatable. */
-static int mark_object(lua_State *L)
+/* moonclave.object(t) and moonclave.array(t). The upvalue is the mark. */
+static int mark_table(lua_State *L)
 {
-    if (!value_is_object(L, 1)) frozen_check_raw(L, 1);
-    return lua_tocfunction(L, lua_upvalueindex(1))(L);
+    enum value_mark mark = (enum value_mark)lua_tointeger(L, lua_upvalueindex(1));
+    if (fsm_is_handle(L, 1)) return luaL_error(L, "this table is in the state already: mark a copy(t), and store that");
+    if (value_mark_of(L, 1) != mark) frozen_check_raw(L, 1);
+    return value_mark_argument(L, mark);
+}
+
+static void add_mark_function(lua_State *L, const char *name, enum value_mark mark)
+{
+    lua_pushinteger(L, mark);
+    lua_pushcclosure(L, mark_table, 1);
+    lua_setfield(L, -2, name);
 }
 
 static void add_libraries(lua_State *L)
@@ -242,9 +251,9 @@ static void add_libraries(lua_State *L)
     add_guarded(L, "string");
 
     lua_newtable(L);
-    value_push_object_function(L);
-    lua_pushcclosure(L, mark_object, 1);
-    lua_setfield(L, -2, "object");
+    value_open_marks(L);
+    add_mark_function(L, "object", VALUE_OBJECT);
+    add_mark_function(L, "array", VALUE_ARRAY);
     value_push_null(L);
     lua_setfield(L, -2, "null");
     add_guarded(L, "moonclave");

@@ -132,6 +132,8 @@ static int pairs_step(lua_State *L)
         if (lua_rawgeti(L, lua_upvalueindex(2), ++at) == LUA_TNIL) return 1;
         lua_pushvalue(L, -1);
         if (lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL) break;
+        lua_copy(L, -2, -1); /* The loop may have stored the table in the state. */
+        if (fsm_is_handle(L, lua_upvalueindex(1)) && lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) break;
         lua_pop(L, 2);
         budget_charge(L, 1);
     }
@@ -279,22 +281,32 @@ static int base_rawlen(lua_State *L)
     return 1;
 }
 
-/* nil for tables of the state: `setmetatable(copy, getmetatable(t))` must work. */
+/* Gives nil for tables of the state and for marked tables: `setmetatable(copy, getmetatable(t))` must work, and all
+ * commands share the metatables of marks. */
 static int base_getmetatable(lua_State *L)
 {
     luaL_checkany(L, 1);
     bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* frozen.c gives numbers a metatable */
-    if (hidden || fsm_is_handle(L, 1) || !lua_getmetatable(L, 1))
+    if (hidden || fsm_is_handle(L, 1) || value_has_own_mark(L, 1) || !lua_getmetatable(L, 1))
         lua_pushnil(L);
     else
         luaL_getmetafield(L, 1, "__metatable");
     return 1;
 }
 
+/* Storing a table in the state empties it (fsm_adopt), and its metamethods would silently vanish. The mark makes the
+ * state refuse it. */
+static void mark_metatable(lua_State *L, int at)
+{
+    if (frozen_has(L, lua_topointer(L, at))) return;
+    if (!lua_getmetatable(L, at) || value_has_own_mark(L, at)) value_set_mark(L, at, VALUE_METATABLE);
+}
+
 /* Makes all tables strong: a weak table would show when memory is collected. */
 static int base_setmetatable(lua_State *L)
 {
     if (fsm_is_handle(L, 1)) return luaL_error(L, "a table of the state has no metatable: give one to copy(t)");
+    if (fsm_is_handle(L, 2)) return luaL_error(L, "a table of the state cannot be a metatable: use copy(t)");
     luaL_checktype(L, 1, LUA_TTABLE);
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
     if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL)
@@ -309,6 +321,7 @@ static int base_setmetatable(lua_State *L)
         lua_pushliteral(L, "__mode");
         lua_pushnil(L);
         lua_rawset(L, 2);
+        mark_metatable(L, 2);
         lua_settop(L, 2);
     }
     lua_setmetatable(L, 1);

@@ -15,7 +15,7 @@
 /* Returns the length of the table or handle at `at`. Respects metamethods of Lua tables. */
 static lua_Integer check_list(lua_State *L, int at)
 {
-    if (fsm_is_handle(L, at)) return state_length(fsm_check_table(L, at));
+    if (fsm_is_handle(L, at)) return fsm_length(L, at);
     luaL_checktype(L, at, LUA_TTABLE);
     return luaL_len(L, at);
 }
@@ -61,9 +61,11 @@ static int table_insert(lua_State *L)
     }
     if (fsm_is_handle(L, 1)) {
         struct state_table *table = fsm_check_writable(L, 1);
-        if (lua_isnil(L, arguments)) return 0;
-        fsm_assign(L, table, state_key_integer(length + 1), arguments);
+        bool hole = lua_isnil(L, arguments); /* A stand-in moves to the position, and is deleted there. */
+        if (hole) lua_pushboolean(L, false);
+        fsm_assign(L, table, state_key_integer(length + 1), lua_gettop(L));
         rotate(L, table, length + 1, at);
+        if (hole) fsm_delete(L, table, state_key_integer(at));
         return 0;
     }
     budget_charge(L, (uint64_t)(length + 1 - at));

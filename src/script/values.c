@@ -9,6 +9,7 @@
 #include <lauxlib.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define FEW_KEYS 16
 #define RECORD_FIELDS 8
@@ -29,7 +30,9 @@ struct encoder {
     size_t least; /* the size of `out` before */
 };
 
-static const char object_key; /* its address is the registry's key for object's metatable */
+/* The address of each name is the registry's key for the metatable of that mark. */
+static const char *const mark_names[] = {
+    [VALUE_OBJECT] = "object", [VALUE_ARRAY] = "array", [VALUE_METATABLE] = "meta"};
 
 const char *value_join(lua_State *L, lua_CFunction to_text)
 {
@@ -56,20 +59,6 @@ const char *value_join(lua_State *L, lua_CFunction to_text)
 void value_push_null(lua_State *L)
 {
     lua_pushlightuserdata(L, NULL);
-}
-
-/* Metatables that are only marks, as JSON libraries use them, are allowed. */
-bool value_is_plain(lua_State *L, int index)
-{
-    static const char *const events[] = {"__index", "__pairs", "__len"};
-    if (!lua_getmetatable(L, index)) return true;
-    lua_pop(L, 1);
-    for (size_t i = 0; i < sizeof events / sizeof *events; i++) {
-        if (luaL_getmetafield(L, index, events[i]) == LUA_TNIL) continue;
-        lua_pop(L, 1);
-        return false;
-    }
-    return true;
 }
 
 bool value_is_null(lua_State *L, int index)
@@ -144,9 +133,82 @@ void value_push_refusal(lua_State *L, int index, const char *message)
     default_field(L, "message", text != NULL ? text : message);
 }
 
-/* ---- marked maps ---- */
+/* ---- metatables ---- */
 
-static int object(lua_State *L)
+static bool has_any_event(lua_State *L, int index, const char *const events[3])
+{
+    if (!lua_getmetatable(L, index)) return false;
+    lua_pop(L, 1);
+    for (int i = 0; i < 3; i++) {
+        if (luaL_getmetafield(L, index, events[i]) == LUA_TNIL) continue;
+        lua_pop(L, 1);
+        return true;
+    }
+    return false;
+}
+
+bool value_is_plain(lua_State *L, int index)
+{
+    static const char *const events[] = {"__index", "__pairs", "__len"};
+    return !has_any_event(L, index, events);
+}
+
+/* Losing any other metamethod leads to an error, never to a wrong result. */
+bool value_is_storable(lua_State *L, int index)
+{
+    static const char *const events[] = {"__newindex", "__eq", "__tostring"};
+    if (!lua_getmetatable(L, index)) return true;
+    lua_pop(L, 1);
+    return value_is_plain(L, index) && !has_any_event(L, index, events) && value_mark_of(L, index) != VALUE_METATABLE;
+}
+
+static void push_mark(lua_State *L, enum value_mark mark)
+{
+    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &mark_names[mark]) == LUA_TTABLE) return;
+    lua_pop(L, 1);
+    lua_createtable(L, 0, 2);
+    lua_pushstring(L, mark_names[mark]);
+    lua_setfield(L, -2, "__jsontype");
+    lua_pushboolean(L, true);
+    lua_rawsetp(L, -2, mark_names);
+    lua_pushvalue(L, -1);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &mark_names[mark]);
+}
+
+void value_open_marks(lua_State *L)
+{
+    for (enum value_mark mark = VALUE_OBJECT; mark <= VALUE_METATABLE; mark++) {
+        push_mark(L, mark);
+        lua_pop(L, 1);
+    }
+}
+
+void value_set_mark(lua_State *L, int index, enum value_mark mark)
+{
+    index = lua_absindex(L, index);
+    push_mark(L, mark);
+    lua_setmetatable(L, index);
+}
+
+enum value_mark value_mark_of(lua_State *L, int index)
+{
+    if (!lua_istable(L, index) || luaL_getmetafield(L, index, "__jsontype") == LUA_TNIL) return VALUE_UNMARKED;
+    const char *name = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
+    enum value_mark mark = VALUE_METATABLE;
+    while (mark > VALUE_UNMARKED && strcmp(name, mark_names[mark]) != 0) mark--;
+    lua_pop(L, 1);
+    return mark;
+}
+
+bool value_has_own_mark(lua_State *L, int index)
+{
+    if (!lua_getmetatable(L, index)) return false;
+    bool own = lua_rawgetp(L, -1, mark_names) != LUA_TNIL;
+    lua_pop(L, 2);
+    return own;
+}
+
+int value_mark_argument(lua_State *L, enum value_mark mark)
 {
     lua_settop(L, 1);
     if (lua_isnil(L, 1)) {
@@ -154,44 +216,20 @@ static int object(lua_State *L)
         lua_replace(L, 1);
     }
     luaL_checktype(L, 1, LUA_TTABLE);
-    if (lua_getmetatable(L, 1) && !value_is_object(L, 1)) return luaL_error(L, "the table has a metatable already");
-    value_mark_object(L, 1);
+    if (lua_getmetatable(L, 1) && !value_has_own_mark(L, 1)) return luaL_error(L, "the table has a metatable already");
+    value_set_mark(L, 1, mark);
     lua_settop(L, 1);
     return 1;
 }
 
-static void push_object_metatable(lua_State *L)
+static int object(lua_State *L)
 {
-    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &object_key) == LUA_TTABLE) return;
-    lua_pop(L, 1);
-    lua_createtable(L, 0, 1);
-    lua_pushliteral(L, "moonclave.object");
-    lua_setfield(L, -2, "__metatable");
-    lua_pushvalue(L, -1);
-    lua_rawsetp(L, LUA_REGISTRYINDEX, &object_key);
+    return value_mark_argument(L, VALUE_OBJECT);
 }
 
 void value_push_object_function(lua_State *L)
 {
-    push_object_metatable(L);
-    lua_pop(L, 1);
     lua_pushcfunction(L, object);
-}
-
-bool value_is_object(lua_State *L, int index)
-{
-    if (!lua_getmetatable(L, index)) return false;
-    lua_rawgetp(L, LUA_REGISTRYINDEX, &object_key);
-    bool marked = lua_rawequal(L, -1, -2);
-    lua_pop(L, 2);
-    return marked && lua_istable(L, index);
-}
-
-void value_mark_object(lua_State *L, int index)
-{
-    index = lua_absindex(L, index);
-    push_object_metatable(L);
-    lua_setmetatable(L, index);
 }
 
 /* ---- bytes to Lua ---- */
@@ -216,25 +254,27 @@ static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, i
             return false;
         lua_rawseti(L, -2, i);
     }
+    if (count == 0) value_set_mark(L, -1, VALUE_ARRAY);
     return true;
 }
 
 static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int depth, int nulls_from)
 {
-    uint32_t left_out = 0;
+    bool has_name = false; /* A table with a string key needs no mark to stay a map. */
     lua_createtable(L, 0, table_hint(count));
     for (uint32_t i = 0; i < count; i++) {
         struct mp_item item;
         if (!mp_read(reader, &item) || (item.type != MP_STRING && item.type != MP_INTEGER)) return false;
+        bool is_name = item.type == MP_STRING;
         if (!push_item(L, reader, &item, depth + 1, nulls_from) || !mp_read(reader, &item)) return false;
-        if (item.type == MP_NIL && depth < nulls_from) left_out++;
+        if (is_name && (item.type != MP_NIL || depth >= nulls_from)) has_name = true;
         if (item.type == MP_NIL && depth >= nulls_from)
             value_push_null(L);
         else if (!push_item(L, reader, &item, depth + 1, nulls_from))
             return false;
         lua_rawset(L, -3);
     }
-    if (count == left_out) value_mark_object(L, -1);
+    if (!has_name) value_set_mark(L, -1, VALUE_OBJECT);
     return true;
 }
 
@@ -321,21 +361,26 @@ static void encode_array(struct encoder *encoder, int index, lua_Integer count, 
     }
 }
 
-/* Adds the path from the outside in, such as ".items[3]". Keys may contain any bytes: only texts are shown. */
+/* A key may contain any bytes, so only short texts are shown. */
+void value_push_step(lua_State *L, struct state_key key)
+{
+    if (!key.is_string) {
+        lua_pushfstring(L, "[%I]", (LUAI_UACINT)key.integer);
+    } else if (utf8_valid(key.string) && key.string.size <= 64) {
+        lua_pushliteral(L, ".");
+        value_push_text(L, key.string);
+        lua_concat(L, 2);
+    } else {
+        lua_pushliteral(L, "[...]");
+    }
+}
+
+/* Adds the path from the outside in, such as ".items[3]". */
 static void add_path(luaL_Buffer *text, const struct step *where)
 {
     if (!where) return;
     add_path(text, where->up);
-    lua_State *L = text->L;
-    if (!where->key) {
-        lua_pushfstring(L, "[%I]", (LUAI_UACINT)where->position);
-    } else if (!where->key->is_string) {
-        lua_pushfstring(L, "[%I]", (LUAI_UACINT)where->key->integer);
-    } else if (utf8_valid(where->key->string) && where->key->string.size <= 64) {
-        lua_pushfstring(L, ".%s", (const char *)where->key->string.data);
-    } else {
-        lua_pushliteral(L, "[...]");
-    }
+    value_push_step(text->L, where->key ? *where->key : state_key_integer(where->position));
     luaL_addvalue(text);
 }
 
@@ -446,8 +491,11 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
     if (depth >= VALUE_DEPTH_MAX) refuse(encoder, where, "nested too deep, or within itself", NULL);
     luaL_checkstack(L, 2 * RECORD_FIELDS + 8, "in a nested value");
     const struct value_rules *rules = encoder->rules;
-    if (rules->refuse_metatables && !value_is_plain(L, index))
-        refuse(encoder, where, "a table with a metatable is not plain data", NULL);
+    if (rules->accepts && !rules->accepts(L, index)) {
+        if (rules->foreign && rules->foreign(L, index, encoder->out, depth)) return;
+        refuse(encoder, where, "%s is not plain data",
+               value_mark_of(L, index) == VALUE_METATABLE ? "a metatable" : "a table with a metatable");
+    }
     if (encode_record(encoder, index, depth, where)) return;
     lua_Integer count = 0, last = 0;
     bool array = true;
@@ -461,7 +509,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
         if (key > last) last = key;
     }
     if (count > UINT32_MAX) refuse(encoder, where, "a table of over 2^32 keys is too large", NULL);
-    if (array && last == count && !value_is_object(L, index))
+    if (array && last == count && value_mark_of(L, index) != VALUE_OBJECT)
         encode_array(encoder, index, count, depth, where);
     else
         encode_map(encoder, index, (size_t)count, depth, where);

@@ -2,7 +2,7 @@
  * Lua values as msgpack bytes and back: nil, boolean, integer, float, string, and tables of these with string and
  * integer keys, in the canonical form of base/mp.h. Used by every VM of this folder.
  *
- * A table whose keys are exactly 1..n is an array. So is an empty table, unless moonclave.object has marked it. JSON's
+ * A table whose keys are exactly 1..n is an array. So is an empty table, unless it is marked as an object. JSON's
  * null is nil by itself. Within a table it is the value `null`, a light userdata of the null pointer: it equals itself
  * in every Lua state, and is true.
  */
@@ -11,6 +11,7 @@
 
 #include "base/buffer.h"
 #include "base/mp.h"
+#include "state/state.h"
 
 #include <lua.h>
 #include <stdbool.h>
@@ -28,8 +29,8 @@ static inline const char *value_push_text(lua_State *L, struct slice text)
 }
 
 /* Pushes the reader's next value. false: malformed, nested deeper than VALUE_DEPTH_MAX, or a key is neither a string
- * nor an integer; then nothing is pushed. An empty map is marked as an object. Integers above 2^63-1 become floats. The
- * functions differ in what becomes of null in a map: */
+ * nor an integer; then nothing is pushed. Empty arrays and maps without a string key are marked. Integers above
+ * 2^63-1 become floats. The functions differ in what becomes of null in a map: */
 bool value_push(lua_State *L, struct mp_reader *reader);           /* left out: for what nodes report */
 bool value_push_data(lua_State *L, struct mp_reader *reader);      /* `null`: for the data of apps */
 bool value_push_arguments(lua_State *L, struct mp_reader *reader); /* left out of the outermost map, else `null` */
@@ -45,15 +46,27 @@ struct value_rules {
     value_foreign *foreign;
     int depth;        /* containers around the value */
     size_t bytes_max; /* of `out` as a whole; 0: no limit */
-    bool refuse_metatables;
+    bool (*accepts)(lua_State *L, int index); /* says whether a table is plain data; null: every table is */
 };
 void value_encode_with(lua_State *L, int index, struct buffer *out, const struct value_rules *rules);
 
-/* Pushes the function moonclave.object(t): marks t (nil: a new table) as a map, even if it is empty, and returns t. */
-void value_push_object_function(lua_State *L);
-bool value_is_object(lua_State *L, int index);   /* has the mark */
-bool value_is_plain(lua_State *L, int index);    /* a table whose metatable, if any, does not change its contents */
-void value_mark_object(lua_State *L, int index); /* a table without a metatable */
+/* Pushes one step of a path for an error's text: ".name" or "[3]". */
+void value_push_step(lua_State *L, struct state_key key);
+/* Returns true for a table that has no metatable, or one that does not change how the table is read. */
+bool value_is_plain(lua_State *L, int index);
+/* Returns true for a plain table that can lose its metatable unnoticed, as it does when it is stored in the state. */
+bool value_is_storable(lua_State *L, int index);
+
+/* A mark is a metatable whose field __jsontype says what a table is. The library dkjson uses the same field for objects
+ * and arrays. VALUE_METATABLE is for tables that serve as metatables, which cannot be stored. */
+enum value_mark { VALUE_UNMARKED, VALUE_OBJECT, VALUE_ARRAY, VALUE_METATABLE };
+void value_open_marks(lua_State *L); /* Creates the metatables now, which otherwise happens at their first use. */
+enum value_mark value_mark_of(lua_State *L, int index);
+bool value_has_own_mark(lua_State *L, int index);                   /* Was its metatable set by value_set_mark? */
+void value_set_mark(lua_State *L, int index, enum value_mark mark); /* Replaces the metatable of a table. */
+/* The body of a Lua function that marks its argument, or a new table for nil, and returns it. Raises. */
+int value_mark_argument(lua_State *L, enum value_mark mark);
+void value_push_object_function(lua_State *L); /* Pushes moonclave.object, which is such a function. */
 
 /* Is it an app's own error: a table whose `code` is a string, or whose `status` is a number? */
 bool value_is_refusal(lua_State *L, int index);

@@ -32,7 +32,7 @@ int64_t state_length(const struct state_table *table)
 
 bool state_is_object(const struct state_table *table)
 {
-    return table->count > 0 ? table->count > table->length : table->object;
+    return table->object || table->count > table->length;
 }
 
 unsigned state_depth(const struct state_table *table)
@@ -140,7 +140,7 @@ struct state_table *state_build_record(struct state_field *fields, unsigned coun
         for (; at > 0 && state_key_compare(fields[at - 1].key, field.key) > 0; at--) fields[at] = fields[at - 1];
         fields[at] = field;
     }
-    struct packed *packed = packed_new(fields, count, count > 0 ? fields[0].key.is_string : object);
+    struct packed *packed = packed_new(fields, count, object || (count > 0 && fields[0].key.is_string));
     return packed ? view_new(packed) : NULL;
 }
 
@@ -158,12 +158,13 @@ static void visit_copy(struct state_key key, struct state_slot *slot, void *cont
 
 struct state_table *state_copy(const struct state_table *table)
 {
-    struct state_table *copy = table->is_view ? view_new(packed_copy(table->packed)) : table_new(table->object);
     if (table->is_view) {
-        view_expand(copy); /* so that the pointer stays valid after state_put */
-    } else {
-        table_each(table, visit_copy, copy);
+        struct state_table *record = view_new(packed_copy(table->packed));
+        view_expand(record); /* The pointer to a view would be invalid after state_put. */
+        return record;
     }
+    struct state_table *copy = table_new(state_is_object(table));
+    table_each(table, visit_copy, copy);
     return copy;
 }
 

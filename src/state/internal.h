@@ -263,7 +263,7 @@ struct state_table {
     uint32_t passed;   /* the last snapshot that does not need it: it joined the tree later, or is written */
     uint8_t place;     /* enum table_place */
     uint8_t depth;     /* in the tree, or before it was taken out */
-    bool object;       /* its kind while empty */
+    bool object;       /* its kind, whatever keys it has; see state_is_object */
     bool is_view;      /* it has its counts of keys, but no array, trees, texts or sum */
 };
 
@@ -328,9 +328,9 @@ const char *value_of_item(const struct mp_item *item, struct state_value *value)
 uint64_t term_of(uint64_t path, const struct state_field *field);
 /* All terms of the record with that path. */
 uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object);
-/* Of a table itself: that it exists, and its kind while empty. */
+/* Of a table itself: that it exists, and its kind. */
 uint64_t term_of_table(const struct state_table *table);
-uint64_t term_of_kind(uint64_t path, uint32_t count, bool object);
+uint64_t term_of_kind(uint64_t path, bool object);
 uint64_t terms_of_packed(uint64_t path, const struct packed *packed);
 uint64_t path_below(uint64_t path, struct state_key key);
 uint64_t path_of(const struct state_table *table, struct state_key key);

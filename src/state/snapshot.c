@@ -159,7 +159,7 @@ static void open_table(struct state_snapshot *snapshot, struct state_table *tabl
     open->left = overlay ? overlay->count : table->count;
     open->object = overlay ? overlay->object : state_is_object(table);
     state_scan(&open->cursor, table, NULL);
-    snapshot->sum += term_of_kind(path, (uint32_t)open->left, open->object);
+    snapshot->sum += term_of_kind(path, open->object);
     encode_head(open->object, open->left, out);
 }
 

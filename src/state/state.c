@@ -21,8 +21,7 @@
 #define JOURNAL_KEPT 1024 /* records; a larger journal is freed when its transaction ends */
 
 struct journal_record {
-    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_ROOT, RECORD_ANNEX } kind;
-    bool object;               /* the table's kind while it was empty */
+    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_MAKE_ARRAY, RECORD_ROOT, RECORD_ANNEX } kind;
     bool given;                /* the table in `old` is back in the tree, or owned by another record */
     bool returned;             /* PUT: of a table that an earlier record owned */
     bool unfit;                /* PUT: the key's item does not fit the new value */
@@ -38,7 +37,7 @@ struct state *state_new(void)
     struct state *state = memory_zero(1, sizeof *state);
     state->notes = memory_zero(1, sizeof *state->notes);
     state->notes->state = state;
-    state->root = table_new(false);
+    state->root = table_new(true);
     terms_attach(state, state->root, ROOT_PATH, 1);
     return state;
 }
@@ -107,10 +106,17 @@ static void change_loose(struct state_table *table, struct state_key key, struct
     slot_deinit(&old);
 }
 
-/* The table's own hash term: 0 while it is out of the tree. */
-static uint64_t own_term(const struct state_table *table)
+/* Updates the hash after a change that may have altered what state_is_object says about the table. */
+static void hash_kind(struct state *state, const struct state_table *table, bool was_object)
 {
-    return table->place == TABLE_ATTACHED ? term_of_table(table) : 0;
+    if (table->place == TABLE_ATTACHED && state_is_object(table) != was_object)
+        state->hash += term_of_table(table) - term_of_kind(table->path, was_object);
+}
+
+/* An array that has other keys than 1..n stays an object from now on, as it would after encoding and decoding. */
+static void fix_kind(struct state_table *table)
+{
+    table->object = state_is_object(table);
 }
 
 /* Updates the counts after a table's weight has changed. Tables out of the tree do not count in state_bytes. */
@@ -131,10 +137,10 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
                                           struct state_key key, struct state_slot *gone)
 {
     uint64_t moved = 0, weight = state_weight(table);
-    uint64_t before = own_term(table);
+    bool was_object = state_is_object(table);
     struct state_item *item = table_remove(table, key, gone, &moved);
     weigh(state, table, weight);
-    if (table->count == 0) state->hash += own_term(table) - before;
+    hash_kind(state, table, was_object);
     terms_out(state, table, item ? item_key(item) : key, gone, TABLE_DELETED);
     state->written += moved * MOVED_BYTES;
     return item;
@@ -169,17 +175,15 @@ static void terms_in(struct state *state, struct state_table *table, struct stat
     }
 }
 
-/* Puts a value, or puts back an old one; *gone is the previous value. A table's own hash term depends on whether it is
- * empty, so it is subtracted before the change and added after it. */
+/* Puts a value, or puts back an old one; *gone is the previous value. */
 static void put_attached(struct state *state, struct state_table *table, struct state_key key,
                          struct state_slot slot, struct state_slot *gone, struct state_item **item)
 {
     uint64_t moved = 0, weight = state_weight(table);
-    bool was_empty = table->count == 0;
-    if (was_empty) state->hash -= own_term(table);
+    bool was_object = state_is_object(table);
     *item = table_put(table, key, slot, gone, &moved);
     weigh(state, table, weight);
-    if (was_empty) state->hash += own_term(table);
+    hash_kind(state, table, was_object);
     terms_out(state, table, key, gone, TABLE_DELETED);
     if (*item) slot = item_slot(*item); /* a record may have moved into the item */
     terms_in(state, table, *item ? item_key(*item) : key, &slot);
@@ -188,7 +192,6 @@ static void put_attached(struct state *state, struct state_table *table, struct 
 
 static void change(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
 {
-    bool object = table->object;
     size_t owner = value.type == STATE_TABLE && value.table->place == TABLE_DELETED ? value.table->path : 0;
     struct state_slot old;
     struct state_item *item;
@@ -211,7 +214,6 @@ static void change(struct state *state, struct state_table *table, struct state_
     if (owner) state->journal[owner - 1].given = true;
     struct journal_record *record = journal_add(state);
     record->kind = RECORD_PUT;
-    record->object = object;
     record->returned = owner > 0;
     record->table = table;
     record->key = item ? item_key(item) : key;
@@ -227,7 +229,7 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
     if (value.type == STATE_TABLE) {
         bool returns = state_table_returns(value.table) && table->place == TABLE_ATTACHED;
         assert((value.table->place == TABLE_LOOSE && value.table != table) || returns);
-        (void)returns;
+        if (!returns) fix_kind(value.table);
     }
     if (table->is_view) view_expand(table);
     if (table->place < TABLE_ATTACHED) {
@@ -244,10 +246,21 @@ struct state_table *state_make_table(struct state *state, struct state_table *ta
 {
     struct state_table *there = state_get_table(table, key);
     if (there) return there;
-    struct state_table *built = table_new(false);
+    struct state_table *built = table_new(true);
     if (state_put(state, table, key, state_of_table(built))) return built;
     state_discard(built);
     return NULL;
+}
+
+void state_make_array(struct state *state, struct state_table *table)
+{
+    assert(state->open && (table->place == TABLE_ATTACHED || table->place == TABLE_DELETED));
+    assert(table->count == 0 && table->object);
+    if (table->is_view) view_expand(table);
+    if (state->snapshot) snapshot_before(state->snapshot, table, state_key_integer(1)); /* This saves the kind too. */
+    table->object = false;
+    hash_kind(state, table, true);
+    *journal_add(state) = (struct journal_record){.kind = RECORD_MAKE_ARRAY, .table = table};
 }
 
 bool state_put_root(struct state *state, struct state_table *built)
@@ -255,6 +268,7 @@ bool state_put_root(struct state *state, struct state_table *built)
     assert(state->open && built->place == TABLE_LOOSE);
     if (state_height(built) > VALUE_DEPTH_MAX) return false;
     if (built->is_view) view_expand(built);
+    fix_kind(built);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
     struct journal_record *record = journal_add(state);
     record->kind = RECORD_ROOT;
@@ -346,10 +360,6 @@ static void undo_put(struct state *state, const struct journal_record *record)
     item = remove_attached(state, table, record->key, &put);
     if (!record->returned) slot_deinit(&put);
     item_free(item);
-    if (table->count > 0) return;
-    state->hash -= own_term(table);
-    table->object = record->object;
-    state->hash += own_term(table);
 }
 
 static void undo_remove(struct state *state, const struct journal_record *record)
@@ -361,12 +371,11 @@ static void undo_remove(struct state *state, const struct journal_record *record
         put_attached(state, table, record->key, record->old, &nothing, &item);
         return;
     }
-    bool was_empty = table->count == 0;
+    bool was_object = state_is_object(table);
     uint64_t weight = state_weight(table);
-    if (was_empty) state->hash -= own_term(table);
     table_restore_item(table, item, record->old);
     weigh(state, table, weight);
-    if (was_empty) state->hash += own_term(table);
+    hash_kind(state, table, was_object);
     struct state_slot slot = item_slot(item);
     terms_in(state, table, record->key, &slot);
 }
@@ -383,6 +392,10 @@ static void undo(struct state *state, const struct journal_record *record)
     case RECORD_PERMUTE:
         permute_attached(state, record->table, record->from, record->count);
         memory_free(record->from);
+        break;
+    case RECORD_MAKE_ARRAY:
+        record->table->object = true;
+        hash_kind(state, record->table, false);
         break;
     case RECORD_ANNEX: {
         struct state_table *put = exchange_annex(state, record->table);
@@ -458,7 +471,9 @@ void state_commit(struct state *state)
     assert(state->open);
     if (state->observer) tell_observer(state);
     for (size_t i = 0; i < state->journal_count; i++) {
-        if (state->journal[i].unfit) refit(&state->journal[i]);
+        struct journal_record *record = &state->journal[i];
+        if (record->kind == RECORD_PUT || record->kind == RECORD_REMOVE) fix_kind(record->table);
+        if (record->unfit) refit(record);
     }
     for (size_t i = 0; i < state->journal_count; i++) {
         struct journal_record *record = &state->journal[i];

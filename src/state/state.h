@@ -11,8 +11,9 @@
  * until the transaction ends, because a rollback may restore it. It can be used as before, and state_put may put it
  * back. Only state_pack invalidates pointers to tables that are in the tree.
  *
- * An empty table has a kind, array or object, which its msgpack encoding preserves. A table that loses its last key
- * keeps the kind it had: {1: x} was an array, {"a": x} an object. So a decoded tree behaves like the encoded one.
+ * A table has a kind, array or object, which is part of its content: the hash and the msgpack encoding preserve it. An
+ * object may have any keys. An array that has other keys than 1..n counts as an object, and if it still has them when
+ * the transaction commits, it stays one.
  *
  * All trees of a process share their memory pool: use them on one thread.
  */
@@ -103,7 +104,7 @@ static inline int state_key_compare(struct state_key a, struct state_key b) /* b
 }
 
 /* ---- the tree and its transactions ---- */
-struct state *state_new(void); /* with an empty root */
+struct state *state_new(void); /* with an empty object as its root */
 void state_free(struct state *state);
 struct state_table *state_root(const struct state *state); /* changes with state_put_root */
 uint64_t state_hash(const struct state *state);            /* of the whole tree; updated with every change */
@@ -149,8 +150,10 @@ void state_expect(const struct state_table *table, struct state_key key);
  * `table` is in the tree, be one for which state_table_returns is true. false: it would be nested deeper than
  * VALUE_DEPTH_MAX; nothing was changed, and the caller still owns the table. */
 bool state_put(struct state *state, struct state_table *table, struct state_key key, struct state_value value);
-/* The table at that key; if there is none, puts an empty one there. Null: too deep. */
+/* The table at that key; if there is none, puts an empty object there. Null: too deep. */
 struct state_table *state_make_table(struct state *state, struct state_table *table, struct state_key key);
+/* Turns an empty object into an array, in a transaction. The table must be, or have been, in the tree. */
+void state_make_array(struct state *state, struct state_table *table);
 bool state_put_root(struct state *state, struct state_table *built);
 /* Reorders 1..count (count is at most the length): the element at from[i], counted from 0, moves to i. */
 void state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count);
@@ -165,8 +168,8 @@ struct state_table *state_copy(const struct state_table *table); /* with all its
 void state_discard(struct state_table *built);
 
 /* The fast way to build a record: a small table without tables in it, whose keys are all strings, or 1..n. Sorts the
- * fields, whose keys must differ. `object`: its kind if empty. Null: not a record. The pointer is invalid after
- * the record was put into a table. */
+ * fields, whose keys must differ. `object`: it is an object even without string keys. Null: not a record. The pointer
+ * is invalid after the record was put into a table. */
 #define STATE_FIELDS_MAX 15
 struct state_field {
     struct state_key key;

@@ -237,7 +237,6 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
     struct state_item *item = NULL;
     table->count--;
     table->revision++;
-    if (table->count == 0) table->object = key.is_string || key.integer != 1;
     if (in_run(table, key)) {
         *old = table->array[key.integer - 1];
         cut_run(table, (uint32_t)(key.integer - 1), moved);

@@ -1,6 +1,6 @@
 /*
- * The hash of the tree: the sum, modulo 2^64, of one term per plain value, and one per table (which includes its kind
- * while empty). A term depends only on the path from the root, the key and the value. So a change costs only the terms
+ * The hash of the tree: the sum, modulo 2^64, of one term per plain value, and one per table (which includes its
+ * kind). A term depends only on the path from the root, the key and the value. So a change costs only the terms
  * that it affects, and equal trees have equal hashes.
  */
 #include "state/internal.h"
@@ -54,14 +54,14 @@ uint64_t term_of(uint64_t path, const struct state_field *field)
     return hash_pair(mark, bits);
 }
 
-uint64_t term_of_kind(uint64_t path, uint32_t count, bool object)
+uint64_t term_of_kind(uint64_t path, bool object)
 {
-    return hash_pair(path ^ type_marks[STATE_TABLE], count > 0 ? 0 : object ? 1 : 2);
+    return hash_pair(path ^ type_marks[STATE_TABLE], object);
 }
 
 uint64_t term_of_table(const struct state_table *table)
 {
-    return term_of_kind(table->path, table->count, table->object);
+    return term_of_kind(table->path, state_is_object(table));
 }
 
 uint64_t path_below(uint64_t path, struct state_key key)
@@ -77,7 +77,7 @@ uint64_t path_of(const struct state_table *table, struct state_key key)
 __attribute__((flatten))
 uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object)
 {
-    uint64_t sum = term_of_kind(path, count, object);
+    uint64_t sum = term_of_kind(path, object);
     for (unsigned i = 0; i < count; i++) sum += term_of(path, &fields[i]);
     return sum;
 }
@@ -87,7 +87,7 @@ uint64_t terms_of_packed(uint64_t path, const struct packed *packed)
 {
     struct state_field field;
     struct packed_reader reader = packed_read(packed);
-    uint64_t sum = term_of_kind(path, reader.count, reader.object);
+    uint64_t sum = term_of_kind(path, reader.object);
     while (packed_next(&reader, &field)) sum += term_of(path, &field);
     return sum;
 }

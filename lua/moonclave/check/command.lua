@@ -3,6 +3,7 @@
 local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsm"
+local json_types = require "moonclave.check.json_types"
 local names = require "moonclave.sim.names"
 local replay = require "moonclave.check.replay"
 local source = require "moonclave.check.source"
@@ -33,14 +34,18 @@ end } }]]
 local READ = { version = true, init = true, migrate = true, arguments = true, commands = true, queries = true,
   redis = true }
 
--- Finds mistyped fields: `querys` would be ignored.
-local function check_fields(files, findings)
+-- Returns the names of the fields of the table that fsm.lua returns.
+local function fields_of(files)
   local around = { ["fsm.lua"] = FIELDS, ["the app.lua"] = files["fsm.lua"] }
   for path, text in pairs(files) do around[path] = around[path] or text end
   local machine = fsm.new()
-  if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return end
-  local _, fields = machine:query "fields"
-  for _, name in ipairs(fields) do
+  if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return {} end
+  return (select(2, machine:query "fields"))
+end
+
+-- Finds mistyped fields: `querys` would be ignored.
+local function check_fields(files, findings)
+  for _, name in ipairs(fields_of(files)) do
     if not READ[name] then
       findings[#findings + 1] = finding_of("fsm.lua", "unread", ("nothing reads `%s`: a state machine has version, " ..
         "init, commands, queries, arguments, redis and migrate"):format(name))
@@ -98,6 +103,19 @@ local function check_statuses(tally, findings)
   end
 end
 
+-- These are notes, because an app may return whatever its clients have stored. An app for Redis clients gets none,
+-- because it writes some replies as tables with one field, such as { ok = "OK" }.
+local function check_json_types(app, results, findings)
+  for _, field in ipairs(fields_of(fsm.files(app.bundle))) do
+    if field == "redis" then return end
+  end
+  for _, name in ipairs(names.of(results.unstable)) do
+    findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "json type", note = true,
+      text = ("%s: %s is a JSON array in one call and an object in another: make it with moonclave.object {} or " ..
+        "moonclave.array {}"):format(name, results.unstable[name]) }
+  end
+end
+
 local function check_replay(path, options, findings)
   local app, problem = apps.load(path)
   if not app then
@@ -106,7 +124,8 @@ local function check_replay(path, options, findings)
     findings[#findings + 1] = finding_of(file, "sim.lua", problem)
     return 0
   end
-  local fine, differs, failures, tally = pcall(replay.run, app, options.entries, options.seed)
+  local results = json_types.new()
+  local fine, differs, failures, tally = pcall(replay.run, app, options.entries, options.seed, results)
   if not fine then
     findings[#findings + 1] = finding_of("fsm.lua", "replay", differs)
     return 0
@@ -120,6 +139,7 @@ local function check_replay(path, options, findings)
   end
   check_done(app, tally, findings)
   check_statuses(tally, findings)
+  check_json_types(app, results, findings)
   return options.entries
 end
 

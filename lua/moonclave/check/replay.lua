@@ -71,14 +71,16 @@ end
 ---@param app moonclave.sim.app
 ---@param entries integer
 ---@param seed integer
+---@param results moonclave.check.json_types  gets every result
 ---@return string? divergence
 ---@return table<string, string> failures
 ---@return table<string, moonclave.sim.tried> tally
-function M.run(app, entries, seed)
+function M.run(app, entries, seed, results)
   local list, failures, tally = { command = {}, query = {} }, {}, {}
   local scenario = app:scenario()
   local function answered(kind, name, arguments, code, reply)
     note(tally, kind, name, code, reply)
+    if code == "ok" then results:note(name, reply) end
     local operation = { kind = kind, name = name, arguments = arguments }
     operation[code == "ok" and "result" or "error"] = reply
     if scenario.answered then scenario.answered(operation) end

@@ -128,24 +128,9 @@ local function only_loads(scope, seen)
   return scope.uses ~= nil
 end
 
--- `state.x = t`, table.insert(state.list, t): t is copied there.
-local function note_copy(self, value, line)
-  self.second:store(value, line)
-  local variable = value and value.kind == "name" and value.variable
-  if variable and variable.value and variable.value.kind == "table" then
-    self.copied[variable] = { line = line, scope = reader.scope(self) }
-  end
-end
-
 local function changes(self, node, root, what)
   local variable = root.variable
   if not variable then return end
-  local copied = self.copied[variable]
-  if copied and copied.scope == reader.scope(self) then
-    find(self, node.line, "lost write", "%s changes a table after it was copied into the state in line %d. The " ..
-      "state keeps the old copy: change the table before that, or through the state", what, copied.line)
-    return
-  end
   local origin = origin_of(variable)
   if is_module_level(self, origin) and not is_of_state(variable) then kept_outside(self, node, origin, what) end
 end
@@ -157,14 +142,13 @@ function listener:assign(target, value)
     elseif is_module_level(self, target.variable) then
       kept_outside(self, target, target.variable, "this assignment")
     else
-      self.copied[target.variable] = nil
       target.variable.value = value
     end
     return
   end
   local root = root_of(target)
   if not root then return end
-  if root.variable and is_of_state(root.variable) then return note_copy(self, value, target.line) end
+  if root.variable and is_of_state(root.variable) then return self.second:store(value, target.line) end
   if not root.variable then
     if target.base == root then self.written[#self.written + 1] = { name = path_of(target), line = target.line } end
     return
@@ -172,7 +156,7 @@ function listener:assign(target, value)
   changes(self, target, root, ("`%s = ...`"):format(path_of(target)))
 end
 
--- table.insert(t, ...) changes t; a table that is inserted into the state is copied.
+-- table.insert(t, ...) and its relatives change t.
 function listener:call(node)
   local target = node.target
   target.called = true
@@ -184,7 +168,7 @@ function listener:call(node)
   local root = changed and root_of(changed)
   if not root then return end
   if root.variable and is_of_state(root.variable) then
-    if target.key == "insert" then note_copy(self, node.arguments[#node.arguments], node.line) end
+    if target.key == "insert" then self.second:store(node.arguments[#node.arguments], node.line) end
     return
   end
   if target.key == "move" and #node.arguments < 5 then return end
@@ -242,7 +226,7 @@ end
 ---@param sandbox fun(path: string): string?  what is wrong with a global or its member; nil: it exists
 ---@return moonclave.check.finding[]
 function M.check(file, text, sandbox)
-  local self = setmetatable({ file = file, findings = {}, globals = {}, written = {}, copied = {} }, listener)
+  local self = setmetatable({ file = file, findings = {}, globals = {}, written = {} }, listener)
   self.second = releases.new(self, function(line, rule, what) find(self, line, rule, "%s", what) end)
   local comments = reader.read(text, self)
   check_globals(self, sandbox)

@@ -11,10 +11,10 @@ what to do about it:
   release       code whose outcome differs between releases of Lua: a caught error text in the state, a __close that
                 raises, the length of a list with a nil in it ...
   kept outside  a variable outside the state that a function changes after loading
-  lost write    a change to a table after it was copied into the state
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
   never done    a command or query that always fails
   status        an HTTP status of an error that is not a number from 400 to 599
+  json type     a result that is a JSON array in one call and an object in another
   unread        a field of fsm.lua or api.lua that nodes do not use
   diverges      machines that disagree
 

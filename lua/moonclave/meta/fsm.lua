@@ -114,11 +114,18 @@ null = nil
 ---@type userdata
 moonclave.null = nil
 
----Marks a table as a map. Without the mark, an empty table is sent as an array.
+---Marks a table as a JSON object, even if it is empty or has the keys 1..n. Returns the table; for nil, a new one.
 ---@generic T: table
 ---@param table? T
 ---@return T
 function moonclave.object(table) end
+
+---Marks a table as a JSON array. Use it for a list that may be empty when it is stored: in the state, an unmarked empty
+---table is an object until the first append. Returns the table; for nil, a new one.
+---@generic T: table
+---@param table? T
+---@return T
+function moonclave.array(table) end
 
 ---A plain Lua table with the contents of `value`, a table of the state or any other. Other values are returned as they
 ---are.
