@@ -22,11 +22,20 @@ function commands.TAKE(state, args)
 end
 function queries.always() return true end
 function commands.NEVER(_, args) return { block = args[1], timeout = tonumber(args[2]), otherwise = "over" } end
+function commands.STAY(state, args)
+  if args.ended then state.keys["0ended"] = args.ended return args.ended end
+  return { block = "ready", timeout = tonumber(args[1]), expired = { ended = "expired" },
+    abandoned = { ended = "abandoned " .. args[2] } }
+end
 function commands.WATCH(_, keys) return keys[1] ~= "bad" and keys or error "no token" end
-function commands.EXEC(_, args) return { args.tokens, args.requests } end
+function commands.EXEC(_, args)
+  if args.requests[1] and args.requests[1][1] == "SESSION" then return args.databases end
+  return { args.tokens, args.requests }
+end
 fsm.redis = {
   SET = { "command", arity = 3 }, GET = { "query", arity = 2 }, INCR = "command", REFUSE = "command", LOOP = "command",
   VALUE = "query", PUBLISH = "command", PUSH = "command", TAKE = { "command", arity = -2, blocks = true },
   WATCH = "command", EXEC = "command", SESSION = "command", NEVER = { "command", blocks = true },
+  STAY = { "command", blocks = true },
 }
 return fsm

@@ -165,10 +165,14 @@ describe("the Redis door of one node", function()
     assert.same({ {}, {} }, last "WATCH a;UNWATCH;MULTI;EXEC;")
     assert.same({ {}, {} }, last "WATCH a;MULTI;INCR;DISCARD;MULTI;EXEC;")
     assert.same(QUEUED, last "MULTI;GET a;")
-    for _, commands in ipairs { "GET;EXEC;", "MULTI;NOPE;EXEC;", "MULTI;SELECT 1;EXEC;", "WATCH bad;MULTI;EXEC;" } do
+    for _, commands in ipairs { "GET;EXEC;", "MULTI;NOPE;EXEC;", "MULTI;SUBSCRIBE a;EXEC;", "MULTI;SELECT;EXEC;",
+      "WATCH bad;MULTI;EXEC;" } do
       refused("^EXECABORT", last(commands))
     end
     refused("^ERR EXEC without MULTI", client:call "EXEC")
+    assert.same({ 0, OK, 3, { err = "ERR DB index is out of range" }, OK, 3, "ann" },
+      last "MULTI;SESSION;SELECT 3;INCR;SELECT 16;CLIENT SETNAME ann;INCR;CLIENT GETNAME;EXEC;")
+    assert.matches(" name=ann .* db=3 ", last "MULTI;SELECT 4;CLIENT SETNAME bob;DISCARD;CLIENT INFO;")
   end)
 
   cluster.it("blocks until there is something to take, or the time is over", function()
@@ -189,6 +193,20 @@ describe("the Redis door of one node", function()
     for _, words in ipairs { "always 20", "ready 20.5", "ready -1" } do
       client:write("NEVER " .. words .. "\r\n")
       assert.equal("over", (client:receive(10000)))
+    end
+  end)
+
+  cluster.it("tells the app when a wait has expired, and when its client has left", function()
+    local client <close> = connect(c)
+    assert.equal("expired", client:call("STAY", 10, "never"))
+    for _, when in ipairs { "waiting", "sending" } do
+      local leaver <close> = connect(c)
+      leaver:send { "STAY", 0, when }
+      if when == "waiting" then
+        cluster.eventually("it waits", function() return client:call("INFO", "clients"):find "blocked_clients:1" end)
+      end
+      leaver.socket:shutdown()
+      cluster.eventually("the app is told", function() return client:call("GET", "ended") == "abandoned " .. when end)
     end
   end)
 

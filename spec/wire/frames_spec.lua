@@ -108,6 +108,12 @@ local golden = {
     snapshot_term = 8, attempt = 3, status = 1, offset = 0, match = 1002 },
     [[12000000 0a 00 0000 f9626a7663d1f059
       99a26e32a26e3109cd03e808030100cd03ea]] },
+  { "subscriptions", { type = "subscriptions", previous = 4, sequence = 7, changes = "\xc3\xc2\xa4news" },
+    [[0c000000 44 00 0000 966f6096d3c31ff9
+      930407c407c3c2a46e657773]] },
+  { "subscriptions_ack", { type = "subscriptions_ack", sequence = 7 },
+    [[02000000 45 00 0000 d4f77e49dd949a32
+      9107]] },
 }
 
 local function frame_of(name)
@@ -118,7 +124,7 @@ end
 
 local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, timeout_now = 8, install_snapshot = 9,
   snapshot_result = 10, read_index = 11, read_index_result = 12, hello = 64, hello_refused = 65,
-  forward = 66, forward_reply = 67 }
+  forward = 66, forward_reply = 67, subscriptions = 68, subscriptions_ack = 69 }
 
 -- Elements that the first programs did not write.
 local LATER = { hello = { "life", "memory_bytes", "term", "committed", "committed_term", "leads_until", "libc",
@@ -235,7 +241,7 @@ describe("a frame's limits", function()
   end)
 
   it("an unknown type is refused by its number", function()
-    for _, number in ipairs { 0, 5, 7, 13, 31, 63, 68, 255 } do
+    for _, number in ipairs { 0, 5, 7, 13, 31, 63, 70, 255 } do
       local text = expect.failure("version", wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000))
       assert.matches("type " .. number .. " is not known", text, 1, true)
       assert.is_nil((wire.decode(framed(number, "\x90"))))

@@ -24,6 +24,8 @@ static void incoming_close(struct incoming *incoming)
     *incoming->back = incoming->next;
     if (incoming->next != NULL) incoming->next->back = incoming->back;
     incoming->stream = NULL;
+    const struct raft_id id = raft_id_of(incoming->accepted ? incoming->from.id : "");
+    if (incoming->accepted && !incoming_from(incoming->node, &id)) redis_peer_closed(incoming->node, &id);
     if (!incoming->reading) memory_free(incoming);
 }
 
@@ -100,6 +102,12 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
             return true;
         host_forward_reply(host, &incoming->from, frame->forward_reply.ticket, &frame->forward_reply.reply);
         return true;
+    case WIRE_SUBSCRIPTIONS:
+    case WIRE_SUBSCRIPTIONS_ACK: {
+        const struct raft_id from = raft_id_of(incoming->from.id);
+        redis_peer_frame(incoming->node, &from, frame);
+        return true;
+    }
     default:
         break;
     }

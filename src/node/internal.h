@@ -30,6 +30,7 @@ struct repl;
 struct operation;
 struct peers;
 struct door;
+struct wire_frame;
 
 /* To be run once the host has returned. Embedded in its owner; listed at most once. */
 struct later {
@@ -279,6 +280,9 @@ void peers_want(void *node, const struct host_peer *peers, size_t count);
 void peers_send(void *node, const struct raft_message *message);
 void peers_forward(void *node, const struct raft_id *to, uint64_t ticket, const struct request *request);
 void peers_forward_reply(void *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply);
+/* false: the frame was certainly not sent. */
+bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame);
+bool peers_connected(struct node *node, const struct raft_id *id); /* can frames be sent to that node? */
 void peers_hello_again(struct node *node); /* this node's hello has changed */
 /* After the secrets have changed: reconnects with the first secret, and uses the old connections until then. Call it
  * repeatedly for a while, to cover connections that are still being set up. */
@@ -298,6 +302,10 @@ void redis_shut(struct node *node); /* accepts no more connections */
 void redis_end(struct node *node);  /* after its connections are closed */
 void redis_waited(void *client, const struct reply *reply);
 void redis_batch_reply(void *batch, const struct reply *reply);
+/* Events of the connections between nodes. They are also called on a node that has no Redis port. */
+void redis_peer_reached(struct node *node, const struct raft_id *id); /* a new connection to it takes frames */
+void redis_peer_closed(struct node *node, const struct raft_id *id);  /* its last connection to this node has ended */
+void redis_peer_frame(struct node *node, const struct raft_id *from, const struct wire_frame *frame);
 
 /* ---- platform.c ---- */
 

@@ -38,8 +38,7 @@ static bool room_for(struct outgoing *peer)
     return false;
 }
 
-/* False: the frame was certainly not sent. */
-static bool send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame)
+bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame)
 {
     struct outgoing *peer = peers_find(node->peers, to);
     if (peer == NULL || !peer->ready || !room_for(peer)) return false;
@@ -47,9 +46,16 @@ static bool send_frame(struct node *node, const struct raft_id *to, const struct
     return true;
 }
 
+bool peers_connected(struct node *node, const struct raft_id *id)
+{
+    const struct outgoing *peer = peers_find(node->peers, id);
+    return peer != NULL && peer->ready;
+}
+
 void peers_send(void *node, const struct raft_message *message)
 {
-    (void)send_frame(node, &message->to, &(struct wire_frame){(enum wire_type)message->type, .message = *message});
+    const struct wire_frame frame = {(enum wire_type)message->type, .message = *message};
+    (void)peers_send_frame(node, &message->to, &frame);
 }
 
 /* The request was certainly not done: the host learns this after it has returned. */
@@ -70,14 +76,14 @@ static void return_forward(void *context)
 void peers_forward(void *node, const struct raft_id *to, uint64_t ticket, const struct request *request)
 {
     const struct wire_frame frame = {.type = WIRE_FORWARD, .forward = {ticket, *request}};
-    if (!send_frame(node, to, &frame))
+    if (!peers_send_frame(node, to, &frame))
         node_later_bytes(node, return_forward, ticket, ERROR_UNAVAILABLE, slice_text(to->text));
 }
 
 /* If the reply is not sent, the client will be told that the outcome is unknown. */
 void peers_forward_reply(void *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply)
 {
-    (void)send_frame(node, to, &(struct wire_frame){WIRE_FORWARD_REPLY, .forward_reply = {ticket, *reply}});
+    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_FORWARD_REPLY, .forward_reply = {ticket, *reply}});
 }
 
 void peers_hello_again(struct node *node)
@@ -218,7 +224,9 @@ static void greeted(struct outgoing *peer, const struct hello *hello)
     peer->failed_before = false;
     net_peer_good(peer->connection);
     if (peer->former != NULL) take_place(peer);
-    if (first) host_peer_reached(node->host, &peer->id);
+    if (!first) return;
+    redis_peer_reached(node, &peer->id);
+    host_peer_reached(node->host, &peer->id);
 }
 
 static void refused(struct outgoing *peer, const struct wire_frame *frame)

@@ -2,8 +2,8 @@
  * Connections of Redis clients: see redis.h.
  *
  * A command that blocks has found nothing, and names a query. The connection waits until that query is true, as a live
- * query on this node, and then sends the command again. So the log holds only attempts, and no node keeps anything for
- * a client of another.
+ * query on this node, and then sends the command again. An app that keeps its waiting clients in the state also has the
+ * command sent when the time is over, and when the client has left.
  */
 #include "node/redis.h"
 
@@ -23,6 +23,9 @@
 struct redis_wait {
     struct buffer query;     /* a batch; without a call for redis_await */
     struct buffer otherwise; /* the reply when the time is over, as msgpack; empty for redis_await */
+    struct buffer expired;   /* the arguments for a last attempt when the time is over; empty: there is none */
+    struct buffer abandoned; /* the arguments for a call if the wait ends in any other way; empty: there is none */
+    bool last;               /* the last attempt has been made */
     uint64_t until_ms;       /* UINT64_MAX: for ever */
     uint64_t asked_ms;
     char tag[LIVE_TAG_MAX];
@@ -30,7 +33,8 @@ struct redis_wait {
 
 struct resp_writer redis_writer(struct redis_client *client)
 {
-    return (struct resp_writer){net_stream_output(client->stream), client->three, channels_receivers, client->door};
+    struct buffer *out = client->announced != 0 ? &client->held : net_stream_output(client->stream);
+    return (struct resp_writer){out, client->three, channels_receivers, client->door};
 }
 
 static bool is_stranger(const struct redis_client *client)
@@ -95,9 +99,54 @@ bool redis_next_call(const struct redis_client *client, size_t *at, struct slice
     return false;
 }
 
+/* Appends a step with the same call, but other arguments. */
+static void append_changed(struct buffer *steps, enum step_kind kind, struct slice call, struct slice arguments)
+{
+    struct mp_reader reader = mp_reader_of(call);
+    struct slice old = {0};
+    uint32_t count = 0;
+    mp_read_array(&reader, &count);
+    assert(count >= 4);
+    for (int i = 0; i < 4; i++) mp_skip(&reader, &old); /* the arguments are the fourth element */
+    buffer_append(steps, &(struct step){(uint32_t)(call.size - old.size + arguments.size), kind}, sizeof(struct step));
+    buffer_append(steps, call.data, (size_t)(old.data - call.data));
+    buffer_append_slice(steps, arguments);
+    buffer_append(steps, reader.at, (size_t)(reader.end - reader.at));
+}
+
+/* Gives the only step that is left, a command that blocks, other arguments. */
+static void set_arguments(struct redis_client *client, struct slice arguments)
+{
+    struct buffer steps = {0};
+    struct slice call;
+    step_at(client, client->steps_done, &call);
+    append_changed(&steps, STEP_BLOCKS, call, arguments);
+    buffer_deinit(&client->steps);
+    client->steps = steps;
+    client->steps_done = 0;
+}
+
+/* Tells the app that the client of this call no longer waits. Nobody gets the reply. */
+static void abandon(struct redis *door, struct slice call, struct slice arguments)
+{
+    if (door->listener == NULL) return; /* a node that stops takes no more requests */
+    struct redis_client *client = memory_zero(1, sizeof *client);
+    *client = (struct redis_client){.door = door, .detached = true, .writes = true};
+    append_changed(&client->steps, STEP_CALL, call, arguments);
+    batches_add(client);
+}
+
 static void end_wait(struct redis_client *client)
 {
+    struct slice call;
     if (client->wait == NULL) return;
+    if (client->wait->abandoned.size > 0) {
+        step_at(client, client->steps_done, &call);
+        abandon(client->door, call, buffer_slice(&client->wait->abandoned));
+    }
+    client->door->blocked -= client->wait->otherwise.size > 0;
+    buffer_deinit(&client->wait->expired);
+    buffer_deinit(&client->wait->abandoned);
     buffer_deinit(&client->wait->query);
     buffer_deinit(&client->wait->otherwise);
     memory_free(client->wait);
@@ -151,11 +200,11 @@ static uint64_t timeout_ends_ms(struct slice result, uint64_t now_ms)
 }
 
 /* false: the result is the command's reply. */
-static bool block(struct redis_client *client, struct slice call, struct slice result)
+static bool block(struct redis_client *client, struct slice result)
 {
-    struct slice query, name, value, nil = slice_text("\xc0");
-    struct mp_reader reader = mp_reader_of(call);
-    uint32_t four;
+    struct slice query, value, nil = slice_text("\xc0");
+    bool last = client->wait != NULL && client->wait->last;
+    if (client->wait != NULL) buffer_clear(&client->wait->abandoned); /* the app has answered */
     if (!mp_get_string(result, "block", &query)) return false;
     uint64_t until_ms = timeout_ends_ms(result, net_turn_ms(client->door->node->net));
     begin_wait(client, client->wait != NULL ? client->wait->until_ms : until_ms, 1);
@@ -166,12 +215,10 @@ static bool block(struct redis_client *client, struct slice call, struct slice r
     mp_write_integer(out, client->database);
     mp_write_raw(out, mp_map_get(result, "arguments", &value) ? value : nil);
     buffer_append_slice(&client->wait->otherwise, mp_map_get(result, "otherwise", &value) ? value : nil);
-    if (mp_map_get(result, "retry", &value) && mp_read_array(&reader, &four) && mp_read_string(&reader, &name) &&
-        mp_skip(&reader, NULL) && mp_skip(&reader, NULL)) {
-        client->steps.size = (size_t)(reader.at - client->steps.data); /* the arguments are last */
-        mp_write_raw(&client->steps, value);
-        close_step(client, client->steps_done, STEP_BLOCKS);
-    }
+    client->door->blocked++;
+    if (mp_map_get(result, "expired", &value) && !last) buffer_append_slice(&client->wait->expired, value);
+    if (mp_map_get(result, "abandoned", &value)) buffer_append_slice(&client->wait->abandoned, value);
+    if (mp_map_get(result, "retry", &value)) set_arguments(client, value);
     return true;
 }
 
@@ -202,6 +249,16 @@ static void give(struct redis_client *client, const struct reply *reply)
     pass_step(client);
 }
 
+static void time_out(struct redis_client *client)
+{
+    struct redis_wait *wait = client->wait;
+    wait->last = wait->expired.size > 0;
+    if (wait->last)
+        set_arguments(client, buffer_slice(&wait->expired));
+    else
+        give(client, &(struct reply){ERROR_OK, buffer_slice(&wait->otherwise)});
+}
+
 static void blocked_waited(struct redis_client *client, struct reply reply)
 {
     struct redis_wait *wait = client->wait;
@@ -221,7 +278,7 @@ static void blocked_waited(struct redis_client *client, struct reply reply)
     else if (reply.code != ERROR_OK && !leaderless)
         give(client, &reply);
     else if (now_ms >= wait->until_ms)
-        give(client, &(struct reply){ERROR_OK, buffer_slice(&wait->otherwise)});
+        time_out(client);
     else if (!ready)
         client->stage = REDIS_WAITS;
 }
@@ -244,11 +301,27 @@ void redis_waited(void *context, const struct reply *reply)
 
 /* ---- answers ---- */
 
+/* The connection is closed. A command that has blocked meanwhile is abandoned at once. */
+static void answer_closed(struct redis_client *client, const struct reply *reply)
+{
+    struct slice call, query, arguments;
+    if (!redis_next_call(client, &client->steps_done, &call)) return;
+    bool blocks = step_at(client, client->steps_done - call.size - sizeof(struct step), &call).kind == STEP_BLOCKS;
+    if (blocks && reply->code == ERROR_OK && mp_get_string(reply->body, "block", &query) &&
+        mp_map_get(reply->body, "abandoned", &arguments))
+        abandon(client->door, call, arguments);
+}
+
 /* A node that stops does not answer what it has not done: clients send that again on their next connection. */
 void redis_answer(struct redis_client *client, const struct reply *reply)
 {
     struct slice call;
-    if (client->stream == NULL || client->steps_done == client->steps.size || reply->code == ERROR_SHUTTING_DOWN) {
+    if (client->stream == NULL) {
+        answer_closed(client, reply);
+        return;
+    }
+    if (client->steps_done == client->steps.size || reply->code == ERROR_SHUTTING_DOWN) {
+        end_wait(client);
         client->steps_done = client->steps.size;
         client->quits = true;
         return;
@@ -258,7 +331,10 @@ void redis_answer(struct redis_client *client, const struct reply *reply)
         redis_watch(client, reply->body);
         buffer_append_text(net_stream_output(client->stream), "+OK\r\n");
         pass_step(client);
-    } else if (kind != STEP_BLOCKS || reply->code != ERROR_OK || !block(client, call, reply->body)) {
+    } else if (kind == STEP_EXEC) {
+        redis_executed(client, reply);
+        pass_step(client);
+    } else if (kind != STEP_BLOCKS || reply->code != ERROR_OK || !block(client, reply->body)) {
         give(client, reply);
     }
 }
@@ -268,6 +344,8 @@ void redis_resume(struct redis_client *client)
     if (client->stage == REDIS_QUEUED) client->stage = REDIS_RESUMES;
     if (client->stream != NULL)
         node_later(client->door->node, &client->later);
+    else if (client->detached && client->steps_done < client->steps.size && client->door->listener != NULL)
+        batches_add(client);
     else
         redis_free(client);
 }
@@ -287,7 +365,7 @@ static void add_reply(struct redis_client *client, struct slice reply)
 {
     bool waits = client->steps.size > 0;
     if (waits) buffer_append(&client->steps, &(struct step){(uint32_t)reply.size, STEP_REPLY}, sizeof(struct step));
-    buffer_append_slice(waits ? &client->steps : net_stream_output(client->stream), reply);
+    buffer_append_slice(waits ? &client->steps : redis_writer(client).out, reply);
 }
 
 /* Serves commands until one must wait. true: all complete ones are served. */
@@ -295,7 +373,8 @@ static bool read_commands(struct redis_client *client)
 {
     struct redis *door = client->door;
     uint64_t until_us = 0;
-    while (!client->sealed && !client->quits && client->steps.size < STEPS_BYTES && has_room(client)) {
+    while (!client->sealed && !client->quits && client->announced == 0 && client->steps.size < STEPS_BYTES &&
+           has_room(client)) {
         struct redis_call call = {client, .out = {&door->reply, client->three, channels_receivers, door}};
         struct error error;
         size_t used;
@@ -312,6 +391,7 @@ static bool read_commands(struct redis_client *client)
             call.count = door->command.count;
             redis_serve(&call);
             if (call.again) break;
+            if (client->announced != 0) remote_hold(client);
             client->awaited = AWAIT_NONE;
             door->node->metrics.redis_commands++;
         }
@@ -408,6 +488,7 @@ void redis_close(void *context)
     node_forget_later(node, &client->later);
     place_leave(node, &client->place);
     end_wait(client);
+    remote_forget(client);
     redis_forget(client);
     if (client->stage != REDIS_QUEUED) redis_free(client);
 }
@@ -451,6 +532,7 @@ enum error_code redis_open(struct node *node, struct error *error)
     door->node = node;
     batches_open(door);
     channels_open(door);
+    remote_open(door);
     return door_listen(node, node->options->redis, "--redis", accepted, &door->listener, error);
 }
 
@@ -469,6 +551,7 @@ void redis_end(struct node *node)
     redis_shut(node);
     fsm_subscribe(node->fsm, NULL);
     batches_close(door);
+    remote_close(door);
     resp_command_deinit(&door->command);
     buffer_deinit(&door->reply);
     memory_free(door->subscriptions);

@@ -6,6 +6,7 @@
  *   redis_commands.c  the commands that the door answers itself, and transactions
  *   redis_server.c    of those, the ones about the server: CLIENT, COMMAND, CONFIG, INFO, WAIT
  *   redis_channels.c  subscriptions
+ *   redis_remote.c    how the nodes tell each other about their subscriptions
  *
  * A connection reads the commands that have arrived into `steps`, and reads no more until all are answered. It has
  * calls in at most one batch at a time, because batches that are sent again may overtake each other.
@@ -22,7 +23,14 @@
 /* A step is this head, then `size` bytes: a call of a batch, or a reply that waits for the steps before it. */
 struct step {
     uint32_t size;
-    enum step_kind { STEP_REPLY, STEP_CALL, STEP_WATCH, STEP_BLOCKS } kind; /* the last two end the steps */
+    enum step_kind {
+        STEP_REPLY,
+        STEP_CALL,
+        /* No step may follow these, because their replies change what the connection does next. */
+        STEP_WATCH,
+        STEP_EXEC, /* of a transaction that also has commands of the node, such as SELECT */
+        STEP_BLOCKS,
+    } kind;
 };
 
 enum redis_stage {
@@ -36,6 +44,13 @@ enum redis_stage {
 struct redis_list {
     struct buffer bytes;
     uint32_t count;
+};
+
+/* What a connection has collected since MULTI. */
+struct redis_queue {
+    struct redis_list requests, databases; /* the app's commands, and the database of each */
+    struct redis_list own; /* the node's commands: for each, the number of requests before it, then its words */
+    unsigned database;     /* as the queued SELECT commands leave it */
 };
 
 struct redis_client {
@@ -55,6 +70,7 @@ struct redis_client {
     struct ticket_list tickets;
     enum { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED, AWAIT_NO_APP } awaited; /* by the next command: redis_await */
     bool ended, quits; /* the client sends no more; the connection ends after the last step */
+    bool detached;     /* it never had a connection, and only sends the call for an abandoned wait */
     bool dropped;      /* it has missed a message: its `later` closes it */
 
     uint64_t id, began_ms;
@@ -63,8 +79,12 @@ struct redis_client {
     unsigned database;
     bool multi, aborted;
     unsigned unwatched; /* WATCH commands that have given no tokens */
-    struct redis_list queued, watched;
+    struct redis_queue queued, executing; /* executing: while a STEP_EXEC waits for its reply */
+    struct redis_list watched;
     size_t subscriptions, subscribed_bytes;
+    uint64_t announced; /* the frame with its last change of a subscription, until the other nodes have it; or 0 */
+    struct buffer held; /* its output until then */
+    struct redis_client *next_held;
 };
 
 enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
@@ -74,9 +94,10 @@ struct redis {
     struct net_listener *listener;
     struct resp_command command; /* being served */
     struct buffer reply;         /* ... and what the door itself answers */
-    uint64_t last_id, clients;
+    uint64_t last_id, clients, blocked; /* blocked: clients whose command waits */
     struct redis_batches *batches;
-    struct subscription **subscriptions; /* in order */
+    struct redis_remote *remote;
+    struct subscription **subscriptions; /* of all nodes, in order */
     size_t subscription_count, subscription_capacity;
     struct fsm_subscriber subscriber;
 };
@@ -99,12 +120,13 @@ struct redis_command {
         REDIS_IN_MULTI = 4,   /* is not queued */
         REDIS_SUBSCRIBED = 8, /* is allowed while a RESP2 connection has subscriptions */
         REDIS_RELIED_ON = 16, /* by the next commands of a pipeline: so it is not refused for a reason that passes */
+        REDIS_NO_MULTI = 64,  /* is refused in a transaction */
     } flags;
     void (*run)(struct redis_call *call);
 };
 
 /* ---- redis.c ---- */
-struct resp_writer redis_writer(struct redis_client *client); /* straight to the connection */
+struct resp_writer redis_writer(struct redis_client *client); /* to the connection, past the steps */
 void redis_close(void *client);
 void redis_free(struct redis_client *client);
 size_t redis_bytes_max(const struct redis_client *client); /* of one call */
@@ -135,6 +157,8 @@ bool redis_integer(struct redis_call *call, size_t at, int64_t *value);
 bool redis_set_name(struct redis_call *call, struct slice name);
 void redis_other_subcommand(struct redis_call *call, const char *command, const char *known); /* HELP, or an error */
 void redis_watch(struct redis_client *client, struct slice tokens);
+/* Writes the reply of a STEP_EXEC. If the transaction was done, runs the node's commands that it has queued. */
+void redis_executed(struct redis_client *client, const struct reply *reply);
 void redis_forget(struct redis_client *client); /* its name, transaction and subscriptions */
 
 /* ---- redis_server.c ---- */
@@ -152,5 +176,19 @@ void channels_describe(struct redis_call *call);
 void channels_leave(struct redis_client *client);
 uint64_t channels_receivers(void *door, struct slice channel);
 bool channels_match(struct slice pattern, struct slice text);
+/* Calls remote_announce for each subscription of this node's clients. */
+void channels_announce_all(struct redis *door);
+/* A client of another node has subscribed or unsubscribed. `peer` is a number for that node, from 1. */
+void channels_change_remote(struct redis *door, uint64_t peer, bool added, bool pattern, struct slice name);
+void channels_forget_remote(struct redis *door, uint64_t peer);
+
+/* ---- redis_remote.c ---- */
+void remote_open(struct redis *door);
+void remote_close(struct redis *door);
+/* Tells the other nodes about a change of a subscription. Returns the number for client->announced. */
+uint64_t remote_announce(struct redis *door, bool added, bool pattern, struct slice name);
+/* Lets the client wait until the other nodes have client->announced; then sends client->held, and runs its `later`. */
+void remote_hold(struct redis_client *client);
+void remote_forget(struct redis_client *client); /* it is being closed */
 
 #endif

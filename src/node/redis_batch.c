@@ -92,7 +92,8 @@ static void send_batch(struct redis *door, enum redis_lane lane)
     for (struct redis_client *client; !full && (client = take_first(&batches->lanes[lane])) != NULL;) {
         struct slice call;
         client->taken = 0;
-        for (size_t at = client->steps_done; client->stream != NULL && redis_next_call(client, &at, &call);) {
+        bool wanted = client->stream != NULL || client->detached;
+        for (size_t at = client->steps_done; wanted && redis_next_call(client, &at, &call);) {
             full = count == CALLS_MAX || (count > 0 && batches->calls.size + call.size > most);
             if (full) break;
             buffer_append_slice(&batches->calls, call);

@@ -1,7 +1,9 @@
 /*
- * Subscriptions of Redis clients. They belong to this node. Every node applies the command that publishes, and hands
- * the message to its own subscribers. So a subscriber gets each message once and in order, also through elections.
- * One that would miss a message is disconnected.
+ * Subscriptions of Redis clients. Every node applies the command that publishes, and hands the message to its own
+ * subscribers. So a subscriber gets each message once and in order, also through elections. One that would miss a
+ * message is disconnected.
+ *
+ * The list also has the subscriptions of the other nodes (redis_remote.c), which PUBSUB and PUBLISH only count.
  */
 #include "node/redis.h"
 
@@ -13,7 +15,8 @@
 struct subscription {
     bool pattern;
     struct slice name; /* after the struct */
-    struct redis_client *client;
+    struct redis_client *client; /* null: it belongs to another node */
+    uint64_t peer;               /* the number of that node; 0: this one */
 };
 
 /* Does the part of the pattern at *at, which is not a star, stand for this byte? Moves *at past the part. */
@@ -59,22 +62,29 @@ bool channels_match(struct slice pattern, struct slice text)
     return at == end;
 }
 
-/* ---- the list: channels, then patterns; by name; by client ---- */
+/* ---- the list: channels, then patterns; by name; by node; by client ---- */
 
 static int compare_names(const struct subscription *a, const struct subscription *b)
 {
     return a->pattern != b->pattern ? a->pattern - b->pattern : slice_compare(a->name, b->name);
 }
 
-/* Where it is, or belongs. Without a client: the first of that name. */
+static int compare(const struct subscription *a, const struct subscription *b)
+{
+    int order = compare_names(a, b);
+    if (order != 0) return order;
+    if (a->peer != b->peer) return a->peer < b->peer ? -1 : 1;
+    uint64_t first = a->client != NULL ? a->client->id : 0, second = b->client != NULL ? b->client->id : 0;
+    return (first > second) - (first < second);
+}
+
+/* Where it is, or belongs. Without a client and a peer: the first of that name. */
 static size_t place_of(const struct redis *door, const struct subscription *wanted)
 {
     size_t low = 0, high = door->subscription_count;
     while (low < high) {
         size_t middle = (low + high) / 2;
-        const struct subscription *one = door->subscriptions[middle];
-        int order = compare_names(one, wanted);
-        if (order < 0 || (order == 0 && wanted->client != NULL && one->client->id < wanted->client->id))
+        if (compare(door->subscriptions[middle], wanted) < 0)
             low = middle + 1;
         else
             high = middle;
@@ -84,8 +94,12 @@ static size_t place_of(const struct redis *door, const struct subscription *want
 
 static bool is_at(const struct redis *door, size_t at, const struct subscription *wanted)
 {
-    return at < door->subscription_count && compare_names(door->subscriptions[at], wanted) == 0 &&
-           (wanted->client == NULL || door->subscriptions[at]->client == wanted->client);
+    return at < door->subscription_count && compare(door->subscriptions[at], wanted) == 0;
+}
+
+static bool is_name_at(const struct redis *door, size_t at, const struct subscription *wanted)
+{
+    return at < door->subscription_count && compare_names(door->subscriptions[at], wanted) == 0;
 }
 
 static size_t first_pattern(const struct redis *door)
@@ -103,15 +117,61 @@ static void add(struct redis *door, size_t at, struct subscription wanted)
     memmove(door->subscriptions + at + 1, door->subscriptions + at,
             (door->subscription_count++ - at) * sizeof(struct subscription *));
     door->subscriptions[at] = copy;
+    if (wanted.client == NULL) return;
+    wanted.client->announced = remote_announce(door, true, wanted.pattern, wanted.name);
     wanted.client->subscriptions++;
     wanted.client->subscribed_bytes += SUBSCRIPTION_BYTES + wanted.name.size;
 }
 
 static void release(struct subscription *subscription)
 {
-    subscription->client->subscriptions--;
-    subscription->client->subscribed_bytes -= SUBSCRIPTION_BYTES + subscription->name.size;
+    struct redis_client *client = subscription->client;
+    if (client != NULL) {
+        client->announced = remote_announce(client->door, false, subscription->pattern, subscription->name);
+        client->subscriptions--;
+        client->subscribed_bytes -= SUBSCRIPTION_BYTES + subscription->name.size;
+    }
     memory_free(subscription);
+}
+
+static void remove_at(struct redis *door, size_t at)
+{
+    release(door->subscriptions[at]);
+    memmove(door->subscriptions + at, door->subscriptions + at + 1,
+            (--door->subscription_count - at) * sizeof(struct subscription *));
+}
+
+/* ---- other nodes ---- */
+
+void channels_announce_all(struct redis *door)
+{
+    for (size_t i = 0; i < door->subscription_count; i++) {
+        const struct subscription *one = door->subscriptions[i];
+        if (one->client != NULL) remote_announce(door, true, one->pattern, one->name);
+    }
+}
+
+void channels_change_remote(struct redis *door, uint64_t peer, bool added, bool pattern, struct slice name)
+{
+    const struct subscription wanted = {pattern, name, .peer = peer};
+    size_t at = place_of(door, &wanted);
+    if (added)
+        add(door, at, wanted);
+    else if (is_at(door, at, &wanted))
+        remove_at(door, at);
+}
+
+void channels_forget_remote(struct redis *door, uint64_t peer)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < door->subscription_count; i++) {
+        struct subscription *one = door->subscriptions[i];
+        if (one->peer == peer)
+            release(one);
+        else
+            door->subscriptions[kept++] = one;
+    }
+    door->subscription_count = kept;
 }
 
 /* ---- commands ---- */
@@ -181,11 +241,7 @@ void channels_unsubscribe(struct redis_call *call)
     for (size_t i = 1; i < call->count; i++) {
         wanted.name = call->words[i];
         size_t at = place_of(door, &wanted);
-        if (is_at(door, at, &wanted)) {
-            release(door->subscriptions[at]);
-            memmove(door->subscriptions + at, door->subscriptions + at + 1,
-                    (--door->subscription_count - at) * sizeof(struct subscription *));
-        }
+        if (is_at(door, at, &wanted)) remove_at(door, at);
         confirm(call, what, &wanted.name, client->subscriptions);
     }
 }
@@ -209,7 +265,9 @@ void channels_describe(struct redis_call *call)
 {
     const struct redis *door = call->client->door;
     size_t patterns = first_pattern(door);
-    if (redis_is(call->words[1], "CHANNELS") && call->count <= 3) {
+    if (!door->node->caught_up) { /* it has just started, and may not have heard from the other nodes */
+        redis_await(call);
+    } else if (redis_is(call->words[1], "CHANNELS") && call->count <= 3) {
         const struct slice *pattern = call->count == 3 ? &call->words[2] : NULL;
         resp_head(&call->out, RESP_ARRAY, list_names(door, 0, patterns, pattern, NULL));
         list_names(door, 0, patterns, pattern, &call->out);
@@ -220,7 +278,7 @@ void channels_describe(struct redis_call *call)
         for (size_t i = 2; i < call->count; i++) {
             const struct subscription wanted = {.name = call->words[i]};
             size_t first = place_of(door, &wanted), at = first;
-            while (is_at(door, at, &wanted)) at++;
+            while (is_name_at(door, at, &wanted)) at++;
             resp_string(&call->out, wanted.name);
             resp_integer(&call->out, (int64_t)(at - first));
         }
@@ -243,8 +301,10 @@ static void drop(struct redis_client *client, const char *why)
 static void deliver(const struct subscription *to, struct slice channel, struct slice message)
 {
     struct redis_client *client = to->client;
+    if (client == NULL) return;
     if (client->place.access.role < ROLE_READ) drop(client, "its token is no longer valid");
-    if (net_stream_queued(client->stream) > client->door->node->options->settings.client_queue_bytes_max)
+    size_t unread = net_stream_queued(client->stream) + client->held.size;
+    if (unread > client->door->node->options->settings.client_queue_bytes_max)
         drop(client, "it does not read its messages (client_queue_bytes_max)");
     if (client->dropped) return;
     const struct resp_writer out = redis_writer(client);
@@ -255,15 +315,16 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
     resp_string(&out, message);
 }
 
-/* Without a message it only counts. */
+/* Delivers the message to this node's subscribers. Without a message it counts those of all nodes. */
 static uint64_t reach(const struct redis *door, struct slice channel, const struct slice *message)
 {
     const struct subscription wanted = {.name = channel};
     uint64_t count = 0;
-    for (size_t at = place_of(door, &wanted); is_at(door, at, &wanted); at++, count++) {
+    for (size_t at = place_of(door, &wanted); is_name_at(door, at, &wanted); at++, count++) {
         if (message != NULL) deliver(door->subscriptions[at], channel, *message);
     }
     for (size_t at = first_pattern(door); at < door->subscription_count; at++) {
+        if (message != NULL && door->subscriptions[at]->client == NULL) continue;
         if (!channels_match(door->subscriptions[at]->name, channel)) continue;
         if (message != NULL) deliver(door->subscriptions[at], channel, *message);
         count++;
@@ -284,8 +345,10 @@ static void published(void *door, struct slice channel, struct slice message)
 static void skipped(void *context)
 {
     const struct redis *door = context;
-    for (size_t i = 0; i < door->subscription_count; i++)
-        drop(door->subscriptions[i]->client, "this node has restored a snapshot, which holds no messages");
+    for (size_t i = 0; i < door->subscription_count; i++) {
+        struct redis_client *client = door->subscriptions[i]->client;
+        if (client != NULL) drop(client, "this node has restored a snapshot, which holds no messages");
+    }
 }
 
 void channels_open(struct redis *door)

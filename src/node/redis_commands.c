@@ -8,6 +8,7 @@
 #include "base/memory.h"
 #include "base/mp_inline.h"
 
+#include <assert.h>
 #include <ctype.h>
 #include <stdlib.h>
 #include <strings.h>
@@ -127,19 +128,32 @@ static void call_listed(struct redis_call *call, const struct fsm_redis *row, en
     redis_end_step(call, begun, kind, row->query);
 }
 
+/* false: the transaction is full, and the client has got an error. */
+static bool may_queue(struct redis_call *call)
+{
+    const struct redis_queue *queued = &call->client->queued;
+    size_t most = redis_bytes_max(call->client);
+    bool room = queued->requests.bytes.size + queued->own.bytes.size <= most;
+    if (!room) resp_error(&call->out, "ERR the transaction has more than %zu bytes (entry_bytes_max)", most);
+    return room;
+}
+
+static void enqueue(struct redis_call *call, struct redis_list *list, const char *name)
+{
+    mp_write_array(&list->bytes, (uint32_t)call->count);
+    mp_write_text(&list->bytes, name);
+    write_words(&list->bytes, call->words + 1, call->count - 1);
+    list->count++;
+    resp_status(&call->out, "QUEUED");
+}
+
 static void queue(struct redis_call *call, const struct fsm_redis *row)
 {
-    struct redis_list *queued = &call->client->queued;
-    if (queued->bytes.size > redis_bytes_max(call->client)) {
-        resp_error(&call->out, "ERR the transaction has more than %zu bytes (entry_bytes_max)",
-                   redis_bytes_max(call->client));
-        return;
-    }
-    mp_write_array(&queued->bytes, (uint32_t)call->count);
-    mp_write_text(&queued->bytes, row->name);
-    write_words(&queued->bytes, call->words + 1, call->count - 1);
-    queued->count++;
-    resp_status(&call->out, "QUEUED");
+    struct redis_queue *queued = &call->client->queued;
+    if (!may_queue(call)) return;
+    mp_write_integer(&queued->databases.bytes, queued->database);
+    queued->databases.count++;
+    enqueue(call, &queued->requests, row->name);
 }
 
 /* In an app without fsm.redis, the words are names and values. false: the app has no such command or query. */
@@ -195,11 +209,18 @@ static void empty(struct redis_list *list)
     list->count = 0;
 }
 
+static void empty_queue(struct redis_queue *queue)
+{
+    empty(&queue->requests);
+    empty(&queue->databases);
+    empty(&queue->own);
+}
+
 static void end_transaction(struct redis_client *client)
 {
     client->multi = client->aborted = false;
     client->unwatched = 0;
-    empty(&client->queued);
+    empty_queue(&client->queued);
     empty(&client->watched);
 }
 
@@ -219,6 +240,7 @@ static void multi(struct redis_call *call)
         call_unlisted(call);
     } else {
         call->client->multi = true;
+        call->client->queued.database = call->client->database;
         ok(call);
     }
 }
@@ -249,11 +271,72 @@ static void exec(struct redis_call *call)
     } else if (needs(call, EXEC) != NULL) {
         size_t begun = redis_begin_step(client, slice_text(EXEC), false);
         struct mp_map map = mp_map_begin(&client->steps);
-        write_list(mp_put(&map, "requests"), &client->queued);
+        write_list(mp_put(&map, "databases"), &client->queued.databases);
+        write_list(mp_put(&map, "requests"), &client->queued.requests);
         write_list(mp_put(&map, "tokens"), &client->watched);
-        redis_end_step(call, begun, STEP_CALL, false);
+        redis_end_step(call, begun, client->queued.own.count > 0 ? STEP_EXEC : STEP_CALL, false);
+        if (client->sealed) {
+            client->executing = client->queued;
+            client->queued = (struct redis_queue){0};
+        }
     }
     if (!call->again) end_transaction(client);
+}
+
+/* The node's commands run after the app's, and only if those were done. But SELECT must already count for the requests
+ * that follow it. */
+static void queue_own(struct redis_call *call, const struct redis_command *own)
+{
+    struct redis_queue *queued = &call->client->queued;
+    int64_t number;
+    if (!may_queue(call)) return;
+    if (redis_is(call->words[0], "SELECT") && slice_integer(call->words[1], &number) && number >= 0 &&
+        number < REDIS_DATABASES)
+        queued->database = (unsigned)number;
+    mp_write_u64(&queued->own.bytes, queued->requests.count);
+    enqueue(call, &queued->own, own->name);
+}
+
+static const struct redis_command *own_row(const char name[FSM_REDIS_NAME_MAX])
+{
+    size_t count;
+    const struct redis_command *rows = redis_own_rows(&count);
+    return bsearch(name, rows, count, sizeof *rows, compare_names);
+}
+
+/* Runs the command that queue_own has written at the reader's position. */
+static void run_queued(struct redis_client *client, struct mp_reader *reader)
+{
+    char name[FSM_REDIS_NAME_MAX];
+    uint32_t count = 0;
+    mp_read_array(reader, &count);
+    assert(count > 0);
+    struct slice *words = memory_zero(count, sizeof *words);
+    for (uint32_t i = 0; i < count; i++) mp_read_string(reader, &words[i]);
+    struct redis_call call = {client, words, count, .out = redis_writer(client)};
+    own_row(redis_name(words[0], true, name))->run(&call);
+    if (call.again) resp_error(&call.out, "TRYAGAIN this node is not ready for %s: send it again", name);
+    memory_free(words);
+}
+
+void redis_executed(struct redis_client *client, const struct reply *reply)
+{
+    const struct redis_queue *queue = &client->executing;
+    struct mp_reader replies = mp_reader_of(reply->body), own = mp_reader_of(buffer_slice(&queue->own.bytes));
+    struct resp_writer out = redis_writer(client);
+    struct slice one;
+    uint32_t count;
+    if (reply->code != ERROR_OK || !mp_read_array(&replies, &count) || count != queue->requests.count) {
+        resp_reply(&out, reply->code, reply->body);
+    } else {
+        resp_head(&out, RESP_ARRAY, count + queue->own.count);
+        for (uint64_t written = 0, before; mp_read_u64(&own, &before); out = redis_writer(client)) {
+            for (; written < before && mp_skip(&replies, &one); written++) resp_reply(&out, ERROR_OK, one);
+            run_queued(client, &own);
+        }
+        while (mp_skip(&replies, &one)) resp_reply(&out, ERROR_OK, one);
+    }
+    empty_queue(&client->executing);
 }
 
 static void discard(struct redis_call *call)
@@ -303,6 +386,7 @@ static void unwatch(struct redis_call *call)
 void redis_forget(struct redis_client *client)
 {
     end_transaction(client);
+    empty_queue(&client->executing);
     channels_leave(client);
     memory_free(client->name);
     client->name = NULL;
@@ -439,7 +523,8 @@ static void select_database(struct redis_call *call)
 
 /* ---- which one ---- */
 
-#define ALWAYS (REDIS_ANYBODY | REDIS_IN_MULTI | REDIS_SUBSCRIBED)
+#define ALWAYS     (REDIS_ANYBODY | REDIS_IN_MULTI | REDIS_SUBSCRIBED)
+#define SUBSCRIBES (REDIS_ALONE | REDIS_SUBSCRIBED | REDIS_NO_MULTI)
 
 const struct redis_command *redis_own_rows(size_t *count)
 {
@@ -455,16 +540,16 @@ const struct redis_command *redis_own_rows(size_t *count)
         {"INFO", -1, 0, server_info},
         {"MULTI", 1, REDIS_RELIED_ON | REDIS_IN_MULTI, multi},
         {"PING", -1, REDIS_SUBSCRIBED, ping},
-        {"PSUBSCRIBE", -2, REDIS_ALONE | REDIS_SUBSCRIBED, channels_subscribe},
-        {"PUBSUB", -2, 0, channels_describe},
-        {"PUNSUBSCRIBE", -1, REDIS_ALONE | REDIS_SUBSCRIBED, channels_unsubscribe},
+        {"PSUBSCRIBE", -2, SUBSCRIBES, channels_subscribe},
+        {"PUBSUB", -2, REDIS_ALONE, channels_describe},
+        {"PUNSUBSCRIBE", -1, SUBSCRIBES, channels_unsubscribe},
         {"QUIT", -1, ALWAYS, quit},
         {"READONLY", 1, REDIS_ALONE, readonly},
         {"READWRITE", 1, REDIS_RELIED_ON | REDIS_ALONE, readonly},
         {"RESET", 1, ALWAYS | REDIS_ALONE, reset},
         {"SELECT", 2, REDIS_RELIED_ON, select_database},
-        {"SUBSCRIBE", -2, REDIS_ALONE | REDIS_SUBSCRIBED, channels_subscribe},
-        {"UNSUBSCRIBE", -1, REDIS_ALONE | REDIS_SUBSCRIBED, channels_unsubscribe},
+        {"SUBSCRIBE", -2, SUBSCRIBES, channels_subscribe},
+        {"UNSUBSCRIBE", -1, SUBSCRIBES, channels_unsubscribe},
         {"UNWATCH", 1, 0, unwatch},
         {"WAIT", 3, 0, server_wait},
         {"WATCH", -2, REDIS_RELIED_ON | REDIS_IN_MULTI, watch},
@@ -477,9 +562,7 @@ void redis_serve(struct redis_call *call)
 {
     struct redis_client *client = call->client;
     char name[FSM_REDIS_NAME_MAX];
-    size_t count;
-    const struct redis_command *own = redis_own_rows(&count);
-    own = bsearch(redis_name(call->words[0], true, name), own, count, sizeof *own, compare_names);
+    const struct redis_command *own = own_row(redis_name(call->words[0], true, name));
     unsigned flags = own != NULL ? own->flags : 0;
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
     bool admitted = (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->place.access.role >= ROLE_READ);
@@ -488,13 +571,14 @@ void redis_serve(struct redis_call *call)
                    "are allowed in this context", redis_name(call->words[0], false, name));
     } else if (own == NULL || (queues && redis_app_row(call, name) != NULL)) {
         call_app(call, name);
-    } else if (queues) {
+    } else if (queues && (flags & REDIS_NO_MULTI)) {
         resp_error(&call->out, "ERR Command not allowed inside a transaction");
-    } else if ((flags & REDIS_ALONE) && client->steps.size > 0) {
+    } else if (!queues && (flags & REDIS_ALONE) && client->steps.size > 0) {
         call->again = true;
     } else if ((admitted || admits(call, ROLE_READ, (struct slice){0})) && fits(call, own->arity)) {
-        checked = false;
-        own->run(call);
+        checked = queues;
+        if (queues) queue_own(call, own);
+        else own->run(call);
     }
     if (checked && client->multi && call->out.out->size > 0 && call->out.out->data[0] == '-') client->aborted = true;
 }

@@ -130,8 +130,8 @@ void server_info(struct redis_call *call)
     info_section(call, &text, "Server", "redis_version:" REDIS_VERSION "\r\nredis_mode:standalone\r\nmoonclave_version:"
                  MOONCLAVE_VERSION "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
                  node->options->id, (int)uv_os_getpid(), (net_turn_ms(node->net) - node->started_ms) / 1000);
-    info_section(call, &text, "Clients", "connected_clients:%" PRIu64 "\r\nmaxclients:%zu", door->clients,
-                 node->clients_max);
+    info_section(call, &text, "Clients", "connected_clients:%" PRIu64 "\r\nmaxclients:%zu\r\nblocked_clients:%" PRIu64,
+                 door->clients, node->clients_max, door->blocked);
     info_section(call, &text, "Memory", "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64
                  "\r\nmaxmemory_policy:noeviction", load.state_bytes, load.state_bytes_max);
     info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");

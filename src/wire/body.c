@@ -54,12 +54,20 @@ static const struct field control_fields[][23] = {
         {.name = "code", PLAIN(forward_reply.reply.code)},
         {.name = "body", AT(forward_reply.reply.body), .kind = FIELD_REST},
     },
+    [WIRE_SUBSCRIPTIONS - WIRE_HELLO] = {
+        {.name = "previous", PLAIN(subscriptions.previous)},
+        {.name = "sequence", PLAIN(subscriptions.sequence)},
+        {.name = "changes", PLAIN(subscriptions.changes)},
+    },
+    [WIRE_SUBSCRIPTIONS_ACK - WIRE_HELLO] = {
+        {.name = "sequence", PLAIN(subscriptions_ack.sequence)},
+    },
 };
 
 const struct field *wire_fields(unsigned type)
 {
-    return type >= WIRE_HELLO && type <= WIRE_FORWARD_REPLY ? control_fields[type - WIRE_HELLO]
-                                                            : raft_message_fields(type);
+    bool control = type >= WIRE_HELLO && type - WIRE_HELLO < sizeof control_fields / sizeof *control_fields;
+    return control ? control_fields[type - WIRE_HELLO] : raft_message_fields(type);
 }
 
 /* ---- writing ---- */

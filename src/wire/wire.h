@@ -53,10 +53,12 @@ enum wire_language wire_language_of(uint8_t first);
  * RAFT_MESSAGE_TABLE; 1 to 31 are reserved for them. */
 /* clang-format off */
 #define WIRE_TABLE(X) \
-    X(HELLO,         64, "hello") \
-    X(HELLO_REFUSED, 65, "hello_refused") \
-    X(FORWARD,       66, "forward") \
-    X(FORWARD_REPLY, 67, "forward_reply")
+    X(HELLO,             64, "hello") \
+    X(HELLO_REFUSED,     65, "hello_refused") \
+    X(FORWARD,           66, "forward") \
+    X(FORWARD_REPLY,     67, "forward_reply") \
+    X(SUBSCRIPTIONS,     68, "subscriptions") \
+    X(SUBSCRIPTIONS_ACK, 69, "subscriptions_ack")
 /* clang-format on */
 
 enum wire_type {
@@ -84,6 +86,15 @@ struct wire_frame {
             uint64_t ticket;
             struct reply reply; /* body: one msgpack value, checked to be one, or empty */
         } forward_reply;
+        /* Which channels the Redis clients of the sender subscribe to (node/redis_remote.c). */
+        struct wire_subscriptions {
+            uint64_t previous; /* the sequence of the frame before it; 0: the list begins again, empty */
+            uint64_t sequence;
+            struct slice changes; /* msgpack; for each change: was it added?, is it a pattern?, the name */
+        } subscriptions;
+        struct {
+            uint64_t sequence; /* of the last frame that was applied; 0: one is missing, send the whole list */
+        } subscriptions_ack;
         struct raft_message message; /* the types of RAFT_MESSAGE_TABLE; decoding sets its type */
     };
 };

@@ -1,0 +1,90 @@
+-- PUBSUB and PUBLISH count the subscribers of all nodes, also while nodes die, stall and start again.
+local cluster = require "support.cluster"
+local resp = require "support.resp"
+
+local function start(flags) return cluster.started { app = "examples/redis", redis = true, flags = flags } end
+
+local function connect(c, name) return assert(resp.connect(c.redis_port, c.nodes[name].redis_host)) end
+
+local function counts(client, channel, wanted)
+  cluster.eventually(("%s has %d subscribers"):format(channel, wanted), function()
+    return client:call("PUBSUB", "NUMSUB", channel)[2] == wanted
+  end)
+end
+
+describe("subscribers of the Redis port", function()
+  cluster.it("are counted by every node as soon as they have their confirmation", function()
+    local c <close> = start()
+    local one <close> = connect(c, "n1")
+    local two <close> = connect(c, "n2")
+    local asker <close> = connect(c, "n3")
+    for _, client in ipairs { one, two, asker } do client:call("SET", "ready", 1) end
+    for _ = 1, 20 do
+      for i, client in ipairs { one, two } do
+        client:call("SUBSCRIBE", "news")
+        assert.same({ "news", i, "other", 0 }, asker:call("PUBSUB", "NUMSUB", "news", "other"))
+      end
+      for i, client in ipairs { one, two } do
+        client:call "UNSUBSCRIBE"
+        assert.same({ "news", 2 - i }, asker:call("PUBSUB", "NUMSUB", "news"))
+      end
+    end
+    for _, client in ipairs { one, two } do
+      client:call("SUBSCRIBE", "news")
+      client:call("PSUBSCRIBE", "n*")
+    end
+    two:call("SUBSCRIBE", "sport")
+    two:call("PSUBSCRIBE", "s*")
+    assert.same({ "news", "sport" }, asker:call("PUBSUB", "CHANNELS"))
+    assert.equal(2, asker:call("PUBSUB", "NUMPAT"))
+    assert.same({ ok = "RESET" }, one:call "RESET")
+    assert.equal(2, asker:call("PUBLISH", "news", "hello"))
+    assert.same({ "message", "news", "hello" }, (two:receive()))
+    two:close()
+    counts(asker, "news", 0)
+    assert.same({ {}, 0 }, { asker:call("PUBSUB", "CHANNELS"), asker:call("PUBSUB", "NUMPAT") })
+  end)
+
+  cluster.it("leave with a node that dies, and are known to one that starts, however many they are", function()
+    local c <close> = start { "--entry-bytes-max=64KiB" }
+    local dying <close> = connect(c, "n3")
+    local asker <close> = connect(c, "n1")
+    local readers = {}
+    dying:call("SUBSCRIBE", "news")
+    counts(asker, "news", 1)
+    c:kill "n3"
+    counts(asker, "news", 0)
+    for i = 1, 8 do -- more than one frame holds
+      readers[i] = connect(c, "n2")
+      readers[i]:call("SUBSCRIBE", "news")
+      readers[i]:call("SUBSCRIBE", i .. ("x"):rep(20000))
+    end
+    c:start "n3"
+    local late <close> = connect(c, "n3")
+    counts(late, "news", 8)
+    assert.equal(9, #late:call("PUBSUB", "CHANNELS"))
+    for _, reader in ipairs(readers) do reader:close() end
+    counts(late, "news", 0)
+  end)
+
+  cluster.it("do not wait for a stalled node for ever, and its own count again when it goes on", function()
+    local c <close> = start()
+    local leader = c:leader()
+    local slow = c:others(leader)[1]
+    local stalled <close> = connect(c, slow)
+    local reader <close> = connect(c, leader)
+    local asker <close> = connect(c, leader)
+    stalled:call("SUBSCRIBE", "old")
+    counts(asker, "old", 1)
+    c:signal(slow, "sigstop")
+    reader:send { "SUBSCRIBE", "new" }
+    counts(asker, "new", 1)
+    assert.equal(1, asker:call("PUBLISH", "new", "early"))
+    assert.same({ { "subscribe", "new", 1 }, { "message", "new", "early" } }, { reader:receive(), (reader:receive()) })
+    counts(asker, "old", 0)
+    c:signal(slow, "sigcont")
+    counts(asker, "old", 1)
+    local other <close> = connect(c, slow)
+    counts(other, "new", 1)
+  end)
+end)
