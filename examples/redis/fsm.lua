@@ -17,16 +17,39 @@ require "strings"
 require "transactions"
 require "scripting" -- last, because it reads the table of commands while it loads
 
-local fsm = { version = 1, init = keyspace.init, commands = {}, queries = { ready = blocking.ready }, redis = {} }
+local fsm = { version = 1, init = keyspace.init, redis = {} }
+fsm.commands = { overdue = blocking.overdue }
+fsm.queries = { ready = blocking.ready, served = blocking.served }
+
+-- Only the Redis port names a database, and checks the arguments.
+local function query_of(name, run)
+  return function(state, args, ctx, database)
+    if not database then registry.check(name, args) end
+    return run(state, args, ctx, database or 0)
+  end
+end
+
+-- Waiting clients are served after the whole command, also if that is a transaction or a script.
+local function command_of(name, run, blocks)
+  return function(state, args, ctx, database)
+    local reply
+    if not database then registry.check(name, args) end
+    if blocks and database then
+      reply = blocking.attempt(run, state, args, ctx, database)
+    else
+      reply = run(state, args, ctx, database or 0)
+    end
+    if state.signaled then blocking.serve(state, ctx) end
+    return reply
+  end
+end
 
 for name, row in pairs(registry.commands) do
-  local run = row.run
-  local functions = row[1] == "command" and fsm.commands or fsm.queries
   fsm.redis[name] = { row[1], arity = row.arity, blocks = row.blocks }
-  functions[name] = function(state, args, ctx, database)
-    if database then return run(state, args, ctx, database) end
-    registry.check(name, args) -- only the Redis door names a database, and checks the arguments
-    return run(state, args, ctx, 0)
+  if row[1] == "command" then
+    fsm.commands[name] = command_of(name, row.run, row.blocks)
+  else
+    fsm.queries[name] = query_of(name, row.run)
   end
 end
 

@@ -4,6 +4,7 @@
 --   read        how many entries of the stream came up to that id; -1 if that is unknown
 --   pending     id -> { consumer, time, deliveries }, until the entry is acknowledged
 --   consumers   name -> { seen, pending = { id = true } }
+--   returned    id -> true, for entries that were delivered to a waiting client that never got them; or nil
 --
 -- As in Redis, WATCH does not see changes of groups.
 local blocking = require "blocking"
@@ -17,6 +18,7 @@ local command, query, fail, shown = registry.command, registry.query, parse.fail
 local find, OK = keyspace.find, keyspace.OK
 
 local UNKNOWN = -1
+local WAITER_COUNT = 1000 -- the most entries that a waiting client gets if it has given no COUNT
 
 -- The group and its stream's value.
 local function group_of(state, database, name, group_name, where)
@@ -75,9 +77,31 @@ local function assign(group, id, consumer, time, deliveries)
   group.consumers[consumer].pending[id] = true
 end
 
+-- Whether entries that were given back are still in the stream.
+local function has_returned(value, group)
+  for id in pairs(group.returned or {}) do
+    if value.stream[id] then return true end
+  end
+  if group.returned then group.returned = nil end
+  return false
+end
+
+local function deliver_returned(value, group, options, ctx)
+  local list, returned = {}, group.returned
+  for id in pairs(returned) do
+    if #list == options.most then return list end
+    returned[id] = nil
+    if value.stream[id] and not options.forgets then assign(group, id, options.consumer, ctx.time, 1) end
+    if value.stream[id] then append(list, streams.entry(id, value.stream[id])) end
+  end
+  group.returned = nil
+  return list
+end
+
 local function deliver_new(value, group, options, ctx)
-  local list = {}
-  for id, fields in range(value.stream, { after = group.last, limit = options.most }) do
+  local list = group.returned and deliver_returned(value, group, options, ctx) or {}
+  if #list == options.most then return list end
+  for id, fields in range(value.stream, { after = group.last, limit = options.most and options.most - #list }) do
     local read = read_until(value, group, id)
     group.read, group.last = read and read + 1 or added_until(value, id), id
     if not options.forgets then assign(group, id, options.consumer, ctx.time, 1) end
@@ -95,6 +119,41 @@ local function deliver_again(value, group, options, ctx, after)
   end
   return list
 end
+
+-- ---- waiting ----
+
+local function take_for(state, waiter, name, ctx)
+  local value = keyspace.of(state, waiter.database)[name]
+  if not (value and value.stream) then fail("the stream key no longer exists", "UNBLOCKED") end
+  local group = value.groups[waiter.group]
+    or fail("the consumer group this client was blocked on no longer exists", "NOGROUP")
+  if value.last <= group.last and not has_returned(value, group) then return nil end
+  meet(group, waiter.consumer, ctx)
+  local entries, lent = deliver_new(value, group, waiter, ctx), {}
+  for i, entry in ipairs(entries) do lent[i] = ids.parse(entry[1]) end
+  return { keyed = { name, entries } },
+    { ids = lent, group = waiter.group, consumer = waiter.consumer, forgets = waiter.forgets }
+end
+
+-- An entry stays as it is if a client has meanwhile claimed it, acknowledged it, or read it again.
+local function give_back(state, loan)
+  local value = keyspace.of(state, loan.database)[loan.name]
+  local group = value and value.stream and value.groups[loan.group]
+  if not group then return false end
+  for _, id in ipairs(loan.ids) do
+    local pending = group.pending[id]
+    local untouched = pending and pending.consumer == loan.consumer and pending.deliveries == 1
+    if id <= group.last and (untouched or loan.forgets and not pending) then
+      release(group, id)
+      if not group.returned then group.returned = {} end
+      group.returned[id] = true
+      keyspace.signal(state, loan.database, loan.name, "stream")
+    end
+  end
+  return true
+end
+
+blocking.kinds.stream = { take = take_for, give_back = give_back } -- check: ignore (only while the app loads)
 
 -- ---- XGROUP ----
 
@@ -162,6 +221,7 @@ XGROUP.DESTROY = { 4, function(state, args, _, database)
   local groups = stream_for_xgroup(state, database, args[2]).groups
   if not groups[args[3]] then return 0 end
   groups[args[3]] = nil
+  keyspace.signal(state, database, args[2], "stream")
   return 1
 end }
 
@@ -170,6 +230,7 @@ XGROUP.SETID = { -5, function(state, args, _, database)
   local group = named_group(value, args)
   if #args > 6 then parse.misused("XGROUP", args) end
   group.last, group.read = args[4] == "$" and value.last or ids.bound(args[4]), read
+  group.returned = nil
   return OK
 end }
 
@@ -376,7 +437,7 @@ command("XREADGROUP", -7, function(state, args, ctx, database)
   end
   for i, read in ipairs(reads) do
     local group, value, again = read.group, read.value, read.after ~= ids.MAX
-    if again or (at(value.stream, -1) or "") > group.last then
+    if again or (at(value.stream, -1) or "") > group.last or has_returned(value, group) then
       meet(group, options.consumer, ctx)
       append(found, options.names[i])
       append(found, (again and deliver_again or deliver_new)(value, group, options, ctx, read.after))
@@ -384,6 +445,7 @@ command("XREADGROUP", -7, function(state, args, ctx, database)
   end
   if found[1] then return { keyed = found } end
   if not options.timeout_ms then return keyspace.NONE end
-  local wanted = { database = database, names = options.names, kind = "stream", group = options.group }
+  local wanted = { database = database, names = options.names, kind = "stream", group = options.group,
+    consumer = options.consumer, most = options.most or WAITER_COUNT, forgets = options.forgets }
   return blocking.wait(wanted, options.timeout_ms)
 end, { blocks = true })

@@ -1,4 +1,5 @@
 -- Keys of any type, their times to live, and whole databases.
+local blocking = require "blocking"
 local keyspace = require "keyspace"
 local parse = require "parse"
 local registry = require "registry"
@@ -81,7 +82,9 @@ end
 local function flush(state, args, first, last)
   local mode = args[1] and args[1]:upper()
   if args[2] or mode and mode ~= "SYNC" and mode ~= "ASYNC" then parse.syntax() end
-  for database = first, last do state[DATABASES[database]] = {} end
+  local moves = {}
+  for database = first, last do state[DATABASES[database]], moves[database] = {}, false end
+  blocking.moved(state, moves)
   return OK
 end
 
@@ -186,6 +189,7 @@ command("SWAPDB", 3, function(state, args)
   end
   state[DATABASES[a]], state[DATABASES[b]] = nil, nil
   state[DATABASES[a]], state[DATABASES[b]] = second, first
+  blocking.moved(state, { [a] = b, [b] = a })
   return OK
 end)
 

@@ -14,7 +14,7 @@ local TIME_MAX = (1 << 53) - 1 -- the latest time that expire() takes
 local type, at, count, expire, expires = type, at, count, expire, expires
 
 function keyspace.init()
-  local state = { serial = 0, cursors = {} }
+  local state = { serial = 0, cursors = {}, waiters = {} }
   for database = 0, 15 do state[DATABASES[database]] = {} end
   return state
 end
@@ -48,6 +48,12 @@ function keyspace.find(state, database, name, kind)
   local value = state[DATABASES[database]][name]
   if not value then return nil end
   return value[kind] or wrong_type(), value
+end
+
+-- The items of the value under this name; nil if there is none, or if it has another type.
+function keyspace.items(state, database, name, kind)
+  local value = state[DATABASES[database]][name]
+  return value and value[kind]
 end
 
 -- The command that counts the items of a value: HLEN, LLEN and so on.
@@ -91,11 +97,27 @@ function keyspace.changed(state, database, name, items)
   if watched then watched[key(database, name)] = nil end
 end
 
-local changed = keyspace.changed
+-- The key may have something new for clients that wait for this kind of value. They are served when the command ends,
+-- key by key in the order of these calls (blocking.lua).
+function keyspace.signal(state, database, name, kind)
+  local queues = state.queues
+  local place = queues and key(database, kind, name)
+  if not (place and queues[place]) then return end
+  if not state.signaled then state.signaled = {} end
+  local signaled = state.signaled
+  signaled[place] = signaled[place] or count(signaled) + 1
+end
+
+local changed, signal = keyspace.changed, keyspace.signal
 
 -- Replaces the key, or removes it if the value is nil. The key loses its time to live.
 function keyspace.put(state, database, name, value)
-  state[DATABASES[database]][name] = value
+  local keys = state[DATABASES[database]]
+  if state.queues then
+    if keyspace.type(keys[name]) == "stream" then signal(state, database, name, "stream") end -- readers get an error
+    if type(value) == "table" then signal(state, database, name, keyspace.type(value)) end
+  end
+  keys[name] = value
   if state.watched then changed(state, database, name) end
 end
 
@@ -112,6 +134,7 @@ end
 function keyspace.create(state, database, name, kind, empty)
   local value = copy(empty)
   state[DATABASES[database]][name] = value
+  signal(state, database, name, kind)
   return value[kind], value
 end
 

@@ -81,34 +81,75 @@ local function move(state, database, args, from, to)
   return text
 end
 
-local function wait(database, names, timeout_ms)
-  return blocking.wait({ database = database, names = names, kind = "list" }, timeout_ms)
-end
-
-local function blocking_popper(side)
-  return function(state, args, _, database)
-    local timeout_ms, names = parse.timeout(args[#args]), table.move(args, 1, #args - 1, 1, {})
-    return pop_first(state, database, names, side) or wait(database, names, timeout_ms)
-  end
-end
-
 -- Iterates over places and texts, from one side.
 local function from_side(list, side)
   if side == LEFT then return pairs(list) end
   return range(list, { reverse = true })
 end
 
+-- ---- waiting ----
+
+local function pop_or_wait(state, database, names, side, most, timeout_ms)
+  return pop_first(state, database, names, side, most)
+    or blocking.wait({ database = database, names = names, kind = "list", side = side, most = most }, timeout_ms)
+end
+
+local function move_or_wait(state, database, args, side, to, timeout_ms)
+  return move(state, database, args, side, to) or blocking.wait(
+    { database = database, names = { args[1] }, kind = "list", side = side, target = args[2], to = to }, timeout_ms)
+end
+
+local function blocking_popper(side)
+  return function(state, args, _, database)
+    local timeout_ms, names = parse.timeout(args[#args]), table.move(args, 1, #args - 1, 1, {})
+    return pop_or_wait(state, database, names, side, nil, timeout_ms)
+  end
+end
+
+local function take_for(state, waiter, name)
+  local database, side = waiter.database, waiter.side
+  local list = keyspace.items(state, database, name, "list")
+  if not list then return nil end
+  if waiter.target then
+    local text = move(state, database, { name, waiter.target }, side, waiter.to)
+    return text, { side = side, texts = { text }, target = waiter.target, to = waiter.to }
+  end
+  local taken = pop(state, database, name, list, side, waiter.most)
+  return { name, taken }, { side = side, texts = waiter.most and copy(taken) or { taken } }
+end
+
+-- Takes a moved item out of its target. Returns false if it is no longer there.
+local function recall(state, loan)
+  local target = keyspace.items(state, loan.database, loan.target, "list")
+  for place, text in from_side(target or {}, loan.to) do
+    if text == loan.texts[1] then
+      target[place] = nil
+      changed(state, loan.database, loan.target, target)
+      return true
+    end
+  end
+  return false
+end
+
+local function give_back(state, loan)
+  local value, args = keyspace.of(state, loan.database)[loan.name], { loan.name }
+  if value and not value.list or loan.target and not recall(state, loan) then return false end
+  for i = #loan.texts, 1, -1 do args[#args + 1] = loan.texts[i] end
+  pusher(loan.side, true)(state, args, nil, loan.database)
+  return true
+end
+
+blocking.kinds.list = { take = take_for, give_back = give_back } -- check: ignore (only while the app loads)
+
 -- ---- the commands ----
 
 command("BLMOVE", 6, function(state, args, _, database)
-  local from, to, timeout_ms = side_of(args[3]), side_of(args[4]), parse.timeout(args[5])
-  return move(state, database, args, from, to) or wait(database, { args[1] }, timeout_ms)
+  return move_or_wait(state, database, args, side_of(args[3]), side_of(args[4]), parse.timeout(args[5]))
 end, BLOCKS)
 
 command("BLMPOP", -5, function(state, args, _, database)
   local names, side, most = parse.multiple_pop(args, 2, SIDES)
-  local timeout_ms = parse.timeout(args[1])
-  return pop_first(state, database, names, side, most) or wait(database, names, timeout_ms)
+  return pop_or_wait(state, database, names, side, most, parse.timeout(args[1]))
 end, { blocks = true })
 
 command("BLPOP", -3, blocking_popper(LEFT), BLOCKS)
@@ -116,8 +157,7 @@ command("BLPOP", -3, blocking_popper(LEFT), BLOCKS)
 command("BRPOP", -3, blocking_popper(RIGHT), BLOCKS)
 
 command("BRPOPLPUSH", 4, function(state, args, _, database)
-  local timeout_ms = parse.timeout(args[3])
-  return move(state, database, args, RIGHT, LEFT) or wait(database, { args[1] }, timeout_ms)
+  return move_or_wait(state, database, args, RIGHT, LEFT, parse.timeout(args[3]))
 end, BLOCKS)
 
 query("LINDEX", 3, function(state, args, _, database)

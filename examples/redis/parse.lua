@@ -108,6 +108,12 @@ function parse.timeout(text, in_ms)
   return ms
 end
 
+-- The reply for an error that pcall has caught. Raises it again unless `fail` has made it.
+function parse.error_reply(problem)
+  if type(problem) ~= "table" then error(problem, 0) end
+  return { err = problem.code .. " " .. problem.message }
+end
+
 -- ---- lists of words ----
 
 -- A new list of the words from `first` to `last`. A constructor is faster, but its words must fit on the stack.

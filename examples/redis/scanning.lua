@@ -8,6 +8,8 @@ local parse = require "parse"
 local scanning = {}
 
 local CURSOR_MS = 3600 * 1000 -- a scan with an older cursor begins again
+local PAGE_BYTES = 1 << 20 -- a page ends after the item with which it reaches this size, whatever COUNT says
+local SHORT = 64 -- bytes. Redis returns a value in one page only if none of its texts is longer
 
 -- ---- patterns ----
 
@@ -90,18 +92,19 @@ function scanning.options(args, first)
 end
 
 -- The next cursor, and the matching keys in one page of `items`. If `all` lists the keys, they are the only page.
-function scanning.page(state, ctx, items, options, all)
+-- `with_texts`: the reply also has the items, which are strings.
+function scanning.page(state, ctx, items, options, all, with_texts)
   local matches, prefix = scanning.matcher(options.glob)
-  local names, found, cursor = all or {}, {}, "0"
+  local names, found, cursor, bytes = all or {}, {}, "0", 0
   if not all then
     for name in range(items, { after = state.cursors[options.cursor], prefix = prefix }) do
-      if #names == options.size then
+      if #names == options.size or bytes >= PAGE_BYTES then
         cursor = tostring(keyspace.serial(state))
         state.cursors[cursor] = names[#names]
         expire(state.cursors, cursor, ctx.time + CURSOR_MS)
         break
       end
-      names[#names + 1] = name
+      names[#names + 1], bytes = name, bytes + #name + (with_texts and #items[name] or 0)
     end
   end
   for _, name in ipairs(names) do
@@ -110,14 +113,24 @@ function scanning.page(state, ctx, items, options, all)
   return cursor, found
 end
 
--- HSCAN, SSCAN or ZSCAN. `small(items, value)` lists the keys of a value that Redis returns in one page.
+local function all_short(names, items, with_texts)
+  for _, name in ipairs(names) do
+    if #name > SHORT or with_texts and #items[name] > SHORT then return false end
+  end
+  return true
+end
+
+-- HSCAN, SSCAN or ZSCAN. `small(items, value)` lists the keys of a value that has few enough for a single page.
 -- `show(item)`, if given, is the text that follows each key.
 function scanning.command(kind, small, show)
   return function(state, args, ctx, database)
     scanning.check_cursor(args[2])
     local items, value = keyspace.find(state, database, args[1], kind)
     if not items then return { "0", {} } end
-    local cursor, names = scanning.page(state, ctx, items, scanning.options(args, 2), small(items, value))
+    local options, with_texts = scanning.options(args, 2), kind == "hash"
+    local all = not state.cursors[options.cursor] and small(items, value) -- a scan that has begun goes on in pages
+    all = all and all_short(all, items, with_texts) and all
+    local cursor, names = scanning.page(state, ctx, items, options, all, with_texts)
     if not show then return { cursor, names } end
     local shown = {}
     for i, name in ipairs(names) do shown[2 * i - 1], shown[2 * i] = name, show(items[name]) end

@@ -114,21 +114,41 @@ local function pop_first(state, database, names, side, most)
   end
 end
 
-local function wait(database, names, timeout_ms)
-  return blocking.wait({ database = database, names = names, kind = "zset" }, timeout_ms)
+-- ---- waiting ----
+
+local function pop_or_wait(state, database, names, side, most, timeout_ms)
+  return pop_first(state, database, names, side, most)
+    or blocking.wait({ database = database, names = names, kind = "zset", side = side, most = most }, timeout_ms)
 end
 
 local function blocking_popper(side)
   return function(state, args, _, database)
     local timeout_ms, names = parse.timeout(args[#args]), table.move(args, 1, #args - 1, 1, {})
-    return pop_first(state, database, names, side) or wait(database, names, timeout_ms)
+    return pop_or_wait(state, database, names, side, nil, timeout_ms)
   end
 end
+
+local function take_for(state, waiter, name)
+  if not keyspace.items(state, waiter.database, name, "zset") then return nil end
+  local reply = pop_first(state, waiter.database, { name }, waiter.side, waiter.most)
+  return reply, { members = waiter.most and copy(reply[2]) or { { reply[2], reply[3] } } }
+end
+
+-- A member that was added again meanwhile keeps its new score.
+local function give_back(state, loan)
+  local value, args = keyspace.of(state, loan.database)[loan.name], { loan.name, "NX" }
+  if value and not value.zset then return false end
+  for i, popped in ipairs(loan.members) do args[2 * i + 1], args[2 * i + 2] = ("%.17g"):format(popped[2]), popped[1] end
+  add(state, args, loan.database, false)
+  return true
+end
+
+blocking.kinds.zset = { take = take_for, give_back = give_back } -- check: ignore (only while the app loads)
 
 -- ---- ranges ----
 
 -- A kind of range has `bound(text, is_upper)`, which reads one of its ends, and `span(order, low, high)`, which returns
--- the position of the first member in the range and the number of members.
+-- the position of the first member in the range and the number of members. That of BY_LEX needs equal scores.
 local BY_RANK, BY_SCORE, BY_LEX = {}, {}, {}
 local AFTER = "\127" -- sorts after any further part of a key()
 
@@ -159,29 +179,60 @@ function BY_LEX.bound(text, is_upper)
   return is_upper == (bracket == "[") and key(member) or key(member):sub(1, -2)
 end
 
--- As in Redis, all members must have the same score.
+local function score_at(order, side) return (unkey((at(order, side)))) end
+
 function BY_LEX.span(order, low, high)
-  local score = key((unkey((at(order, 1)))))
+  local score = key(score_at(order, MIN))
   return span_between(order, score .. low, score .. high)
 end
 
--- The value under the name, or nil; then the first position and the size of the range.
-local function find_range(state, database, name, by, min, max)
+-- BYLEX among members with unequal scores, which are not in the order of their names. Redis walks a small set from one
+-- side to the first member that is past the range's beginning, skips `offset` members, and stops at one that is past
+-- the range's end. In a large set it jumps ahead at random, and this is one of the results that it can have.
+local function walk_by_lex(order, low, high, side, offset, most)
+  local function is_above(member) return key(member) > low end
+  local function is_below(member) return key(member) <= high end
+  local begun, goes_on, position, size = is_above, is_below, 0, 0
+  if side == MAX then begun, goes_on = is_below, is_above end
+  if not (is_below(select(2, at(order, MIN))) and is_above(select(2, at(order, MAX)))) then return 1, 0 end
+  for _, member in range(order, { reverse = side == MAX }) do
+    position = position + 1
+    if begun(member) then break end
+  end
+  if offset >= count(order) or not goes_on(select(2, at(order, side * position))) then return 1, 0 end
+  local first, left = side * (position + offset), math.max(count(order) - position - offset + 1, 0)
+  most = math.min(most, left)
+  if (side == MIN and high == AFTER) or (side == MAX and low == "") then return first, most end
+  while size < most and goes_on(select(2, at(order, first + side * size))) do size = size + 1 end
+  return first, size
+end
+
+-- The value under the name, or nil; then the position of the first member to list from `side`, and how many to list.
+-- `offset` members are skipped, and a negative `most` means all.
+local function find_range(state, database, name, by, min, max, side, offset, most)
   local low, high = by.bound(min, false), by.bound(max, true)
   local scores, value = find(state, database, name, "zset")
-  if not scores then return nil, 1, 0 end
-  return value, by.span(value.order, low, high)
+  if not scores or offset < 0 then return value, 1, 0 end
+  local order = value.order
+  if most < 0 then most = math.maxinteger end
+  if by == BY_LEX and score_at(order, MIN) ~= score_at(order, MAX) then
+    return value, walk_by_lex(order, low, high, side, offset, most)
+  end
+  local first, size = by.span(order, low, high)
+  if offset >= size then return value, 1, 0 end
+  if side == MAX then first = by == BY_RANK and -first or first + size - 1 end
+  return value, first + side * offset, math.min(size - offset, most)
 end
 
 local function range_counter(by)
   return function(state, args, _, database)
-    return (select(3, find_range(state, database, args[1], by, args[2], args[3])))
+    return (select(3, find_range(state, database, args[1], by, args[2], args[3], MIN, 0, -1)))
   end
 end
 
 local function range_remover(by)
   return function(state, args, _, database)
-    local value, first, size = find_range(state, database, args[1], by, args[2], args[3])
+    local value, first, size = find_range(state, database, args[1], by, args[2], args[3], MIN, 0, -1)
     if value then remove_at(state, database, args[1], value, first, size) end
     return size
   end
@@ -211,12 +262,10 @@ local function select_range(state, database, args, from, by, side)
   if by == BY_LEX and shows_scores then fail "syntax error, WITHSCORES not supported in combination with BYLEX" end
   local min, max = args[from + 1], args[from + 2]
   if side == MAX and by ~= BY_RANK then min, max = max, min end
-  local value, first, size = find_range(state, database, args[from], by, min, max)
   if by == BY_RANK then offset = 0 end
-  if offset < 0 or offset >= size then return NOTHING end
-  if side == MAX then first = by == BY_RANK and -first or first + size - 1 end
-  size = most < 0 and size - offset or math.min(size - offset, most)
-  return slice(value.order, first + side * offset, size, side), value.zset, shows_scores
+  local value, first, size = find_range(state, database, args[from], by, min, max, side, offset, most)
+  if size == 0 then return NOTHING end
+  return slice(value.order, first, size, side), value.zset, shows_scores
 end
 
 local function ranger(by, side)
@@ -307,8 +356,7 @@ end
 
 command("BZMPOP", -5, function(state, args, _, database)
   local names, side, most = parse.multiple_pop(args, 2, SIDES)
-  local timeout_ms = parse.timeout(args[1])
-  return pop_first(state, database, names, side, most) or wait(database, names, timeout_ms)
+  return pop_or_wait(state, database, names, side, most, parse.timeout(args[1]))
 end, { blocks = true })
 
 command("BZPOPMAX", -3, blocking_popper(MAX), BLOCKS)

@@ -190,6 +190,7 @@ command("XADD", -5, function(state, args, ctx, database)
   if added % NODE == 0 then settle(entries, value) end
   if threshold then trim(entries, value, threshold, most) end
   changed(state, database, args[1])
+  keyspace.signal(state, database, args[1], "stream")
   return ids.join(ms, sequence)
 end)
 

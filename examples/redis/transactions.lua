@@ -3,6 +3,7 @@
 -- WATCH marks a key with a number in state.watched, and any change of the key removes the mark (keyspace.changed).
 -- A key that expires or is flushed keeps its mark, so a token also says whether the key existed.
 local keyspace = require "keyspace"
+local parse = require "parse"
 local registry = require "registry"
 
 local WATCH_MS = 3600 * 1000 -- a mark is dropped after this time, and the transaction then fails
@@ -16,8 +17,7 @@ end
 local function run(state, request, ctx, database)
   local name, args = request[1], table.move(request, 2, #request, 1, {})
   local done, reply = pcall(registry.check(name, args).run, state, args, ctx, database)
-  if not done and type(reply) ~= "table" then error(reply, 0) end
-  if not done then return { err = reply.code .. " " .. reply.message } end
+  if not done then return parse.error_reply(reply) end
   if type(reply) == "table" and reply.block then return not NULL_IF_EMPTY[name] and reply.otherwise end
   return reply or false
 end
@@ -26,8 +26,11 @@ registry.command("EXEC", 1, function(state, transaction, ctx, database)
   for _, token in ipairs(transaction.tokens or {}) do
     if not is_unchanged(state, token) then return keyspace.NONE end
   end
-  local replies = {}
-  for i, request in ipairs(transaction.requests or {}) do replies[i] = run(state, request, ctx, database) end
+  local replies, databases = {}, transaction.databases or {}
+  for i, request in ipairs(transaction.requests or {}) do
+    if databases[i] and not keyspace.DATABASES[databases[i]] then parse.fail "DB index is out of range" end
+    replies[i] = run(state, request, ctx, databases[i] or database)
+  end
   return replies
 end, { noscript = true })
 

@@ -6,6 +6,8 @@ local word_from = require "redis.words"
 
 local random = math.random
 
+local generate = {}
+
 local CLOSING = { ["("] = ")", ["["] = "]", ["{"] = "}" }
 
 -- A form as a tree: a list of choices, each of them a list of words and of such trees.
@@ -24,12 +26,15 @@ end
 
 local function tree_of(form) return read(form:gsub("[][(){}|;]", " %0 "):gmatch "%S+") end
 
-local families = {}
-for name, forms in pairs(grammar) do
+-- A family from a list of forms with a `fill`, as in grammar.lua.
+function generate.family(name, forms)
   local family = { name = name, fill = tree_of(forms.fill) }
   for i, form in ipairs(forms) do family[i] = tree_of(form) end
-  families[#families + 1] = family
+  return family
 end
+
+local families = {}
+for name, forms in pairs(grammar) do families[#families + 1] = generate.family(name, forms) end
 table.sort(families, function(a, b) return a.name < b.name end)
 
 local function expand(tree, round, requests, same)
@@ -66,12 +71,20 @@ local function spoil(request, round)
   if how == 5 and (request[place] or ""):find "^%u%u+$" then request[place] = request[place]:lower() end
 end
 
--- The door refuses its own commands in a transaction, and leaves subcommands to EXEC (differences.lua).
-local OUTSIDE = {}
-for name in ("CLIENT DISCARD EXEC HELLO RESET SELECT SUBSCRIBE UNWATCH WATCH"):gmatch "%S+" do
-  OUTSIDE[name] = true
+local function set_of(names)
+  local set = {}
+  for name in names:gmatch "%S+" do set[name] = true end
+  return set
 end
-local SUBCOMMANDS = { FUNCTION = true, SCRIPT = true, XGROUP = true, XINFO = true }
+
+-- In a transaction the node refuses subscriptions, and leaves wrong subcommands to EXEC (differences.lua).
+local NOT_QUEUED = set_of "DISCARD EXEC PSUBSCRIBE RESET SUBSCRIBE WATCH"
+local NOT_RELAYED = set_of "CLIENT DISCARD EXEC HELLO RESET SELECT SUBSCRIBE UNWATCH WATCH"
+local SUBCOMMANDS = set_of "FUNCTION SCRIPT XGROUP XINFO"
+local CONNECTION = generate.family("connection in a transaction", {
+  "SELECT database", "UNWATCH", "CLIENT SETNAME value; CLIENT GETNAME", "HELLO (2|3|4)", "PUBSUB NUMSUB member",
+  fill = "SELECT database",
+})
 local RELAY = { "EVAL", "return redis.call(unpack(ARGV))", "0" }
 local FRESH = { { "SELECT", "0" }, { "FLUSHALL" }, { "SCRIPT", "FLUSH" }, { "FUNCTION", "FLUSH" } }
 local CLEARS_ERRNO = { "ZADD", "NOTHING", "XX", "0", "A" } -- findings/redis-sort-stale-errno.sh
@@ -80,33 +93,38 @@ local function draw(family, round, queued)
   local requests = expand(random(4) == 1 and family.fill or family[random(#family)], round, { {} }, {})
   if not requests[#requests][1] then requests[#requests] = nil end
   local name = requests[1][1]
-  if queued and OUTSIDE[name] then return {} end
-  local spoilable = not (queued and SUBCOMMANDS[name]) and (queued or not may_block(requests[1]))
+  for _, request in ipairs(queued and requests or {}) do
+    if NOT_QUEUED[request[1]] then return {} end
+  end
+  local spoilable = not (queued and (SUBCOMMANDS[name] or name == "PUBSUB")) and (queued or not may_block(requests[1]))
   if #requests == 1 and spoilable and random(10) == 1 then spoil(requests[1], round) end
   if name == "LPOS" and has(requests[1], tostring(math.mininteger)) then return {} end -- see differences.lua
   if name:find "SCAN$" and (requests[1][name == "SCAN" and 2 or 3] or ""):find "^%-" then return {} end -- no cursor
   if requests[#requests][1]:find "^SORT" then table.insert(requests, 1, CLEARS_ERRNO) end
-  local relayable = not (OUTSIDE[name] or SUBCOMMANDS[name] or has(requests[1], "BLOCK"))
+  local relayable = not (NOT_RELAYED[name] or SUBCOMMANDS[name] or name == "PUBSUB" or has(requests[1], "BLOCK"))
   if #requests == 1 and relayable and random(20) == 1 then
     requests[1] = table.move(requests[1], 1, #requests[1], #RELAY + 1, { relays = requests[1], table.unpack(RELAY) })
   end
   return requests
 end
 
--- A list of at least `size` requests.
-return function(seed, size)
-  math.randomseed(seed)
-  local list, round, main = { table.unpack(FRESH) }, {}, families[seed % #families + 1]
+-- The requests of one form, as they are.
+function generate.form(form) return expand(tree_of(form), {}, { {} }, {}) end
+
+-- Adds requests to the list until it has at least `size`. At most `gap` forms are between two transactions.
+-- `choose(queued)` gives the family of each form.
+function generate.fill(list, size, gap, choose)
+  local round = {}
   local function add(times, queued)
     for _ = 1, times do
-      local requests = draw(random(12) == 1 and families[random(#families)] or main, round, queued)
+      local requests = draw(choose(queued), round, queued)
       table.move(requests, 1, #requests, #list + 1, list)
     end
   end
   while #list < size do
-    add(random(20))
+    add(random(0, gap))
     if random(2) == 1 then
-      list[#list + 1] = { "WATCH", word_from("key", round), list[#list][2] or "" }
+      list[#list + 1] = { "WATCH", word_from("key", round), list[#list] and list[#list][2] or "" }
       add(random(0, 2))
     end
     list[#list + 1] = { "MULTI" }
@@ -116,3 +134,15 @@ return function(seed, size)
   end
   return list
 end
+
+-- A list of at least `size` requests.
+function generate.round(seed, size)
+  math.randomseed(seed)
+  local main = families[seed % #families + 1]
+  return generate.fill({ table.unpack(FRESH) }, size, 20, function(queued)
+    if queued and random(10) == 1 then return CONNECTION end
+    return random(12) == 1 and families[random(#families)] or main
+  end)
+end
+
+return generate

@@ -10,6 +10,7 @@ local CONDITION = " [NX|XX|GT|LT] [[NX|XX|GT|LT]]"
 local FIELD = "(GET width place|SET width place integer|INCRBY width place integer|OVERFLOW (WRAP|SAT))"
 local TRIM = "(MAXLEN [=|~] index|MINID [=|~] id) [[LIMIT index]]"
 local LEX = "ZADD LEX {0 member}; "
+local MIXED = "[DEL MIXED;] ZADD MIXED {digit member digit member}; " -- few enough for Redis to walk them in order
 local SCAN_OPTIONS = " (COUNT 1000) [MATCH glob]"
 
 return {
@@ -94,6 +95,20 @@ return {
     "ZREVRANK zset member", "ZSCAN zset 0" .. SCAN_OPTIONS, "ZSCORE zset member",
     "ZUNION " .. COMBINE .. WEIGH .. " [WITHSCORES]", "ZUNIONSTORE zset " .. COMBINE .. WEIGH,
     fill = "ZADD zset {score member score member}; [[SADD set {member}]]",
+  },
+  unequal_scores = {
+    MIXED .. "ZLEXCOUNT MIXED lex lex", MIXED .. "ZREMRANGEBYLEX MIXED lex lex",
+    MIXED .. "(ZRANGEBYLEX|ZREVRANGEBYLEX) MIXED lex lex [LIMIT index index]",
+    MIXED .. "ZRANGE MIXED lex lex BYLEX [REV] [LIMIT index index]",
+    MIXED .. "ZRANGESTORE zset MIXED lex lex BYLEX [REV] [LIMIT index index]",
+    "ZLEXCOUNT BOARD - +", "(ZRANGEBYLEX BOARD - +|ZREVRANGEBYLEX BOARD + -) LIMIT length index",
+    fill = "ZADD BOARD" .. (" whole whole"):rep(10),
+  },
+  whole_scans = { -- whether a value comes in one page depends on its size, and on the length of its texts
+    "HSET WIDE" .. (" whole digit"):rep(40) .. " (A sized|sized A); EVAL scan 0 HSCAN WIDE; DEL WIDE",
+    "ZADD WIDE" .. (" digit whole"):rep(40) .. " 1 sized; EVAL scan 0 ZSCAN WIDE; DEL WIDE",
+    "SADD WIDE" .. (" whole"):rep(40) .. " [sized]; EVAL scan 0 SSCAN WIDE; DEL WIDE",
+    fill = "SET string value",
   },
   streams = {
     "XADD stream [NOMKSTREAM] [" .. TRIM .. "] (fresh|fresh|id) {member value}", "XADD NOW * member value; DEL NOW",

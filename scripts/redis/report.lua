@@ -18,10 +18,10 @@ reply is one that Redis could give. Some things hold for all commands:
 - A request may have 2 MiB, and a reply 16 MiB ([limits](../../lua/moonclave/guide/redis.md#limits)).
 - A command that walks a whole value is much slower than in Redis, and fails if it needs more than its budget.
 - Keys are never evicted, and there are no keyspace notifications.
-- `PUBLISH` reaches the subscribers of all nodes, and counts those of the node that was asked.
+- `PUBLISH` and `PUBSUB` count the subscribers of all nodes that the asked node is connected to.
 - A pattern of `PSUBSCRIBE`, and a channel that it is to match, may have 1 KiB.
-- Clients that wait for the same key are served in any order. A waiting `XREADGROUP` whose key is deleted gets
-  `NOGROUP`, not `UNBLOCKED`.
+- Items that were handed to a waiting client are [given back](README.md#waiting-clients) if it leaves without them, or
+  if its node dies. Redis loses them. A waiting client is also served if a `STORE` replaces a key of another type.
 - `EXEC` fails if its `WATCH` is older than an hour.
 
 | command | here | requests | how, or why |
@@ -34,13 +34,22 @@ local function names_of(reply)
   return names
 end
 
-local function demonstrate(pair, name, script)
-  local requests = { { "RESET" }, { "FLUSHALL" } }
-  for line in script:gsub("NAME", name):gmatch "[^;]+" do
+local function requests_of(script)
+  local requests = {}
+  for line in script:gmatch "[^;]+" do
     requests[#requests + 1] = {}
     for word in line:gmatch "[^ ]+" do table.insert(requests[#requests], word) end
   end
-  assert(select(2, compare.replies(pair, requests)), name .. " no longer differs: change differences.lua")
+  return requests
+end
+
+local function demonstrate(pair, name, script, earlier)
+  compare.ask(pair, { { "RESET" }, { "FLUSHALL" }, { "FUNCTION", "FLUSH" } })
+  earlier = earlier and requests_of(earlier)[1]
+  local second <close> = earlier and compare.second_client(pair, earlier)
+  local differs = select(2, compare.replies(pair, requests_of((script:gsub("NAME", name)))))
+    or second and compare.next_replies(second, earlier)
+  assert(differs, name .. " no longer differs: change differences.lua")
 end
 
 -- `counts`: how many requests of each name were compared. Returns the text, and the names that were never compared.
@@ -52,7 +61,7 @@ return function(pair, counts)
   end
   for _, difference in ipairs(known.different) do
     for name in difference[1]:gmatch "%S+" do
-      demonstrate(pair, name, difference[3])
+      demonstrate(pair, name, difference[3], difference[4])
       rows[name] = { "different", difference[2] }
     end
   end

@@ -70,6 +70,7 @@ local words = {
   value = mostly(split "a b hello 0 1 -1 10 3.5",
     { BINARY, "\255\255\255", "\0\0", ("x"):rep(64), table.unpack(LIMITS) }),
   member = mostly(split "a b c d ab 1 2 10 -5", { "", BINARY, "a b", "a!", "%", "A", MAX }),
+  sized = function() return ("x"):rep(pick { 1, 64, 65, 2000 }) end,
   integer = mostly(function() return random(-300, 300) end, { "9223372036854775806", 1 << 62, table.unpack(LIMITS) }),
   whole = mostly(function() return random(-300, 300) end, { MAX, MIN }),
   index = function() return random(25) == 1 and pick(LIMITS) or random(8) == 1 and random(-30, 30) or random(-3, 5) end,
@@ -115,6 +116,15 @@ local words = {
 
   script = { "return 1", "return redis.call('SET', KEYS[1], ARGV[1])", "return { KEYS, ARGV }", "return (",
     "return redis.pcall('INCRBY', KEYS[1], ARGV[1])", "return tonumber(ARGV[1]) / 4 .. ''" },
+  scan = { [[local cursor, pages, seen, all, width = '0', 0, {}, {}, ARGV[1] == 'SSCAN' and 1 or 2
+    repeat
+      local page = redis.call(ARGV[1], ARGV[2], cursor, 'COUNT', 1)
+      for i = 1, #page[2], width do seen[page[2][i] .. ' ' .. page[2][i + width - 1] ] = true end
+      cursor, pages = page[1], pages + 1
+    until cursor == '0'
+    for item in pairs(seen) do all[#all + 1] = item end
+    table.sort(all)
+    return { pages == 1, all }]] },
   sha = { "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "E0E1F9FABFC9D4800C877A703B823AC0578FF8DB", ("0"):rep(40), "0" },
   library = { [[#!lua name=ONE
     redis.register_function('PUT', function(keys, args) return redis.call('SET', keys[1], args[1]) end)

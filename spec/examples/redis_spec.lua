@@ -1,6 +1,7 @@
 -- examples/redis beside a real Redis; and what a comparison cannot show: expiry, scans under change, waiting, costs.
 package.path = "scripts/?.lua;" .. package.path
 
+local base = require "native.base"
 local cluster = require "support.cluster"
 local compare = require "redis.compare"
 local first_difference = require "redis.judge"
@@ -25,6 +26,25 @@ describe("beside a real Redis, examples/redis", function()
     }))))
     local function without_counts(text) return (text:gsub("| %d* |", "|"):gsub("Last run.-\n", "")) end
     assert.equal(without_counts(cluster.read_file "examples/redis/COMMANDS.md"), without_counts((report(pair, {}))))
+  end)
+
+  cluster.it("keeps what a transaction has changed about the connection, unless it was not done", function()
+    local pair <close> = pair_support.start()
+    local requests = {}
+    for line in ([[MULTI; SELECT 3; SET a 1; EXEC; SET c 3; SELECT 0; KEYS *; SELECT 3; MGET a c;
+      WATCH a; SET a 2; MULTI; SELECT 4; CLIENT SETNAME ann; EXEC; GET a; CLIENT GETNAME;
+      MULTI; GET none; HELLO 3; GET none; UNWATCH; SELECT 16; GET a; EXEC; GET none]]):gmatch "[^;]+" do
+      requests[#requests + 1] = words(line)
+    end
+    assert.is_nil((select(2, compare.replies(pair, requests))))
+  end)
+
+  cluster.it("has the same ranges by name if the scores differ", function()
+    local pair <close> = pair_support.start()
+    local replies, difference = compare.replies(pair, { words "ZADD z 1 a 2 b 3 c 4 d", words "ZRANGEBYLEX z - +",
+      words "ZREVRANGEBYLEX z (d [b", words "ZLEXCOUNT z (a +", words "ZREMRANGEBYLEX z [b [c" })
+    assert.is_nil(difference)
+    assert.same({ "a", "b", "c", "d" }, replies[2].value)
   end)
 
   cluster.it("trims long streams by the same nodes", function()
@@ -159,6 +179,116 @@ describe("in one machine, examples/redis", function()
       assert.is_true(pages > 50)
       for i = 2, 600, 2 do assert.equal(1, seen["name:" .. i]) end
     end
+  end)
+
+  it("scans a value with long texts in pages that fit a reply, whatever COUNT says", function()
+    local long = ("x"):rep(200000)
+    for i = 1, 100 do
+      apply("HSET", { "values", "f" .. i, long })
+      apply("HSET", { "fields", i .. long, "v" })
+      apply("ZADD", { "members", "1", i .. long })
+      apply("SADD", { "set", i .. long })
+    end
+    for _, scan in ipairs { "HSCAN values", "HSCAN fields", "ZSCAN members", "SSCAN set" } do
+      local width = scan:find "^S" and 1 or 2
+      assert.equal(width, #call("%s 0 COUNT 1", scan)[2])
+      local cursor, found = "0", 0
+      repeat
+        local page = call("%s %s COUNT 1000", scan, cursor)
+        cursor, found = page[1], found + #page[2] // width
+      until cursor == "0"
+      assert.equal(100, found)
+    end
+  end)
+
+  it("repeats no name of a value that becomes small during a scan", function()
+    call("HSET h a %s b 2 c 3", ("x"):rep(65))
+    local cursor = call "HSCAN h 0 COUNT 2"[1]
+    call "HDEL h a"
+    assert.same({ "0", { "c", "3" } }, call("HSCAN h %s", cursor))
+  end)
+
+  describe("gives back what a waiting client has not collected:", function()
+    -- A call as the Redis port makes it.
+    local function attempt(name, args)
+      return base.unpack(apply("$redis", { 0, { name, false, 0, args } }):sub(2))
+    end
+
+    local function wait(line)
+      local args = words(line)
+      local name = table.remove(args, 1)
+      local waits = attempt(name, args)
+      assert.equal("served", waits.block)
+      return function(how) return attempt(name, waits[how]) end
+    end
+
+    local function pass(ms)
+      now = now + ms
+      call "PING"
+    end
+
+    it("at once if the client leaves, with the key's time to live, and to the next in the queue", function()
+      local first, second = wait "BLMPOP 0 1 w RIGHT COUNT 2", wait "BZPOPMIN z 0"
+      apply("EXEC", { requests = { words "RPUSH w 1 2", words "PEXPIRE w 500", words "ZADD z 0.1 a" } })
+      local third = wait "BZPOPMAX z 0"
+      assert.same({}, call "KEYS *")
+      first "abandoned"
+      second "abandoned"
+      assert.same({ { "1", "2" }, 500 }, { call "LRANGE w 0 -1", call "PTTL w" })
+      assert.same({ "z", "a", 0.1 }, third "expired")
+    end)
+
+    it("along a chain of moves, and into the database that has the keys now", function()
+      wait "BLMOVE a b LEFT RIGHT 0"
+      wait "BLMOVE b c LEFT RIGHT 0"
+      call "RPUSH a 1 2"
+      assert.same({ "a", "c" }, call "KEYS *")
+      call "SWAPDB 0 1"
+      pass(2000)
+      assert.same({}, call "KEYS *")
+      call "SWAPDB 0 1"
+      assert.same({ { "a" }, { "1", "2" } }, { call "KEYS *", call "LRANGE a 0 -1" })
+    end)
+
+    it("but not what was flushed, moved on or claimed; a slow node still gets that reply", function()
+      wait "BLPOP flushed 0"
+      call "RPUSH flushed 1"
+      call "FLUSHALL"
+      call "XGROUP CREATE s g 0 MKSTREAM"
+      local mover = wait "BLMOVE a b LEFT RIGHT 0"
+      wait "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >"
+      call "RPUSH a 1"
+      apply("EXEC", { requests = { words "XADD s 1 f v", words "XADD s 2 f v", words "XADD s 3 f v" } })
+      call "LPOP b"
+      call "XCLAIM s g bob 0 1"
+      pass(2000)
+      assert.same({ "s" }, call "KEYS *")
+      assert.equal("1", mover "retry")
+      call "XADD s 4 f v"
+      for _, ids in ipairs { { "2-0" }, { "3-0", "4-0" } } do
+        local entries = call("XREADGROUP GROUP g eve COUNT %d STREAMS s >", #ids).keyed[2]
+        for i = 1, 2 do assert.equal(ids[i], entries[i] and entries[i][1]) end
+      end
+      assert.same({ { "bob", "1" }, { "eve", "3" } }, call "XPENDING s g"[4])
+    end)
+
+    it("and keeps nothing of a waiter that has ended in any way", function()
+      local function play()
+        call "XGROUP CREATE s g 0 MKSTREAM"
+        call "PEXPIRE s 10"
+        local reader, served = wait "XREADGROUP GROUP g ann BLOCK 0 STREAMS s >", wait "BLPOP a a b 0"
+        assert.same({ none = true }, wait "BLPOP b 1" "expired")
+        wait "BZPOPMIN z 0" "abandoned"
+        wait "BLPOP never 0"
+        call "RPUSH a 1"
+        assert.same({ "a", "1" }, served "retry")
+        pass(10)
+        assert.same({ err = "UNBLOCKED the stream key no longer exists" }, reader "retry")
+        pass(3600 * 1000)
+        return machine:bytes()
+      end
+      assert.equal(play(), play())
+    end)
   end)
 
   it("waits for what follows the id that $ had at first, and for a group to end", function()
