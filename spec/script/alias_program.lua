@@ -3,10 +3,14 @@
 -- length of a table with holes.
 local KEYS = { "a", "b", "c", 1, 2, 3 }
 
+local RANKS = { a = -3, b = -2, c = -1 }
+
+local function comes_before(x, y) return (RANKS[x] or x) < (RANKS[y] or y) end
+
 local function sorted_keys(t)
   local keys = {}
   for key in pairs(t) do keys[#keys + 1] = key end
-  table.sort(keys, function(x, y) return tostring(x) < tostring(y) end)
+  table.sort(keys, comes_before)
   return keys
 end
 
