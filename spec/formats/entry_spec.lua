@@ -83,6 +83,26 @@ describe("an entry's bytes", function()
   end)
 end)
 
+describe("an entry with a provenance", function()
+  local entry = entry_of(4, "put", 7, 9)
+  entry.flags, entry.owner, entry.request_hash, entry.inputs_hash = 3, -2, 5, 6
+
+  it("has it before the payload, and in its digest", function()
+    local encoded, provenance = formats.entry_encode(entry), string.pack("<i8i8i8", -2, 5, 6)
+    local digest = string.pack("<i8", base.hash(provenance .. string.pack("<i8", base.hash "put")))
+    assert.equal(24 + 3, string.unpack("<I4", encoded, 5))
+    assert.equal(string.pack("<i8", base.hash(encoded:sub(1, 64) .. digest)) .. provenance .. "put", encoded:sub(65))
+    assert.equal(base.hash(string.pack("<i8", 1) .. encoded:sub(1, 56) .. digest), formats.entry_chain(entry, 1))
+    assert.same({ entry, #encoded }, { formats.entry_decode(encoded) })
+  end)
+
+  it("is refused with any bit turned", function()
+    for bit, changed in bytes.flips(formats.entry_encode(entry)) do
+      assert.is_nil(formats.entry_decode(changed .. "more bytes behind"), "bit " .. bit)
+    end
+  end)
+end)
+
 describe("damage to an entry", function()
   it("cut short anywhere it is refused", function()
     for _, row in ipairs(golden) do

@@ -20,12 +20,21 @@ static const struct field entry_fields[] = {
     {0},
 };
 
+/* Only entries with RAFT_ENTRY_PROVENANCE have these fields. */
+static const struct field provenance_fields[] = {
+    {.name = "owner", FIELD_PLAIN(struct provenance, owner)},
+    {.name = "request_hash", FIELD_PLAIN(struct provenance, request_hash)},
+    {.name = "inputs_hash", FIELD_PLAIN(struct provenance, inputs_hash)},
+    {0},
+};
+
 /* The payload is borrowed from the table's string. */
 static inline struct raft_entry check_entry(lua_State *L, int table)
 {
     struct raft_entry entry = {0};
     luaL_checktype(L, table, LUA_TTABLE);
     check_fields(L, table, entry_fields, &entry);
+    if (entry.flags & RAFT_ENTRY_PROVENANCE) check_fields(L, table, provenance_fields, &entry.provenance);
     return entry;
 }
 
@@ -33,6 +42,7 @@ static inline void push_entry(lua_State *L, const struct raft_entry *entry)
 {
     lua_createtable(L, 0, 10);
     push_fields(L, entry_fields, entry);
+    if (entry->flags & RAFT_ENTRY_PROVENANCE) push_fields(L, provenance_fields, &entry->provenance);
 }
 
 #endif

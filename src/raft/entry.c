@@ -23,24 +23,44 @@ enum {
     AT_CHECKSUM = 64,
 };
 
-static uint64_t digest_of(struct slice payload)
+static void put_provenance(const struct provenance *provenance, uint8_t *out)
 {
-    return hash_bytes(payload.data, payload.size);
+    put_u64(out, provenance->owner);
+    put_u64(out + 8, provenance->request_hash);
+    put_u64(out + 16, provenance->inputs_hash);
+}
+
+/* Moves the provenance from the start of the payload into its field. */
+static void take_provenance(struct raft_entry *entry)
+{
+    struct slice bytes = entry->payload.bytes;
+    entry->provenance = (struct provenance){get_u64(bytes.data), get_u64(bytes.data + 8), get_u64(bytes.data + 16)};
+    entry->payload.bytes = slice_of(bytes.data + RAFT_ENTRY_PROVENANCE_SIZE, bytes.size - RAFT_ENTRY_PROVENANCE_SIZE);
+}
+
+static uint64_t digest_of(const struct raft_entry *entry)
+{
+    uint64_t digest = hash_bytes(entry->payload.bytes.data, entry->payload.bytes.size);
+    if (!(entry->flags & RAFT_ENTRY_PROVENANCE)) return digest;
+    uint8_t provenance[RAFT_ENTRY_PROVENANCE_SIZE];
+    put_provenance(&entry->provenance, provenance);
+    return hash_header(provenance, sizeof provenance, digest);
 }
 
 static uint64_t known_digest(const struct raft_entry *entry)
 {
-    return entry->digest != 0 ? entry->digest : digest_of(entry->payload.bytes);
+    return entry->digest != 0 ? entry->digest : digest_of(entry);
 }
 
 /* Bytes 0 ... 55: what the chain covers. */
 static void put_fields(const struct raft_entry *entry, uint8_t *out)
 {
-    assert(entry->payload.bytes.size <= UINT32_MAX);
+    size_t payload_size = raft_entry_size(entry) - RAFT_ENTRY_HEADER_SIZE;
+    assert(payload_size <= UINT32_MAX);
     out[AT_VERSION] = RAFT_ENTRY_VERSION;
     out[AT_TYPE] = entry->type;
     put_u16(out + AT_FLAGS, entry->flags);
-    put_u32(out + AT_PAYLOAD_SIZE, (uint32_t)entry->payload.bytes.size);
+    put_u32(out + AT_PAYLOAD_SIZE, (uint32_t)payload_size);
     put_u64(out + AT_TERM, entry->term);
     put_u64(out + AT_INDEX, entry->index);
     put_u64(out + AT_TIME_MS, entry->time_ms);
@@ -75,12 +95,12 @@ static uint64_t chain_of(const struct raft_entry *entry, uint64_t previous, uint
 
 uint64_t raft_entry_chain(const struct raft_entry *entry, uint64_t previous)
 {
-    return chain_of(entry, previous, digest_of(entry->payload.bytes));
+    return chain_of(entry, previous, digest_of(entry));
 }
 
 void raft_entry_link(struct raft_entry *entry, uint64_t previous)
 {
-    entry->digest = digest_of(entry->payload.bytes);
+    entry->digest = digest_of(entry);
     entry->chain = chain_of(entry, previous, entry->digest);
 }
 
@@ -97,6 +117,10 @@ void raft_entry_encode(const struct raft_entry *entry, struct buffer *out)
     put_u64(header + AT_CHAIN, entry->chain);
     put_u64(header + AT_CHECKSUM, hash_header(header, AT_CHECKSUM, known_digest(entry)));
     out->size += RAFT_ENTRY_HEADER_SIZE;
+    if (entry->flags & RAFT_ENTRY_PROVENANCE) {
+        put_provenance(&entry->provenance, out->data + out->size);
+        out->size += RAFT_ENTRY_PROVENANCE_SIZE;
+    }
     buffer_append_slice(out, entry->payload.bytes);
 }
 
@@ -117,9 +141,17 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
         return error_set(error, ERROR_CORRUPT, "entry %llu: cut short: %zu bytes of a payload of %u",
                          (unsigned long long)get_u64(at + AT_INDEX), bytes.size - RAFT_ENTRY_HEADER_SIZE, payload_size);
     }
-    struct slice payload = {at + RAFT_ENTRY_HEADER_SIZE, payload_size};
-    uint64_t digest = digest_of(payload);
-    if (get_u64(at + AT_CHECKSUM) != hash_header(at, AT_CHECKSUM, digest)) {
+    struct raft_entry read;
+    get_fields(at, &read);
+    read.payload.bytes = slice_of(at + RAFT_ENTRY_HEADER_SIZE, payload_size);
+    if (read.flags & RAFT_ENTRY_PROVENANCE) {
+        if (payload_size < RAFT_ENTRY_PROVENANCE_SIZE)
+            return error_set(error, ERROR_CORRUPT, "entry %llu: it is too short for its flags",
+                             (unsigned long long)read.index);
+        take_provenance(&read);
+    }
+    read.digest = digest_of(&read);
+    if (get_u64(at + AT_CHECKSUM) != hash_header(at, AT_CHECKSUM, read.digest)) {
         return error_set(error, ERROR_CORRUPT, "entry %llu: its checksum does not match",
                          (unsigned long long)get_u64(at + AT_INDEX));
     }
@@ -129,9 +161,7 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
                          "wrote it",
                          (unsigned long long)get_u64(at + AT_INDEX), at[AT_TYPE], FORMAT_LEVEL);
     }
-    get_fields(at, entry);
-    entry->payload = (struct raft_payload){NULL, payload};
-    entry->digest = digest;
+    *entry = read;
     *size = RAFT_ENTRY_HEADER_SIZE + payload_size;
     return ERROR_OK;
 }

@@ -9,6 +9,9 @@
  *   16  u64  index               64  u64  checksum
  *   72  payload
  *
+ * With RAFT_ENTRY_PROVENANCE three u64 stand before the payload, and count in its size: owner, request_hash and
+ * inputs_hash. The digest of such an entry is XXH3(these 24 bytes, XXH3(payload)).
+ *
  * digest = XXH3(payload); chain = XXH3(previous chain, bytes 0..55, digest); checksum = XXH3(bytes 0..63, digest).
  * So the payload is hashed once, the checksum covers every byte, and the chain binds the whole log before it.
  */
@@ -20,6 +23,7 @@
 
 #define RAFT_ENTRY_VERSION 1
 #define RAFT_ENTRY_HEADER_SIZE 72
+#define RAFT_ENTRY_PROVENANCE_SIZE 24
 
 /* The chain value of `entry` after an entry with chain `previous` (0 before the first entry of a log). */
 uint64_t raft_entry_chain(const struct raft_entry *entry, uint64_t previous);
@@ -28,11 +32,12 @@ void raft_entry_link(struct raft_entry *entry, uint64_t previous);
 /* Is entry->chain right? Uses the digest if it is known, while raft_entry_chain always reads the payload. */
 bool raft_entry_follows(const struct raft_entry *entry, uint64_t previous);
 
-static inline size_t raft_entry_size(const struct raft_entry *entry) /* header and payload */
+static inline size_t raft_entry_size(const struct raft_entry *entry) /* of all its bytes */
 {
-    return RAFT_ENTRY_HEADER_SIZE + entry->payload.bytes.size;
+    size_t provenance = entry->flags & RAFT_ENTRY_PROVENANCE ? RAFT_ENTRY_PROVENANCE_SIZE : 0;
+    return RAFT_ENTRY_HEADER_SIZE + provenance + entry->payload.bytes.size;
 }
-void raft_entry_encode(const struct raft_entry *entry, struct buffer *out); /* appends header and payload */
+void raft_entry_encode(const struct raft_entry *entry, struct buffer *out); /* appends all its bytes */
 
 /* Reads one entry from the start of `bytes`; *size is what it took. The payload points into `bytes` (blob null).
  * OK; CORRUPT: checksum or length wrong; VERSION: unknown version or type (the text says which). */

@@ -11,6 +11,7 @@
 #include "base/error.h"
 #include "base/fields.h"
 #include "base/identity.h"
+#include "base/provenance.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -56,6 +57,7 @@ enum raft_entry_type { /* frozen numbers */
 
 /* Flags of an entry (frozen bits). */
 #define RAFT_ENTRY_KEYED 1 /* COMMAND: (session, sequence) is the hash of an idempotency key */
+#define RAFT_ENTRY_PROVENANCE 2 /* COMMAND, SESSION: `provenance` is stored. Without this flag it is all zero */
 
 /* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a reference. */
 struct raft_payload {
@@ -73,9 +75,10 @@ struct raft_entry {
     uint64_t seed;       /* stamped */
     uint64_t session;    /* 0: none */
     uint64_t sequence;
+    struct provenance provenance;
     uint64_t chain;      /* hash(previous entry's chain, this): entry.h */
     struct raft_payload payload;
-    uint64_t digest;     /* the hash of the payload, kept by entry.c; 0: not known */
+    uint64_t digest;     /* the hash of provenance and payload, kept by entry.c; 0: not known */
 };
 
 static inline void raft_entry_take(const struct raft_entry *entry) /* one more reference to its payload */

@@ -15,6 +15,7 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
+#include "raft/entry.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -311,7 +312,7 @@ static void read_log(struct sim_node *node, const struct sim_disk_op *op, struct
     if (op->first <= node->disk.snapshots.base) return; /* compacted away */
     for (raft_index i = op->first; i <= op->last && i <= log->count; i++) {
         const struct raft_entry *entry = &log->entries[i - 1];
-        bytes += 72 + entry->payload.bytes.size; /* entry.h: header and payload */
+        bytes += raft_entry_size(entry);
         if (told->entries.count > 0 && bytes > op->bytes_max) break;
         disk_log_push(&told->entries, entry);
     }
