@@ -147,9 +147,9 @@ describe("keys", function()
 end)
 
 describe("the bytes of sessions", function()
-  local kept = "\xB2" .. ("\0"):rep(16) .. "\0\0"
-  local aged = "\xB2" .. ("\0"):rep(8) .. "\1" .. ("\0"):rep(9)
-  local NAME = "\xC4\x10" .. ("\xFF"):rep(15)
+  local kept = "\xBA" .. ("\0"):rep(24) .. "\0\0"
+  local aged = "\xBA" .. ("\0"):rep(16) .. "\1" .. ("\0"):rep(9)
+  local NAME = "\xC4\x18" .. ("\xFF"):rep(23)
 
   local function whole(keys, opened, change)
     change = change or {}
@@ -158,7 +158,7 @@ describe("the bytes of sessions", function()
   end
 
   local function session(active, floor, replies)
-    return "\x83\xA6active" .. active .. "\xA5floor" .. floor .. "\xA7replies" .. replies
+    return "\x84\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA7replies" .. replies
   end
 
   local GOOD = session("\x09", "\x00", "\x90")
@@ -199,7 +199,8 @@ describe("the bytes of sessions", function()
       ["a clock with a fraction"] = whole("\x90", "\x90", { clock = "\xCB\x3F\xE0" .. ("\0"):rep(6) }),
     }
     for what, one in pairs {
-      ["one thing more"] = "\x84\xA6active\x09\xA5floor\x00\xA7replies\x90\xA1z\x01",
+      ["one thing more"] = "\x85\xA6active\x09\xA5floor\x00\xA5owner\x00\xA7replies\x90\xA1z\x01",
+      ["an owner as text"] = "\x84\xA6active\x09\xA5floor\x00\xA5owner\xA1x\xA7replies\x90",
       ["one thing less"] = "\x82\xA6active\x09\xA5floor\x00",
       ["a time with a fraction"] = session(float, "\x00", "\x90"),
       ["a floor with a fraction"] = session("\x09", float, "\x90"),
@@ -208,7 +209,7 @@ describe("the bytes of sessions", function()
       ["a reply that is a number"] = session("\x09", "\x00", "\x81\x04\x07"),
       ["a reply that is a table"] = session("\x09", "\x00", "\x81\x04\x90"),
       ["a reply with an age"] = session("\x09", "\x00", "\x81\x04" .. aged),
-      ["a reply that ends in its head"] = session("\x09", "\x00", "\x81\x04\xB1" .. ("\0"):rep(17)),
+      ["a reply that ends in its head"] = session("\x09", "\x00", "\x81\x04\xB9" .. ("\0"):rep(25)),
       ["a bad reply behind a good one"] = session("\x09", "\x00", "\x82\x04" .. kept .. "\x05\xA1x"),
     } do
       refused {
@@ -221,8 +222,8 @@ describe("the bytes of sessions", function()
       ["a key that is a number"] = "\x05" .. kept,
       ["a key with a number for its reply"] = NAME .. "\xFE\x07",
       ["a key with a table for its reply"] = NAME .. "\xFE\x90",
-      ["a key whose reply ends in its head"] = NAME .. "\xFE\xB1" .. ("\0"):rep(17),
-      ["a key whose reply has no code"] = NAME .. "\xFE\xB2" .. ("\0"):rep(16) .. "\xFF\xFF",
+      ["a key whose reply ends in its head"] = NAME .. "\xFE\xB9" .. ("\0"):rep(25),
+      ["a key whose reply has no code"] = NAME .. "\xFE\xBA" .. ("\0"):rep(24) .. "\xFF\xFF",
     } do
       refused {
         [what] = whole("\x81" .. one, "\x90"),

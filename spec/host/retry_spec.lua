@@ -346,6 +346,21 @@ describe("a command that was forwarded to a leader that was lost", function()
     assert.are.equal("overloaded", w.n2:answer(fresh)) -- nothing of it can have been done
   end)
 
+  it("is unknown where the app tells its second attempt to try again, because the first may still be done", function()
+    for status, answer in pairs { [429] = "timeout", [409] = "rejected" } do
+      local w <close> = cluster()
+      local s = open(w, "n2")
+      local sent = lose_forwards(w)
+      local ticket = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
+      w:advance(1100)
+      assert.are.same({ 0, 1000 }, sent)
+      local refusal = base.pack { code = "no", status = status }
+      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.ticket, "rejected", refusal)
+      w.n2:turn()
+      assert.are.equal(answer, w.n2:answer(ticket))
+    end
+  end)
+
   it("is sent again when the leader lost sight of it", function()
     local w <close> = cluster()
     local ticket = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 4000 })

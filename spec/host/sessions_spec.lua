@@ -279,6 +279,67 @@ describe("an idempotency key", function()
   end)
 end)
 
+describe("a refusal", function()
+  it("is kept unless it means 'try again'", function()
+    local s = machine()
+    open(s, 3)
+    for status, kept in pairs { [400] = true, [408] = false, [409] = true, [429] = false, [500] = true, [501] = false,
+      [503] = false, [507] = false } do
+      for _, is_keyed in ipairs { true, false } do
+        local entry = { session = 3, sequence = status - 399, keyed = is_keyed, body = "b", code = "rejected",
+          reply = base.pack { code = "no", status = status } }
+        s:command(entry)
+        assert.are.equal(not kept, select(3, s:command(entry)), status)
+      end
+    end
+  end)
+end)
+
+describe("an owner", function()
+  local ANN, BOB = -5, 7
+
+  it("is alone with its session, also after a snapshot", function()
+    local before = machine { session_timeout_ms = 10 * SECOND }
+    before:session { index = 3, body = OPEN, owner = ANN }
+    before:command { session = 3, sequence = 1, body = "b", reply = "secret", owner = ANN }
+    local s = assert(sessions.decode(before:encode(), { session_timeout_ms = 10 * SECOND }))
+    local function first(owner) return { s:command { session = 3, sequence = 1, body = "b", owner = owner } } end
+    assert.are.same({ "ok", "secret", false }, first(ANN))
+    s:advance(1009 * SECOND)
+    local hash = s:hash()
+    assert.are.equal("session_expired", first(BOB)[1])
+    assert.are.equal("session_expired", (s:session { session = 3, body = sessions.body("renew", 1), owner = BOB }))
+    assert.are.same({ closed = false }, base.unpack(select(2, s:session { session = 3, body = CLOSE, owner = BOB })))
+    assert.are.equal(hash, s:hash())
+    s:advance(1010 * SECOND) -- the other owner has not kept it alive
+    assert.are.equal(0, s:figures().open)
+  end)
+
+  it("has its own keys", function()
+    local s = machine()
+    local function order(owner, reply)
+      return select(2, s:command { session = 1, sequence = 1, keyed = true, body = "b", reply = reply, owner = owner })
+    end
+    order(ANN, "ann's")
+    assert.are.same({ "bob's", true }, { order(BOB, "bob's") })
+    assert.are.same({ "ann's", false }, { order(ANN, "again") })
+  end)
+end)
+
+describe("a command of a handler", function()
+  it("is a retry if its request is the same, and so are its bytes or the handler's inputs", function()
+    local s = machine()
+    local function send(body, request, inputs)
+      return (s:command { session = 1, sequence = 1, keyed = true, body = body, reply = "r", request_hash = request,
+        inputs_hash = inputs })
+    end
+    send("salt 1", 10, 11)
+    assert.are.same({ "ok", "ok" }, { send("salt 2", 10, 11), send("salt 1", 10, 13) })
+    assert.are.same({ "reused", "reused", "reused" }, { send("salt 2", 10, 13), send("salt 1", 20, 21), send "salt 1" })
+    assert.are.equal(1, s:figures().keys)
+  end)
+end)
+
 describe("sessions as bytes", function()
   it("have these", function()
     local s = sessions.new { session_window = 2 }
@@ -287,8 +348,8 @@ describe("sessions as bytes", function()
     open(s, 3)
     command(s, 3, 2, "b", "r")
     local hash = ("<i8"):pack(base.hash "b")
-    assert.are.equal("\x85\xA6age_ms\x05\xA8clock_ms\x05\xA4keys\x90\xA4open\x81\x03\x83\xA6active\x05\xA5floor\x00"
-      .. "\xA7replies\x81\x02\xC4\x13" .. hash .. ("\0"):rep(8) .. "\0\0r\xA7version\x01", s:encode())
+    assert.are.equal("\x85\xA6age_ms\x05\xA8clock_ms\x05\xA4keys\x90\xA4open\x81\x03\x84\xA6active\x05\xA5floor\x00"
+      .. "\xA5owner\x00\xA7replies\x81\x02\xC4\x1B" .. hash .. ("\0"):rep(16) .. "\0\0r\xA7version\x01", s:encode())
   end)
 
   -- One step of a random history on several machines at once: all must answer alike.
@@ -397,9 +458,9 @@ describe("sessions as bytes", function()
         .. "\xA4open" .. opened .. "\xA7version\x01"
     end
     local function session(active, floor, replies)
-      return "\x83\xA6active" .. active .. "\xA5floor" .. floor .. "\xA7replies" .. replies
+      return "\x84\xA6active" .. active .. "\xA5floor" .. floor .. "\xA5owner\x00\xA7replies" .. replies
     end
-    local kept = "\xB2" .. ("\0"):rep(16) .. "\0\0"
+    local kept = "\xBA" .. ("\0"):rep(24) .. "\0\0"
     assert.is_truthy(sessions.decode(whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04" .. kept))))
     for what, bytes in pairs {
       ["no table of keys"] = whole("\x01", "\x90"),
@@ -411,9 +472,9 @@ describe("sessions as bytes", function()
       ["a reply below the floor"] = whole("\x90", "\x81\x03" .. session("\x09", "\x04", "\x81\x04" .. kept)),
       ["a reply that is none"] = whole("\x90", "\x81\x03" .. session("\x09", "\x00", "\x81\x04\xA1x")),
       ["a reply with a code that is none"] = whole("\x90", "\x81\x03"
-        .. session("\x09", "\x00", "\x81\x04\xC4\x12" .. ("\0"):rep(16) .. "\xFF\xFF")),
-      ["a key with a short name"] = whole("\x81\xC4\x0F" .. ("\xFF"):rep(15) .. kept, "\x90"),
-      ["a key kept in the future"] = whole("\x81\xC4\x10" .. ("\xFF"):rep(16) .. "\xB2" .. ("\0"):rep(8)
+        .. session("\x09", "\x00", "\x81\x04\xC4\x1A" .. ("\0"):rep(24) .. "\xFF\xFF")),
+      ["a key with a short name"] = whole("\x81\xC4\x17" .. ("\xFF"):rep(23) .. kept, "\x90"),
+      ["a key kept in the future"] = whole("\x81\xC4\x18" .. ("\xFF"):rep(24) .. "\xBA" .. ("\0"):rep(16)
         .. "\x0A" .. ("\0"):rep(9), "\x90"),
       ["numbers that are not shortest"] = whole("\x90", "\x90", "\xCC\x09"),
       ["a float"] = whole("\x90", "\x90", "\xCB" .. ("\0"):rep(8)),

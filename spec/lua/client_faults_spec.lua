@@ -323,6 +323,25 @@ describe("refusals", function()
     end)
   end)
 
+  it("of the app that mean 'try again' are not the outcome if an earlier attempt may be done", function()
+    with(1, {}, function(client, nodes)
+      for _, case in ipairs {
+        { "limited", 429, "timeout" }, { "closed", 503, "timeout" }, { "overloaded", nil, "timeout" },
+        { "sold_out", 410, "sold_out" }, { "overloaded", 409, "overloaded" },
+      } do
+        local first = true
+        nodes[1].fault = function(request)
+          if request.method ~= "command/add" then return nil end
+          if not first then return { err = { code = case[1], status = case[2], rejected = true } } end
+          first = false
+          return { first = 0, after = "close" }
+        end
+        assert.are.equal(case[3], select(2, client:propose "add").code)
+        assert.are.equal(case[1], select(2, client:propose "add").code) -- its only attempt was refused
+      end
+    end)
+  end)
+
   it("of the app are its own, whatever they are called, and the first reply stays", function()
     with(2, {}, function(client, nodes)
       for _, code in ipairs { "unavailable", "timeout", "not_leader", "session_expired", "overloaded", "mine" } do

@@ -318,7 +318,7 @@ describe("the Redis door", function()
   end)
 
   cluster.it("opens another session when its own has ended, and frees the replies that it has", function()
-    local c <close> = start(1, { "--session-bytes-max=2MiB" })
+    local c <close> = start(1, { "--session-bytes-max=2MiB", "--session-timeout-ms=5s" })
     local client <close> = connect(c)
     local value = ("v"):rep(300000)
     client:call("SET", "a", value)
@@ -327,11 +327,30 @@ describe("the Redis door", function()
       assert.equal(i, (client:receive()))
       assert.is_true(value == client:receive())
     end
-    assert.equal('{"closed":true}', c:http("n1", "DELETE", "/v1/sessions/" .. client:call "SESSION").body:match "%S+")
+    local session = client:call "SESSION"
+    cluster.eventually("the session has expired", function()
+      c:http("n1", "POST", "/v1/command/SESSION", "[]") -- time passes only with entries
+      return c:status "n1":find '"open":0'
+    end)
     assert.equal(21, client:call "INCR")
-    local headers = { ["moonclave-session"] = tostring(client:call "SESSION"), ["moonclave-sequence"] = "1000" }
-    assert.equal(200, c:http("n1", "POST", "/v1/command/INCR", "[]", { headers = headers }).status)
-    assert.equal(23, client:call "INCR")
+    assert.are_not.equal(session, client:call "SESSION")
+  end)
+
+  cluster.it("has a session that no client can use, renew or close", function()
+    local c <close> = new(1)
+    local token = start_with_secret(c)
+    local client <close> = connect(c)
+    assert.same(OK, client:call("AUTH", token "write"))
+    local session = client:call "SESSION"
+    for _, role in ipairs { "write", "admin" } do
+      local headers = { authorization = "Bearer " .. token(role) }
+      local function ask(method, path) return c:http("n1", method, path, "", { headers = headers }).body end
+      assert.matches('{"closed":false}', ask("DELETE", "/v1/sessions/" .. session), 1, true)
+      assert.matches("session_expired", ask("POST", "/v1/sessions/" .. session))
+      headers["moonclave-session"], headers["moonclave-sequence"] = session, 1000
+      assert.matches("session_expired", ask("POST", "/v1/command/INCR"))
+    end
+    assert.same({ 1, session }, { client:call "INCR", (client:call "SESSION") })
   end)
 
   cluster.it("does not fill a small session_bytes_max", function()

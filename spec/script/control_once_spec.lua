@@ -62,6 +62,58 @@ describe("a request with an Idempotency-Key", function()
     assert.are.same({ 1, 3 }, node.answers[request].value)
   end)
 
+  it("gives a number to the next command until a command has a final reply", function()
+    local node = node_with(api)
+    for _, case in ipairs {
+      { "timeout", 0 }, { "unavailable", 0 }, { "overloaded", 0 }, { "state_full", 0 }, { "reused", 0 },
+      { "rejected", 0, 429 }, { "rejected", 1, 409 }, { "command_failed", 1 },
+    } do
+      node:request("POST /two", "", { ["idempotency-key"] = "abc" })
+      node:reply({ code = case[1], status = case[3] }, case[1])
+      node:reply(2)
+      local second = node:reply(3)
+      assert.are.same(key("abc", case[2]), { second.kind, second.session, second.sequence }, case[1])
+    end
+  end)
+
+  it("tells the cluster what each command was made from", function()
+    local node = node_with(api .. [[
+      ["POST /each"] = function()
+        for item = 1, 2 do cluster.propose("a", { item = item }) end
+        return 204
+      end,
+    ]])
+    -- The hashes of the command after the query.
+    local function hashes(line, body, headers, result)
+      headers["idempotency-key"] = "abc"
+      node:request(line, body, headers)
+      node:reply(1)
+      node:reply(result or 2)
+      local command = node:reply(3)
+      return { request = command.request_hash, inputs = command.inputs_hash }
+    end
+    local first = hashes("POST /two", "x", { cookie = "ann", host = "n1" })
+    assert.are.same(first, hashes("POST /two", "x", { cookie = "ann", host = "n2", traceparent = "7" }))
+    for _, other in ipairs {
+      hashes("POST /two", "y", { cookie = "ann" }), hashes("POST /two?x", "", { cookie = "ann" }),
+    } do
+      assert.are_not.equal(first.request, other.request)
+      assert.are_not.equal(first.inputs, other.inputs)
+    end
+    for _, other in ipairs {
+      hashes("POST /two", "x", { cookie = "bob" }),
+      hashes("POST /two", "x", { cookie = "ann", authorization = "Basic Ym9iOg==" }),
+      hashes("POST /two", "x", { cookie = "ann" }, "another result"),
+    } do
+      assert.are.equal(first.request, other.request)
+      assert.are_not.equal(first.inputs, other.inputs)
+    end
+    node:request("POST /each", "", { ["idempotency-key"] = "abc" })
+    local refused, instead = node:reply(error_of "unavailable", "unavailable"), node:reply(1)
+    assert.are.equal(refused.session, instead.session)
+    assert.are_not.equal(refused.inputs_hash, instead.inputs_hash) -- so neither gets the reply to the other
+  end)
+
   it("means the same with quotes around it, and nothing to a request without one", function()
     local node = node_with(api)
     for _, text in ipairs { "abc", '"abc"', "  abc\t", ' "abc" ' } do
@@ -177,6 +229,17 @@ describe("cluster.session", function()
     node:reply(OPENED)
     step(node, error_of "timeout", "rejected")
     assert.are.same({ code = "timeout", message = "as told" }, node.answers[request].value)
+  end)
+
+  it("does not take the app's 429 for the outcome if an earlier attempt may be done", function()
+    for status, code in pairs { [429] = "timeout", [410] = "mine" } do
+      local node = node_with(api)
+      local request = node:request "POST /one"
+      node:reply(OPENED)
+      step(node, error_of "timeout", "timeout")
+      step(node, { code = "mine", status = status }, "rejected")
+      assert.are.equal(code, node.answers[request].value.code)
+    end
   end)
 
   it("that cannot be opened says why", function()

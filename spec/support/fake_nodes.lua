@@ -120,7 +120,8 @@ local function serve(self, connection, request)
   self.seen[#self.seen + 1] = request.method
   local fault = self.fault and self.fault(request) or {}
   if fault.err then
-    connection:write(wire.rpc_error(request.id, base.pack { code = fault.err, message = "as the spec wants it" }))
+    local err = type(fault.err) == "table" and fault.err or { code = fault.err, message = "as the spec wants it" }
+    connection:write(wire.rpc_error(request.id, base.pack(err)))
   elseif fault.bytes then
     connection:write(fault.bytes)
   elseif not fault.lose then

@@ -44,13 +44,13 @@ local golden = {
     [[12000000 41 00 0000 74db54c139503386
       9211af616e6f7468657220636c7573746572]] },
   { "forward of a command", { type = "forward", ticket = 77, kind = 0, consistency = 0, session = 8, sequence = 9,
-    timeout_ms = 5000, body = "\x92\xa3put\x92\x01\x02" },
-    [[11000000 42 00 0000 22b1a3374c1d7449
-      964d00000809cd138892a3707574920102]] },
+    timeout_ms = 5000, owner = 3, request_hash = 4, inputs_hash = 5, body = "\x92\xa3put\x92\x01\x02" },
+    [[14000000 42 00 0000 68c9adb06cd097f0
+      994d00000809cd138803040592a3707574920102]] },
   { "forward of a query", { type = "forward", ticket = -1, kind = 1, consistency = 2, session = 0, sequence = 0,
-    timeout_ms = 0, body = "\x92\xa3get\x90" },
-    [[15000000 42 00 0000 771ca743e53c8197
-      96cfffffffffffffffff010200000092a367657490]] },
+    timeout_ms = 0, owner = 0, request_hash = 0, inputs_hash = 0, body = "\x92\xa3get\x90" },
+    [[18000000 42 00 0000 4d432364b7bc4078
+      99cfffffffffffffffff010200000000000092a367657490]] },
   { "forward_reply", { type = "forward_reply", ticket = 77, code = 0, body = "\x81\xa1v\x05" },
     [[07000000 43 00 0000 f55e35f7a882e607
       924d0081a17605]] },

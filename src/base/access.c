@@ -1,6 +1,9 @@
 /* See access.h. */
 #include "base/access.h"
 
+#include "base/hash.h"
+#include "base/provenance.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -63,4 +66,13 @@ bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_
     if (!access_name_valid(slice_text(access->name))) return false;
     snprintf(identity, ACCESS_IDENTITY_MAX + 1, "%s.%s.%" PRIu64, names[access->role], access->name, access->until_s);
     return true;
+}
+
+uint64_t access_owner(const struct access *access)
+{
+    if (access->role <= ROLE_ANYBODY) return OWNER_ANONYMOUS;
+    struct slice name = slice_text(access->name);
+    bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && slice_is_listed(name, "operator, node");
+    if (has_secret || name.size == 0) return OWNER_OPERATOR;
+    return hash_bytes(name.data, name.size) | UINT64_C(1) << 63; /* never one of the owners without a token */
 }

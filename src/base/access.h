@@ -40,5 +40,8 @@ bool access_name_valid(struct slice name);                  /* of a token: 1 to 
 bool access_parse(struct slice identity, struct access *access);
 /* The identity of a token. false: its name is not valid. */
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);
+/* The owner of this client's sessions and idempotency keys (base/provenance.h). Of a token only the name counts, so a
+ * renewed token keeps them. */
+uint64_t access_owner(const struct access *access);
 
 #endif

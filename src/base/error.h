@@ -44,7 +44,7 @@
     X(INTERNAL,        22, "internal",       500, UNKNOWN,  "an internal error") \
     X(CONFLICT,        23, "conflict",       409, DEFINITE, "it changed in the meantime: check again before retrying") \
     X(FORGOTTEN,       24, "forgotten",      409, DEFINITE, "the session keeps no reply to a sequence that old: it was not done now") \
-    X(REUSED,          25, "reused",         409, DEFINITE, "this key or sequence was used for another command: it was not done") \
+    X(REUSED,          25, "reused",         409, DEFINITE, "this key or sequence was used for another request: that one stands, and this one was not done") \
     X(REMOVED,         26, "removed",        409, DEFINITE, "this node was removed from the cluster: to come back it joins with an empty data folder") \
     X(UNSTORED,        27, "unstored",       507, UNKNOWN,  "the disk is full, but other nodes may have stored the command: it may or may not have been done") \
     X(REFUSED,         30, "refused",        403, DEFINITE, "the membership policy does not allow it, or no majority would be left") \

@@ -46,6 +46,26 @@ int reply_http_status(const struct reply *reply)
 
 /* ---- exactly once ---- */
 
+bool request_is_retry_status(int status)
+{
+    return status == 408 || status == 429 || status > 500;
+}
+
+bool reply_is_final(const struct reply *reply)
+{
+    switch (reply->code) {
+    case ERROR_OK:
+    case ERROR_COMMAND_FAILED:
+    case ERROR_NO_SUCH_COMMAND:
+    case ERROR_BAD_REQUEST:
+        return true;
+    case ERROR_REJECTED:
+        return !request_is_retry_status(reply_http_status(reply));
+    default:
+        return false;
+    }
+}
+
 enum error_code request_key(struct request *request, struct slice key, uint64_t nth, struct error *error)
 {
     if (key.size == 0 || key.size > REQUEST_KEY_MAX)

@@ -7,6 +7,7 @@
 #include "base/access.h"
 #include "base/buffer.h"
 #include "base/error.h"
+#include "base/provenance.h"
 
 #include <stdint.h>
 
@@ -35,6 +36,7 @@ struct request {
     uint32_t timeout_ms; /* 0: the setting request_timeout_ms */
     struct slice body;
     uint64_t term; /* a fence: only this node may do the request, as the leader of this term. 0: any leader may */
+    struct provenance provenance; /* used only by SESSION, KEYED, and a command in a session */
 };
 
 /* `code` OK: body is the result, one msgpack value. Otherwise body is a msgpack map with at least "code" and "message";
@@ -55,6 +57,12 @@ void reply_write_error(struct buffer *out, enum error_code code, const char *mes
 /* ---- exactly once ---- */
 
 #define REQUEST_KEY_MAX 255 /* bytes of an idempotency key */
+
+/* Does an app's refusal with this HTTP status mean "try again"? 408, 429 and every status above 500 do. */
+bool request_is_retry_status(int status);
+/* Is this reply to a command the answer to every attempt with its sequence or key? Only such replies are kept. They are
+ * the app's results, failures and refusals, except for refusals that mean "try again". */
+bool reply_is_final(const struct reply *reply);
 
 /* Makes a command KEYED. `nth` distinguishes several commands with one key: 0 is the first. BAD_REQUEST: the key is
  * empty, or longer than REQUEST_KEY_MAX. */

@@ -56,7 +56,8 @@ static bool call_port(struct fixture *fixture, int arguments, int results)
     return false;
 }
 
-/* submit(ticket, {kind=, consistency=, timeout_ms=, session=, sequence=, body=}) */
+/* submit(ticket, {kind=, consistency=, timeout_ms=, session=, sequence=, owner=, request_hash=, inputs_hash=,
+ * body=}) */
 static void submit(void *context, uint64_t ticket, const struct request *request)
 {
     static const char *const kinds[] = {"command", "query", "session", "keyed", "admin"};
@@ -71,6 +72,9 @@ static void submit(void *context, uint64_t ticket, const struct request *request
     set_u64(L, "timeout_ms", request->timeout_ms);
     set_u64(L, "session", request->session);
     set_u64(L, "sequence", request->sequence);
+    set_u64(L, "owner", request->provenance.owner);
+    set_u64(L, "request_hash", request->provenance.request_hash);
+    set_u64(L, "inputs_hash", request->provenance.inputs_hash);
     set_slice(L, "body", request->body);
     call_port(fixture, 2, 0);
 }

@@ -104,6 +104,7 @@ static enum error_code ask(struct client *client, uint64_t id, const struct oper
         return error_set(error, ERROR_BAD_REQUEST, "params are [{\"session\": its number}]");
     }
     request.body = buffer_slice(body);
+    request.provenance.owner = access_owner(&client->place.access);
     bool live = request.kind == REQUEST_LIVE;
     if (live) request.kind = REQUEST_QUERY;
     code = place_may_call(node, &client->place.access, &request, slice_text(net_stream_name(client->stream)), error);

@@ -1,6 +1,8 @@
 /* See link.h. */
 #include "node/link.h"
 
+#include "base/mp.h"
+
 #include <assert.h>
 
 void link_write(struct buffer *out, struct link_head head, struct slice first, struct slice second)
@@ -34,6 +36,19 @@ bool link_next(struct slice *bytes, struct link_head *head, struct slice *body)
     if (!link_take(&rest, head, sizeof *head) || !cut(&rest, head->size, body)) return false;
     *bytes = rest;
     return true;
+}
+
+bool link_read_submit(struct slice body, struct request *request, struct slice *name)
+{
+    const struct mp_limits limits = {.depth = MP_SCAN_DEPTH_MAX, .elements = body.size, .bytes = body.size};
+    uint32_t count;
+    if (!link_take(&body, request, sizeof *request)) return false;
+    request->body = body;
+    if (request->kind == REQUEST_LIVE && live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0})) return false;
+    struct mp_reader reader = mp_reader_of(body);
+    return request->kind <= REQUEST_LIVE && request->consistency <= CONSISTENCY_STALE &&
+           mp_check(body, &limits, NULL) == ERROR_OK && mp_read_array(&reader, &count) &&
+           (count == 2 || request->kind == REQUEST_SESSION) && mp_read_string(&reader, name);
 }
 
 /* ---- HTTP ---- */

@@ -64,6 +64,9 @@ void link_write(struct buffer *out, struct link_head head, struct slice first, s
 /* These take from the front of the bytes. false: there are too few. *head is zero until a whole head has come. */
 bool link_next(struct slice *bytes, struct link_head *head, struct slice *body);
 bool link_take(struct slice *bytes, void *to, size_t size);
+/* Reads the body of SUBMIT or RELAY. The request borrows from it; *name is that of its command, query or action.
+ * false: it is not valid. */
+bool link_read_submit(struct slice body, struct request *request, struct slice *name);
 
 struct link_request {
     struct http_request http;

@@ -3,7 +3,7 @@
  * becomes a batch (base/batch.h) at the end of the turn.
  *
  * Batches with commands are numbered in one session of this node. So the host sends them to the next leader if the
- * leader is lost, and each is done once: a client sees an election as a pause.
+ * leader is lost, and each is done once: a client sees an election as a pause. No client can use or close that session.
  */
 #include "node/redis.h"
 
@@ -70,6 +70,7 @@ static void submit(struct batch *batch, struct request request)
     struct node *node = batch->door->node;
     const struct ticket ticket = {.kind = TICKET_REDIS_BATCH, .owner = batch};
     request.body = buffer_slice(&batch->door->batches->body);
+    request.provenance.owner = OWNER_NODE;
     host_submit(node->host, tickets_add(node->tickets, ticket, &batch->door->batches->tickets), &request);
 }
 
@@ -199,10 +200,10 @@ static void opened(struct redis_batches *batches, const struct reply *reply)
     fail(&batches->lanes[LANE_WRITE], error_is_definite(reply->code) ? reply : &unavailable, true);
 }
 
-/* The session has ended, or another client has used its numbers. */
+/* The session has ended, or session_window was lowered while batches were under way. */
 static bool session_is_lost(enum error_code code)
 {
-    return code == ERROR_SESSION_EXPIRED || code == ERROR_FORGOTTEN || code == ERROR_REUSED;
+    return code == ERROR_SESSION_EXPIRED || code == ERROR_FORGOTTEN;
 }
 
 void redis_batch_reply(void *context, const struct reply *reply)

@@ -106,7 +106,7 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
 static enum error_code ask(const struct call *call, struct error *error)
 {
     const struct http_request *http = call->http;
-    struct request request = {.kind = call->operation->asks};
+    struct request request = {.kind = call->operation->asks, .provenance.owner = access_owner(http->access)};
     struct buffer arguments = {0}, body = {0};
     struct call_live live = {0};
     bool is_query = request.kind == REQUEST_QUERY, is_session = request.kind == REQUEST_SESSION;

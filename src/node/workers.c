@@ -37,6 +37,7 @@ struct job {
     struct web_connection *connection;
     uint64_t exchange; /* its ticket */
     uint64_t place;    /* among the jobs of its worker, from 1 */
+    uint64_t owner;    /* of its client's sessions and keys */
     size_t size;
     uint8_t request[];
 };
@@ -207,6 +208,7 @@ void workers_serve(struct node *node, struct web_connection *connection, const s
     link_write_request(head, http);
     struct job *job = memory_alloc(sizeof *job + head->size + http->body.size);
     *job = (struct job){.connection = connection, .size = head->size + http->body.size};
+    job->owner = access_owner(http->access);
     memcpy(job->request, head->data, head->size);
     if (http->body.size > 0) memcpy(job->request + head->size, http->body.data, http->body.size);
     job->exchange = web_wait_for(connection, TICKET_EXCHANGE, job);
@@ -389,19 +391,6 @@ static void refuse(struct worker *worker, uint64_t ticket, enum error_code code,
     buffer_deinit(&body);
 }
 
-static bool read_request(struct slice body, struct request *request, struct slice *name)
-{
-    const struct mp_limits limits = {.depth = MP_SCAN_DEPTH_MAX, .elements = body.size, .bytes = body.size};
-    uint32_t count;
-    if (!link_take(&body, request, sizeof *request)) return false;
-    request->body = body;
-    if (request->kind == REQUEST_LIVE && live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0})) return false;
-    struct mp_reader reader = mp_reader_of(body);
-    return request->kind <= REQUEST_LIVE && request->consistency <= CONSISTENCY_STALE &&
-           mp_check(body, &limits, NULL) == ERROR_OK && mp_read_array(&reader, &count) &&
-           (count == 2 || request->kind == REQUEST_SESSION) && mp_read_string(&reader, name);
-}
-
 static bool hear_request(struct worker *worker, const struct link_head *head, struct slice body)
 {
     static const struct error no_client = {ERROR_FORBIDDEN, "cluster.admin needs the role of a waiting client"};
@@ -410,13 +399,17 @@ static bool hear_request(struct worker *worker, const struct link_head *head, st
     struct request request;
     struct slice name;
     struct error error;
-    if (!read_request(body, &request, &name)) return false;
+    if (!link_read_submit(body, &request, &name)) return false;
+    bool for_client = request.provenance.owner != OWNER_APP;
+    if (for_client && job != NULL && request.provenance.owner != job->owner) return false;
     if (node->stopped) { /* the host answers nothing any more */
         if (head->type != LINK_RELAY) refuse(worker, head->number, ERROR_SHUTTING_DOWN, NULL);
         if (head->type == LINK_RELAY && job != NULL) web_fail(job_end(node, job), 0, NULL, ERROR_SHUTTING_DOWN, NULL);
     } else if (head->type == LINK_RELAY) {
         if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED) return false;
         if (job != NULL) host_submit(node->host, web_wait(job_end(node, job), TICKET_HTTP), &request);
+    } else if (for_client && job == NULL) {
+        refuse(worker, head->number, ERROR_FORBIDDEN, "a client's key or session can be used only while it waits");
     } else if (request.kind != REQUEST_ADMIN || (job != NULL && !web_may_order(job->connection, name, &error))) {
         struct ticket ticket = {.kind = TICKET_CONTROL, .owner = worker, .id = head->number};
         host_submit(node->host, tickets_add(node->tickets, ticket, &worker->tickets), &request);

@@ -294,16 +294,14 @@ bool control_serve(struct control *control, uint64_t id, const struct http_reque
     const struct route *route = routes_match(&vm->routes, request->method, request->path, literals, params, path_known);
     if (!route) return false;
     struct thread thread = vm_take_thread(vm);
-    struct slice key;
+    struct exchange *exchange = exchange_add(&control->exchanges, id);
     struct error error = {.text = "the path or the query has a broken escape (%XX)"};
-    if (request_push(vm, thread.L, route, request, params) || http_idempotency_key(request, &key, &error)) {
+    if (request_push(vm, thread.L, route, request, params) || retries_init(&exchange->retries, request, &error)) {
+        exchange_remove(&control->exchanges, exchange);
         vm_give_thread(vm, thread);
         respond_error(control, id, ERROR_BAD_REQUEST, error.text);
         return true;
     }
-    struct exchange *exchange = exchange_add(&control->exchanges, id);
-    exchange->key_size = key.size;
-    if (key.size > 0) memcpy(exchange->key, key.data, key.size);
     exchange->vm = vm;
     exchange->thread = thread;
     exchange->route = route;
@@ -318,6 +316,7 @@ void control_reply(struct control *control, uint64_t ticket, const struct reply 
     struct exchange *exchange = exchange_by_ticket(&control->exchanges, ticket);
     if (!exchange) return; /* it was cancelled */
     exchange->ticket = 0;
+    retries_reply(&exchange->retries, reply);
     run(control, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->relays));
 }
 
@@ -339,6 +338,7 @@ void control_lead(struct control *control, uint64_t term)
         exchange->thread = vm_take_thread(vm);
         exchange->route = &vm->tasks.list[i];
         exchange->term = term;
+        exchange->retries.owner = OWNER_APP;
         vm->exchanges++;
         lua_rawgeti(exchange->thread.L, LUA_REGISTRYINDEX, exchange->route->handler);
         lua_pushinteger(exchange->thread.L, (lua_Integer)term);

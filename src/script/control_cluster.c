@@ -32,6 +32,9 @@ static const struct question {
     {"admin", REQUEST_ADMIN, "timeout", false},
 };
 
+/* For the sessions of cluster.session(), which belong to the app. */
+static const struct question propose_in_session = {"propose", REQUEST_COMMAND, "timeout, session, sequence", false};
+
 static void check_waiting(lua_State *L, const char *name)
 {
     if (vm_of(L)->control->running && lua_isyieldable(L)) return;
@@ -89,11 +92,16 @@ static uint64_t integer_option(lua_State *L, const char *name)
     return (uint64_t)lua_tointeger(L, -1);
 }
 
-/* Lets the cluster apply the command once: in a session, under a key, or under the key of the HTTP request and the
- * command's number within the request. `key = false`: applies it every time. */
-static bool read_once(lua_State *L, struct request *request)
+/*
+ * Lets the cluster apply the command once: in a session, under a key that the app has chosen, or under the key of the
+ * HTTP request. `key = false` applies it every time. The request's body is set.
+ *
+ * A key that the app chooses is the app's, so that it is the same in all handlers and tasks. A session that a handler
+ * names by its number is its client's: a handler that passes on what it is sent gives nobody access to other sessions.
+ */
+static bool read_once(lua_State *L, const struct question *question, struct request *request)
 {
-    struct exchange *exchange = vm_of(L)->control->running;
+    struct retries *retries = &vm_of(L)->control->running->retries;
     int type = LUA_TNIL;
     if (!lua_isnil(L, 3)) {
         request->session = integer_option(L, "session");
@@ -106,12 +114,10 @@ static bool read_once(lua_State *L, struct request *request)
     if (type != LUA_TNIL && type != LUA_TSTRING && !never) luaL_error(L, "key is a string, or false");
     bool in_session = request->session != 0 || request->sequence != 0;
     if (in_session && type == LUA_TSTRING) luaL_error(L, "a command is in a session or under a key, not both");
-    if (never || in_session || (type == LUA_TNIL && exchange->key_size == 0)) return true;
-    struct slice key = slice_of(exchange->key, exchange->key_size);
-    if (type == LUA_TSTRING) key = value_text(L, -1);
-    uint64_t nth = type == LUA_TSTRING ? 0 : exchange->keyed++;
+    if (in_session && question != &propose_in_session) request->provenance.owner = retries->owner;
+    if (!in_session && type == LUA_TNIL && retries->key_size > 0) retries_number(retries, value_text(L, 1), request);
     struct error error;
-    if (request_key(request, key, nth, &error) == ERROR_OK) return true;
+    if (type != LUA_TSTRING || request_key(request, value_text(L, -1), 0, &error) == ERROR_OK) return true;
     lua_pushnil(L);
     cluster_push_error(L, ERROR_BAD_REQUEST, error.text);
     return false;
@@ -141,6 +147,7 @@ static int submit(lua_State *L, struct request *request, const char *name, bool 
         return 1;
     }
     control->running->relays = relays;
+    retries_await(&control->running->retries, request);
     uint64_t ticket = exchange_wait(&control->exchanges, control->running);
     control->ports.submit(control->ports.context, ticket, request);
     return vm_wait(L);
@@ -164,13 +171,12 @@ static int failed(lua_State *L, bool relays)
 static int ask(lua_State *L)
 {
     const struct question *question = lua_touserdata(L, lua_upvalueindex(1));
-    struct request request = {.kind = question->kind};
+    struct request request = {.kind = question->kind, .provenance.owner = OWNER_APP};
     luaL_checkstring(L, 1);
     lua_settop(L, 3);
     check_waiting(L, question->name);
     if (!lua_isnil(L, 3)) check_names(L, question);
-    if (!read_options(L, &request) || (request.kind == REQUEST_COMMAND && !read_once(L, &request)))
-        return failed(L, question->relays);
+    if (!read_options(L, &request)) return failed(L, question->relays);
     struct buffer *body = &vm_of(L)->control->scratch;
     buffer_clear(body);
     mp_write_array(body, 2);
@@ -181,6 +187,7 @@ static int ask(lua_State *L)
         value_encode(L, 2, body);
     }
     request.body = buffer_slice(body);
+    if (request.kind == REQUEST_COMMAND && !read_once(L, question, &request)) return failed(L, question->relays);
     return submit(L, &request, question->name, question->relays);
 }
 
@@ -316,6 +323,7 @@ static int manage(lua_State *L)
     struct request request = {
         .kind = REQUEST_SESSION,
         .session = (uint64_t)luaL_checkinteger(L, 2),
+        .provenance.owner = OWNER_APP,
     };
     buffer_clear(body);
     session_body_write(body, action, (uint64_t)luaL_checkinteger(L, 3));
@@ -333,6 +341,13 @@ static int code_of(lua_State *L)
     return 1;
 }
 
+/* means_retry(err) -> does this refusal by the app mean "try again"? */
+static int means_retry(lua_State *L)
+{
+    lua_pushboolean(L, request_is_retry_status(cluster_error_status(L, 1)));
+    return 1;
+}
+
 static int failure(lua_State *L)
 {
     size_t size;
@@ -343,15 +358,17 @@ static int failure(lua_State *L)
     return 1;
 }
 
-/* Adds cluster.session to the module on top; it uses the module's propose. */
+/* Adds cluster.session to the module on top. */
 static void session_open(lua_State *L)
 {
     library_push(L, "moonclave/api/session.lua");
-    lua_getfield(L, -2, "propose");
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&propose_in_session);
+    lua_pushcclosure(L, ask, 1);
     lua_pushcfunction(L, manage);
     lua_pushcfunction(L, code_of);
+    lua_pushcfunction(L, means_retry);
     lua_pushcfunction(L, failure);
-    lua_call(L, 4, 1);
+    lua_call(L, 5, 1);
     lua_setfield(L, -2, "session");
 }
 
@@ -366,7 +383,8 @@ static int poll_live(lua_State *L)
     mp_write_string(body, value_text(L, 1));
     value_encode(L, 2, body);
     live_body_end(body, value_text(L, 3), (uint64_t)lua_tointeger(L, 4));
-    return submit(L, &(struct request){.kind = REQUEST_LIVE, .body = buffer_slice(body)}, "live", false);
+    struct request request = {.kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
+    return submit(L, &request, "live", false);
 }
 
 /* Adds cluster.live to the module on top. */

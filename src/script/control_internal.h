@@ -7,6 +7,7 @@
  *   control_routes.c    which route matches a request; outlines
  *   control_request.c   the request as a handler sees it, and what it returns
  *   control_cluster.c   moonclave.cluster
+ *   control_retries.c   the commands of a handler under the Idempotency-Key of its request
  *   control_tasks.c     api.tasks and moonclave.http
  *
  * Each control_load makes a new Lua state, so that nothing of an older version is left in a newer one. Handlers finish
@@ -89,15 +90,25 @@ struct vm {
     struct heap heap;    /* limited while scripts run */
 };
 
+/* What makes the commands of a handler safe to retry: see control_retries.c. */
+struct retries {
+    uint64_t owner;            /* of the client's sessions and keys */
+    char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
+    size_t key_size;           /* 0: there is none, and the fields below are not used */
+    uint64_t request_hash, inputs_hash;
+    uint64_t number;           /* of the next command under the key */
+    uint64_t unsettled_hash;   /* of the last command with that number, which has no final reply; 0: there was none */
+    uint64_t abandoned;        /* how often the handler has gone on to another command with that number */
+    enum awaits { AWAITS_NOTHING, AWAITS_NUMBERED, AWAITS_INPUT } awaits; /* what the next reply answers */
+};
+
 struct exchange {
     uint64_t id;     /* the caller's */
     uint64_t ticket; /* it waits for this reply; 0: it runs, or is free */
     struct vm *vm;
     struct thread thread;
     const struct route *route;
-    char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
-    size_t key_size;           /* 0: none */
-    uint64_t keyed;            /* commands proposed under it so far */
+    struct retries retries;
     bool relays;               /* it waits in cluster.relay */
     bool relayed;              /* the node answers it */
     bool parked;               /* it has yielded, for a callback of luv to resume it */
@@ -171,6 +182,16 @@ void routes_sort(struct routes *routes); /* into the order of matching */
  * the path for the route's i-th parameter (or rest), not decoded. *path_known, `literals`: see control_serve. */
 const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
+
+/* ---- control_retries.c ---- */
+/* `retries` is zero. BAD_REQUEST: the request's Idempotency-Key is not valid. */
+enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error);
+/* Puts a command, whose body is set, under the request's key. There must be one. */
+void retries_number(struct retries *retries, struct slice name, struct request *command);
+/* The handler begins to wait for the cluster's reply to this request. */
+void retries_await(struct retries *retries, const struct request *request);
+/* The handler is resumed with this reply, from the cluster or from elsewhere. */
+void retries_reply(struct retries *retries, const struct reply *reply);
 
 /* ---- control_tasks.c ---- */
 void tasks_open(lua_State *L);      /* pushes the function that takes api.tasks */

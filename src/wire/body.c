@@ -47,6 +47,9 @@ static const struct field control_fields[][23] = {
         {.name = "session", PLAIN(forward.request.session)},
         {.name = "sequence", PLAIN(forward.request.sequence)},
         {.name = "timeout_ms", PLAIN(forward.request.timeout_ms)},
+        {.name = "owner", PLAIN(forward.request.provenance.owner)},
+        {.name = "request_hash", PLAIN(forward.request.provenance.request_hash)},
+        {.name = "inputs_hash", PLAIN(forward.request.provenance.inputs_hash)},
         {.name = "body", AT(forward.request.body), .kind = FIELD_REST},
     },
     [WIRE_FORWARD_REPLY - WIRE_HELLO] = {

@@ -7,8 +7,8 @@
 -- that a script has dropped.
 --
 -- Errors that are not in AGAIN end the attempts. But if an earlier attempt got no answer, a refusal is not the outcome,
--- since that attempt may have been done.
-local propose, manage, code_of, failure = ...
+-- since that attempt may have been done. The same holds for a refusal by the app that means "try again".
+local propose, manage, code_of, means_retry, failure = ...
 local AGAIN = { timeout = true, unavailable = true, not_leader = true }
 local OUTCOME = { timeout = true, command_failed = true, no_such_command = true, bad_request = true }
 local Session = {}
@@ -30,7 +30,8 @@ local function again(self, name, arguments, options)
     local code = err ~= nil and code_of(err)
     if code == "timeout" then unknown = true end
     if not AGAIN[code] or attempt == self.attempts then
-      if unknown and code and not OUTCOME[code] then
+      local final = err == nil or OUTCOME[code] or (not code and not means_retry(err))
+      if unknown and not final then
         return nil, failure("timeout", "no attempt had an outcome, and the last was refused: " .. tostring(err))
       end
       return result, err

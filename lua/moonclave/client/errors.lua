@@ -42,11 +42,20 @@ function M.of(value)
   return setmetatable(value, M.type)
 end
 
+-- Does this refusal by the app mean "try again"? The cluster does not keep such a reply (src/base/request.h), so an
+-- earlier attempt may still be done. Without a status of its own, the code "overloaded" has 429.
+local function means_retry(err)
+  local status = math.type(err.status) == "integer" and err.status or 0
+  if status < 400 or status > 599 then return err.code == "overloaded" end
+  return status == 408 or status == 429 or status > 500
+end
+
 -- What an error answer means: "outcome" (the request's final result), "again" (not done: retry elsewhere or later),
--- "unknown" (may have been done), or "refused" (not done, and retrying is useless).
+-- "unknown" (may have been done), or "refused" (this attempt was not done, and the client does not retry).
 function M.meaning(err)
   local code = err.code
-  if err.rejected ~= nil or OUTCOME[code] then return "outcome" end
+  if err.rejected ~= nil then return means_retry(err) and "refused" or "outcome" end
+  if OUTCOME[code] then return "outcome" end
   if AGAIN[code] then return "again" end
   if UNKNOWN[code] then return "unknown" end
   if FINAL[code] then return "refused" end

@@ -16,9 +16,10 @@ returns nil and an [error](http.md#errors).
 ---@class moonclave.propose_options
 ---@field timeout? number    seconds; default: the setting request_timeout_ms
 ---@field term? integer      a fence: "not_leader" unless this node leads in that term. In a task: task.term
----@field key? string|false  an idempotency key: the command is done once. Default: the request's Idempotency-Key, with
----                          the number of the command in the handler; false: no key
----@field session? integer   with sequence: the command is done once in this session; repeating it gives the first reply
+---@field key? string|false  an idempotency key of the app, the same for all clients: the command is done once.
+---                          Default: the request's Idempotency-Key, which belongs to its client; false: no key
+---@field session? integer   with sequence: the command is done once in this session; a repeat gives the first reply.
+---                          In a handler, it must be a session that the client has opened
 ---@field sequence? integer
 
 ---@class moonclave.query_options
@@ -28,7 +29,9 @@ returns nil and an [error](http.md#errors).
 ---@class moonclave.cluster
 local cluster = {}
 
----Sends a command, and waits until it is committed and applied. Only within a handler.
+---Sends a command, and waits until it is committed and applied. Only within a handler. If the client retries under an
+---Idempotency-Key, the result is that of the first attempt, even if the arguments differ: see
+---[retried handlers](apps.md#retried-handlers).
 ---@async
 ---@param command string     a name in fsm.commands
 ---@param arguments? any     plain data; nil is an empty table
@@ -52,7 +55,7 @@ function cluster.relay(command, arguments, options) end
 
 ---A session: each of its commands is done once, however often it is sent. Handlers can keep and share a session. With
 ---more than `window` pending commands it refuses (overloaded). It expires if it is not used for `timeout` seconds of
----the replicated clock (session_expired): then open a new one.
+---the replicated clock (session_expired): then open a new one. It belongs to the app: no client can use it.
 ---@class moonclave.session
 ---@field id integer
 ---@field window integer

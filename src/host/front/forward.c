@@ -35,6 +35,7 @@ static void send_forward(struct host *host, struct waiter *waiter)
         .sequence = waiter->sequence,
         .timeout_ms = remaining_ms(host, waiter),
         .body = waiter->body.bytes,
+        .provenance = waiter->provenance,
     };
     waiter_move(&host->waiters, waiter, WAITER_FORWARDED);
     waiter->peer = host->leader;

@@ -117,6 +117,7 @@ struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct req
     waiter->consistency = request->consistency;
     waiter->session = request->session;
     waiter->sequence = request->sequence;
+    if (waiter_is_deduplicated(waiter)) waiter->provenance = request->provenance;
     waiter->again_until_us = ask_again_until(host, waiter);
     if (from != NULL) {
         waiter->remote = true;

@@ -255,8 +255,7 @@ static enum error_code apply_command(struct host *host, const struct raft_entry 
     }
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     say_applying(host, 0);
-    /* Not done for lack of room, so the reply is not kept: a retry may succeed later. */
-    if (code != ERROR_STATE_FULL) sessions_keep(sessions, &host->settings, entry, code, buffer_slice(reply));
+    sessions_keep(sessions, &host->settings, entry, code, buffer_slice(reply));
     return code;
 }
 

@@ -28,6 +28,8 @@ static void describe(struct raft_entry *entry, const struct waiter *waiter)
     entry->flags = waiter->kind == REQUEST_KEYED ? RAFT_ENTRY_KEYED : 0;
     entry->session = waiter->session;
     entry->sequence = waiter->sequence;
+    entry->provenance = waiter->provenance;
+    if (entry->provenance.owner != 0 || entry->provenance.inputs_hash != 0) entry->flags |= RAFT_ENTRY_PROVENANCE;
     entry->payload = waiter->body;
 }
 

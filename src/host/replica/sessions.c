@@ -14,7 +14,7 @@
 #include <string.h>
 
 #define GAP_PARTS 16 /* a gap between entries ages keys by at most this part of idempotency_timeout_ms */
-#define TEXT_MAX  160
+#define TEXT_MAX  256
 
 static void put(struct sessions *sessions, struct state_table *table, struct state_key key, struct state_value value)
 {
@@ -103,6 +103,13 @@ static struct session *find(const struct sessions *sessions, uint64_t id)
     return table != NULL ? &sessions->slots[state_table_tag(table) - 1] : NULL;
 }
 
+/* The session that the entry names. Null: it is not open, or has another owner. */
+static struct session *find_own(const struct sessions *sessions, const struct raft_entry *entry)
+{
+    struct session *session = find(sessions, entry->session);
+    return session != NULL && session->owner == entry->provenance.owner ? session : NULL;
+}
+
 static void unlink_session(struct sessions *sessions, struct session *session)
 {
     if (session->previous != 0) {
@@ -142,14 +149,16 @@ static void touch(struct sessions *sessions, struct session *session)
     state_commit(sessions->tree);
 }
 
-/* Finds and renews a session. Null: it is not open, and the reply says so. */
-static struct session *use(struct sessions *sessions, uint64_t id, enum error_code *code, struct buffer *reply)
+/* Finds and renews the entry's session. Null: its owner has no such session, and the reply says so. */
+static struct session *use(struct sessions *sessions, const struct raft_entry *entry, enum error_code *code,
+                           struct buffer *reply)
 {
-    struct session *session = find(sessions, id);
+    struct session *session = find_own(sessions, entry);
     if (session != NULL)
         touch(sessions, session);
     else
-        refuse(code, reply, ERROR_SESSION_EXPIRED, "session %" PRIu64 " is not open: it has expired or was closed", id);
+        refuse(code, reply, ERROR_SESSION_EXPIRED, "session %" PRIu64 " is not open: it has expired, was closed, or "
+               "was opened with a token of another name", entry->session);
     return session;
 }
 
@@ -166,8 +175,8 @@ static size_t bytes_below(const struct session *session, uint64_t floor)
     return bytes;
 }
 
-/* Takes a slot for a session whose table is in the tree, and reads floor and replies from there. The caller sets
- * active_ms, and adds sessions in that order. */
+/* Takes a slot for a session whose table is in the tree, and reads owner, floor and replies from there. The caller
+ * sets active_ms, and adds sessions in that order. */
 struct session *sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table)
 {
     uint32_t slot = sessions->free;
@@ -182,6 +191,7 @@ struct session *sessions_attach(struct sessions *sessions, uint64_t id, struct s
     *session = (struct session){.id = id, .table = table};
     session->replies = state_get_table(table, state_key_text("replies"));
     session->floor = (uint64_t)state_get(table, state_key_text("floor")).integer;
+    session->owner = (uint64_t)state_get(table, state_key_text("owner")).integer;
     session->highest = session->floor;
     session->bytes = SESSION_COST + bytes_below(session, INT64_MAX);
     struct state_cursor cursor;
@@ -253,23 +263,43 @@ void sessions_end_all(struct sessions *sessions)
 
 /* ---- commands ---- */
 
+/* The owner is not hashed with the key, because a client could then forge a key that equals one of another owner. */
 static void name_of(const struct raft_entry *entry, uint8_t name[KEY_NAME_SIZE])
 {
     put_u64(name, entry->session);
     put_u64(name + 8, entry->sequence);
+    put_u64(name + 16, entry->provenance.owner);
 }
 
-/* The command was done before: returns the first reply if it is the same command. */
+static uint64_t command_hash(const struct raft_entry *entry)
+{
+    return hash_seeded(entry->payload.bytes.data, entry->payload.bytes.size, entry->provenance.request_hash);
+}
+
+static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
+{
+    bool same_inputs = kept->inputs_hash != 0 && kept->inputs_hash == entry->provenance.inputs_hash;
+    return same_inputs || kept->command_hash == command_hash(entry);
+}
+
+static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
+{
+    if (entry->provenance.inputs_hash != 0)
+        return refuse(code, reply, ERROR_REUSED, "this idempotency key was used for another request, or the handler "
+                      "sent another command in an earlier attempt: what was done then stands, and this command was "
+                      "not done");
+    return refuse(code, reply, ERROR_REUSED, "this %s was used for another command: that one stands, and this one was "
+                  "not done", entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
+}
+
+/* The sequence or key has a kept reply: a retry gets it, and any other command is refused. */
 static bool replay(const struct raft_entry *entry, struct slice bytes, enum error_code *code, struct buffer *reply)
 {
     struct kept kept;
     bool valid = kept_read(bytes, &kept);
     assert(valid);
     (void)valid;
-    struct slice body = entry->payload.bytes;
-    if (kept.body_hash != hash_bytes(body.data, body.size))
-        return refuse(code, reply, ERROR_REUSED, "this %s was used for another command: it was not done",
-                      entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
+    if (!is_retry(entry, &kept)) return refuse_reuse(entry, code, reply);
     *code = kept.code;
     buffer_append_slice(reply, kept.reply);
     return false;
@@ -297,7 +327,7 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
                              enum error_code *code, struct buffer *reply)
 {
     uint64_t sequence = entry->sequence;
-    struct session *session = use(sessions, entry->session, code, reply);
+    struct session *session = use(sessions, entry, code, reply);
     if (session == NULL) return false;
     if (sequence == 0 || sequence > INT64_MAX)
         return refuse(code, reply, ERROR_BAD_REQUEST, "a sequence in a session is from 1 to 2^63 - 1");
@@ -352,9 +382,10 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings,
 {
     bool keyed = entry->flags & RAFT_ENTRY_KEYED;
     if (!keyed && entry->session == 0) return;
-    struct slice body = entry->payload.bytes;
+    if (!reply_is_final(&(struct reply){code, reply})) return;
     struct kept kept = {
-        .body_hash = hash_bytes(body.data, body.size),
+        .command_hash = command_hash(entry),
+        .inputs_hash = entry->provenance.inputs_hash,
         .age_ms = keyed ? sessions->age_ms : 0,
         .code = code,
         .reply = reply,
@@ -384,7 +415,7 @@ static void write_session(const struct sessions *sessions, const struct settings
 }
 
 static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t index,
-                         enum error_code *code, struct buffer *reply)
+                         uint64_t owner, enum error_code *code, struct buffer *reply)
 {
     if (sessions->count >= settings->sessions_max)
         return refuse(code, reply, ERROR_OVERLOADED, "%zu sessions are open, and sessions_max is %" PRIu64,
@@ -398,6 +429,7 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
     struct state_table *table = state_make_table(sessions->tree, sessions->open, state_key_integer((int64_t)index));
     put(sessions, table, state_key_text("active"), state_integer((int64_t)sessions->clock_ms));
     put(sessions, table, state_key_text("floor"), state_integer(0));
+    put(sessions, table, state_key_text("owner"), state_integer((int64_t)owner));
     state_make_table(sessions->tree, table, state_key_text("replies"));
     state_commit(sessions->tree);
     sessions_attach(sessions, index, table)->active_ms = sessions->clock_ms;
@@ -406,10 +438,10 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
 }
 
 /* The client will not ask again for replies up to `acknowledged`. */
-static bool renew_session(struct sessions *sessions, const struct settings *settings, uint64_t id,
+static bool renew_session(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
                           uint64_t acknowledged, enum error_code *code, struct buffer *reply)
 {
-    struct session *session = use(sessions, id, code, reply);
+    struct session *session = use(sessions, entry, code, reply);
     if (session == NULL) return false;
     if (acknowledged > session->highest) acknowledged = session->highest;
     if (acknowledged > session->floor) {
@@ -417,7 +449,7 @@ static bool renew_session(struct sessions *sessions, const struct settings *sett
         raise_floor(sessions, session, acknowledged);
         state_commit(sessions->tree);
     }
-    write_session(sessions, settings, id, reply);
+    write_session(sessions, settings, session->id, reply);
     return true;
 }
 
@@ -429,11 +461,11 @@ enum error_code sessions_apply(struct sessions *sessions, const struct settings 
     uint64_t acknowledged;
     if (!session_body_read(entry->payload.bytes, &action, &acknowledged)) return ERROR_VERSION;
     if (action == SESSION_OPEN) {
-        open_session(sessions, settings, entry->index, &code, reply);
+        open_session(sessions, settings, entry->index, entry->provenance.owner, &code, reply);
     } else if (action == SESSION_RENEW) {
-        renew_session(sessions, settings, entry->session, acknowledged, &code, reply);
+        renew_session(sessions, settings, entry, acknowledged, &code, reply);
     } else {
-        struct session *session = find(sessions, entry->session);
+        struct session *session = find_own(sessions, entry);
         struct mp_map map = mp_map_begin(reply);
         mp_put_boolean(&map, "closed", session != NULL);
         if (session != NULL) close_session(sessions, session);

@@ -9,6 +9,15 @@
  * is never used again, so later commands with it are refused (SESSION_EXPIRED). While no entry is applied, no time
  * passes and nothing expires.
  *
+ * Sessions and keys belong to the owner in the entry's provenance (base/provenance.h). For any other owner a session
+ * does not exist, and an equal key is another key.
+ *
+ * Only final replies are kept (reply_is_final). After a refusal that means "try again", the sequence or key is as free
+ * as before.
+ *
+ * A command gets a kept reply if it comes from the same request, and either has the same bytes or was made by a handler
+ * from the same inputs (script/control_retries.c). Any other command is refused (REUSED).
+ *
  * A command with RAFT_ENTRY_KEYED has the 128-bit hash of a client's key in (session, sequence). Its reply is kept for
  * at least idempotency_timeout_ms. The age of keys is counted separately: a gap between two entries counts as at most a
  * sixteenth of that time, so a leader whose clock is far ahead cannot make all keys expire at once. Keys may therefore
@@ -18,8 +27,8 @@
  * command is run; at the limit it is refused (OVERLOADED). So the last reply may exceed a limit of bytes by its own
  * size.
  *
- * The replicated part is a state tree {keys = {name -> kept reply}, open = {id -> {active, floor, replies}}}, with an
- * incremental hash and canonical bytes. The lists beside it, of what expires next, are rebuilt from it.
+ * The replicated part is a state tree {keys = {name -> kept reply}, open = {id -> {active, floor, owner, replies}}},
+ * with an incremental hash and canonical bytes. The lists beside it, of what expires next, are rebuilt from it.
  */
 #ifndef MOONCLAVE_HOST_REPLICA_SESSIONS_H
 #define MOONCLAVE_HOST_REPLICA_SESSIONS_H
@@ -35,11 +44,12 @@
 #define REPLY_COST   64
 #define KEY_COST     128
 
-#define KEY_NAME_SIZE  16
+#define KEY_NAME_SIZE  24 /* the hash of the key, and its owner */
 #define SESSIONS_LEVEL 1 /* of the bytes */
 
 struct session {
     uint64_t id; /* 0: a free slot */
+    uint64_t owner;
     uint64_t active_ms;
     uint64_t floor;   /* sequences up to this one are forgotten and never run */
     uint64_t highest; /* the highest sequence run; at least `floor` */
@@ -103,10 +113,12 @@ enum error_code sessions_restored(struct sessions *sessions, struct error *error
 struct session *sessions_attach(struct sessions *sessions, uint64_t id, struct state_table *table);
 void sessions_attach_key(struct sessions *sessions, const uint8_t *name, uint64_t age_ms, size_t reply_size);
 
-/* A kept reply is a string: the hash of the command, the code, for a key its age, and the reply. */
-#define KEPT_HEAD 18
+/* A kept reply is a string of these fields, in their order. */
+#define KEPT_HEAD 26
 struct kept {
-    uint64_t body_hash, age_ms;
+    uint64_t command_hash; /* of the command's bytes, and of the request that it came from */
+    uint64_t inputs_hash;  /* from its provenance */
+    uint64_t age_ms;       /* of a key; 0 in a session */
     enum error_code code;
     struct slice reply;
 };

@@ -83,9 +83,10 @@ static bool read_session(const struct sessions *sessions, struct state_key key,
     struct state_table *table = value.table;
     struct state_value active = state_get(table, state_key_text("active"));
     struct state_value floor = state_get(table, state_key_text("floor"));
+    struct state_value owner = state_get(table, state_key_text("owner"));
     struct state_table *replies = state_get_table(table, state_key_text("replies"));
-    if (state_count(table) != 3 || active.type != STATE_INTEGER || floor.type != STATE_INTEGER ||
-        floor.integer < 0 || replies == NULL || (uint64_t)active.integer > sessions->clock_ms)
+    if (state_count(table) != 4 || active.type != STATE_INTEGER || floor.type != STATE_INTEGER || floor.integer < 0 ||
+        owner.type != STATE_INTEGER || replies == NULL || (uint64_t)active.integer > sessions->clock_ms)
         return false;
     struct state_cursor cursor;
     struct state_key sequence;
@@ -177,19 +178,21 @@ enum error_code sessions_restored(struct sessions *sessions, struct error *error
 void kept_write(const struct kept *kept, struct buffer *out)
 {
     uint8_t head[KEPT_HEAD];
-    put_u64(head, kept->body_hash);
-    put_u64(head + 8, kept->age_ms);
-    put_u16(head + 16, (uint16_t)kept->code);
+    put_u64(head, kept->command_hash);
+    put_u64(head + 8, kept->inputs_hash);
+    put_u64(head + 16, kept->age_ms);
+    put_u16(head + 24, (uint16_t)kept->code);
     buffer_append(out, head, sizeof head);
     buffer_append_slice(out, kept->reply);
 }
 
 bool kept_read(struct slice bytes, struct kept *kept)
 {
-    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 16), &kept->code))
+    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 24), &kept->code))
         return false;
-    kept->body_hash = get_u64(bytes.data);
-    kept->age_ms = get_u64(bytes.data + 8);
+    kept->command_hash = get_u64(bytes.data);
+    kept->inputs_hash = get_u64(bytes.data + 8);
+    kept->age_ms = get_u64(bytes.data + 16);
     kept->reply = slice_of(bytes.data + KEPT_HEAD, bytes.size - KEPT_HEAD);
     return true;
 }

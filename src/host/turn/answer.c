@@ -54,26 +54,17 @@ void answer_later(struct host *host, struct waiter *waiter, enum error_code code
     waiter_move(&host->waiters, waiter, WAITER_ANSWERED);
 }
 
-/* Replies of the machine are the outcome of every attempt, so they are not refusals. */
-static bool is_refusal(enum error_code code)
+/* A refusal is about one attempt only, whether it comes from a host or from the app. */
+static bool is_refusal(const struct reply *reply)
 {
-    switch (code) {
-    case ERROR_OK:
-    case ERROR_REJECTED:
-    case ERROR_COMMAND_FAILED:
-    case ERROR_NO_SUCH_COMMAND:
-    case ERROR_BAD_REQUEST:
-        return false;
-    default:
-        return error_is_definite(code);
-    }
+    return error_is_definite(reply->code) && !reply_is_final(reply);
 }
 
 /* If an earlier attempt may have been done, a refusal of the last one is not the outcome. */
 void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body)
 {
     struct reply reply = {code, body};
-    if (waiter->uncertain && is_refusal(code)) {
+    if (waiter->uncertain && is_refusal(&reply)) {
         char text[128];
         snprintf(text, sizeof text, "the last attempt was refused (%s), but an earlier one may have been done",
                  error_name(code));

@@ -62,6 +62,7 @@ struct waiter {
     enum request_kind kind;
     enum consistency consistency;
     uint64_t session, sequence;
+    struct provenance provenance;
     raft_term fence;          /* request.term */
     uint64_t again_until_us;  /* a command may be sent again until then; 0: never */
     uint8_t attempts;         /* number of forwards */
