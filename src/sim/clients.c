@@ -96,7 +96,7 @@ static void count_outcome(struct sim *sim, const struct sim_op *op)
 static void tell_workload(struct sim *sim, const struct sim_op *op, const struct reply *reply, raft_index shown)
 {
     const struct sim_operation operation = {
-        .number = get_u64(op->body),
+        .number = get_u32(op->body),
         .client = op->client,
         .node = op->node,
         .kind = op->kind,
@@ -187,11 +187,14 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
         op->once.session = attempt->session;
         op->once.sequence = attempt->sequence;
         op->once.place = attempt->place;
+        op->once.provenance = attempt->provenance;
     }
-    if (envelope > 0)
-        put_u64(op->body, first);
-    else
+    if (envelope > 0) {
+        put_u32(op->body, op->first);
+        put_u32(op->body + 4, attempt ? attempt->salt : 0);
+    } else {
         session_body_read(ask->body, &op->once.action, &acknowledged);
+    }
     memcpy(op->body + envelope, ask->body.data, ask->body.size);
     clients->ops[first - 1].hopeful++;
     clients->pending++;
@@ -345,6 +348,7 @@ void clients_on_submit(struct sim *sim, struct sim_event *event)
         .sequence = op->regular ? op->once.sequence : 0,
         .timeout_ms = op->timeout_ms,
         .body = slice_of(op->body, op->body_size),
+        .provenance = op->regular ? op->once.provenance : (struct provenance){0},
     };
     trace_event(sim, TRACE_SUBMIT, node->number, event->number, op->body_hash);
     TRACE(sim, node, "client %u asks %" PRIu64 ": %s%s, floor %" PRIu64, op->client, event->number, kind_text(op),
@@ -468,7 +472,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
         violate(sim, NULL, "command_asked", "index %" PRIu64 " applies a command nobody asked for", index);
         return;
     }
-    if (node->machine.told_full) return; /* it was not done */
+    if (node->machine.told_busy) return; /* it was not done */
     if (op->applied && !(op->kind == REQUEST_KEYED && lawful)) { /* allowed once its key is forgotten */
         violate(sim, NULL, "command_once", "command %" PRIu64 " is applied at %" PRIu64 " and at %" PRIu64, number,
                 op->applied, index);

@@ -28,6 +28,7 @@ enum once_verdict {
 
 struct sim_regular_op { /* of a regular's attempt, beside struct sim_op */
     uint64_t session, sequence;
+    struct provenance provenance;
     unsigned place;             /* of its key */
     enum session_action action; /* of a session's request */
     uint32_t verdicts; /* of an operation: the verdicts on its entries, as bits */
@@ -39,6 +40,8 @@ struct sim_attempt { /* of a client that retries */
     uint64_t first; /* the number of its operation; 0: this is the first attempt */
     uint64_t session, sequence; /* or the hash of its key */
     unsigned place;             /* of its key */
+    struct provenance provenance;
+    uint32_t salt;
 };
 
 /* A run of a query, on any node: one of the allowed answers. */
@@ -130,7 +133,8 @@ void clients_look(struct sim_node *node, raft_index index);
 void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash);
 struct sim_op *clients_find(struct sim *sim, uint64_t number); /* null: none */
 
-/* A submitted body begins with an envelope of 8 bytes, the operation's number, which the watched machine removes. */
+/* A submitted body begins with an envelope, which the watched machine removes: the operation's number (u32), and a salt
+ * (u32) that may differ between attempts, as arguments do that a handler makes. */
 #define SIM_ENVELOPE 8
 
 /* Makes a request and returns its number. `attempt`: of a client that retries; the envelopes of all attempts have the
@@ -144,6 +148,9 @@ void cover_once(struct sim *sim, bool keyed, enum once_verdict verdict); /* cove
 
 /* The code depends on the moment or the node, not on the request. */
 bool judge_is_passing(enum error_code code);
+/* Has the machine refused a command for the moment, so that it was not done and may be sent again? An app's workload
+ * judges the app's refusals itself. */
+bool judge_is_busy(const struct sim *sim, const struct reply *reply);
 /* Returns what the reply says of the operation, and the index that it shows. */
 enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number,
                              const struct reply *reply, raft_index *shown);

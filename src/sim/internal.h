@@ -349,7 +349,7 @@ struct sim_machine {
     uint64_t audits;      /* by its host, before the damage */
     uint64_t unseen_us;   /* since then the node could have noticed that; 0: not yet */
     size_t told_size;    /* size of the reply given there */
-    bool told_full;      /* the command was refused because the state is full, and may be sent again */
+    bool told_busy;      /* the command was refused for the moment, and may be sent again */
     uint64_t time_ms;   /* time stamp of that entry */
     raft_index fired;   /* the last entry before which a timer or an expiry fired */
     uint64_t clock_ms, due_ms; /* the time that queries see, and that of the first timer or expiry */

@@ -42,7 +42,7 @@ static void judge_error(struct sim_node *node, const struct sim_op *op, const st
                      reply->code == ERROR_REUSED;
     if (told_once && sim->own)
         sim->own->judge_refusal(node, op, reply);
-    else if (!judge_is_passing(reply->code))
+    else if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
         violate(sim, node, "reply_sound", "a sound request is answered %s", error_name(reply->code));
     const struct sim_op *root = &sim->clients.ops[op->first - 1];
     if (error_is_definite(reply->code) && root->applied && root->hopeful == 1) { /* this attempt */
@@ -116,7 +116,7 @@ enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t 
 {
     const struct sim_own *own = node->sim->own;
     if (own && own->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
-    if (!is_by_machine(reply->code)) {
+    if (!is_by_machine(reply->code) || judge_is_busy(node->sim, reply)) {
         judge_error(node, op, reply);
         return error_is_definite(reply->code) ? OUTCOME_DEFINITE : OUTCOME_UNKNOWN;
     }
@@ -130,6 +130,12 @@ enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t 
                                            : judge_command(node, root, op->first, hash, shown);
     if (sound && own) own->judge(node, root, op->first, reply, *shown);
     return OUTCOME_ANSWERED;
+}
+
+bool judge_is_busy(const struct sim *sim, const struct reply *reply)
+{
+    if (reply->code == ERROR_REJECTED) return sim->own != NULL && reply_http_status(reply) == 429;
+    return reply->code == ERROR_STATE_FULL;
 }
 
 bool judge_is_passing(enum error_code code)

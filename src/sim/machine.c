@@ -113,7 +113,7 @@ static void watch_configure(void *context, const struct settings *settings)
 static uint64_t take_envelope(struct slice *body)
 {
     if (body->size < SIM_ENVELOPE) return 0;
-    uint64_t number = get_u64(body->data);
+    uint64_t number = get_u32(body->data);
     *body = slice_of(body->data + SIM_ENVELOPE, body->size - SIM_ENVELOPE);
     return number;
 }
@@ -134,7 +134,7 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     if (code == ERROR_INTERNAL) return code;
     struct slice told = slice_of(reply->data + before, reply->size - before);
     machine->told_size = told.size;
-    machine->told_full = code == ERROR_STATE_FULL;
+    machine->told_busy = judge_is_busy(sim, &(struct reply){code, told});
     uint64_t has = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
     uint64_t most = machine->settings.state_bytes_max;
     if (most > 0 && has > most && has > had)

@@ -186,7 +186,9 @@ struct sim_options {
     X(poison_strikes) X(poison_deaths) X(poison_skips) X(poison_deploys) /* with the option `poison` only */ \
     X(retries) X(retries_answered) X(retries_past_leader) /* after the first leader has died */ \
     X(kept_replies)     /* answered without being done again */ \
-    X(swallowed) X(told_expired) X(told_forgotten) X(told_reused) \
+    X(kept_replies_salted) /* although the command's bytes differ */ \
+    X(swallowed) X(told_expired) X(told_forgotten) X(told_reused) X(told_busy) /* by the machine */ \
+    X(sessions_foreign) /* named by another owner */ X(keys_alike) /* of different owners */ \
     X(session_requests_ok) X(sessions_opened) X(sessions_expired) X(sessions_closed) X(keys) X(keys_forgotten) \
     X(settings_changed) X(settings_refused) /* by the entry itself */ X(settings_of_nodes) \
     X(policy_asked) X(policy_done) X(policy_refused) X(policy_failed) /* views, what was done or refused */ \

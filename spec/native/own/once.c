@@ -25,11 +25,12 @@ static void advance(struct sim *sim, uint64_t time_ms);
 static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim, size_t reply_size);
 static enum once_verdict by_session(struct sim *sim, const struct once_claim *claim);
 static enum once_verdict by_key(struct sim *sim, const struct once_claim *claim);
+static enum once_verdict by_kept(struct sim *sim, const struct once_kept *kept, const struct once_claim *claim);
 static void keep(struct sim *sim, raft_index index, const struct once_claim *claim, size_t reply_size);
 static void order(struct sim *sim, raft_index index, const struct once_claim *claim);
 static struct once_session *find(struct sim_once *once, uint64_t id);
-static struct once_session *find_open(struct sim_once *once, uint64_t id);
-static void open_session(struct sim_once *once, uint64_t id);
+static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t owner);
+static void open_session(struct sim_once *once, uint64_t id, uint64_t owner);
 static void close_session(struct sim_once *once, struct once_session *session);
 static void raise_floor(struct sim_once *once, struct once_session *session, uint64_t floor);
 static size_t freed_by(const struct once_session *session, uint64_t floor);
@@ -54,11 +55,12 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
         .session = entry->session,
         .sequence = entry->sequence,
         .body_hash = hash_bytes(body.data, body.size),
+        .provenance = entry->provenance,
     };
     if (session)
         session_body_read(body, &claim.action, &claim.acknowledged);
     else if (body.size >= SIM_ENVELOPE)
-        claim.number = get_u64(body.data);
+        claim.number = get_u32(body.data);
     once->claims = memory_room(once->claims, once->claim_count, &once->claim_capacity, sizeof *once->claims);
     once->claims[once->claim_count++] = claim;
     return (uint32_t)once->claim_count;
@@ -124,6 +126,9 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
         violate(sim, NULL, "command_asked", "index %" PRIu64 " holds a command nobody asked for", index);
         return;
     }
+    if (op->once.provenance.owner != claim->provenance.owner ||
+        op->once.provenance.request_hash != claim->provenance.request_hash)
+        violate(sim, NULL, "command_asked", "command %" PRIu64 " has lost its provenance", claim->number);
     bool keyed = claim->flags & RAFT_ENTRY_KEYED, ran = record->applied_term != 0;
     enum once_verdict verdict = keyed ? by_key(sim, claim) : by_session(sim, claim);
     cover_once(sim, keyed, verdict);
@@ -132,26 +137,26 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
     record->lawful = verdict == ONCE_run;
     record->skipped = !ran;
     if (ran && verdict == ONCE_expired) {
-        violate(sim, NULL, "session_over", "index %" PRIu64 " applies a command in session %" PRIu64 ", which is over",
-                index, claim->session);
+        violate(sim, NULL, "session_over", "index %" PRIu64 " applies a command in session %" PRIu64 ", which is over "
+                "or has another owner", index, claim->session);
     }
     if (ran != (verdict == ONCE_run)) {
         breach(sim, NULL, "once_by_rule", "command %" PRIu64 " is %s at index %" PRIu64 "; by the rules it %s",
                claim->number, ran ? "run" : "not run", index, verdicts[verdict]);
     }
-    if (ran && !node->machine.told_full) keep(sim, index, claim, reply_size);
+    if (ran && !node->machine.told_busy) keep(sim, index, claim, reply_size);
 }
 
 static enum once_verdict by_session(struct sim *sim, const struct once_claim *claim)
 {
     struct sim_once *once = &own_of(sim)->once;
     const struct settings *settings = settings_in_force(sim);
-    struct once_session *session = find_open(once, claim->session);
+    struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
     if (!session) return ONCE_expired;
     session->active_ms = once->clock_ms;
     uint64_t sequence = claim->sequence;
     const struct once_kept *kept = sequence < session->kept_capacity ? &session->kept[sequence] : NULL;
-    if (kept && kept->index > 0) return kept->body_hash == claim->body_hash ? ONCE_again : ONCE_reused;
+    if (kept && kept->index > 0) return by_kept(sim, kept, claim);
     if (sequence <= session->floor) return ONCE_forgotten;
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;
@@ -165,16 +170,26 @@ static enum once_verdict by_key(struct sim *sim, const struct once_claim *claim)
     const struct settings *settings = settings_in_force(sim);
     const struct once_key *key = key_of(sim, claim);
     if (!key) return ONCE_run;
-    if (key->kept.index > 0) return key->kept.body_hash == claim->body_hash ? ONCE_again : ONCE_reused;
+    if (key->kept.index > 0) return by_kept(sim, &key->kept, claim);
     bool room = once->kept_key_count - once->forgotten_keys < settings->idempotency_keys_max &&
                 once->key_bytes < settings->idempotency_bytes_max;
     return room ? ONCE_run : ONCE_overloaded;
 }
 
+static enum once_verdict by_kept(struct sim *sim, const struct once_kept *kept, const struct once_claim *claim)
+{
+    if (kept->provenance.request_hash != claim->provenance.request_hash) return ONCE_reused;
+    if (kept->body_hash == claim->body_hash) return ONCE_again;
+    uint64_t inputs_hash = claim->provenance.inputs_hash;
+    if (inputs_hash == 0 || inputs_hash != kept->provenance.inputs_hash) return ONCE_reused;
+    COVER(sim, kept_replies_salted);
+    return ONCE_again;
+}
+
 static void keep(struct sim *sim, raft_index index, const struct once_claim *claim, size_t reply_size)
 {
     struct sim_once *once = &own_of(sim)->once;
-    struct once_kept kept = {.index = index, .body_hash = claim->body_hash};
+    struct once_kept kept = {.index = index, .body_hash = claim->body_hash, .provenance = claim->provenance};
     if (claim->flags & RAFT_ENTRY_KEYED) {
         struct once_key *key = key_of(sim, claim);
         if (!key || key->kept.index > 0) return;
@@ -187,7 +202,7 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
         once->kept_keys[once->kept_key_count++] = (unsigned)(key - once->keys);
         return;
     }
-    struct once_session *session = find_open(once, claim->session);
+    struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
     uint64_t sequence = claim->sequence;
     if (!session || sequence <= session->floor) return;
     if (sequence >= session->kept_capacity) {
@@ -213,10 +228,10 @@ static void order(struct sim *sim, raft_index index, const struct once_claim *cl
     if (claim->action == SESSION_OPEN) {
         bool room = once->open_count < settings->sessions_max && once->bytes < settings->session_bytes_max;
         if (room) COVER(sim, sessions_opened);
-        if (room) open_session(once, index);
+        if (room) open_session(once, index, claim->provenance.owner);
         return;
     }
-    struct once_session *session = find_open(once, claim->session);
+    struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
     if (!session) return;
     if (claim->action == SESSION_CLOSE) {
         COVER(sim, sessions_closed);
@@ -236,7 +251,7 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
     uint64_t id = 0;
     ledger_follow(node);
     if (op->once.action == SESSION_CLOSE) {
-        if (find_open(&own_of(sim)->once, op->once.session)) {
+        if (find_open(sim, op->once.session, op->once.provenance.owner)) {
             violate(sim, node, "session_true", "session %" PRIu64 " is said to be closed, and is open",
                     op->once.session);
         }
@@ -244,7 +259,8 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
     }
     struct once_session *session = mp_get_u64(reply->body, "session", &id) ? find(&own_of(sim)->once, id) : NULL;
     bool renewed = op->once.action == SESSION_RENEW;
-    bool own = session && (renewed ? id == op->once.session : id > op->floor && session->holder == 0);
+    bool own = session && session->owner == op->once.provenance.owner &&
+               (renewed ? id == op->once.session : id > op->floor && session->holder == 0);
     if (!own) {
         violate(sim, node, "session_true",
                 "request %" PRIu64 " is told of session %" PRIu64 ", which is none, another's, or older than it",
@@ -264,7 +280,8 @@ void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const st
     ledger_follow(node);
     const struct once_session *session = find(&own_of(sim)->once, op->once.session);
     bool told = root->once.verdicts >> verdict & 1;
-    if (op->kind == REQUEST_SESSION) told = verdict == ONCE_expired && op->once.session && session && !session->open;
+    bool usable = session && session->open && session->owner == op->once.provenance.owner;
+    if (op->kind == REQUEST_SESSION) told = verdict == ONCE_expired && op->once.session && session && !usable;
     if (told) return;
     violate(sim, node, "session_true", "a request of operation %" PRIu32 " is told %s, and it is not so", op->first,
             error_name(reply->code));
@@ -314,17 +331,20 @@ static struct once_session *find(struct sim_once *once, uint64_t id)
     return low < once->session_count && once->sessions[low].id == id ? &once->sessions[low] : NULL;
 }
 
-static struct once_session *find_open(struct sim_once *once, uint64_t id)
+static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t owner)
 {
-    struct once_session *session = find(once, id);
-    return session && session->open ? session : NULL;
+    struct once_session *session = find(&own_of(sim)->once, id);
+    if (!session || !session->open) return NULL;
+    if (session->owner == owner) return session;
+    COVER(sim, sessions_foreign);
+    return NULL;
 }
 
-static void open_session(struct sim_once *once, uint64_t id)
+static void open_session(struct sim_once *once, uint64_t id, uint64_t owner)
 {
     once->sessions = memory_room(once->sessions, once->session_count, &once->session_capacity, sizeof *once->sessions);
-    once->sessions[once->session_count++] =
-        (struct once_session){.id = id, .open = true, .active_ms = once->clock_ms, .bytes = SESSION_COST};
+    once->sessions[once->session_count++] = (struct once_session){
+        .id = id, .owner = owner, .open = true, .active_ms = once->clock_ms, .bytes = SESSION_COST};
     once->bytes += SESSION_COST;
     once->open_count++;
 }
@@ -357,15 +377,17 @@ static size_t freed_by(const struct once_session *session, uint64_t floor)
     return bytes;
 }
 
-unsigned once_new_key(struct sim *sim)
+/* Every owner counts its keys from 0, so all owners use the same ones. */
+unsigned once_new_key(struct sim *sim, uint64_t owner)
 {
     struct sim_once *once = &own_of(sim)->once;
     once->keys = memory_room(once->keys, once->key_count, &once->key_capacity, sizeof *once->keys);
     uint8_t text[8];
     struct request request = {0};
-    put_u64(text, once->key_count);
+    if (once->keys_made[owner] < once->keys_made[(owner + 1) % OWN_OWNERS]) COVER(sim, keys_alike);
+    put_u64(text, once->keys_made[owner]++);
     request_key(&request, slice_of(text, sizeof text), 0, NULL);
-    once->keys[once->key_count] = (struct once_key){.hash = {request.session, request.sequence}};
+    once->keys[once->key_count] = (struct once_key){.hash = {request.session, request.sequence}, .owner = owner};
     return (unsigned)once->key_count++;
 }
 

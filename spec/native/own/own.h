@@ -7,7 +7,8 @@
 
 #include "sim/internal.h"
 
-#define OWN_KEYS 8 /* registers */
+#define OWN_KEYS   8 /* registers */
+#define OWN_OWNERS 3 /* of sessions and keys; they are numbered from 0 */
 
 /* ---- workload.c ---- */
 
@@ -49,16 +50,18 @@ struct once_claim { /* what such an entry says */
     uint64_t session, sequence;
     uint64_t number; /* of the operation */
     uint64_t body_hash;
+    struct provenance provenance;
 };
 
 struct once_kept { /* a reply */
     raft_index index; /* where it was given; 0: none is kept */
     uint64_t body_hash;
+    struct provenance provenance;
     size_t cost;
 };
 
 struct once_session {
-    uint64_t id;
+    uint64_t id, owner;
     bool open;
     uint64_t active_ms, floor, highest;
     size_t bytes;
@@ -68,7 +71,7 @@ struct once_session {
 };
 
 struct once_key {
-    uint64_t hash[2];
+    uint64_t hash[2], owner;
     struct once_kept kept;
     uint64_t age_ms;
 };
@@ -82,6 +85,7 @@ struct sim_once {
     size_t first_open; /* all before it are closed */
     struct once_key *keys; /* in the order in which clients made them */
     size_t key_count, key_capacity;
+    uint64_t keys_made[OWN_OWNERS];
     unsigned *kept_keys; /* places of those kept, oldest first, from `forgotten_keys` on */
     size_t kept_key_count, kept_key_capacity, forgotten_keys, key_bytes;
 };
@@ -91,7 +95,7 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_versi
 void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply);
 void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const struct reply *reply);
 void once_check_end(struct sim_node *node);
-unsigned once_new_key(struct sim *sim); /* an unused one; returns its place */
+unsigned once_new_key(struct sim *sim, uint64_t owner); /* one that this owner has not used; returns its place */
 void once_end(struct sim *sim);
 
 /* ---- regulars.c: clients that ask again ---- */
@@ -104,6 +108,7 @@ struct sim_call { /* an operation, retried until it is answered */
     unsigned attempts;
     uint64_t session, sequence; /* or the hash of its key */
     unsigned place;             /* of its key */
+    struct provenance provenance;
     uint64_t until_us;          /* no retries after that */
     uint8_t *body;              /* without the envelope */
     size_t body_size;
@@ -115,14 +120,20 @@ struct sim_call { /* an operation, retried until it is answered */
 struct sim_once_plan { /* what a seed draws for them */
     unsigned regulars, by_key, swallows, pauses, hoards; /* permille */
     unsigned calls_most;                                 /* operations under way */
+    unsigned owners;                                     /* 1 to OWN_OWNERS */
+    unsigned salts; /* permille of commands under keys: a handler makes them anew in each attempt */
+    unsigned busy;  /* permille of all commands: the machine refuses them with 429 */
 };
 
 struct sim_regular {
     enum sim_way way;
+    uint64_t owner;
     uint64_t session;  /* 0: none, or not known */
     uint64_t sequence; /* the last one used in it */
-    unsigned place;    /* of the last key used */
+    bool has_key;      /* it has used a key, ... */
+    unsigned place;    /* ... and this was the last one */
     uint64_t errand;   /* ticket of a request to open, renew or close; 0: none */
+    bool intrudes;     /* that request names the session of another owner */
     enum session_action action;
     struct sim_call calls[SIM_CALLS];
 };

@@ -149,6 +149,13 @@ static enum error_code own_apply(void *context, const struct machine_entry *entr
         return ERROR_BAD_REQUEST;
     }
     if (poison_kills(machine->node, entry, value)) return ERROR_INTERNAL; /* a value is its operation's number */
+    if (entry->seed % 1000 < own_of(machine->node->sim)->plan.busy) {
+        struct mp_map refusal = mp_map_begin(reply);
+        mp_put_text(&refusal, "code", "rate_limited");
+        mp_put_u64(&refusal, "status", 429);
+        mp_put_text(&refusal, "text", "try again"); /* last, because drift_spoil changes the last byte */
+        return ERROR_REJECTED;
+    }
     struct slot *slot = &machine->registers[key];
     uint64_t chain = slot->count > 0 ? slot->chain ^ mask : 0;
     machine->hash -= register_hash(key, slot) + machine->version;

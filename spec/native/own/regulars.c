@@ -5,6 +5,9 @@
  * lives, and close it. They also make mistakes: they overrun the window, acknowledge replies that they do not have,
  * reuse a number, and repeat answered commands.
  *
+ * They have different owners. All owners use the same keys, and some clients try to use, renew or close the session of
+ * another owner. Some commands under keys come from a handler, which makes a new salt in each attempt.
+ *
  * Their answers are judged like those of any client (judge.c), where an operation lasts from its first attempt to its
  * answer, and by the rules of sessions and keys (once.c).
  */
@@ -25,12 +28,15 @@
 #define MISTAKES  15  /* permille of commands: with a number or key used before */
 #define ONCE_MORE 150 /* permille of answers after which the command is repeated */
 #define GIVES_UP  500 /* permille of refusals of commands that were certainly not done */
+#define INTRUDES  30  /* permille of commands and of turns: in the session of another owner */
+#define BRANCHES  100 /* permille of a handler's attempts: its inputs have changed */
 #define KEY_PARTS 4   /* of a key's lifetime: after that it is not used any more */
 
 #define DRAW(sim, ...) DRAW_ONE(sim, STREAM_ONCE, __VA_ARGS__)
 
 static bool is_busy(const struct sim *sim, unsigned client);
 static bool run_errand(struct sim *sim, unsigned client, unsigned node);
+static const struct sim_regular *draw_victim(struct sim *sim, const struct sim_regular *intruder);
 static uint64_t unresolved(const struct sim_regular *regular);
 static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_call *call);
 static bool number_it(struct sim *sim, struct sim_regular *regular, struct sim_call *call);
@@ -70,6 +76,9 @@ void regulars_plan(struct sim *sim)
         settings->session_bytes_max = 65536;
         settings->sessions_max = sessions_max;
     }
+    plan->owners = (unsigned)DRAW(sim, 1, 2, OWN_OWNERS);
+    plan->salts = (unsigned)DRAW(sim, 0, 500);
+    plan->busy = (unsigned)DRAW(sim, 0, 0, 200);
     if (!short_lived) plan->pauses = 0;
     if (sim->options.restores) plan->by_key = 0; /* nobody here knows which keys a backup has */
 }
@@ -81,6 +90,7 @@ void regulars_begin(struct sim *sim)
         bool is_one = chance(sim, STREAM_ONCE, own_of(sim)->plan.regulars);
         bool by_key = chance(sim, STREAM_ONCE, own_of(sim)->plan.by_key);
         regular->way = by_key ? WAY_KEYS : WAY_SESSION;
+        regular->owner = is_one ? client % own_of(sim)->plan.owners : 0;
         sim->clients.regular[client] = is_one;
     }
 }
@@ -155,18 +165,30 @@ static bool run_errand(struct sim *sim, unsigned client, unsigned node)
     bool open = regular->session == 0 || hoards, renew = chance(sim, STREAM_ONCE, RENEWS);
     bool close = !open && sim->phase == PHASE_SAFETY && chance(sim, STREAM_ONCE, CLOSES);
     bool rash = sim->phase == PHASE_SAFETY && chance(sim, STREAM_ONCE, RASH);
-    if (!open && !close && !renew) return false;
-    const struct sim_attempt attempt = {.session = open ? 0 : regular->session};
+    const struct sim_regular *victim = open ? NULL : draw_victim(sim, regular);
+    if (!open && !close && !renew && !victim) return false;
+    if (victim) close = chance(sim, STREAM_ONCE, 500);
+    const struct sim_regular *holder = victim ? victim : regular;
+    const struct sim_attempt attempt = {.session = open ? 0 : holder->session, .provenance.owner = regular->owner};
     struct buffer body = {0};
+    regular->intrudes = victim != NULL;
     regular->action = open ? SESSION_OPEN : close ? SESSION_CLOSE : SESSION_RENEW;
-    session_body_write(&body, regular->action, rash ? regular->sequence : unresolved(regular) - 1);
-    if (close) regular->session = 0; /* commands under way in it go on */
+    session_body_write(&body, regular->action, rash || victim ? holder->sequence : unresolved(regular) - 1);
+    if (close && !victim) regular->session = 0; /* commands under way in it go on */
     struct sim_ask ask = {
         .kind = REQUEST_SESSION, .timeout_ms = draw_timeout(sim), .body = buffer_slice(&body)};
     regular->errand = clients_send(sim, &ask, client, node, &attempt);
     buffer_deinit(&body);
     clients_dispatch(sim, regular->errand);
     return true;
+}
+
+/* Now and then, a client of another owner that has a session. Otherwise null. */
+static const struct sim_regular *draw_victim(struct sim *sim, const struct sim_regular *intruder)
+{
+    if (sim->phase != PHASE_SAFETY || !chance(sim, STREAM_ONCE, INTRUDES)) return NULL;
+    const struct sim_regular *victim = &own_of(sim)->regulars[draw(sim, STREAM_ONCE, sim->plan.clients)];
+    return victim->session != 0 && victim->owner != intruder->owner ? victim : NULL;
 }
 
 /* The first sequence of the session without an answer. */
@@ -184,7 +206,7 @@ static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_
 {
     struct sim_regular *regular = &own_of(sim)->regulars[client];
     struct sim_ask made = {0};
-    *call = (struct sim_call){.until_us = UINT64_MAX, .leader = NOBODY};
+    *call = (struct sim_call){.until_us = UINT64_MAX, .leader = NOBODY, .provenance.owner = regular->owner};
     if (!number_it(sim, regular, call)) return;
     workload_command(sim, &made);
     call->body = memory_alloc(made.body.size);
@@ -205,11 +227,20 @@ static bool number_it(struct sim *sim, struct sim_regular *regular, struct sim_c
     bool overruns = sim->phase == PHASE_SAFETY && chance(sim, STREAM_ONCE, OVERRUNS);
     if (regular->way == WAY_KEYS) {
         uint64_t kept_us = sim->plan.settings.idempotency_timeout_ms * 1000;
-        if (!mistake || own_of(sim)->once.key_count == 0) regular->place = once_new_key(sim);
+        if (!mistake || !regular->has_key) regular->place = once_new_key(sim, regular->owner);
+        regular->has_key = true;
+        if (chance(sim, STREAM_ONCE, own_of(sim)->plan.salts))
+            call->provenance.request_hash = call->provenance.inputs_hash = sim->clients.count + 1;
         call->place = regular->place;
         call->session = own_of(sim)->once.keys[call->place].hash[0];
         call->sequence = own_of(sim)->once.keys[call->place].hash[1];
         call->until_us = sim->world.now_us + kept_us / KEY_PARTS;
+        return true;
+    }
+    const struct sim_regular *victim = draw_victim(sim, regular);
+    if (victim) {
+        call->session = victim->session;
+        call->sequence = victim->sequence + draw(sim, STREAM_ONCE, 2) + (victim->sequence == 0);
         return true;
     }
     if (regular->session == 0) return false;
@@ -221,7 +252,7 @@ static bool number_it(struct sim *sim, struct sim_regular *regular, struct sim_c
     return true;
 }
 
-/* The first attempt, or a retry with the same body. */
+/* The first attempt, or a retry with the same body. A handler has few salts, so that some attempts are equal. */
 static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call *call)
 {
     bool keyed = own_of(sim)->regulars[client].way == WAY_KEYS;
@@ -230,7 +261,11 @@ static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call
         .timeout_ms = draw_timeout(sim),
         .body = slice_of(call->body, call->body_size),
     };
-    const struct sim_attempt attempt = {call->first, call->session, call->sequence, call->place};
+    struct sim_attempt attempt = {call->first, call->session, call->sequence, call->place, call->provenance, 0};
+    if (call->provenance.inputs_hash != 0) {
+        attempt.salt = (uint32_t)draw(sim, STREAM_ONCE, 3);
+        if (chance(sim, STREAM_ONCE, BRANCHES)) attempt.provenance.inputs_hash |= UINT64_C(1) << 63;
+    }
     call->ticket = clients_send(sim, &ask, client, node, &attempt);
     if (!call->first) call->first = call->ticket;
     if (call->attempts++ > 0) COVER(sim, retries);
@@ -278,6 +313,7 @@ void regulars_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome
 
 static void errand_settled(struct sim_regular *regular, enum sim_outcome outcome, const struct reply *reply)
 {
+    if (regular->intrudes) return;
     if (regular->action == SESSION_OPEN && outcome == OUTCOME_ANSWERED &&
         mp_get_u64(reply->body, "session", &regular->session))
         regular->sequence = 0;
@@ -295,6 +331,7 @@ static void refused(struct sim *sim, struct sim_regular *regular, struct sim_cal
     } else if (code == ERROR_REUSED) {
         COVER(sim, told_reused);
     } else {
+        if (code == ERROR_REJECTED) COVER(sim, told_busy);
         bool nothing_done = sim->clients.ops[call->first - 1].hopeful == 0;
         bool gives_up = nothing_done && chance(sim, STREAM_ONCE, GIVES_UP);
         if (!gives_up && !call->answered) return;
