@@ -348,7 +348,7 @@ describe("sessions as bytes", function()
     open(s, 3)
     command(s, 3, 2, "b", "r")
     local hash = ("<i8"):pack(base.hash "b")
-    assert.are.equal("\x85\xA6age_ms\x05\xA8clock_ms\x05\xA4keys\x90\xA4open\x81\x03\x84\xA6active\x05\xA5floor\x00"
+    assert.are.equal("\x85\xA6age_ms\x05\xA8clock_ms\x05\xA4keys\x80\xA4open\x81\x03\x84\xA6active\x05\xA5floor\x00"
       .. "\xA5owner\x00\xA7replies\x81\x02\xC4\x1B" .. hash .. ("\0"):rep(16) .. "\0\0r\xA7version\x01", s:encode())
   end)
 
