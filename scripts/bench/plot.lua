@@ -1,6 +1,6 @@
 -- Draws throughput against latency as SVG. There is no background: the colours are legible on white and on black.
 local WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM = 720, 390, 64, 690, 66, 320
-local GREY, COLOURS = "#78808a", { "#2f81f7", "#a371f7", "#d9730d", "#1f9d55" }
+local GREY, COLOURS = "#78808a", { "#2f81f7", "#d9730d", "#1f9d55" }
 
 -- The first of 0.001, 0.002, 0.005, 0.01 ... that is at least `n`.
 local function round_up(n)

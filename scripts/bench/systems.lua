@@ -17,11 +17,10 @@ local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
 
--- options: program, nodes, flags, secret, app (the program's own kv), redis.
+-- options: nodes, flags, secret, app (default: the built-in kv), redis.
 function M.moonclave(options)
   local c = cluster.new { nodes = options.nodes, app = options.app or false, patient = true, redis = options.redis,
-    flags = { table.unpack(options.flags) },
-    wrap = function(_, _, program, arguments) return options.program or program, arguments end }
+    flags = { table.unpack(options.flags) } }
   if options.secret then
     local path = c.folder .. "/secret"
     cluster.write_file(path, secret.make())

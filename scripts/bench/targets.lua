@@ -1,4 +1,4 @@
--- `make bench`: measures this build beside an older one, etcd and Redis, and compares it with its targets (README.md).
+-- `make bench`: measures this build beside etcd and Redis, and compares it with its targets (README.md).
 local cluster = require "support.cluster"
 local faults = require "support.faults"
 local kit = require "scripts.bench.kit"
@@ -11,8 +11,7 @@ local uv = require "luv"
 local options = kit.options {
   { "rounds", 5, "how often each figure is measured" },
   { "kills", 30, "how many leaders of this build are killed; the others get one kill per round" },
-  { "old", "b4bacf7f", "the older build: a commit, or the path of a program" },
-  { "without", "", "leave these out: old,libuv,secret,blind,etcd,redis" },
+  { "without", "", "leave these out: libuv,secret,blind,etcd,redis" },
   { "slow", false, "run large restarts and all kills for the others too" },
   { "plot", kit.folder .. "/puts.svg", "where the plot is written" },
 }
@@ -20,27 +19,11 @@ local KEYS, SIZE = kit.shrunk(10000), 256
 
 -- ---- who is measured ----
 
-local function old_program()
-  local stat = uv.fs_stat(options.old)
-  if stat and stat.type == "file" then return uv.fs_realpath(options.old) end
-  local commit = shell.output("git rev-parse -q --verify " .. shell.quote(options.old .. "^{commit}")):match "%x+"
-  assert(commit, options.old .. " is not a program or a commit: name one with --old, or use --without=old")
-  local folder = kit.folder .. "/" .. commit
-  if not uv.fs_stat(folder .. "/build/moonclave") then
-    kit.say("building %s", options.old)
-    shell.must('to=%s; mkdir -p "$to" && git archive %s | tar -xC "$to" && ' ..
-      'make -C "$to" -j"$(nproc)" BUILD=build build/moonclave', shell.quote(folder), commit)
-  end
-  uv.update_time()
-  return folder .. "/build/moonclave"
-end
-
 local VARIANTS = {
   now = { title = "Moonclave", flags = options.flags },
   libuv = { title = "without io_uring", flags = options.flags .. ",--io-uring=0" },
   secret = { title = "with a secret", flags = options.flags, secret = true },
   blind = { title = "without comparing states", flags = options.flags .. ",--compare-states=0" },
-  old = { title = "old build", flags = "", program = old_program },
   etcd = { title = "etcd, 3 nodes", version = "etcd --version" },
   redis = { title = "Redis, 1 node", version = "redis-server --version" },
   single = { title = "Moonclave, 1 node", flags = options.flags, nodes = 1 },
@@ -66,8 +49,7 @@ local function start(names, nodes, flag, app)
       if variant then
         local other = systems[variant.system or name]
         local c = other and other() or systems.moonclave { nodes = variant.nodes or nodes, secret = variant.secret,
-          app = app,
-          program = variant.program and variant.program(), flags = kit.split(variant.flags .. "," .. (flag or "")) }
+          app = app, flags = kit.split(variant.flags .. "," .. (flag or "")) }
         c.name, c.title, group[#group + 1] = name, variant.title, c
         starts[#group] = function()
           c:start()
@@ -84,7 +66,7 @@ end
 
 -- ---- the tables ----
 
-local targets = { { "", "old build", "measured", "least to most", "target", "reached" } }
+local targets = { { "", "measured", "least to most", "target", "reached" } }
 local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
 
 -- Adds a row for this build, and one without io_uring. `figure(name)` returns a variant's median, least and most.
@@ -95,7 +77,7 @@ local function row(title, unit, goal, results, figure)
     local median, least, most = figure(name)
     local reached = goal and median >= (goal.least or median) and median <= (goal.most or median)
     targets[#targets + 1] = {
-      name == "now" and title or "… without io_uring", name == "now" and results.old and show(figure "old") or "",
+      name == "now" and title or "… without io_uring",
       show(median), least < most and kit.number(least) .. " to " .. kit.number(most) or "",
       goal and (goal.least and "≥ " or "≤ ") .. show(goal.least or goal.most) or "",
       goal and (reached and "yes" or "no") or "",
@@ -150,15 +132,13 @@ local function measure_puts(group, clients, seconds)
 end
 
 local function puts()
-  local group <close> = start "now,libuv,secret,blind,old,etcd,redis"
+  local group <close> = start "now,libuv,secret,blind,etcd,redis"
   fill(group, KEYS, SIZE)
   for _, goal in ipairs { { clients = 64, etcd = 9, redis = 0.9 }, { clients = 256, etcd = 10, redis = 1.2 } } do
     local results, title = measure_puts(group, goal.clients)
     puts_by_clients[goal.clients] = results
     ratio_row(title .. ", against etcd", { least = goal.etcd }, results, "rate", "etcd")
     ratio_row(title .. ", against one Redis", { least = goal.redis }, results, "rate", "redis")
-    ratio_row(title .. ", against the old build", { least = 2.2 }, results, "rate", "old")
-    ratio_row(title .. ", processor time against the old build", { most = 0.5 }, results, "server_us", "old")
     if results.blind then
       row(title .. ", comparing states against not", "x", { least = 0.98 }, {},
         function() return kit.median(results.now, "rate", results.blind) end)
@@ -171,7 +151,7 @@ local function puts()
 end
 
 local function curves()
-  local group <close> = start "now,old,etcd,redis"
+  local group <close> = start "now,etcd,redis"
   fill(group, KEYS, SIZE)
   local list = {}
   for _, clients in ipairs { 1, 4, 16, 64, 256 } do
@@ -190,7 +170,7 @@ end
 
 -- Redis asks no other node and no disk for a get. So it shows what the sockets of this machine allow.
 local function gets()
-  local group <close> = start "now,libuv,old,etcd,redis"
+  local group <close> = start "now,libuv,etcd,redis"
   fill(group, KEYS, SIZE)
   for _, clients in ipairs { 64, 256 } do
     local title = ("linearizable gets, %d clients"):format(clients)
@@ -201,8 +181,8 @@ local function gets()
 end
 
 local function keys()
-  local few <close> = start "now,libuv,old"
-  local many <close> = start "now,libuv,old"
+  local few <close> = start "now,libuv"
+  local many <close> = start "now,libuv"
   fill(few, kit.shrunk(1000), 32)
   fill(many, kit.shrunk(1000000), 32)
   local all = {}
@@ -233,7 +213,7 @@ end
 -- ---- handlers ----
 
 local function handlers()
-  local group <close> = start "now,old"
+  local group <close> = start "now"
   fill(group, KEYS, SIZE)
   for _, c in ipairs(group) do
     c.over_http = true
@@ -245,8 +225,7 @@ local function handlers()
   for _, clients in ipairs { 1, 64, 256 } do
     for _, verb in ipairs { "PUT", "GET" } do
       local title = ("%s through a handler, %d client%s"):format(verb, clients, clients > 1 and "s" or "")
-      local results = compare(title, group, { clients = clients, size = SIZE, gets = verb == "GET" })
-      ratio_row(title .. ", against the old build", { least = 0.85 }, results, "rate", "old")
+      compare(title, group, { clients = clients, size = SIZE, gets = verb == "GET" })
     end
   end
 end
@@ -285,7 +264,7 @@ end
 
 -- Buffers and the log's cache do not grow with the items. So the cache is small, and puts to one key fill both first.
 local function memory()
-  local group <close> = start("now,old,redis", 1, "--tail-bytes-max=4MiB")
+  local group <close> = start("now,redis", 1, "--tail-bytes-max=4MiB")
   local results, items = {}, kit.shrunk(1000000)
   for _, c in ipairs(group) do
     kit.measure(c, { clients = 24, pipeline = 64, keys = 1, size = 16 })
@@ -335,7 +314,7 @@ end
 
 -- Clients write before each stop: otherwise the snapshot of the round before would leave nothing to do.
 local function restarts(items, goals)
-  local group <close> = start(options.slow and "now,libuv,old" or "now")
+  local group <close> = start(options.slow and "now,libuv" or "now")
   fill(group, kit.shrunk(items), 16)
   local results = kit.alternate(group, function(c)
     kit.measure(c, { clients = 64, pipeline = 16, keys = c.keys, size = 16 })
@@ -351,7 +330,7 @@ local function restarts(items, goals)
 end
 
 local function small()
-  local group <close> = start "now,libuv,old"
+  local group <close> = start "now,libuv"
   fill(group, 100, 16)
   plain_row("100 items: start until three nodes are ready", " s", { most = 0.3 }, kit.alternate(group, restart),
     "start")
@@ -381,7 +360,7 @@ local function kill_leader(c)
 end
 
 local function failover()
-  local group <close> = start "now,libuv,old,etcd"
+  local group <close> = start "now,libuv,etcd"
   local results = {}
   for kill = 1, options.kills do
     for _, c in ipairs(group) do
@@ -400,10 +379,10 @@ kit.main({
 }, function()
   print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,
     options.leader and "connected to the leader" or "spread over the nodes"))
-  for _, name in ipairs(kit.split "now,libuv,secret,blind,old,etcd,redis") do
+  for _, name in ipairs(kit.split "now,libuv,secret,blind,etcd,redis") do
     local variant = VARIANTS[name]
     if variant and variant.uses then
-      print(("- %s: %s%s"):format(variant.title, name == "old" and options.old .. ", " or "", variant.uses))
+      print(("- %s: %s"):format(variant.title, variant.uses))
     end
   end
   kit.markdown(targets)

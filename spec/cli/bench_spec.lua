@@ -13,22 +13,21 @@ end
 describe("the benchmarks", function()
   it("compare every section with its target, draw the plot, and leave no data", function()
     cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("targets", folder, ("--kills=1 --without=etcd,redis --old=%s --plot=%s"):format(
-        shell.quote(cluster.program), shell.quote(folder .. "/puts.svg"))))
-      for _, title in ipairs { "256 clients, against the old build", "processor time", "at 200 keys against 1",
+      local text = expect.exit(0, run("targets", folder, ("--kills=1 --without=etcd,redis --plot=%s"):format(
+        shell.quote(folder .. "/puts.svg"))))
+      for _, title in ipairs { "comparing states against not", "at 200 keys against 1",
         "memory per item", "100 items: start", "180 items: start", "a node has ended", "fourth node", "kill %-9" } do
         local measured, sign, target, reached = text:gsub("(%d),(%d)", "%1%2")
-          :match(title .. "[^|]*|[^|]*| ([-%d.e]+)[^|]*|[^|]*| (%S+) ([%d.]+)[^|]*| (%a+)")
+          :match(title .. "[^|]*| ([-%d.e]+)[^|]*|[^|]*| (%S+) ([%d.]+)[^|]*| (%a+)")
         assert(measured, title .. " is not in\n" .. text)
         if measured ~= target then -- rounded
           assert.equal((tonumber(measured) > tonumber(target)) == (sign == "≥") and "yes" or "no", reached, title)
         end
       end
       assert.matches("with a secret against without", text)
-      assert.matches("comparing states against not", text)
       assert.matches("- without io_uring: libuv\n", text, 1, true)
       assert.matches("linearizable gets, 256 clients", text)
-      assert.equal(10, select(2, shell.read(folder .. "/puts.svg"):gsub("<circle", "")))
+      assert.equal(5, select(2, shell.read(folder .. "/puts.svg"):gsub("<circle", "")))
       assert.equal("puts.svg\n", shell.output("ls " .. shell.quote(folder)))
     end)
   end)
