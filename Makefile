@@ -212,7 +212,7 @@ fuzz:
 PROGRAMS ?= 1000000
 .PHONY: differ
 differ: $(BUILD)/lua/moonclave/fsm.so $(BUILD)/spec/native/machine.so
-	BUILD=$(BUILD) ./scripts/differ/run 3 $(PROGRAMS)
+	BUILD=$(BUILD) ./scripts/differ/run sandbox $(PROGRAMS)
 
 # Simulated clusters for a given time: make soak MINUTES=60
 MINUTES ?= 10
@@ -245,7 +245,7 @@ help:
 	@echo 'make test       builds and runs every spec (scripts/test)'
 	@echo 'make asan       the same under AddressSanitizer and UndefinedBehaviorSanitizer'
 	@echo 'make mutants    switches every guard of src/raft and src/host off in turn: some seed or spec must notice'
-	@echo 'make bench      speed, memory, restarts and failover, beside etcd, Redis and an older build; BENCH=--help'
+	@echo 'make bench      speed, memory, restarts and failover, beside etcd and Redis; BENCH=--help'
 	@echo 'make bench-live   live queries beside watches of etcd and subscriptions of Redis'
 	@echo 'make bench-redis  examples/redis beside one Redis: SET, GET, pipelines and BullMQ'
 	@echo 'make bench-jobs   100,000 BullMQ jobs while leaders are killed, beside Redis with Sentinel: what is lost'

@@ -1,6 +1,6 @@
-// wasm.js LEVEL PROGRAMS: side.lua in wasmoon's Lua, which cannot load the sandbox.
+// wasm.js WHERE PROGRAMS: side.lua in wasmoon's Lua, which cannot load the sandbox.
 const fs = require("fs"), factory = new (require("wasmoon").LuaFactory)();
-const [level, programs] = process.argv.slice(2);
+const [where, programs] = process.argv.slice(2);
 (async () => {
   for (const name of ["generate", "kinds", "side"])
     await factory.mountFile(`scripts/differ/${name}.lua`, fs.readFileSync(`${__dirname}/${name}.lua`));
@@ -8,5 +8,5 @@ const [level, programs] = process.argv.slice(2);
   const lua = await factory.createEngine();
   lua.global.set("emit", (text) => fs.writeFileSync(1, text));
   lua.doStringSync(`package.path = "scripts/?.lua" io.write = emit
-    return loadfile "scripts/differ/side.lua"("${level}", [[${programs}]])`);
+    return loadfile "scripts/differ/side.lua"("${where}", [[${programs}]])`);
 })();

@@ -1,14 +1,17 @@
 -- `moonclave check`: what it finds, where it says that is, and what it leaves alone.
+local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
+local shim = require "support.shim"
 
 local folder = shell.folder()
 
--- The app's files are written; what check says: exit code, its lines.
-local function check(files, flags)
+-- Writes the app's files, and returns the exit code of check and its lines. `environment`: a list of NAME=VALUE.
+local function check(files, flags, environment)
   shell.must("rm -rf '%s/app' && mkdir '%s/app'", folder.path, folder.path)
   for path, text in pairs(files) do shell.write(folder.path .. "/app/" .. path, text) end
-  local code, text = shell.run("cd '%s' && '%s' check app %s", folder.path, shell.program, flags or "--entries 0")
+  local code, text = shell.run("cd '%s' && env %s '%s' check app %s", folder.path, table.concat(environment or {}, " "),
+    shell.program, flags or "--entries 0")
   return code, shell.lines(text), text
 end
 
@@ -185,12 +188,6 @@ describe("moonclave check", function()
     assert.matches("^app/api.lua:5: n is a global.*declare it `local`.*%[global%]$", lines[2])
   end)
 
-  it("warns about ^ at script_level 1 only", function()
-    local files = { ["fsm.lua"] = machine "return 2\n^ 0.3" }
-    assert.matches("^app/fsm.lua:2: .*%[power%]", (select(3, check(files, "--entries 0 --script-level 1"))))
-    assert.equal(0, (check(files, "--entries 0 --script-level 2")))
-  end)
-
   it("lets a module look for what there is as it is loaded, and leaves a library alone that says so", function()
     local library = "local unpack = table.unpack or unpack\nlocal M, n = {}, 0\n" ..
       "function M.f() n = n + 1 return os.time(unpack {}) end\nreturn M"
@@ -205,26 +202,18 @@ describe("moonclave check", function()
   end)
 
   it("replays a log, and finds machines that disagree after queries and after a restore", function()
-    local _, lines, text = check({ ["fsm.lua"] = [[
-local last = 0
-return {
-  init = function() return { n = 0 } end,
-  commands = { sell = function(state) state.n = state.n + 1 return last end },
-  queries = { next = function() last = last + 1 -- check: ignore
-    return last end },
-}]] }, "--entries 50 --script-level 1")
+    -- Each entry goes to the plain machine, then to the one that answers queries, then to the restored one.
+    local function replay(body, expression)
+      local source = ("return { commands = { sell = function(state, _, ctx) %s end } }"):format(body)
+      local scratch = cluster.folder()
+      local _ <close> = setmetatable({}, { __close = function() cluster.remove(scratch) end })
+      return check({ ["fsm.lua"] = source }, "--entries 50", shim.wrong_modulo(scratch .. "/modulo", expression))
+    end
+    local _, lines, text = replay("return math.floor(ctx.index % 12345.0)", "calls % 3 == 2")
     assert.equal(2, #lines, text)
     assert.matches("^app/fsm.lua: entry %d+, sell {}: it answers 0, but 1 on a node that answers queries", lines[1])
     assert.equal("check: 1 file, 1 finding; machines differ", lines[2])
-    _, lines, text = check({ ["fsm.lua"] = [[
-local last = 0
-return {
-  init = function() return { n = 0 } end,
-  commands = { sell = function(state)
-    last = last + 1 -- check: ignore
-    state.n = last
-  end },
-}]] }, "--entries 50 --script-level 1")
+    _, lines, text = replay("state.n = ctx.index % 12345.0", "calls % 3 == 0")
     assert.equal(2, #lines, text)
     assert.matches("^app/fsm.lua: entry %d+, sell {}: its state differs on a node that was restored", lines[1])
   end)
@@ -242,8 +231,8 @@ return {
     local app = { ["fsm.lua"] = "local f = { commands = {}, querys = {} }\nreturn f" }
     local _, lines = check(app, "--entries 0")
     assert.equal("app/fsm.lua: nothing reads `querys`: write `queries`, or make it a local [loading]", lines[1])
-    _, lines = check(app, "--entries 0 --script-level 2")
-    assert.equal("app/fsm.lua: nothing reads `querys`: a state machine has version, init, commands, queries, " ..
+    _, lines = check { ["fsm.lua"] = "return { commands = {}, limits = {} }" }
+    assert.equal("app/fsm.lua: nothing reads `limits`: a state machine has version, init, commands, queries, " ..
       "arguments, redis and migrate [unread]", lines[1])
   end)
 

@@ -15,31 +15,6 @@ end
 local function others(c, leader) return table.unpack(c:others(leader)) end
 
 describe("moonclave health", function()
-  local fuses = io.open("/proc/cpuinfo"):read("a"):find " fma .* avx2 "
-  local with_fma = fuses and cluster.it or function(name) pending(name .. " (needs a processor with FMA)") end
-  local function without_fma(_, name, program, arguments)
-    if name ~= "n2" then return program, arguments end
-    return "env", { "GLIBC_TUNABLES=glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2", program, table.unpack(arguments) }
-  end
-  with_fma("names a node with another processor, while scripts use the C library's mathematics", function()
-    local c <close> = cluster.started { flags = { "--script-level=1" }, wrap = without_fma }
-    assert.matches("n2 has glibc [%d.]+ on x86_64 without FMA.*set script_level=2", expect.exit(1, health(c, "n1")))
-    expect.exit(0, moonclave("config", "set", "script_level=2", "--addr", c:address "n1"))
-    cluster.eventually("healthy", function() return health(c, "n1") == 0 end)
-  end)
-
-  with_fma("still names it at script_level 2, while an old app runs at level 1", function()
-    cluster.in_folder(function(app)
-      cluster.write_file(app .. "/fsm.lua", "local n return { commands = { set = function() n = 1 end } }")
-      local c <close> = cluster.started { app = app, flags = { "--script-level=1" }, wrap = without_fma }
-      expect.exit(0, moonclave("config", "set", "script_level=2", "--addr", c:address "n1"))
-      assert.matches("numbers may differ; deploy an app that loads at script_level 2", expect.exit(1, health(c, "n1")))
-      cluster.write_file(app .. "/fsm.lua", "return { commands = { set = function(state) state.n = 1 end } }")
-      expect.exit(0, moonclave("deploy", app, "--yes", "--addr", c:address "n1"))
-      cluster.eventually("healthy", function() return health(c, "n1") == 0 end)
-    end)
-  end)
-
   cluster.it("says whether the cluster can lose a server, and why not, whomever it asks", function()
     local c <close> = cluster.started()
     local leader = c:leader()

@@ -124,7 +124,7 @@ describe("replay", function()
   -- A folder whose log has an INIT, and then these entries: { type, payload }.
   local function forged(name, list)
     table.insert(list, 1, { 2, { bundle = fsm.bundle(app(1, 1000)), config = {}, format_level = 1,
-      settings = { script_level = 2 } } })
+      settings = { session_window = 128 } } })
     for i, given in ipairs(list) do
       list[i] = { type = given[1], payload = base.pack(given[2]), flags = 0, term = 1, index = i, time_ms = i, seed = i,
         session = 0, sequence = 0 }

@@ -1,6 +1,7 @@
--- States that differ, on real processes: a debugger changes a byte, or a C library computes another power.
+-- States that differ, on real processes: a debugger changes a byte, or a C library computes another remainder.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
+local shim = require "support.shim"
 local run = cluster.moonclave
 
 local APP = [[
@@ -9,7 +10,7 @@ local APP = [[
     commands = {
       count = function(state) state.count = state.count + 1 return state.count end,
       name = function(state) state.owner = { name = ("needle"):upper() .. "-0" } end,
-      price = function(state, c) state.prices[7] = c.x ^ 1.5 end,
+      price = function(state, c) state.prices[7] = 2 * c.x % 12345.0 end,
     },
     queries = {
       owner = function(state) return state.owner.name end,
@@ -29,17 +30,15 @@ local function answers(c, name, query, body)
   cluster.eventually(name .. " answers " .. body, function() return stale(c, name, query).body == body, c:log(name) end)
 end
 
--- `powers`: what pow returns on some nodes. Level 1 uses the C library's.
-local function start(nodes, powers)
+-- `prices`: what the command `price` computes on some nodes.
+local function start(nodes, prices)
   local c = cluster.new { nodes = nodes, app = false,
-    flags = { "--script-level=1", "--heartbeat-ms=20", "--election-timeout-ms=400" },
+    flags = { "--heartbeat-ms=20", "--election-timeout-ms=400" },
     wrap = function(c, name, program, arguments)
-      if not (powers and powers[name]) then return program, arguments end
-      local path = c.folder .. "/pow-" .. name
-      cluster.write_file(path .. ".c", ("double pow(double x, double y) { return %s; }"):format(powers[name]))
-      assert(os.execute(("env -u LD_PRELOAD cc -shared -fPIC -o %s.so %s.c"):format(path, path)))
-      return "env", { "ASAN_OPTIONS=verify_asan_link_order=0", "LD_PRELOAD=" .. path .. ".so", program,
-        table.unpack(arguments) }
+      if not (prices and prices[name]) then return program, arguments end
+      local words = shim.wrong_modulo(c.folder .. "/modulo-" .. name, prices[name])
+      table.insert(words, program)
+      return "env", table.move(arguments, 1, #arguments, #words + 1, words)
     end }
   c.app = c.folder .. "/app.lua"
   cluster.write_file(c.app, APP)

@@ -25,7 +25,6 @@ describe("timers in a cluster", function()
     has(at(c, "status"), "timers: 1 pending, 1 failed; keys that will expire: 0; next at 20")
     has(get(c, "/metrics"), "timers_pending 1\n")
     has(at(c, "events", "--once", "--type", "timer_failed"), "out of order")
-    has(at(c, "config", "set", "script_level=2"), "timers or expiries are pending")
     c:stop "n1"
     assert.matches("timer 2 %(raise%) failed at index %d+: command_failed: fsm.lua:%d+: out of order", c:log "n1")
     local _, replay = cluster.moonclave("replay", c.nodes.n1.data)

@@ -1,40 +1,23 @@
--- The upgrade from the version before, as the guide describes it: node by node, while clients write.
+-- The steps of an upgrade, as the guide describes them: a restart node by node, while clients write.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
 
-local VERSION, COMMIT = "0.1.0", "576c4a491a4c4b4f80362b23dabf7bd73983b67f"
-local TREE = shell.build .. "/version-" .. VERSION
-local OLD = TREE .. "/build/moonclave"
 local CLIENTS = 6
 
-if shell.run("git cat-file -e %s", COMMIT) ~= 0 then
-  pending("the upgrade (this tree has no git history from which to build version " .. VERSION .. ")")
-  return
-end
-
-describe("a cluster of version " .. VERSION, function()
-  setup(function()
-    if shell.run("'%s' version", OLD) == 0 then return end
-    shell.must("mkdir -p '%s' && git archive %s Makefile src lua examples | tar -xC '%s'", TREE, COMMIT, TREE)
-    shell.must([[env -i PATH="$PATH" make -j2 -C '%s' OPTIMIZE=-O0 CFLAGS= build/moonclave]], TREE)
-  end)
-
-  cluster.it("is upgraded node by node, loses no acknowledged write, and then takes the new script_level", function()
-    local upgraded, acknowledged, through = {}, {}, {}
-    local c <close> = cluster.new { app = TREE .. "/examples/kv",
-      wrap = function(_, name, program, arguments) return upgraded[name] and program or OLD, arguments end }
+describe("a cluster", function()
+  cluster.it("is restarted node by node, and loses no acknowledged write", function()
+    local acknowledged, through = {}, {}
+    local c <close> = cluster.new()
     local secret = "--secret-file=" .. c.folder .. "/secret"
-    shell.must("'%s' secret >'%s/secret'", OLD, c.folder)
-    local token = shell.output(("'%s' token --name=app --role=write '%s'"):format(OLD, secret)):match "%S+"
+    shell.must("'%s' secret >'%s/secret'", cluster.program, c.folder)
+    local token = shell.must("'%s' token --name=app --role=write '%s'", cluster.program, secret):match "%S+"
     c.flags, c.headers = { secret, "--election-timeout-ms=400" }, { authorization = "Bearer " .. token }
     c:start()
 
     local function command(name, verb, ...)
       return cluster.moonclave(verb, "--addr=" .. c:address(name), secret, ...)
     end
-    local function raise() return command("n1", "config", "set", "script_level=5") end
-    local function version(name) return c:http(name, "GET", "/metrics").body:match 'version="([%d.]+)"' end
     local function each_takes_writes(names)
       through = {}
       for _, name in ipairs(names) do
@@ -63,20 +46,13 @@ describe("a cluster of version " .. VERSION, function()
       end
     end, function()
       for _, name in ipairs(c.names) do
-        assert.equal(VERSION, version(name))
-        local code, refusal = raise()
-        assert.is_true(code ~= 0 and refusal:find "script_level" ~= nil, refusal)
-        expect.exit(0, command(name, "snapshot")) -- the new program must read a snapshot, and the log after it
-        lead(name) -- in each mix of versions, an old and a new node lead once
+        expect.exit(0, command(name, "snapshot")) -- the restart must read a snapshot, and the log after it
+        lead(name)
         c:stop(name)
         each_takes_writes(c:others(name))
-        upgraded[name] = true
         c:start(name)
-        assert.equal(require "moonclave.channel".version, version(name))
         lead(name)
       end
-      assert.matches("script_level is 5 in the cluster", expect.exit(0, raise()))
-      each_takes_writes(c.names)
     end)
 
     assert.equal(200, c:http("n1", "PUT", "/kv/last", "last").status)

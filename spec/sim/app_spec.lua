@@ -1,6 +1,7 @@
 -- Apps that are wrong, each in a way of its own: `moonclave sim` finds it, tells it in a few steps, and the line it
 -- prints shows it again. All are the key-value example with one thing changed.
 local shell = require "support.shell"
+local shim = require "support.shim"
 
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
 local read = shell.read
@@ -24,7 +25,9 @@ local function app(files)
 end
 
 -- Exit code and all it printed.
-local function run(arguments) return shell.run("'%s' sim %s", program, arguments) end
+local function run(arguments, environment)
+  return shell.run("env %s '%s' sim %s", table.concat(environment or {}, " "), program, arguments)
+end
 
 -- plain replacement, once
 local function with(text, old, new)
@@ -45,8 +48,8 @@ local function steps(text)
 end
 
 -- Finds the invariant, and what it prints to replay finds it again, in the same place.
-local function is_found(folder, invariant, most_lines)
-  local code, text = run(folder .. " --seeds 60 --shrink-seconds 300") -- it ends when nothing gets shorter
+local function is_found(folder, invariant, most_lines, environment)
+  local code, text = run(folder .. " --seeds 60 --shrink-seconds 300", environment) -- it ends when nothing gets shorter
   assert.equal(1, code, text)
   assert.matches("seed %d+: " .. invariant .. " does not hold", text)
   local schedule, count = steps(text)
@@ -55,7 +58,7 @@ local function is_found(folder, invariant, most_lines)
   assert.is_truthy(replay, text)
   assert.matches("sim: %d+ seeds?, 1 violation, [%d.]+ simulated hours, [%d.]+ s, %d+ events/s\n$", text)
   for _ = 1, 2 do
-    local again, what = run(("%s --seed %s --replay '%s'"):format(folder, seed, replay))
+    local again, what = run(("%s --seed %s --replay '%s'"):format(folder, seed, replay), environment)
     assert.equal(1, again, what)
     assert.equal(schedule, (steps(what)))
     assert.matches(("seed %s: %s does not hold"):format(seed, invariant), what)
@@ -68,26 +71,15 @@ describe("an app that is wrong", function()
     for _, folder in ipairs(folders) do os.execute("rm -r " .. folder) end
   end)
 
-  it("forgets each hundredth request since its process began: replicas that disagree are found", function()
-    -- Reads count too, and only the nodes that served them have counted: a put is lost on some and not on others, and
-    -- one that is back from a crash has counted from zero.
+  it("computes another value on each node: replicas that disagree are found", function()
     local folder = app {
       ["sim.lua"] = example_sim,
       ["fsm.lua"] = function(text)
-        text = with(text, "function fsm.commands.put(state, command, ctx)", [[
-local seen = 0
-
-function fsm.commands.put(state, command, ctx)
-  seen = seen + 1
-  if seen % 100 == 0 then return { revision = ctx.index } end]])
-        return with(text, "function fsm.queries.get(state, query) return state.items[query.key] end", [[
-function fsm.queries.get(state, query)
-  seen = seen + 1
-  return state.items[query.key]
-end]])
+        local put = "function fsm.commands.put(state, command, ctx)"
+        return with(text, put, put .. " state.noise = ctx.index % 12345.0")
       end,
     }
-    local text = is_found(folder .. " --script-level 1", "state_agrees", 12)
+    local text = is_found(folder, "state_agrees", 12, shim.wrong_modulo(folder .. "/modulo", "calls"))
     assert.matches("index %d+ is put {", text)
   end)
 
@@ -170,16 +162,14 @@ return {
 
   it("without a sim.lua, and with replicas that disagree, is found all the same", function()
     local folder = app {
-      ["fsm.lua"] = [[
-local n = 0
-return {
-  init = function() return { sum = 0 } end,
-  commands = { add = function(state, command) n = n + 1 state.sum = state.sum + n return n end },
-  queries = { sum = function(state, query) n = n + 1 return state.sum end },
-}]],
+      ["fsm.lua"] = "return { commands = { add = function(state, _, ctx) state.sum = ctx.index % 12345.0 end } }",
     }
-    assert.matches("fsm.lua:4: 'n' is outside the state", (select(2, run(folder))))
-    assert.matches("replay: [^\n]*%-%-script%-level 1", is_found(folder .. " --script-level 1", "state_agrees", 12))
+    is_found(folder, "state_agrees", 12, shim.wrong_modulo(folder .. "/modulo", "calls"))
+  end)
+
+  it("keeps a variable outside the state, and is refused with its line", function()
+    local folder = app { ["fsm.lua"] = "local n = 0\nreturn { commands = { add = function() n = n + 1 end } }" }
+    assert.matches("fsm.lua:2: 'n' is outside the state", (select(2, run(folder))))
   end)
 end)
 

@@ -45,6 +45,23 @@ function M.execute(c, arguments)
   return cluster.execute(program, wrapped)
 end
 
+-- Makes a process compute differently from others, which the sandbox lets no app do by itself. Compiles `path`.so, a
+-- library that gives `x % 12345.0` the value of the C `expression`, in which `calls` counts these operations from 1.
+-- Returns the list of assignments for `env` that load it. LD_PRELOAD allows no blank in the path.
+function M.wrong_modulo(path, expression)
+  cluster.write_file(path .. ".c", ([[
+    #include <dlfcn.h>
+    double fmod(double x, double y)
+    {
+        static int calls;
+        if (y != 12345) return ((double (*)(double, double))dlsym(RTLD_NEXT, "fmod"))(x, y);
+        calls++;
+        return %s;
+    }]]):format(expression))
+  assert(os.execute(("env -u LD_PRELOAD cc -D_GNU_SOURCE -shared -fPIC -o '%s.so' '%s.c' -ldl"):format(path, path)))
+  return { "ASAN_OPTIONS=verify_asan_link_order=0", "LD_PRELOAD=" .. path .. ".so" }
+end
+
 -- Takes effect at the node's next call. The file is replaced atomically, so that a node never reads half of it.
 function M.set(c, name, orders)
   local path = c.folder .. "/" .. name .. ".shim"
