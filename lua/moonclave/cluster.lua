@@ -35,7 +35,7 @@ function cluster.explain_call(err, method)
   local unknown = err.code == "no_such_command" and err.rejected == nil and not method:find "^[cq]%a+/" or
     err.code == "bad_request" and method:find "^admin/" and tostring(err.message):find "no action"
   if unknown then
-    fail("no_such_command", "this node does not know `%s`: it runs an older version (%s)", method, err.message)
+    fail("no_such_command", "this node does not know `%s` (%s)", method, err.message)
   end
   error(errors.of(err), 0)
 end

@@ -3,8 +3,6 @@ local errors = require "moonclave.client.errors"
 
 local M = {}
 
-local SILENT_MS = 3000 -- for leaders of older versions, which do not report who is heard
-
 local NUMBERS = { [0] = "the cluster will not survive a failure", "the cluster will survive one failure" }
 
 local function fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
@@ -25,9 +23,7 @@ local function silent_among(list, members)
   if not told then return nil end
   local ids = {}
   for _, member in ipairs(list) do
-    local heard = member.heard
-    if heard == nil then heard = member.contact_ms and member.contact_ms < SILENT_MS end
-    if member.state ~= "leader" and not heard then ids[#ids + 1] = member.id end
+    if member.state ~= "leader" and not member.heard then ids[#ids + 1] = member.id end
   end
   return ids
 end

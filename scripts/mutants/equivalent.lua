@@ -30,7 +30,6 @@ return {
     "where there is no address no port is read",
   ["host/members/compare.c holds remove: member != NULL"] = "every server of the configuration is a member",
   ["host/members/compare.c has_spoken remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/members/compare.c beat remove: member != self"] = "a node hears no hello of its own, so its level there is 0",
   ["host/members/compare.c beat remove: host->role == RAFT_LEADER"] = "the core refuses a transfer in any other role",
   ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] =
     "the core refuses a proposal in any other role",

@@ -203,7 +203,7 @@ return {
   { "transfer_to_learner", "leadership is handed to one who cannot lead",
     "!peer || `!raft_configuration_stays_voter(raft_effective(raft), wanted)`", "(!ON && ...)" },
   { "word_forgotten", "a restarted voter breaks the lease it granted",
-    "raft->silent_until_us = raft->now_us + `promise_us`;", "(ON ? 0 : ...)" },
+    "raft->silent_until_us = raft->now_us + `raft->hard_state.promise_us`;", "(ON ? 0 : ...)" },
   { "hurry_breaks_lease", "a follower whose leader seems gone campaigns before its promise has ended",
     "raft->heard_us + raft_lease_promised(raft)", "(ON ? 0 : ...)" },
   { "gone_ends_promise", "a follower whose leader seems gone forgets when it has heard that leader",

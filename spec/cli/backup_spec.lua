@@ -26,7 +26,7 @@ local function base64(text)
   return table.concat(out)
 end
 
--- Written by the first version of the format: a state of {a = 1, b = {true, "text"}}, a session, a key.
+-- Written at format level 1: a state of {a = 1, b = {true, "text"}}, a session, a key.
 local GOLDEN = base64 [[
   bWNCMQEAAAAAAAEAyQAAAPzsEeshDbePL0tTFqIBAAA3iXoli4Yg+Zm5KWKype+5AQAAAAEAAAAFAAAAAAAAAAEAAAAAAAAAB5947pZVyQDp
   yvNNUdK5ZKje4Uin6FhTEQMAAAAAAAAAAAAAAAAAAHkAAAAAAAAA9kbpUrRyiHiEqG91dGdvaW5nkKhwcmV2aW91cwCnc2VydmVyc5GGqWFk
@@ -88,7 +88,7 @@ end
 local function number(text, key) return tonumber(text:match('"' .. key .. '":(%d+)')) end
 
 describe("a backup's bytes", function()
-  it("are those of the first version, read for good", function()
+  it("are those of format level 1", function()
     local found = by_the_page(GOLDEN)
     assert.equal(5, found.meta.index)
     assert.equal(1795670887215, found.time_ms)
@@ -106,10 +106,11 @@ describe("a backup's bytes", function()
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)
 
-  it("of a newer version say which program writes them", function()
-    local text = expect.exit(1, verify(GOLDEN:sub(1, 4) .. "\2" .. GOLDEN:sub(6)))
-    assert.matches("version 2 of a backup; this program %(moonclave [%d.]+%) knows version 1: a newer one wrote it",
-      text)
+  it("of a lower or higher format level are refused with both levels", function()
+    for _, level in ipairs { 0, 2 } do
+      local text = expect.exit(1, verify(GOLDEN:sub(1, 4) .. string.char(level) .. GOLDEN:sub(6)))
+      assert.matches("format level " .. level .. ", but this program %(moonclave [%d.]+%) reads only level 1", text)
+    end
   end)
 
   cluster.it("are damaged where a byte is another, wherever it is", function()

@@ -327,7 +327,7 @@ describe("moonclave doctor", function()
     folder_of(folder, 9)
     local s = assert(store.open { folder = folder, id = "n1", incarnation = 11, snapshot_block = 64 })
     local entry = assert(s:read(3, 3))[1]
-    local meta = { index = 3, term = entry.term, chain = entry.chain, format_level = 1, system_hash = 7,
+    local meta = { index = 3, term = entry.term, chain = entry.chain, system_hash = 7,
       state_hash = 8, size = 0, configuration_index = 0, configuration = configuration_of(CLUSTER_OF_THREE) }
     assert(s:snapshot_begin(meta))
     assert(s:snapshot_write(bytes))

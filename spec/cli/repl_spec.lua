@@ -175,7 +175,7 @@ describe("before a change of voters", function()
     local list = {}
     for i, id in ipairs(ids) do
       list[i] = { id = id:match "^%w+", role = "voter", state = i == 1 and "leader" or "follower", match = leader and 5,
-        contact_ms = leader and i > 1 and not id:find "!" and 10 or nil }
+        heard = leader and not id:find "!" }
     end
     return list
   end

@@ -211,7 +211,7 @@ end
 describe("a configuration that is not ours", function()
   it("of a newer version is called newer, whatever else is in it", function()
     local text = refusal(function(map) map.version, map.servers = 2, "elsewhere" end)
-    assert.matches("version: configuration: version 2; this program (moonclave, format level 1) knows version 1", text,
+    assert.matches("version: configuration: format level 2, but this program", text,
       1, true)
   end)
 

@@ -147,11 +147,11 @@ describe("damage to an entry", function()
 end)
 
 describe("an entry of a newer program", function()
-  it("of another version is refused by its version, whatever follows", function()
+  it("of another format level is refused by its level, whatever follows", function()
     for _, version in ipairs { 0, 2, 255 } do
       local text = expect.failure("version", formats.entry_decode(string.char(version) .. "whatever"))
-      assert.matches("version " .. version .. ";", text, 1, true)
-      assert.matches("knows version 1", text, 1, true)
+      assert.matches("format level " .. version .. ",", text, 1, true)
+      assert.matches("reads only level 1", text, 1, true)
       assert.matches("moonclave", text, 1, true)
     end
   end)

@@ -373,7 +373,7 @@ describe("INIT", function()
     local init = formats.entry_decode(w.n1.disk.entries[2])
     assert.are.equal(2, init.type)
     assert.are.equal(
-      "\x84\xA6bundle\xA6BUNDLE\xA6config\x81\xA1a\x01\xACformat_level\x01\xA8settings\x8C"
+      "\x84\xA6bundle\xA6BUNDLE\xA6config\x81\xA1a\x01\xACformat_level\x01\xA8settings\x8D"
         .. "\xAFblock_bytes_max\xCE\x01\x00\x00\x00" .. "\xB2command_memory_max\xCE\x10\x00\x00\x00"
         .. "\xB1command_steps_max\xCE\x02\xFA\xF0\x80"
         .. "\xB5idempotency_bytes_max\xCE\x04\x00\x00\x00" .. "\xB4idempotency_keys_max\xCE\x00\x03\xD0\x90"
@@ -381,7 +381,7 @@ describe("INIT", function()
         .. "\xB1migrate_steps_max\xCE\x77\x35\x94\x00"
         .. "\xB1session_bytes_max\xCE\x10\x00\x00\x00"
         .. "\xB2session_timeout_ms\xCE\x00\x36\xEE\x80" .. "\xAEsession_window\xCC\x80"
-        .. "\xACsessions_max\xCD\x27\x10", init.payload)
+        .. "\xACsessions_max\xCD\x27\x10" .. "\xAFstate_bytes_max\x00", init.payload)
   end)
 end)
 

@@ -366,11 +366,13 @@ describe("a stranger", function()
     local function say(change) return select(2, w:hello("n2", "n1", change)) end
     assert.are.equal("version", say { lua_release = "5.3.6" })
     assert.are.equal("version", say { lua_release = "5.40.1" })
-    assert.are.equal("version", say { protocol_min = 2, protocol_max = 3 })
-    assert.are.equal("version", say { format_level = 2 })
+    for _, level in ipairs { 0, 2 } do
+      local _, code, text = w:hello("n2", "n1", { format_level = level })
+      assert.are.equal("version", code)
+      assert.matches("^n2 has format level " .. level .. ", n1 has format level 1: ", text)
+    end
     assert.are.equal("bad_request", say { incarnation = 0 })
     assert.are.equal("bad_request", say { id = "a b" })
-    assert.is_nil(say { protocol_max = 3 })
     assert.are.equal(0, w.n1:logged "Lua")
     assert.is_nil(say { lua_release = "5.4.6" })
     assert.is_nil(say { lua_release = "5.4.6" })

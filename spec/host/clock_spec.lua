@@ -3,7 +3,6 @@
 local base = require "native.base"
 local formats = require "native.formats"
 local sessions = require "native.sessions"
-local wire = require "native.wire"
 local world = require "host.world"
 
 local DAY_MS, YEAR_MS = 86400000, 31557600000
@@ -100,22 +99,6 @@ describe("the replicated time", function()
     stamped(w.n1)
     restart(w, 7 * DAY_MS)
     w.n1.clock_ms = -7 * DAY_MS
-    w:elect "n1"
-    near(w:time(), stamped(w.n1))
-  end)
-
-  it("goes on by a majority's clocks after a week though the others' program does not tell theirs", function()
-    local w <close> = world.cluster()
-    local deliver = w.deliver
-    function w:deliver(packet)
-      if packet.name == "append_result" then
-        local frame = wire.decode(packet.frame)
-        frame.clock_ms = 0
-        packet.frame = wire.encode(frame)
-      end
-      return deliver(self, packet)
-    end
-    restart(w, 7 * DAY_MS)
     w:elect "n1"
     near(w:time(), stamped(w.n1))
   end)

@@ -87,15 +87,16 @@ describe("a node that is asked for its hash", function()
 end)
 
 describe("a question", function()
-  it("goes to the other members whose programs know notes", function()
-    local w <close>, node = cluster("n2", { n3 = { script_level = 1 } })
+  it("goes to the other members", function()
+    local w <close>, node = cluster "n2"
     node.notes = {}
     w:advance(100)
-    assert.same({ 1, "n1", 5, RIGHT }, { #node.notes, question(node).to, question(node).index, question(node).hash })
+    assert.equal(2, #node.notes)
+    for _, id in ipairs { "n1", "n3" } do
+      assert.same({ 5, RIGHT }, { last(node, "round", id).index, last(node, "round", id).hash })
+    end
     say(w.n1, "n2", { round = 1, index = 5, hash = WRONG })
     assert.same({}, w.n1.notes) -- compare_states is 0 there
-    local _ <close>, older = cluster("n2", { n2 = { script_level = 1 } })
-    assert.same({}, older.notes)
   end)
 
   it("waits for a voter that is heard, for an election timeout or until a majority agrees", function()

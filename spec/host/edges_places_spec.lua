@@ -127,13 +127,9 @@ describe("a hello", function()
     assert.same({ "5003 6002", "ok 1", "5002 5003" }, { calls(w.n1), hears(w, "n2"), calls(w.n1) })
   end)
 
-  it("of an older program, which does not tell its process, is never taken for a copy's", function()
+  it("with this node's id and another data folder is not taken for a copy's", function()
     local w <close> = world.cluster()
-    for i = 1, 12 do assert.equal("ok 0", (hears(w, "n2", { life = i % 2 == 1 and 0 or nil }))) end
-    assert.equal("ok 1", (hears(w, "n2", { life = 0, address = at(6002) })))
-    for _, changes in ipairs { { life = 0 }, { incarnation = 7 } } do
-      assert.matches("ids must differ", (select(2, hears(w, "n1", changes))))
-    end
+    assert.matches("ids must differ", (select(2, hears(w, "n1", { incarnation = 7 }))))
   end)
 end)
 

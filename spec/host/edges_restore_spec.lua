@@ -137,7 +137,9 @@ describe("a node that starts from a snapshot", function()
       assert.equal("corrupt", says(function(root) root:make("restored"):put(only, 1) end), only)
     end
     assert.equal("corrupt", says(function(root) root:put("sessions", 1) end))
-    assert.equal("version", says(function(root) root:put("format_level", 99) end))
+    for _, level in ipairs { 0, 2 } do
+      assert.equal("version", says(function(root) root:put("format_level", level) end))
+    end
     assert.equal("corrupt", says(function(root) root:get("settings"):put(1, 5) end))
     assert.equal("corrupt", says(function(root) root:get("settings"):put("session_window", "x") end))
     assert.equal("version", says(function(root) root:get("settings"):put("session_window", 0) end))

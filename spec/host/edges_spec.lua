@@ -69,6 +69,7 @@ describe("INIT", function()
     for name in pairs(parts) do assert.equal("corrupt", fatal { [name] = false }, name) end
     assert.equal("corrupt", fatal { bundle = "\5" })
     assert.equal("corrupt", fatal { format_level = base.pack "1" })
+    assert.equal("version", fatal { format_level = base.pack(0) })
     assert.equal("corrupt", fatal { settings = "\5" })
     assert.equal("corrupt", fatal { settings = "\x81\5\5" })
     assert.equal("corrupt", fatal { settings = "\x81" .. base.pack "command_steps_max" .. base.pack "5" })

@@ -187,25 +187,18 @@ describe("a server that the configuration does not name yet", function()
     said.cluster, said.lua_release = 0, "5.4.6"
     local _, code = w.n1.host:receive_hello(said)
     assert.equal("foreign", code)
-    said.protocol_min, said.protocol_max = 0, 0
+    said.format_level = 0
     _, code = w.n1.host:receive_hello(said)
     assert.equal("version", code)
   end)
 end)
 
 describe("a data folder", function()
-  it("of a newer program, or of another cluster, ends the node", function()
+  it("of another cluster ends the node", function()
     local w <close> = lone()
     w.n1:crash()
-    local function fatal(durable)
-      w.n1:start { durable = durable }
-      local code = w.n1.fatal and w.n1.fatal.code
-      w.n1:crash()
-      return code
-    end
-    assert.equal("version", fatal { format_level = 2 })
-    assert.is_nil(fatal { format_level = 1 })
     w.n1.disk.cluster = w.n1.disk.cluster + 1
-    assert.equal("corrupt", fatal())
+    w.n1:start()
+    assert.equal("corrupt", w.n1.fatal.code)
   end)
 end)

@@ -1,13 +1,12 @@
--- state_bytes_max: where a new cluster has it from, and what older programs see of it.
-local formats = require "native.formats"
+-- state_bytes_max: where a new cluster gets it from, and how it changes.
 local world = require "host.world"
 
 local MIB, GIB = 1 << 20, 1 << 30
 
--- Three nodes with so much memory each; false: an older program, which does not say.
+-- Three nodes with so much memory each.
 local function cluster(memory, settings)
   local w = world.new { nodes = 3, settings = settings }
-  for i, node in ipairs(w.nodes) do node.options.memory_bytes, node.options.older = memory[i] or nil, not memory[i] end
+  for i, node in ipairs(w.nodes) do node.options.memory_bytes = memory[i] end
   w:bootstrap()
   w:elect "n1"
   w:advance(150)
@@ -53,94 +52,15 @@ describe("state_bytes_max of a new cluster", function()
     local w <close> = cluster({ GIB, GIB, GIB }, { state_bytes_max = 5 * MIB })
     assert.equal(5 * MIB, setting(w.n2).value)
   end)
-
-  it("is none where a member's program does not know it, which then reads INIT as it always did", function()
-    local w <close> = cluster { 8 * GIB, false, 8 * GIB }
-    assert.equal(0, setting(w.n3).value)
-    for _, bytes in ipairs(w.n3.disk.entries) do
-      local payload = formats.entry_decode(bytes).payload
-      assert.is_nil(payload:find("state_bytes_max", 1, true) or payload:find("script_level", 1, true))
-    end
-  end)
-end)
-
--- Else nodes of both programs would come to different states over the same commands.
-describe("script_level of a new cluster", function()
-  local function value(node) return node.host:config().settings.script_level.value end
-
-  it("is 5", function()
-    local w <close> = cluster { GIB, GIB, GIB }
-    assert.same({ 5, 5 }, { value(w.n2), w.n2.machine.settings.script_level })
-  end)
-
-  it("is 0 where a member's program does not know it", function()
-    local w <close> = cluster { GIB, false, GIB }
-    assert.equal(0, value(w.n3))
-  end)
-
-  it("is 1 where a member's program knows no more, and can be raised once that member is upgraded", function()
-    local w <close> = world.new { nodes = 3 }
-    w.n3.options.script_level = 0
-    for _, node in ipairs(w.nodes) do node:start() end
-    w:connect_all()
-    w:elect "n1"
-    w:advance(150)
-    assert.equal(1, value(w.n3))
-    assert.equal("ok", (w.n1:order("config", { script_level = 1, state_bytes_max = MIB })))
-    local _, body = w.n1:order("config", { script_level = 2 })
-    assert.matches("^n3 runs an older program, which does not know this script_level", body.message)
-    assert(w:hello("n3", "n1", { script_level = 2 }))
-    assert.equal("ok", (w.n1:order("config", { script_level = 2 })))
-  end)
 end)
 
 describe("state_bytes_max", function()
-  it("changes while all is running, and goes away again without a trace for older programs", function()
+  it("changes while all is running, also to no limit", function()
     local w <close> = cluster { GIB, GIB, GIB }
-    for value, times in pairs { [7 * MIB] = 2, [0] = 1 } do -- what it was changed by is named, and read by name only
+    for _, value in ipairs { 7 * MIB, 0 } do
       assert.equal("ok", (set(w, value)))
       for _, node in ipairs(w.nodes) do assert.equal(value, setting(node).value) end
-      assert.equal("ok", (w.n1:order "snapshot"))
-      local whole = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
-      assert.equal(times, select(2, whole.bytes:gsub("state_bytes_max", "")))
     end
-  end)
-
-  it("is not set while a member runs a program that would stop at it", function()
-    local w <close> = cluster { GIB, GIB, false }
-    local last = w.n1.host:status().last_index
-    local code, body = set(w, MIB)
-    assert.equal("version", code)
-    assert.equal("n3 runs an older program, which does not know state_bytes_max and would stop: upgrade it first",
-      body.message)
-    assert.equal(last, w.n1.host:status().last_index)
-    w.n3:crash()
-    w.n3.options.memory_bytes, w.n3.options.older = GIB, false
-    w.n3:start()
-    w:connect_all()
-    assert.equal("ok", (set(w, MIB)))
-  end)
-
-  it("is set despite a stranger's older program, but not once that has joined; other settings are", function()
-    local w <close> = cluster { GIB, GIB, GIB }
-    assert(w:hello("n2", "n1", { life = 0 })) -- it tells its memory, so it knows the setting
-    assert(w:hello("n3", "n1", { life = 0, memory_bytes = 0, incarnation = 7, member_until = 99 }))
-    assert.equal("ok", (set(w, MIB)))
-    w:add("n4", { address = "127.0.0.1:5004", join = { w.peers[1] }, older = true }):start().held = true
-    w:connect("n4", "n1")
-    w.hello = function() end -- its first hello must do
-    w:advance(200)
-    assert.equal("version", (set(w, 2 * MIB)))
-    assert.equal("ok", (w.n1:order("config", { session_window = 7 })))
-  end)
-
-  it("is set once another server has replaced the older one under its id", function()
-    local w <close> = cluster { GIB, GIB, false }
-    w.n1:admin("remove", { id = "n3", force = true })
-    w:settle()
-    w.n1:admin("add", { id = "n3", address = w.peers[3], incarnation = 7, learner = true })
-    w:settle()
-    assert.same({ 3, "ok" }, { #w.n1.host:members(), (set(w, MIB)) })
   end)
 
   it("refuses, and keeps no refusal: the same key is done once there is room", function()

@@ -445,11 +445,11 @@ describe("sessions as bytes", function()
     assert.is_nil((sessions.decode(bytes .. "\0")))
   end)
 
-  it("of another version say so", function()
+  it("of another format level say so", function()
     local changed, count = example():gsub("\xA7version\x01", "\xA7version\x02")
     assert.are.equal(1, count)
     local text = expect.failure("version", sessions.decode(changed))
-    assert.is_truthy(text:find("version 2", 1, true))
+    assert.is_truthy(text:find("format level 2", 1, true))
   end)
 
   it("that are not what sessions look like are refused", function()

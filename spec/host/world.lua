@@ -472,7 +472,6 @@ local function link_name(a, b) return a < b and a .. "-" .. b or b .. "-" .. a e
 function World:hello(a, b, change)
   local from, to = self[a], self[b]
   local said = from.host:hello()
-  if from.options.older then said.life, said.memory_bytes = 0, 0 end -- not in its program
   for k, v in pairs(change or {}) do said[k] = v end
   local ok, code, text = to.host:receive_hello(said)
   if ok then

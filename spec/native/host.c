@@ -168,7 +168,7 @@ static void drop_entries(struct raft_entry *entries, size_t count)
     for (size_t i = 0; i < count; i++) raft_entry_drop(&entries[i]);
 }
 
-/* host:start{term=, vote=, configuration=, entries={bytes}, format_level=, snapshot=meta, base={index=, term=,
+/* host:start{term=, vote=, configuration=, entries={bytes}, snapshot=meta, base={index=, term=,
  * chain=}}: the entries follow the base; a configuration stands for a snapshot at index 0 */
 static int start(lua_State *L)
 {
@@ -187,8 +187,6 @@ static int start(lua_State *L)
         durable.snapshot = check_meta(L, lua_gettop(L));
     else
         durable.snapshot.configuration = field_slice(L, 2, "configuration");
-    uint32_t level = (uint32_t)field_u64(L, 2, "format_level");
-    durable.snapshot.format_level = level != 0 ? level : FORMAT_LEVEL;
     if (lua_getfield(L, 2, "base") == LUA_TTABLE) {
         int base = lua_gettop(L);
         durable.base = (struct raft_log_base){.index = field_u64(L, base, "index"),
@@ -328,8 +326,6 @@ static int hello(lua_State *L)
     set_u64(L, "incarnation", said.identity.incarnation);
     set_u64(L, "cluster", said.identity.cluster);
     set_text(L, "address", said.address);
-    set_u64(L, "protocol_min", said.protocol_min);
-    set_u64(L, "protocol_max", said.protocol_max);
     set_u64(L, "format_level", said.format_level);
     set_text(L, "lua_release", said.platform.lua);
     set_u64(L, "peers_hash", said.peers_hash);
@@ -367,8 +363,6 @@ static int receive_hello(lua_State *L)
     struct hello said = {
         .identity = check_identity(L, 2),
         .platform = check_platform(L, 2),
-        .protocol_min = (uint32_t)field_u64(L, 2, "protocol_min"),
-        .protocol_max = (uint32_t)field_u64(L, 2, "protocol_max"),
         .format_level = (uint32_t)field_u64(L, 2, "format_level"),
         .peers_hash = field_u64(L, 2, "peers_hash"),
         .joining = field_boolean(L, 2, "joining"),

@@ -14,7 +14,7 @@ static inline void sessions_encode(const struct sessions *sessions, struct buffe
     mp_write_integer(mp_put(&map, "clock_ms"), (int64_t)sessions->clock_ms);
     state_encode(sessions->keys, mp_put(&map, "keys"));
     state_encode(sessions->open, mp_put(&map, "open"));
-    mp_write_integer(mp_put(&map, "version"), SESSIONS_LEVEL);
+    mp_write_integer(mp_put(&map, "version"), FORMAT_LEVEL);
 }
 
 /* Into a freshly initialised one, which it is again after a failure. VERSION; CORRUPT: not exactly what sessions_encode

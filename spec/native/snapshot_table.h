@@ -10,7 +10,6 @@ static const struct field meta_fields[] = {
     META_FIELD(index),
     META_FIELD(term),
     META_FIELD(chain),
-    META_FIELD(format_level),
     META_FIELD(system_hash),
     META_FIELD(state_hash),
     META_FIELD(size),

@@ -30,7 +30,7 @@ local function bytes_of(index, size)
 end
 
 local function meta_of(index, chain, size)
-  return { index = index, term = 1, chain = chain or 0, format_level = 1, system_hash = index, state_hash = -index,
+  return { index = index, term = 1, chain = chain or 0, system_hash = index, state_hash = -index,
     size = size or 0, configuration_index = 0, configuration = ("configuration of %d"):format(index) }
 end
 

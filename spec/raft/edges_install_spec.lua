@@ -78,7 +78,7 @@ describe("an offer", function()
   end)
 
   it("of a snapshot that differs in anything is of another one, and the disk is asked about that", function()
-    local other = { index = 6, term = 1, chain = 1, format_level = 0, system_hash = 1, state_hash = 1,
+    local other = { index = 6, term = 1, chain = 1, system_hash = 1, state_hash = 1,
       size = #snapshot.bytes + 1, configuration_index = 1, configuration = Cluster.configuration { "a", "b" } }
     for name, value in pairs(other) do
       local c = offered()

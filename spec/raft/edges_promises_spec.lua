@@ -5,9 +5,11 @@ local scenes = require "support.raft_scenes"
 local T, played = Cluster.T, scenes.played
 
 describe("a server that starts with leases", function()
-  it("votes at once only if it has never known a term", function()
-    for term, vote in pairs { [0] = "b", [1] = "" } do
-      local c = played { settings = { leases = true }, disks = { a = { term = term } } }
+  it("votes at once only if its disk holds no promise", function()
+    for promise_us, vote in pairs { [0] = "b", [T] = "" } do
+      local c = played { settings = { leases = true }, disks = { a = { term = 1 } } }
+      c.a.disk.promise_us = promise_us
+      c.a:restart()
       c.a:receive { type = "request_vote", from = "b", term = 2, last_index = 0, last_term = 0 }
       c:settle()
       assert.equal(vote, c.a.disk.vote)

@@ -184,9 +184,11 @@ describe("a follower that asks for an index", function()
 end)
 
 describe("a voter's word", function()
-  it("that it may have given before its restart binds it for an election timeout, and no longer", function()
+  it("that it has given before its restart binds it for an election timeout, and no longer", function()
     for _, early_us in ipairs { 1, 0 } do
       local c = Cluster.new { ids = MEMBERS, run = { "a" }, settings = { leases = true }, disks = { a = { term = 1 } } }
+      c.a.disk.promise_us = T
+      c.a:restart()
       c.now_us = c.now_us + T - early_us
       c.a:receive { type = "request_vote", from = "b", term = 4, last_index = 0, last_term = 0 }
       c.a:persist()

@@ -144,9 +144,9 @@ describe("servers that have just started", function()
 
   it("first wait for the leases that they have promised", function()
     local c = restarted { leases = true }
-    c:advance(T)
-    assert.same({ "follower", 1 }, { c.a:role(), c.a:status().term })
-    c:advance(STEP)
+    c:advance(T - 1)
+    for _, server in ipairs(c.servers) do assert.equal(1, server:status().term) end
+    c:advance(1 + STEP)
     assert_leads(c.a, 2)
   end)
 

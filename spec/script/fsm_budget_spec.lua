@@ -81,13 +81,6 @@ describe("steps", function()
     end
   end)
 
-  it("count a long key of a result twice, as earlier programs do", function()
-    local options = { settings = { command_steps_max = 2500 } } -- 8,000 bytes are 1,000 steps
-    options.arguments = { key = ("k"):rep(8000) }
-    assert.equal("ok", (support.run("return { key = command.key }", options)))
-    assert.equal("command_failed", (support.run("return { [command.key] = 1 }", options)))
-  end)
-
   it("are renewed for every command", function()
     local machine = support.machine(support.app "for i = 1, 200000 do end", { settings = small })
     for i = 1, 20 do assert.equal("ok", (machine:apply({ index = i }, "run"))) end

@@ -19,7 +19,7 @@ local function lives()
       state = support.after(state, writes)
     end
     local last = state.log[#state.log]
-    local meta = { index = last.index, term = 1, chain = last.chain, format_level = 1, system_hash = 1, state_hash = 2,
+    local meta = { index = last.index, term = 1, chain = last.chain, system_hash = 1, state_hash = 2,
       size = 0, configuration_index = 0, configuration = support.CONFIGURATION_BYTES }
     assert(s:snapshot_begin(meta))
     assert(s:snapshot_write(("s"):rep(100 * term)))

@@ -126,7 +126,7 @@ describe("the journal", function()
     for _ = 1, 20 do
       for _ = 1, 50 do append(s, state, { 300, 300, 300 }) end
       local last = state.log[#state.log]
-      assert(s:adopt { index = last.index, term = 1, chain = last.chain, format_level = 1, configuration = "c" })
+      assert(s:adopt { index = last.index, term = 1, chain = last.chain, configuration = "c" })
       assert(s:compact(last.index - 20))
       assert.are.equal(20, #assert(s:read(last.index - 19, last.index)))
     end
@@ -150,11 +150,11 @@ describe("the journal", function()
     end)
   end
 
-  it("is emptied by a clean stop if it is short; otherwise the format keeps older releases out", function()
-    for batches, wanted in pairs { [4] = { 1, 0 }, [12] = { 2, 3 } } do
+  it("is emptied by a clean stop if it is short, and stays if it is long", function()
+    for batches, wanted in pairs { [4] = 0, [12] = 3 } do
       local disk, s = filled(batches, { 50 })
       s:close()
-      assert.are.same(wanted, { string.unpack(">I4", disk:image()[support.DATABASE], 61), (files_of(disk)) })
+      assert.are.equal(wanted, (files_of(disk)))
       assert.are.equal(batches, last_of(disk:image()))
     end
   end)

@@ -24,7 +24,7 @@ end
 
 local function meta_of(model, index, size)
   local entry = model.log[index]
-  return { index = index, term = entry.term, chain = entry.chain, format_level = 1, system_hash = index,
+  return { index = index, term = entry.term, chain = entry.chain, system_hash = index,
     state_hash = -index, size = size or 0, configuration_index = 0, configuration = "the configuration" }
 end
 
@@ -419,6 +419,19 @@ describe("a snapshot taken", function()
       end
     end
     assert.equal(#image[name] * 8, refused_at_open + refused_at_reading)
+  end)
+
+  it("of a lower or higher format level is refused at open", function()
+    local disk = support.disk(6)
+    local s, model = with_log(disk, 5)
+    take(s, model, 5, 150)
+    s:close()
+    local name = support.FOLDER .. "/snapshot-0"
+    local bytes = disk:image()[name]
+    for _, level in ipairs { 0, 2 } do
+      disk:write(name, bytes:sub(1, 4) .. string.char(level) .. bytes:sub(6))
+      assert.matches("snapshot-0: format level " .. level .. ", but", expect.failure("version", open(disk)), 1, true)
+    end
   end)
 
   it("that is missing, or cut short, is refused at open", function()

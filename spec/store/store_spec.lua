@@ -154,12 +154,22 @@ describe("a store refuses", function()
     assert(support.open(disk)):close()
   end)
 
-  it("a file of a later format, and says which programs are meant", function()
+  it("a file of a lower or higher format level, and names both levels", function()
+    for _, level in ipairs { 0, 2 } do
+      local disk, image = closed_image()
+      disk:restore(patched(image, 60, string.pack(">I4", level)))
+      local _, code, text = support.open(disk)
+      assert.are.equal("version", code)
+      assert.matches("moonclave.db: format level " .. level .. ", but this program .* reads only level 1", text)
+    end
+  end)
+
+  it("a database without the row of the journal's map", function()
     local disk, image = closed_image()
-    disk:restore(patched(image, 60, string.pack(">I4", 3)))
-    local _, code, text = support.open(disk)
-    assert.are.equal("version", code)
-    assert.is_truthy(text:find("format 3", 1, true) and text:find("format 2", 1, true), text)
+    -- SQLite's cell begins with its size, the key 6 and the types of its columns.
+    local at = assert(image[support.DATABASE]:find("\x0c\x06\x03\x00\x1e", 1, true))
+    disk:restore(patched(image, at, "\x07"))
+    assert.matches("the journal's map: its row is missing", expect.failure("corrupt", support.open(disk)), 1, true)
   end)
 
   it("a database of another program", function()
@@ -382,11 +392,7 @@ describe("the bytes of the mark and of meta rows", function()
   end)
 
   it("are these for a hard state", function()
-    local bytes = store.meta_bytes("hard_state", {term = 258, vote = "n2"})
-    assert.are.equal("01026e320201000000000000", hex(bytes:sub(1, -9)))
-    assert.are.equal("42e5dc6d8ee890b6", hex(bytes:sub(-8)))
-    -- with leases: what it has promised stands after the term; a folder without that still opens
-    bytes = store.meta_bytes("hard_state", {term = 258, vote = "n2", promise_us = 1000000})
+    local bytes = store.meta_bytes("hard_state", {term = 258, vote = "n2", promise_us = 1000000})
     assert.are.equal("01026e32020100000000000040420f0000000000", hex(bytes:sub(1, -9)))
     local disk = support.disk(1)
     local s = assert(support.open(disk))

@@ -15,7 +15,7 @@ return function(Cluster, Server)
   -- As another server would have taken it of a log; configuration: bytes.
   function Cluster.snapshot_of(log, index, configuration, configuration_index)
     local bytes = Cluster.snapshot_bytes(index, log[index].chain)
-    return { bytes = bytes, meta = { index = index, term = log[index].term, chain = log[index].chain, format_level = 1,
+    return { bytes = bytes, meta = { index = index, term = log[index].term, chain = log[index].chain,
       system_hash = 0, state_hash = log[index].chain, size = #bytes, configuration_index = configuration_index or 0,
       configuration = configuration } }
   end
@@ -67,7 +67,7 @@ return function(Cluster, Server)
     local meta = self.core:prepare(index)
     local entry = self.disk.log[index]
     assert(meta.term == entry.term and (meta.chain == 0 or meta.chain == entry.chain))
-    meta.chain, meta.format_level, meta.state_hash = entry.chain, 1, entry.chain
+    meta.chain, meta.state_hash = entry.chain, entry.chain
     local bytes = Cluster.snapshot_bytes(index, entry.chain)
     meta.size = #bytes
     local snapshot = { meta = meta, bytes = bytes }

@@ -20,26 +20,25 @@ end
 local function install_snapshot(offset, chunk, more)
   return merged({ type = "install_snapshot", from = "n1", to = "n2", term = 9, attempt = 3, offset = offset,
     chunk = chunk, checksum = base.hash(chunk, offset), last = offset + #chunk == 300, meta = { index = 1000, term = 8,
-      chain = -5, format_level = 1, system_hash = 11, state_hash = -12, size = 300, configuration_index = 7,
+      chain = -5, system_hash = 11, state_hash = -12, size = 300, configuration_index = 7,
       configuration = "CONFIG" } }, more)
 end
 
 -- name, frame, bytes: size, type, 0, covered, checksum | body
 local golden = {
   { "hello", { type = "hello", id = "n1", incarnation = -1, cluster = 0x1122334455667788, address = "127.0.0.1:5001",
-    protocol_min = 1, protocol_max = 1, format_level = 1, lua_release = "5.4.4", peers_hash = 7,
+    format_level = 1, lua_release = "5.4.4", peers_hash = 7,
     joining = false, member_until = 12, life = 300, memory_bytes = 5, term = 9, committed = 70000, committed_term = 8,
-    leads_until = 71000, libc = "musl", processor = "aarch64", version = "1.0", script_level = 2,
-    configuration = "CONFIG" },
-    [[5b000000 40 00 0000 9b503af98728e049
-      dc0015a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a35303031010101a5352e342e3407c20ccd
-      012c0509ce0001117008ce00011558a46d75736ca761617263683634a3312e3002434f4e464947]] },
+    leads_until = 71000, version = "1.0", configuration = "CONFIG" },
+    [[4b000000 40 00 0000 b3f27423b36b9d88
+      dc0010a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a3530303101a5352e342e3407c20ccd012c
+      0509ce0001117008ce00011558a3312e30434f4e464947]] },
   { "hello of a blank node", { type = "hello", id = "n1", incarnation = 1, cluster = 0, address = "[::1]:1",
-    protocol_min = 1, protocol_max = 3, format_level = 2, lua_release = "5.4.6", peers_hash = 0, joining = true,
-    member_until = 0, life = 0, memory_bytes = 0, term = 0, committed = 0, committed_term = 0,
-    leads_until = 0, libc = "", processor = "", version = "", script_level = 0, configuration = "" },
-    [[26000000 40 00 0000 f376f7b0243fc3e6
-      dc0015a26e310100a75b3a3a315d3a31010302a5352e342e3600c300000000000000a0a0a000]] },
+    format_level = 2, lua_release = "5.4.6", peers_hash = 0, joining = true,
+    member_until = 0, life = 1, memory_bytes = 0, term = 0, committed = 0, committed_term = 0,
+    leads_until = 0, version = "", configuration = "" },
+    [[21000000 40 00 0000 35c61f5b2dcb36d9
+      dc0010a26e310100a75b3a3a315d3a3102a5352e342e3600c300010000000000a0]] },
   { "hello_refused", { type = "hello_refused", code = 17, text = "another cluster" },
     [[12000000 41 00 0000 74db54c139503386
       9211af616e6f7468657220636c7573746572]] },
@@ -91,14 +90,14 @@ local golden = {
     [[16000000 0c 00 0000 adea01c979751d44
       97a26e31a26e3206cffffffffffffffffdc3cd012c07]] },
   { "install_snapshot, an offer", install_snapshot(0, ""),
-    [[6c000000 09 00 0000 d4668c747eccd369
-      98a26e31a26e32090300cf2d06800538d394c2c2c4560100000001000000e8030000000000000800000000000000fbffffffffff
-      ffff0b00000000000000f4ffffffffffffff2c01000000000000070000000000000006000000000000000438572766d80462434f
+    [[6c000000 09 00 0000 f42294085deb807a
+      98a26e31a26e32090300cf2d06800538d394c2c2c4560100000000000000e8030000000000000800000000000000fbffffffffff
+      ffff0b00000000000000f4ffffffffffffff2c010000000000000700000000000000060000000000000055178d2925d96a19434f
       4e464947]] },
   { "install_snapshot, the last chunk", install_snapshot(292, "the end\0"),
-    [[76000000 09 00 0000 83b6b9f6899fc9cf
-      98a26e31a26e320903cd0124cf973e2ea79a8c340cc3c4560100000001000000e8030000000000000800000000000000fbffffff
-      ffffffff0b00000000000000f4ffffffffffffff2c01000000000000070000000000000006000000000000000438572766d80462
+    [[76000000 09 00 0000 ae52cc85bd440c92
+      98a26e31a26e320903cd0124cf973e2ea79a8c340cc3c4560100000000000000e8030000000000000800000000000000fbffffff
+      ffffffff0b00000000000000f4ffffffffffffff2c010000000000000700000000000000060000000000000055178d2925d96a19
       434f4e46494774686520656e6400]] },
   { "snapshot_result", { type = "snapshot_result", from = "n2", to = "n1", term = 9, index = 1000, snapshot_term = 8,
     attempt = 3, status = 0, offset = 292, match = 0 },
@@ -125,11 +124,6 @@ end
 local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, timeout_now = 8, install_snapshot = 9,
   snapshot_result = 10, read_index = 11, read_index_result = 12, hello = 64, hello_refused = 65,
   forward = 66, forward_reply = 67, subscriptions = 68, subscriptions_ack = 69 }
-
--- Elements that the first programs did not write.
-local LATER = { hello = { "life", "memory_bytes", "term", "committed", "committed_term", "leads_until", "libc",
-  "processor", "version", "script_level" }, append_result = { "promise_us", "clock_ms", "eager" },
-  read_index_result = { "time_ms" } }
 
 -- A frame around a body, by the page in wire.h.
 local function framed(type, body, covered)
@@ -261,24 +255,10 @@ describe("a body", function()
     end
   end)
 
-  it("of the first programs, which lacks later elements, is read with 0 for them", function()
-    for type, later in pairs(LATER) do
-      local frame = frame_of(type)
-      local values, behind = elements(body_of(frame))
-      local read = wire.decode(framed(NUMBERS[type], array { table.unpack(values, 1, #values - #later) } .. behind))
-      for _, name in ipairs(later) do
-        assert.equal(math.type(frame[name]) and 0 or frame[name] ~= true and "", read[name])
-        assert.not_equal(read[name], frame[name])
-        read[name] = frame[name]
-      end
-      assert.same(frame, read)
-    end
-  end)
-
   it("with an element missing is refused", function()
     for _, row in ipairs(golden) do
       local values = elements(body_of(row[2]))
-      for count = 0, #values - 1 - #(LATER[row[2].type] or {}) do
+      for count = 0, #values - 1 do
         local shorter = array { table.unpack(values, 1, count) }
         local covered = row[2].type == "append" and #shorter or nil
         local decoded, code, text = wire.decode(framed(NUMBERS[row[2].type], shorter, covered))
@@ -292,8 +272,7 @@ describe("a body", function()
   it("with an element after its array instead of within is refused", function()
     for _, row in ipairs(golden) do
       local values, behind = elements(body_of(row[2]))
-      local needed = #values - #(LATER[row[2].type] or {})
-      local body = string.char(0x90 + needed - 1) .. table.concat(values, "", 1, needed) .. behind
+      local body = array { table.unpack(values, 1, #values - 1) } .. values[#values] .. behind
       local covered = row[2].type == "append" and #table.concat(values) + 1 or nil
       assert.is_nil((wire.decode(framed(NUMBERS[row[2].type], body, covered))), row[1])
     end
@@ -344,7 +323,7 @@ describe("fields that are out of their range", function()
   end
   local hello, forward, vote = golden[2][2], golden[4][2], golden[9][2]
 
-  it("of a hello: id, incarnation 0, address, protocols the wrong way round, Lua's release", function()
+  it("of a hello: id, incarnation 0, address, format level, Lua's release, life 0", function()
     refused(hello, 1, "")
     refused(hello, 1, "a b")
     refused(hello, 1, ("n"):rep(65))
@@ -352,9 +331,9 @@ describe("fields that are out of their range", function()
     refused(hello, 2, 0)
     refused(hello, 4, ("a"):rep(272))
     refused(hello, 4, "a\0:1")
-    refused(hello, 5, 4)
-    refused(hello, 6, 1 << 32)
-    refused(hello, 8, ("5"):rep(16))
+    refused(hello, 5, 1 << 32)
+    refused(hello, 6, ("5"):rep(16))
+    refused(hello, 10, 0)
   end)
 
   it("of a forwarded request: kind, consistency, timeout", function()

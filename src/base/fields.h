@@ -23,7 +23,6 @@ struct field {
     enum field_kind kind;
     size_t offset, size;
     uint64_t most;    /* the largest number allowed; 0: any that fits */
-    bool later;       /* added later: may be missing, and is then 0 */
 };
 
 /* Parts of a row, by the struct's type and the member. */

@@ -8,15 +8,13 @@
 #define MOONCLAVE_BASE_IDENTITY_H
 
 #include "base/buffer.h"
+#include "base/format.h"
 
 #include <stdbool.h>
 #include <stdint.h>
 
 #define ID_MAX 64        /* an id is 1 to 64 letters, digits, - _ . */
 #define ADDRESS_MAX 271  /* host:port, brackets around an IPv6 host */
-#define FORMAT_LEVEL 1   /* the format level this program writes */
-#define PROTOCOL_MIN 1   /* the node protocols this program speaks */
-#define PROTOCOL_MAX 1
 
 bool id_valid(const char *id);
 
@@ -26,11 +24,9 @@ struct identity {
     uint64_t cluster;      /* hash of the first configuration; 0 while blank */
 };
 
-/* What a node runs on. An older program tells only `lua`: the rest is empty. */
+/* What a node runs on. */
 struct platform {
     char lua[16];          /* "5.4.4": another minor is refused, another patch is a warning */
-    char libc[32];         /* "glibc 2.36" */
-    char processor[32];    /* "x86_64 without FMA" */
     char version[32];      /* of the program */
 };
 
@@ -38,13 +34,12 @@ struct platform {
 struct hello {
     struct identity identity;
     char address[ADDRESS_MAX + 1];   /* advertised */
-    uint32_t protocol_min, protocol_max;
-    uint32_t format_level;
+    uint32_t format_level;           /* base/format.h */
     struct platform platform;
     uint64_t peers_hash;             /* hash of the sorted list of addresses given at the start; 0: none */
     bool joining;                    /* blank, and wants to join the other node's cluster */
     uint64_t member_until;           /* index + 1 of the newest configuration in its log that contains it; 0: none */
-    uint64_t life;                   /* random, drawn at each start of the process; 0: unknown (an older program) */
+    uint64_t life;                   /* random, drawn at each start of the process; never 0 */
     uint64_t memory_bytes;           /* that the node may use; 0: unknown */
     uint64_t term;                   /* its present term; 0, like the next three, while blank or unknown */
     uint64_t committed;              /* its log is committed at least up to this index */

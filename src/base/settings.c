@@ -172,11 +172,6 @@ uint64_t settings_get(const struct settings *settings, const struct setting_row 
     return ((const uint64_t *)settings)[settings_place(row)];
 }
 
-bool settings_came_later(const struct setting_row *row)
-{
-    return row->scope == SETTING_REPLICATED && row->initial == 0;
-}
-
 static enum error_code unknown(const char *name, struct error *error)
 {
     const char *meant = nearest(name);

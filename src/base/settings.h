@@ -8,9 +8,6 @@
  *
  * Every node checks values and combinations of REPLICATED settings itself when it applies an entry. So those limits and
  * rules are frozen: changing them needs a new format level.
- *
- * A REPLICATED setting that is added later has the default 0, which means the behaviour before it existed, and is not
- * written while it is 0 (settings_came_later). So older programs still work in a cluster that does not use it.
  */
 #ifndef MOONCLAVE_BASE_SETTINGS_H
 #define MOONCLAVE_BASE_SETTINGS_H
@@ -111,8 +108,6 @@ const struct setting_row *settings_after(const char *name); /* the next by name,
 const struct setting_row *settings_find(const char *name); /* `-` and `_` are alike; null: no such setting */
 unsigned settings_place(const struct setting_row *row);    /* its position in the table, from 0 */
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row);
-/* A REPLICATED setting that older programs of this format level do not know: they stop if it is in use. */
-bool settings_came_later(const struct setting_row *row);
 /* USAGE: no such setting (with a suggestion), or not within its limits. */
 enum error_code settings_set(struct settings *settings, const char *name, uint64_t value, struct error *error);
 

@@ -191,7 +191,7 @@ static int finish(lua_State *L)
     set_hex(L, "cluster", head->cluster);
     set_hex(L, "state_hash", head->meta.state_hash);
     set_u64(L, "bytes", head->meta.size);
-    set_u64(L, "format_level", head->meta.format_level);
+    set_u64(L, "format_level", FORMAT_LEVEL);
     set_u64(L, "index", head->meta.index);
     set_u64(L, "items", count_values(state_root(reader->trees.state)));
     set_u64(L, "keys", system->sessions.key_count);

@@ -2,7 +2,7 @@
  * GET /v1/overview: health, members and the last minutes, as this node and as its leader see them.
  *
  * Only the leader knows lag and commit latency, and a web page may talk to its own node only. So a follower asks the
- * leader. Question and answer are FORWARD_REPLY frames with tickets that no request has: older programs ignore them.
+ * leader. Question and answer are FORWARD_REPLY frames with tickets that no request has.
  */
 #include "node/overview.h"
 

@@ -6,29 +6,11 @@
 
 #include <stdio.h>
 #include <string.h>
-#include <sys/utsname.h>
-#include <unistd.h>
-
-/* glibc chooses its mathematics by the processor's features, less those that GLIBC_TUNABLES turns off. */
-#if defined(__x86_64__) && __has_include(<sys/platform/x86.h>)
-#include <sys/platform/x86.h>
-#define LACKS_FMA (!(CPU_FEATURE_ACTIVE(FMA) && CPU_FEATURE_ACTIVE(AVX2)))
-#else
-#define LACKS_FMA false
-#endif
 
 struct platform platform_own(void)
 {
     struct platform own = {.version = MOONCLAVE_VERSION};
-    struct utsname system = {0};
-    uname(&system);
     snprintf(own.lua, sizeof own.lua, "%s", library_lua_release());
-    snprintf(own.processor, sizeof own.processor, "%.16s%s", system.machine, LACKS_FMA ? " without FMA" : "");
-#ifdef __GLIBC__
-    confstr(_CS_GNU_LIBC_VERSION, own.libc, sizeof own.libc);
-#else
-    snprintf(own.libc, sizeof own.libc, "%.16s", strcmp(system.sysname, "Linux") == 0 ? "musl" : system.sysname);
-#endif
     return own;
 }
 

@@ -13,7 +13,6 @@
 #include <assert.h>
 #include <string.h>
 
-#define CONFIGURATION_VERSION 1
 
 /* ---- writing: keys in bytewise order ---- */
 
@@ -49,7 +48,7 @@ void raft_configuration_encode(const struct raft_configuration *configuration, s
     mp_put_u64(&map, "previous", configuration->previous);
     mp_write_array(mp_put(&map, "servers"), (uint32_t)configuration->server_count);
     for (size_t i = 0; i < configuration->server_count; i++) write_server(out, &configuration->servers[i]);
-    mp_put_u64(&map, "version", CONFIGURATION_VERSION);
+    mp_put_u64(&map, "version", FORMAT_LEVEL);
 }
 
 /* ---- reading ---- */
@@ -234,7 +233,7 @@ static enum error_code read_configuration(struct mp_reader *reader, struct raft_
     return ERROR_OK;
 }
 
-/* Checked first, so that a newer version is reported as newer, not as damaged. */
+/* Checked first, so that another format level is not reported as damage. */
 static enum error_code check_version(struct slice bytes, struct error *error)
 {
     struct slice value;
@@ -242,8 +241,7 @@ static enum error_code check_version(struct slice bytes, struct error *error)
     if (!mp_map_get(bytes, "version", &value)) return malformed(error, "it has no version");
     struct mp_reader reader = mp_reader_of(value);
     if (!mp_read_u64(&reader, &version)) return malformed(error, "its version is not a number");
-    if (version == CONFIGURATION_VERSION) return ERROR_OK;
-    return raft_unknown_version(error, "configuration", "version", version, CONFIGURATION_VERSION);
+    return format_check(version, "configuration", error);
 }
 
 static bool is_canonical(const struct raft_configuration *configuration, struct slice bytes)

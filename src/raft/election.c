@@ -109,11 +109,7 @@ void raft_lease_promise(struct raft *raft)
  * had promised. This holds for a single voter too: other voters may have been removed just before. */
 void raft_lease_remember(struct raft *raft)
 {
-    uint64_t promise_us = raft->hard_state.promise_us;
-    /* A folder written by an older program does not record the promise: then it followed from the settings. */
-    bool led = raft->hard_state.term > 0;
-    if (led && raft->settings.leases) promise_us = raft_most(promise_us, raft->settings.election_timeout_us);
-    raft->silent_until_us = raft->now_us + promise_us;
+    raft->silent_until_us = raft->now_us + raft->hard_state.promise_us;
 }
 
 /* ---- a follower again ---- */

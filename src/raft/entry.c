@@ -9,7 +9,7 @@
 #include <assert.h>
 
 enum {
-    AT_VERSION = 0,
+    AT_FORMAT = 0,
     AT_TYPE = 1,
     AT_FLAGS = 2,
     AT_PAYLOAD_SIZE = 4,
@@ -57,7 +57,7 @@ static void put_fields(const struct raft_entry *entry, uint8_t *out)
 {
     size_t payload_size = raft_entry_size(entry) - RAFT_ENTRY_HEADER_SIZE;
     assert(payload_size <= UINT32_MAX);
-    out[AT_VERSION] = RAFT_ENTRY_VERSION;
+    out[AT_FORMAT] = FORMAT_LEVEL;
     out[AT_TYPE] = entry->type;
     put_u16(out + AT_FLAGS, entry->flags);
     put_u32(out + AT_PAYLOAD_SIZE, (uint32_t)payload_size);
@@ -124,14 +124,13 @@ void raft_entry_encode(const struct raft_entry *entry, struct buffer *out)
     buffer_append_slice(out, entry->payload.bytes);
 }
 
-/* The version is checked first: in another version the fields after it may be elsewhere. The type is checked after the
- * checksum: an intact but unknown type was written by a newer program, and is not damage. */
+/* The format level is checked first: at another level the fields after it may be elsewhere. The type is checked after
+ * the checksum: an intact but unknown type was written by a newer program, and is not damage. */
 enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, size_t *size, struct error *error)
 {
     if (bytes.size == 0) return error_set(error, ERROR_CORRUPT, "entry: no bytes");
     const uint8_t *at = bytes.data;
-    if (at[AT_VERSION] != RAFT_ENTRY_VERSION)
-        return raft_unknown_version(error, "entry", "version", at[AT_VERSION], RAFT_ENTRY_VERSION);
+    if (at[AT_FORMAT] != FORMAT_LEVEL) return format_check(at[AT_FORMAT], "entry", error);
     if (bytes.size < RAFT_ENTRY_HEADER_SIZE) {
         return error_set(error, ERROR_CORRUPT, "entry: cut short: %zu bytes of a header of %d", bytes.size,
                          RAFT_ENTRY_HEADER_SIZE);

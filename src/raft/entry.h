@@ -1,7 +1,7 @@
 /*
  * An entry's bytes, the same on disk, on the wire and for the hash chain. Little-endian, 72 bytes and the payload:
  *
- *    0  u8   version (1)         24  u64  time_ms
+ *    0  u8   format level        24  u64  time_ms
  *    1  u8   type                32  u64  seed
  *    2  u16  flags               40  u64  session
  *    4  u32  payload size        48  u64  sequence
@@ -21,7 +21,6 @@
 #include "base/error.h"
 #include "raft/types.h"
 
-#define RAFT_ENTRY_VERSION 1
 #define RAFT_ENTRY_HEADER_SIZE 72
 #define RAFT_ENTRY_PROVENANCE_SIZE 24
 

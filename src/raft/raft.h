@@ -322,7 +322,7 @@ size_t raft_uncommitted_bytes(const struct raft *raft); /* of a leader's proposa
 
 /* Begins the meta of a snapshot at an applied index, not before the newest snapshot. Sets index, term, chain (0 when
  * only the disk knows it: take it from the entry applied) and configuration_index. The configuration's bytes go into
- * *configuration, and meta->configuration points to them. The owner sets format level, hashes and size. */
+ * *configuration, and meta->configuration points to them. The owner sets hashes and size. */
 void raft_snapshot_prepare(const struct raft *raft, raft_index index, struct raft_snapshot_meta *meta,
                            struct buffer *configuration);
 

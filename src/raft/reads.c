@@ -13,8 +13,8 @@
  * The lease saves the round (§6.4.1). After hearing its leader, a follower helps no other candidate for a while
  * (election.c). So when a quorum has answered a heartbeat, no other server can lead for that long after the heartbeat
  * *was sent*. The paper uses the leader's own election timeout; here each answer says how long the follower's promise
- * lasts, because settings differ during a rolling restart, and older programs promise nothing. Clocks need only run at
- * nearly the same rate: the lease is shortened by the bound that is set.
+ * lasts, because settings differ during a rolling restart. Clocks need only run at nearly the same rate:
+ * the lease is shortened by the bound that is set.
  *
  * A follower asks its leader for an index, and answers from its own state once it has applied that index.
  */

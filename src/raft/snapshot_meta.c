@@ -7,12 +7,12 @@
 #include <assert.h>
 #include <string.h>
 
-enum { AT_VERSION = 0, AT_FORMAT_LEVEL = 4, AT_CONFIGURATION_SIZE = 64, AT_CHECKSUM = 72 };
+enum { AT_FORMAT = 0, AT_FIELDS = 8, AT_CONFIGURATION_SIZE = 64, AT_CHECKSUM = 72 };
 
-/* In the order of the bytes, from AT_FORMAT_LEVEL on. */
+/* In the order of the bytes, from AT_FIELDS on. */
 #define META_FIELD(member) {.name = #member, FIELD_PLAIN(struct raft_snapshot_meta, member)}
 static const struct field fields[] = {
-    META_FIELD(format_level), META_FIELD(index), META_FIELD(term), META_FIELD(chain), META_FIELD(system_hash),
+    META_FIELD(index), META_FIELD(term), META_FIELD(chain), META_FIELD(system_hash),
     META_FIELD(state_hash), META_FIELD(size), META_FIELD(configuration_index), {.name = NULL},
 };
 
@@ -25,8 +25,8 @@ void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buf
 {
     assert(meta->configuration.size <= UINT32_MAX);
     uint8_t header[RAFT_SNAPSHOT_META_HEADER_SIZE] = {0};
-    header[AT_VERSION] = RAFT_SNAPSHOT_META_VERSION;
-    uint8_t *at = header + AT_FORMAT_LEVEL;
+    header[AT_FORMAT] = FORMAT_LEVEL;
+    uint8_t *at = header + AT_FIELDS;
     for (const struct field *field = fields; field->name; field++) {
         uint64_t value = field_get(field, meta);
         for (size_t i = 0; i < field->size; i++) at[i] = (uint8_t)(value >> 8 * i);
@@ -42,8 +42,7 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
 {
     if (bytes.size == 0) return error_set(error, ERROR_CORRUPT, "snapshot meta: no bytes");
     const uint8_t *at = bytes.data;
-    if (at[AT_VERSION] != RAFT_SNAPSHOT_META_VERSION)
-        return raft_unknown_version(error, "snapshot meta", "version", at[AT_VERSION], RAFT_SNAPSHOT_META_VERSION);
+    if (format_check(at[AT_FORMAT], "snapshot meta", error) != ERROR_OK) return ERROR_VERSION;
     if (bytes.size < RAFT_SNAPSHOT_META_HEADER_SIZE ||
         get_u32(at + AT_CONFIGURATION_SIZE) != bytes.size - RAFT_SNAPSHOT_META_HEADER_SIZE) {
         return error_set(error, ERROR_CORRUPT, "snapshot meta: %zu bytes are not the length it says", bytes.size);
@@ -51,10 +50,7 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
     struct slice configuration = {at + RAFT_SNAPSHOT_META_HEADER_SIZE, bytes.size - RAFT_SNAPSHOT_META_HEADER_SIZE};
     if (get_u64(at + AT_CHECKSUM) != checksum_of(at, configuration))
         return error_set(error, ERROR_CORRUPT, "snapshot meta: its checksum does not match");
-    if (get_u32(at + AT_FORMAT_LEVEL) > FORMAT_LEVEL)
-        return raft_unknown_version(error, "snapshot meta", "format level", get_u32(at + AT_FORMAT_LEVEL),
-                                    FORMAT_LEVEL);
-    at += AT_FORMAT_LEVEL;
+    at += AT_FIELDS;
     for (const struct field *field = fields; field->name; field++) {
         uint64_t value = 0;
         for (size_t i = field->size; i > 0; i--) value = value << 8 | at[i - 1];
@@ -67,7 +63,7 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
 
 bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a, const struct raft_snapshot_meta *b)
 {
-    return a->index == b->index && a->term == b->term && a->chain == b->chain && a->format_level == b->format_level &&
+    return a->index == b->index && a->term == b->term && a->chain == b->chain &&
            a->system_hash == b->system_hash && a->state_hash == b->state_hash && a->size == b->size &&
            a->configuration_index == b->configuration_index && slice_equal(a->configuration, b->configuration);
 }

@@ -13,20 +13,9 @@ struct raft_id raft_id_of(const char *text)
     return id;
 }
 
-enum error_code raft_unknown_version(struct error *error, const char *what, const char *field, uint64_t found,
-                                     uint64_t known)
-{
-    return error_set(
-        error, ERROR_VERSION,
-        "%s: %s %llu; this program (moonclave, format level %d) knows %s %llu: a newer one wrote it, or it "
-        "is damaged",
-        what, field, (unsigned long long)found, FORMAT_LEVEL, field, (unsigned long long)known);
-}
-
 /* ---- messages ---- */
 
 #define MESSAGE_FIELD(message, field) {.name = #field, FIELD_PLAIN(struct raft_message, message.field)}
-#define LATER_FIELD(message, field) {.name = #field, FIELD_PLAIN(struct raft_message, message.field), .later = true}
 #define ENVELOPE                                                                  \
     {.name = "from", FIELD_AT(struct raft_message, from.text), .kind = FIELD_ID}, \
     {.name = "to", FIELD_AT(struct raft_message, to.text), .kind = FIELD_ID},     \
@@ -66,9 +55,9 @@ static const struct field message_fields[][16] = {
         MESSAGE_FIELD(append_result, round),
         MESSAGE_FIELD(append_result, state_index),
         MESSAGE_FIELD(append_result, state_chain),
-        LATER_FIELD(append_result, promise_us),
-        LATER_FIELD(append_result, clock_ms),
-        LATER_FIELD(append_result, eager),
+        MESSAGE_FIELD(append_result, promise_us),
+        MESSAGE_FIELD(append_result, clock_ms),
+        MESSAGE_FIELD(append_result, eager),
     },
     [RAFT_TIMEOUT_NOW] = {ENVELOPE},
     [RAFT_INSTALL_SNAPSHOT] = {
@@ -99,7 +88,7 @@ static const struct field message_fields[][16] = {
         MESSAGE_FIELD(read_index_result, identity),
         MESSAGE_FIELD(read_index_result, success),
         MESSAGE_FIELD(read_index_result, index),
-        LATER_FIELD(read_index_result, time_ms),
+        MESSAGE_FIELD(read_index_result, time_ms),
     },
 };
 #define MESSAGE_TYPES (sizeof message_fields / sizeof *message_fields)

@@ -36,10 +36,6 @@ static inline bool raft_id_none(const struct raft_id *id)
     return id->text[0] == 0;
 }
 
-/* VERSION: `what` ("entry") has another version, or a higher format level (`field`), than this program knows. */
-enum error_code raft_unknown_version(struct error *error, const char *what, const char *field, uint64_t found,
-                                     uint64_t known);
-
 /* ---- entries ---- */
 
 enum raft_entry_type { /* frozen numbers */
@@ -142,7 +138,6 @@ struct raft_snapshot_meta {
     raft_index index;
     raft_term term;
     uint64_t chain;               /* the log's chain at index */
-    uint32_t format_level;
     uint64_t system_hash;         /* of the host's system tree at index */
     uint64_t state_hash;          /* of the user's state tree at index */
     uint64_t size;                /* bytes of data; 0 at index 0 */

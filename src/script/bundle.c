@@ -4,6 +4,7 @@
  */
 #include "script/bundle.h"
 
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/mp.h"
@@ -17,7 +18,6 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#define BUNDLE_VERSION   1
 #define FOLDERS_DEEP_MAX 8
 #define MAIN_FILE        "fsm.lua"
 
@@ -145,7 +145,7 @@ void bundle_make(struct bundle_source *files, size_t count, struct buffer *out)
     struct mp_map contents = mp_put_map(&map, "files");
     for (size_t i = 0; i < count; i++) mp_write_string(mp_put(&contents, files[i].path), files[i].contents);
     mp_put_u64(&map, "hash", hash_bytes(out->data + contents.at, out->size - contents.at));
-    mp_put_u64(&map, "version", BUNDLE_VERSION);
+    mp_put_u64(&map, "version", FORMAT_LEVEL);
 }
 
 enum error_code bundle_verify(struct slice bundle, struct error *error)
@@ -156,12 +156,12 @@ enum error_code bundle_verify(struct slice bundle, struct error *error)
     if (mp_check(bundle, &limits, &why))
         return error_set(error, ERROR_SCRIPT, "the bundle is damaged: %s", why.text);
     struct slice value, files, contents;
-    int64_t version;
+    uint64_t version;
     if (!mp_map_get(bundle, "version", &value))
         return error_set(error, ERROR_SCRIPT, "the bundle has no version");
     struct mp_reader reader = mp_reader_of(value);
-    if (!mp_read_integer(&reader, &version) || version != BUNDLE_VERSION)
-        return error_set(error, ERROR_VERSION, "the bundle is of a version that this program does not know");
+    if (!mp_read_u64(&reader, &version)) return error_set(error, ERROR_SCRIPT, "the bundle's version is not a number");
+    if (format_check(version, "the bundle", error) != ERROR_OK) return ERROR_VERSION;
     if (!mp_map_get(bundle, "files", &files)) return error_set(error, ERROR_SCRIPT, "the bundle has no files");
     if (hash_bytes(files.data, files.size) != bundle_hash(bundle))
         return error_set(error, ERROR_SCRIPT, "the bundle's hash does not fit its files");

@@ -13,7 +13,6 @@
 
 #define FEW_KEYS 16
 #define RECORD_FIELDS 8
-#define NAME_BYTES 40 /* encode_map copies longer keys, which a budget may count */
 #define TABLE_HINT_MAX 4096 /* the most room that is reserved for a count before its elements are read */
 
 /* The place in a value, for error texts: a list on the C stack, from the innermost step outwards. */
@@ -454,7 +453,7 @@ static void encode_map(struct encoder *encoder, int index, size_t count, int dep
     lua_settop(L, top);
 }
 
-/* Most tables are records: a few short names. One walk sorts the names and leaves the values on the stack. false: the
+/* Most tables are records: a few names. One walk sorts the names and leaves the values on the stack. false: the
  * table is not a record, and nothing was written. */
 static bool encode_record(struct encoder *encoder, int index, int depth, const struct step *where)
 {
@@ -466,7 +465,7 @@ static bool encode_record(struct encoder *encoder, int index, int depth, const s
     int top = lua_gettop(L), count = 0;
     for (lua_pushnil(L); lua_next(L, index); lua_pushvalue(L, -2)) {
         struct slice name = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : (struct slice){0};
-        if (name.data == NULL || name.size > NAME_BYTES || count == RECORD_FIELDS) {
+        if (name.data == NULL || count == RECORD_FIELDS) {
             count = 0;
             break;
         }

@@ -494,7 +494,6 @@ void disk_durable(const struct sim_disk *disk, struct raft_durable *durable)
     const struct raft_entry *last = log->count ? &log->entries[log->count - 1] : NULL;
     *durable = (struct raft_durable){
         .hard_state = disk->hard_state,
-        .snapshot = {.format_level = FORMAT_LEVEL},
         .last_index = log->count,
         .last_chain = last ? last->chain : 0,
         .last_time_ms = log->count > base ? last->time_ms : 0,

@@ -15,7 +15,7 @@
 
 enum {
     AT_MAGIC = 0,
-    AT_VERSION = 4,
+    AT_FORMAT = 4,
     AT_BLOCK = 8,
     AT_META_SIZE = 12,
     AT_CLUSTER = 16,
@@ -52,7 +52,7 @@ void backup_write_begin(struct backup_writer *writer, struct backup_head *head, 
     struct buffer meta = {0};
     raft_snapshot_meta_encode(&head->meta, &meta);
     put_u32(fixed + AT_MAGIC, MAGIC);
-    fixed[AT_VERSION] = BACKUP_VERSION;
+    fixed[AT_FORMAT] = FORMAT_LEVEL;
     put_u32(fixed + AT_BLOCK, BACKUP_BLOCK);
     put_u32(fixed + AT_META_SIZE, (uint32_t)meta.size);
     put_u64(fixed + AT_CLUSTER, head->cluster);
@@ -117,19 +117,13 @@ static size_t part_size(const struct backup_reader *reader)
     return 0;
 }
 
-/* Magic and version come before the checksum, which only a program that knows the version can verify. */
+/* Magic and format level come before the checksum, which only a program of that level can verify. */
 static enum error_code take_fixed(struct backup_reader *reader, struct error *error)
 {
     const uint8_t *fixed = reader->part.data;
     if (get_u32(fixed + AT_MAGIC) != MAGIC)
         return error_set(error, ERROR_CORRUPT, "at byte 0: this is not a backup of Moonclave");
-    if (fixed[AT_VERSION] != BACKUP_VERSION) {
-        return error_set(
-            error, ERROR_VERSION,
-            "at byte %d: version %u of a backup; this program (moonclave %s) knows version %d: a newer one "
-            "wrote it, or it is damaged",
-            AT_VERSION, fixed[AT_VERSION], MOONCLAVE_VERSION, BACKUP_VERSION);
-    }
+    if (format_check(fixed[AT_FORMAT], "the backup", error) != ERROR_OK) return ERROR_VERSION;
     uint32_t meta = get_u32(fixed + AT_META_SIZE);
     if (get_u32(fixed + AT_BLOCK) != BACKUP_BLOCK || meta < RAFT_SNAPSHOT_META_HEADER_SIZE || meta > META_SIZE_MAX)
         return error_set(error, ERROR_CORRUPT, "at byte %d: its head is damaged", AT_BLOCK);

@@ -2,7 +2,7 @@
  * A backup's bytes: a snapshot as a separate file, for operators. The same bytes on every node. Little-endian:
  *
  *    0  u32  "mcB1"
- *    4  u8   version (1)
+ *    4  u8   format level
  *    5  u24  0
  *    8  u32  block size: data bytes in a block (65536)
  *   12  u32  meta size
@@ -27,7 +27,6 @@
 #include "base/error.h"
 #include "raft/types.h"
 
-#define BACKUP_VERSION 1
 #define BACKUP_BLOCK 65536
 
 struct backup_head {

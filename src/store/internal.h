@@ -1,13 +1,14 @@
 /*
  * What the store's own files share. Nothing outside src/store includes this.
  *
- * The database is FOLDER/moonclave.db: `application_id` marks a store, `user_version` its format. Its tables:
+ * The database is FOLDER/moonclave.db: `application_id` marks a store, `user_version` has its format level.
+ * Its tables:
  *
  *   log(idx INTEGER PRIMARY KEY, bytes BLOB)   an entry's bytes: raft/entry.h. Rows up to the base
  *                                              are garbage that waits to be removed (compact.c)
  *   meta(key INTEGER PRIMARY KEY, bytes BLOB)  identity, hard state, snapshot meta, base of the log,
- *                                              first configuration: meta.h; always all five;
- *                                              in format 2 also the journal's map
+ *                                              first configuration: meta.h; the journal's map: journal.h.
+ *                                              All six rows are always there
  *
  * Snapshots and the journal are files beside it: snapshot_file.h, journal.h.
  */
@@ -23,8 +24,6 @@
 #include "store/store.h"
 
 #define STORE_APPLICATION_ID   0x4d434c56 /* "MCLV" */
-#define STORE_FORMAT           1
-#define STORE_FORMAT_JOURNAL   2 /* while the journal holds a part of the log */
 #define STORE_PAGE_SIZE        4096
 #define STORE_CHECKPOINT_PAGES 1000
 /* store_persist checkpoints by itself at this many times checkpoint_pages. */
@@ -63,7 +62,6 @@ struct store {
     struct store_file_number files[STORE_LOOKED_AT]; /* when opened: look.c; only for the system's own file system */
     sqlite3 *db;
     sqlite3_stmt *statements[STORE_STATEMENTS];
-    int64_t format; /* as found at open */
     struct journal journal;
 
     struct identity identity;

@@ -65,21 +65,15 @@ uint64_t journal_begin_at(struct journal *journal, raft_index first)
     return dropped;
 }
 
-/* The file's format changes with the map: a release without a journal refuses the folder just while there is one. */
 int journal_save_map(struct store *store)
 {
+    bool stays_empty = store->journal.before.count == 0 && store->journal.map.count == 0;
+    return stays_empty ? SQLITE_OK : journal_write_map(store);
+}
+
+int journal_write_map(struct store *store)
+{
     struct journal_map *map = &store->journal.map;
-    bool had = store->journal.before.count > 0, has = map->count > 0;
-    int result = SQLITE_OK;
-    if (had != has) {
-        char sql[96];
-        snprintf(sql, sizeof sql,
-                 has ? "PRAGMA user_version = %d; INSERT INTO meta VALUES(%d, x'')"
-                     : "PRAGMA user_version = %d; DELETE FROM meta WHERE key = %d",
-                 has ? STORE_FORMAT_JOURNAL : STORE_FORMAT, JOURNAL_MAP_KEY);
-        result = sqlite3_exec(store->db, sql, NULL, NULL, NULL);
-    }
-    if (!has || result != SQLITE_OK) return result;
     for (size_t i = 0; i < map->count; i++)
         map->segments[i].start = journal_stop_before(store, &map->segments[i], map->segments[i].first);
     buffer_clear(&store->scratch);

@@ -103,7 +103,7 @@ void journal_map_encode(const struct journal_map *map, struct buffer *out)
 bool journal_map_decode(struct slice bytes, struct journal_map *map)
 {
     size_t count = bytes.size / SEGMENT_SIZE;
-    if (count == 0 || count > JOURNAL_SLOTS || bytes.size % SEGMENT_SIZE != 1 + CHECKSUM_SIZE) return false;
+    if (count > JOURNAL_SLOTS || bytes.size % SEGMENT_SIZE != 1 + CHECKSUM_SIZE) return false;
     if (!has_checksum(bytes.data, bytes.size, JOURNAL_MAP_KEY)) return false;
     for (size_t i = 0; i < count; i++) {
         const uint8_t *at = bytes.data + 1 + i * SEGMENT_SIZE;
@@ -115,7 +115,7 @@ bool journal_map_decode(struct slice bytes, struct journal_map *map)
         map->segments[i] = segment;
     }
     map->count = count;
-    map->open = bytes.data[0] != 0;
+    map->open = count > 0 && bytes.data[0] != 0;
     return true;
 }
 

@@ -178,8 +178,8 @@ enum error_code journal_load_map(struct store *store, struct error *error)
         error_set(error, code, "the journal's map: its row cannot be read: %s", sqlite3_errmsg(store->db));
     else if (result == SQLITE_ROW && !journal_map_decode(store_column(row, 0), &journal->map))
         code = error_set(error, ERROR_CORRUPT, "the journal's map: its checksum does not match");
-    else if ((result == SQLITE_ROW) != (store->format == STORE_FORMAT_JOURNAL))
-        code = error_set(error, ERROR_CORRUPT, "the journal's map: its row is missing, or the file's format is wrong");
+    else if (result != SQLITE_ROW)
+        code = error_set(error, ERROR_CORRUPT, "the journal's map: its row is missing");
     sqlite3_finalize(row);
     for (size_t i = 0; i < journal->map.count; i++)
         journal_slot(store, journal->map.segments[i].slot)->size = journal->map.segments[i].size;

@@ -6,7 +6,6 @@
 
 #include <string.h>
 
-#define ROW_VERSION   1
 #define CHECKSUM_SIZE 8
 
 const char *store_meta_name(enum store_meta_key key)
@@ -26,7 +25,7 @@ static void append_u64(struct buffer *out, uint64_t value)
 
 static void append_named(struct buffer *out, const char *name, const uint64_t *numbers, size_t count)
 {
-    buffer_append_byte(out, ROW_VERSION);
+    buffer_append_byte(out, FORMAT_LEVEL);
     buffer_append_byte(out, (uint8_t)strlen(name));
     buffer_append_text(out, name);
     for (size_t i = 0; i < count; i++) append_u64(out, numbers[i]);
@@ -42,9 +41,8 @@ void store_meta_encode(const struct store_meta *meta, enum store_meta_key key, s
     case STORE_META_IDENTITY:
         append_named(out, identity->id, (const uint64_t[]){identity->incarnation, identity->cluster}, 2);
         break;
-    case STORE_META_HARD_STATE: /* without leases: the form that older programs know */
-        append_named(out, hard_state->vote.text, (const uint64_t[]){hard_state->term, hard_state->promise_us},
-                     hard_state->promise_us ? 2 : 1);
+    case STORE_META_HARD_STATE:
+        append_named(out, hard_state->vote.text, (const uint64_t[]){hard_state->term, hard_state->promise_us}, 2);
         break;
     case STORE_META_SNAPSHOT:
         raft_snapshot_meta_encode(&meta->snapshot, out);
@@ -70,22 +68,17 @@ static enum error_code unseal(struct slice *bytes, enum store_meta_key key, stru
     return error_set(error, ERROR_CORRUPT, "%s: its checksum does not match", what);
 }
 
-/* Reads between `least` and `most` numbers; missing ones are 0. */
 static enum error_code read_named(struct slice bytes, const char *what, char name[ID_MAX + 1], uint64_t *numbers,
-                                  size_t least, size_t most, struct error *error)
+                                  size_t count, struct error *error)
 {
     if (bytes.size < 2) return error_set(error, ERROR_CORRUPT, "%s: cut short", what);
-    if (bytes.data[0] != ROW_VERSION) {
-        return error_set(error, ERROR_VERSION, "%s: version %u; this program knows version %d: a newer one wrote it",
-                         what, bytes.data[0], ROW_VERSION);
-    }
-    size_t size = bytes.data[1], count = most;
-    while (count > least && bytes.size != 2 + size + 8 * count) count--;
+    if (format_check(bytes.data[0], what, error) != ERROR_OK) return ERROR_VERSION;
+    size_t size = bytes.data[1];
     if (size > ID_MAX || bytes.size != 2 + size + 8 * count)
         return error_set(error, ERROR_CORRUPT, "%s: its length is wrong", what);
     memcpy(name, bytes.data + 2, size);
     name[size] = 0;
-    for (size_t i = 0; i < most; i++) numbers[i] = i < count ? get_u64(bytes.data + 2 + size + 8 * i) : 0;
+    for (size_t i = 0; i < count; i++) numbers[i] = get_u64(bytes.data + 2 + size + 8 * i);
     return ERROR_OK;
 }
 
@@ -99,13 +92,13 @@ enum error_code store_meta_decode(struct slice bytes, enum store_meta_key key, s
     if (code) return code;
     switch (key) {
     case STORE_META_IDENTITY:
-        code = read_named(bytes, what, meta->identity.id, numbers, 2, 2, error);
+        code = read_named(bytes, what, meta->identity.id, numbers, 2, error);
         if (code) return code;
         meta->identity.incarnation = numbers[0];
         meta->identity.cluster = numbers[1];
         break;
     case STORE_META_HARD_STATE:
-        code = read_named(bytes, what, meta->hard_state.vote.text, numbers, 1, 2, error);
+        code = read_named(bytes, what, meta->hard_state.vote.text, numbers, 2, error);
         if (code) return code;
         meta->hard_state.term = numbers[0];
         meta->hard_state.promise_us = numbers[1];
@@ -113,7 +106,7 @@ enum error_code store_meta_decode(struct slice bytes, enum store_meta_key key, s
     case STORE_META_SNAPSHOT:
         return raft_snapshot_meta_decode(bytes, &meta->snapshot, error);
     case STORE_META_BASE:
-        code = read_named(bytes, what, name, numbers, 3, 3, error);
+        code = read_named(bytes, what, name, numbers, 3, error);
         if (!code) meta->base = (struct raft_log_base){numbers[0], numbers[1], numbers[2]};
         break;
     case STORE_META_FIRST:

@@ -87,6 +87,7 @@ static enum error_code insert_meta(struct store *store, const struct store_meta 
     sqlite3_stmt **statement = &store->statements[STORE_SET_META];
     int result = sqlite3_prepare_v2(store->db, "INSERT INTO meta(key, bytes) VALUES(?1, ?2)", -1, statement, NULL);
     if (result == SQLITE_OK) result = store_set_meta(store, ~0u, rows);
+    if (result == SQLITE_OK) result = journal_write_map(store);
     sqlite3_finalize(*statement);
     *statement = NULL;
     return result == SQLITE_OK ? ERROR_OK : store_fail_sql(store, "cannot be made", result, error);
@@ -100,13 +101,12 @@ static enum error_code create(struct store *store, const struct store_options *o
              options->page_size ? options->page_size : STORE_PAGE_SIZE);
     enum error_code code = execute(store, sql, "cannot be made", error);
     for (size_t i = 0; i < TABLE_COUNT && !code; i++) code = execute(store, tables[i], "cannot be made", error);
-    struct store_meta rows = {.identity = {.incarnation = options->incarnation},
-                              .snapshot = {.format_level = FORMAT_LEVEL}};
+    struct store_meta rows = {.identity = {.incarnation = options->incarnation}};
     snprintf(rows.identity.id, sizeof rows.identity.id, "%s", options->id);
     if (!code) code = insert_meta(store, &rows, error);
     if (code) return code;
     snprintf(sql, sizeof sql, "PRAGMA application_id = %d; PRAGMA user_version = %d; COMMIT",
-             STORE_APPLICATION_ID, STORE_FORMAT);
+             STORE_APPLICATION_ID, FORMAT_LEVEL);
     return execute(store, sql, "cannot be made", error);
 }
 
@@ -122,15 +122,7 @@ static enum error_code check_magic(struct store *store, struct error *error)
                          ", not 0x%08x): another program wrote it, or its header is damaged",
                          store->names.database, (uint32_t)id, STORE_APPLICATION_ID);
     }
-    if (format != STORE_FORMAT && format != STORE_FORMAT_JOURNAL) {
-        return error_set(error, ERROR_VERSION,
-                         "%s: written in store format %" PRId64
-                         ", but this program (moonclave %s) knows format %d: use the release "
-                         "that wrote it, or a later one",
-                         store->names.database, format, MOONCLAVE_VERSION, STORE_FORMAT_JOURNAL);
-    }
-    store->format = format;
-    return ERROR_OK;
+    return format_check((uint64_t)format, store->names.database, error);
 }
 
 /* Compared exactly: a damaged schema could still parse, and mean something else. */

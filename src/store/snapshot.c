@@ -9,7 +9,7 @@
 #include <assert.h>
 #include <inttypes.h>
 
-enum { AT_MAGIC = 0, AT_VERSION = 4, AT_KIND = 5, AT_BLOCK = 8, AT_META_SIZE = 12, AT_CHECKSUM = 16 };
+enum { AT_MAGIC = 0, AT_FORMAT = 4, AT_KIND = 5, AT_BLOCK = 8, AT_META_SIZE = 12, AT_CHECKSUM = 16 };
 
 #define META_SIZE_MAX (16u << 20) /* the most that a damaged head can make us read */
 
@@ -98,7 +98,7 @@ void snapshot_encode_head(struct snapshot_slot *slot, const struct raft_snapshot
     raft_snapshot_meta_encode(meta, &head);
     struct slice bytes = slice_of(head.data + sizeof fixed, head.size - sizeof fixed);
     put_u32(head.data + AT_MAGIC, STORE_SNAPSHOT_MAGIC);
-    head.data[AT_VERSION] = STORE_SNAPSHOT_VERSION;
+    head.data[AT_FORMAT] = FORMAT_LEVEL;
     head.data[AT_KIND] = (uint8_t)kind;
     put_u32(head.data + AT_BLOCK, slot->block);
     put_u32(head.data + AT_META_SIZE, (uint32_t)bytes.size);
@@ -132,12 +132,7 @@ static enum error_code read_head(struct snapshot_slot *slot, enum snapshot_kind 
     buffer_reserve(head, STORE_SNAPSHOT_HEAD);
     enum error_code code = store_file_read(&slot->file, 0, head->data, STORE_SNAPSHOT_HEAD, error);
     if (code || get_u32(head->data + AT_MAGIC) != STORE_SNAPSHOT_MAGIC) return code;
-    if (head->data[AT_VERSION] != STORE_SNAPSHOT_VERSION) {
-        return error_set(error, ERROR_VERSION,
-                         "%s: version %u; this program (moonclave %s) knows version %d: a newer one "
-                         "wrote it, or it is damaged",
-                         slot->name, head->data[AT_VERSION], MOONCLAVE_VERSION, STORE_SNAPSHOT_VERSION);
-    }
+    if (format_check(head->data[AT_FORMAT], slot->name, error) != ERROR_OK) return ERROR_VERSION;
     uint32_t size = get_u32(head->data + AT_META_SIZE);
     if (size > META_SIZE_MAX || head->data[AT_KIND] > SNAPSHOT_CAME_IN) return ERROR_OK;
     buffer_reserve(head, STORE_SNAPSHOT_HEAD + size);

@@ -2,7 +2,7 @@
  * The format of a snapshot's file, for snapshot.c and snapshot_write.c only. FOLDER/snapshot-N, little-endian:
  *
  *    0  u32  "mcS1"
- *    4  u8   version (1)
+ *    4  u8   format level
  *    5  u8   kind: 0 taken here, 1 received
  *    6  u16  0
  *    8  u32  block size: data bytes in a block
@@ -23,7 +23,6 @@
 #include "store/snapshot.h"
 
 #define STORE_SNAPSHOT_MAGIC   0x3153636d /* "mcS1" */
-#define STORE_SNAPSHOT_VERSION 1
 #define STORE_SNAPSHOT_HEAD    24
 #define STORE_SNAPSHOT_BLOCK   65536
 /* Sync after this many bytes, so that the log's next sync does not wait for them. */

@@ -11,29 +11,25 @@
     .size = FIELD_SIZE(struct wire_frame, member)
 #define PLAIN(member) AT(member), .kind = FIELD_KIND(struct wire_frame, member)
 
-/* New fields go to the end of an array, marked as `later`. */
-static const struct field control_fields[][23] = {
+/* New fields go to the end of an array. */
+static const struct field control_fields[][18] = {
     [WIRE_HELLO - WIRE_HELLO] = {
         {.name = "id", AT(hello.identity.id), .kind = FIELD_ID},
         {.name = "incarnation", PLAIN(hello.identity.incarnation)},
         {.name = "cluster", PLAIN(hello.identity.cluster)},
         {.name = "address", PLAIN(hello.address)},
-        {.name = "protocol_min", PLAIN(hello.protocol_min)},
-        {.name = "protocol_max", PLAIN(hello.protocol_max)},
         {.name = "format_level", PLAIN(hello.format_level)},
         {.name = "lua_release", PLAIN(hello.platform.lua)},
         {.name = "peers_hash", PLAIN(hello.peers_hash)},
         {.name = "joining", PLAIN(hello.joining)},
         {.name = "member_until", PLAIN(hello.member_until)},
-        {.name = "life", PLAIN(hello.life), .later = true},
-        {.name = "memory_bytes", PLAIN(hello.memory_bytes), .later = true},
-        {.name = "term", PLAIN(hello.term), .later = true},
-        {.name = "committed", PLAIN(hello.committed), .later = true},
-        {.name = "committed_term", PLAIN(hello.committed_term), .later = true},
-        {.name = "leads_until", PLAIN(hello.leads_until), .later = true},
-        {.name = "libc", PLAIN(hello.platform.libc), .later = true},
-        {.name = "processor", PLAIN(hello.platform.processor), .later = true},
-        {.name = "version", PLAIN(hello.platform.version), .later = true},
+        {.name = "life", PLAIN(hello.life)},
+        {.name = "memory_bytes", PLAIN(hello.memory_bytes)},
+        {.name = "term", PLAIN(hello.term)},
+        {.name = "committed", PLAIN(hello.committed)},
+        {.name = "committed_term", PLAIN(hello.committed_term)},
+        {.name = "leads_until", PLAIN(hello.leads_until)},
+        {.name = "version", PLAIN(hello.platform.version)},
         {.name = "configuration", AT(hello.configuration), .kind = FIELD_REST},
     },
     [WIRE_HELLO_REFUSED - WIRE_HELLO] = {
@@ -174,7 +170,7 @@ static bool settle(struct wire_frame *frame)
     struct reply *reply = &frame->forward_reply.reply;
     switch (frame->type) {
     case WIRE_HELLO:
-        return frame->hello.identity.incarnation != 0 && frame->hello.protocol_min <= frame->hello.protocol_max;
+        return frame->hello.identity.incarnation != 0 && frame->hello.life != 0;
     case WIRE_HELLO_REFUSED:
         settle_code(&frame->refused.code);
         return true;
@@ -197,7 +193,6 @@ bool body_read(struct slice body, struct wire_frame *frame, unsigned *element)
     if (wire_is_message(frame->type)) frame->message.type = (enum raft_message_type)frame->type;
     if (!mp_read_array(&reader, &left)) return false;
     for (; field->name != NULL && field->kind != FIELD_REST; field++) {
-        if (left == 0 && field->later) continue;
         ++*element;
         if (left-- == 0 || !read_field(&reader, field, frame)) return false;
     }

@@ -82,8 +82,8 @@ enum error_code wire_frame_size(struct slice bytes, size_t frame_bytes_max, size
     if (bytes.size < WIRE_HEADER_SIZE) return ERROR_OK;
     unsigned type = bytes.data[AT_TYPE];
     if (wire_fields(type) == NULL) {
-        return error_set(error, ERROR_VERSION, "frame: type %u is not known to this program (moonclave, protocol %d)",
-                         type, PROTOCOL_MAX);
+        return error_set(error, ERROR_VERSION, "frame: type %u is not known to this program (moonclave %s)", type,
+                         MOONCLAVE_VERSION);
     }
     size_t whole = WIRE_HEADER_SIZE + (size_t)get_u32(bytes.data + AT_SIZE);
     if (whole > frame_bytes_max) {

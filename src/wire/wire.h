@@ -19,8 +19,8 @@
  *
  * A FORWARD_REPLY with the ticket 0 answers no request: it is a note about states (host/replica/drift.h).
  *
- * Later protocols may add elements at the end of an array: readers skip what they do not know. Writers send every
- * element that their protocol lists. An element added later (`later`) may be missing, and is then 0.
+ * A later release may add elements at the end of an array: readers skip the elements that they do not know. A HELLO
+ * keeps its first elements in every format level, so that a node of another level can be refused by name.
  *
  * An APPEND's checksum covers its array only (`covered`). Its entries each carry a checksum over all their bytes, which
  * decoding verifies: so exactly one checksum covers every byte on the wire and is checked on arrival, and a payload is

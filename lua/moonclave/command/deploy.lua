@@ -59,8 +59,7 @@ local function dry_run(options, cluster, found)
   local _ <close> = reader
   if is_same(found, about.app) then return end
   found.app, found.about = reader:system(), about
-  -- A node of an older version does not give its commands. Then none are tried, and the report says so.
-  local log = cluster.client:call("log/commands", nil, cluster:where()) or {}
+  local log = cluster:call "log/commands"
   found.trial = trials.run(reader, about, found.bundle, log)
   reports.complete(found)
   if not found.trial.refused then look_at_scripts(found, cluster, found.app.config, found.report.problems) end

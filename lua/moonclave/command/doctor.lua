@@ -89,7 +89,7 @@ local function lost_from(folder, case)
   local committed, leader, from = case.about.committed, case.leader, nil
   if case.damaged or committed == 0 or not leader or not leader.leads then return nil end
   if leader.status.last_index < committed then from = leader.status.last_index + 1 end
-  local terms = leader.status.terms or {} -- none: an older program
+  local terms = leader.status.terms
   for i = #terms, 1, -1 do
     local its = terms[i]
     if its.first <= committed then

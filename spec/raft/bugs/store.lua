@@ -5,7 +5,7 @@ local support = require "store.support"
 local function bytes_of(index, size) return ("%d "):format(index):rep(size):sub(1, size) end
 
 local function meta_of(index, term, chain, size)
-  return { index = index, term = term, chain = chain, format_level = 1, system_hash = index, state_hash = index,
+  return { index = index, term = term, chain = chain, system_hash = index, state_hash = index,
     size = size, configuration_index = 0, configuration = "the configuration" }
 end
 

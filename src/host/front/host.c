@@ -156,8 +156,6 @@ void host_hello(struct host *host, struct hello *hello)
 {
     *hello = (struct hello){
         .identity = host->identity,
-        .protocol_min = PROTOCOL_MIN,
-        .protocol_max = PROTOCOL_MAX,
         .format_level = FORMAT_LEVEL,
         .peers_hash = host->bootstrap->peers_hash,
         .joining = host->bootstrap->joining && host->identity.cluster == 0,
@@ -375,24 +373,16 @@ void host_free(struct host *host)
     memory_free(host);
 }
 
-static void check_durable(struct host *host, const struct raft_durable *durable)
-{
-    if (durable->snapshot.format_level > FORMAT_LEVEL) {
-        host_fail(host, ERROR_VERSION, "the data folder holds a snapshot of a newer program: use that program");
-    } else if (host_cluster_of(buffer_slice(&host->first_configuration)) != host->identity.cluster) {
-        host_fail(host, ERROR_CORRUPT, "the first configuration is not the one this cluster was named after");
-    }
-}
-
 void host_start(struct host *host, const struct raft_durable *durable)
 {
     if (!enter(host)) return;
     assert(host->raft == NULL && host->bootstrap->stage == BOOTSTRAP_NONE);
     if (durable->snapshot.configuration.size == 0) {
         bootstrap_begin(host);
+    } else if (host_cluster_of(buffer_slice(&host->first_configuration)) != host->identity.cluster) {
+        host_fail(host, ERROR_CORRUPT, "the first configuration is not the one this cluster was named after");
     } else {
-        check_durable(host, durable);
-        if (!host->dead) core_start(host, durable);
+        core_start(host, durable);
     }
     arm_timer(host);
     leave(host);

@@ -10,7 +10,6 @@
 #include <stdio.h>
 
 #define NEVER UINT64_MAX
-#define FORMAT_LEVEL_LEAST 1 /* the lowest that this program reads */
 
 static uint64_t contact_ms(const struct host *host)
 {
@@ -73,9 +72,9 @@ void stats_write_raft(const struct host *host, const struct raft_status *status,
     mp_put_u64(&map, "num_peers", stats_other_voters(host, status));
     mp_put_u64(&map, "protocol_version", FORMAT_LEVEL);
     mp_put_u64(&map, "protocol_version_max", FORMAT_LEVEL);
-    mp_put_u64(&map, "protocol_version_min", FORMAT_LEVEL_LEAST);
+    mp_put_u64(&map, "protocol_version_min", FORMAT_LEVEL);
     mp_put_u64(&map, "snapshot_version_max", FORMAT_LEVEL);
-    mp_put_u64(&map, "snapshot_version_min", FORMAT_LEVEL_LEAST);
+    mp_put_u64(&map, "snapshot_version_min", FORMAT_LEVEL);
     mp_put_text(&map, "state", state_of(host));
     mp_put_u64(&map, "term", host->term);
 }

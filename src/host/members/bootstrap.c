@@ -159,7 +159,6 @@ void bootstrap_stored(struct host *host)
     host->identity.cluster = host->bootstrap->cluster;
     host_log(host, LOG_LEVEL_INFO, "member of cluster %016" PRIx64, host->identity.cluster);
     struct raft_durable durable = {0};
-    durable.snapshot.format_level = FORMAT_LEVEL;
     durable.snapshot.configuration = buffer_slice(&host->first_configuration);
     if (host->stop.stage == STOP_NONE && !host->wiped) core_start(host, &durable);
 }

@@ -139,11 +139,9 @@ void clock_begin(struct host *host)
     for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].clock = (struct clock_reading){0};
 }
 
-/* A program that does not send its clock is assumed to agree with this node. */
 void clock_hear(struct host *host, const struct raft_message *message)
 {
     struct member *member = member_find(host, message->from.text);
-    uint64_t wall_ms = message->append_result.clock_ms;
     if (host->role != RAFT_LEADER || message->term != host->term || member == NULL) return;
-    read_clock(host, member, wall_ms != 0 ? wall_ms : host->ports.wall_ms(host->ports.context));
+    read_clock(host, member, message->append_result.clock_ms);
 }

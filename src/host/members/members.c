@@ -209,13 +209,10 @@ static size_t minor_length(const char *release)
 
 static enum error_code check_program(struct host *host, const struct hello *hello, struct error *error)
 {
-    if (hello->protocol_max < PROTOCOL_MIN || hello->protocol_min > PROTOCOL_MAX)
-        return error_set(error, ERROR_VERSION, "%s speaks node protocols %u to %u, %s speaks %u to %u",
-                         hello->identity.id, (unsigned)hello->protocol_min, (unsigned)hello->protocol_max,
-                         host->identity.id, (unsigned)PROTOCOL_MIN, (unsigned)PROTOCOL_MAX);
-    if (hello->format_level > FORMAT_LEVEL)
-        return error_set(error, ERROR_VERSION, "%s writes format level %u, %s reads up to %u", hello->identity.id,
-                         (unsigned)hello->format_level, host->identity.id, (unsigned)FORMAT_LEVEL);
+    if (hello->format_level != FORMAT_LEVEL)
+        return error_set(error, ERROR_VERSION,
+                         "%s has format level %u, %s has format level %d: run releases of one level on all nodes",
+                         hello->identity.id, (unsigned)hello->format_level, host->identity.id, FORMAT_LEVEL);
     size_t minor = minor_length(host->platform.lua);
     if (minor != minor_length(hello->platform.lua) || strncmp(host->platform.lua, hello->platform.lua, minor) != 0)
         return error_set(error, ERROR_VERSION, "%s runs Lua %s, %s runs Lua %s: results may differ", hello->identity.id,

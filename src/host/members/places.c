@@ -97,7 +97,7 @@ bool place_is_taken(const struct host *host, const struct member *member)
 /* Detects two processes behind one address (a name or port that leads to both): neither stays connected. */
 static void note_turns(struct member *member, uint64_t life)
 {
-    if (life == 0 || life == member->last_life) return;
+    if (life == member->last_life) return;
     bool returns = life == member->former_life;
     member->returns = returns ? member->returns + 1 : 0;
     if (!returns) member->newest_life = life;
@@ -168,7 +168,7 @@ enum error_code place_check(struct host *host, struct member *member, const stru
 {
     char place[ADDRESS_MAX + 1];
     write_place(hello->address, place);
-    bool another = hello->life != 0 && member->life != 0 && hello->life != member->life;
+    bool another = member->life != 0 && hello->life != member->life;
     if (member->returns >= RETURNS_MAX && hello->life == member->newest_life)
         return refuse_copy(host, member, hello, error);
     if (!another || strcmp(place, member->at) == 0) return ERROR_OK;
@@ -189,7 +189,7 @@ enum error_code place_check(struct host *host, struct member *member, const stru
 /* Another process has the id of this node. With the same data it is a copy, which asks if it is alone. */
 enum error_code place_check_own(struct host *host, const struct hello *hello, struct error *error)
 {
-    bool copy = hello->identity.incarnation == host->identity.incarnation && hello->life != 0;
+    bool copy = hello->identity.incarnation == host->identity.incarnation;
     if (copy && hello->life == host->life)
         return error_set(error, ERROR_FOREIGN, "the address leads back to this node");
     if (!copy)

@@ -44,8 +44,7 @@
 #define REPLY_COST   64
 #define KEY_COST     128
 
-#define KEY_NAME_SIZE  24 /* the hash of the key, and its owner */
-#define SESSIONS_LEVEL 1 /* of the bytes */
+#define KEY_NAME_SIZE 24 /* the hash of the key, and its owner */
 
 struct session {
     uint64_t id; /* 0: a free slot */

@@ -4,6 +4,7 @@
  */
 #include "host/replica/sessions.h"
 
+#include "base/format.h"
 #include "base/memory.h"
 
 #include <assert.h>
@@ -33,7 +34,7 @@ struct state_snapshot *sessions_snapshot(struct sessions *sessions)
     state_begin(tree);
     put_integer(tree, "age_ms", state_integer((int64_t)sessions->age_ms));
     put_integer(tree, "clock_ms", state_integer((int64_t)sessions->clock_ms));
-    put_integer(tree, "version", state_integer(SESSIONS_LEVEL));
+    put_integer(tree, "version", state_integer(FORMAT_LEVEL));
     state_commit(tree);
     struct state_snapshot *snapshot = state_snapshot_begin(tree);
     state_begin(tree);
@@ -162,11 +163,9 @@ enum error_code sessions_restored(struct sessions *sessions, struct error *error
     struct state_value version = state_get(state_root(sessions->tree), state_key_text("version"));
     assert(sessions->count == 0 && sessions->key_count == 0);
     if (version.type != STATE_INTEGER) return corrupt(sessions, error);
-    if (version.integer != SESSIONS_LEVEL) {
+    if (version.integer != FORMAT_LEVEL) {
         corrupt(sessions, error); /* initialises them again */
-        return error_set(error, ERROR_VERSION,
-                         "the sessions were written in version %lld, this program knows version %d",
-                         (long long)version.integer, SESSIONS_LEVEL);
+        return format_check((uint64_t)version.integer, "the sessions", error);
     }
     if (!take_root(sessions) || !take_open(sessions) || !take_keys(sessions))
         return corrupt(sessions, error);

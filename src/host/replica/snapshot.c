@@ -139,7 +139,6 @@ void snapshot_open(struct host *host)
     raft_snapshot_prepare(host->raft, apply->applied, &snapshots->meta, &snapshots->configuration);
     assert(snapshots->meta.chain == 0 || snapshots->meta.chain == apply->log_chain);
     snapshots->meta.chain = apply->log_chain;
-    snapshots->meta.format_level = FORMAT_LEVEL;
     snapshots->stage = SNAPSHOT_WRITING;
     snapshots->token = ++host->apply->tokens | APPLY_TOKEN;
     snapshots->given = 0;

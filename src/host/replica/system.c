@@ -10,13 +10,6 @@
 
 /* ---- payloads ---- */
 
-/* Is this replicated setting written? A later setting only if it is set, because older programs do not know it. */
-static bool is_written(const struct settings *settings, const struct setting_row *row)
-{
-    bool in_force = !settings_came_later(row) || settings_get(settings, row) != row->initial;
-    return row->scope == SETTING_REPLICATED && in_force;
-}
-
 /* Keys must be sorted. */
 void settings_payload_encode(const struct settings_change *change, struct buffer *out)
 {
@@ -34,7 +27,7 @@ void init_payload_encode(const struct init_payload *init, struct buffer *out)
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     struct settings_change written = {.values = init->settings};
-    for (unsigned i = 0; i < count; i++) written.named[i] = is_written(&init->settings, &rows[i]);
+    for (unsigned i = 0; i < count; i++) written.named[i] = rows[i].scope == SETTING_REPLICATED;
     struct mp_map map = mp_map_begin(out);
     mp_write_string(mp_put(&map, "bundle"), init->bundle);
     if (init->config.size > 0)
@@ -80,19 +73,13 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
     return ERROR_OK;
 }
 
-/* A setting that an older program did not write has its default, as on every node. */
+/* A setting that is not given has its default, as on every node. */
 static void take_settings(struct settings *settings, const struct settings_change *given)
 {
     struct settings cluster;
     settings_init(&cluster);
     settings_change_make(given, &cluster);
     settings_take(settings, &cluster, SETTING_REPLICATED);
-}
-
-static enum error_code newer_level(uint64_t level, struct error *error)
-{
-    return error_set(error, ERROR_VERSION, "the cluster writes format level %u, this program knows up to %u",
-                     (unsigned)level, (unsigned)FORMAT_LEVEL);
 }
 
 enum error_code init_payload_decode(struct slice bytes, const struct settings *own,
@@ -105,7 +92,7 @@ enum error_code init_payload_decode(struct slice bytes, const struct settings *o
     init->settings = *own;
     if (mp_check(bytes, &limits, error) != ERROR_OK || !mp_get_u64(bytes, "format_level", &format_level))
         return error_set(error, ERROR_CORRUPT, "the app's first entry is not readable");
-    if (format_level > FORMAT_LEVEL) return newer_level(format_level, error);
+    if (format_check(format_level, "the app's first entry", error) != ERROR_OK) return ERROR_VERSION;
     init->format_level = (uint32_t)format_level;
     if (!mp_map_get(bytes, "config", &init->config) || !mp_map_get(bytes, "settings", &settings) ||
         !mp_get_string(bytes, "bundle", &init->bundle))
@@ -169,12 +156,12 @@ void system_deinit(struct system *system)
     memset(system, 0, sizeof *system);
 }
 
-/* Removes a setting that need not be written. */
+/* A setting of this node alone is left out. */
 static void put_setting(struct system *system, struct state_table *table, const struct settings *settings,
                         const struct setting_row *row)
 {
-    uint64_t value = settings_get(settings, row);
-    put(system, table, row->name, is_written(settings, row) ? state_integer((int64_t)value) : state_nil());
+    if (row->scope != SETTING_REPLICATED) return;
+    put(system, table, row->name, state_integer((int64_t)settings_get(settings, row)));
 }
 
 static void put_app(struct system *system, struct state_table *app, const struct machine_entry *entry,
@@ -429,7 +416,7 @@ enum error_code system_restored(struct system *system, const struct settings *ow
     uint64_t level;
     if (!get_u64_of(root, "format_level", &level))
         return error_set(error, ERROR_CORRUPT, "its first tree has no format level");
-    if (level > FORMAT_LEVEL) return newer_level(level, error);
+    if (format_check(level, "its first tree", error) != ERROR_OK) return ERROR_VERSION;
     if (app == NULL || settings == NULL || !get_app(system, app, restored) ||
         !get_u64_of(root, "clock_ms", &system->clock_ms) || !get_u64_of(root, "chain", &system->chain) ||
         !get_u64_of(root, "sessions", &restored->sessions) || !get_entry(root, &system->entry) ||

@@ -4,7 +4,7 @@
  * only on the entries applied.
  *
  * Payload of INIT, canonical msgpack: {"bundle": bytes, "config": value, "format_level": n, "settings": {name: n}} with
- * all REPLICATED settings of base/settings.h, except settings of later programs that are 0.
+ * all REPLICATED settings of base/settings.h.
  *
  * Payload of SETTINGS, canonical msgpack: {name: n}, the REPLICATED settings to change. Payload of DEPLOY:
  * host/replica/deploy.c.
@@ -28,7 +28,7 @@ struct init_payload {
 };
 
 void init_payload_encode(const struct init_payload *init, struct buffer *out);
-/* `own`: the settings of this node. VERSION: a newer format level or an unknown setting. CORRUPT. */
+/* `own`: the settings of this node. VERSION: another format level or an unknown setting. CORRUPT. */
 enum error_code init_payload_decode(struct slice bytes, const struct settings *own,
                                     struct init_payload *init, struct error *error);
 

@@ -1,0 +1,14 @@
+/* The refusal of bytes that have another format level: format.h. */
+#include "base/format.h"
+
+#include <inttypes.h>
+
+/* Most readers check the level before the checksum, whose place depends on the level. So damage looks the same. */
+enum error_code format_check(uint64_t found, const char *what, struct error *error)
+{
+    if (found == FORMAT_LEVEL) return ERROR_OK;
+    return error_set(error, ERROR_VERSION,
+                     "%s: format level %" PRIu64 ", but this program (moonclave %s) reads only level %d: use the "
+                     "release that wrote it; if that is this release, the data is damaged",
+                     what, found, MOONCLAVE_VERSION, FORMAT_LEVEL);
+}
