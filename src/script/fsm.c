@@ -153,7 +153,6 @@ void fsm_free(struct fsm *fsm)
     buffer_deinit(&fsm->types);
     buffer_deinit(&fsm->redis);
     buffer_deinit(&fsm->published);
-    buffer_deinit(&fsm->app);
     buffer_deinit(&fsm->fired);
     buffer_deinit(&fsm->path);
     buffer_deinit(&fsm->carried);
@@ -374,9 +373,6 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     }
     state_commit(fsm->state);
     fsm->loaded = true;
-    fsm->app_entry = *entry;
-    buffer_clear(&fsm->app);
-    buffer_append_slice(&fsm->app, bundle);
     return ERROR_OK;
 }
 

@@ -80,8 +80,6 @@ struct fsm {
     struct buffer redis;     /* for fsm_redis_rows */
     struct buffer published; /* by the command that runs: channels and messages, as msgpack */
     const struct fsm_subscriber *subscriber;
-    struct buffer app;       /* the bundle that is loaded */
-    struct machine_entry app_entry; /* ... and the entry that it was loaded with */
     struct fsm_constant constant;   /* that a call has returned last */
     struct fsm_handle *handles;
     uint32_t handle_count;

@@ -9,7 +9,7 @@
 #include "state/state.h"
 
 struct state_table *state_annex(const struct state *state);           /* null: none */
-void state_put_annex(struct state *state, struct state_table *built); /* from state_build; null removes the annex */
+void state_put_annex(struct state *state, struct state_table *built); /* from state_build */
 
 /* The table that holds this table, and the key there. Null: it is a root, or this transaction took it out. Not for
  * tables that are being built. */

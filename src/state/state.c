@@ -292,7 +292,7 @@ static struct state_table *exchange_annex(struct state *state, struct state_tabl
 void state_put_annex(struct state *state, struct state_table *built)
 {
     assert(state->open);
-    if (built && state->snapshot) snapshot_joins(state->snapshot, built);
+    if (state->snapshot) snapshot_joins(state->snapshot, built);
     struct journal_record *record = journal_add(state);
     record->kind = RECORD_ANNEX;
     record->table = exchange_annex(state, built);
