@@ -245,6 +245,11 @@ void host_stop(struct host *host);
  * committed when it first knew the leader and the app. */
 bool host_ready(const struct host *host);
 bool host_is_leader(const struct host *host);
+/* The term in which this node leads, as the app sees it in ctx.term and task.term: the value for a request's fence.
+ * 0: this node does not lead, or has not yet applied the entries of former leaders. */
+uint64_t host_fence_term(const struct host *host);
+/* The id of this node's cluster; 0: the node is blank. */
+uint64_t host_cluster(const struct host *host);
 /* The address of a member, from its hello or else from the configuration; "": not a member. Borrowed. */
 const char *host_place(const struct host *host, const char *id);
 /* The address of another process that was refused in the last minute because it used the same id; null: none.

@@ -10,6 +10,7 @@
  *   backup/history the same for its history (backup.c): {"index", "last", "meta", "size", "state_hash"}
  *   backup/read    its next bytes; the empty string at the end
  *   auth           params [token]: for clients without TLS, where the node has a secret
+ *   cluster/expect params [cluster id]: later requests are refused unless this node belongs to that cluster
  *   console/eval, console/cancel   Lua on this node, over its unix socket only (console.c)
  *
  * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals also have
@@ -29,6 +30,11 @@
 #include "node/workers.h"
 #include "wire/rpc.h"
 
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
 #define IN_FLIGHT_MAX 8192
 #define STRANGER_BYTES_MAX 4096 /* of a message, and of unsent answers, until a client has proven who it is */
 #define NO_ANSWER     UINT64_MAX /* as an id: a notification */
@@ -42,10 +48,16 @@ struct client {
     struct later later;
     struct backup *backup; /* null: none is open */
     uint64_t backup_id;    /* of the last request about it */
+    uint64_t cluster;      /* the id of the cluster that the client expects; 0: any */
     struct repl *repl; /* null: it has run no Lua here */
     bool held;  /* not read for now */
     bool ended; /* the client sends no more */
 };
+
+static bool is_stranger(const struct client *client)
+{
+    return client->place.access.role <= ROLE_ANYBODY;
+}
 
 /* ---- what the host is asked ---- */
 
@@ -193,12 +205,57 @@ static enum error_code authenticate(struct client *client, uint64_t id, struct s
     return error->code;
 }
 
+/* ---- the cluster that the client means ---- */
+
+static enum error_code expect_cluster(struct client *client, uint64_t id, struct slice params, struct error *error)
+{
+    struct mp_reader reader = mp_reader_of(params);
+    struct slice given = {0};
+    uint32_t count;
+    char digits[17] = "";
+    if (mp_read_array(&reader, &count) && count == 1 && mp_read_string(&reader, &given) && given.size == 16)
+        memcpy(digits, given.data, given.size);
+    if (strspn(digits, "0123456789abcdef") != 16)
+        return error_set(error, ERROR_BAD_REQUEST, "params are [the cluster's id], which has 16 hexadecimal digits");
+    client->cluster = strtoull(digits, NULL, 16);
+    return answer_nil(client, id);
+}
+
+/* A blank node may tell about itself. It must not keep requests, because it may yet join another cluster. */
+static bool is_astray(const struct client *client, const struct operation *operation)
+{
+    if (client->cluster == 0 || is_stranger(client)) return false;
+    uint64_t own = host_cluster(client->node->host);
+    enum operation_does does = operation != NULL ? operation->does : OPERATION_ASKS;
+    if (own == client->cluster || does == OPERATION_AUTH || does == OPERATION_EXPECT) return false;
+    return own != 0 || does == OPERATION_ASKS || does == OPERATION_BACKUP;
+}
+
+/* The field `cluster` tells this error from others with the same code. */
+static enum error_code refuse_astray(struct client *client, uint64_t id)
+{
+    uint64_t own = host_cluster(client->node->host);
+    char text[128] = "the node at this address does not belong to a cluster yet";
+    struct buffer body = {0};
+    if (own != 0)
+        snprintf(text, sizeof text, "the node at this address belongs to cluster %016" PRIx64 ", not to %016" PRIx64,
+                 own, client->cluster);
+    struct mp_map map = mp_map_begin(&body);
+    mp_put_hex(&map, "cluster", own);
+    mp_put_text(&map, "code", error_name(ERROR_FOREIGN));
+    mp_put_text(&map, "message", text);
+    client_reply(client, id, &(struct reply){ERROR_FOREIGN, buffer_slice(&body)});
+    buffer_deinit(&body);
+    return ERROR_OK;
+}
+
 /* ---- which one ---- */
 
 static enum error_code serve(struct client *client, uint64_t id, const struct rpc_message *message, struct error *error)
 {
     struct slice name = message->method, params = message->params;
     const struct operation *operation = operation_of_method(message->method, &name);
+    if (is_astray(client, operation)) return refuse_astray(client, id);
     bool only_reads = client->place.access.role == ROLE_READ; /* a stranger must not learn which names exist */
     enum role needed = operation != NULL ? operation->role
                        : only_reads && fsm_has_command(client->node->fsm, name) ? ROLE_WRITE : ROLE_READ;
@@ -214,6 +271,7 @@ static enum error_code serve(struct client *client, uint64_t id, const struct rp
     case OPERATION_EVAL: return eval(client, id, params, error);
     case OPERATION_CANCEL: return cancel(client, id);
     case OPERATION_AUTH: return authenticate(client, id, params, error);
+    case OPERATION_EXPECT: return expect_cluster(client, id, params, error);
     default: return ask(client, id, operation, name, params, error);
     }
 }
@@ -240,11 +298,6 @@ static void client_finish(struct client *client)
 }
 
 /* ---- bytes in ---- */
-
-static bool is_stranger(const struct client *client)
-{
-    return client->place.access.role <= ROLE_ANYBODY;
-}
 
 /* The message is incomplete and will not be read, but its id has arrived: the client is told why the connection
  * ends. */

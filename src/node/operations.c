@@ -88,6 +88,7 @@ static const struct operation operations[] = {
     {ROLE_ADMIN, "console/cancel", NULL, NULL, .does = OPERATION_CANCEL},
     {ROLE_READ, NULL, "GET, HEAD", "/v1/openapi.json", .does = OPERATION_OPENAPI},
     {ROLE_ANYBODY, "auth", NULL, NULL, .does = OPERATION_AUTH},
+    {ROLE_ANYBODY, "cluster/expect", NULL, NULL, .does = OPERATION_EXPECT},
     {ROLE_ANYBODY, NULL, "GET, HEAD", "/healthz", .does = OPERATION_TELLS, .tell = tell_alive},
     {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz", .does = OPERATION_TELLS, .tell = tell_ready},
     {ROLE_READ, NULL, "GET, HEAD", "/metrics", .does = OPERATION_METRICS, .tell = tell_metrics},

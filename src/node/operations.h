@@ -21,6 +21,7 @@ enum operation_does {
     OPERATION_EVAL,        /* console.c */
     OPERATION_CANCEL,      /* ... ends the Lua that runs */
     OPERATION_AUTH,        /* tells who the client is */
+    OPERATION_EXPECT,      /* tells which cluster the client means */
 };
 
 struct operation {

@@ -23,15 +23,19 @@ local function is_addresses(value)
   return true
 end
 
+local function is_cluster_id(value) return type(value) == "string" and #value == 16 and not value:find "[^0-9a-f]" end
+
 ---@class moonclave.client.connect_options
 ---@field addresses string[]   HOST:PORT of nodes, or paths of unix sockets; one that answers is enough
 ---@field timeout? number      seconds for each call without a timeout; default 5
 ---@field session? boolean     send commands in a session, so that each is done once; default true
 ---@field secret_file? string  the cluster's secret; default MOONCLAVE_SECRET_FILE
 ---@field token? string        or a token, from `moonclave token`; default MOONCLAVE_TOKEN
+---@field cluster? string      the cluster's id, as in `status`; default: that of the first member that answers
 ---@field loop? "luv"          calls within coroutines yield to luv's loop instead of blocking
 M.CONNECT = { addresses = { is_addresses, 'a list of texts, as in { "127.0.0.1:5001" }' }, timeout = SECONDS,
-  session = FLAG, secret_file = TEXT, token = TEXT, loop = { function(value) return value == "luv" end, '"luv"' } }
+  session = FLAG, secret_file = TEXT, token = TEXT, loop = { function(value) return value == "luv" end, '"luv"' },
+  cluster = { is_cluster_id, "the id of a cluster, which has 16 hexadecimal digits" } }
 
 ---@class moonclave.client.propose_options
 ---@field timeout? number      seconds, for the whole call
@@ -123,7 +127,7 @@ function M.connect(options)
   local session = options.session
   if session == nil then session = true end
   return { addresses = options.addresses, timeout = options.timeout or 5.0, session = session, uv = uv,
-    secret_file = options.secret_file, token = options.token }
+    secret_file = options.secret_file, token = options.token, cluster = options.cluster }
 end
 
 return M

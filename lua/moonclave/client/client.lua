@@ -18,6 +18,7 @@ local CLOSE_S = 0.5                         -- how long close() waits for the se
 
 ---@class moonclave.client
 ---@field closed boolean
+---@field cluster? string  the id of the only cluster that this client talks to; nil until a member has answered
 local client = {}
 client.__index = client
 client.__name = "moonclave.client"
@@ -30,6 +31,12 @@ local NO_PARAMS = "\x90"
 local function open_line(self, address)
   local line = self.lines[address]
   return line and line:alive() and line
+end
+
+-- Has the node refuse all later requests on this line, unless it belongs to the client's cluster. A member's name may
+-- lead to another cluster here than on the node that reported it.
+local function expect_cluster(self, line)
+  if self.cluster then line:submit { method = "cluster/expect", params = "\x91" .. channel.pack(self.cluster) } end
 end
 
 -- The connection to an address; nil, why.
@@ -53,6 +60,7 @@ function client:line(address, deadline)
   local line, why = lines.new(address, places, self.waiting.set, token)
   self.lines[address] = line
   self:keep()
+  if line then expect_cluster(self, line) end
   return line, why
 end
 
@@ -65,10 +73,17 @@ function client:renew(line)
   return true
 end
 
--- Takes over the list of members. Closes idle connections to nodes that are not members any more.
+-- Takes over the list of members; the first list decides the client's cluster. Closes idle connections to nodes that
+-- are not members any more.
 ---@private
 function client:learn(members)
   if type(members) ~= "table" then return end
+  local cluster = type(members[1]) == "table" and members[1].cluster
+  if cluster and not self.cluster then
+    self.cluster = cluster
+    for _, line in pairs(self.lines) do expect_cluster(self, line) end
+  end
+  if cluster and cluster ~= self.cluster then return end -- it was asked before the client knew its cluster
   for _, address in ipairs(self.book:learn(members)) do
     local line = self.lines[address]
     if line and line.count == 0 and not line.settling then
@@ -319,7 +334,8 @@ end
 function client.connect(options)
   options = check.connect(options)
   local self = setmetatable({ lines = {}, book = book.new(options.addresses), timeout = options.timeout,
-    use_session = options.session, proof = options, refreshed_at = -math.huge, closed = false }, client)
+    use_session = options.session, proof = options, refreshed_at = -math.huge, closed = false,
+    cluster = options.cluster }, client)
   self.waiting = options.uv and waiting.luv(self.lines, options.uv) or waiting.blocking(self.lines)
   self.session = sessions.new(function(method, arguments, deadline)
     return asking.ask(self, { name = method, method = method, safe = true, effect = false,

@@ -3,7 +3,7 @@
 --
 -- A request is a table { method, params }. When it is `done`, `became` says how it ended:
 --   "answered"   err and result hold the answer
---   "unsent"     certainly not sent completely; `why` says why
+--   "unsent"     certainly not sent completely, or only to a node of another cluster; `why` says why
 --   "lost"       it may have arrived, but no answer will come; `why` says why
 -- If `began` (a time) is set, `took` gets the seconds since then. Then `wake` is called, if set; it may do anything,
 -- also with this line.
@@ -128,6 +128,10 @@ local function without_nulls(value)
   return value
 end
 
+local function is_from_another_cluster(err)
+  return type(err) == "table" and err.code == "foreign" and err.cluster ~= nil and err.rejected == nil
+end
+
 local function answers(self)
   local id, err, result = self.channel:next()
   while id do
@@ -136,8 +140,12 @@ local function answers(self)
       if not request.method:find "^command/" and not request.method:find "^query/" then without_nulls(result) end
       self.waiting[id] = nil
       self.count = self.count - 1
-      request.err, request.result = err, result
-      finish(request, "answered")
+      if is_from_another_cluster(err) then
+        finish(request, "unsent", err.message)
+      else
+        request.err, request.result = err, result
+        finish(request, "answered")
+      end
     elseif id > self.last_id then
       self:close "the node has answered a request that was never sent"
       return

@@ -14,10 +14,11 @@ local NO_PARAMS = "\x90"
 local follower = {}
 follower.__index = follower
 
--- addresses: the first nodes to ask. fixed: the only address to ask (a control socket), or nil.
-function follower.new(addresses, fixed)
+-- addresses: the first nodes to ask. fixed: the only address to ask (a control socket), or nil. cluster: the id of
+-- the cluster to follow; nil: the first that answers.
+function follower.new(addresses, fixed, cluster)
   local self = setmetatable({ addresses = {}, members = {}, next_at = 0, place = 0, hints = {}, fixed = fixed,
-    turns = {}, set = channel.set() }, follower)
+    cluster = cluster, turns = {}, set = channel.set() }, follower)
   for i, address in ipairs(addresses) do self.addresses[i] = address end
   return self
 end
@@ -103,11 +104,21 @@ local function follow(self, status, now)
   self.hint, self.next_at = leader, now
 end
 
+-- Is this the status of a node of another cluster? A blank node's cluster is all zeros.
+local function is_foreign(self, status)
+  if not tostring(status.cluster):find "^%x*[1-9a-f]%x*$" then return false end
+  self.cluster = self.cluster or status.cluster
+  return status.cluster ~= self.cluster
+end
+
 local function take(self, now)
   local id, err, result = self.channel:next()
   while id do
     if id == self.members_id then
       if type(result) == "table" and #result > 0 then self.members = result end
+    elseif not err and type(result) == "table" and is_foreign(self, result) then
+      self.next_at, self.members_at = now + AGAIN_S, nil
+      return leave(self) -- before its list of members is read
     elseif not err and type(result) == "table" then
       self.status, self.seen_at, self.asked_at, self.next_at = result, now, nil, now + EVERY_S
       if result.role == "leader" then self.led = { status = result, at = now } end

@@ -23,8 +23,8 @@ local function places(where)
   return { socket }, socket
 end
 
-local function open_client(addresses)
-  return moonclave.connect { addresses = addresses, timeout = TIMEOUT_S, session = false }
+local function open_client(addresses, cluster)
+  return moonclave.connect { addresses = addresses, timeout = TIMEOUT_S, session = false, cluster = cluster }
 end
 
 local function connect(where)
@@ -36,7 +36,8 @@ local function connect(where)
     end
     return nil, err
   end
-  return { client = client, addresses = addresses, socket = socket, follower = follower.new(addresses, socket) }
+  return { client = client, addresses = addresses, socket = socket,
+    follower = follower.new(addresses, socket, client.cluster) }
 end
 
 -- Lets the terminal connect again, or to another place.
@@ -48,7 +49,7 @@ local function connection_of(session, made)
     session.is_inside, session.target, session.every = other.socket ~= nil, nil, false
     session.app_at, session.app_known = nil, nil
   end
-  -- Connects to the same place with a new client, which has no pending requests.
+  -- Connects to the same cluster with a new client, which has no pending requests.
   function connection.reconnect()
     local list, known = {}, {}
     for _, node in ipairs(session.client:nodes()) do
@@ -58,7 +59,7 @@ local function connection_of(session, made)
       if not known[address] then list[#list + 1] = address end
     end
     pcall(session.client.close, session.client)
-    local client = open_client(session.socket and { session.socket } or list)
+    local client = open_client(session.socket and { session.socket } or list, session.client.cluster)
     if client then session.client = client end
   end
   return connection
@@ -86,7 +87,7 @@ function M.main(options)
   local session = sessions.new {
     client = made.client, addresses = made.addresses, yes = options.yes, program = arg and arg[0],
     print = function(text) io.stdout:write(text, "\n") end,
-    look = { format = options.json and "json" or "table", colours = colours },
+    look = { format = options.json and "json" or "table", colours = colours, whole = not interactive },
   }
   session.socket, session.is_inside = made.socket, made.socket ~= nil
   local status

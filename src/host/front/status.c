@@ -206,6 +206,7 @@ static void write_member(const struct host *host, const struct raft_status *stat
     for (size_t i = 0; i < server->label_count; i++) labelled = labelled || !label_is_own(&server->labels[i]);
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
+    mp_put_hex(&map, "cluster", host->identity.cluster);
     mp_put_known(&map, "contact_ms", met, met ? (now_us - peer->contact_us) / 1000 : 0);
     if (known)
         mp_put_boolean(&map, "heard", own || policy_answers(host, peer));
@@ -218,6 +219,11 @@ static void write_member(const struct host *host, const struct raft_status *stat
     mp_put_u64(&map, "priority", server->priority);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
     mp_put_text(&map, "state", raft_id_equal(&server->id, &host->leader) ? "leader" : "follower");
+}
+
+uint64_t host_cluster(const struct host *host)
+{
+    return host->identity.cluster;
 }
 
 void host_members(const struct host *host, struct buffer *out)
