@@ -1,6 +1,7 @@
 -- Formats values: as pretty Lua or as tables with aligned columns for people, as JSON for programs. Keys are sorted
 -- (integers, then strings), so that the same value always gives the same text.
 local channel = require "moonclave.channel"
+local errors = require "moonclave.client.errors"
 
 local null = channel.null
 
@@ -8,7 +9,7 @@ local M = {}
 
 M.formats = { "table", "lua", "json" }
 
-local DEPTH, ITEMS = 8, 200 -- the most that is shown of a table; JSON is complete
+local DEPTH, ITEMS = 8, 200 -- the most that is shown of a table, unless it is to be whole
 local COLUMNS = 14
 local CELL, LINE_ITEMS = 60, 12
 
@@ -140,7 +141,7 @@ local function pretty(value, look, indent, depth, seen)
   if next(value) == nil then return "{}", 2 end
   if depth > look.depth then return "{ ... }", 7 end
   seen[value] = true
-  local parts, more = parts_of(value, ITEMS)
+  local parts, more = parts_of(value, look.items)
   local texts, width = {}, 4
   for i, part in ipairs(parts) do
     local text, size = pretty(part[2], look, indent + 2, depth + 1, seen)
@@ -159,11 +160,12 @@ local function pretty(value, look, indent, depth, seen)
   return "{\n" .. table.concat(texts, "\n") .. "\n" .. margin .. "}"
 end
 
--- look: { colours, width (100), depth (8) }, all optional.
+-- look: { colours, width (100), depth (8), whole: leave nothing out }, all optional.
 function M.lua(value, look)
   look = look or {}
   return (pretty(value, {
-    paint = M.painter(look.colours), width = look.width or 100, depth = look.depth or DEPTH,
+    paint = M.painter(look.colours), width = look.width or 100,
+    depth = look.whole and math.huge or look.depth or DEPTH, items = look.whole and math.huge or ITEMS,
   }, 0, 1, {}))
 end
 
@@ -220,9 +222,9 @@ local function columns_of(list)
   return columns
 end
 
-local function cell(value)
+local function cell(value, whole)
   if value == nil then return "-", "nothing" end
-  if type(value) == "table" then return M.lua(value, { width = math.huge, depth = 2 }), "dim" end
+  if type(value) == "table" then return M.lua(value, { width = math.huge, depth = 2, whole = whole }), "dim" end
   if type(value) == "string" then
     return utf8.len(value) and not value:find "%c" and value or M.quote(value):sub(2, -2), "string"
   end
@@ -253,7 +255,8 @@ local function fit(widths, width)
   end
 end
 
--- A list of records with aligned columns, or nil. look: { colours, width (no limit), columns (names, in order) }.
+-- A list of records with aligned columns, or nil. look: { colours, width, columns (names, in order) }. Cells are
+-- shortened only if there is a width.
 function M.columns(list, look)
   look = look or {}
   local columns = look.columns or columns_of(list)
@@ -264,7 +267,7 @@ function M.columns(list, look)
   for r, record in ipairs(list) do
     rows[r] = {}
     for c, name in ipairs(columns) do
-      local text = cut(cell(record[name]), CELL)
+      local text = cut(cell(record[name], not look.width), look.width and CELL or math.huge)
       rows[r][c] = text
       widths[c] = math.max(widths[c], width_of(text))
       right[c] = right[c] and (type(record[name]) == "number" or text == "-" or text:find "^%d+ ms$" ~= nil)
@@ -292,19 +295,31 @@ local JSON_ESCAPES = {
   ['"'] = '\\"', ["\\"] = "\\\\", ["\b"] = "\\b", ["\f"] = "\\f", ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t",
 }
 
+local BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+
+local function base64(bytes)
+  return (bytes:gsub("..?.?", function(group)
+    local bits, letters = string.unpack(">I3", group .. "\0\0"), ""
+    for i = 0, #group do
+      local place = (bits >> 18 - 6 * i & 63) + 1
+      letters = letters .. BASE64:sub(place, place)
+    end
+    return letters .. ("="):rep(3 - #group)
+  end))
+end
+
+local function not_json(what) error(errors.new("bad_request", what .. " cannot be shown as JSON"), 0) end
+
 local function json_string(text)
   local escaped = text:gsub('[%c"\\\127]', function(byte)
     return JSON_ESCAPES[byte] or ("\\u%04x"):format(byte:byte())
   end)
-  if not utf8.len(text) then -- not UTF-8: each byte becomes the character with its number
-    escaped = escaped:gsub("[\128-\255]", function(byte) return ("\\u%04x"):format(byte:byte()) end)
-  end
   return '"' .. escaped .. '"'
 end
 
 local function json_key(key)
-  if type(key) == "string" then return json_string(key) end
-  return json_string(scalar(key))
+  if type(key) ~= "string" then return json_string(scalar(key)) end
+  return json_string(utf8.len(key) and key or "$bytes:" .. base64(key))
 end
 
 -- Recognizes tables that are marked as maps.
@@ -317,14 +332,14 @@ local function json(value, is_object, seen)
   local kind = type(value)
   if kind == "nil" or value == null then return "null" end
   if kind == "boolean" then return tostring(value) end
-  if kind == "string" then return json_string(value) end
+  if kind == "string" then return utf8.len(value) and json_string(value) or '{"$bytes":"' .. base64(value) .. '"}' end
   if kind == "number" then
     if value ~= value then return '{"$float":"nan"}' end
     if math.abs(value) == math.huge then return ('{"$float":"%s"}'):format(value > 0 and "inf" or "-inf") end
     return M.number(value)
   end
-  if kind ~= "table" then return json_string(scalar(value)) end
-  if seen[value] then error("a table that contains itself cannot be shown as JSON", 0) end
+  if kind ~= "table" then not_json("a " .. kind) end
+  if seen[value] then not_json "a table that contains itself" end
   seen[value] = true
   local parts = {}
   local as_list = is_list(value) and not is_object(value)
@@ -332,6 +347,9 @@ local function json(value, is_object, seen)
     for i, item in ipairs(value) do parts[i] = json(item, is_object, seen) end
   else
     for i, key in ipairs(M.sorted_keys(value)) do
+      if type(key) ~= "string" and rawget(value, scalar(key)) ~= nil then
+        not_json(('a table with both keys %s and "%s"'):format(scalar(key), scalar(key)))
+      end
       parts[i] = json_key(key) .. ":" .. json(value[key], is_object, seen)
     end
   end
@@ -341,6 +359,7 @@ local function json(value, is_object, seen)
 end
 
 -- JSON on one line. look: { is_object = says whether a list is really a map }; default: if moonclave.object marked it.
+-- Bytes that are not UTF-8 are written as over HTTP. Raises for a value that JSON cannot hold.
 function M.json(value, look) return json(value, look and look.is_object or is_marked, {}) end
 
 -- ---- in a format ----

@@ -130,6 +130,13 @@ describe("deploy", function()
     assert.is_nil(printed:find('"refused"', 1, true))
   end)
 
+  it("shortens long values in its text, but not in JSON", function()
+    local long = app(2, 'function fsm.migrate(state) state.gone = ("x"):rep(300) .. "!" return state end')
+    assert.matches('gone  "text" %-> "x+ %.%.%.\n', (expect.exit(0, deploy(long, "--dry-run"))))
+    local printed = expect.exit(0, deploy(long, "--dry-run", "--json"))
+    assert.matches(("x"):rep(300) .. '!.*"more":false', printed)
+  end)
+
   it("says how long commands will wait, where that is long", function()
     local slow = app(2, "function fsm.migrate(state) for _ = 1, 6e7 do end return state end")
     local printed = expect.exit(0, deploy(slow, "--dry-run"))

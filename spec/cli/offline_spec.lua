@@ -2,6 +2,7 @@
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
+local screen = require "support.screen"
 local store = require "native.store"
 local uv = require "luv"
 local cluster = require "support.cluster"
@@ -154,14 +155,15 @@ describe("moonclave log", function()
     assert.are.same({}, indexes("--term=9"))
   end))
 
-  it("cuts long values short, unless all is wanted; JSON is whole", with_folder(function(folder)
+  it("cuts long values short only at a terminal, unless all is wanted", with_folder(function(folder)
     local long, list = ("x"):rep(100), {}
     for i = 1, 20 do list[i] = i end
     folder_with(folder, { command("put", { value = long }), command("put", list) })
+    local short <close> = screen.open({ cluster.program, "log", folder }, { columns = 200 })
+    short:expect(("x"):rep(60) .. '"%.%.%. %(100 bytes%) }.*12, %.%.%. 8 more }')
+    local whole <close> = screen.open({ cluster.program, "log", folder, "--all" }, { columns = 200 })
+    whole:expect('"' .. long .. '" }.*19, 20 }')
     local _, text = run("log", folder)
-    assert.is_truthy(text:find(("x"):rep(60) .. '"... (100 bytes) }', 1, true), text)
-    assert.is_truthy(text:find("12, ... 8 more }", 1, true), text)
-    _, text = run("log", folder, "--all")
     assert.is_truthy(text:find('"' .. long .. '" }', 1, true) and text:find("19, 20 }", 1, true), text)
     _, text = run("log", folder, "--json", "--first=1")
     assert.is_truthy(text:find('"payload":{"arguments":{"value":"' .. long .. '"},"command":"put"}', 1, true), text)

@@ -104,14 +104,18 @@ describe("what is shown", function()
   it("is JSON where that is asked for", function()
     assert.equal('{"a":[1,2.5,true],"b":null}', (printer.json({ a = { 1, 2.5, true } }):gsub("}$", ',"b":null}')))
     assert.equal('"\\u0001\\n\\"\\\\"', printer.json "\1\n\"\\")
-    assert.equal('"\\u00ff"', printer.json "\xff")
+    assert.equal('[{"$bytes":"/w=="},{"$bytes":"/wA="},{"$bytes:/2Fi/g==":"\u{ff}"}]',
+      printer.json { "\xff", "\xff\0", { ["\xffab\xfe"] = "\u{ff}" } })
     assert.equal("[]", printer.json {})
     assert.equal("{}", printer.json({}, { is_object = function() return true end }))
     assert.equal('{"1":"a","3":"c"}', printer.json { "a", [3] = "c" })
     assert.equal("null", printer.json(nil))
     local t = {}
     t.t = t
-    assert.error_matches(function() printer.json(t) end, "contains itself")
+    for what, value in pairs { ["contains itself"] = t, ["a function"] = print,
+      ['both keys 1 and "1"'] = { true, ["1"] = false } } do
+      assert.matches(what, select(2, pcall(printer.json, { value })).message, 1, true)
+    end
   end)
 end)
 
@@ -247,6 +251,29 @@ describe("moonclave repl", function()
     assert.is_truthy(complaint:find("is this its data folder?", 1, true), complaint)
     _, complaint = expect.exit(1, run { "127.0.0.1:1", "--json", "-e", "1" })
     assert.matches('^{"error":{"code":"unavailable","message":".+"}}\n$', complaint)
+  end)
+
+  cluster.it("fails where a node cannot return all of a result, and tells how to get it", function()
+    cluster.in_folder(function(app)
+      cluster.write_file(app .. "/fsm.lua", [[return { commands = {}, init = function()
+        local many, deep = {}, 1
+        for i = 1, 10001 do many[i] = { n = i } end
+        for _ = 1, 9 do deep = { deep } end
+        return { many = many, deep = deep }
+      end }]])
+      local c <close> = cluster.started { nodes = 1, app = app }
+      local data = c.nodes.n1.data
+      for _, expression in ipairs { "state", "state.deep", "{ 1, print }", "('x'):rep(5 << 20)",
+        "for i = 1, 20000 do print(i) end" } do
+        for _, words in ipairs { { data, "-e", expression }, { data, "-e", expression, "--json" } } do
+          local _, complaint = expect.exit(1, run(words))
+          assert.matches("too_large.*the result is not complete.*at%(INDEX%)", complaint)
+        end
+      end
+      local index = expect.exit(0, run { data, "-e", "status().applied_index" })
+      local text = expect.exit(0, run { data, "--json", "-e", ("at(%d)"):format(tonumber(index)) })
+      assert.equal(10001, select(2, text:gsub('{"n":%d+}', "")))
+    end)
   end)
 
   describe("against a cluster", function()
@@ -491,6 +518,22 @@ error "not reached"
           'for k in range(t, { from = "k1", after = "k3", reverse = true }) do print(k) end', "-e",
           'k, v = at(t, rank(t, "k3"))', "-e",
           'print(count(t, { after = "k2", to = "k9" }), v.value, unkey(key(-1, "a")))' } })
+      end
+    end)
+
+    it("prints all of a result for a program, however long, deep or wide it is", function()
+      local make = "local t = {} for i = 1, 300 do t[i] = i end for _ = 1, 12 do t = { t } end return t"
+      local text = expect.exit(0, run { address, "-e", make })
+      assert.same(load(make)(), load("return " .. text)())
+      text = expect.exit(0, run { address, "-e", '{ { key = ("k"):rep(99) .. "!", value = { { { 7 } } } } }' })
+      assert.matches(("k"):rep(99) .. "!  { { { 7 } } }", text, 1, true)
+    end)
+
+    cluster.it("fails where its output cannot be written, like every other command", function()
+      for _, words in ipairs { { "repl", address, "--json", "-e", "status()" }, { "status", "--addr", address } } do
+        local text = expect.exit(74, cluster.execute("/bin/sh",
+          { "-c", '"$0" "$@" > /dev/full', cluster.program, table.unpack(words) }))
+        assert.matches("stdout cannot be written", text)
       end
     end)
 

@@ -102,6 +102,13 @@ describe("replay", function()
     assert.are.equal(files, (shell.must("cksum %s/*", data)))
   end)
 
+  cluster.it("prints long values whole where its output is not a terminal", function()
+    local node <close> = cluster.started { nodes = 1 }
+    node:http("n1", "PUT", "/kv/a", ("x"):rep(300) .. "!")
+    node:stop "n1"
+    has(expect.exit(0, run("replay", node.nodes.n1.data)), '-> { revision = 3, value = "' .. ("x"):rep(300) .. '!" }')
+  end)
+
   cluster.it("selects by key and by index", function()
     has(expect.exit(0, run("replay", data, "--key", "prices.7")), ", 3 shown")
     has(expect.exit(0, run("replay", data, "--key", "box.inner.n")), "box.inner.n: 1 -> (none)")

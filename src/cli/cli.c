@@ -54,6 +54,10 @@ int cli_main(int argc, char **argv)
         fprintf(stderr, "moonclave: %s\n", error.text);
         status = (int)exit_status_of(error.code);
     }
+    if (status == EXIT_DONE && (fflush(stdout) != 0 || ferror(stdout))) {
+        fprintf(stderr, "moonclave: stdout cannot be written, so the output is not complete\n");
+        status = (int)exit_status_of(ERROR_IO);
+    }
     buffer_deinit(&options);
     struct mp_reader reader = mp_reader_of(buffer_slice(&next));
     uint32_t one;

@@ -217,8 +217,16 @@ static int write_one(lua_State *L)
     return 0;
 }
 
+/* If the text stands for the contents of a table, or for a string that is too long, the result counts as cut. */
 static int write_as_text(lua_State *L)
 {
+    bool shows_itself = lua_istable(L, 1) && luaL_getmetafield(L, 1, "__tostring") != LUA_TNIL;
+    if (lua_type(L, 1) == LUA_TSTRING) {
+        current->cut = true;
+        mp_write_text(current->out, "...");
+        return 0;
+    }
+    if (!shows_itself && (lua_istable(L, 1) || console_is_handle(L, 1))) current->cut = true;
     bool has_address = lua_isfunction(L, 1) || lua_isthread(L, 1); /* which is of no use to people */
     if (has_address)
         lua_pushstring(L, luaL_typename(L, 1));
@@ -252,7 +260,10 @@ static void write_result(struct console *console, lua_State *from, int first, st
     for (int i = 0; i < count; i++) {
         lua_pushvalue(from, first + i);
         lua_xmove(from, L, 1);
-        if (!attempt(L, write_one) && !attempt(L, write_as_text)) mp_write_nil(&values);
+        if (!attempt(L, write_one) && !attempt(L, write_as_text)) {
+            result.cut = true;
+            mp_write_nil(&values);
+        }
         lua_pop(L, 1);
     }
     current = NULL;

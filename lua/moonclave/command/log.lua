@@ -3,6 +3,7 @@ local fail = require "moonclave.cluster".fail
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
 local printer = require "moonclave.printer"
+local tty = require "moonclave.tty"
 
 local TYPES = "noop, configuration, init, deploy, command, session, settings, skip, restore"
 
@@ -16,11 +17,10 @@ local function open_app(payload)
   return { hash = ("%016x"):format(hash), files = files }
 end
 
-local function json_of(entry, all)
+local function json_of(entry)
   if entry.damaged then return printer.json(entry) end
   local app = open_app(entry.payload)
   if app then entry.payload.bundle = app end
-  for path, text in pairs(app and not all and app.files or {}) do app.files[path] = #text end
   entry.payload = entry.payload == nil and channel.null or entry.payload
   entry.time = time_of(entry.time_ms)
   entry.servers, entry.outgoing, entry.raw = nil, nil, nil
@@ -111,7 +111,7 @@ gone. The folder of one node does not tell whether its newest entries are commit
     { "type", "entries of this type: command, configuration, session ...", value = "TYPE" },
     { "term", "entries of this term", value = "T", least = 1, most = math.maxinteger },
     { "grep", "entries that contain this text, as --all prints them", value = "TEXT" },
-    { "all", "print everything in full; with --json also the text of the app's files" },
+    { "all", "print long values in full at a terminal, too" },
     { "json", "one JSON object a line" },
   },
   line_of = line_of, -- for replay
@@ -131,12 +131,12 @@ gone. The folder of one node does not tell whether its newest entries are commit
       end, true)
       shown = 0
     end
+    local all = options.all or not tty.isatty(1)
     if not options.json then print_head(about) end
     folder:entries(from, options.to, function(entry)
       if not is_wanted(entry, options) then return false end
       shown, damaged = shown + 1, damaged + (entry.damaged and 1 or 0)
-      io.write(options.json and json_of(entry, options.all) or
-        line_of(entry, #tostring(about.last_entry), options.all), "\n")
+      io.write(options.json and json_of(entry) or line_of(entry, #tostring(about.last_entry), all), "\n")
       return shown == options.first
     end)
     if damaged > 0 then

@@ -8,6 +8,7 @@ local log = require "moonclave.command.log"
 local mirror = require "moonclave.shell.mirror"
 local printer = require "moonclave.printer"
 local replicas = require "moonclave.replica"
+local tty = require "moonclave.tty"
 
 local SHOWN = 20 -- changes of one entry, without --all
 
@@ -214,6 +215,7 @@ function Run:check(snapshot)
 end
 
 local function replay(options)
+  options.all = options.all or not tty.isatty(1)
   local run = setmetatable({ options = options, shown = 0, key = options.key and parse_key(options.key),
     bundle = options.app and read_app(options.app), real = replicas.new(), next = options.app and replicas.new() }, Run)
   local file <close> = io.open(options[1], "rb")
@@ -267,7 +269,7 @@ node has kept. The first line tells which entries there are.
     { "key", "only changes at or below this key of the state", value = "PATH" },
     { "app", "show the answers and values that differ with this app", value = "APP" },
     { "backup", "start from the state in this backup", value = "FILE" },
-    { "all", "print all changes, and values in full" },
+    { "all", "print all changes, and values in full, at a terminal too" },
     { "json", "one JSON object a line" },
   },
   run = replay,

@@ -23,7 +23,7 @@ end
 local function shown(one, name)
   local keys = one[name .. "_keys"]
   if keys then return ("{ %d keys }"):format(keys) end
-  if one[name] ~= nil then return cut(printer.line(one[name])) end
+  if one[name] ~= nil then return printer.line(one[name], true) end
 end
 
 local function differences(changes)
@@ -31,7 +31,7 @@ local function differences(changes)
   for i, one in ipairs(changes.first) do
     local before, after = shown(one, "before"), shown(one, "after")
     if before == "{}" and after == "{}" then before, after = printer.json(one.before), printer.json(one.after) end
-    list[i] = { change = one.change, path = cut(printer.path(one.path)), before = before, after = after }
+    list[i] = { change = one.change, path = printer.path(one.path), before = before, after = after }
   end
   return list
 end
@@ -64,7 +64,7 @@ function M.complete(found)
   local changes, commands, worst = trial.changes, trial.commands, failing(trial)[1]
   report.state = { added = changes.added, removed = changes.removed, changed = changes.changed,
     index = found.about.index, bytes_before = trial.bytes_before, bytes_after = trial.bytes_after,
-    first = differences(changes) }
+    first = differences(changes), more = changes.more or false }
   report.takes_ms = trial.took_ms
   report.tried = { commands = commands.tried, failed_after = commands.after, failed_before = commands.before,
     error = worst and worst.error }
@@ -107,10 +107,10 @@ local function add_state(lines, found)
   add(lines, "state     items: %d added, %d removed, %d changed; %s -> %s (as of index %d)", state.added, state.removed,
     state.changed, backups.bytes(state.bytes_before), backups.bytes(state.bytes_after), state.index)
   for _, one in ipairs(state.first) do
-    add(lines, "          %s %s  %s%s%s", SIGNS[one.change], one.path, one.before or "",
-      one.change == "changed" and " -> " or "", one.after or "")
+    add(lines, "          %s %s  %s%s%s", SIGNS[one.change], cut(one.path), cut(one.before or ""),
+      one.change == "changed" and " -> " or "", cut(one.after or ""))
   end
-  if found.trial.changes.more then add(lines, "            ... and more") end
+  if state.more then add(lines, "            ... and more") end
 end
 
 local function add_commands(lines, found)

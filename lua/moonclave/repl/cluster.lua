@@ -103,7 +103,7 @@ local function event_line(session, event)
   local ms = event.time_ms
   local time = ms and ("%s.%03d"):format(os.date("%H:%M:%S", ms // 1000), ms % 1000) or "-"
   return ("%s %-4s %-14s %s"):format(time, event.node or "-", event.type, printer.lua(event.data, {
-    colours = session.look.colours, width = math.huge,
+    colours = session.look.colours, width = math.huge, whole = session.look.whole,
   }))
 end
 

@@ -25,6 +25,9 @@ local RESULTS_KEPT = 100
 local SOURCES_KEPT = 1000
 local APP_AGAIN_S = 5.0
 local INSIDE_S = 90.0 -- the node limits processor time, which can take much longer on a busy machine
+local CUT = "the result is not complete: a node returns only plain data, with up to 10000 keys and 8 levels of the " ..
+  "state in 4 MiB, and prints up to 64 KiB. Read a part with range(), or the whole state with at(INDEX), where " ..
+  "INDEX is the number that status().applied_index shows"
 
 local function new_environment()
   local env = { _VERSION = _VERSION }
@@ -40,7 +43,7 @@ local function new_environment()
 end
 
 -- options: client; addresses; program: the program's name for messages that show a shell command; print(text);
--- ask(question) -> boolean, or nil if there is no terminal; yes: do not ask; look: { format, colours, width }.
+-- ask(question) -> boolean, or nil if there is no terminal; yes: do not ask; look: as for printer.show.
 function session.new(options)
   local self = setmetatable({
     client = options.client, addresses = options.addresses, look = options.look or {}, print_line = options.print,
@@ -174,6 +177,8 @@ function session:inside(text)
   end
   if err then raise(err) end
   if result.output and result.output ~= "" then self:print((result.output:gsub("\n$", ""))) end
+  local must_be_whole = self.look.whole or self.look.format == "json"
+  if result.cut and must_be_whole then raise { code = "too_large", message = CUT } end
   if result.cut then self.was_cut = true end
   return table.unpack(result.values, 1, result.count)
 end

@@ -56,6 +56,7 @@ local function show(console, results, seconds)
   local text = table.concat(texts, "\n")
   if not console.shows_time then
     if results.n > 0 then write(text) end
+    if session.was_cut then write "-- cut" end
     return
   end
   local plain = text:gsub("\27%[[%d;]*m", "")
@@ -64,7 +65,7 @@ local function show(console, results, seconds)
     write(text .. (" "):rep(room) .. timing(console, seconds))
   else
     if results.n > 0 then write(text) end
-    if results.n > 0 or seconds > 0.1 then write(timing(console, seconds)) end
+    if results.n > 0 or seconds > 0.1 or session.was_cut then write(timing(console, seconds)) end
   end
 end
 
