@@ -90,6 +90,40 @@ describe("a backup", function()
     assert.equal("ok", (w.n2:told(asked)))
   end)
 
+  it("that is stale holds what the node had committed before its restart, or is refused", function()
+    local w <close> = cluster()
+    w.n2:order "snapshot"
+    write(w, 5)
+    w:advance(150)
+    local committed = w.n2.host:status().applied_index
+    w:kill "n2"
+    w.n2:start()
+    local asked = ask(w.n2, { stale = true })
+    w:advance(3200)
+    local code, body = w.n2:told(asked)
+    assert.equal("unavailable", code)
+    assert.matches(("would lack entries %d to %d of its log"):format(committed - 4, committed), body.message)
+    asked = ask(w.n2, { stale = true })
+    w:advance(500)
+    w:connect_all()
+    w:advance(1000)
+    code, body = w.n2:told(asked)
+    assert.same({ "ok", committed }, { code, body.index })
+  end)
+
+  it("that is stale waits until a starting node has replayed its log", function()
+    local w <close> = lone()
+    w.n1:order "snapshot"
+    write(w, 5)
+    local committed = w.n1.host:status().applied_index
+    w.n1:restart()
+    local asked = ask(w.n1, { stale = true })
+    w:advance(2500)
+    local code, body = w.n1:told(asked)
+    assert.equal("ok", code)
+    assert.is_true(body.index >= committed)
+  end)
+
   it("of a node that is blank is refused at its deadline, like whatever waits for a leader", function()
     local w <close> = world.new { nodes = 3, settings = NEVER }
     w.n1:start()

@@ -1,12 +1,18 @@
 /*
  * A backup is a snapshot that operators copy from a node. Any node can take one. For a linearizable backup the node
- * first confirms, like a query, that it has applied everything acknowledged before the request. The answer has all data
- * for the head of the backup file; the bytes are read from the snapshot file by the owner of the host.
+ * first confirms, like a query, that it has applied everything acknowledged before the request. For a stale backup it
+ * first applies everything that it has committed, also before its last start. The answer has all data for the head of
+ * the backup file; the bytes are read from the snapshot file by the owner of the host.
  */
 #include "host/replica/replica.h"
 
 #include "base/mp.h"
 #include "raft/snapshot_meta.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define LEADER_TIMEOUTS 3 /* election timeouts that a stale backup waits for a leader, if it needs one */
 
 bool snapshot_is_asked(const struct waiter *waiter)
 {
@@ -18,12 +24,45 @@ bool backup_is_asked(const struct waiter *waiter)
     return is_order(waiter, "backup", NULL);
 }
 
-/* Without a leader the request waits, like a query. */
+static void refuse_incomplete(struct host *host, struct waiter *waiter, raft_index needed)
+{
+    char text[ERROR_TEXT_MAX];
+    snprintf(text, sizeof text,
+             "a backup of this node would lack entries %" PRIu64 " to %" PRIu64 " of its log, which it %s",
+             host->apply->applied + 1, needed,
+             host->skips->halted ? "cannot apply because it has halted: see `moonclave health`"
+             : host->disk_full   ? "cannot apply while its disk is full: free some space, or back up another node"
+                                 : "cannot apply without a leader since its restart: back up another node, or start a "
+                                   "majority. If the majority is lost, use `moonclave recover`");
+    answer_error(host, waiter, host->disk_full ? ERROR_DISK_FULL : ERROR_UNAVAILABLE, text);
+}
+
+/* A node that starts does not know exactly how much of its log it had committed. So all entries that it found must be
+ * applied, or replaced by a leader. */
+static void route_stale(struct host *host, struct waiter *waiter)
+{
+    const struct apply *apply = host->apply;
+    raft_status(host->raft, &host->status);
+    if (waiter->least_index == 0) waiter->least_index = apply->committed;
+    raft_index needed = apply->found < host->status.last_index ? apply->found : host->status.last_index;
+    if (needed < waiter->least_index) needed = waiter->least_index;
+    bool waited = host->now_us >= waiter->arrived_us + timeouts_us(host, LEADER_TIMEOUTS);
+    if (apply->applied >= needed || state_drifted(host))
+        snapshot_ask(host, waiter);
+    else if (host->skips->halted || (waited && apply->applied == apply->committed))
+        refuse_incomplete(host, waiter, needed);
+    else
+        park(host, waiter, retry_at(host));
+}
+
+/* Without a leader a linearizable backup waits, like a query. */
 void snapshot_route(struct host *host, struct waiter *waiter)
 {
-    bool confirms = backup_is_asked(waiter) && waiter->consistency != CONSISTENCY_STALE;
-    if (!confirms) {
+    bool stale = waiter->consistency == CONSISTENCY_STALE;
+    if (!backup_is_asked(waiter) || (stale && host->raft == NULL)) {
         snapshot_ask(host, waiter);
+    } else if (stale) {
+        route_stale(host, waiter);
     } else if (raft_id_none(&host->leader)) {
         park(host, waiter, waiter->deadline_us);
     } else {
@@ -43,6 +82,10 @@ void backup_answer(struct host *host, struct waiter *waiter)
 {
     const struct snapshots *snapshots = host->snapshots;
     struct buffer *body = &host->scratch;
+    if (snapshots->index < waiter->least_index) { /* a repair has taken the state back */
+        arrive_again(host, waiter);
+        return;
+    }
     buffer_clear(body);
     struct mp_map map = mp_map_begin(body);
     /* Hashes are signed 64-bit integers here. */

@@ -30,6 +30,7 @@ struct apply {
     raft_index applied;      /* by the machine */
     raft_index reported;     /* to the core */
     raft_index committed;    /* the last index that the core gave out to apply */
+    raft_index found;        /* the last index of the log when this process started */
     raft_term term;          /* of the last applied entry */
     uint64_t log_chain;      /* the log's chain at that entry */
     struct raft_entry *held; /* entries read from the disk, from held_at on */
@@ -102,6 +103,8 @@ void clock_note(struct host *host, uint64_t stamp_ms); /* the time is at least t
 void settings_begin(struct host *host, const struct setting_sources *sources);
 void settings_change_own(struct host *host, const struct settings_change *change); /* this node's */
 enum error_code settings_applied(struct host *host, const struct raft_entry *entry);
+/* Changes replicated settings from the entry after `index` on. The caller has checked the change. */
+void settings_change_replicated(struct host *host, const struct settings_change *change, raft_index index);
 void settings_adopt(struct host *host, const struct settings *cluster); /* the replicated settings of INIT or of a
                                                                            snapshot */
 void settings_compare(struct host *host); /* warns once about flags of this node that have no effect */
@@ -258,6 +261,8 @@ struct staged {
     uint64_t active_ms; /* replicated time of its newest entry */
     uint64_t cluster;   /* the cluster that the backup comes from */
     raft_index index;   /* the backup's index in the log of that cluster */
+    raft_term term;     /* of that entry */
+    struct settings_change change; /* of the replicated settings, made by the commit */
     uint64_t state_hash, size;
     uint64_t offset;             /* bytes received */
     struct system_intake intake; /* after its two trees the machine takes the bytes */

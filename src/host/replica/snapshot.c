@@ -40,6 +40,7 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
                      "`moonclave restore --abort`");
     } else {
         waiter->number = 0;
+        waiter->least_index = host->apply->applied;
         waiter_move(&host->waiters, waiter, WAITER_SNAPSHOT);
     }
 }

@@ -64,6 +64,7 @@ struct waiter {
     uint64_t session, sequence;
     struct provenance provenance;
     raft_term fence;          /* request.term */
+    raft_index least_index;   /* a backup must hold the log up to here; 0: not decided yet */
     uint64_t again_until_us;  /* a command may be sent again until then; 0: never */
     uint8_t attempts;         /* number of forwards */
     bool uncertain;           /* an earlier attempt without an answer may have been proposed */
