@@ -18,7 +18,7 @@ fsm.arguments = {
 
 local function refuse(code, message) return nil, { code = code, message = message } end
 
--- The item's revision is ctx.index, the command's index in the log.
+-- The item's revision is ctx.index, which grows with each command.
 local function write(state, key, value, ctx)
   if type(key) ~= "string" or key == "" then return refuse("bad_request", "a key is a string that is not empty") end
   if type(value) ~= "string" then return refuse("bad_request", "a value is a string") end

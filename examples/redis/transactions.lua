@@ -40,7 +40,7 @@ registry.command("WATCH", -2, function(state, args, ctx, database)
   local keys, watched, tokens = keyspace.of(state, database), state.watched, {}
   for i, name in ipairs(args) do
     local place = key(database, name)
-    watched[place] = watched[place] or keyspace.serial(state)
+    watched[place] = watched[place] or ctx.index + keyspace.serial(state) -- a restore takes only the serial back
     expire(watched, place, ctx.time + WATCH_MS)
     tokens[i] = { database = database, name = name, mark = watched[place], exists = keys[name] ~= nil }
   end

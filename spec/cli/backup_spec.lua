@@ -6,6 +6,7 @@ local expect = require "support.expect"
 local fake_nodes = require "support.fake_nodes"
 local formats = require "native.formats"
 local merged = require "support.merged"
+local shim = require "support.shim"
 local uv = require "luv"
 local wire = require "native.wire"
 local moonclave = cluster.moonclave
@@ -28,20 +29,21 @@ end
 
 -- Written at format level 1: a state of {a = 1, b = {true, "text"}}, a session, a key.
 local GOLDEN = base64 [[
-  bWNCMQEAAAAAAAEAyQAAAPzsEeshDbePL0tTFqIBAAA3iXoli4Yg+Zm5KWKype+5AQAAAAEAAAAFAAAAAAAAAAEAAAAAAAAAB5947pZVyQDp
-  yvNNUdK5ZKje4Uin6FhTEQMAAAAAAAAAAAAAAAAAAHkAAAAAAAAA9kbpUrRyiHiEqG91dGdvaW5nkKhwcmV2aW91cwCnc2VydmVyc5GGqWFk
-  ZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzVa5omlkom4xq2luY2FybmF0aW9uzyl2K4uWCLxZpmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3Zl
-  cnNpb24BCsm8TBkLf0WHo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh2XRsb2NhbCBmc20gPSB7IGNvbW1hbmRzID0ge30gfQpmdW5j
+  bWNCMQEAAAAAAAEAyQAAAD+JnG1f9nHHdHClsKIBAAA3iXoli4Yg+TRRBVD5NpI5AQAAAAEAAAAFAAAAAAAAAAEAAAAAAAAASzqJDWmf2rCF
+  OHXEtVaIBtKVzio+D9sToQMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAJXY3yGHNqD+EqG91dGdvaW5nkKhwcmV2aW91cwCnc2VydmVyc5GGqWFk
+  ZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzVa5omlkom4xq2luY2FybmF0aW9uz4Ej9fYMLAXNpmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3Zl
+  cnNpb24Be5HIVa3CGR6Jo2FwcIWmYnVuZGxlxJ2DpWZpbGVzgadmc20ubHVh2XRsb2NhbCBmc20gPSB7IGNvbW1hbmRzID0ge30gfQpmdW5j
   dGlvbiBmc20uY29tbWFuZHMucHV0KHN0YXRlLCBjKSBzdGF0ZVtjLmtleV0gPSBjLnZhbHVlIHJldHVybiB0cnVlIGVuZApyZXR1cm4gZnNt
-  CqRoYXNoz/kghosleok3p3ZlcnNpb24BpmNvbmZpZ8QBgKVlbnRyeYalaW5kZXgCpHNlZWTPYChRpv1dnMmoc2VxdWVuY2UAp3Nlc3Npb24A
-  pHRlcm0Bp3RpbWVfbXPPAAABohZTQn2kaGFzaNP5IIaLJXqJN6VpbmRleAKlY2hhaW7PZv7JUJeF7LyoY2xvY2tfbXPPAAABohZTSy+lZW50
-  cnmGpWluZGV4BaRzZWVk080W+mN3cFdLqHNlcXVlbmNlAKdzZXNzaW9uAKR0ZXJtAad0aW1lX21zzwAAAaIWU0svrGZvcm1hdF9sZXZlbAGo
-  c2Vzc2lvbnPT41yzDxc5b4Koc2V0dGluZ3OKr2Jsb2NrX2J5dGVzX21heM4BAAAAsmNvbW1hbmRfbWVtb3J5X21heM4QAAAAsWNvbW1hbmRf
-  c3RlcHNfbWF4zgL68IC1aWRlbXBvdGVuY3lfYnl0ZXNfbWF4zgQAAAC0aWRlbXBvdGVuY3lfa2V5c19tYXjOAAPQkLZpZGVtcG90ZW5jeV90
-  aW1lb3V0X21zzgUmXACxc2Vzc2lvbl9ieXRlc19tYXjOEAAAALJzZXNzaW9uX3RpbWVvdXRfbXPOADbugK5zZXNzaW9uX3dpbmRvd8yArHNl
-  c3Npb25zX21heM0nEIWmYWdlX21zzgBSZu2oY2xvY2tfbXPPAAABohZTSy+ka2V5c4HEEHfxcvGPgFdAObdfMqM0OPjEE6eQK5n/EPiz7WZS
-  AAAAAAAAAMOkb3BlboEEg6ZhY3RpdmXPAAABohZTSp2lZmxvb3IAp3JlcGxpZXOQp3ZlcnNpb24BgqFhAaFiksOkdGV4dG1jQkUAAAAAcF1R
-  RthgKvs=
+  CqRoYXNoz/kghosleok3p3ZlcnNpb24BpmNvbmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZNOHPfgctYZ356hzZXF1
+  ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGltZV9tc88AAAGisKVv/aRoYXNo0/kghosleok3pWluZGV4AqVjaGFpbs9S+sJUI6tT0qhjbG9ja19t
+  c88AAAGisKVwdKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZM9NITIyiUUI6ahzZXF1ZW5jZQCnc2Vzc2lvbgCkdGVybQGndGlt
+  ZV9tc88AAAGisKVwdKxmZW5jZV9vZmZzZXQArGZvcm1hdF9sZXZlbAGuc2Vzc2lvbl9vZmZzZXTPAAIc9+By1hmoc2Vzc2lvbnPPCH+Ocd/F
+  7meoc2V0dGluZ3OMr2Jsb2NrX2J5dGVzX21heM4BAAAAsmNvbW1hbmRfbWVtb3J5X21heM4QAAAAsWNvbW1hbmRfc3RlcHNfbWF4zgL68IC1
+  aWRlbXBvdGVuY3lfYnl0ZXNfbWF4zgQAAAC0aWRlbXBvdGVuY3lfa2V5c19tYXjOAAPQkLZpZGVtcG90ZW5jeV90aW1lb3V0X21zzgUmXACy
+  bWlncmF0ZV9tZW1vcnlfbWF4zkAAAACxbWlncmF0ZV9zdGVwc19tYXjOdzWUALFzZXNzaW9uX2J5dGVzX21heM4QAAAAsnNlc3Npb25fdGlt
+  ZW91dF9tc84ANu6ArnNlc3Npb25fd2luZG93zICsc2Vzc2lvbnNfbWF4zScQhaZhZ2VfbXPOAFJlzqhjbG9ja19tc88AAAGisKVwdKRrZXlz
+  gcQYcTbrnTCvUKlbBDWs58RSOgAAAAAAAAAAxBunkCuZ/xD4swAAAAAAAAAAzmVSAAAAAAAAAMOkb3BlboHPAAIc9+By1h2EpmFjdGl2Zc8A
+  AAGisKVwbKVmbG9vcgClb3duZXIAp3JlcGxpZXOAp3ZlcnNpb24BgqFhAaFiksOkdGV4dG1jQkUAAAAA5JGTkYqcfiQ=
 ]]
 
 local function with_file(bytes, body)
@@ -91,18 +93,18 @@ describe("a backup's bytes", function()
   it("are those of format level 1", function()
     local found = by_the_page(GOLDEN)
     assert.equal(5, found.meta.index)
-    assert.equal(1795670887215, found.time_ms)
+    assert.equal(1798259961972, found.time_ms)
     assert.equal("\x82\xa1a\x01\xa1b\x92\xc3\xa4text", found.data:sub(-13))
     local text = expect.exit(0, verify(GOLDEN, "--json"))
-    for _, field in ipairs { '"app":"f920868b257a8937"', '"bytes":785', '"checksum":"b9efa5b26229b999"',
-      '"cluster":"8fb70d21eb11ecfc"', '"index":5', '"items":3', '"keys":1', '"sessions":1', '"term":1',
+    for _, field in ipairs { '"app":"f920868b257a8937"', '"bytes":929', '"checksum":"399236f950055134"',
+      '"cluster":"c771f65f6d9c893f"', '"index":5', '"items":3', '"keys":1', '"sessions":1', '"term":1',
       '"members":[{"address":"127.0.0.1:22201","id":"n1","role":"voter"}]', '"session_window":128',
-      '"state_hash":"5358e8a748e1dea8"', '"time_ms":1795670887215' } do
+      '"state_hash":"13db0f3e2ace95d2"', '"time_ms":1798259961972' } do
       assert.matches(field, text, 1, true)
     end
     text = expect.exit(0, verify(GOLDEN))
     assert.matches("a complete backup, all checksums and hashes match", text)
-    assert.matches("index     5, term 1, 2026-11-26 05:28:07 UTC", text, 1, true)
+    assert.matches("index     5, term 1, 2026-12-26 04:39:21 UTC", text, 1, true)
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)
 
@@ -392,6 +394,25 @@ describe("backup and restore", function()
     assert.is_true(resident() < held + 40000, resident() - held)
   end)
 
+  cluster.it("of a node that has restarted with a full disk fails, instead of holding only its snapshot", function()
+    if not shim.library() then return pending "no C compiler to make the preloaded library with" end
+    local c <close> = cluster.started { nodes = 1, flags = flags(), wrap = shim.wrap }
+    assert.equal(200, c:http("n1", "POST", "/v1/snapshot").status)
+    for i = 1, 20 do assert.is_true(put(c, "n1", "k" .. i, "v")) end
+    c:kill "n1"
+    shim.set(c, "n1", { full = true })
+    c:launch "n1"
+    cluster.eventually("it answers", function() return c:status "n1" end)
+    local path = c.folder .. "/kv.backup"
+    local text = expect.exit(1, moonclave("backup", path, "--consistency=stale", "--addr", c:address "n1"))
+    assert.matches("would lack entries 3 to 22 of its log, which it cannot apply while its disk is full", text)
+    assert.is_nil(uv.fs_stat(path))
+    shim.set(c, "n1", {})
+    cluster.eventually("it is ready", function() return c:ready "n1" end)
+    text = expect.exit(0, moonclave("backup", path, "--consistency=stale", "--json", "--addr", c:address "n1"))
+    assert.is_true(number(text, "index") >= 22)
+  end)
+
   cluster.it("refuses a folder as the file, and a consistency that there is not, before it asks anybody", function()
     local folder = cluster.folder()
     local code, text = moonclave("backup", folder, "--addr", "127.0.0.1:1")
@@ -456,8 +477,8 @@ describe("Ctrl-C", function()
   end
 
   local function restore(at, changes)
-    local answers = merged({ status = {}, begin = { id = 7 }, chunk = { bytes = 1 }, commit = { index = 9 },
-      abort = { id = 7 } }, changes)
+    local answers = merged({ status = {}, config = { settings = {} }, begin = { id = 7 }, chunk = { bytes = 1 },
+      commit = { index = 9 }, abort = { id = 7 } }, changes)
     local code, text, asked
     with_file(GOLDEN, function(path) code, text, asked = interrupted(at, answers, "restore", path, "--yes") end)
     return code, text, asked
@@ -467,23 +488,24 @@ describe("Ctrl-C", function()
     local code, text, asked = restore "chunk"
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
-    assert.equal("members status begin chunk abort", asked)
+    assert.equal("members status config begin chunk abort", asked)
     code, text, asked = restore "begin" -- what is begun is ended, too
     assert.equal(1, code)
     assert.matches("interrupted: the cluster is as it was", text)
-    assert.equal("members status begin abort", asked)
+    assert.equal("members status config begin abort", asked)
   end)
 
   it("while it is asked to switch takes nothing back: what is done is told", function()
     local text, asked = expect.exit(0, restore "commit")
     assert.matches("restored at index 9", text)
-    assert.equal("members status begin chunk commit", asked)
+    assert.equal("members status config begin chunk commit", asked)
   end)
 
   it("is not needed where less time is given than one attempt takes", function()
     with_file(GOLDEN, function(path)
       local began = uv.hrtime()
-      local code = interrupted("nothing", { status = {}, begin = "silence" }, "restore", path, "--yes", "--timeout=1")
+      local answers = { status = {}, config = { settings = {} }, begin = "silence" }
+      local code = interrupted("nothing", answers, "restore", path, "--yes", "--timeout=1")
       assert.equal(1, code)
       assert.is_true(uv.hrtime() - began < 9e9) -- an attempt may take ten seconds
     end)

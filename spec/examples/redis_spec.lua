@@ -160,6 +160,17 @@ describe("in one machine, examples/redis", function()
     assert.equal(bytes, machine:bytes())
   end)
 
+  it("fails a transaction whose WATCH a restore has taken back, though the key is watched again", function()
+    call "SET k 1"
+    local tokens = call "WATCH k"
+    local restored, entry = fsm.new(), { time = now, fence_offset = 1 << 32 }
+    assert.equal("ok", restored:load(fsm.bundle "examples/redis", {}, { time = now }))
+    assert.equal("ok", (restored:apply(entry, "SET", { "k", "2" })))
+    assert.equal("ok", (restored:apply(entry, "WATCH", { "k" })))
+    local _, reply = restored:apply(entry, "EXEC", { tokens = tokens, requests = { { "PING" } } })
+    assert.same({ none = true }, reply)
+  end)
+
   it("scans each name that stays, once, while others come and go", function()
     for scan, change in pairs {
       ["SCAN"] = { "SET %s 1", "DEL %s" }, ["HSCAN h"] = { "HSET h %s 1", "HDEL h %s" },

@@ -9,9 +9,10 @@ end
 describe("a follower", function()
   it("passes commands and queries on to the leader, and the answers back", function()
     local w <close> = world.elected()
-    w.n2:submit("\x91\xA4open", { kind = "session" }) -- at index 3
+    local opened = w.n2:submit("\x91\xA4open", { kind = "session" })
     w:settle()
-    local t = w.n2:submit("x", { session = 3, sequence = 4 })
+    local session = select(2, w.n2:told(opened)).session
+    local t = w.n2:submit("x", { session = session, sequence = 4 })
     local r = w.n2:submit "reject x"
     w:settle()
     assert.are.equal("ok done 1 x", w.n2:answer(t))
@@ -20,7 +21,7 @@ describe("a follower", function()
     w:settle()
     assert.are.equal("ok answer 2 q", w.n3:answer(q))
     local entry = w.n1.machine.commands[1].entry
-    assert.are.same({ 3, 4 }, { entry.session, entry.sequence })
+    assert.are.same({ session, 4 }, { entry.session, entry.sequence })
     assert.are.equal(3, w.n2:counters().forwards)
     assert.are.equal(0, w.n2:counters().proposals)
   end)

@@ -53,11 +53,13 @@ describe("commands of one turn", function()
 
   it("carry their session and sequence to the state machine", function()
     local w <close> = single()
-    w.n1:submit("\x91\xA4open", { kind = "session" }) -- at index 3
-    w.n1:submit("a", { session = 3, sequence = 9 })
+    local opened = w.n1:submit("\x91\xA4open", { kind = "session" })
+    w:settle()
+    local session = select(2, w.n1:told(opened)).session
+    w.n1:submit("a", { session = session, sequence = 9 })
     w:settle()
     local entry = w.n1.machine.commands[1].entry
-    assert.are.same({ 3, 9 }, { entry.session, entry.sequence })
+    assert.are.same({ session, 9 }, { entry.session, entry.sequence })
   end)
 
   it("of any size keep their bytes", function()

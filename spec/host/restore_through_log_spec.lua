@@ -30,7 +30,8 @@ local function step(w, node, ...)
 end
 
 local function begin(w, backup, node, nonce)
-  local code, body = step(w, node or w.n1, "begin", nonce or 7, backup.cluster, formats.meta_encode(backup.meta))
+  local code, body = step(w, node or w.n1, "begin", nonce or 7, backup.cluster, formats.meta_encode(backup.meta),
+    backup.settings)
   return body.id, code, body
 end
 
@@ -467,6 +468,30 @@ describe("what is restored", function()
     assert.equal(128, select(2, w.n1:told(ticket)).window)
   end)
 
+  it("changes the settings that are named at the commit, on all nodes, or not at all", function()
+    local w <close> = cluster()
+    local backup = backup_of(w)
+    for _, wrong in ipairs { { heartbeat_ms = 50 }, { session_window = 0 }, { revoked = "ann" }, "text" } do
+      backup.settings = wrong
+      assert.equal("bad_request", select(2, begin(w, backup)))
+    end
+    backup.settings = { session_window = 5, command_memory_max = 1 << 20 } -- less than block_bytes_max
+    local id = begin(w, backup)
+    send(w, backup, id)
+    local code, body = step(w, w.n1, "commit", id)
+    assert.equal("bad_request", code)
+    assert.matches("nothing has changed: command_memory_max is 1048576", body.message)
+    backup.settings = { session_window = 5, idempotency_timeout_ms = 600000 }
+    id = begin(w, backup)
+    send(w, backup, id)
+    assert.equal(128, w.n2.settings.session_window)
+    assert.equal("ok", (step(w, w.n1, "commit", id)))
+    for _, node in ipairs(w.nodes) do
+      assert.same({ 5, 600000 }, { node.settings.session_window, node.settings.idempotency_timeout_ms })
+    end
+    all_agree(w)
+  end)
+
   it("is nothing where the app in it does not load", function()
     local from <close> = world.new { nodes = 1, settings = NEVER }
     from.n1.options.bundle = "BROKEN"
@@ -495,6 +520,76 @@ describe("what is restored", function()
     write(w, 1)
     all_agree(w)
     for _, node in ipairs(w.nodes) do assert.equal("put 1,put 2,put 1", bodies(node)) end
+  end)
+end)
+
+describe("the fences after a restore", function()
+  local YEAR_MS = 365 * 86400000
+  local IN_2030 = (2030 - 1970) * YEAR_MS
+
+  local function at(wall_ms)
+    local w = world.new { nodes = 1, settings = NEVER }
+    w.wall = wall_ms
+    w:bootstrap()
+    w:elect "n1"
+    w:settle()
+    return w
+  end
+
+  -- ctx.index and ctx.term of a new command.
+  local function fences(w)
+    write(w, 1)
+    local entry = w.n1.machine.commands[#w.n1.machine.commands].entry
+    return entry.fence_offset + entry.index, entry.fence_offset + entry.term
+  end
+
+  local function restored(backup, wall_ms)
+    local w <close> = at(wall_ms)
+    restore(w, backup)
+    local index, term = fences(w)
+    return math.min(index, term), backup_of(w)
+  end
+
+  it("leave room for a million entries a second since the backup, whichever backup was restored before", function()
+    local w <close> = at(IN_2030)
+    local early = backup_of(w)
+    w:pass(5000)
+    write(w, 1)
+    local late, last = backup_of(w), 0
+    for i, backup in ipairs { late, early, early, late } do
+      local fence = restored(backup, IN_2030 + 10000 * i)
+      assert.is_true(fence > last + 9 * 1000000)
+      last = fence
+    end
+  end)
+
+  it("leave a wide margin when the clocks are behind, and still grow from one restore to the next", function()
+    local w <close> = at(IN_2030)
+    local first, backup = restored(backup_of(w), IN_2030)
+    local second = restored(backup, IN_2030 - 30 * YEAR_MS)
+    assert.is_true(second > first + 4e9)
+    assert.is_true(restored(backup, IN_2030 + 10000) > second + 9 * 1000000)
+  end)
+
+  it("never go back in a cluster that is further than the backup, and refuse a task's former term", function()
+    local w <close> = at(IN_2030)
+    local first = backup_of(w)
+    for _ = 1, 3 do restore(w, backup_of(w)) end
+    local index, term = fences(w)
+    restore(w, first)
+    local index_after, term_after = fences(w)
+    assert.is_true(index_after > index + 4e9 and term_after > term + 4e9)
+    assert.matches("^not_leader", w.n1:request("put stale", { term = term }))
+    assert.matches("^ok", w.n1:request("put current", { term = term_after }))
+  end)
+
+  it("stay far below 2^53 after many restores, and below it with clocks that are centuries ahead", function()
+    local w <close> = at(IN_2030)
+    local fence, backup = 0, backup_of(w)
+    for i = 1, 100 do fence, backup = restored(backup, IN_2030 + i * YEAR_MS // 10) end
+    assert.is_true(fence < 2 ^ 49)
+    for _ = 1, 3 do fence, backup = restored(backup, IN_2030 + 5000 * YEAR_MS) end
+    assert.is_true(fence < 2 ^ 52 + 2 ^ 40)
   end)
 end)
 

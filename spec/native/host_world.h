@@ -326,6 +326,7 @@ static inline void push_stamps(lua_State *L, const struct machine_entry *entry)
     lua_createtable(L, 0, 6);
     set_u64(L, "index", entry->index);
     set_u64(L, "term", entry->term);
+    set_u64(L, "fence_offset", entry->fence_offset);
     set_u64(L, "time_ms", entry->time_ms);
     set_u64(L, "seed", entry->seed);
     set_u64(L, "session", entry->session);

@@ -125,7 +125,7 @@ static int session(lua_State *L)
     struct box *box = check_box(L);
     struct raft_entry entry = check_entry(L);
     struct buffer reply = {0};
-    return push_answer(L, sessions_apply(&box->sessions, &box->settings, &entry, &reply), &reply);
+    return push_answer(L, sessions_apply(&box->sessions, &box->settings, &entry, 0, &reply), &reply);
 }
 
 static int encode(lua_State *L)

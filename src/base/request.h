@@ -35,7 +35,7 @@ struct request {
     uint64_t sequence;   /* from 1 to INT64_MAX in a session: repeating it returns the first reply */
     uint32_t timeout_ms; /* 0: the setting request_timeout_ms */
     struct slice body;
-    uint64_t term; /* a fence: only this node may do the request, as the leader of this term. 0: any leader may */
+    uint64_t term; /* a fence: only this node may do the request, if this is its host_fence_term. 0: any leader may */
     struct provenance provenance; /* used only by SESSION, KEYED, and a command in a session */
 };
 

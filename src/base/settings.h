@@ -128,6 +128,9 @@ enum error_code settings_check(const struct settings *settings, struct error *er
  * every node decides the same. Does not check whether a setting is live. */
 enum error_code settings_check_change(const struct settings *before, const struct settings *after, bool replicated,
                                       struct error *error);
+/* The same, but settings that may only grow are allowed to shrink. */
+enum error_code settings_check_combinations(const struct settings *before, const struct settings *after,
+                                            bool replicated, struct error *error);
 /* Why the setting cannot change while running, for people; null: it can. */
 const char *settings_why_fixed(const struct setting_row *row);
 

@@ -106,6 +106,12 @@ enum error_code settings_check_change(const struct settings *before, const struc
         return error_set(error, ERROR_USAGE, "%s is %" PRIu64 " and can only grow while the cluster runs: %s", name,
                          value_of(before, name), growing[i].why);
     }
+    return settings_check_combinations(before, after, replicated, error);
+}
+
+enum error_code settings_check_combinations(const struct settings *before, const struct settings *after,
+                                            bool replicated, struct error *error)
+{
     for (size_t i = 0; i < RULES; i++) {
         const struct rule *rule = &rules[i];
         bool changes = value_of(before, rule->large) != value_of(after, rule->large) ||

@@ -7,7 +7,7 @@
  *                             members = list of { address, id, role }, sessions, settings, state_hash, term, time_ms }.
  *                             Hashes and the cluster are 16 hexadecimal digits.
  *   reader:system() -> app    { bundle, config, init and last = the entry that loaded the app and the last entry,
- *                             error = why the app does not load, or nil }
+ *                             fence_offset, error = why the app does not load, or nil }
  *   reader:state(take) -> hash    Calls take(bytes) for each piece of the app's state, as a state machine restores it.
  *   reader:origin() -> cluster, meta    The first step of a restore (host/replica/restore_log.c).
  *   reader:history() -> bytes The history after the backup, or nil.
@@ -215,6 +215,7 @@ static int get_system(lua_State *L)
     lua_createtable(L, 0, 5);
     set_slice(L, "bundle", system_bundle(&trees->system));
     if (value_push_data(L, &config)) lua_setfield(L, -2, "config");
+    set_u64(L, "fence_offset", trees->system.fence_offset);
     set_entry(L, "init", &trees->restored.init);
     set_entry(L, "last", &trees->system.entry);
     if (trees->restored.app_error.size > 0) set_slice(L, "error", trees->restored.app_error);

@@ -45,6 +45,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/random.h>
+#include <time.h>
 
 #define FOLDER "moonclave.folders.folder"
 
@@ -464,12 +465,14 @@ static void set_label(struct raft_configuration *own, const char *name, uint64_t
  * The new first configuration has this node, the former cluster, and a random number, so that two recoveries never give
  * the same name. Messages of the lost servers carry the old name and are ignored (host/members/members.c), however high
  * their terms. The incarnation stays the same, since earlier configurations in the log identify the node by it.
+ * The entry's flag, time and seed move fences and session ids past those of the lost entries (host/replica/offsets.h).
  */
 static void plan(const struct folder *folder, const struct raft_server *self, struct recovery *recovery)
 {
     const struct store_overview *overview = folder->overview;
     const struct log_end *end = &folder->end;
     struct raft_configuration own;
+    struct timespec now;
     uint64_t nonce = 0;
     recovery->folder = memory_copy_text(overview->folder);
     recovery->identity = overview->meta.identity;
@@ -483,11 +486,15 @@ static void plan(const struct folder *folder, const struct raft_server *self, st
     raft_configuration_encode(&own, &recovery->first);
     raft_configuration_deinit(&own);
     recovery->cluster = host_cluster_of(buffer_slice(&recovery->first));
+    clock_gettime(CLOCK_REALTIME, &now);
+    uint64_t now_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
     recovery->entry = (struct raft_entry){
         .type = RAFT_CONFIGURATION,
+        .flags = RAFT_ENTRY_RECOVERY,
         .term = 1 + (overview->meta.hard_state.term > end->term ? overview->meta.hard_state.term : end->term),
         .index = end->index + 1,
-        .time_ms = end->time_ms,
+        .time_ms = now_ms > end->time_ms ? now_ms : end->time_ms,
+        .seed = nonce,
         .payload = {NULL, buffer_slice(&recovery->next)},
     };
     recovery->entry.chain = raft_entry_chain(&recovery->entry, end->chain);

@@ -130,7 +130,6 @@ struct node {
     raft_index leader_commit;     /* as in the last hello of a leader */
     bool exposed; /* store_is_exposed, at the start; asked again only while true, because the disk may stall */
     bool stopping, stopped;
-    raft_term led_term; /* in which this node leads; 0: it does not */
     struct tasks {
         struct worker *worker; /* runs them, or is cancelling them; null: none */
         raft_term term;        /* 0: they are cancelled */

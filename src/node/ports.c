@@ -128,8 +128,7 @@ void cancel_all(struct node *node, struct ticket_list *list)
 /* The host logs who leads; this logs every step of an election. */
 static void role(void *context, enum raft_role now, raft_term term, const struct raft_id *leader)
 {
-    struct node *node = context;
-    node->led_term = now == RAFT_LEADER ? term : 0;
+    (void)context;
     log_note_role(raft_role_name(now), term);
     log_write(LOG_LEVEL_DEBUG, "raft", "%s in term %" PRIu64 ", %s%s", raft_role_name(now), term,
               raft_id_none(leader) ? "no leader known" : "the leader is ", leader->text);

@@ -12,7 +12,7 @@
 void tasks_turn(struct node *node)
 {
     struct tasks *tasks = &node->tasks;
-    uint64_t term = node->led_term != 0 && !node->api_loading && host_ready(node->host) ? node->led_term : 0;
+    uint64_t term = !node->api_loading && host_ready(node->host) ? host_fence_term(node->host) : 0;
     if (term == tasks->term) return;
     tasks_cancel(node, tasks->worker);
     if (tasks->worker != NULL || (tasks->worker = workers_first(node)) == NULL) return;

@@ -31,11 +31,12 @@ static int context_index(lua_State *L)
     static const struct {
         const char *name;
         size_t offset;
+        bool is_fence;
     } fields[] = {
-        {"index", offsetof(struct machine_entry, index)},
-        {"term", offsetof(struct machine_entry, term)},
-        {"time", offsetof(struct machine_entry, time_ms)},
-        {"session", offsetof(struct machine_entry, session)},
+        {"index", offsetof(struct machine_entry, index), true},
+        {"term", offsetof(struct machine_entry, term), true},
+        {"time", offsetof(struct machine_entry, time_ms), false},
+        {"session", offsetof(struct machine_entry, session), false},
     };
     const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : "";
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
@@ -44,6 +45,7 @@ static int context_index(lua_State *L)
         if (state_reading) state_read_anything();
         uint64_t value;
         memcpy(&value, (const char *)&fsm_of(L)->entry + fields[i].offset, sizeof value);
+        if (fields[i].is_fence) value += fsm_of(L)->entry.fence_offset;
         lua_pushinteger(L, (lua_Integer)value);
         return 1;
     }

@@ -110,6 +110,8 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     uint64_t before = state_written(fsm->state), earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
     timers_prepare(fsm);
     int64_t id = state_get(state_annex(fsm->state), state_key_integer(PART_LAST_ID)).integer + 1;
+    /* Clients may still hold the ids of timers that were set after a restored backup was made. */
+    if (id <= (int64_t)fsm->entry.fence_offset) id = (int64_t)fsm->entry.fence_offset + 1;
     state_put(fsm->state, state_annex(fsm->state), state_key_integer(PART_LAST_ID), state_integer(id));
     store(fsm, (uint64_t)id, due_ms > earliest_ms ? due_ms : earliest_ms, state_string(buffer_slice(timer)));
     fsm_charge_written(L, before);
@@ -222,6 +224,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     }
     const struct machine_entry last = fsm->entry; /* queries see the entry that snapshots keep */
     const struct machine_entry own = {.index = entry->index, .term = entry->term, .time_ms = entry->time_ms,
+                                      .fence_offset = entry->fence_offset,
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
     fsm->timer = timer->id;
     fsm->due_ms = timer->due_ms;

@@ -6,6 +6,7 @@ local backups = require "moonclave.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cluster".fail
 local flags = require "moonclave.shell.flags"
+local printer = require "moonclave.printer"
 local terminal = require "moonclave.shell.terminal"
 local workers = require "moonclave.workers"
 
@@ -77,7 +78,8 @@ end
 
 -- Restores the backup. After a failure, tries once to cancel it; if that fails too, the cluster gives up by itself.
 local function restore(job, cluster, path, reader)
-  job.id = must(ask(job, "begin", math.floor(channel.random() * 2 ^ 53), reader:origin())).id
+  local origin, meta = reader:origin()
+  job.id = must(ask(job, "begin", math.floor(channel.random() * 2 ^ 53), origin, meta, job.settings)).id
   reader:close()
   local done, result = pcall(function()
     send_file(job, cluster, path)
@@ -89,8 +91,7 @@ local function restore(job, cluster, path, reader)
 end
 
 -- Prints what the cluster has now, and what replaces it. A backup is about as large as the last snapshot.
-local function say_what_is_replaced(cluster, about)
-  local status = cluster:call "status"
+local function say_what_is_replaced(cluster, status, about)
   local app, snapshot = (status.app or {}).hash or "", (status.snapshot or {}).size or 0
   cluster:print(("replaces: cluster %s at index %s, app %s%s"):format(status.cluster, status.applied_index,
     app:find "^0*$" and "none" or app, snapshot > 0 and ", last snapshot " .. backups.bytes(snapshot) or ""))
@@ -98,13 +99,37 @@ local function say_what_is_replaced(cluster, about)
     about.app, about.app == app and " (the same)" or "", backups.items(about), backups.bytes(about.bytes)))
 end
 
+-- Does the backup's value of a setting replace the cluster's? A memory limit that suited the former servers may be too
+-- high for these, so state_bytes_max is never raised. Its value 0 means no limit.
+local function is_taken(name, value, present)
+  return name ~= "state_bytes_max" or value ~= 0 and (present == 0 or value < present)
+end
+
+-- Compares the backup's settings with the cluster's, and prints each that differs. `from` says whose settings hold
+-- afterwards: "backup" or "cluster". Returns { taken, dropped }, each a map of the backup's values.
+local function plan_settings(cluster, status, about, from)
+  local settings, present = { taken = channel.object {}, dropped = channel.object {} }, cluster:call "config".settings
+  local has_app = not ((status.app or {}).hash or ""):find "^0*$" -- a cluster without an app takes all settings
+  for _, name in ipairs(printer.sorted_keys(about.settings)) do
+    local value, own = about.settings[name], present[name] and present[name].value
+    if own and own ~= value then
+      local taken = not has_app or from == "backup" and is_taken(name, value, own)
+      settings[taken and "taken" or "dropped"][name] = value
+      cluster:print(taken and ("setting:  %s becomes %d as in the backup; it is %d"):format(name, value, own) or
+        ("setting:  %s stays %d; the backup has %d"):format(name, own, value))
+    end
+  end
+  return settings
+end
+
 return {
   summary = "replace the cluster's state with a backup",
   usage = "FILE [--addr HOST:PORT] [--yes] [flags]",
   help = [[
 The cluster must be running. It may be new, and have any app. All nodes switch at the same log index. The state, the app
-with its config, and the idempotency keys come from the backup. The members, the settings and the log stay the
-cluster's own. Sessions end: a command that is sent again in one is refused (session_expired), not done twice.
+with its config, and the idempotency keys come from the backup. A backup of another cluster also brings its settings,
+but does not raise state_bytes_max. The members and the log stay the cluster's own. Sessions end: a command that is sent
+again in one is refused (session_expired), not done twice. ctx.index and ctx.term go on far above the backup's.
 
 FILE is checked first. Then this prints what will be replaced, and asks. Until the switch the cluster works as before.
 If anything fails before it, nothing changes.
@@ -119,6 +144,8 @@ Exit code 70: FILE is damaged.
   flags = {
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
     { "json", "print the answer as JSON; needs --yes" },
+    { "settings", "whose settings hold afterwards: backup or cluster (default: backup, if it is of another cluster)",
+      value = "WORD", one_of = { "backup", "cluster" } },
     { "timeout", "give up after this long without an answer (60)", value = "SECONDS", least = 1, most = 86400,
       default = 60 },
     { "verify", "only check FILE and print what is in it; asks no node" },
@@ -142,11 +169,15 @@ Exit code 70: FILE is damaged.
       local given_up = must(ask(job, "abort", 0))
       return given_up, ("the restore that began at index %d is cancelled: nothing has changed"):format(given_up.id)
     end
-    say_what_is_replaced(cluster, about)
+    local status = cluster:call "status"
+    say_what_is_replaced(cluster, status, about)
+    local settings = plan_settings(cluster, status, about,
+      options.settings or status.cluster == about.cluster and "cluster" or "backup")
+    job.settings = next(settings.taken) and settings.taken
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
     job.heard = channel.clock()
     local index = restore(job, cluster, path, options.reader).index
-    return { from_index = about.index, index = index, items = about.items },
+    return { from_index = about.index, index = index, items = about.items, settings = settings },
       ("restored at index %d: %s, as of index %d of the backup"):format(index, backups.items(about), about.index)
   end,
 }

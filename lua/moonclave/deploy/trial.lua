@@ -55,7 +55,7 @@ local function integer(number) return math.tointeger(number) or math.tointeger(n
 
 -- Applies the log's commands, and calls note(i, name, code, reply) for each, until that returns true. Each call in a
 -- batch of the Redis port counts as a command.
-local function apply_each(machine, log, index, note)
+local function apply_each(machine, log, last, note)
   local count = 0
   local function apply(entry, name, arguments, call)
     local code, reply, bytes = machine:apply(entry, name, arguments)
@@ -67,7 +67,8 @@ local function apply_each(machine, log, index, note)
   end
   for i, logged in ipairs(log) do
     local _, time, seed, session, command = table.unpack(logged)
-    local entry = { index = index + i, term = 1, time = time, seed = integer(seed), session = integer(session) }
+    local entry = { index = last.index + i, term = last.term, fence_offset = last.fence_offset, time = time,
+      seed = integer(seed), session = integer(session) }
     local name, arguments = command[1], command[2]
     if name == fsm.BATCH and type(arguments) == "table" then
       for at = 2, #arguments do
@@ -83,9 +84,9 @@ end
 -- Tries the log's commands on both machines. log: the answer of the RPC method log/commands. Both states already
 -- include these commands, so a command that both refuse now has not failed. Returns a list of { name, tried, before,
 -- after = how many failed, error = the first error }, with the totals in the same fields.
-local function try_commands(old, new, log, index)
+local function try_commands(old, new, log, last)
   local list, refused, deadline = { tried = 0, before = 0, after = 0 }, {}, channel.clock() + TRY_S
-  apply_each(new, log, index, function(i, name, code, reply)
+  apply_each(new, log, last, function(i, name, code, reply)
     local one = list[name]
     if not one then
       one = { name = name, tried = 0, before = 0, after = 0 }
@@ -105,7 +106,7 @@ local function try_commands(old, new, log, index)
     return list[field]
   end
   if sum "after" == 0 then return list end
-  apply_each(old, log, index, function(i, name, code)
+  apply_each(old, log, last, function(i, name, code)
     local one = list[name]
     if code == "rejected" then
       one.after = one.after - (refused[i] and 1 or 0)
@@ -136,7 +137,8 @@ function M.run(reader, about, bundle, log)
   end
   -- The real index, time and seed of the deploy's entry are not known yet.
   local now_ms, began = os.time() * 1000, channel.clock()
-  local entry = { index = about.index + 1, term = about.term, time = math.max(now_ms, about.time_ms), seed = now_ms }
+  local entry = { index = about.index + 1, term = about.term, fence_offset = app.fence_offset,
+    time = math.max(now_ms, about.time_ms), seed = now_ms }
   local code, text
   if trial.had_app then
     code, text, trial.from, trial.to = new:upgrade(bundle, entry)
@@ -152,7 +154,7 @@ function M.run(reader, about, bundle, log)
   end
   trial.before, trial.after, trial.changes = old:names(), new:names(), old:changes(new)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
-  trial.commands = try_commands(old, new, trial.had_app and log or {}, about.index)
+  trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
   return trial
 end
 

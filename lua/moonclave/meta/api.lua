@@ -45,7 +45,7 @@ Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `
 ---A task has no role, so it cannot use cluster.admin.
 ---@class moonclave.task
 ---@field name string
----@field term integer  in which this node leads
+---@field term integer  in which this node leads, as in ctx.term
 ---@field propose fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?  as cluster.propose
 ---@field query fun(self, name: string, arguments?: any, options?: table): any, moonclave.error?  as cluster.query
 ---@field live fun(self, name: string, arguments?: any, options?: table): function  as cluster.live

@@ -15,7 +15,7 @@ returns nil and an [error](http.md#errors).
 
 ---@class moonclave.propose_options
 ---@field timeout? number    seconds; default: the setting request_timeout_ms
----@field term? integer      a fence: "not_leader" unless this node leads in that term. In a task: task.term
+---@field term? integer      a fence: "not_leader" unless this node leads in that ctx.term. In a task: task.term
 ---@field key? string|false  an idempotency key of the app, the same for all clients: the command is done once.
 ---                          Default: the request's Idempotency-Key, which belongs to its client; false: no key
 ---@field session? integer   with sequence: the command is done once in this session; a repeat gives the first reply.

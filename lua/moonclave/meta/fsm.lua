@@ -49,9 +49,12 @@ or coroutines. `require` loads the app's own files, while the app loads. The san
 ---`time` never goes back. It runs like real time, even if the clocks of a minority of the nodes are wrong, and it is
 ---right again after the cluster was stopped. Small differences are corrected slowly, by 1 % of the time that passes.
 ---In a query it is at most 10 ms behind, unless the query is stale. That may cost a write to the log.
+---
+---`index` and `term` never go back, so they can serve as revisions and fencing tokens. They are the log's own numbers
+---until a backup is restored or the cluster is recovered. Then both jump far ahead, and need 64 bits.
 ---@class moonclave.context
----@field index integer  the entry's index in the log
----@field term integer
+---@field index integer  grows with each entry of the log
+---@field term integer   grows with each new leader
 ---@field time integer   milliseconds since 1970
 ---@field session integer  0: no session
 ---@field due? integer    in a timer's command: the time for which the timer was set; nil if a client calls the command

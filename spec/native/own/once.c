@@ -13,6 +13,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/mp.h"
+#include "host/replica/offsets.h"
 #include "native/sessions_bytes.h"
 
 #include <assert.h>
@@ -46,8 +47,8 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
 {
     struct sim_once *once = &own_of(sim)->once;
     bool session = entry->type == RAFT_SESSION;
-    if (!session && (entry->type != RAFT_COMMAND || (entry->session == 0 && !(entry->flags & RAFT_ENTRY_KEYED))))
-        return 0;
+    bool once_only = entry->type == RAFT_COMMAND && (entry->session != 0 || (entry->flags & RAFT_ENTRY_KEYED));
+    if (!session && !once_only && entry->type != RAFT_INIT) return 0;
     struct slice body = entry->payload.bytes;
     struct once_claim claim = {
         .type = (uint8_t)entry->type,
@@ -59,6 +60,8 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
     };
     if (session)
         session_body_read(body, &claim.action, &claim.acknowledged);
+    else if (entry->type == RAFT_INIT)
+        claim.number = entry->seed;
     else if (body.size >= SIM_ENVELOPE)
         claim.number = get_u32(body.data);
     once->claims = memory_room(once->claims, once->claim_count, &once->claim_capacity, sizeof *once->claims);
@@ -84,6 +87,10 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_versi
     }
     if (version->claim == 0) return;
     const struct once_claim *claim = &once->claims[version->claim - 1];
+    if (claim->type == RAFT_INIT) {
+        if (once->id_offset == 0) once->id_offset = session_offset_of(claim->number); /* the first INIT counts */
+        return;
+    }
     if (claim->type == RAFT_SESSION)
         order(sim, index, claim);
     else
@@ -228,7 +235,7 @@ static void order(struct sim *sim, raft_index index, const struct once_claim *cl
     if (claim->action == SESSION_OPEN) {
         bool room = once->open_count < settings->sessions_max && once->bytes < settings->session_bytes_max;
         if (room) COVER(sim, sessions_opened);
-        if (room) open_session(once, index, claim->provenance.owner);
+        if (room) open_session(once, once->id_offset + index, claim->provenance.owner);
         return;
     }
     struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
@@ -259,8 +266,9 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
     }
     struct once_session *session = mp_get_u64(reply->body, "session", &id) ? find(&own_of(sim)->once, id) : NULL;
     bool renewed = op->once.action == SESSION_RENEW;
+    raft_index opened_at = id - own_of(sim)->once.id_offset;
     bool own = session && session->owner == op->once.provenance.owner &&
-               (renewed ? id == op->once.session : id > op->floor && session->holder == 0);
+               (renewed ? id == op->once.session : opened_at > op->floor && session->holder == 0);
     if (!own) {
         violate(sim, node, "session_true",
                 "request %" PRIu64 " is told of session %" PRIu64 ", which is none, another's, or older than it",

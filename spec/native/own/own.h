@@ -22,6 +22,7 @@ struct own_history { /* a key's commands in the order applied */
 
 struct own_era { /* the histories before a restore */
     raft_index until;
+    uint64_t next_offset; /* the fence offset from that restore on */
     struct own_history history[OWN_KEYS];
 };
 
@@ -30,7 +31,8 @@ void workload_command(struct sim *sim, struct sim_ask *ask); /* no query */
 void workload_applied(struct sim *sim, raft_index index, uint64_t number, uint64_t key);
 void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number, const struct reply *reply,
                     raft_index shown);
-void workload_restored(struct sim *sim, raft_index index, raft_index backup); /* at index, as it was at backup */
+/* The state at `commit` is as it was at the index `backup`. */
+void workload_restored(struct sim *sim, const struct machine_entry *commit, raft_index backup);
 void workload_end(struct sim *sim);
 
 /* ---- registers.c: the machine; versions.c: the bundles that it may be given ---- */
@@ -80,6 +82,7 @@ struct sim_once {
     struct once_claim *claims; /* a version's `claim` is its place + 1 */
     size_t claim_count, claim_capacity;
     uint64_t clock_ms, age_ms;
+    uint64_t id_offset;            /* a session's id is its index plus this */
     struct once_session *sessions; /* in the order of their ids */
     size_t session_count, session_capacity, open_count, bytes;
     size_t first_open; /* all before it are closed */

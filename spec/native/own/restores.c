@@ -292,7 +292,7 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
                                   .restored = true};
     check_brought(node, last, version, found->index);
     if (last->index > sim->ledger.applied) sim->ledger.applied = last->index;
-    workload_restored(sim, last->index, found->index);
+    workload_restored(sim, last, found->index);
 }
 
 static enum error_code watch_stage_begin(void *context, const struct settings *settings,

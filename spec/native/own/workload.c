@@ -102,10 +102,22 @@ static const struct own_history *history_of(const struct own *own, raft_index in
     return era < own->era_count ? &own->eras[era].history[key] : &own->history[key];
 }
 
+/* The log index of the entry whose ctx.index this is. */
+static raft_index index_of(const struct own *own, uint64_t fence)
+{
+    size_t era = own->era_count;
+    while (era > 0 && own->eras[era - 1].next_offset > fence) era--;
+    return era > 0 ? fence - own->eras[era - 1].next_offset : fence;
+}
+
 /* The former history is kept for late answers. */
-void workload_restored(struct sim *sim, raft_index index, raft_index backup)
+void workload_restored(struct sim *sim, const struct machine_entry *commit, raft_index backup)
 {
     struct own *own = own_of(sim);
+    uint64_t highest = commit->index + (own->era_count > 0 ? own->eras[own->era_count - 1].next_offset : 0);
+    if (commit->fence_offset <= highest)
+        violate(sim, NULL, "restored_whole", "fences start again at %" PRIu64 ", after they had reached %" PRIu64,
+                commit->fence_offset, highest);
     struct own_history now[OWN_KEYS] = {0};
     for (unsigned key = 0; key < OWN_KEYS; key++) {
         const struct own_history *then = history_of(own, backup, key);
@@ -116,7 +128,8 @@ void workload_restored(struct sim *sim, raft_index index, raft_index backup)
     }
     own->eras = memory_resize(own->eras, own->era_count + 1, sizeof *own->eras);
     struct own_era *era = &own->eras[own->era_count++];
-    era->until = index;
+    era->until = commit->index;
+    era->next_offset = commit->fence_offset;
     memcpy(era->history, own->history, sizeof era->history);
     memcpy(own->history, now, sizeof now);
 }
@@ -150,7 +163,7 @@ static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_
     uint64_t index = 0, count = 0;
     const struct own_history *history = history_of(own_of(node->sim), shown, op->key);
     bool told = mp_get_u64(body, "index", &index) && mp_get_u64(body, "count", &count);
-    if (!told || index != shown || count == 0 || count > history->count ||
+    if (!told || index_of(own_of(node->sim), index) != shown || count == 0 || count > history->count ||
         history->items[count - 1].value != number) {
         violate(node->sim, node, "reply_true",
                 "command %" PRIu64 ", applied at %" PRIu64 ", is told to be number %" PRIu64
@@ -168,6 +181,7 @@ static void judge_get(struct sim_node *node, const struct sim_op *op, struct sli
         violate(sim, node, "reply_true", "an answer to a query is malformed");
         return;
     }
+    version = index_of(own_of(sim), version);
     const struct own_history *history = history_of(own_of(sim), sim->clients.shown_at, op->key);
     bool begins =
         count <= history->count && (count == 0 || (history->items[count - 1].index <= version &&

@@ -7,8 +7,8 @@
  * A batch has no such pause: a Redis client waits for it in a command that blocks.
  *
  * A request first takes part in a read round, so its result is not older than any result that a node has given before.
- * Indexes could not promise that: a cluster that was made from a backup has other ones. Only a tag of this very process
- * saves the round.
+ * Indexes could not promise that: the tag may come from another cluster. Only a tag of this very process saves the
+ * round.
  *
  * The time moves only with entries. While a view depends on it, this node asks the leader for clock entries.
  */
@@ -46,7 +46,7 @@ struct view {
     enum error_code code;
     struct blob *result; /* null: it has not run yet */
     uint64_t hash;       /* of code and result; 0: none */
-    raft_index index;    /* at which it ran */
+    uint64_t index;      /* at which it ran: see shown_index */
     size_t bytes;        /* its part of live->bytes */
     struct slice query;  /* [name, arguments], after the struct */
 };
@@ -251,6 +251,12 @@ static uint32_t origin_of(const struct host *host)
     return (uint32_t)(host->life >> 32);
 }
 
+/* The applied index as the app sees it in ctx.index, so that clients can compare it with the app's revisions. */
+static uint64_t shown_index(const struct host *host)
+{
+    return host->system->fence_offset + host->apply->applied;
+}
+
 static void tell(struct host *host, const struct view *view, struct waiter *waiter)
 {
     struct live *live = host->front->live;
@@ -259,7 +265,7 @@ static void tell(struct host *host, const struct view *view, struct waiter *wait
         answer(host, waiter, view->code, result); /* no change of the state would help */
         return;
     }
-    const struct live_tag tag = {view->dirty ? view->index : host->apply->applied, view->hash, origin_of(host)};
+    const struct live_tag tag = {view->dirty ? view->index : shown_index(host), view->hash, origin_of(host)};
     bool changed = waiter->live_hash != view->hash;
     if (tag.index != live->reply_tag.index || tag.hash != live->reply_tag.hash || changed != live->reply_changed) {
         live->reply_tag = tag;
@@ -278,7 +284,7 @@ static void tell(struct host *host, const struct view *view, struct waiter *wait
 /* The view is not dirty. */
 static void offer(struct host *host, struct view *view, struct waiter *waiter)
 {
-    view->index = host->apply->applied;
+    view->index = shown_index(host);
     if (awaits_time(host, view, waiter->live_least_ms)) return;
     if (waiter->live_hash != view->hash || host->now_us >= waiter->live_until_us)
         tell(host, view, waiter);
@@ -299,7 +305,7 @@ void live_admit(struct host *host, struct waiter *waiter)
     waiter->live = true;
     waiter->live_hash = after.hash;
     waiter->live_until_us = waiter->arrived_us + wait_ms * 1000;
-    bool own = after.origin == origin_of(host) && after.index <= host->apply->applied;
+    bool own = after.origin == origin_of(host) && after.index <= shown_index(host);
     if (after.hash != 0) waiter->consistency = own ? CONSISTENCY_STALE : CONSISTENCY_LINEARIZABLE;
 }
 

@@ -241,7 +241,8 @@ static void route_distrusted(struct host *host, struct waiter *waiter)
 /* Every attempt is routed, and a command is proposed in the turn that routes it. So its entry has the fence's term. */
 static bool fenced_off(const struct host *host, const struct waiter *waiter)
 {
-    return waiter->fence != 0 && (host->role != RAFT_LEADER || host->term != waiter->fence);
+    uint64_t fence_term = host->system->fence_offset + host->term;
+    return waiter->fence != 0 && (host->role != RAFT_LEADER || waiter->fence != fence_term);
 }
 
 /* Always moves the waiter out of ARRIVED. */

@@ -170,6 +170,7 @@ struct machine_entry stamps_of(const struct host *host, const struct raft_entry 
     return (struct machine_entry){
         .index = entry->index,
         .term = entry->term,
+        .fence_offset = host->system->fence_offset,
         .time_ms = host->system->clock_ms,
         .seed = entry->seed,
         .session = keyed ? 0 : entry->session,
@@ -263,7 +264,9 @@ static enum error_code apply_command(struct host *host, const struct raft_entry 
 static enum error_code apply_session(struct host *host, const struct raft_entry *entry)
 {
     if (!host->apply->app_loaded) return apply_refuse(host, ERROR_SCRIPT, "%s", error_help(ERROR_SCRIPT));
-    enum error_code code = sessions_apply(&host->system->sessions, &host->settings, entry, &host->apply->reply);
+    struct system *system = host->system;
+    enum error_code code =
+        sessions_apply(&system->sessions, &host->settings, entry, system->session_offset, &host->apply->reply);
     return code == ERROR_VERSION ? apply_unknown(host, entry) : code;
 }
 
@@ -293,6 +296,7 @@ static enum error_code apply_new(struct host *host, const struct raft_entry *ent
     struct apply *apply = host->apply;
     if (entry->type >= RAFT_ENTRY_TYPES || type_rows[entry->type] == NULL) return apply_unknown(host, entry);
     if (!apply->timers.firing) {
+        if (entry->flags & RAFT_ENTRY_RECOVERY) system_recover(host->system, entry); /* also for its timers */
         system_advance(host->system, &host->settings, entry->time_ms);
         if (restore_is_staged(host)) restore_expire(host);
         if (skip_due(host, entry->index)) system_note_skipped(host->system, entry->index);
@@ -389,6 +393,13 @@ bool apply_run(struct host *host, uint64_t until_us)
 raft_index host_committed(const struct host *host)
 {
     return host->apply->committed;
+}
+
+/* Before the leader has applied an entry of its own term, a restore or a recovery may still change the offset. */
+uint64_t host_fence_term(const struct host *host)
+{
+    bool leads = host->role == RAFT_LEADER && host->apply->term == host->term;
+    return leads ? host->system->fence_offset + host->term : 0;
 }
 
 struct host_applied host_applied(const struct host *host)

@@ -4,7 +4,8 @@
  *
  *   ["begin", nonce, cluster, meta]   meta: of the backup (raft/snapshot_meta.h); cluster: where it comes from, as a
  *                                     signed 64-bit integer. The index of the entry is the id of the restore. The same
- *                                     nonce again continues the same restore
+ *                                     nonce again continues the same restore. A fifth element, {name: n}, has the
+ *                                     replicated settings that the commit changes
  *   ["chunk", id, offset, bytes]      the data, in order; repeated bytes are ignored
  *   ["commit", id]                    the data is complete: replace the state by it
  *   ["abort", id]                     end the restore; id 0: any
@@ -17,12 +18,14 @@
  * The commit replaces the app's state, the app with its config, and the idempotency keys with their replies: a request
  * under a key that was done before the backup gets its old reply, because its effect is in the state. All sessions end.
  * Their replies would say nothing about the new state, so a command sent again is refused (session_expired) instead of
- * being done twice. The log with its index and chain, the members and the replicated settings stay. A cluster without
- * an app takes the settings of the backup, too. The replicated time becomes the later of both.
+ * being done twice. The log with its index and chain, the members and the settings that "begin" does not name stay. A
+ * cluster without an app takes all settings of the backup. The replicated time becomes the later of both. Fences go on
+ * above those of both histories (offsets.h).
  */
 #include "host/replica/replica.h"
 
 #include "base/mp.h"
+#include "host/replica/offsets.h"
 #include "raft/snapshot_meta.h"
 
 #include <inttypes.h>
@@ -37,6 +40,7 @@ struct payload {
     uint64_t id;        /* BEGIN: the nonce */
     uint64_t number;    /* BEGIN: the cluster; CHUNK: the offset */
     struct slice bytes; /* BEGIN: the meta; CHUNK */
+    struct settings_change change; /* BEGIN */
 };
 
 /* ---- the request ---- */
@@ -51,6 +55,13 @@ static bool read_number(struct mp_reader *reader, struct payload *payload)
     return item.type == MP_INTEGER && (payload->step == STEP_BEGIN || item.integer >= 0);
 }
 
+static bool read_settings(struct mp_reader *reader, struct settings_change *change)
+{
+    struct slice map;
+    return mp_skip(reader, &map) && settings_payload_decode(map, change, &(struct error){0}) == ERROR_OK &&
+           change->revoked.size == 0;
+}
+
 static bool read_payload(struct slice bytes, struct payload *payload)
 {
     static const uint32_t counts[STEPS] = {2, 4, 4, 2};
@@ -62,21 +73,24 @@ static bool read_payload(struct slice bytes, struct payload *payload)
     for (unsigned i = 0; i < STEPS; i++) {
         if (slice_equal(name, slice_text(step_names[i]))) payload->step = (enum step)i;
     }
-    if (payload->step == STEPS || count != counts[payload->step] || !mp_read_u64(&reader, &payload->id))
+    bool has_settings = payload->step == STEP_BEGIN && count == counts[STEP_BEGIN] + 1;
+    if (payload->step == STEPS || count != counts[payload->step] + has_settings || !mp_read_u64(&reader, &payload->id))
         return false;
-    if (count == 4 && (!read_number(&reader, payload) || !mp_read_string(&reader, &payload->bytes))) return false;
+    if (count >= 4 && (!read_number(&reader, payload) || !mp_read_string(&reader, &payload->bytes))) return false;
+    if (has_settings && !read_settings(&reader, &payload->change)) return false;
     return mp_at_end(&reader);
 }
 
 static void write_payload(const struct payload *payload, struct buffer *out)
 {
     bool more = payload->step == STEP_BEGIN || payload->step == STEP_CHUNK;
-    mp_write_array(out, more ? 4 : 2);
+    mp_write_array(out, payload->change.count > 0 ? 5 : more ? 4 : 2);
     mp_write_text(out, step_names[payload->step]);
     mp_write_u64(out, payload->id);
     if (!more) return;
     mp_write_integer(out, (int64_t)payload->number);
     mp_write_string(out, payload->bytes);
+    if (payload->change.count > 0) settings_payload_encode(&payload->change, out);
 }
 
 /* The arguments of the action become the payload, after a check. */
@@ -89,7 +103,7 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
     enum error_code code = ERROR_OK;
     if (!read_payload(arguments, &payload)) {
         code = error_set(&error, ERROR_BAD_REQUEST,
-                         "a restore is asked for as [\"begin\", nonce, cluster, meta], "
+                         "a restore is asked for as [\"begin\", nonce, cluster, meta, replicated settings or nothing], "
                          "[\"chunk\", id, offset, bytes], [\"commit\", id] or [\"abort\", id]");
     } else if (payload.step == STEP_BEGIN) { /* nothing may enter the log that nodes cannot apply */
         code = raft_snapshot_meta_decode(payload.bytes, &meta, &error);
@@ -142,10 +156,13 @@ static enum error_code unknown_restore(struct host *host)
 
 /* ---- receiving data ---- */
 
-/* The settings under which the app will run: the cluster's, or the backup's if there are none yet. */
-static const struct settings *cluster_settings(const struct host *host)
+/* The settings under which the app will run. */
+static struct settings coming_settings(const struct host *host)
 {
-    return host->system->initialised ? &host->settings : &host->staged->intake.restored.settings;
+    if (!host->system->initialised) return host->staged->intake.restored.settings;
+    struct settings settings = host->settings;
+    settings_change_make(&host->staged->change, &settings);
+    return settings;
 }
 
 /* Settings that are not used may be unknown here. */
@@ -160,8 +177,9 @@ static enum error_code feed_system(struct host *host, struct slice bytes, size_t
         return error_set(error, ERROR_SCRIPT, "its app did not load there either: %.*s", (int)restored->app_error.size,
                          (const char *)restored->app_error.data);
     if (staged->intake.tree != NULL) return ERROR_OK;
-    return host->machine.stage_begin(host->machine.context, cluster_settings(host), &restored->init,
-                                     system_bundle(&staged->system), error);
+    const struct settings settings = coming_settings(host);
+    return host->machine.stage_begin(host->machine.context, &settings, &restored->init, system_bundle(&staged->system),
+                                     error);
 }
 
 static enum error_code feed(struct host *host, struct slice bytes, struct error *error)
@@ -184,10 +202,28 @@ static enum error_code feed(struct host *host, struct slice bytes, struct error 
 
 /* ---- commit ---- */
 
+/* The stamps of the commit, with the time and the fence offset that hold from there on. */
+static struct machine_entry commit_stamps(const struct host *host, const struct raft_entry *entry)
+{
+    const struct staged *staged = host->staged;
+    const struct history_end end = {staged->system.fence_offset, staged->index, staged->term, staged->system.clock_ms};
+    struct machine_entry stamps = stamps_of(host, entry);
+    if (end.time_ms > stamps.time_ms) stamps.time_ms = end.time_ms;
+    const struct history_end own = {stamps.fence_offset, entry->index, entry->term, stamps.time_ms};
+    stamps.fence_offset = fence_offset_after(&end, stamps.time_ms);
+    bool cluster_is_ahead = own.fence_offset + own.index >= stamps.fence_offset;
+    if (cluster_is_ahead) stamps.fence_offset = fence_offset_after(&own, stamps.time_ms);
+    return stamps;
+}
+
 static void take_over(struct host *host, const struct raft_entry *entry, const struct machine_entry *stamps)
 {
     struct staged *staged = host->staged;
-    if (!host->system->initialised) settings_adopt(host, &staged->intake.restored.settings);
+    if (!host->system->initialised)
+        settings_adopt(host, &staged->intake.restored.settings);
+    else if (staged->change.count > 0)
+        settings_change_replicated(host, &staged->change, entry->index);
+    host->system->clock_ms = stamps->time_ms;
     system_replace(host->system, &staged->system, stamps, staged->id);
     host_log(host, LOG_LEVEL_WARN,
              "the state of index %" PRIu64 " of cluster %016" PRIx64 " is restored at index %" PRIu64,
@@ -213,12 +249,14 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
         error_set(&error, ERROR_CORRUPT, "it ends in the middle");
         return give_up(host, &error);
     }
+    /* idempotency_timeout_ms may shrink here, because the keys are replaced, too. */
+    const struct settings settings = coming_settings(host);
+    if (system->initialised && settings_check_combinations(&host->settings, &settings, true, &error) != ERROR_OK)
+        return give_up(host, &error);
     snapshot_abandon(host); /* its state is about to be replaced */
-    if (staged->system.clock_ms > system->clock_ms) system->clock_ms = staged->system.clock_ms;
-    struct machine_entry stamps = {
-        .index = entry->index, .term = entry->term, .time_ms = system->clock_ms, .seed = entry->seed};
+    const struct machine_entry stamps = commit_stamps(host, entry);
     enum error_code code =
-        host->machine.stage_take(host->machine.context, cluster_settings(host), &staged->intake.restored.init,
+        host->machine.stage_take(host->machine.context, &settings, &staged->intake.restored.init,
                                  system_bundle(&staged->system), &stamps, staged->state_hash, &error);
     if (code == ERROR_INTERNAL) return machine_failed(host, entry->index);
     if (code != ERROR_OK) return give_up(host, &error);
@@ -254,6 +292,8 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
         .active_ms = host->system->clock_ms,
         .cluster = payload->number,
         .index = meta.index,
+        .term = meta.term,
+        .change = payload->change,
         .size = meta.size,
         .state_hash = meta.state_hash,
         .intake = {.hash = meta.system_hash, .tree = state_restore_begin()},

@@ -414,7 +414,7 @@ static void write_session(const struct sessions *sessions, const struct settings
     mp_put_u64(&map, "window", settings->session_window);
 }
 
-static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t index,
+static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t id,
                          uint64_t owner, enum error_code *code, struct buffer *reply)
 {
     if (sessions->count >= settings->sessions_max)
@@ -424,16 +424,16 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
         return refuse(code, reply, ERROR_OVERLOADED,
                       "the replies kept in sessions fill session_bytes_max, %" PRIu64 " bytes",
                       settings->session_bytes_max);
-    assert(find(sessions, index) == NULL); /* the index of its entry is unique */
+    while (find(sessions, id) != NULL) id++; /* a session from before a recovery has another offset */
     state_begin(sessions->tree);
-    struct state_table *table = state_make_table(sessions->tree, sessions->open, state_key_integer((int64_t)index));
+    struct state_table *table = state_make_table(sessions->tree, sessions->open, state_key_integer((int64_t)id));
     put(sessions, table, state_key_text("active"), state_integer((int64_t)sessions->clock_ms));
     put(sessions, table, state_key_text("floor"), state_integer(0));
     put(sessions, table, state_key_text("owner"), state_integer((int64_t)owner));
     state_make_table(sessions->tree, table, state_key_text("replies"));
     state_commit(sessions->tree);
-    sessions_attach(sessions, index, table)->active_ms = sessions->clock_ms;
-    write_session(sessions, settings, index, reply);
+    sessions_attach(sessions, id, table)->active_ms = sessions->clock_ms;
+    write_session(sessions, settings, id, reply);
     return true;
 }
 
@@ -454,14 +454,14 @@ static bool renew_session(struct sessions *sessions, const struct settings *sett
 }
 
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
-                               const struct raft_entry *entry, struct buffer *reply)
+                               const struct raft_entry *entry, uint64_t id_offset, struct buffer *reply)
 {
     enum session_action action;
     enum error_code code = ERROR_OK;
     uint64_t acknowledged;
     if (!session_body_read(entry->payload.bytes, &action, &acknowledged)) return ERROR_VERSION;
     if (action == SESSION_OPEN) {
-        open_session(sessions, settings, entry->index, entry->provenance.owner, &code, reply);
+        open_session(sessions, settings, id_offset + entry->index, entry->provenance.owner, &code, reply);
     } else if (action == SESSION_RENEW) {
         renew_session(sessions, settings, entry, acknowledged, &code, reply);
     } else {

@@ -2,12 +2,12 @@
  * Exactly-once commands: the sessions of clients and the idempotency keys of requests, with the replies that a retry
  * gets. Everything here depends only on the entries applied and the replicated settings.
  *
- * A SESSION entry opens a session; its index is the id. A command with (session, sequence) is run once: the same
- * sequence again gets the first reply and code. The replies of the newest `session_window` sequences are kept, so a
- * client may have that many commands in flight, in any order. An older sequence is refused (FORGOTTEN), because nobody
- * knows whether it was done. A session that is not used for session_timeout_ms of the replicated time expires. Its id
- * is never used again, so later commands with it are refused (SESSION_EXPIRED). While no entry is applied, no time
- * passes and nothing expires.
+ * A SESSION entry opens a session, whose id is the entry's index plus a random offset of the cluster (offsets.h).
+ * A command with (session, sequence) is run once: the same sequence again gets the first reply and code.
+ * The replies of the newest `session_window` sequences are kept, so a client may have that many commands in flight, in
+ * any order. An older sequence is refused (FORGOTTEN), because nobody knows whether it was done. A session that is not
+ * used for session_timeout_ms of the replicated time expires. Its id is never used again, so later commands with it are
+ * refused (SESSION_EXPIRED). While no entry is applied, no time passes and nothing expires.
  *
  * Sessions and keys belong to the owner in the entry's provenance (base/provenance.h). For any other owner a session
  * does not exist, and an equal key is another key.
@@ -93,7 +93,7 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings,
 /* Applies a SESSION entry: opens, renews or closes (base/request.h), and appends the answer. VERSION: an action of a
  * newer program; nothing was done. */
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
-                               const struct raft_entry *entry, struct buffer *reply);
+                               const struct raft_entry *entry, uint64_t id_offset, struct buffer *reply);
 
 /* Closes all sessions; keys stay. */
 void sessions_end_all(struct sessions *sessions);

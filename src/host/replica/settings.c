@@ -93,15 +93,23 @@ enum error_code settings_applied(struct host *host, const struct raft_entry *ent
     settings_change_make(&change, &after);
     if (settings_check_change(&host->settings, &after, true, &error) != ERROR_OK)
         return apply_refuse(host, ERROR_CONFLICT, "another change came first, and together they are unsafe");
-    log_changes(host, &change, entry->index);
     if (change.revoked.size > 0)
         host_log(host, LOG_LEVEL_INFO, "tokens of %.*s are revoked, by index %" PRIu64, (int)change.revoked.size,
                  (const char *)change.revoked.data, entry->index);
-    if (settings_check_change(&host->settings, &after, false, &error) != ERROR_OK) warn_of_own(host, &error);
-    system_apply_settings(host->system, &change, entry->index);
+    settings_change_replicated(host, &change, entry->index);
+    return apply_done(host, "index", entry->index);
+}
+
+void settings_change_replicated(struct host *host, const struct settings_change *change, raft_index index)
+{
+    struct settings after = host->settings;
+    struct error error;
+    settings_change_make(change, &after);
+    log_changes(host, change, index);
+    if (settings_check_combinations(&host->settings, &after, false, &error) != ERROR_OK) warn_of_own(host, &error);
+    system_apply_settings(host->system, change, index);
     host->settings = after;
     tell(host, true);
-    return apply_done(host, "index", entry->index);
 }
 
 void settings_adopt(struct host *host, const struct settings *cluster)

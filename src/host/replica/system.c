@@ -4,6 +4,7 @@
 
 #include "base/hash.h"
 #include "base/mp.h"
+#include "host/replica/offsets.h"
 
 #include <assert.h>
 #include <string.h>
@@ -115,6 +116,7 @@ static const struct {
     const char *name;
     size_t offset;
 } entry_fields[] = {
+    {"fence_offset", offsetof(struct machine_entry, fence_offset)},
     {"index", offsetof(struct machine_entry, index)},
     {"seed", offsetof(struct machine_entry, seed)},
     {"sequence", offsetof(struct machine_entry, sequence)},
@@ -180,6 +182,7 @@ bool system_apply_init(struct system *system, const struct machine_entry *entry,
 {
     if (system->initialised) return false;
     system->initialised = true;
+    system->session_offset = session_offset_of(entry->seed);
     state_begin(system->tree);
     struct state_table *root = state_root(system->tree);
     put(system, root, "format_level", state_integer(init->format_level));
@@ -266,7 +269,9 @@ void system_replace(struct system *system, struct system *other, const struct ma
     put(system, restored, "id", state_integer((int64_t)id));
     put(system, restored, "index", state_integer((int64_t)entry->index));
     state_commit(system->tree);
+    if (!system->initialised) system->session_offset = session_offset_of(entry->seed);
     system->initialised = true;
+    system->fence_offset = entry->fence_offset;
     system->app_hash = other->app_hash;
     system->app_index = system->restored_index = entry->index;
     system->restored_id = id;
@@ -301,6 +306,13 @@ void system_advance(struct system *system, const struct settings *settings, uint
 {
     if (time_ms > system->clock_ms) system->clock_ms = time_ms;
     if (system->initialised) sessions_advance(&system->sessions, settings, system->clock_ms);
+}
+
+void system_recover(struct system *system, const struct raft_entry *entry)
+{
+    const struct history_end end = {system->fence_offset, entry->index, entry->term, system->clock_ms};
+    system->fence_offset = fence_offset_after(&end, entry->time_ms > end.time_ms ? entry->time_ms : end.time_ms);
+    system->session_offset = session_offset_of(entry->seed);
 }
 
 void system_chain(struct system *system, raft_index index, enum error_code code, struct slice reply,
@@ -347,6 +359,8 @@ uint64_t system_seal(struct system *system, uint64_t sessions)
     state_begin(system->tree);
     put(system, root, "clock_ms", state_integer((int64_t)system->clock_ms));
     put(system, root, "chain", state_integer((int64_t)system->chain));
+    put(system, root, "fence_offset", state_integer((int64_t)system->fence_offset));
+    put(system, root, "session_offset", state_integer((int64_t)system->session_offset));
     put(system, root, "sessions", state_integer((int64_t)sessions));
     put_entry(system, root, &system->entry);
     state_commit(system->tree);
@@ -420,7 +434,8 @@ enum error_code system_restored(struct system *system, const struct settings *ow
     if (app == NULL || settings == NULL || !get_app(system, app, restored) ||
         !get_u64_of(root, "clock_ms", &system->clock_ms) || !get_u64_of(root, "chain", &system->chain) ||
         !get_u64_of(root, "sessions", &restored->sessions) || !get_entry(root, &system->entry) ||
-        !get_restored(system, root))
+        !get_u64_of(root, "fence_offset", &system->fence_offset) ||
+        !get_u64_of(root, "session_offset", &system->session_offset) || !get_restored(system, root))
         return error_set(error, ERROR_CORRUPT, "its first tree lacks a part");
     system->initialised = true;
     if (own == NULL) return ERROR_OK;

@@ -43,6 +43,7 @@ struct system {
     bool initialised;   /* an INIT has been applied */
     uint64_t clock_ms;  /* replicated time: the latest stamp applied */
     uint64_t chain;     /* hash(chain before, index, result, state hash, sessions' hash) */
+    uint64_t fence_offset, session_offset; /* host/replica/offsets.h */
     uint64_t app_hash;
     raft_index app_index; /* the entry that brought the app: INIT, DEPLOY or the commit of a restore */
     uint64_t restored_id; /* id of the last restore through the log; 0: none */
@@ -73,15 +74,18 @@ struct slice system_config(const struct system *system);
 
 /* Moves the time forward, never back, and removes expired sessions and keys. `settings`: the cluster's. */
 void system_advance(struct system *system, const struct settings *settings, uint64_t time_ms);
+/* Renews both offsets at the entry that `moonclave recover` wrote. Call it before system_advance. */
+void system_recover(struct system *system, const struct raft_entry *entry);
 void system_chain(struct system *system, raft_index index, enum error_code code, struct slice reply,
                   uint64_t state_hash);
-/* Completes the tree with the time, the chain, the last entry and the hash of the sessions' bytes (`sessions`), and
- * returns its hash. */
+/* Completes the tree with the time, the chain, the offsets, the last entry and the hash of the sessions' bytes
+ * (`sessions`), and returns its hash. */
 uint64_t system_seal(struct system *system, uint64_t sessions);
 
 /* Takes over the app with its config and the idempotency keys of a backup, and its settings if there are none yet. What
  * belongs to the log and the cluster stays (host/replica/restore_log.c). `other` was filled by system_restored and
- * keeps the rest. `entry`: the stamps of the commit. Names that either of them has revoked stay revoked. */
+ * keeps the rest. `entry`: the stamps of the commit, with the new fence offset. Names that either of them has revoked
+ * stay revoked. */
 void system_replace(struct system *system, struct system *other, const struct machine_entry *entry, uint64_t id);
 
 /* What a sealed tree holds beside the fields of `system`. Borrowed from it. */
