@@ -242,8 +242,8 @@ local function bad_handlers()
       local client = c:client(leader)
       while going() do
         local answer = assert(client:request("POST", i % 2 == 1 and "/add/a" or "/v1/command/add", '{"key":"a"}'))
-        assert(answer.status == 200, answer.body)
-        gap, last = math.max(gap, kit.now() - last), kit.now()
+        assert(answer.status == 200 or fault.code and i % 2 == 1 and answer.status == 500, answer.body)
+        if answer.status == 200 then gap, last = math.max(gap, kit.now() - last), kit.now() end
       end
       client:close()
     end, function()

@@ -125,7 +125,7 @@ describe("a task", function()
       if take "kill" then os.execute "kill -9 $PPID" end
       print "<<works>>"
     end]], { "--api-stall-ms=1000" })
-    logs(c, "n1", "stalled in task work.*ended unexpectedly.*<<works>>")
+    logs(c, "n1", "stalled for api_stall_ms in task work.*crashed in task work.*<<works>>")
   end)
 
   cluster.it("follows a live query", function()

@@ -1,14 +1,10 @@
-/* native.crash: a function for handlers that must crash (support/faults.lua). It uses a null pointer. With a string,
- * it damages that string and then uses a wild pointer. */
+/* native.crash: a function for handlers that must crash (support/faults.lua). It uses a null pointer. */
 #include <lua.h>
-#include <stdint.h>
 
 static int crash(lua_State *L)
 {
-    char *text = (char *)(uintptr_t)lua_tostring(L, 1);
-    int *volatile wild = text != NULL ? (int *)8192 : (int *)64;
-    if (text != NULL) *text = '?';
-    return *wild = lua_gettop(L);
+    int *volatile field = (int *)64; /* of a struct at the null address */
+    return *field = lua_gettop(L);
 }
 
 __attribute__((visibility("default"))) int luaopen_native_crash(lua_State *L);

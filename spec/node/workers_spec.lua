@@ -68,16 +68,24 @@ end
 
 describe("a handler of a loaded leader", function()
   local function suffer(fault)
-    local c <close> = faults.cluster({ flags = { "--api-stall-ms=3s" } }, RUN)
+    local stall = fault.says == "stalled" and "3s" or "10min" -- on a busy machine, a leak takes longer than 3 s
+    local c <close> = faults.cluster({ flags = { "--api-stall-ms=" .. stall } }, RUN)
     local leader = c:start():leader()
     local term, answer = c:status(leader):match '"term":%d+', nil
     local waiter = while_waiting(c, function()
       cluster.with_clients(4, function(i, going)
-        local client, count = c:client(leader), 0
-        repeat -- each request is served, and exactly once
-          count = count + 1
+        local client, count, unknown = c:client(leader), 0, 0
+        repeat -- each request is served at most once; only one that the worker has begun may fail
           local path = i == 1 and "/v1/command/add" or "/add/k" .. i
-          assert.equal(tostring(count), client:request("POST", path, '{"key":"k1"}').body, fault.name)
+          local reply = client:request("POST", path, '{"key":"k1"}')
+          if reply.status == 200 then
+            local added = tonumber(reply.body) - count
+            assert.is_true(added >= 1 and added <= 1 + unknown, fault.name)
+            count = count + added
+          else
+            assert.same({ 500, 0, true }, { reply.status, unknown, i > 1 }, reply.body)
+            unknown = 1
+          end
           if i == 1 then cluster.sleep(10) end
         until not going()
         client:close()
@@ -86,16 +94,19 @@ describe("a handler of a loaded leader", function()
         answer = c:http(leader, "GET", "/" .. fault.name)
       end)
     end, leader)
-    assert.same({ 500, "done" }, { answer.status, waiter.body }, fault.name)
+    assert.same({ 500, 500 }, { answer.status, waiter.status }, fault.name)
     local id = assert(answer.body:match '"id":"(%x+)"', answer.body)
-    await_log(c, ("id %s: %s[^\n]* in GET /%s | stack traceback:[^\n]*api.lua:%d:"):format(id, fault.says, fault.name,
-      fault.line), leader)
+    await_log(c, ("id %s: a worker %s[^\n]* in GET /%s\n"):format(id, fault.says, fault.name), leader)
+    if fault.traced then await_log(c, ("id %s: [^\n]*traceback:[^\n]*api.lua:%d:"):format(id, fault.line), leader) end
+    if fault.says == "crashed" and os.getenv "SANITIZE" ~= "1" then
+      await_log(c, id .. ": the signal was Segmentation fault", leader)
+    end
     assert.equal(term, c:status(leader):match '"term":%d+')
     assert.matches(id, get(c, "/v1/health", leader))
     assert.matches('\nmoonclave_api_worker_faults_total 1\n.*{type="worker_failed"} 1\n', get(c, "/metrics", leader))
   end
 
-  cluster.it("may stall, crash or leak: only its own request fails, and the log says where", function()
+  cluster.it("may stall, crash or leak: only the begun requests fail, and the log says where", function()
     local bodies = {}
     for i, fault in ipairs(faults) do bodies[i] = function() suffer(fault) end end
     cluster.all(bodies)
@@ -119,13 +130,25 @@ describe("a worker", function()
     assert.same({ 500, "1" }, { begun.status, get(c, "/v1/query/get?key=waiting") })
   end)
 
-  for says, code in pairs { crashed = "require 'native.crash' 'done'", stalled = "uv.sleep(600000)" } do
-    cluster.it("finishes no handler if its memory may be damaged: " .. says, function()
-      local c <close> = node { "--api-stall-ms=2s" }
-      local waiter = while_waiting(c:start(), function() assert.equal(500, run(c, code).status) end)
-      assert.equal(500, waiter.status, waiter.body)
-      await_log(c, says .. "[^\n]* in POST /run | stack traceback")
-      assert.is_number(pid(c))
+  for name, code in pairs { ["a crash in C"] = "require 'native.crash' ()", ["a stall in C"] = "uv.sleep(600000)",
+    ["a stall in a pattern"] = "('a'):rep(1000000):find 'a*b'", ["a stall in Lua"] = "while true do end",
+    ["a lack of memory"] = "local _ = ('x'):rep(1 << 30)" } do
+    cluster.it("lets no waiting handler commit data that is half changed, after " .. name, function()
+      local c <close> = node({ "--api-stall-ms=2s" }, "package.loaded.pair = { a = 50, b = 50 }")
+      local waiter
+      c:start()
+      cluster.all { function()
+        waiter = run(c, [[gate() local pair = require "pair"
+          return 200, cluster.propose("add", { key = "sum" .. pair.a + pair.b })]])
+      end, function()
+        await_text(c, "/v1/query/get?key=waiting", "^1$")
+        local faulty = run(c, "local pair = require 'pair' pair.a = pair.a - 10; " .. code .. "; pair.b = pair.b + 10")
+        add(c, "open")
+        assert.equal(500, faulty.status)
+      end }
+      assert.same({ "0", 500 }, { get(c, "/v1/query/get?key=sum90"), waiter.status })
+      assert.matches('"code":"internal","id":"%x+".*may have been done', waiter.body)
+      assert.equal("50", run(c, "return 200, require 'pair'.a").body)
     end)
   end
 

@@ -34,7 +34,7 @@ enum link_type {
     LINK_TELL,       /*              "status", "members" or "config" */
     LINK_LOG,        /* level        text */
     LINK_TASKS,      /*              one value: `tasks` of the status */
-    LINK_FAULT,      /*              what has happened, and where */
+    LINK_FAULT,      /*              what has happened, with a traceback. The node then kills the worker */
 };
 
 struct link_head {
@@ -56,8 +56,13 @@ struct link_page {
     _Atomic uint64_t beat;    /* changes whenever the worker begins some work; 0: it is idle */
     _Atomic uint64_t running; /* the exchange whose handler runs; 0: none */
     _Atomic uint64_t stalled; /* from the node: the beat that LINK_INTERRUPT is meant for */
+    char script[64];          /* the route or task that runs, such as "GET /kv/:key"; empty: none */
     struct box to_worker, to_node;
 };
+
+#define LINK_FAULT_MAX 100
+/* Writes `what` and the script that the page names, in printable ASCII: "stalled in GET /kv/:key". Returns `text`. */
+const char *link_describe_fault(const struct link_page *page, struct slice what, char text[LINK_FAULT_MAX]);
 
 /* Appends a message whose body is `first` and `second`. */
 void link_write(struct buffer *out, struct link_head head, struct slice first, struct slice second);

@@ -2,8 +2,8 @@
  * `moonclave worker`: the process that runs one version of api.lua. The control VM's ports are messages to the node
  * (link.h), which are sent together at the end of a turn. Writes may block, because the node always reads.
  *
- * After a stall, a crash or a lack of memory, the worker gives up the script that runs, and begins no other handler.
- * If its Lua state is usable, it still finishes the handlers that were waiting: no other process could.
+ * A stall, a crash or a lack of memory ends the worker. Each of them stops a script at an arbitrary point, so the data
+ * that its handlers share may be half changed, and no other handler may go on.
  */
 #include "base/memory.h"
 #include "http/json.h"
@@ -14,7 +14,6 @@
 #include "script/control.h"
 
 #include <dirent.h>
-#include <dlfcn.h>
 #include <fcntl.h>
 #include <grp.h>
 #include <stdlib.h>
@@ -49,7 +48,6 @@ static struct {
     uint64_t idle_us, rested_us; /* when the last message was done; when watching may begin again */
     uint64_t streak;             /* messages that came alone, and within WATCH_US; any other turn halves it */
     bool watches;                /* its box, in the next turn */
-    volatile sig_atomic_t faulted, luv_faulted; /* the latter: outside a handler, so luv's loop must not go on */
 } self;
 
 /* Also ends the programs that handlers have started: they are in the worker's process group. */
@@ -209,25 +207,26 @@ static void report_tasks(void *context, struct slice state)
     flush(); /* the task may block */
 }
 
-static void runs(void *context, uint64_t exchange)
+static void runs(void *context, uint64_t exchange, const char *name)
 {
     (void)context;
     NOTE(running, exchange);
+    *stpncpy(self.page->script, name, sizeof self.page->script - 1) = 0;
 }
 
+/* Waits to be killed: if the worker ended first, the node might close the socket before it has read the text. */
 static void fault(void *context, const char *text)
 {
     (void)context;
-    self.faulted = true;
-    if (self.page->running == 0) self.luv_faulted = true;
-    self.page->begun |= LINK_CLOSED;
     say(LINK_FAULT, 0, slice_text(text), NOTHING);
     flush();
+    for (;;) pause();
 }
 
 /* ---- signals ---- */
 
-/* The first signal stops Lua code. If the third finds the same work, the script is stuck in a C function. */
+/* The first signal stops Lua code, which reports where it is. If the third signal finds the same work, the script is
+ * stuck in a C function. */
 static void interrupted(int number)
 {
     static uint64_t asked, times;
@@ -235,52 +234,13 @@ static void interrupted(int number)
     if (self.control == NULL || self.page->beat == 0 || self.page->stalled != self.page->beat) return;
     times = asked == self.page->beat ? times + 1 : 1;
     asked = self.page->beat;
-    if (times < 3) {
-        control_interrupt(self.control, "stalled");
-    } else {
-        control_escape(self.control, "stalled", control_may_escape(self.control));
-        end(number);
-    }
-}
-
-/* Has a module's own code used a null pointer? The names of Lua's library and of the C library end in a version. */
-static bool is_null_in_module(const siginfo_t *info, const ucontext_t *context)
-{
-#if defined __x86_64__
-    void *code = (void *)context->uc_mcontext.gregs[REG_RIP];
-#elif defined __aarch64__
-    void *code = (void *)context->uc_mcontext.pc;
-#else
-    void *code = ((void)context, NULL);
-#endif
-    Dl_info file;
-    if (info->si_signo != SIGSEGV || info->si_code != SEGV_MAPERR || (uintptr_t)info->si_addr >= 4096) return false;
-    const char *ending = dladdr(code, &file) != 0 ? strrchr(file.dli_fname, '.') : NULL;
-    return ending != NULL && strcmp(ending, ".so") == 0;
-}
-
-/* Any other crash suggests damaged memory. Then no handler goes on, and the unsent messages are dropped. */
-static void crashed(int number, siginfo_t *info, void *context)
-{
-    static char what[64];
-    if (self.control != NULL && gettid() == getpid()) {
-        bool go_on = is_null_in_module(info, context);
-        if (!go_on) buffer_clear(&self.out);
-        snprintf(what, sizeof what, "crashed (%s)", strsignal(number));
-        control_escape(self.control, what, go_on);
-    }
-    raise(number);
+    if (times == 3) end(number);
+    control_interrupt(self.control, "stalled");
 }
 
 static void catch_signals(void)
 {
-    static char stack[256 * 1024]; /* the usual one may have overflowed */
-    static const int crashes[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT};
-    const struct sigaction once = {.sa_sigaction = crashed,
-                                   .sa_flags = (int)(SA_SIGINFO | SA_ONSTACK | SA_NODEFER | SA_RESETHAND)};
-    sigaltstack(&(stack_t){.ss_sp = stack, .ss_size = sizeof stack}, NULL);
-    for (size_t i = 0; i < sizeof crashes / sizeof *crashes; i++) sigaction(crashes[i], &once, NULL);
-    sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted, .sa_flags = SA_NODEFER}, NULL);
+    sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted}, NULL);
     signal(SIGHUP, end);
 }
 
@@ -350,8 +310,8 @@ static void stop(void)
     struct control *control = self.control;
     flush();
     self.control = NULL;
-    if (!self.faulted) control_free(control);
-    if (!self.faulted) fflush(NULL);
+    control_free(control);
+    fflush(NULL);
     end(0);
 }
 
@@ -365,7 +325,7 @@ static void obey(const struct link_head *head, struct slice body)
     case LINK_EVENT: control_event(self.control, body); break;
     case LINK_STOP: stop(); break;
     case LINK_LEAD:
-        control_lead(self.control, self.faulted ? 0 : head->number);
+        control_lead(self.control, head->number);
         if (head->number == 0) say(LINK_LEAD, 0, NOTHING, NOTHING);
         break;
     case LINK_REPLY:
@@ -436,10 +396,9 @@ static void turn(uv_prepare_t *prepare)
     uint64_t taken = self.taken, now_us = net_now_us();
     do {
         beat();
-        if (self.control != NULL && !self.luv_faulted) wait_ms = control_turn(self.control, &descriptor);
+        if (self.control != NULL) wait_ms = control_turn(self.control, &descriptor);
     } while (obey_all());
     if (descriptor >= 0 && self.luv.loop == NULL) uv_poll_init(&self.loop, &self.luv, descriptor);
-    if (self.luv_faulted) descriptor = -1;
     if (self.luv.loop != NULL && (descriptor >= 0) != uv_is_active((uv_handle_t *)&self.luv))
         uv_poll_start(&self.luv, descriptor >= 0 ? UV_READABLE : 0, readable);
     flush();

@@ -29,6 +29,7 @@
 #define FINISH_MS       1000  /* for handlers that still wait when the node has stopped */
 #define FAULT_MS        60000 /* a fault counts for this long: for pauses, and for health */
 #define WATCH_US        120   /* for the answer of a worker that is awake */
+#define UNFINISHED      "the handler did not finish, but commands that it has sent may have been done: "
 #define NOTHING         ((struct slice){0})
 
 struct job {
@@ -146,8 +147,8 @@ static void job_fail(struct worker *worker, struct job *job)
     struct mp_map map = mp_map_begin(&body);
     mp_put_text(&map, "code", error_name(ERROR_INTERNAL));
     if (worker->fault[0] != 0) mp_put_text(&map, "id", worker->fault);
-    mp_put_text(&map, "message", worker->fault[0] != 0 ? "the handler did not finish: find this id in the node's log"
-                                                       : "the handler did not finish: the node has stopped");
+    mp_put_text(&map, "message", worker->fault[0] != 0 ? UNFINISHED "find this id in the node's log"
+                                                       : UNFINISHED "the node has stopped");
     web_reply(job_end(worker->node, job), &(struct reply){.code = ERROR_INTERNAL, .body = buffer_slice(&body)});
     buffer_deinit(&body);
 }
@@ -320,7 +321,8 @@ static void closed(void *context, const char *why)
 {
     (void)why;
     struct worker *worker = context;
-    if (worker->state != STOPPING) blame(worker, "ended unexpectedly", 0);
+    char what[LINK_FAULT_MAX];
+    if (worker->state != STOPPING) blame(worker, link_describe_fault(worker->page, slice_text("crashed"), what), 0);
     bury(worker);
 }
 
@@ -440,15 +442,15 @@ static bool hear_tell(struct worker *worker, struct slice what)
     return true;
 }
 
-/* "crashed (Bus error) in GET /a | stack traceback: ...": only the log gets the traceback. */
-static bool hear_fault(struct worker *worker, uint64_t exchange, struct slice text)
+/* "stalled | stack traceback: ...": only the log gets the traceback. */
+static bool hear_fault(struct worker *worker, struct slice text)
 {
-    char what[100] = "";
+    char what[LINK_FAULT_MAX];
     const uint8_t *end = memmem(text.data, text.size, " | ", 3);
-    for (size_t i = 0; i < text.size && text.data + i != end && i < sizeof what - 1; i++)
-        what[i] = text.data[i] >= ' ' && text.data[i] <= '~' ? (char)text.data[i] : '?';
-    blame(worker, what, exchange);
+    if (end == NULL) return false;
+    blame(worker, link_describe_fault(worker->page, slice_of(text.data, (size_t)(end - text.data)), what), 0);
     log_write(LOG_LEVEL_ERROR, "app", "id %s: %.*s", worker->fault, shown(text), text.data);
+    bury(worker);
     return true;
 }
 
@@ -460,7 +462,7 @@ static bool hear(struct worker *worker, const struct link_head *head, struct sli
     case LINK_SUBMIT:
     case LINK_RELAY: return hear_request(worker, head, body);
     case LINK_TELL: return hear_tell(worker, body);
-    case LINK_FAULT: return hear_fault(worker, head->exchange, body);
+    case LINK_FAULT: return hear_fault(worker, body);
     case LINK_LEAD: return tasks_ended(worker->node, worker);
     case LINK_TASKS: return tasks_told(worker->node, worker, body);
     case LINK_LOG:
@@ -478,7 +480,8 @@ static size_t hear_all(struct worker *worker, struct slice input)
     struct slice rest = input, body;
     struct link_head head;
     bool valid = true;
-    while (valid && link_next(&rest, &head, &body)) valid = hear(worker, &head, body);
+    while (valid && worker->state != DEAD && link_next(&rest, &head, &body)) valid = hear(worker, &head, body);
+    if (worker->state == DEAD) return input.size;
     bool reads = net_stream_queued(worker->stream) <= settings->waiting_bytes_max + settings->api_memory_max / 2;
     if (!valid || !reads || head.size > settings->api_memory_max / 2) {
         blame(worker, reads ? "sent a message that is not valid" : "asked for more than it read", 0);
@@ -538,7 +541,9 @@ static void watch(struct worker *worker)
     worker->taken = taken;
     worker->quiet = moves ? 0 : worker->quiet + 1;
     if (worker->quiet >= TICKS_STALLED) {
-        blame(worker, "did not answer within api_stall_ms", worker->page->running);
+        char what[LINK_FAULT_MAX];
+        blame(worker, link_describe_fault(worker->page, slice_text("stalled for api_stall_ms"), what),
+              worker->page->running);
         worker->page->stalled = beat;
         kill(worker->pid, LINK_INTERRUPT);
     }
@@ -553,7 +558,11 @@ static void tick(uv_timer_t *timer)
     struct node *node = timer->data;
     for (struct worker **at = &node->workers->all, *worker; (worker = *at) != NULL;) {
         if (worker->state != DEAD) watch(worker);
-        if (worker->state == DEAD && waitpid(worker->pid, NULL, WNOHANG) != 0) {
+        int status = 0;
+        if (worker->state == DEAD && waitpid(worker->pid, &status, WNOHANG) != 0) {
+            if (worker->fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL)
+                log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", worker->fault,
+                          strsignal(WTERMSIG(status)));
             *at = worker->next;
             memory_free(worker);
         } else {

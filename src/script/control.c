@@ -160,7 +160,7 @@ static void fail(struct control *control, struct exchange *exchange)
     struct buffer body = {0};
     struct http_response refusal;
     bool refused = !interrupted && refusal_read(exchange->vm, exchange->thread.L, &body, &refusal);
-    if (!refused && exchange->vm->fault == NULL) log_failure(exchange, interrupted);
+    if (!refused) log_failure(exchange, interrupted);
     uint64_t id = abandon(control, exchange, interrupted);
     if (refused)
         control->ports.respond(control->ports.context, id, &refusal);
@@ -176,15 +176,12 @@ static void run(struct control *control, struct exchange *exchange, int values)
     lua_State *L = exchange->thread.L;
     int results;
     control->running = exchange;
-    if (control->ports.runs) control->ports.runs(control->ports.context, exchange->id);
+    if (control->ports.runs) control->ports.runs(control->ports.context, exchange->id, exchange->route->pattern);
     vm_enter(vm, control->ports.budget_ms);
     int status = lua_resume(L, vm->L, values, &results);
     vm_leave(vm);
-    if (status == LUA_ERRMEM && control->ports.fault) {
-        vm->heap.max = control->ports.memory_max / 4 * 5; /* room for the handlers that wait */
-        vm_fault(L, "ran out of memory (api_memory_max)");
-    }
-    if (control->ports.runs) control->ports.runs(control->ports.context, 0);
+    if (status == LUA_ERRMEM && control->ports.fault) vm_fault(L, "ran out of memory (api_memory_max)");
+    if (control->ports.runs) control->ports.runs(control->ports.context, 0, "");
     control->running = NULL;
     if (vm->exhausted) {
         fail(control, exchange);

@@ -35,12 +35,14 @@ struct control_ports {
     /* In place of submit and respond, for `return cluster.relay(...)`: the reply answers the running exchange. */
     void (*relay)(void *context, const struct request *request);
     void (*sleep)(void *context, uint64_t ticket, uint64_t ms); /* answered like submit, with nil */
-    void (*runs)(void *context, uint64_t exchange);             /* its handler runs from now on; 0: none does */
+    /* The exchange's handler or task runs from now on; `name` is its route, or "task NAME". 0 and "": none does. */
+    void (*runs)(void *context, uint64_t exchange, const char *name);
     /* Starts an HTTP request (node/fetch.h). After OK it is answered like submit. */
     enum error_code (*fetch)(void *context, uint64_t ticket, struct slice options, struct error *error);
     void (*forget)(void *context, uint64_t ticket);   /* its handler or task was cancelled */
     void (*tasks)(void *context, struct slice state); /* one msgpack value: `tasks` of the node's status */
-    /* The running script is given up, and this VM should be replaced. The text has the traceback. */
+    /* A script was stopped by control_interrupt, or has run out of memory: "stalled | stack traceback: ...". It must
+     * not return, because the script may have left its data half changed. */
     void (*fault)(void *context, const char *text);
 };
 
@@ -76,12 +78,9 @@ void control_event(struct control *control, struct slice event);
  * readable. Either may be -1: none. */
 int control_turn(struct control *control, int *descriptor);
 
-/* For signal handlers; `what` must stay valid. control_interrupt ends the running script at its next instruction.
- * control_escape reports the fault at once. With `go_on`, it then raises an error in the C function that the script has
- * called. It returns if the script is elsewhere: then the process must end. */
+/* Calls ports.fault at the next Lua instruction of the running script. A signal handler may call this function, which
+ * only sets a hook. `what` must stay valid. */
 void control_interrupt(struct control *control, const char *what);
-void control_escape(struct control *control, const char *what, bool go_on);
-bool control_may_escape(struct control *control); /* is `go_on` safe in the function that has ignored an interrupt? */
 
 /* ---- what a node knows of an api.lua without running it; null stands for an app without one ---- */
 

@@ -86,7 +86,6 @@ struct vm {
     uint64_t started_ns; /* CPU time at the first look; 0: not looked yet */
     uint64_t budget_ns;  /* 0: no limit */
     const char *volatile fault; /* why it is interrupted from outside; null: it is not */
-    size_t used_at_fault;       /* of the heap */
     struct heap heap;    /* limited while scripts run */
 };
 
@@ -159,7 +158,7 @@ void vm_event(struct vm *vm, struct slice event); /* the same for api.on_event(e
 void vm_free(struct vm *vm);
 void vm_enter(struct vm *vm, unsigned budget_ms); /* before scripts run */
 void vm_leave(struct vm *vm);
-void vm_fault(lua_State *L, const char *what); /* gives up the script of this thread, and tells ports.fault */
+void vm_fault(lua_State *L, const char *what); /* calls ports.fault with this thread's traceback; never returns */
 struct thread vm_take_thread(struct vm *vm);
 /* Gives back a thread that has returned, to be used again; or closes one that has failed or was cancelled. */
 void vm_give_thread(struct vm *vm, struct thread thread);

@@ -21,6 +21,7 @@
 
 #include <lauxlib.h>
 #include <lualib.h>
+#include <stdlib.h>
 
 #define HOOK_STEPS 10000
 
@@ -69,18 +70,12 @@ void vm_leave(struct vm *vm)
 void vm_fault(lua_State *L, const char *what)
 {
     struct vm *vm = vm_of(L);
-    const struct exchange *running = vm->control->running;
-    bool limited = vm->heap.limited;
-    if (vm->exhausted) return;
-    vm->exhausted = true;
-    vm->fault = what;
     vm->heap.limited = false;
     lua_checkstack(L, LUA_MINSTACK);
-    luaL_traceback(L, L, lua_pushfstring(L, "%s in %s", what, running ? running->route->pattern : "api.lua"), 0);
+    luaL_traceback(L, L, what, 0);
     const char *line = luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | "), "\n", " | ");
     vm->control->ports.fault(vm->control->ports.context, line);
-    lua_pop(L, 4);
-    vm->heap.limited = limited;
+    abort();
 }
 
 /* The first call only notes the time: most handlers end before it, and never read a clock. */
@@ -97,17 +92,8 @@ static void look_at_clock(lua_State *L, lua_Debug *where)
     lua_sethook(L, look_at_clock, LUA_MASKCOUNT, 1);
     if (lua_isyieldable(L))
         lua_yield(L, 0);
-    else if (vm->fault != NULL)
-        luaL_error(L, "%s", vm->fault);
     else
         luaL_error(L, VM_INTERRUPTED, (int)(vm->budget_ns / 1000000));
-}
-
-static lua_State *hook_running(struct control *control)
-{
-    lua_State *L = control->running != NULL ? control->running->thread.L : control->entered->L;
-    lua_sethook(L, look_at_clock, LUA_MASKCOUNT, 1);
-    return L;
 }
 
 void control_interrupt(struct control *control, const char *what)
@@ -115,40 +101,7 @@ void control_interrupt(struct control *control, const char *what)
     struct vm *vm = control->entered;
     if (vm == NULL) return;
     vm->fault = what;
-    vm->used_at_fault = vm->heap.used;
-    hook_running(control);
-}
-
-/* These functions of Lua's library keep no state, except in Lua's heap. One that has neither allocated nor freed since
- * control_interrupt is outside the allocator and the collector. Any other function could be inside malloc. */
-#define STATELESS "return os.execute, string.find, string.match, string.gsub, string.gmatch('', '')"
-static lua_CFunction stateless[5];
-
-bool control_may_escape(struct control *control)
-{
-    const struct vm *vm = control->entered;
-    lua_Debug frame;
-    if (vm == NULL || vm->fault == NULL || vm->used_at_fault != vm->heap.used) return false;
-    lua_State *L = hook_running(control);
-    if (!lua_getstack(L, 0, &frame) || !lua_getinfo(L, "f", &frame)) return false;
-    lua_CFunction function = lua_tocfunction(L, -1);
-    lua_pop(L, 1);
-    for (size_t i = 0; i < sizeof stateless / sizeof *stateless; i++) {
-        if (function == stateless[i]) return true;
-    }
-    return false;
-}
-
-void control_escape(struct control *control, const char *what, bool go_on)
-{
-    struct vm *vm = control->entered;
-    lua_Debug frame;
-    if (vm == NULL) return;
-    lua_State *L = hook_running(control);
-    bool first = !vm->exhausted;
-    bool in_c = lua_getstack(L, 0, &frame) && lua_getinfo(L, "S", &frame) && frame.what[0] == 'C';
-    vm_fault(L, what);
-    if (go_on && first && in_c) luaL_error(L, "%s", what);
+    lua_sethook(control->running != NULL ? control->running->thread.L : vm->L, look_at_clock, LUA_MASKCOUNT, 1);
 }
 
 /* ---- threads ---- */
@@ -294,9 +247,6 @@ static void open_libraries(lua_State *L)
 {
     static const struct ranges_host no_budget;
     luaL_openlibs(L);
-    luaL_loadstring(L, STATELESS);
-    lua_call(L, 0, sizeof stateless / sizeof *stateless);
-    for (; lua_gettop(L) > 0; lua_pop(L, 1)) stateless[lua_gettop(L) - 1] = lua_tocfunction(L, -1);
     lua_pushcfunction(L, print);
     lua_setglobal(L, "print");
     lua_register(L, "sleep", cluster_sleep);

@@ -23,8 +23,9 @@ Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
 
 ---Handles one request, in its own coroutine. It runs in a worker process, whose other handlers wait while it
----computes or blocks. After api_stall_ms (5 s) without a wait, the request fails and the worker is replaced. It waits
----in cluster.propose, cluster.query and sleep; or in coroutine.yield(), until a callback of luv resumes it.
+---computes or blocks. After api_stall_ms (5 s) without a wait, the worker is replaced, and all requests that it has
+---begun fail. A handler waits in cluster.propose, cluster.query and sleep; or in coroutine.yield(), until a callback of
+---luv resumes it.
 ---
 ---It returns the status, the body and headers. A table is sent as JSON. A string is sent as text/html, text/plain or
 ---bytes, depending on its content, unless the headers have a content-type. Set text/plain yourself if you send data
