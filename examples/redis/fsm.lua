@@ -45,7 +45,7 @@ local function command_of(name, run, blocks)
 end
 
 for name, row in pairs(registry.commands) do
-  fsm.redis[name] = { row[1], arity = row.arity, blocks = row.blocks }
+  fsm.redis[name] = { row[1], arity = row.arity, blocks = row.blocks, dispatches = row.dispatches }
   if row[1] == "command" then
     fsm.commands[name] = command_of(name, row.run, row.blocks)
   else

@@ -10,17 +10,24 @@ local function adder(kind)
   return function(name, arity, run, flags)
     assert(not registry.commands[name], name .. " is defined twice")
     flags = flags or {}
-    local row = { kind, arity = arity, run = run, blocks = flags.blocks, noscript = flags.noscript }
+    local row = { kind, arity = arity, run = run, blocks = flags.blocks, noscript = flags.noscript,
+      dispatches = flags.dispatches }
     registry.commands[name] = row -- check: ignore (rows are added only while the app loads)
   end
 end
 
 -- (NAME, arity, run, flags). The arity counts the name, and a negative one is a minimum. A query cannot write.
+-- A row with the flag `dispatches` runs other rows, and must refuse those in ctx.denied.
 registry.command = adder "command"
 registry.query = adder "query"
 
 -- Whether `size` words, the name included, are right for this arity.
 function registry.fits(arity, size) return size == arity or arity < 0 and size >= -arity end
+
+-- The error for a command that api.access does not allow to the client.
+function registry.denial(name)
+  return { code = "NOPERM", message = ("this user has no permissions to run the '%s' command"):format(name:lower()) }
+end
 
 -- The `run` of a command with subcommands. `rows`: NAME -> { arity, run }; the arity counts both names.
 function registry.subcommands(name, rows)

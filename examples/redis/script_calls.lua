@@ -1,7 +1,8 @@
 -- What a client's script sees: the table `redis`, and replies as Lua values in both directions. The language itself,
 -- with cjson, cmsgpack, struct and bit, is moonclave.lua51.
 --
--- A `run` has what one call of a script needs: state, ctx, database, read_only, and resp, which is 2 or 3.
+-- A `run` has what one call of a script needs: state, ctx, database, read_only, denied (as ctx.denied), and resp,
+-- which is 2 or 3. With `checked`, no call of the script skips `check`.
 local keyspace = require "keyspace"
 local lua51 = require "moonclave.lua51"
 local parse = require "parse"
@@ -189,9 +190,12 @@ local function check(run, name, args)
   return row
 end
 
+local function is_denied(run, name) return run.denied ~= nil and run.denied[name:upper()] == true end
+
 local function run_checked(run, name, args)
   local row, why = check(run, name, args)
   if not row then error { message = why } end
+  if is_denied(run, name) then error(registry.denial(name)) end
   return row.run(run.state, args, run.ctx, run.database, run)
 end
 
@@ -228,10 +232,10 @@ for name, value in pairs(redis) do calls.loading[name] = value end
 
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 
--- A client that may run a script may run every command.
-function redis.acl_check_cmd(_, name)
+function redis.acl_check_cmd(run, name)
   name = calls.text(name) or raise "Please specify at least one argument for this redis lib call"
-  return find_row(name) and true or raise "Invalid command passed to redis.acl_check_cmd()"
+  if not find_row(name) then raise "Invalid command passed to redis.acl_check_cmd()" end
+  return not is_denied(run, name)
 end
 
 redis.call = caller(error)

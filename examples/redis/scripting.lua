@@ -12,7 +12,7 @@ local scanning = require "scanning"
 
 local fail, raise = parse.fail, calls.raise
 
-local NO_SCRIPT = { noscript = true }
+local NO_SCRIPT, RUNS_SCRIPT = { noscript = true }, { noscript = true, dispatches = true }
 local FLAGS = { "no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys" }
 local IS_FLAG = {}
 for _, flag in ipairs(FLAGS) do IS_FLAG[flag] = true end
@@ -30,7 +30,10 @@ end
 -- `writes` is true or false if the code has flags, and nil if it has none.
 local function run_of(state, ctx, database, read_only, writes)
   if read_only and writes then fail "Can not execute a script with write flag using *_ro command." end
-  return { state = state, ctx = ctx, database = database, read_only = read_only or writes == false, resp = 2,
+  local denied = ctx.denied
+  read_only = read_only or writes == false
+  return { state = state, ctx = ctx, database = database, resp = 2,
+    read_only = read_only, denied = denied, checked = read_only or denied ~= nil,
     globals = calls.globals, name = "@user_script" }
 end
 
@@ -245,11 +248,11 @@ end }
 
 -- ---- commands ----
 
-registry.command("EVAL", -3, evaluator(false, false), NO_SCRIPT)
-registry.command("EVAL_RO", -3, evaluator(false, true), NO_SCRIPT) -- a command, because it stores its script
-registry.command("EVALSHA", -3, evaluator(true, false), NO_SCRIPT)
-registry.query("EVALSHA_RO", -3, evaluator(true, true), NO_SCRIPT)
-registry.command("FCALL", -3, caller(false), NO_SCRIPT)
-registry.query("FCALL_RO", -3, caller(true), NO_SCRIPT)
+registry.command("EVAL", -3, evaluator(false, false), RUNS_SCRIPT)
+registry.command("EVAL_RO", -3, evaluator(false, true), RUNS_SCRIPT) -- a command, because it stores its script
+registry.command("EVALSHA", -3, evaluator(true, false), RUNS_SCRIPT)
+registry.query("EVALSHA_RO", -3, evaluator(true, true), RUNS_SCRIPT)
+registry.command("FCALL", -3, caller(false), RUNS_SCRIPT)
+registry.query("FCALL_RO", -3, caller(true), RUNS_SCRIPT)
 registry.command("FUNCTION", -2, registry.subcommands("FUNCTION", FUNCTION), NO_SCRIPT)
 registry.command("SCRIPT", -2, registry.subcommands("SCRIPT", SCRIPT), NO_SCRIPT)

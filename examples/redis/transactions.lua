@@ -26,13 +26,17 @@ registry.command("EXEC", 1, function(state, transaction, ctx, database)
   for _, token in ipairs(transaction.tokens or {}) do
     if not is_unchanged(state, token) then return keyspace.NONE end
   end
+  local denied = ctx.denied
+  for _, request in ipairs(denied and transaction.requests or {}) do -- a deploy may have raised a role since MULTI
+    if denied[request[1]] then error(registry.denial(request[1])) end
+  end
   local replies, databases = {}, transaction.databases or {}
   for i, request in ipairs(transaction.requests or {}) do
     if databases[i] and not keyspace.DATABASES[databases[i]] then parse.fail "DB index is out of range" end
     replies[i] = run(state, request, ctx, databases[i] or database)
   end
   return replies
-end, { noscript = true })
+end, { noscript = true, dispatches = true })
 
 registry.command("WATCH", -2, function(state, args, ctx, database)
   state.watched = state.watched or {}

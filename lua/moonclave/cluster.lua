@@ -10,6 +10,7 @@
 --   print(text), wait_text(text)  prints a message; shows what is being waited for, nil: nothing any more
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
+local proof = require "moonclave.client.proof"
 local voters = require "moonclave.voters"
 
 local cluster = {}
@@ -18,7 +19,8 @@ cluster.__index = cluster
 local ORDER_S = 30.0 -- for an operation: a server may have to catch up, or to take over
 local LEADER_S = 1.0 -- for an answer from the leader, which may be down
 local ANSWER_S = 0.5 -- for a first answer from a server that is being added
-local TURN_S = 0.1   -- between two checks whether a server votes
+local TURN_S = 0.1   -- between two checks whether a server votes, or has applied an entry
+local APPLY_S = 5.0  -- for all servers to apply a revocation
 
 function cluster.fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
 
@@ -139,6 +141,35 @@ end
 function cluster:set_voters(ids, options)
   return self:order("set", { voters = ids,
     force = agreed(self, options, voters.consequence_of_all(ids, self:members())) })
+end
+
+-- The members that have not applied the entry at `index`, or do not answer. `own`: the entry revokes this client's
+-- token, so a member that refuses the client has applied it.
+local function lagging(self, members, index, own)
+  local addresses, rest = {}, {}
+  for i, member in ipairs(members) do addresses[i] = member.address end
+  for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
+    local status, err = answer.result, answer.err
+    local applied = status and status.id == members[i].id and status.applied_index >= index
+    if not (applied or own and err and err.code == "unauthorized") then rest[#rest + 1] = members[i] end
+  end
+  return rest
+end
+
+-- Revokes the tokens of that name. Returns when every member refuses them, and raises if one has not confirmed it.
+function cluster:revoke(name)
+  local members = self:members()
+  local result = self:order("revoke", { name = name })
+  local own = (proof.token or ""):match "^mct1%.%a+%.([^.]+)" == name
+  local deadline = channel.clock() + math.min(self:left(), APPLY_S)
+  repeat
+    members = lagging(self, members, result.index, own)
+    if #members == 0 then return result end
+    sleep(TURN_S)
+  until channel.clock() > deadline
+  for i, member in ipairs(members) do members[i] = member.id end
+  fail("timeout", "tokens of %s are revoked, but %s did not confirm it. A node accepts them until it has caught up: "
+    .. "see `moonclave health`, and repeat this command", name, table.concat(members, ", "))
 end
 
 function cluster:transfer(id) return self:order("transfer", id and { id = id } or nil) end

@@ -1,7 +1,8 @@
 -- Makes the OpenAPI 3.0 description of an app, which a node serves at /v1/openapi.json. None of the app's code is run.
 --   about: the chunk of about.lua; app: its result for fsm.lua; files: the app's source, by path
 --   api: what api/load.lua reports, or nil; errors: { { code, status, help } ... }
-local object, about, hash, app, files, api, errors = ...
+--   dispatches: the set of the names that run other commands, and so need the highest role in api.access
+local object, about, hash, app, files, api, errors, dispatches = ...
 api = api or { commands = {}, routes = {} }
 
 local RANKS = { read = 1, write = 2, operate = 3, admin = 4 }
@@ -64,7 +65,7 @@ local function add_call(kind, tag, name, role, parameters)
   for _, field in ipairs(app.arguments[kind][name]) do
     properties[field] = SCHEMAS[declared and declared[field] or "any"]
   end
-  for _, raised in pairs { api.commands[name], api.commands[""] } do
+  for _, raised in pairs(dispatches[name] and api.commands or { api.commands[name], api.commands[""] }) do
     if RANKS[raised] > RANKS[role] then role = raised end
   end
   local path = ("/v1/%s/%s"):format(kind, escaped(name))

@@ -236,6 +236,30 @@ describe("moonclave check", function()
       "arguments, redis and migrate [unread]", lines[1])
   end)
 
+  for _, row in ipairs { -- a field of api.lua, a field of fsm.lua, what is said
+    { "access = { Audit = 'admin' }", "", "the app has no such command or query: did you mean `audit`" },
+    { "access = { flushall = 'admin' }", "", "did you mean `FLUSHALL`" },
+    { "access = { ['GET /audit'] = 'admin' }", "", "check request.identity" },
+    { "access = { [''] = 'admin' }", "", "correct or remove the name" },
+    { "generic = 'false'", "", "api.generic must be true or false" },
+    { "public = 1", "", "api.public must be true or false" },
+    { "ACCESS = { audit = 'admin' }", "", "an api has no `ACCESS`: it has `access`" },
+    { "arguments = { audit = {} }", "", "declare them in fsm.lua" },
+    { "start = function() api.access = { audit = 'admin' } end", "", "set them outside start()" },
+    { "start = function() api.generic = false end", "", "set them outside start()" },
+    { "", "access = { audit = 'admin' }", "`access`: move it to the table that api.lua returns [loading]" },
+    { "", "generic = false", "`generic`: move it to the table that api.lua returns [loading]" },
+    { "", "Redis = { FLUSHALL = 'command' }", "write `redis`, or make it a local [loading]" },
+    { "", "redis = { FLUSHALL = { 'command', arty = 1 } }", "redis['FLUSHALL'] is not valid" },
+  } do
+    it("refuses a rule that would have no effect: " .. row[1] .. row[2], function()
+      local code, _, text = check { ["api.lua"] = "local api api = { " .. row[1] .. " } return api",
+        ["fsm.lua"] = "return { commands = { FLUSHALL = type }, queries = { audit = type }, " .. row[2] .. " }" }
+      assert.equal(1, code)
+      assert.matches(row[3], text, 1, true)
+    end)
+  end
+
   it("names what fails every time: that was not checked", function()
     local fsm = [[
 local fsm = { commands = {}, queries = {}, arguments = { add = { by = "integer" } } }

@@ -39,6 +39,33 @@ describe("secrets in a shell", function()
   end)
 end)
 
+describe("a secret, token or key in the wrong place", function()
+  local KEY = ("0123abcd"):rep(8)
+  local START = "start --id n1 --data n1 --addr 127.0.0.1:5001 "
+  setup(function()
+    shell.write(folder.path .. "/s", "mcs1." .. KEY .. "\n")
+    shell.write(folder.path .. "/t", "mct1.read.ann.1805241600." .. KEY .. "\n")
+    shell.write(folder.path .. "/k", "-----BEGIN PRIVATE KEY-----\nM\nM" .. KEY .. "\n-----END PRIVATE KEY-----\n")
+    shell.write(folder.path .. "/c.lua", "return { secret_file = os.getenv 'S' }")
+  end)
+
+  for _, line in ipairs {
+    '$M status --secret-file "$(cat s)"', '$M status --secret-file "$(cat t)"', '$M status "--secret=$(cat s)"',
+    '$M status "$(cat t)"', '$M status "--token=$(cat t)"', '$M "$(cat s)"', "$M status --config s",
+    "$M status --config k", 'MOONCLAVE_SECRET_FILE="$(cat s)" $M status', '$M token --name a --secret-file "$(cat s)"',
+    'S="$(cat s)" $M status --config c.lua', "$M " .. START .. '--secret-file "$(cat s)"',
+    'MOONCLAVE_SECRET_FILE="$(cat s)" $M ' .. START, "$M " .. START .. '--tls-cert "$(cat k)" --tls-key "$(cat k)"',
+    "$M " .. START .. '--tls-cert "$(cat t)" --tls-key k', "$M " .. START .. "--config s",
+  } do
+    it("is not printed: " .. line, function()
+      local code, text = shell.run("cd '%s' && M='%s' && %s", folder.path, shell.program, line)
+      assert.are_not.equal(0, code)
+      assert.matches("^moonclave: ", text)
+      assert.not_matches(KEY:sub(1, 16), text)
+    end)
+  end
+end)
+
 describe("start", function()
   local cure = [[
  and without a secret they could take over the cluster. Make one, and start each node with it:

@@ -10,22 +10,34 @@ local uv = require "luv"
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
 function fsm.commands.put(state, command)
-  state.value = command.value
+  state[command.key or "value"] = command.value
   return true
 end
 function fsm.commands.wipe(state) state.value = nil end
 function fsm.queries.get(state) return { value = state.value } end
+function fsm.commands.fail(state) error("the value is " .. state.value) end
+function fsm.commands.fail_later(_, _, ctx) ctx.after(0, "fail") end
 function fsm.queries.audit() return "all of it" end
 return fsm
 ]]
 
 local API = [[
+local cluster = require "moonclave.cluster"
 return {
   access = { wipe = "admin", audit = "operate" }, %s
   routes = {
     ["GET /who"] = function(request) return 200, request.identity end,
     ["POST /order/:action"] = function(request)
-      return 200, assert(require "moonclave.cluster".admin(request.params.action))
+      return 200, assert(cluster.admin(request.params.action))
+    end,
+    ["POST /fail/relay"] = function() return cluster.relay "fail" end,
+    ["POST /fail/raise"] = function() return 200, assert(cluster.propose "fail") end,
+    ["POST /fail/return"] = function() return 502, select(2, cluster.propose "fail") end,
+    ["GET /next"] = function()
+      cluster.log("info", "a handler waits")
+      for item in cluster:live "get" do
+        if item.value then return 200, item.value end
+      end
     end,
     ["POST /who"] = function(request) return 200, request.identity.role .. #request.body end,
   },
@@ -94,6 +106,13 @@ describe("an app", function()
     end)
   end)
 
+  it("stays closed where api.access has a name that the app lacks", function()
+    with_app("access = { Wipe = 'admin' },", function(c, ask)
+      assert.equal(500, (ask("write", "POST", "/v1/command/wipe", "{}")))
+      assert.matches("api.access names `Wipe`.*did you mean `wipe`", c:log "n1")
+    end)
+  end)
+
   it("stays closed on a node that has not read it yet", function()
     with_app("", function(c, ask)
       c:kill("n1", "n2")
@@ -134,6 +153,76 @@ local function exchange(socket, bytes)
   socket:read_stop()
   return chunk
 end
+
+describe("a lower role", function()
+  it("gets no text or traceback of a failed command from a route; the log does", function()
+    with_app("public = true,", function(c, ask)
+      ask("write", "POST", "/v1/command/put", '{"value":"private"}')
+      for path, wanted in pairs { ["/fail/relay"] = 500, ["/fail/raise"] = 500, ["/fail/return"] = 502 } do
+        for _, role in ipairs { false, "write" } do
+          local status, text = ask(role or nil, "POST", path)
+          assert.same({ wanted, "command_failed" }, { status, text:match '"code":"(.-)"' })
+          assert.is_nil(text:find "private" or text:find "fsm%.lua" or text:find "traceback", text)
+        end
+        assert.matches("the value is private.*traceback", select(2, ask("operate", "POST", path)))
+      end
+      assert.equal(6, select(2, c:log "n1":gsub("failed: fsm.lua:%d+: the value is private | ", "")))
+    end)
+  end)
+
+  it("sees neither the state nor other clients in events", function()
+    with_app("", function(c, ask, token)
+      local function events(role)
+        return shell.must("MOONCLAVE_TOKEN=%s '%s' events --once --addr %s", token(role), cluster.program,
+          c:address "n1")
+      end
+      ask("write", "POST", "/v1/command/put", '{"value":"private"}')
+      ask("write", "POST", "/v1/command/fail_later", "{}")
+      ask("write", "POST", "/v1/command/wipe", "{}")
+      ask("admin", "POST", "/v1/snapshot")
+      cluster.eventually("the timer fails", function() return events "operate":find "message=[^\n]*private" end)
+      assert.matches("denied address=127.* identity=write.*acted address=127.* identity=admin", events "operate")
+      local socket, stream = connect(c.nodes.n1.http_port), ""
+      local request = "GET /v1/events?after=0 HTTP/1.1\r\nauthorization: Bearer " .. token "read" .. "\r\n\r\n"
+      socket:write(request)
+      socket:read_start(function(_, chunk) stream = stream .. (chunk or "") end)
+      cluster.eventually("the stream has them", function() return stream:find "acted" and stream:find "timer_f" end)
+      socket:close()
+      for _, text in ipairs { events "write", stream } do
+        assert.matches("needs the role operate", text)
+        assert.is_nil(text:find "private" or text:find "admin" or text:find "wipe", text)
+      end
+    end)
+  end)
+
+  it("sees that a task has failed, and only the log says why", function()
+    with_app("tasks = { mail = function() error 'the password is private' end },", function(c, ask)
+      cluster.eventually("the task fails", function() return c:status "n1":find '"failed_ms"' end)
+      for _, path in ipairs { "/v1/status", "/v1/health", "/v1/overview" } do
+        local _, text = ask("read", "GET", path)
+        assert.not_matches("private", text)
+        assert.matches("see the node's log", text)
+      end
+      assert.matches("the password is private", c:log "n1")
+    end)
+  end)
+end)
+
+describe("a token in the wrong place", function()
+  it("gets into neither the events nor the log", function()
+    with_app("", function(c, ask, token, file)
+      local key = token "admin":match "%x+$"
+      assert.equal(401, (ask(nil, "GET", "/" .. token "admin")))
+      ask("admin", "POST", "/v1/admin/" .. token "admin", "{}")
+      local events = shell.must("'%s' events --once --secret-file '%s' --addr %s", cluster.program, file,
+        c:address "n1")
+      for _, text in ipairs { events, c:log "n1" } do
+        assert.not_matches(key, text)
+        assert.matches("/mct1.***", text, 1, true)
+      end
+    end)
+  end)
+end)
 
 describe("a stranger", function()
   it("who reads no answers is not read either", function()
@@ -220,6 +309,65 @@ describe("OpenSSL's own client", function()
 end)
 
 describe("a revoked name", function()
+  it("gets no further event, and no answer of a handler that was waiting", function()
+    with_app("", function(c, ask, token)
+      local heard = {}
+      for _, path in ipairs { "/v1/events", "/next" } do
+        local socket = connect(c.nodes.n1.http_port)
+        heard[path] = ""
+        socket:write(("GET %s HTTP/1.1\r\nauthorization: Bearer %s\r\n\r\n"):format(path, token("operate", "ann")))
+        socket:read_start(function(_, chunk)
+          heard[path] = heard[path] .. (chunk or "<end>")
+          if not chunk then socket:close() end
+        end)
+      end
+      cluster.eventually("both wait", function() return heard["/v1/events"] ~= "" and c:log "n1":find "r waits" end)
+      assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
+      ask("admin", "POST", "/v1/snapshot")
+      ask("write", "POST", "/v1/command/put", '{"value":"private"}')
+      cluster.eventually("both end", function() return heard["/v1/events"]:find "<end>" and heard["/next"] ~= "" end)
+      assert.not_matches("snapshot", heard["/v1/events"])
+      assert.equal("<end>", heard["/next"])
+    end)
+  end)
+
+  it("does not get the rest of a backup", function()
+    with_app("", function(c, ask, token)
+      local size, socket = 0, connect(c.nodes.n1.http_port)
+      for i = 1, 30 do -- more than the sockets' buffers hold
+        local body = ('{"key":"k%d","value":"%s"}'):format(i, ("x"):rep(900000))
+        assert.equal(200, (ask("write", "POST", "/v1/command/put", body)))
+      end
+      local head = exchange(socket, ("GET /v1/backup HTTP/1.1\r\nconnection: close\r\nauthorization: Bearer %s\r\n\r\n")
+        :format(token("operate", "ann")))
+      assert.equal(200, (ask("admin", "POST", "/v1/admin/revoke", '{"name":"ann"}')))
+      cluster.await(function(resume)
+        socket:read_start(function(_, chunk) if chunk then size = size + #chunk else resume() end end)
+      end)
+      socket:close()
+      assert.is_true(size + #head < tonumber(head:match "content%-length: (%d+)"))
+    end)
+  end)
+
+  it("is said to be refused by all nodes only when each has confirmed it", function()
+    with_app("", function(c, _, token, file)
+      local leader = c:leader()
+      local stopped = c:others(leader)[1]
+      local function revoke()
+        return cluster.moonclave("token", "--revoke=ann", "--secret-file=" .. file, "--addr=" .. c:address(leader))
+      end
+      c:signal(stopped, "sigstop")
+      local code, text = revoke()
+      c:signal(stopped, "sigcont")
+      assert.equal(1, code, text)
+      assert.matches("tokens of ann are revoked, but " .. stopped .. " did not confirm it", text)
+      assert.same({ 0, "all nodes refuse tokens of ann\n" }, { revoke() })
+      assert.equal("all nodes refuse tokens of admin\n",
+        shell.must("MOONCLAVE_TOKEN=%s '%s' token --revoke admin --addr %s", token "admin", cluster.program,
+          c:address(leader)))
+    end, 3)
+  end)
+
   it("gets nothing from a follower that was stopped meanwhile, and is far behind", function()
     with_app("", function(c, ask, token)
       local admin = { headers = { authorization = "Bearer " .. token "admin" } }
@@ -250,10 +398,7 @@ describe("a revoked name", function()
       assert.same({ 0, "all nodes refuse tokens of write\n" }, { code, text })
       assert.same({ 401, '{"error":{"code":"unauthorized","message":"this token was revoked"}}' },
         { ask("write", "GET", "/who") })
-      cluster.eventually("an open connection is refused, too", function()
-        local _, err = client:propose("put", { value = 2 })
-        return err and err.code == "unauthorized"
-      end)
+      assert.equal("unauthorized", select(2, client:query "get").code, "an open connection is refused, too")
       c:stop "n1"
       c:start()
       assert.equal(401, (ask("write", "GET", "/who")))

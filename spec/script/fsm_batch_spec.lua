@@ -70,9 +70,18 @@ describe("a batch", function()
   end)
 end)
 
+describe("ctx.denied", function()
+  it("has the names that come with a call, during that call only", function()
+    local call = command "return ctx.denied or false"
+    assert.equal(result({ OK, { FLUSHALL = true } }, { OK, false }),
+      apply(load(), { call[1], call[2], call[3], call[4], { FLUSHALL = true } }, call))
+  end)
+end)
+
 describe("fsm.redis", function()
   it("is refused with the name of a wrong row", function()
     for _, row in ipairs { "RUN = 'write'", "RUN = { 'query', arity = 0 }", "RUN = { 'query', arity = '2' }",
+      "RUN = { 'command', block = true }", "RUN = { 'command', blocks = true, dispatches = true }",
       "MISSING = 'query'", "run = 'query'" } do
       local _, outcome, text = load("fsm.commands.run, fsm.queries.run = run, run fsm.redis = { " .. row .. " }")
       assert.equal("script_error", outcome)

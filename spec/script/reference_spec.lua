@@ -68,6 +68,7 @@ describe("the reference", function()
       try("ctx.", ctx)
       return found]], { arguments = words })
     real["ctx.due"], real["ctx.timer"] = true, true -- nil unless a timer has called
+    real["ctx.denied"] = true -- nil unless the Redis port has given names
     local written = documented("fsm", { ["moonclave.context"] = "ctx" })
     for library, names in shell.read(META .. "/fsm.lua"):gmatch "\n%- (%w+): `(.-)`" do
       for name in names:gmatch "%S+" do written[(library == "globals" and "" or library .. ".") .. name] = true end

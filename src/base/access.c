@@ -76,3 +76,12 @@ uint64_t access_owner(const struct access *access)
     if (has_secret || name.size == 0) return OWNER_OPERATOR;
     return hash_bytes(name.data, name.size) | UINT64_C(1) << 63; /* never one of the owners without a token */
 }
+
+void access_redact(char *text)
+{
+    for (char *at = text; (at = strstr(at, "mc")) != NULL;) {
+        at += 2;
+        if (strncmp(at, "s1.", 3) != 0 && strncmp(at, "t1.", 3) != 0) continue;
+        for (at += 3; *at == '.' || access_name_valid(slice_of(at, 1)); at++) *at = '*';
+    }
+}

@@ -43,5 +43,7 @@ bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_
 /* The owner of this client's sessions and idempotency keys (base/provenance.h). Of a token only the name counts, so a
  * renewed token keeps them. */
 uint64_t access_owner(const struct access *access);
+/* Overwrites each secret and token in the text with asterisks, after its prefix (secure/secret.h). */
+void access_redact(char *text);
 
 #endif

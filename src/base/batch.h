@@ -3,7 +3,7 @@
  * share one entry and one reply. These bytes are in logs, so they are frozen.
  *
  *   the body     [BATCH_NAME, [seed, call, call ...]]
- *   a call       [name, is it a query?, database, arguments]
+ *   a call       [name, is it a query?, database, arguments], and perhaps a fifth element: {NAME: true} for ctx.denied
  *   the result   a binary string; for each call that has run, a byte with its error code, then its reply
  *
  * Each call has its own transaction and budget. A batch ends early when it has done much work or has a large result.

@@ -1,6 +1,7 @@
 /* Log lines: formats and cleans them, and passes them to the sink. No allocation: it works without memory. */
 #include "base/log.h"
 
+#include "base/access.h"
 #include "base/mp.h"
 
 #include <errno.h>
@@ -103,7 +104,8 @@ void log_write_event(const char *type, const char *data, size_t size)
     used += (size_t)snprintf(line + used, sizeof line - used, ",\"text\":\"%s\",\"event\":\"%s\"", type, type);
     if (size < sizeof line - used - 16)
         used += (size_t)snprintf(line + used, sizeof line - used, ",\"data\":%.*s", (int)size, data);
-    memcpy(line + used, "}\n", 2);
+    memcpy(line + used, "}\n", 3);
+    access_redact(line);
     write_line(line, used + 2);
 }
 
@@ -144,6 +146,7 @@ void log_write(enum log_level level, const char *room, const char *format, ...)
     va_end(arguments);
     if (size >= (int)sizeof text) memcpy(text + sizeof text - 4, "...", 4);
     clean(text);
+    access_redact(text);
     log_sink(level, room, text);
     errno = kept;
 }

@@ -169,3 +169,20 @@ void mp_write_raw(struct buffer *out, struct slice value)
 {
     buffer_append_slice(out, value);
 }
+
+void mp_write_masked(struct buffer *out, struct slice map, const char *keys, const char *text)
+{
+    struct mp_reader reader = mp_reader_of(map);
+    struct slice key, name, value;
+    uint32_t count = 0;
+    if (!mp_read_map(&reader, &count)) count = 0;
+    mp_write_map(out, count);
+    for (; count > 0 && mp_skip(&reader, &key) && mp_skip(&reader, &value); count--) {
+        struct mp_reader of_key = mp_reader_of(key);
+        mp_write_raw(out, key);
+        if (mp_read_string(&of_key, &name) && slice_is_listed(name, keys))
+            mp_write_text(out, text);
+        else
+            mp_write_raw(out, value);
+    }
+}

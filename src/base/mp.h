@@ -128,6 +128,8 @@ bool mp_map_get(struct slice map, const char *key, struct slice *value);
 /* The same for a value of one type; also false for another type. *value changes only with true. */
 bool mp_get_u64(struct slice map, const char *key, uint64_t *value);
 bool mp_get_string(struct slice map, const char *key, struct slice *value);
+/* Copies a valid map, with `text` in place of the values of `keys`, a list such as "address, name". */
+void mp_write_masked(struct buffer *out, struct slice map, const char *keys, const char *text);
 
 bool utf8_valid(struct slice bytes);
 size_t utf8_cut(struct slice text, size_t most); /* the largest size up to `most` that does not cut a character */

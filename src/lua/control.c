@@ -149,14 +149,15 @@ static int control_close(lua_State *L)
     return leave(L, fixture, 0);
 }
 
-/* load(bundle, config) -> true; or nil, code, text */
+/* load(bundle, config, names) -> true; or nil, code, text */
 static int load(lua_State *L)
 {
     struct fixture *fixture = check_fixture(L);
-    struct slice config = {0};
+    struct slice config = {0}, names = {0};
     if (!lua_isnoneornil(L, 3)) config = check_slice(L, 3);
+    if (!lua_isnoneornil(L, 4)) names = check_slice(L, 4);
     struct error error;
-    enum error_code code = control_load(fixture->control, check_slice(L, 2), config, &error);
+    enum error_code code = control_load(fixture->control, check_slice(L, 2), config, names, &error);
     if (fixture->failure != LUA_NOREF) return leave(L, fixture, 0);
     if (code) return push_failure(L, &error);
     lua_pushboolean(L, true);

@@ -143,7 +143,7 @@ static enum error_code poll_events(struct client *client, uint64_t id, struct sl
     struct events_ask ask;
     enum error_code code = events_read_params(params, &ask, error);
     if (client->ended) ask.wait_ms = 0;
-    return code == ERROR_OK ? events_poll(client->node, client, id, &client->tickets, &ask, error) : code;
+    return code == ERROR_OK ? events_poll(client->node, &client->place, id, &client->tickets, &ask, error) : code;
 }
 
 static void backup_answered(void *context, const struct reply *reply)

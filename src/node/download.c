@@ -8,6 +8,7 @@
 #include <stdio.h>
 
 struct download {
+    struct node *node;
     struct web_connection *connection;
     struct backup *backup;
     uint64_t left; /* bytes of the body still to come; 0: the answer has not begun */
@@ -50,7 +51,9 @@ static void answered(void *context, const struct reply *reply)
     struct mp_reader reader = mp_reader_of(reply->body);
     struct slice bytes;
     bool begun = download->left > 0;
-    if (reply->code != ERROR_OK) {
+    if (!guard_review(download->node, web_place(connection))) {
+        web_break(connection); /* ends the download, too */
+    } else if (reply->code != ERROR_OK) {
         web_feed(connection, NULL, NULL);
         end(download);
         if (begun)
@@ -72,6 +75,7 @@ enum error_code download_begin(struct node *node, struct web_connection *connect
 {
     static const struct web_source source = {wanted, end};
     struct download *download = memory_zero(1, sizeof *download);
+    download->node = node;
     download->connection = connection;
     download->backup = backup_begin(node, options, answered, download, error);
     if (download->backup == NULL) {

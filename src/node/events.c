@@ -21,6 +21,13 @@
 #define MOST          256 /* in one answer */
 #define STREAM_SLICE  16  /* events written to a stream in one turn */
 
+/* The keys of an event's data that need the role operate. */
+static const char *const private_keys[EVENT_TYPES] = {
+    [EVENT_ACTED] = "address, asked, identity",
+    [EVENT_DENIED] = "address, asked, identity",
+    [EVENT_TIMER_FAILED] = "message",
+};
+
 struct kept {
     uint64_t time_ms;
     enum event_type type;
@@ -36,6 +43,7 @@ struct reader {
     uint64_t due_ms; /* the end of its wait, or its next heartbeat */
     uint64_t ticket;                   /* of a poll, and whose it is */
     const struct client *client;
+    struct place *place;               /* of its connection; null: api.on_event */
     struct web_connection *connection; /* of a stream; null: a poll */
 };
 
@@ -90,14 +98,15 @@ static void reader_free(void *context)
     memory_free(reader);
 }
 
-enum error_code events_poll(struct node *node, struct client *client, uint64_t id, struct ticket_list *tickets,
+enum error_code events_poll(struct node *node, struct place *client, uint64_t id, struct ticket_list *tickets,
                             const struct events_ask *ask, struct error *error)
 {
     struct reader *reader = add(node, ask, ask->wait_ms, error);
-    struct ticket ticket = {.kind = TICKET_EVENTS, .owner = client, .id = id};
+    struct ticket ticket = {.kind = TICKET_EVENTS, .owner = client->context, .id = id};
     if (reader == NULL) return error->code;
     reader->ticket = tickets_add(node->tickets, ticket, tickets);
-    reader->client = client;
+    reader->client = client->context;
+    reader->place = client;
     return ERROR_OK;
 }
 
@@ -130,6 +139,7 @@ enum error_code events_stream(struct node *node, struct web_connection *connecti
     struct reader *reader = add(node, ask, HEARTBEAT_MS, error);
     if (reader == NULL) return error->code;
     reader->connection = connection;
+    reader->place = web_place(connection);
     web_feed(connection, &source, reader);
     web_begin_events(connection);
     return ERROR_OK;
@@ -154,11 +164,17 @@ static const struct kept *take_next(const struct events *events, struct reader *
 }
 
 /* {"data", "id", "node", "time_ms", "type"} */
-static void write_event(const struct events *events, const struct kept *kept, uint64_t number, struct buffer *out)
+static void write_event(const struct events *events, const struct kept *kept, const struct reader *reader,
+                        struct buffer *out)
 {
+    bool sees_all = reader->place == NULL || reader->place->access.role >= ROLE_OPERATE;
+    const char *hidden = sees_all ? NULL : private_keys[kept->type];
     struct mp_map map = mp_map_begin(out);
-    mp_write_raw(mp_put(&map, "data"), buffer_slice(&kept->data));
-    mp_put_u64(&map, "id", number);
+    if (hidden != NULL)
+        mp_write_masked(mp_put(&map, "data"), buffer_slice(&kept->data), hidden, "(needs the role operate)");
+    else
+        mp_write_raw(mp_put(&map, "data"), buffer_slice(&kept->data));
+    mp_put_u64(&map, "id", reader->after);
     mp_put_text(&map, "node", events->node->options->id);
     mp_put_u64(&map, "time_ms", kept->time_ms);
     mp_put_text(&map, "type", event_name(kept->type));
@@ -170,7 +186,7 @@ static void tell_script(struct events *events)
     const struct kept *kept;
     while (workers_listen(events->node) && (kept = take_next(events, &events->script)) != NULL) {
         buffer_clear(&value);
-        write_event(events, kept, events->script.after, &value);
+        write_event(events, kept, &events->script, &value);
         workers_event(events->node, buffer_slice(&value));
     }
     buffer_deinit(&value);
@@ -185,7 +201,7 @@ static bool serve_poll(struct events *events, struct reader *reader, uint64_t no
     while (count < reader->most) {
         const struct kept *kept = take_next(events, reader);
         if (kept == NULL) break;
-        write_event(events, kept, reader->after, &list);
+        write_event(events, kept, reader, &list);
         count++;
     }
     bool answers = count > 0 || reader->lost > 0 || reader->restarted || now_ms >= reader->due_ms;
@@ -220,7 +236,7 @@ static void serve_stream(struct events *events, struct reader *reader, uint64_t 
         }
         buffer_clear(&value);
         buffer_clear(&json);
-        write_event(events, kept, reader->after, &value);
+        write_event(events, kept, reader, &value);
         if (json_from_value(buffer_slice(&value), &json, NULL) != ERROR_OK) continue;
         buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\ndata: ", events->life,
                              reader->after, event_name(kept->type));
@@ -254,15 +270,31 @@ static void arm(struct events *events)
         uv_timer_start(&events->timer, is_due, first_ms > now_ms ? first_ms - now_ms : 1, 0);
 }
 
+/* Ends a listener whose token or secret is no longer valid. */
+static void dismiss(struct events *events, struct reader *reader, const struct error *why)
+{
+    struct ticket ticket;
+    if (reader->connection != NULL) {
+        web_finish(reader->connection);
+        return;
+    }
+    if (tickets_take(events->node->tickets, reader->ticket, &ticket))
+        client_fail(ticket.owner, ticket.id, why->code, why->text);
+    reader_free(reader);
+}
+
 static void serve(void *context)
 {
     struct events *events = context;
     uint64_t now_ms = net_turn_ms(events->node->net);
     struct reader *next;
+    struct error error;
     tell_script(events);
     for (struct reader *reader = events->readers; reader != NULL; reader = next) {
         next = reader->next;
-        if (reader->connection != NULL)
+        if (guard_still_valid(events->node, &reader->place->access, &error) != ERROR_OK)
+            dismiss(events, reader, &error);
+        else if (reader->connection != NULL)
             serve_stream(events, reader, now_ms);
         else if (serve_poll(events, reader, now_ms))
             reader_free(reader);

@@ -5,6 +5,9 @@
  *
  * Each start of the process has a number (`life`, its time), so that a listener that comes back can tell whether
  * the node was restarted.
+ *
+ * A listener's role is checked whenever it is served. Below the role operate, it gets no data about the state or about
+ * other clients.
  */
 #ifndef MOONCLAVE_NODE_EVENTS_H
 #define MOONCLAVE_NODE_EVENTS_H
@@ -14,6 +17,7 @@
 
 struct client;
 struct node;
+struct place;
 struct web_connection;
 struct ticket_list;
 
@@ -36,7 +40,7 @@ uint64_t events_count(const struct node *node, enum event_type type);
 /* RPC: params are [] or [{"after", "life", "types", "wait_ms", "max"}]. BAD_REQUEST with a text. */
 enum error_code events_read_params(struct slice params, struct events_ask *ask, struct error *error);
 /* ... answered once through client_reply, never from within. OVERLOADED: too many listen. */
-enum error_code events_poll(struct node *node, struct client *client, uint64_t id, struct ticket_list *tickets,
+enum error_code events_poll(struct node *node, struct place *client, uint64_t id, struct ticket_list *tickets,
                             const struct events_ask *ask, struct error *error);
 void events_hurry(struct node *node, const struct client *client); /* the client sends no more: its waits end now */
 void events_forget(struct node *node, uint64_t ticket); /* the client is gone */

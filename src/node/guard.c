@@ -4,7 +4,7 @@
  * With a secret file (--secret-file) nodes, commands and clients authenticate by TLS with a key from that secret, or
  * by a token. The file is checked once a second. A client whose secret was removed from it, or whose token has expired,
  * stays connected, but its requests are refused. So the client knows that they were not done, and can send them again
- * on a new connection. Only long requests, such as a stream of events, are closed.
+ * on a new connection. Long requests, such as a stream of events, get no more data, and are closed.
  *
  * Without a secret, every client that reaches the port has full access, except web pages: a browser on this machine
  * would send whatever any site tells it to. Browsers mark such requests with headers that a page cannot change.
@@ -101,6 +101,19 @@ static bool is_revoked(const struct node *node, const struct access *access)
     return access->until_s != 0 && host_revoked(node->host, access->name);
 }
 
+static void make_anonymous(const struct node *node, struct place *place)
+{
+    place->access = anybody;
+    place->credential = (struct credential){0};
+    place->dismissed_ms = net_turn_ms(node->net);
+}
+
+bool guard_review(const struct node *node, struct place *place)
+{
+    if (has_expired(&place->access) || is_revoked(node, &place->access)) make_anonymous(node, place);
+    return place->dismissed_ms == 0;
+}
+
 /* Clients whose secret or token is no longer valid become anonymous. */
 static void dismiss(struct node *node, bool changed)
 {
@@ -112,9 +125,7 @@ static void dismiss(struct node *node, bool changed)
         if (at->credential.identity[0] != 0 &&
             (has_expired(&at->access) || is_revoked(node, &at->access) ||
              (changed && !secrets_accept(&guard->secrets, &at->credential)))) {
-            at->access = anybody;
-            at->credential = (struct credential){0};
-            at->dismissed_ms = now_ms;
+            make_anonymous(node, at);
         } else if (at->dismissed_ms != 0 && now_ms - at->dismissed_ms >= GRACE_MS) {
             at->dismissed_ms = 0;
             if (at->idle_since_ms(at->context) == 0) at->vacate(at->context);
@@ -366,7 +377,10 @@ static enum error_code identify(struct node *node, struct place *place, const st
     place->access = anybody;
     place->dismissed_ms = 0;
     if (http_single_header(http, "authorization", &header, error) != ERROR_OK) return error->code;
-    if (header.size == 0) return ERROR_OK;
+    if (header.size == 0) {
+        place->credential = (struct credential){0}; /* of an earlier request on this connection */
+        return ERROR_OK;
+    }
     size_t size = strlen(scheme);
     if (header.size <= size || strncasecmp((const char *)header.data, scheme, size) != 0)
         return error_set(error, ERROR_UNAUTHORIZED, "the header must be `Authorization: Bearer TOKEN`");
@@ -399,6 +413,7 @@ void guard_note(struct node *node, enum event_type type, const char *identity, s
     char shown[ASKED_MAX + 1] = ""; /* without bytes that could forge a line or control a terminal */
     for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
         shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';
+    access_redact(shown);
     if (type == EVENT_ACTED && !log_as_json) /* a JSON log has all events */
         log_write(LOG_LEVEL_INFO, "node", "%s at %.*s asks for %s", *identity != 0 ? identity : "a client",
                   (int)from.size, from.data, shown);

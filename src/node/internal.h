@@ -229,6 +229,9 @@ enum error_code guard_identify(struct node *node, struct place *place, const str
                                struct slice from, struct error *error);
 /* Gives the place the token's identity. UNAUTHORIZED: the token is not valid, and the place becomes anonymous. */
 enum error_code guard_token(struct node *node, struct place *place, struct slice token, struct error *error);
+/* Makes the place anonymous if its token has expired or was revoked. Call it before a connection that was identified
+ * earlier is served, or is sent more data. Returns false while the place is without the identity that it had. */
+bool guard_review(const struct node *node, struct place *place);
 /* For a request that was admitted earlier. UNAUTHORIZED: its token or secret is no longer valid. */
 enum error_code guard_still_valid(const struct node *node, const struct access *access, struct error *error);
 /* For a connection between nodes: is its credential still valid (null: there was no secret), and is it derived from the
@@ -294,6 +297,7 @@ void peers_incoming(struct node *node, struct net_stream *stream);
 enum error_code web_open(struct node *node, struct error *error);
 void web_shut(struct node *node);
 void web_reply(void *connection, const struct reply *reply);
+void web_reply_routed(void *connection, const struct reply *reply); /* for cluster.relay: see web_send_routed */
 
 /* ---- redis*.c: the Redis port (redis.h) ---- */
 enum error_code redis_open(struct node *node, struct error *error);

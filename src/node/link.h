@@ -18,7 +18,7 @@ enum { LINK_SOCKET = 3, LINK_PAGE, LINK_PROGRAM }; /* the descriptors that a wor
 
 enum link_type {
     /* to the worker    number       body */
-    LINK_LOAD,       /*              struct link_setup, the bundle, the config */
+    LINK_LOAD,       /*              struct link_setup, the bundle, its fsm_names, the config */
     LINK_SERVE,      /* literals     an HTTP request */
     LINK_CANCEL,
     LINK_REPLY,      /* ticket       struct reply, its body */
@@ -44,7 +44,7 @@ struct link_head {
 };
 
 struct link_setup {
-    uint64_t memory_max, files_max, bundle_size;
+    uint64_t memory_max, files_max, bundle_size, names_size;
     uint64_t user, group; /* user 0: the node's */
 };
 

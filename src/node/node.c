@@ -63,7 +63,9 @@ static void say_doctor(const char *folder)
 
 static enum exit_status say(const struct error *error)
 {
-    fprintf(stderr, "moonclave: %s\n", error->text);
+    struct error shown = *error;
+    access_redact(shown.text);
+    fprintf(stderr, "moonclave: %s\n", shown.text);
     return exit_status_of(error->code);
 }
 

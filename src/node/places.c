@@ -106,6 +106,7 @@ enum error_code place_admits(struct node *node, struct place *place, const struc
     enum operation_access access = operation_access(operation);
     assert(needed != ROLE_UNSET);
     if (node->places.count <= node->clients_max) place->reserved = false; /* others have left */
+    guard_review(node, place);
     if (check_role(node, &place->access, needed, asked, from, error) != ERROR_OK) return error->code;
     bool has_secret = place->access.role >= ROLE_ADMIN && place->access.until_s == 0;
     if (!node->caught_up && !has_secret && (access == ACCESS_CLIENTS || needed > ROLE_READ))
@@ -131,7 +132,14 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
     uint32_t two;
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
     if (!called || !mp_read_array(&reader, &two) || !mp_read_string(&reader, &name)) return ERROR_OK;
-    return place_may_name(node, access, name, from, error);
+    if (place_may_name(node, access, name, from, error) != ERROR_OK) return error->code;
+    /* Only the Redis port tells a command which names its client may not call. */
+    enum role highest = outline_access_max(node->outline);
+    if (access->role >= highest || !fsm_dispatches(node->fsm, name)) return ERROR_OK;
+    guard_note(node, EVENT_DENIED, access->name, name, from);
+    return error_set(error, ERROR_FORBIDDEN, "%.*s can run other commands, so it needs the highest role in api.access, "
+                     "which is %s: use such a token, or the Redis port", (int)name.size, (const char *)name.data,
+                     role_name(highest));
 }
 
 enum error_code place_may_name(struct node *node, const struct access *access, struct slice name, struct slice from,

@@ -89,6 +89,9 @@ static void reply(void *context, uint64_t number, const struct reply *answer)
     case TICKET_HTTP:
         web_reply(ticket.owner, answer);
         break;
+    case TICKET_RELAY:
+        web_reply_routed(ticket.owner, answer);
+        break;
     case TICKET_CONTROL:
         workers_reply(ticket.owner, ticket.id, answer);
         break;

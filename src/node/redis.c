@@ -76,6 +76,14 @@ size_t redis_begin_step(struct redis_client *client, struct slice name, bool que
     return begun;
 }
 
+void redis_add_denied(struct redis_client *client, size_t begun)
+{
+    const struct outline *outline = client->door->node->outline;
+    if (outline_denied(outline, client->place.access.role, NULL) == 0) return;
+    client->steps.data[begun + sizeof(struct step)]++; /* the head of the call's array: one more element */
+    outline_denied(outline, client->place.access.role, &client->steps);
+}
+
 void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, bool query)
 {
     struct redis_client *client = call->client;
@@ -273,6 +281,7 @@ static void blocked_waited(struct redis_client *client, struct reply reply)
     }
     /* A prompt refusal would be repeated without a pause. */
     bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && now_ms > wait->asked_ms;
+    guard_review(client->door->node, &client->place);
     if (is_stranger(client)) /* its token has become invalid meanwhile */
         give(client, &(struct reply){.code = ERROR_UNAUTHORIZED});
     else if (reply.code != ERROR_OK && !leaderless)

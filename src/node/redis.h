@@ -20,6 +20,8 @@
 #define REDIS_DATABASES 16
 #define REDIS_VERSION   "7.0.15" /* whose replies these are: clients choose their commands by it */
 
+#define REDIS_CHANNELS_NAME "SUBSCRIBE" /* in api.access: stands for all commands that show messages or channels */
+
 /* A step is this head, then `size` bytes: a call of a batch, or a reply that waits for the steps before it. */
 struct step {
     uint32_t size;
@@ -120,6 +122,7 @@ struct redis_command {
         REDIS_IN_MULTI = 4,   /* is not queued */
         REDIS_SUBSCRIBED = 8, /* is allowed while a RESP2 connection has subscriptions */
         REDIS_RELIED_ON = 16, /* by the next commands of a pipeline: so it is not refused for a reason that passes */
+        REDIS_CHANNELS = 32,  /* needs the role for REDIS_CHANNELS_NAME */
         REDIS_NO_MULTI = 64,  /* is refused in a transaction */
     } flags;
     void (*run)(struct redis_call *call);
@@ -134,6 +137,8 @@ size_t redis_bytes_max(const struct redis_client *client); /* of one call */
 void redis_await(struct redis_call *call);
 /* Begins a step that calls the app. The caller writes the arguments to client->steps, and ends it. */
 size_t redis_begin_step(struct redis_client *client, struct slice name, bool query);
+/* After the arguments of a row with `dispatches`: adds the names that the client may not call, if there are any. */
+void redis_add_denied(struct redis_client *client, size_t begun);
 void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, bool query);
 /* Moves *at to the next call, and past it. false: there is none. */
 bool redis_next_call(const struct redis_client *client, size_t *at, struct slice *call);

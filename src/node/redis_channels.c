@@ -298,11 +298,20 @@ static void drop(struct redis_client *client, const char *why)
     node_later(node, &client->later);
 }
 
+/* While a new api.lua loads, the roles of the last one apply. */
+static bool may_listen(struct redis_client *client)
+{
+    const struct node *node = client->door->node;
+    guard_review(node, &client->place);
+    enum role needed = node->api_failed ? ROLE_ADMIN : outline_access(node->outline, slice_text(REDIS_CHANNELS_NAME));
+    return client->place.access.role >= ROLE_READ && client->place.access.role >= needed;
+}
+
 static void deliver(const struct subscription *to, struct slice channel, struct slice message)
 {
     struct redis_client *client = to->client;
     if (client == NULL) return;
-    if (client->place.access.role < ROLE_READ) drop(client, "its token is no longer valid");
+    if (!may_listen(client)) drop(client, "its token is no longer valid, or lacks the role that the app asks for");
     size_t unread = net_stream_queued(client->stream) + client->held.size;
     if (unread > client->door->node->options->settings.client_queue_bytes_max)
         drop(client, "it does not read its messages (client_queue_bytes_max)");

@@ -125,6 +125,7 @@ static void call_listed(struct redis_call *call, const struct fsm_redis *row, en
     size_t begun = redis_begin_step(call->client, slice_text(row->name), row->query);
     mp_write_array(&call->client->steps, (uint32_t)call->count - 1);
     write_words(&call->client->steps, call->words + 1, call->count - 1);
+    if (row->dispatches) redis_add_denied(call->client, begun);
     redis_end_step(call, begun, kind, row->query);
 }
 
@@ -274,6 +275,7 @@ static void exec(struct redis_call *call)
         write_list(mp_put(&map, "databases"), &client->queued.databases);
         write_list(mp_put(&map, "requests"), &client->queued.requests);
         write_list(mp_put(&map, "tokens"), &client->watched);
+        redis_add_denied(client, begun);
         redis_end_step(call, begun, client->queued.own.count > 0 ? STEP_EXEC : STEP_CALL, false);
         if (client->sealed) {
             client->executing = client->queued;
@@ -540,15 +542,15 @@ const struct redis_command *redis_own_rows(size_t *count)
         {"INFO", -1, 0, server_info},
         {"MULTI", 1, REDIS_RELIED_ON | REDIS_IN_MULTI, multi},
         {"PING", -1, REDIS_SUBSCRIBED, ping},
-        {"PSUBSCRIBE", -2, SUBSCRIBES, channels_subscribe},
-        {"PUBSUB", -2, REDIS_ALONE, channels_describe},
+        {"PSUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, channels_subscribe},
+        {"PUBSUB", -2, REDIS_CHANNELS | REDIS_ALONE, channels_describe},
         {"PUNSUBSCRIBE", -1, SUBSCRIBES, channels_unsubscribe},
         {"QUIT", -1, ALWAYS, quit},
         {"READONLY", 1, REDIS_ALONE, readonly},
         {"READWRITE", 1, REDIS_RELIED_ON | REDIS_ALONE, readonly},
         {"RESET", 1, ALWAYS | REDIS_ALONE, reset},
         {"SELECT", 2, REDIS_RELIED_ON, select_database},
-        {"SUBSCRIBE", -2, SUBSCRIBES, channels_subscribe},
+        {"SUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, channels_subscribe},
         {"UNSUBSCRIBE", -1, SUBSCRIBES, channels_unsubscribe},
         {"UNWATCH", 1, 0, unwatch},
         {"WAIT", 3, 0, server_wait},
@@ -564,6 +566,7 @@ void redis_serve(struct redis_call *call)
     char name[FSM_REDIS_NAME_MAX];
     const struct redis_command *own = own_row(redis_name(call->words[0], true, name));
     unsigned flags = own != NULL ? own->flags : 0;
+    const struct slice protected = slice_text(flags & REDIS_CHANNELS ? REDIS_CHANNELS_NAME : "");
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
     bool admitted = (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->place.access.role >= ROLE_READ);
     if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {
@@ -575,7 +578,7 @@ void redis_serve(struct redis_call *call)
         resp_error(&call->out, "ERR Command not allowed inside a transaction");
     } else if (!queues && (flags & REDIS_ALONE) && client->steps.size > 0) {
         call->again = true;
-    } else if ((admitted || admits(call, ROLE_READ, (struct slice){0})) && fits(call, own->arity)) {
+    } else if ((admitted || admits(call, ROLE_READ, protected)) && fits(call, own->arity)) {
         checked = queues;
         if (queues) queue_own(call, own);
         else own->run(call);

@@ -16,6 +16,13 @@ static void describe_client(const struct redis_client *client, struct buffer *ou
                          client->place.access.name[0] ? client->place.access.name : "default", client->three ? 3 : 2);
 }
 
+/* Below the role operate, a client sees only the connections that have a token of its own name. */
+static bool may_see(const struct redis_client *client, const struct place *other)
+{
+    const struct access *access = &client->place.access;
+    return access->role >= ROLE_OPERATE || strcmp(access->name, other->access.name) == 0;
+}
+
 void server_client(struct redis_call *call)
 {
     const struct redis_client *client = call->client;
@@ -33,7 +40,8 @@ void server_client(struct redis_call *call)
     } else if ((all || redis_is(what, "INFO")) && bare) {
         struct buffer text = {0};
         for (const struct place *at = client->door->node->places.newest; at != NULL; at = at->next) {
-            if (at->vacate == redis_close && (all || at->context == client)) describe_client(at->context, &text);
+            if (at->vacate == redis_close && (all ? may_see(client, at) : at->context == client))
+                describe_client(at->context, &text);
         }
         resp_verbatim(&call->out, buffer_slice(&text));
         buffer_deinit(&text);

@@ -9,6 +9,7 @@
 #include <fcntl.h>
 #include <spawn.h>
 #include <sys/mman.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 /* The node's environment, without the variables that lead to the secret. The caller frees the array. */
@@ -61,4 +62,13 @@ int worker_spawn(pid_t *pid, int *socket, struct link_page **page)
     if (made && failure != 0) munmap(*page, sizeof **page);
     *socket = pair[0];
     return failure;
+}
+
+bool worker_reap(pid_t pid, const char *fault)
+{
+    int status = 0;
+    if (waitpid(pid, &status, WNOHANG) == 0) return false;
+    if (fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL) /* the node itself sends SIGKILL */
+        log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", fault, strsignal(WTERMSIG(status)));
+    return true;
 }

@@ -36,12 +36,27 @@ bool tasks_ended(struct node *node, const struct worker *worker)
     return true;
 }
 
+/* The text of an error may hold anything that the task knows, and the role read sees the status and the health. */
+static void keep_without_errors(struct buffer *out, struct slice state)
+{
+    struct mp_reader rows = mp_reader_of(state);
+    struct slice row;
+    uint32_t count;
+    if (!mp_read_array(&rows, &count)) return;
+    mp_write_array(out, count);
+    while (mp_skip(&rows, &row)) mp_write_masked(out, row, "error", "see the node's log");
+}
+
 bool tasks_told(struct node *node, const struct worker *worker, struct slice state)
 {
     const struct mp_limits limits = {.depth = 3, .elements = 1 << 16, .bytes = 1 << 20};
     if (node->tasks.worker != worker || mp_check(state, &limits, NULL) != ERROR_OK) return false;
     buffer_clear(&node->tasks.state);
-    if (node->tasks.term != 0) buffer_append_slice(&node->tasks.state, state);
+    if (node->tasks.term == 0) return true;
+    if (guard_asks(node))
+        keep_without_errors(&node->tasks.state, state);
+    else
+        buffer_append_slice(&node->tasks.state, state);
     return true;
 }
 

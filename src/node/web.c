@@ -390,6 +390,47 @@ void web_reply(void *connection, const struct reply *reply)
         send_error(connection, reply_http_status(reply), NULL, reply->body);
 }
 
+/* Is the value a `command_failed`, alone or as {"error": ...}? */
+static bool is_failure(struct slice value, struct slice *failure)
+{
+    struct slice code;
+    if (!mp_map_get(value, "error", failure)) *failure = value;
+    return mp_get_string(*failure, "code", &code) && slice_equal(code, slice_text(error_name(ERROR_COMMAND_FAILED)));
+}
+
+static void send_failure_to_log(struct web_connection *connection, int status, struct slice failure)
+{
+    struct slice message = slice_text(""), traceback = message;
+    (void)mp_get_string(failure, "message", &message);
+    (void)mp_get_string(failure, "traceback", &traceback);
+    log_write(LOG_LEVEL_ERROR, "app", "a command or query for %s failed: %.*s | %.*s",
+              net_stream_name(connection->stream), (int)message.size, (const char *)message.data, (int)traceback.size,
+              (const char *)traceback.data);
+    web_fail(connection, status, NULL, ERROR_COMMAND_FAILED,
+             "a command or query of the app failed, and changed nothing: the node's log says where and why");
+}
+
+void web_send_routed(struct web_connection *connection, const struct http_response *response)
+{
+    struct slice failure;
+    if (!guard_review(connection->node, &connection->place))
+        web_break(connection);
+    else if (response->status >= 400 && response->kind == HTTP_BODY_VALUE &&
+             connection->place.access.role < ROLE_OPERATE && is_failure(response->body, &failure))
+        send_failure_to_log(connection, response->status, failure);
+    else
+        web_send(connection, response);
+}
+
+void web_reply_routed(void *context, const struct reply *reply)
+{
+    struct web_connection *connection = context;
+    if (reply->code == ERROR_COMMAND_FAILED && connection->place.access.role < ROLE_OPERATE)
+        send_failure_to_log(connection, reply_http_status(reply), reply->body);
+    else
+        web_reply(connection, reply);
+}
+
 void web_fail(struct web_connection *connection, int status, const char *allowed, enum error_code code,
               const char *message)
 {
@@ -397,6 +438,11 @@ void web_fail(struct web_connection *connection, int status, const char *allowed
     reply_write_error(&error, code, message);
     send_error(connection, status != 0 ? status : error_http_status(code), allowed, buffer_slice(&error));
     buffer_deinit(&error);
+}
+
+struct place *web_place(struct web_connection *connection)
+{
+    return &connection->place;
 }
 
 uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind)

@@ -23,6 +23,10 @@ void route_request(struct node *node, struct web_connection *connection, const s
                    const struct operation *operation, struct slice rest);
 
 void web_send(struct web_connection *connection, const struct http_response *response);
+/* The answer of a route of api.lua. Below the role operate, the text and traceback of a `command_failed` go to the log
+ * instead. If the client's token is no longer valid, the connection is closed: a refusal would claim that nothing was
+ * done. */
+void web_send_routed(struct web_connection *connection, const struct http_response *response);
 /* `status` 0: that of the code. `allowed`: the verbs for a 405, or null. */
 void web_fail(struct web_connection *connection, int status, const char *allowed, enum error_code code,
               const char *message);
@@ -42,6 +46,7 @@ void web_give(struct web_connection *connection, struct slice bytes, bool last);
 struct buffer *web_body(struct web_connection *connection);
 void web_finish(struct web_connection *connection); /* closes it after what was given */
 void web_break(void *connection); /* closes it: the rest of the answer does not come */
+struct place *web_place(struct web_connection *connection);
 /* A ticket for the answer. */
 uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind);
 uint64_t web_wait_for(struct web_connection *connection, enum ticket_kind kind, void *owner);

@@ -287,10 +287,12 @@ static void load(struct slice body)
         .log = log_line,
         .memory_max = setup.memory_max / 2, /* Lua runs out first, and can say where */
     };
-    struct slice config = slice_of(body.data + setup.bundle_size, body.size - setup.bundle_size);
+    struct slice bundle = slice_of(body.data, setup.bundle_size);
+    struct slice names = slice_of(bundle.data + bundle.size, setup.names_size);
+    struct slice config = slice_of(names.data + names.size, body.size - bundle.size - names.size);
     self.control = control_new(&ports);
     enum error_code code = confine(&setup, &error);
-    if (code == ERROR_OK) code = control_load(self.control, slice_of(body.data, setup.bundle_size), config, &error);
+    if (code == ERROR_OK) code = control_load(self.control, bundle, config, names, &error);
     if (code == ERROR_OK) control_outline(self.control, &self.scratch);
     say(LINK_LOADED, code, code == ERROR_OK ? buffer_slice(&self.scratch) : slice_text(error.text), NOTHING);
 }

@@ -409,7 +409,7 @@ static bool hear_request(struct worker *worker, const struct link_head *head, st
         if (head->type == LINK_RELAY && job != NULL) web_fail(job_end(node, job), 0, NULL, ERROR_SHUTTING_DOWN, NULL);
     } else if (head->type == LINK_RELAY) {
         if (request.kind != REQUEST_COMMAND && request.kind != REQUEST_KEYED) return false;
-        if (job != NULL) host_submit(node->host, web_wait(job_end(node, job), TICKET_HTTP), &request);
+        if (job != NULL) host_submit(node->host, web_wait(job_end(node, job), TICKET_RELAY), &request);
     } else if (for_client && job == NULL) {
         refuse(worker, head->number, ERROR_FORBIDDEN, "a client's key or session can be used only while it waits");
     } else if (request.kind != REQUEST_ADMIN || (job != NULL && !web_may_order(job->connection, name, &error))) {
@@ -427,7 +427,7 @@ static bool hear_response(struct worker *worker, uint64_t exchange, struct slice
     struct link_response response;
     struct job *job = job_of(worker, exchange);
     if (!link_read_response(body, &response)) return false;
-    if (job != NULL) web_send(job_end(worker->node, job), &response.http);
+    if (job != NULL) web_send_routed(job_end(worker->node, job), &response.http);
     return true;
 }
 
@@ -558,11 +558,7 @@ static void tick(uv_timer_t *timer)
     struct node *node = timer->data;
     for (struct worker **at = &node->workers->all, *worker; (worker = *at) != NULL;) {
         if (worker->state != DEAD) watch(worker);
-        int status = 0;
-        if (worker->state == DEAD && waitpid(worker->pid, &status, WNOHANG) != 0) {
-            if (worker->fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL)
-                log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", worker->fault,
-                          strsignal(WTERMSIG(status)));
+        if (worker->state == DEAD && worker_reap(worker->pid, worker->fault)) {
             *at = worker->next;
             memory_free(worker);
         } else {
@@ -603,7 +599,7 @@ void workers_load(struct node *node)
     struct workers *workers = node->workers;
     const struct node_options *options = node->options;
     const struct link_setup setup = {options->settings.api_memory_max, options->settings.api_files_max,
-                                     node->bundle.size, node->api_user, node->api_group};
+                                     node->bundle.size, fsm_names(node->fsm).size, node->api_user, node->api_group};
     if (workers->trial != NULL) bury(workers->trial);
     buffer_clear(&workers->next);
     if (!bundle_file(buffer_slice(&node->bundle), "api.lua", &(struct slice){0})) {
@@ -615,6 +611,7 @@ void workers_load(struct node *node)
     } else {
         buffer_append(&workers->next, &setup, sizeof setup);
         buffer_append_slice(&workers->next, buffer_slice(&node->bundle));
+        buffer_append_slice(&workers->next, fsm_names(node->fsm));
         buffer_append_slice(&workers->next, buffer_slice(&node->config));
         node->api_loading = workers->untried = true;
         workers->in_a_row = 0;

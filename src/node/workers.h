@@ -43,5 +43,7 @@ void client_resume_all(struct node *node); /* clients.c: api.lua is no longer lo
 
 /* spawn.c. Returns 0, or an errno. The worker leads a process group. */
 int worker_spawn(pid_t *pid, int *socket, struct link_page **page);
+/* Has the process ended? Does not wait. Logs the signal of a crash under the id `fault`, unless that is empty. */
+bool worker_reap(pid_t pid, const char *fault);
 
 #endif

@@ -266,13 +266,14 @@ void control_free(struct control *control)
     memory_free(control);
 }
 
-enum error_code control_load(struct control *control, struct slice bundle, struct slice config, struct error *error)
+enum error_code control_load(struct control *control, struct slice bundle, struct slice config, struct slice names,
+                             struct error *error)
 {
     assert(!control->running);
     struct vm *vm = NULL, *before = control->vm;
     struct slice unused;
     if (bundle_file(bundle, "api.lua", &unused)) {
-        vm = vm_new(control, bundle, config, error);
+        vm = vm_new(control, bundle, config, names, error);
         if (!vm) return ERROR_SCRIPT;
     }
     control->vm = vm;

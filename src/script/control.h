@@ -52,8 +52,10 @@ void control_free(struct control *control);
 
 /* Loads api.lua from the bundle into a new Lua state and calls its start(config), then stop() of the app before it. An
  * app without api.lua has no routes. config is one msgpack value. Handlers finish in the state that they began in.
+ * `names` is as from fsm_names, and api.access may list only those; empty: the names are not known, and not checked.
  * SCRIPT with file, line and reason: the earlier routes stay. */
-enum error_code control_load(struct control *control, struct slice bundle, struct slice config, struct error *error);
+enum error_code control_load(struct control *control, struct slice bundle, struct slice config, struct slice names,
+                             struct error *error);
 
 /* Runs the handler of the route that matches, and answers through ports.respond, possibly before it returns. false: no
  * route matches; *path_known: one does with another method (405). `exchange` is the caller's number, unique until the
@@ -93,6 +95,9 @@ bool outline_serves(const struct outline *outline, const struct http_request *re
                     bool *path_known);
 /* The role that the app asks for, for a command or query that a client calls by its name; UNSET: none. */
 enum role outline_access(const struct outline *outline, struct slice name);
+/* How many names of api.access need more than `role`. Unless `out` is null, appends a map of them: {NAME: true}. */
+uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out);
+enum role outline_access_max(const struct outline *outline); /* the highest role in api.access; UNSET: there is none */
 bool outline_is_public(const struct outline *outline); /* its handlers decide for themselves who may call them */
 void outline_report(const struct outline *outline, struct buffer *out); /* roles and routes: see api/load.lua */
 bool outline_hears_events(const struct outline *outline);

@@ -152,7 +152,8 @@ void control_log_failure(lua_State *L, const char *what);
 
 /* ---- control_vm.c ---- */
 /* Loads api.lua and calls its start(config). Null: SCRIPT. */
-struct vm *vm_new(struct control *control, struct slice bundle, struct slice config, struct error *error);
+struct vm *vm_new(struct control *control, struct slice bundle, struct slice config, struct slice names,
+                  struct error *error);
 void vm_stop(struct vm *vm); /* calls api.stop(); logs its errors */
 void vm_event(struct vm *vm, struct slice event); /* the same for api.on_event(event) */
 void vm_free(struct vm *vm);

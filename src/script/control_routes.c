@@ -189,18 +189,57 @@ bool outline_serves(const struct outline *outline, const struct http_request *re
     return outline && routes_match(&outline->routes, request->method, request->path, literals, params, path_known);
 }
 
+/* The pairs of names and roles. The empty name stands for all names (api.generic). */
+static struct mp_reader access_pairs(const struct outline *outline)
+{
+    struct slice roles = {0};
+    if (outline != NULL) (void)mp_map_get(buffer_slice(&outline->access), "commands", &roles);
+    struct mp_reader reader = mp_reader_of(roles);
+    return mp_read_map(&reader, &(uint32_t){0}) ? reader : mp_reader_of((struct slice){0});
+}
+
+static bool next_pair(struct mp_reader *pairs, struct slice *name, enum role *role)
+{
+    struct slice text;
+    if (mp_at_end(pairs) || !mp_read_string(pairs, name) || !mp_read_string(pairs, &text)) return false;
+    if (!role_from_name(text, role)) *role = ROLE_ADMIN;
+    return true;
+}
+
 enum role outline_access(const struct outline *outline, struct slice name)
 {
-    struct slice roles, key, role;
-    uint32_t count = 0;
+    struct slice key;
     enum role needed = ROLE_UNSET, its;
-    if (outline == NULL || !mp_map_get(buffer_slice(&outline->access), "commands", &roles)) return needed;
-    struct mp_reader reader = mp_reader_of(roles);
-    if (!mp_read_map(&reader, &count)) return needed; /* an empty table */
-    for (; count > 0 && mp_read_string(&reader, &key) && mp_read_string(&reader, &role); count--) {
-        if ((key.size == 0 || slice_equal(key, name)) && role_from_name(role, &its) && its > needed) needed = its;
+    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &key, &its);) {
+        if ((key.size == 0 || slice_equal(key, name)) && its > needed) needed = its;
     }
     return needed;
+}
+
+enum role outline_access_max(const struct outline *outline)
+{
+    struct slice name;
+    enum role highest = ROLE_UNSET, its;
+    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &name, &its);) {
+        if (its > highest) highest = its;
+    }
+    return highest;
+}
+
+uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out)
+{
+    struct slice name;
+    enum role its;
+    uint32_t count = 0;
+    if (out != NULL) mp_write_map(out, outline_denied(outline, role, NULL));
+    for (struct mp_reader pairs = access_pairs(outline); next_pair(&pairs, &name, &its);) {
+        if (its <= role) continue;
+        count++;
+        if (out == NULL) continue;
+        mp_write_string(out, name);
+        mp_write_boolean(out, true);
+    }
+    return count;
 }
 
 bool outline_is_public(const struct outline *outline)

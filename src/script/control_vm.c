@@ -183,12 +183,13 @@ static int add_route(lua_State *L)
     return 0;
 }
 
-/* In protected mode, with the config. */
+/* In protected mode, with the config and the names. */
 static int load_app(lua_State *L)
 {
     struct vm *vm = vm_of(L);
     struct slice text = {0};
     struct mp_reader config = mp_reader_of(*(const struct slice *)lua_touserdata(L, 1));
+    struct mp_reader names = mp_reader_of(*(const struct slice *)lua_touserdata(L, 2));
     library_push(L, "moonclave/api/load.lua");
     lua_pushcfunction(L, distance);
     lua_pushcfunction(L, add_route);
@@ -196,7 +197,8 @@ static int load_app(lua_State *L)
     lua_call(L, 3, 1);
     bundle_file(buffer_slice(&vm->bundle), "api.lua", &text);
     library_load(L, "api.lua", text);
-    lua_call(L, 1, 4);
+    if (mp_at_end(&names) || !value_push(L, &names)) lua_pushnil(L);
+    lua_call(L, 2, 4);
     value_encode(L, -1, &vm->access);
     lua_pop(L, 1);
     routes_sort(&vm->routes);
@@ -279,7 +281,8 @@ static void open_libraries(lua_State *L)
 
 /* ---- an app's life ---- */
 
-struct vm *vm_new(struct control *control, struct slice bundle, struct slice config, struct error *error)
+struct vm *vm_new(struct control *control, struct slice bundle, struct slice config, struct slice names,
+                  struct error *error)
 {
     struct vm *vm = memory_zero(1, sizeof *vm);
     vm->control = control;
@@ -294,8 +297,9 @@ struct vm *vm_new(struct control *control, struct slice bundle, struct slice con
     lua_pushcfunction(L, to_text);
     lua_pushcfunction(L, load_app);
     lua_pushlightuserdata(L, &config);
+    lua_pushlightuserdata(L, &names);
     vm_enter(vm, CONTROL_LOAD_BUDGET_MS);
-    int status = lua_pcall(L, 1, 0, 1);
+    int status = lua_pcall(L, 2, 0, 1);
     vm_leave(vm);
     if (status != LUA_OK) {
         error_set(error, ERROR_SCRIPT, "%s", lua_tostring(L, -1));

@@ -49,6 +49,7 @@ static int context_index(lua_State *L)
         lua_pushinteger(L, (lua_Integer)value);
         return 1;
     }
+    if (strcmp(name, "denied") == 0) return fsm_push_denied(L);
     if (strcmp(name, "publish") == 0) {
         lua_pushcfunction(L, fsm_publish);
         return 1;
@@ -258,6 +259,7 @@ enum error_code fsm_run_ended(struct fsm *fsm, int status)
         fsm->budget.stop = budget_memory_stop(&fsm->budget);
     if (fsm->budget.exhausted) fsm->budget.stop = BUDGET_EXHAUSTED; /* even if the script caught the error */
     fsm->mode = FSM_IDLE;
+    fsm->denied = (struct slice){0};
     budget_pause(&fsm->budget);
     fsm_end_handles(fsm);
     if (fsm->budget.exhausted) return ERROR_INTERNAL;
@@ -307,6 +309,7 @@ static int run_named(lua_State *L)
     struct fsm_call *call = lua_touserdata(L, 1);
     struct fsm *fsm = call->fsm;
     bool query = fsm->mode == FSM_QUERY;
+    fsm->denied = call->denied;
     value_push_text(L, call->name);
     lua_rawgeti(L, LUA_REGISTRYINDEX, query ? fsm->queries : fsm->commands);
     bool found = false;

@@ -34,8 +34,10 @@ struct fsm_redis {
     char name[FSM_REDIS_NAME_MAX];
     int64_t arity; /* words, with the name; negative: at least so many */
     bool query, blocks;
+    bool dispatches; /* it runs other commands or queries that its client names, as EXEC and EVAL do */
 };
 const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count);
+bool fsm_dispatches(const struct fsm *fsm, struct slice name); /* has the name a row with `dispatches`? */
 
 /* Gets what commands give to ctx.publish, when they commit. `skipped`: the state was restored from a snapshot, so
  * messages may be missing or repeated. Both are called within a call of the machine. */

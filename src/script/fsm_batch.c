@@ -21,10 +21,10 @@
 
 static bool read_call(struct mp_reader *reader, struct fsm_call *call, bool *query)
 {
-    uint32_t four;
-    return mp_read_array(reader, &four) && four == 4 && mp_read_string(reader, &call->name) &&
+    uint32_t count;
+    return mp_read_array(reader, &count) && (count == 4 || count == 5) && mp_read_string(reader, &call->name) &&
            mp_read_boolean(reader, query) && mp_read_integer(reader, &call->database) &&
-           mp_skip(reader, &call->arguments);
+           mp_skip(reader, &call->arguments) && (count == 4 || mp_skip(reader, &call->denied));
 }
 
 /* Redis has a code of its own for a script that does not end. */
@@ -78,6 +78,17 @@ static int compare_rows(const void *a, const void *b)
     return strcmp(((const struct fsm_redis *)a)->name, ((const struct fsm_redis *)b)->name);
 }
 
+/* A mistyped key would have no effect. */
+static bool has_known_keys(lua_State *L, int row)
+{
+    bool known = true;
+    for (lua_pushnil(L); lua_next(L, row); lua_pop(L, 1)) {
+        known &= lua_type(L, -2) == LUA_TSTRING ? slice_is_listed(value_text(L, -2), "arity, blocks, dispatches")
+                                                : lua_isinteger(L, -2) && lua_tointeger(L, -2) == 1;
+    }
+    return known;
+}
+
 /* Pops the row's value. Runs no code of the app. */
 static bool read_row(lua_State *L, struct slice name, struct fsm_redis *row)
 {
@@ -93,11 +104,16 @@ static bool read_row(lua_State *L, struct slice name, struct fsm_redis *row)
         lua_pushliteral(L, "blocks");
         lua_rawget(L, value);
         row->blocks = lua_toboolean(L, -1);
+        lua_pushliteral(L, "dispatches");
+        lua_rawget(L, value);
+        row->dispatches = lua_toboolean(L, -1);
+        valid = valid && has_known_keys(L, value);
         lua_rawgeti(L, value, 1);
     }
     const char *kind = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
     row->query = strcmp(kind, "query") == 0;
-    valid = valid && row->arity != 0 &&
+    row->dispatches |= strcmp(row->name, "EXEC") == 0;
+    valid = valid && row->arity != 0 && !(row->blocks && row->dispatches) &&
             (row->query ? fsm_has_query(fsm_of(L), name)
                         : strcmp(kind, "command") == 0 && fsm_has_command(fsm_of(L), name));
     lua_settop(L, value - 1);
@@ -122,7 +138,8 @@ void fsm_take_redis(lua_State *L, int module)
     }
     if (wrong) {
         luaL_error(L, "fsm.lua: redis['%s'] is not valid: the key is the name of a command or query, in upper case, "
-                      "and the value is \"command\", \"query\", or a table such as { \"query\", arity = 2 }", wrong);
+                      "and the value is \"command\", \"query\", or a table such as { \"query\", arity = 2 }, "
+                      "which may also have either `blocks` or `dispatches`", wrong);
     }
     size_t size = sizeof(struct fsm_redis);
     if (rows->size > 0) qsort(rows->data, rows->size / size, size, compare_rows);
@@ -133,6 +150,27 @@ const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count)
 {
     *count = fsm->redis.size / sizeof(struct fsm_redis);
     return (const void *)fsm->redis.data;
+}
+
+bool fsm_dispatches(const struct fsm *fsm, struct slice name)
+{
+    size_t count;
+    const struct fsm_redis *rows = fsm_redis_rows(fsm, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (rows[i].dispatches && slice_equal(name, slice_text(rows[i].name))) return true;
+    }
+    return false;
+}
+
+/* ---- ctx.denied ---- */
+
+int fsm_push_denied(lua_State *L)
+{
+    struct slice denied = fsm_of(L)->denied;
+    struct mp_reader reader = mp_reader_of(denied);
+    if (denied.size == 0) return 0;
+    budget_charge(L, denied.size);
+    return value_push(L, &reader) ? 1 : fsm_raise(L, "the denied names of this call are not valid");
 }
 
 /* ---- ctx.publish ---- */

@@ -80,6 +80,7 @@ struct fsm {
     struct buffer redis;     /* for fsm_redis_rows */
     struct buffer published; /* by the command that runs: channels and messages, as msgpack */
     const struct fsm_subscriber *subscriber;
+    struct slice denied;     /* of the call that runs: see struct fsm_call */
     struct fsm_constant constant;   /* that a call has returned last */
     struct fsm_handle *handles;
     uint32_t handle_count;
@@ -111,6 +112,7 @@ struct fsm_call {
     const struct slice *config; /* of a load; null: do not call init, the state comes from elsewhere */
     bool has_database;          /* in a batch: the function gets it as a fourth parameter */
     int64_t database;
+    struct slice denied; /* for ctx.denied: one msgpack value, or empty */
     struct buffer *reply;
     enum error_code code;
 };
@@ -138,6 +140,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
 /* ---- fsm_batch.c ---- */
 enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply);
 void fsm_take_redis(lua_State *L, int module); /* `module` is on top */
+int fsm_push_denied(lua_State *L); /* ctx.denied: returns 1, or 0 if nothing is denied */
 int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
 

@@ -100,6 +100,14 @@ static void refuse_mistyped(lua_State *L, int module, const char *name, int type
     lua_settop(L, module);
 }
 
+/* Roles that are declared here would protect nothing. */
+static void refuse_misplaced(lua_State *L, int module, const char *name, int type)
+{
+    if (lua_getfield(L, module, name) == type)
+        luaL_error(L, "fsm.lua: nothing reads `%s`: move it to the table that api.lua returns", name);
+    lua_settop(L, module);
+}
+
 static void take_version(lua_State *L, int module)
 {
     struct fsm *fsm = fsm_of(L);
@@ -171,7 +179,10 @@ int fsm_load_app(lua_State *L)
     refuse_mistyped(L, module, "init", LUA_TFUNCTION);
     refuse_mistyped(L, module, "migrate", LUA_TFUNCTION);
     refuse_mistyped(L, module, "queries", LUA_TTABLE);
+    refuse_mistyped(L, module, "redis", LUA_TTABLE);
     refuse_mistyped(L, module, "version", LUA_TNUMBER);
+    refuse_misplaced(L, module, "access", LUA_TTABLE);
+    refuse_misplaced(L, module, "generic", LUA_TBOOLEAN);
     take_version(L, module);
     fsm->commands = take_functions(L, module, "commands");
     fsm->queries = take_functions(L, module, "queries");

@@ -38,7 +38,7 @@ int lua51_strings(lua_State *L)
 
 /* The upvalues of a caller. The names of fields are among them, because Lua hashes a C string at each use. */
 enum { ROWS = 1, OTHER, FINISH, FIELDS };
-enum { ARITY, RUN, STATE, CTX, DATABASE, RESP, READ_ONLY, OK, MAP, FIELD_COUNT };
+enum { ARITY, RUN, STATE, CTX, DATABASE, RESP, CHECKED, OK, MAP, FIELD_COUNT };
 
 static int push_field(lua_State *L, int at, int field)
 {
@@ -49,7 +49,7 @@ static int push_field(lua_State *L, int at, int field)
 /* Pushes the `run` of the row for the name at 1, if the row takes so many words. May push more before it. */
 static bool push_command(lua_State *L, int run, int words)
 {
-    push_field(L, run, READ_ONLY);
+    push_field(L, run, CHECKED);
     lua_pushvalue(L, 1);
     if (lua_toboolean(L, -2) || lua_rawget(L, lua_upvalueindex(ROWS)) != LUA_TTABLE) return false;
     push_field(L, -2, ARITY);
@@ -130,7 +130,7 @@ int lua51_call_command(lua_State *L)
 /* lua51.caller(rows, other, finish) */
 int lua51_caller(lua_State *L)
 {
-    static const char *const names[] = {"arity", "run", "state", "ctx", "database", "resp", "read_only", "ok", "map"};
+    static const char *const names[] = {"arity", "run", "state", "ctx", "database", "resp", "checked", "ok", "map"};
     luaL_checktype(L, ROWS, LUA_TTABLE);
     lua_settop(L, FINISH);
     for (int i = 0; i < FIELD_COUNT; i++) lua_pushstring(L, names[i]);

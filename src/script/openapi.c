@@ -24,6 +24,16 @@ static void write_errors(struct buffer *out)
     }
 }
 
+static void write_dispatching(const struct fsm *fsm, struct buffer *out)
+{
+    size_t count;
+    const struct fsm_redis *rows = fsm_redis_rows(fsm, &count);
+    struct mp_map map = mp_map_begin(out);
+    for (size_t i = 0; i < count; i++) {
+        if (rows[i].dispatches) mp_put_boolean(&map, rows[i].name, true);
+    }
+}
+
 /* Replaces the facts in the buffer with the description. */
 static int describe(lua_State *L)
 {
@@ -33,7 +43,7 @@ static int describe(lua_State *L)
     library_push(L, "moonclave/openapi.lua");
     value_push_object_function(L);
     library_push(L, "moonclave/about.lua");
-    for (int i = 0; i < 5; i++) value_push(L, &facts);
+    for (int i = 0; i < 6; i++) value_push(L, &facts);
     lua_call(L, lua_gettop(L) - 2, 1);
     buffer_clear(bytes);
     value_encode(L, -1, bytes);
@@ -54,6 +64,7 @@ enum error_code openapi_write(struct fsm *fsm, struct slice bundle, const struct
     mp_write_raw(&bytes, files);
     outline_report(outline, &bytes);
     write_errors(&bytes);
+    write_dispatching(fsm, &bytes);
 
     lua_State *L = lua_newstate(heap_allocate, &heap);
     lua_pushcfunction(L, describe);

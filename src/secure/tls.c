@@ -161,6 +161,10 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
         wrong = key_path;
     if (wrong != NULL) {
         const char *why = ERR_reason_error_string(ERR_peek_error());
+        if (strstr(wrong, "-----BEGIN") != NULL) { /* it may be a private key */
+            wrong = "the text of a certificate or key";
+            why = "give the name of its file";
+        }
         error_set(error, ERROR_USAGE, "%s cannot be used for TLS: %s", wrong, why != NULL ? why : "it cannot be read");
         ERR_clear_error();
         SSL_CTX_free(context);

@@ -21,8 +21,9 @@ local function check_field(name, value)
   for _, field in pairs(fields) do
     local wrong = distance(name, field[1])
     if wrong == 0 then return end
-    if wrong <= field[3] and type(value) == field[2] then meant = field[1] end
+    if wrong <= field[3] and type(value) == field[2] or name:lower() == field[1] then meant = field[1] end
   end
+  if name == "arguments" then fail "api.lua: an api has no `arguments`: declare them in fsm.lua" end
   if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
   log("warn", ("api.lua: nothing reads `%s`: an api has routes, tasks, start, stop, on_event, globals, access, "
     .. "generic and public"):format(name))
@@ -94,23 +95,49 @@ end
 
 local ROLES = { read = true, write = true, operate = true, admin = true }
 
+-- A name that the app lacks would protect nothing. `names`: { commands, queries }, two lists.
+local function check_name(name, names)
+  local meant, least = nil, 3
+  for _, list in ipairs { names.commands, names.queries, { "SUBSCRIBE" } } do
+    for _, known in ipairs(list) do
+      if known == name then return end
+      local wrong = distance(name:lower(), known:lower())
+      if wrong < least then meant, least = known, wrong end
+    end
+  end
+  fail("api.lua: api.access names `%s`, but the app has no such command or query: %s", name,
+    meant and ("did you mean `%s`?"):format(meant)
+    or name:find "/" and "to protect a route, check request.identity in its handler" or "correct or remove the name")
+end
+
 -- The roles that the app asks for besides the node's own, by command or query; [""] is for all of them. `public`: its
 -- routes are for everybody, and handlers look at request.identity.
-local function access_of(api)
-  local needed = { commands = {}, public = api.public == true, routes = places_of(api.routes or {}) }
+local function access_of(api, names)
+  local needed, listed = { commands = {}, public = api.public == true }, {}
   for name, role in pairs(api.access or {}) do
     if type(name) ~= "string" or not ROLES[role] then
       fail('api.access names a role for a command or query, as in { put = "write" }: a role is read, write, operate or '
         .. "admin")
     end
-    needed.commands[name] = role
+    needed.commands[name], listed[#listed + 1] = role, name
   end
+  table.sort(listed)
+  for _, name in ipairs(names and listed or {}) do check_name(name, names) end
   if api.generic == false then needed.commands[""] = "operate" end
   return needed
 end
 
--- Runs api.lua. Returns the api's functions start, stop and on_event, and who may do what.
-return function(chunk)
+-- The node gets the roles from before start(), so a change in start() would have no effect.
+local function check_unchanged(before, after)
+  local same = before.public == after.public
+  for name, role in pairs(before.commands) do same = same and after.commands[name] == role end
+  for name, role in pairs(after.commands) do same = same and before.commands[name] == role end
+  if not same then fail "api.lua: start() changes api.access, api.generic or api.public: set them outside start()" end
+end
+
+-- Runs api.lua. `names`: as for check_name; nil: they are not known. Returns the api's functions start, stop and
+-- on_event, and who may do what.
+return function(chunk, names)
   local search_app = package.searchers[2]
   package.searchers[2] = function(name) return globals.watch(search_app(name)) end
   local api = globals.watch(chunk)()
@@ -122,14 +149,21 @@ return function(chunk)
     local kind = type(api[name])
     if kind ~= "nil" and kind ~= "table" then fail("api.%s must be a table, not a %s", name, kind) end
   end
+  for _, name in pairs { "generic", "public" } do
+    local kind = type(api[name])
+    if kind ~= "nil" and kind ~= "boolean" then fail("api.%s must be true or false, not a %s", name, kind) end
+  end
   add_routes(api.routes or {})
   add_tasks(api.tasks or {})
   for _, name in pairs { "stop", "on_event", "start" } do
     if api[name] ~= nil and type(api[name]) ~= "function" then fail("api.%s is not a function", name) end
   end
+  local access = access_of(api, names)
+  access.routes = places_of(api.routes or {})
   local function start(config)
     if api.start then api.start(config) end
+    check_unchanged(access, access_of(api))
     globals.restrict(api.globals or {})
   end
-  return start, api.stop, api.on_event, access_of(api)
+  return start, api.stop, api.on_event, access
 end

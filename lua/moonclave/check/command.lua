@@ -66,7 +66,8 @@ end
 
 -- Loads each file in the VM that runs it on a node.
 local function check_loading(bundle, files, findings)
-  local code, text = fsm.new():load(bundle, {}, { index = 1, term = 1 })
+  local machine = fsm.new()
+  local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
   if code == "ok" then
     check_fields(files, findings)
   elseif not kept_outside(text, findings) then
@@ -75,7 +76,7 @@ local function check_loading(bundle, files, findings)
   local function log(_, line)
     if line:find "^api%.lua: nothing reads" then findings[#findings + 1] = finding_of("api.lua", "unread", line) end
   end
-  source.load_scripts(bundle, EMPTY_MAP, { log = log }, function(file, why)
+  source.load_scripts(bundle, EMPTY_MAP, code == "ok" and machine:names() or nil, { log = log }, function(file, why)
     findings[#findings + 1] = finding_of(file, "loading", why)
   end)
   return code == "ok"

@@ -1,5 +1,6 @@
 -- Checks an app's source: compiles each file and applies the rules; and loads api.lua and policy.lua. For `moonclave
 -- check` and `moonclave deploy`.
+local channel = require "moonclave.channel"
 local control = require "moonclave.control"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.sim.names"
@@ -97,11 +98,12 @@ local nothing = function() end
 ---Loads api.lua, with its start(config), and policy.lua, each in the VM that runs it on a node.
 ---@param bundle string
 ---@param config string      msgpack
+---@param served? table     the names of the app's commands and queries, from machine:names(); nil: not known
 ---@param ports table        functions for api.lua meanwhile (log and others), as moonclave.control takes them
 ---@param problem fun(file: string, why: string)  called for a file that does not load
-function M.load_scripts(bundle, config, ports, problem)
+function M.load_scripts(bundle, config, served, ports, problem)
   local host = control.new(setmetatable(ports, { __index = function() return nothing end }))
-  local fine, _, why = host:load(bundle, config)
+  local fine, _, why = host:load(bundle, config, served and channel.pack(served))
   host:close()
   if not fine then problem("api.lua", why) end
   fine, _, why = policyvm.check(bundle)

@@ -18,4 +18,10 @@ function M.get(options)
   return token, why
 end
 
+-- Does the text hold the cluster's secret, or a private key for TLS?
+function M.holds_secret(text) return text:find "mcs1%.%x" ~= nil or text:find("PRIVATE KEY-----", 1, true) ~= nil end
+
+-- The text without the secrets and tokens in it.
+function M.redact(text) return (text:gsub("(mc[st]1%.)[%w._-]+", "%1***")) end
+
 return M

@@ -42,11 +42,14 @@ local function look_at_source(found)
   table.move(lines, 1, #lines, #found.report.warnings + 1, found.report.warnings)
 end
 
--- Adds to `list` why api.lua and policy.lua do not load.
-local function look_at_scripts(found, cluster, config, list)
+-- Adds to `list` why api.lua and policy.lua do not load. `names`: of the new version's commands and queries.
+local function look_at_scripts(found, cluster, config, names, list)
   local function packed(method) return function() return channel.pack(cluster:call(method)) end end
-  source.load_scripts(found.bundle, channel.pack(config), { status = packed "status", members = packed "members",
-    config = packed "config" }, function(_, why) list[#list + 1] = why end)
+  local function log(_, line)
+    if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
+  end
+  local ports = { status = packed "status", members = packed "members", config = packed "config", log = log }
+  source.load_scripts(found.bundle, channel.pack(config), names, ports, function(_, why) list[#list + 1] = why end)
 end
 
 local function dry_run(options, cluster, found)
@@ -62,16 +65,19 @@ local function dry_run(options, cluster, found)
   local log = cluster:call "log/commands"
   found.trial = trials.run(reader, about, found.bundle, log)
   reports.complete(found)
-  if not found.trial.refused then look_at_scripts(found, cluster, found.app.config, found.report.problems) end
+  if not found.trial.refused then
+    look_at_scripts(found, cluster, found.app.config, found.trial.after, found.report.problems)
+  end
   look_at_source(found)
 end
 
 -- The check without the state, and so without the cluster's budgets and config: problems are only shown, except that
 -- fsm.lua must load.
 local function look_at_files(cluster, found)
-  local code, text = fsm.new():restore_begin(found.bundle)
+  local machine = fsm.new()
+  local code, text = machine:restore_begin(found.bundle)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
-  look_at_scripts(found, cluster, {}, found.report.warnings)
+  look_at_scripts(found, cluster, {}, machine:names(), found.report.warnings)
   look_at_source(found)
 end
 

@@ -15,6 +15,8 @@ make tokens, even while no node is running.
 
 Roles, each with the rights of those before it: read (queries, status, metrics), write (commands), operate (members,
 leadership, snapshots, backups, settings), admin (deploy, restore, skip).
+
+--revoke waits until every member refuses the name. If one does not confirm that within 5 s, the exit code is 1.
 ]],
   connects = true,
   flags = {
@@ -35,6 +37,6 @@ leadership, snapshots, backups, settings), admin (deploy, restore, skip).
     return token, token
   end,
   run = function(options, cluster)
-    return cluster:order("revoke", { name = options.revoke }), "all nodes refuse tokens of " .. options.revoke
+    return cluster:revoke(options.revoke), "all nodes refuse tokens of " .. options.revoke
   end,
 }

@@ -16,8 +16,9 @@ Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `
 ---@field stop? fun()                called when a newer version takes over, or the node stops
 ---@field on_event? fun(event: moonclave.event)  called for events of this node, after loading. It cannot wait
 ---@field globals? string[]  the globals that handlers and tasks may set. Setting another one raises an error
----@field access? table<string, moonclave.role>  the role that a command or query needs, if more than the usual one
----@field generic? boolean  false: only the roles operate and admin may use /v1/command and /v1/query
+---@field access? table<string, moonclave.role>  the role that a command or query needs, if more than the usual one.
+---A name that the app lacks is an error, except SUBSCRIBE, which stands for subscriptions on the Redis port
+---@field generic? boolean  false: only the roles operate and admin may call commands and queries by name, or subscribe
 ---@field ["public"]? boolean true: clients without a token reach the routes. Handlers check request.identity
 
 ---@alias moonclave.role "read"|"write"|"operate"|"admin"
@@ -33,7 +34,7 @@ Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `
 ---
 ---error{ code = "sold_out", status = 410, message = "none left" } is sent to the client; without a status, the status
 ---is that of cluster.http_status. So assert(cluster.propose(...)) passes errors on. Any other error is 500, and is
----logged.
+---logged. Below the role operate, a client gets no text or traceback of a command_failed: they are logged, too.
 ---@alias moonclave.handler fun(request: moonclave.request): integer, any, table<string, string|number|string[]>?
 
 ---A task starts when its node leads and is ready, in one worker. It is cancelled where it waits: when the node no

@@ -59,6 +59,7 @@ or coroutines. `require` loads the app's own files, while the app loads. The san
 ---@field session integer  0: no session
 ---@field due? integer    in a timer's command: the time for which the timer was set; nil if a client calls the command
 ---@field timer? integer  in a timer's command: the timer's id
+---@field denied? table<string, true>  in a Redis command with `dispatches`: the names that its client may not call
 local ctx = {}
 
 ---Sets a timer: the command runs once, with a copy of the argument, at that time or as soon as possible after it.

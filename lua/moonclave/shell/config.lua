@@ -1,6 +1,7 @@
 -- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs once, with string,
 -- table, math and os.getenv, and its steps are limited.
 local errors = require "moonclave.client.errors"
+local proof = require "moonclave.client.proof"
 
 local M = {}
 
@@ -36,9 +37,14 @@ end
 function M.read(path)
   local file, why = io.open(path)
   if not file then error(errors.new("not_found", "cannot read the config file " .. why), 0) end
+  local text = file:read "a" or ""
   file:close()
   local done, answer = pcall(run, path)
   debug.sethook()
+  if not done and (proof.holds_secret(text) or proof.redact(text) ~= text) then -- Lua's message may quote any part
+    answer = ("%s holds a secret, a token or a private key, so Lua's message is not shown: a config file returns a "
+      .. "table, and names the secret's file in secret_file"):format(path)
+  end
   if not done then error(errors.new("script_error", "the config file is not valid: " .. tostring(answer)), 0) end
   return answer
 end

@@ -4,6 +4,7 @@ local channel = require "moonclave.channel"
 local commands = require "moonclave.shell.commands"
 local flags = require "moonclave.shell.flags"
 local help = require "moonclave.shell.help"
+local proof = require "moonclave.client.proof"
 
 local M = {}
 
@@ -24,7 +25,7 @@ end
 local function say(err, name)
   if type(err) ~= "table" or not err.code then error(err, 0) end
   io.stdout:flush()
-  io.stderr:write("moonclave: ", name and name .. ": " or "", err.message or err.code, "\n")
+  io.stderr:write("moonclave: ", name and name .. ": " or "", proof.redact(tostring(err.message or err.code)), "\n")
   return STATUS[err.code] or 1
 end
 
@@ -54,8 +55,14 @@ local function answer_of(command, options)
 end
 
 local function run(name, command, words)
+  for _, word in ipairs(words) do
+    if proof.holds_secret(word) then
+      flags.usage("the command line holds a secret or a private key, where other users of this machine can see it: "
+        .. "give the name of its file instead")
+    end
+  end
   local options = flags.parse(name, command, words)
-  if options.secret_file then require "moonclave.client.proof".use(options.secret_file) end
+  if options.secret_file then proof.use(options.secret_file) end
   local answer, text, status, next = answer_of(command, options)
   if options.json and answer ~= nil then
     write(require "moonclave.printer".json(answer))
