@@ -201,6 +201,8 @@ static void check_start(lua_State *L, int event, struct raft_event *out)
     durable->last_chain = field_u64(L, table, "last_chain");
     durable->last_time_ms = field_u64(L, table, "last_time_ms");
     durable->committed = field_u64(L, table, "committed");
+    durable->dropped.term = field_u64(L, table, "dropped_term");
+    durable->dropped.index = field_u64(L, table, "dropped_index");
     check_snapshot(L, table, durable);
     check_runs(L, table, durable);
     durable->configurations =

@@ -228,6 +228,7 @@ function Server:start()
     snapshot = disk.snapshot and disk.snapshot.meta or { configuration = disk.configuration }, base = disk.base,
     last_index = #disk.log, last_chain = last and last.chain, last_time_ms = last and last.time_ms,
     runs = runs, configurations = configurations, committed = disk.committed,
+    dropped_term = disk.dropped and disk.dropped.term, dropped_index = disk.dropped and disk.dropped.index,
   } }
 end
 

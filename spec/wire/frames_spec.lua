@@ -61,9 +61,9 @@ local golden = {
     last_index = 300, last_term = 5 },
     [[0e000000 01 00 0000 f592f03fb6b4f571
       97a26e31a26e3206c3c2cd012c05]] },
-  { "vote", { type = "vote", from = "n2", to = "n1", term = 6, pre = false, granted = true },
-    [[0a000000 02 00 0000 4953ac0dc3093e58
-      95a26e32a26e3106c2c3]] },
+  { "vote", { type = "vote", from = "n2", to = "n1", term = 6, pre = false, granted = true, unsure = false },
+    [[0b000000 02 00 0000 09e75c6ece25c14f
+      96a26e32a26e3106c2c3c2]] },
   { "append without entries: a heartbeat", append {},
     [[19000000 03 00 1900 26e9b65b012e2007
       9aa26e31a26e32050a0409cd012c40cfffffffffffffffff00]] },

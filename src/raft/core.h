@@ -119,6 +119,7 @@ struct raft {
     struct raft_hard_state hard_state; /* currentTerm, votedFor */
     struct raft_log log;               /* log[] */
     struct raft_gate gate;
+    struct raft_position dropped; /* see raft_durable; the disk keeps it by itself */
 
     /* volatile on all servers */
     raft_index commit_index;  /* commitIndex */
@@ -182,6 +183,8 @@ void raft_count_votes(struct raft *raft);
 void raft_restart_election_timeout(struct raft *raft); /* from now, drawn afresh */
 void raft_election_timer(struct raft *raft);
 uint64_t raft_election_deadline(const struct raft *raft); /* 0: none, as for the others */
+void raft_dropped_remember(struct raft *raft, struct raft_position dropped); /* at START */
+void raft_dropped_forget(struct raft *raft); /* after a step, if the log has reached that position again */
 void raft_lease_remember(struct raft *raft); /* at START: for how long a promise may bind it */
 void raft_lease_promise(struct raft *raft);  /* on hearing its leader: durable before it answers */
 uint64_t raft_lease_promised(const struct raft *raft); /* for how long a promise given now binds it; 0: none is given */

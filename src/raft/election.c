@@ -22,6 +22,7 @@
  *   before its timeout. If it is wrong, the servers that hear the leader ignore it. A hurry raises one term at most.
  * - A vote request, like a vote, waits until term, vote *and log* are durable. A candidate that asks earlier can crash,
  *   come back with less of a log, campaign in the same term and use a vote that was given to what it has lost.
+ * - A server whose disk has dropped the end of its log gives only an unsure vote to a log that may lack those entries.
  */
 #include "raft/core.h"
 
@@ -110,6 +111,46 @@ void raft_lease_promise(struct raft *raft)
 void raft_lease_remember(struct raft *raft)
 {
     raft->silent_until_us = raft->now_us + raft->hard_state.promise_us;
+}
+
+/* ---- entries that the disk has dropped ---- */
+
+/*
+ * After a power loss a disk cannot always tell a torn write, which nobody has acknowledged, from an acknowledged write
+ * that was damaged. It drops the write, and reports where the log would end with it (raft_durable.dropped).
+ *
+ * The server then votes as if it still had those entries: its vote for a log that does not reach that position, its own
+ * included, is unsure. A majority of sure votes elects a leader as usual. Unsure votes count only if all voters grant
+ * theirs. No voter has a better log then, so nothing that still exists is lost. That lets a cluster go on after a power
+ * loss that has torn the last write on every server.
+ *
+ * To hear a leader is not enough to end this state, because the leader may fail before it has sent the entries again.
+ * It ends when the log reaches the position: with the same entries, or with an entry of a later term.
+ */
+
+static struct raft_position log_end(const struct raft *raft)
+{
+    return (struct raft_position){raft_log_last_term(&raft->log), raft->log.last_index};
+}
+
+static bool may_lack_dropped(const struct raft *raft, struct raft_position end)
+{
+    return raft->dropped.index == RAFT_INDEX_UNKNOWN || !raft_position_reaches(end, raft->dropped);
+}
+
+/* Only an entry of a later term reaches an unknown position. The server enters the next term, so that there is an
+ * election, and such an entry, even under a stable leader. It gives its vote in that term to nobody else. */
+void raft_dropped_remember(struct raft *raft, struct raft_position dropped)
+{
+    raft->dropped = dropped;
+    if (dropped.index == RAFT_INDEX_UNKNOWN && raft->hard_state.term == dropped.term)
+        enter_term(raft, dropped.term + 1, &raft->id);
+}
+
+void raft_dropped_forget(struct raft *raft)
+{
+    if (raft->dropped.index != 0 && raft_position_reaches(log_end(raft), raft->dropped))
+        raft->dropped = (struct raft_position){0};
 }
 
 /* ---- a follower again ---- */
@@ -263,10 +304,32 @@ static bool has_granted(void *context, const struct raft_id *id)
     return peer && peer->granted;
 }
 
+static bool is_sure(void *context, const struct raft_id *id)
+{
+    const struct raft *raft = context;
+    if (!has_granted(context, id)) return false;
+    if (raft_is_self(raft, id)) return !may_lack_dropped(raft, log_end(raft));
+    return !raft_peers_find(&raft->peers, id)->unsure;
+}
+
+static bool all_have_granted(struct raft *raft)
+{
+    const struct raft_configuration *configuration = raft_effective(raft);
+    assert(configuration->server_count > 0);
+    for (size_t i = 0; i < configuration->server_count; i++) {
+        const struct raft_server *server = &configuration->servers[i];
+        if (server->role == RAFT_VOTER && !has_granted(raft, &server->id)) return false;
+    }
+    for (size_t i = 0; i < configuration->outgoing_count; i++) {
+        if (!has_granted(raft, &configuration->outgoing[i])) return false;
+    }
+    return true;
+}
+
 /* A majority of votes makes a leader (§5.2); a majority of pre-votes makes a candidate. */
 void raft_count_votes(struct raft *raft)
 {
-    if (!raft_quorum_has(raft_effective(raft), has_granted, raft)) return;
+    if (!raft_quorum_has(raft_effective(raft), is_sure, raft) && !all_have_granted(raft)) return;
     if (raft->role == RAFT_CANDIDATE) {
         become_leader(raft);
     } else if (raft->role == RAFT_PRE_CANDIDATE) {
@@ -297,6 +360,7 @@ enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
     if (!peer) return ERROR_OK;
     peer->granted = true;
+    peer->unsure = vote->unsure;
     raft_count_votes(raft);
     return ERROR_OK;
 }
@@ -387,8 +451,10 @@ static void grant(struct raft *raft, const struct raft_message *message)
 static void answer(struct raft *raft, const struct raft_message *request, bool granted)
 {
     struct raft_message message = raft_message_to(raft, RAFT_VOTE, &request->from);
+    const struct raft_position end = {request->request_vote.last_term, request->request_vote.last_index};
     message.vote.pre = request->request_vote.pre;
     message.vote.granted = granted;
+    message.vote.unsure = granted && may_lack_dropped(raft, end);
     if (granted) message.term = request->term;
     raft_gate_hold(raft, &message);
 }

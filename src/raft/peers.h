@@ -47,6 +47,7 @@ struct raft_peer {
     struct raft_id id;
     bool voter;
     bool granted;  /* its vote or pre-vote in the present campaign */
+    bool unsure;   /* that vote counts only if all voters grant theirs */
     bool departed; /* removed from the configuration, and told so for a while: never counts */
     uint64_t departed_until_us;
 

@@ -109,6 +109,7 @@ static enum error_code on_start(struct raft *raft, const struct raft_event *even
     raft->told.snapshot_from = durable->snapshot.index; /* the store deletes older ones when it opens */
     raft->settled_index = raft->commit_index;
     raft_lease_remember(raft);
+    raft_dropped_remember(raft, durable->dropped);
     raft_restart_election_timeout(raft);
     raft_follow_configuration(raft);
 
@@ -311,6 +312,7 @@ static void finish(struct raft *raft)
     /* First, because messages will point into the tail. What is applied is durable. */
     raft_log_trim(&raft->log, raft->applied_index, raft->settings.tail_bytes_max);
     trim_unneeded(raft);
+    raft_dropped_forget(raft);
     if (raft->role == RAFT_LEADER) raft_follow_membership(raft);
     if (raft->snapshots.count > 0) raft_compact(raft);
     raft_follow_configuration(raft);

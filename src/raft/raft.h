@@ -303,6 +303,7 @@ struct raft_status {
     raft_term last_term;
     raft_index commit_index;
     raft_index kept_index;     /* also committed: known before the last start */
+    struct raft_position dropped; /* as in raft_durable, until the log has reached that position again */
     raft_index applied_index;  /* as reported by APPLIED */
     raft_index durable_index;
     uint64_t persist_sequence; /* last given out */

@@ -48,6 +48,7 @@ void raft_status(const struct raft *raft, struct raft_status *status)
         .last_term = raft_log_last_term(&raft->log),
         .commit_index = raft->commit_index,
         .kept_index = raft->kept_index,
+        .dropped = raft->dropped,
         .applied_index = raft->applied_index,
         .durable_index = raft->gate.durable.index,
         .persist_sequence = raft->gate.sequence,

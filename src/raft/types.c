@@ -33,6 +33,7 @@ static const struct field message_fields[][16] = {
         ENVELOPE,
         MESSAGE_FIELD(vote, pre),
         MESSAGE_FIELD(vote, granted),
+        MESSAGE_FIELD(vote, unsure),
     },
     [RAFT_APPEND] = {
         ENVELOPE,

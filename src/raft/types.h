@@ -160,6 +160,19 @@ struct raft_log_base {
     uint64_t chain;
 };
 
+/* Where a log ends: the term and the index of its last entry. */
+struct raft_position {
+    raft_term term;
+    raft_index index;
+};
+#define RAFT_INDEX_UNKNOWN UINT64_MAX
+
+/* Is a log that ends at `end` at least as up-to-date as one that ends at `other` (§5.4.1)? */
+static inline bool raft_position_reaches(struct raft_position end, struct raft_position other)
+{
+    return end.term != other.term ? end.term > other.term : end.index >= other.index;
+}
+
 /* What the core needs to know about the disk, at START. Borrowed for the call. The log begins after base.index. */
 struct raft_durable {
     struct raft_hard_state hard_state;
@@ -175,6 +188,10 @@ struct raft_durable {
     const struct raft_entry *skips;          /* every SKIP entry in the log, likewise; the core ignores them */
     size_t skip_count;
     raft_index committed;                    /* the log up to here was known to be committed: a lower bound */
+    /* The disk has dropped entries that this server may have acknowledged, and the log has not reached this position
+     * again: the last of them. Index 0: none. RAFT_INDEX_UNKNOWN: the disk cannot tell whether or how much it has
+     * dropped; the term is then the server's term at the time when that was found. */
+    struct raft_position dropped;
 };
 
 /* One write to the disk: all of it becomes durable together or none of it. In this order: the hard state (where
@@ -225,6 +242,7 @@ struct raft_request_vote {
 struct raft_vote {
     bool pre;
     bool granted;
+    bool unsure; /* granted, but the candidate may lack entries that the voter's disk has dropped (election.c) */
 };
 
 /* AppendEntries (§5.3); without entries a heartbeat. */
