@@ -59,18 +59,30 @@ local function synced_at(calls, text)
   return nil
 end
 
+local function traced(c, name, program, arguments)
+  return "/usr/bin/strace", { "-D", "-f", "-ttt", "-xx", "-s", "1000000", "-y", "-e", "signal=none", "-e",
+    "trace=openat,write,writev,sendto,sendmsg,pwrite64,pwritev,fdatasync,fsync",
+    "-o", c.folder .. "/" .. name .. ".strace", program, table.unpack(arguments) }
+end
+
+describe("an idle node", function()
+  cluster.it("syncs its mark after the journal's last batch", function()
+    local c <close> = cluster.started { nodes = 1, flags = { "--io-uring=0" }, wrap = traced }
+    for i = 1, 40 do assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/k", "value-" .. i)).status) end
+    cluster.eventually("the mark is synced", function()
+      local calls = strace.read(c.folder .. "/n1.strace")
+      local written, place = synced_at(calls, "value-40")
+      for _, call in ipairs(place == "journal" and calls or {}) do
+        local of_mark = call.path and call.path:find "/acknowledged$"
+        if of_mark and call.name:find "sync$" and call.began >= written then return true end
+      end
+    end)
+  end)
+end)
+
 describe("a node's ack", function()
   cluster.it("leaves after the sync that makes the entry durable, on every node", function()
-    local c <close> = cluster.new {
-      flags = { "--io-uring=0" },
-      wrap = function(self, name, program, arguments)
-        local traced = { "-D", "-f", "-ttt", "-xx", "-s", "1000000", "-y", "-e", "signal=none", "-e",
-          "trace=openat,write,writev,sendto,sendmsg,pwrite64,pwritev,fdatasync,fsync",
-          "-o", self.folder .. "/" .. name .. ".strace", program }
-        for _, argument in ipairs(arguments) do traced[#traced + 1] = argument end
-        return "/usr/bin/strace", traced
-      end,
-    }
+    local c <close> = cluster.new { flags = { "--io-uring=0" }, wrap = traced }
     c:start()
     local leader = c:leader()
     local acknowledged = {}

@@ -49,6 +49,64 @@ describe("a data folder", function()
     has(c, "n1", 1, 60)
   end)
 
+  -- A power loss just after a write leaves the mark as it was before that write.
+  local function lose_power_and_rot(c, name, write, ...)
+    local data = c.nodes[name].data
+    local mark = cluster.read_file(data .. "/acknowledged")
+    put(c, name, write, write)
+    c:kill(...)
+    cluster.write_file(data .. "/acknowledged", mark)
+    local bytes = cluster.read_file(data .. "/journal-0")
+    local padding = assert(bytes:find("v" .. write, 1, true)) + 1000
+    cluster.write_file(data .. "/journal-0", bytes:sub(1, padding - 1) .. "\1" .. bytes:sub(padding + 1))
+  end
+
+  cluster.it("whose last batch rots after a power loss elects no leader without that write", function()
+    local c <close> = cluster.started { flags = { "--election-timeout-ms=500" } }
+    put(c, "n1", 1, 46)
+    has(c, "n3", 46, 46) -- so its log is as good as what n2 will have left
+    c:stop "n3"
+    c:leader()
+    lose_power_and_rot(c, "n2", 47, "n1", "n2")
+    local text = expect.exit(0, run("doctor", c.nodes.n2.data, "--alone"))
+    assert.matches("journal%-0: offset %d+: the last batch, entries %d+ to %d+, is torn or damaged", text)
+
+    c:launch "n3"
+    for start = 1, 2 do
+      c:launch "n2"
+      cluster.eventually("n2 logs the batch", function()
+        return select(2, c:log("n2"):gsub("dropped the journal's last batch", "")) == start, c:log "n2"
+      end)
+      cluster.sleep(2000) -- time for an election, which must fail
+      for _, name in ipairs { "n2", "n3" } do assert.is_false(c:ready(name) or false) end
+      if start == 1 then c:kill "n2" end
+    end
+    reader.quotes("operating", "dropped the journal's last batch", c:log "n2")
+    assert.matches("n2 may have lost the end of its log", (select(2, run("health", "--addr", c:address "n2"))))
+    c:start "n1"
+    has(c, "n2", 1, 47)
+  end)
+
+  cluster.it("of a single node goes on without a last batch that may be torn, and says so", function()
+    local c <close> = cluster.started { nodes = 1 }
+    put(c, "n1", 1, 45)
+    lose_power_and_rot(c, "n1", 46, "n1")
+    c:start()
+    has(c, "n1", 1, 45)
+    assert.matches("dropped the journal's last batch", c:log "n1")
+  end)
+
+  cluster.it("whose mark is deleted says so, and the node follows a leader again", function()
+    local c <close> = cluster.started()
+    put(c, "n1", 1, 5)
+    c:kill "n2"
+    assert(os.remove(c.nodes.n2.data .. "/acknowledged"))
+    assert.matches("acknowledged: the file is missing", expect.exit(0, run("doctor", c.nodes.n2.data, "--alone")))
+    c:start "n2"
+    assert.matches("the file `acknowledged` was missing or damaged", c:log "n2")
+    has(c, "n2", 1, 5)
+  end)
+
   cluster.it("whose journal is deleted under a running node stops it", function()
     local c <close> = cluster.started { nodes = 1 }
     put(c, "n1", 1, 60)

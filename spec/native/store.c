@@ -203,6 +203,8 @@ static int store_lua_durable(lua_State *L)
     set_u64(L, "promise_us", durable->hard_state.promise_us);
     set_u64(L, "last_index", durable->last_index);
     set_u64(L, "committed", durable->committed);
+    set_u64(L, "dropped_term", durable->dropped.term);
+    set_u64(L, "dropped_index", durable->dropped.index);
     set_u64(L, "last_chain", durable->last_chain);
     set_u64(L, "last_time_ms", durable->last_time_ms);
     push_meta(L, &durable->snapshot);
@@ -292,6 +294,15 @@ static int store_lua_tidy(lua_State *L)
 {
     struct error error;
     if (store_tidy(check_store(L), &error)) return push_failure(L, &error);
+    lua_pushboolean(L, true);
+    return 1;
+}
+
+/* store:sync_mark([committed]) */
+static int store_lua_sync_mark(lua_State *L)
+{
+    struct error error;
+    if (store_sync_mark(check_store(L), (raft_index)luaL_optinteger(L, 2, 0), &error)) return push_failure(L, &error);
     lua_pushboolean(L, true);
     return 1;
 }
@@ -517,6 +528,7 @@ static const luaL_Reg store_methods[] = {
     {"incoming_begin", incoming_begin}, {"incoming_write", incoming_write},
     {"incoming_abort", incoming_abort}, {"incoming_finish", incoming_finish},
     {"snapshots_forget", snapshots_forget}, {"snapshot_discard", snapshot_discard},
+    {"sync_mark", store_lua_sync_mark},
     {NULL, NULL},
 };
 

@@ -249,7 +249,7 @@ describe("an I/O error after the commit is durable", function()
     assert.is_true(late >= 10 and late < calls)
   end)
 
-  it("in the mark is reported by the next call, and the commit stays", function()
+  it("in the mark is reported at once, and the commit stays", function()
     local disk, s = prepared(1)
     local before = disk:counts()
     assert(s:persist{{hard_state = {term = 2, vote = "n1"}}})
@@ -259,7 +259,6 @@ describe("an I/O error after the commit is durable", function()
     disk, s, state = prepared(2)
     disk:fail("error", calls) -- the mark comes last
     local write = {hard_state = {term = 2, vote = "n1"}}
-    assert(s:persist{write})
     local text = expect.failure("io_error", s:persist{write})
     assert.is_truthy(text:find(support.MARK, 1, true))
     check_durable(disk, s, support.after(state, {write}), "mark")

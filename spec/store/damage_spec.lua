@@ -109,25 +109,15 @@ describe("a damaged WAL", function()
     assert.is_truthy(text:find("offset " .. frames[3].at .. ":", 1, true), text)
   end)
 
-  -- After a power cut the mark may be old. Then what no later commit continues cannot be told from a torn write.
-  it("is refused without a mark too, except in its last transaction", function()
+  it("is refused without a mark too, even in its last transaction, which may be a vote", function()
     local disk = support.disk(1)
     local unmarked = with(image, support.MARK, nil)
-    local torn = 0
     for at = 0, frames[newest].stop - 1 do
       for bit = 0, 7 do
-        local found, code = look(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
-        local context = string.format("byte %d, bit %d: %s", at, bit, tostring(code))
-        if found then
-          assert.is_true(at >= commits[#commits - 1], context)
-          assert.is_nil(support.difference(found, states[#states - 1]), context)
-          torn = torn + 1
-        else
-          assert.are.equal("corrupt", code, context)
-        end
+        local _, code = look(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
+        assert.are.equal("corrupt", code, string.format("byte %d, bit %d", at, bit))
       end
     end
-    assert.is_true(torn > 0)
   end)
 
   it("is refused for any hole or cut in what was acknowledged", function()

@@ -8,8 +8,8 @@
 #include <string.h>
 #include <uv.h>
 
-#define TIDY_RETRY_NS 500000000u /* after a full disk has refused a slice of tidying */
-#define LOOK_NS       UINT64_C(1000000000)
+/* This often the mark is synced, the files are checked, and tidying that a full disk has refused is tried again. */
+#define LOOK_NS UINT64_C(500000000)
 
 enum job_kind { JOB_PERSIST, JOB_BOOTSTRAP, JOB_READ, JOB_TASK, JOB_TIDY /* the thread's own: see tend */ };
 
@@ -315,10 +315,10 @@ static void tend(struct disk *disk)
     uint64_t refusals = store_counters(disk->store).refusals, now_ns = uv_hrtime();
     completion.code = store_tidy(disk->store, &completion.error);
     disk->stuck = completion.code != ERROR_OK || store_counters(disk->store).refusals > refusals;
-    if (completion.code == ERROR_OK && now_ns >= disk->look_ns) {
+    if (now_ns >= disk->look_ns) {
         disk->look_ns = now_ns + LOOK_NS;
-        store_note_committed(disk->store, atomic_load(&disk->committed));
-        completion.code = store_look(disk->store, &completion.error);
+        completion.code = store_sync_mark(disk->store, atomic_load(&disk->committed), &completion.error);
+        if (completion.code == ERROR_OK) completion.code = store_look(disk->store, &completion.error);
     }
     struct store_counters counters = store_counters(disk->store);
     uv_mutex_lock(&disk->mutex);
@@ -330,9 +330,9 @@ static void tend(struct disk *disk)
 static void wait_for_work(struct disk *disk)
 {
     while (disk->queue.count == 0 && !disk->stopping) {
-        bool tidy = store_is_tidy(disk->store);
-        if (!tidy && !disk->stuck) return;
-        if (uv_cond_timedwait(&disk->work, &disk->mutex, tidy ? LOOK_NS : TIDY_RETRY_NS) != 0) return;
+        uint64_t now_ns = uv_hrtime();
+        if (now_ns >= disk->look_ns || (!store_is_tidy(disk->store) && !disk->stuck)) return;
+        if (uv_cond_timedwait(&disk->work, &disk->mutex, disk->look_ns - now_ns) != 0) return;
     }
 }
 
@@ -439,7 +439,7 @@ static void thread_main(void *argument)
         finish(disk);
         tend(disk);
     }
-    store_note_committed(disk->store, atomic_load(&disk->committed));
+    store_sync_mark(disk->store, atomic_load(&disk->committed), NULL);
 }
 
 /* ---- the thread's life ---- */

@@ -2,8 +2,8 @@
  * The disk thread around the synchronous store. The loop hands jobs over in order and never waits. The thread
  * takes the whole queue at once and commits all its writes together: group commit without timers. Completions are
  * kept until the loop collects them, with one wake-up for many. While the queue is empty, the thread deletes in
- * small slices what snapshots have made obsolete in the log; a new write waits for one slice at most. Once a
- * second the thread checks that the files it writes are still in place (store_look).
+ * small slices what snapshots have made obsolete in the log; a new write waits for one slice at most. Twice a
+ * second the thread syncs the mark (store_sync_mark), and checks that its files are still in place (store_look).
  *
  * With the `write` port the loop appends to the journal itself, one write at a time, and the thread sleeps, reads or
  * tidies meanwhile. Every other job goes to the thread after the writes before it. Later appends wait for such a job,
@@ -50,7 +50,7 @@ void disk_flush(struct disk *disk);
 /* Answers `write` with the bytes written, or -errno. Tasks wait for it, so it must precede files_stop and disk_stop. */
 void disk_written(struct disk *disk, int64_t result);
 void disk_collect(struct disk *disk);
-/* The log is committed up to this index: noted within a second, and at the stop. */
+/* The log is committed up to this index: durable within a second, and at the stop. */
 void disk_committed(struct disk *disk, raft_index index);
 
 /*

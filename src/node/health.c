@@ -106,6 +106,16 @@ static void add_loss(struct node *node, struct verdict *verdict)
                         verdict->leads ? "leads without" : "has led without", by, index, by);
 }
 
+static void add_dropped(struct node *node, struct verdict *verdict)
+{
+    struct raft_status status;
+    if (!host_raft(node->host)) return;
+    raft_status(host_raft(node->host), &status);
+    if (status.dropped.index == 0) return;
+    verdict_add_problem(verdict, "dropped", verdict->id, false, false,
+                        "may have lost the end of its log: if no leader is elected, start all voters");
+}
+
 /* A repaired difference stays as a note until the node restarts, because its cause may still be there. */
 static void add_drift(struct node *node, struct verdict *verdict)
 {
@@ -273,6 +283,7 @@ bool tell_health(struct node *node, struct buffer *out)
     add_workers(node, verdict);
     tasks_health(node, verdict);
     add_loss(node, verdict);
+    add_dropped(node, verdict);
     add_drift(node, verdict);
     const struct host_load load = host_load(node->host);
     add_waits(node, &load, status.installing_index, verdict);

@@ -43,8 +43,7 @@ static enum error_code switch_to(struct store *store, const struct raft_snapshot
     if (base) store->durable.base = *base;
     if (meta) store_keep_snapshot(store, meta);
     if (replace_log) store->tail = (struct store_tail){meta->index, meta->chain};
-    store_acknowledge(store);
-    return ERROR_OK;
+    return store_acknowledge(store, error);
 }
 
 enum error_code store_adopt(struct store *store, const struct raft_snapshot_meta *meta, struct error *error)

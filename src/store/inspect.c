@@ -157,13 +157,11 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
     if (code) return code;
     inspection->overview.folder = store->names.folder;
     if ((code = store_names_check(&store->names, error))) return code;
-    uint64_t database = 0, wal = 0, mark = 0;
+    uint64_t database = 0, wal = 0;
     code = store_file_measure(store->vfs, store->names.database, STORE_PLAIN_FILE, &database, error);
     if (!code) code = store_file_measure(store->vfs, store->names.wal, SQLITE_OPEN_WAL, &wal, error);
-    if (!code) code = store_file_measure(store->vfs, store->names.mark, STORE_PLAIN_FILE, &mark, error);
     inspection->has_database = database > 0;
     inspection->has_wal = wal > 0;
-    inspection->has_mark = mark > 0;
     inspection->overview.bytes = database + wal;
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS && !code && !snapshot; i++)
         code = store_file_exists(store->vfs, store->names.snapshots[i], &snapshot, error);

@@ -14,7 +14,7 @@
 
 struct store_inspection;
 
-/* The parts that may be damaged. One row each: name, and text. */
+/* The parts that may be damaged. One row each: name, and text. A node starts despite MARK and DROPPED. */
 #define STORE_PART_TABLE(X) \
     X(DATABASE, "database") \
     X(WAL, "wal") \
@@ -26,7 +26,8 @@ struct store_inspection;
     X(FIRST, "first_configuration") \
     X(LOG, "log") \
     X(SNAPSHOT, "snapshot") \
-    X(STRAY_WAL, "stray_wal")
+    X(STRAY_WAL, "stray_wal") \
+    X(DROPPED, "dropped")
 
 enum store_part {
 #define X(name, text) STORE_PART_##name,

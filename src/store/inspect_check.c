@@ -204,18 +204,32 @@ static void check_snapshot(struct check *check)
 
 /* ---- all of it ---- */
 
-/* A mark of zeros was created but not written yet. */
 static void check_mark(struct check *check)
 {
+    const struct store *store = check->inspection->store;
+    if (store->mark.lost)
+        find(check, STORE_PART_MARK, ERROR_CORRUPT, store->names.mark, 0, 0, "the file is missing or damaged");
+}
+
+/* A batch that the next start will drop, or that an earlier start has dropped and no leader has replaced yet. */
+static void check_dropped(struct check *check)
+{
     struct store *store = check->inspection->store;
-    struct error error;
-    bool sound;
-    if (!check->inspection->has_mark) return;
-    enum error_code code = store_mark_check(&store->mark_file, &sound, &error);
-    if (code)
-        find(check, STORE_PART_MARK, code, store->names.mark, 0, 0, "%s", error.text);
-    else if (!sound)
-        find(check, STORE_PART_MARK, ERROR_CORRUPT, store->names.mark, 0, 0, "its checksum does not match");
+    const struct store_overview *overview = &check->inspection->overview;
+    const struct journal_batch *batch = &store->journal.dropped;
+    struct raft_position end = {overview->last_term, overview->last_index}, dropped = store->mark.dropped;
+    if (end.index == 0) end.index = overview->meta.base.index;
+    if (check->inspection->journal_end.code || raft_position_reaches(end, dropped)) return;
+    if (batch->size > 0)
+        find(check, STORE_PART_DROPPED, ERROR_CORRUPT,
+             journal_slot(store, journal_open_segment(&store->journal)->slot)->name, batch->first, batch->offset,
+             "the last batch, entries %" PRIu64 " to %" PRIu64 ", is torn or damaged", batch->first,
+             batch->first + batch->entries - 1);
+    else if (dropped.index == RAFT_INDEX_UNKNOWN)
+        find(check, STORE_PART_MARK, ERROR_CORRUPT, store->names.mark, 0, 0, "an earlier start found the file lost");
+    else
+        find(check, STORE_PART_DROPPED, ERROR_CORRUPT, store->names.mark, dropped.index, 0,
+             "an earlier start dropped a torn or damaged batch that ended with entry %" PRIu64, dropped.index);
 }
 
 static void check_wal(struct check *check)
@@ -258,6 +272,7 @@ size_t store_inspect_check(struct store_inspection *inspection, const struct sto
     if (inspection->readable) {
         check_meta(&check);
         check_log(&check);
+        check_dropped(&check);
         check_shape(&check);
     } else {
         find(&check, STORE_PART_DATABASE, inspection->database.code, inspection->store->names.database, 0, 0, "%s",

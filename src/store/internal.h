@@ -78,6 +78,7 @@ struct store {
     raft_index garbage;     /* rows from here to the base are waiting to be deleted; 0: none */
     struct store_snapshots *snapshots;
     struct store_mark mark; /* as last written; while opening: as found */
+    bool mark_unsynced;     /* it was written after its last sync */
     bool generation_known;  /* mark.generation is the WAL's */
     uint32_t frames;        /* in the WAL, as SQLite's hook said after the last commit */
     uint32_t checkpoint_pages;
@@ -152,9 +153,9 @@ int store_insert(struct store *store, const struct raft_entry *entry); /* one ro
 /* Commits and syncs the changes since store_begin if `result`, SQLite's for all of them, is OK. DISK_FULL leaves the
  * store as before store_begin; any other error breaks it. Then update the store's fields and call store_acknowledge. */
 enum error_code store_commit(struct store *store, int result, struct error *error);
-/* Writes the mark, before the caller reports the commit. A failure does not undo the commit, which is durable. */
-void store_acknowledge(struct store *store);
-void store_mark_commit(struct store *store); /* the same for a commit that only tidies */
+/* Writes and syncs the mark. After a failure, which breaks the store, the commit must not be reported as done. */
+enum error_code store_acknowledge(struct store *store, struct error *error);
+void store_mark_commit(struct store *store); /* only writes the mark: for a commit that is not reported */
 /* Reads the WAL's generation, which changes with the first commit after a checkpoint. CORRUPT: no valid header. */
 enum error_code store_read_generation(struct store *store, struct error *error);
 /* Sets the mark's description of the database from the store's fields. */
@@ -171,7 +172,7 @@ int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames
 struct store_inspection {
     struct store *store; /* opened through the overlay, read-only */
     struct store_overview overview;
-    bool has_database, has_wal, has_mark; /* the file exists and is not empty */
+    bool has_database, has_wal;           /* the file exists and is not empty */
     struct error wal;                     /* what is wrong with the WAL; code OK: nothing */
     uint64_t wal_damaged_at;
     bool wal_stray; /* the node does not need it: it must be moved away */

@@ -143,7 +143,7 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     journal->map.open = true;
     if ((code = store_commit(store, result, error))) return code;
     journal_seal(store);
-    if (!store->failure.code) store_acknowledge(store);
+    if (!store->failure.code) store_mark_commit(store); /* synced with the first batch */
     writer->segment = segment;
     writer->stops = journal_slot(store, slot)->stops;
     writer->chain = store->tail.chain;

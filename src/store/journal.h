@@ -19,7 +19,7 @@
 #define JOURNAL_ALIGNMENT     4096u /* of memory, offsets and sizes under O_DIRECT */
 #define JOURNAL_SECTOR        512u  /* every batch begins at a multiple of this */
 #define JOURNAL_STOPS         256
-#define JOURNAL_HEAD_SIZE     48
+#define JOURNAL_HEAD_SIZE     56
 #define JOURNAL_MAP_KEY       6 /* of its row in `meta` */
 
 struct journal_segment {
@@ -42,6 +42,7 @@ struct journal_batch {
     uint32_t offset, size; /* in its file, with head and padding */
     uint32_t entries, bytes;
     raft_index first, committed;
+    raft_term last_term; /* of its last entry */
 };
 
 /* A batch at which a search may begin. */
@@ -89,6 +90,7 @@ struct journal {
     uint64_t demand; /* bytes of batches since the open, or since the disk was full */
     uint32_t wanted; /* the next segment's size; 0: none is prepared */
     uint32_t step;   /* bytes to prepare at a time */
+    struct journal_batch dropped;  /* found at open, torn or damaged; size 0: none */
     struct journal_batch unsealed; /* found at open, and perhaps not synced; size 0: none */
     struct {
         struct buffer memory;
@@ -103,8 +105,8 @@ struct journal {
 uint64_t journal_batch_size(uint64_t entry_bytes, uint32_t block);
 /* Fills in everything around the entries, which are at `bytes` + JOURNAL_HEAD_SIZE. */
 void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint8_t *bytes);
-/* false: no batch of this segment begins with these bytes at this offset. */
-bool journal_head_decode(const uint8_t *bytes, const struct journal_segment *segment, uint32_t offset,
+/* Reads a head, or its copy, from the sector at this offset. false: no batch of this segment begins or ends there. */
+bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment, uint32_t offset,
                          struct journal_batch *batch);
 bool journal_batch_is_whole(const struct journal_batch *batch, uint64_t salt, const uint8_t *bytes);
 void journal_map_encode(const struct journal_map *map, struct buffer *out);
@@ -152,7 +154,8 @@ bool journal_walk(struct store *store, struct journal_segment *segment, raft_ind
                   store_inspect_row *row, void *context);
 /* Reads the map. The text of an error names the row, not the file. */
 enum error_code journal_load_map(struct store *store, struct error *error);
-/* Finds where the open segment ends, if there is one. The text of an error does not name the file. */
+/* Finds where the open segment ends, if there is one, and notes a dropped batch in the mark's fields. The text of an
+ * error does not name the file. */
 enum error_code journal_find_end(struct store *store, struct error *error);
 /* Makes what journal_find_end has found durable. */
 enum error_code journal_adopt(struct store *store, struct error *error);

@@ -6,13 +6,17 @@
 #include <errno.h>
 #include <stdatomic.h>
 
-/* The bytes of the entries; 0: these writes are not a plain append. */
+/* The bytes of the entries; 0: these writes are not a plain append. A configuration is not one: a node that has dropped
+ * its last batch must still know who the voters are. */
 static uint64_t plain_bytes(const struct raft_persist *const *writes, size_t count)
 {
     uint64_t bytes = 0;
     for (size_t i = 0; i < count; i++) {
         if (writes[i]->has_hard_state || writes[i]->truncate_from) return 0;
-        for (size_t j = 0; j < writes[i]->entry_count; j++) bytes += raft_entry_size(&writes[i]->entries[j]);
+        for (size_t j = 0; j < writes[i]->entry_count; j++) {
+            if (writes[i]->entries[j].type == RAFT_CONFIGURATION) return 0;
+            bytes += raft_entry_size(&writes[i]->entries[j]);
+        }
     }
     return bytes;
 }
@@ -29,8 +33,8 @@ static bool encode(struct journal *journal, const struct raft_persist *const *wr
     struct journal_writer *writer = &journal->writer;
     uint64_t size = journal_batch_size(bytes, journal->block);
     if (bytes == 0 || !has_room(writer, size)) return false;
-    struct journal_batch batch = {writer->segment.end, (uint32_t)size, 0, (uint32_t)bytes, writer->segment.last + 1,
-                                  writer->committed};
+    struct journal_batch batch = {.offset = writer->segment.end, .size = (uint32_t)size, .bytes = (uint32_t)bytes,
+                                  .first = writer->segment.last + 1, .committed = writer->committed};
     uint64_t chain = writer->chain;
     uint8_t *data = journal_aligned(&writer->memory, batch.size);
     writer->memory.size += JOURNAL_HEAD_SIZE;
@@ -40,6 +44,7 @@ static bool encode(struct journal *journal, const struct raft_persist *const *wr
             const struct raft_entry *entry = &writes[i]->entries[j];
             chain = raft_entry_chain(entry, chain);
             if (entry->index != batch.first + batch.entries || entry->chain != chain) return false;
+            batch.last_term = entry->term;
             raft_entry_encode(entry, &writer->memory);
         }
     }
@@ -121,5 +126,6 @@ enum error_code journal_persist(struct store *store, const struct raft_persist *
     if (!*done) return give_up_segment(store, error);
     store_catch_up(store);
     if (!writer->seal) journal_seal(store);
-    return ERROR_OK;
+    /* The mark covers a segment's first batch at once, so a segment that has lost everything never passes as new. */
+    return writer->batch.offset == 0 ? store_acknowledge(store, error) : ERROR_OK;
 }

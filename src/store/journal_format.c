@@ -6,9 +6,12 @@
  *
  *    0  u32  "mcJ1"               24  u64  index of the first entry
  *    4  u32  its offset           32  u64  committed index
- *    8  u32  its size             40  u64  XXH3(bytes 0..39), seeded with the segment's salt
- *   12  u32  number of entries    48  the entries (raft/entry.h), then zeros
- *   16  u64  their bytes          last 8 bytes: XXH3(all bytes before), seeded likewise
+ *    8  u32  its size             40  u64  term of the last entry
+ *   12  u32  number of entries    48  u64  XXH3(bytes 0..47), seeded with the segment's salt
+ *   16  u64  their bytes          56  the entries (raft/entry.h), then zeros
+ *
+ * These 56 bytes are the head. The batch ends with a copy of the head, and u64 XXH3(all bytes before), seeded likewise.
+ * The copy says what was lost if the head of the last batch is damaged.
  *
  * The map is row 6 of `meta`: u8 1 if the last segment is open, the segments, u64 XXH3 seeded with 6. A segment:
  *
@@ -26,6 +29,7 @@
 
 #define MAGIC         0x314a636d /* "mcJ1" */
 #define CHECKSUM_SIZE 8
+#define TRAILER_SIZE  (JOURNAL_HEAD_SIZE + CHECKSUM_SIZE)
 #define SEGMENT_SIZE  48
 
 static void put_checksum(uint8_t *bytes, size_t size, uint64_t seed)
@@ -42,7 +46,7 @@ static bool has_checksum(const uint8_t *bytes, size_t size, uint64_t seed)
 
 uint64_t journal_batch_size(uint64_t entry_bytes, uint32_t block)
 {
-    return (JOURNAL_HEAD_SIZE + entry_bytes + CHECKSUM_SIZE + block - 1) / block * block;
+    return (JOURNAL_HEAD_SIZE + entry_bytes + TRAILER_SIZE + block - 1) / block * block;
 }
 
 void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint8_t *bytes)
@@ -54,20 +58,28 @@ void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint
     put_u64(bytes + 16, batch->bytes);
     put_u64(bytes + 24, batch->first);
     put_u64(bytes + 32, batch->committed);
+    put_u64(bytes + 40, batch->last_term);
     put_checksum(bytes, JOURNAL_HEAD_SIZE, salt);
     memset(bytes + JOURNAL_HEAD_SIZE + batch->bytes, 0, batch->size - JOURNAL_HEAD_SIZE - batch->bytes);
+    memcpy(bytes + batch->size - TRAILER_SIZE, bytes, JOURNAL_HEAD_SIZE);
     put_checksum(bytes, batch->size, salt);
 }
 
-bool journal_head_decode(const uint8_t *bytes, const struct journal_segment *segment, uint32_t offset,
+static bool decode_head(const uint8_t *bytes, const struct journal_segment *segment, struct journal_batch *batch)
+{
+    if (get_u32(bytes) != MAGIC || !has_checksum(bytes, JOURNAL_HEAD_SIZE, segment->salt)) return false;
+    *batch = (struct journal_batch){get_u32(bytes + 4),  get_u32(bytes + 8),  get_u32(bytes + 12), get_u32(bytes + 16),
+                                    get_u64(bytes + 24), get_u64(bytes + 32), get_u64(bytes + 40)};
+    return batch->size % JOURNAL_SECTOR == 0 && (uint64_t)batch->offset + batch->size <= segment->size &&
+           batch->size >= journal_batch_size(batch->bytes, JOURNAL_SECTOR);
+}
+
+bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment, uint32_t offset,
                          struct journal_batch *batch)
 {
-    if (get_u32(bytes) != MAGIC || get_u32(bytes + 4) != offset) return false;
-    if (!has_checksum(bytes, JOURNAL_HEAD_SIZE, segment->salt)) return false;
-    *batch = (struct journal_batch){offset, get_u32(bytes + 8), get_u32(bytes + 12), get_u32(bytes + 16),
-                                    get_u64(bytes + 24), get_u64(bytes + 32)};
-    return batch->size % JOURNAL_SECTOR == 0 && batch->size <= segment->size - offset &&
-           batch->size >= journal_batch_size(batch->bytes, JOURNAL_SECTOR);
+    if (decode_head(sector, segment, batch) && batch->offset == offset) return true;
+    return decode_head(sector + JOURNAL_SECTOR - TRAILER_SIZE, segment, batch) &&
+           batch->offset + batch->size == offset + JOURNAL_SECTOR;
 }
 
 bool journal_batch_is_whole(const struct journal_batch *batch, uint64_t salt, const uint8_t *bytes)

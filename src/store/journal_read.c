@@ -2,8 +2,9 @@
  * Reading the journal, and finding its end after a crash.
  *
  * A batch is written only after the one before is durable, and nothing is written to a segment after a failure or a
- * restart. So only the last batch that has a head may be torn, and whatever is wrong before it is damage. The seal
- * covers the last batch, as the mark covers the WAL's last transaction.
+ * restart. So only the last batch that has a head may be torn, and whatever is wrong before it is damage. The seal and
+ * the mark cover the last batch too, but after a power loss they may be older than it. A last batch that is not whole
+ * and not covered may be torn, or acknowledged and damaged. It is dropped, and the core is told so.
  */
 #include "store/internal.h"
 
@@ -86,7 +87,7 @@ static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size
     return code ? NULL : data + (at - from);
 }
 
-/* Finds the first head at or after `at`. */
+/* Finds the first batch at or after `at` that has its head, or the copy of it. */
 static bool next_head(struct reader *reader, uint32_t at, struct journal_batch *batch)
 {
     for (; at < reader->limit && !reader->error.code; at += JOURNAL_SECTOR) {
@@ -199,6 +200,14 @@ static struct journal_batch last_head(struct reader *reader, struct journal_segm
     return last;
 }
 
+/* An earlier start may have dropped more. */
+static void drop(struct store *store, const struct journal_batch *batch)
+{
+    const struct raft_position end = {batch->last_term, batch->first + batch->entries - 1};
+    store->journal.dropped = *batch;
+    if (raft_position_reaches(end, store->mark.dropped)) store->mark.dropped = end;
+}
+
 enum error_code journal_find_end(struct store *store, struct error *error)
 {
     struct journal_segment *segment = journal_open_segment(&store->journal);
@@ -215,12 +224,15 @@ enum error_code journal_find_end(struct store *store, struct error *error)
         segment->end += last.size;
         segment->last += last.entries;
         if (segment->end > sealed) store->journal.unsealed = last;
+    } else if (last.size > 0) {
+        drop(store, &last);
     }
     if (last.committed > store->mark.committed) store->mark.committed = last.committed;
     if (reader.error.code) return error_set(error, reader.error.code, "%s", reader.error.text);
     if (size < segment->size)
         return error_set(error, ERROR_CORRUPT, "offset %u: the file is cut short there", (uint32_t)size);
-    if (segment->end >= sealed) return ERROR_OK;
+    bool marked = store->mark.print != 0 && segment->last < store->mark.last; /* in case the seal is damaged too */
+    if (segment->end >= sealed && !marked) return ERROR_OK;
     return error_set(error, ERROR_CORRUPT, "offset %u: what follows was acknowledged, but is damaged or missing",
                      segment->end);
 }

@@ -69,11 +69,3 @@ enum error_code store_look(struct store *store, struct error *error)
               "the node again once it can be written", store->names.database);
     return store_fail(store, &failure, error);
 }
-
-void store_note_committed(struct store *store, raft_index index)
-{
-    struct error failure = {0};
-    if (store->failure.code != ERROR_OK || index <= store->mark.committed || index > store->tail.index) return;
-    store->mark.committed = index;
-    if (store_mark_write(&store->mark_file, &store->mark, &failure)) store_fail(store, &failure, NULL);
-}

@@ -1,5 +1,5 @@
 /*
- * Writing: any number of raft_persist in one transaction, one sync, unless the journal takes them (journal_append.c).
+ * Writing: any number of raft_persist in one transaction, unless the journal takes them (journal_append.c).
  *
  * A vote becomes durable with the one COMMIT of the store_persist that carries it, together with every entry of that
  * call. After "disk full" nothing was written: frames go to the WAL only at COMMIT, and SQLite rolls the transaction
@@ -137,7 +137,7 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
         if (writes[i]->has_hard_state) store->hard_state = writes[i]->hard_state;
         if (writes[i]->committed > store->mark.committed) store->mark.committed = writes[i]->committed;
     }
-    store_acknowledge(store);
+    if ((code = store_acknowledge(store, error))) return code;
     count(store, writes, write_count);
     if (store->frames >= (uint64_t)store->checkpoint_pages * STORE_CHECKPOINT_PATIENCE) store_checkpoint(store);
     return ERROR_OK;
@@ -157,8 +157,7 @@ enum error_code store_bootstrap(struct store *store, struct slice configuration,
     if ((code = store_commit(store, result, error))) return code;
     store->identity = rows.identity;
     store_keep_snapshot(store, &rows.snapshot);
-    store_acknowledge(store);
-    return ERROR_OK;
+    return store_acknowledge(store, error);
 }
 
 /* The memory still describes the old cluster afterwards: the caller must close the store. */
@@ -181,8 +180,7 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
     store->tail = tail;
     store->hard_state = recovery->hard_state;
     store->mark.committed = tail.index; /* the operator's decision */
-    store_acknowledge(store);
-    return ERROR_OK;
+    return store_acknowledge(store, error);
 }
 
 int store_begin(struct store *store)
@@ -256,25 +254,49 @@ int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames
 
 /* ---- the mark ---- */
 
-/* Disk full: the mark stays old, as after a power loss. Any other failure breaks the store; the commit is valid. */
-void store_mark_commit(struct store *store)
-{
-    if (store->frames == 0) return; /* the commit changed nothing, and the WAL is empty */
-    struct error failure = {0};
-    enum error_code code = store->generation_known ? ERROR_OK : store_read_generation(store, &failure);
-    store->mark.frames = store->frames;
-    store_describe(store);
-    if (!code) code = store_mark_write(&store->mark_file, &store->mark, &failure);
-    if (code) store_fail(store, &failure, NULL);
-}
-
-/* While appends go to the journal, no later commit in the WAL proves this one (walscan.h). So the mark must. */
-void store_acknowledge(struct store *store)
+/* On a full file system that copies on write, the mark stays old. Any other failure breaks the store. */
+static void write_mark(struct store *store)
 {
     struct error failure;
+    store_describe(store);
+    store->mark_unsynced = true;
+    if (store_mark_write(&store->mark_file, &store->mark, &failure)) store_fail(store, &failure, NULL);
+}
+
+static enum error_code sync_mark(struct store *store, struct error *error)
+{
+    struct error failure;
+    bool due = store->mark_unsynced && store->failure.code == ERROR_OK;
+    store->mark_unsynced = false;
+    if (due && store_file_sync(&store->mark_file, &failure)) store_fail(store, &failure, NULL);
+    return store_check(store, error);
+}
+
+void store_mark_commit(struct store *store)
+{
+    struct error failure;
+    if (store->frames == 0) return; /* the commit changed nothing, and the WAL is empty */
+    store->mark.frames = store->frames;
+    if (!store->generation_known && store_read_generation(store, &failure))
+        store_fail(store, &failure, NULL);
+    else
+        write_mark(store);
+}
+
+/* No later commit in the WAL may ever prove this one (walscan.h). So the mark must, even after a power loss. */
+enum error_code store_acknowledge(struct store *store, struct error *error)
+{
     store_mark_commit(store);
-    if (!store->journal.map.open || store->failure.code != ERROR_OK) return;
-    if (store_file_sync(&store->mark_file, &failure)) store_fail(store, &failure, NULL);
+    return sync_mark(store, error);
+}
+
+enum error_code store_sync_mark(struct store *store, raft_index committed, struct error *error)
+{
+    struct store_mark *mark = &store->mark;
+    bool more_committed = committed > mark->committed && committed <= store->tail.index;
+    if (more_committed) mark->committed = committed;
+    if (store->failure.code == ERROR_OK && (more_committed || mark->last != store->tail.index)) write_mark(store);
+    return sync_mark(store, error);
 }
 
 void store_describe(struct store *store)

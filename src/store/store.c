@@ -2,7 +2,7 @@
  * Opening, closing and failing: a failed store stays failed.
  *
  * A commit is durable when SQLite's COMMIT returns: it has written the transaction's frames to the WAL and synced it
- * (synchronous=FULL); then the mark is written, then the caller is told. A crash in between leaves a transaction that
+ * (synchronous=FULL); then the mark is synced, then the caller is told. A crash in between leaves a transaction that
  * was never reported: if complete in the WAL it counts, if torn it never happened. The order at open:
  *
  *   1. the lock, so that no other process writes
@@ -52,7 +52,6 @@ static enum error_code look_at_wal(struct store *store, struct error *error)
         store->mark.stopped = false;
         store->generation_known = true;
         store->frames = scan.frames;
-        if (!code) code = store_mark_write(&store->mark_file, &store->mark, error);
     }
     store_file_close(&wal);
     return code;
@@ -70,8 +69,26 @@ static enum error_code look_first(struct store *store, struct error *error)
         return refuse_missing(store->names.database, "the database is missing or empty", error);
     if (!wal && store->mark.frames && !store->mark.stopped)
         return refuse_missing(store->names.wal, "the WAL is missing or empty", error);
+    if (!database) { /* a new folder: the mark comes first, so that a database without one has lost it */
+        store->mark = (struct store_mark){0};
+        return store_mark_save(&store->mark_file, &store->mark, error);
+    }
     if (!wal && store->mark.stopped) return sync_empty_wal(store, error);
     return wal ? look_at_wal(store, error) : ERROR_OK;
+}
+
+/* The mark keeps what was dropped until the log has reached that position again. */
+static void note_dropped(struct store *store)
+{
+    struct raft_durable *durable = &store->durable;
+    struct store_mark *mark = &store->mark;
+    raft_term last_term = durable->run_count > 0 ? durable->runs[durable->run_count - 1].term : durable->base.term;
+    bool blank = store->identity.cluster == 0 && store->hard_state.term == 0 && store->tail.index == 0;
+    if (mark->lost && !blank) mark->dropped = (struct raft_position){store->hard_state.term, RAFT_INDEX_UNKNOWN};
+    mark->lost = false;
+    if (raft_position_reaches((struct raft_position){last_term, store->tail.index}, mark->dropped))
+        mark->dropped = (struct raft_position){0};
+    durable->dropped = mark->dropped;
 }
 
 /* From here on the mark is a running node's, and durable: after a power loss no mark of an earlier run can return. */
@@ -89,9 +106,9 @@ static enum error_code check_mark(struct store *store, struct error *error)
     store->durable.committed = mark->committed;
     mark->stopped = false;
     if (store->frames == 0) mark->frames = 0;
+    note_dropped(store);
     enum error_code code = journal_adopt(store, error);
-    if (!code) code = store_mark_write(&store->mark_file, mark, error);
-    return code ? code : store_file_sync(&store->mark_file, error);
+    return code ? code : store_mark_save(&store->mark_file, mark, error);
 }
 
 static enum error_code open_parts(struct store *store, const struct store_options *options, struct error *error)
@@ -142,8 +159,7 @@ static void close_cleanly(struct store *store)
     if (code || !store_generation_equal(&acknowledged, &store->mark.generation)) store->mark.frames = 0;
     store->mark.stopped = true;
     store_describe(store);
-    if (store_mark_write(&store->mark_file, &store->mark, NULL) != ERROR_OK) return;
-    if (store_file_sync(&store->mark_file, NULL) != ERROR_OK) return;
+    if (store_mark_save(&store->mark_file, &store->mark, NULL) != ERROR_OK) return;
     sqlite3_wal_checkpoint_v2(store->db, "main", SQLITE_CHECKPOINT_TRUNCATE, NULL, NULL);
 }
 

@@ -74,12 +74,13 @@ enum error_code store_tidy(struct store *store, struct error *error);
 
 bool store_is_tidy(const struct store *store); /* nothing is waiting to be deleted, prepared or moved */
 
-/* Do the files' names still lead to the open files, and may they be written? Call it about once a second. IO, which
+/* Do the files' names still lead to the open files, and may they be written? Call it about twice a second. IO, which
  * breaks the store: the folder was deleted, moved or replaced, and further writes would be lost. */
 enum error_code store_look(struct store *store, struct error *error);
-/* Records that the log up to `index` is committed, so that the next open knows it (raft_durable), even after a kill.
- * Writes a few bytes without a sync; store_persist does the same for its writes. */
-void store_note_committed(struct store *store, raft_index index);
+/* Records durably where the log ends, and that it is committed up to `committed` (raft_durable). From then on damage to
+ * the journal's newest batches is refused after a power loss too. Call it twice a second, also when idle; it touches
+ * the disk only if something has changed. OK, or the failure that has broken the store. */
+enum error_code store_sync_mark(struct store *store, raft_index committed, struct error *error);
 
 /*
  * Makes this node start from a snapshot whose file is complete and synced (snapshot.h). Both functions are one
@@ -130,7 +131,7 @@ struct store_counters store_counters(const struct store *store);
 
 /*
  * A plain append whose write is done by the caller, on another thread than the store's. From _begin to _end the store's
- * thread may only read, tidy, look and note what is committed. It learns of the new entries by store_catch_up, which it
+ * thread may only read, tidy, look and sync the mark. It learns of the new entries by store_catch_up, which it
  * must call before any other work. The caller keeps these three calls from overlapping. None makes a system call.
  */
 struct store_append {

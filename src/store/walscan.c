@@ -27,6 +27,7 @@ struct scanner {
     uint8_t *frame; /* header and page */
     size_t frame_size;
     uint32_t valid; /* frames in the unbroken chain from the start */
+    uint32_t salted; /* the last frame with a salt of this generation */
     struct link before;
 };
 
@@ -98,8 +99,9 @@ static bool scan_frame(struct scanner *scanner, uint32_t number)
     const struct link before = scanner->before;
     struct sum stored = stored_sum(frame + 16);
     struct link link = {stored, frame_sum(scanner, before.stored), big_u32(frame + 4) != 0};
-    bool ours = big_u32(frame + 8) == scanner->scan->generation.salt[0] &&
-                big_u32(frame + 12) == scanner->scan->generation.salt[1];
+    const uint32_t *salt = scanner->scan->generation.salt;
+    bool ours = big_u32(frame + 8) == salt[0] && big_u32(frame + 12) == salt[1];
+    if (big_u32(frame + 8) == salt[0] || big_u32(frame + 12) == salt[1]) scanner->salted = number;
     bool continues = sum_equal(link.computed, stored);
     scanner->before = link;
 
@@ -139,6 +141,11 @@ static enum error_code scan_frames(struct scanner *scanner, uint64_t size, struc
 static enum error_code check_mark(const struct scanner *scanner, const struct store_mark *mark, struct error *error)
 {
     struct store_walscan *scan = scanner->scan;
+    if (mark->lost && scanner->salted > scan->frames) {
+        return refuse(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
+                      "the file is torn or damaged there, and the file `acknowledged`, which would tell, is lost too",
+                      error);
+    }
     if (mark->frames == 0) return ERROR_OK;
     if (store_generation_equal(&scan->generation, &mark->generation)) {
         if (scan->frames >= mark->frames) return ERROR_OK;

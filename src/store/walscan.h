@@ -28,7 +28,8 @@
  *
  * and a torn or refused write cannot look like that. "Continues" means: its own checksum agrees with that frame's
  * stored checksum, or with the checksum that frame should have had (SQLite's sum can be run backwards). The last
- * transaction has no successor; the mark covers it (mark.h).
+ * transaction has no successor; the mark covers it (mark.h). If the mark is lost, a transaction that is not whole is
+ * refused, because it may hold a vote.
  */
 #ifndef MOONCLAVE_STORE_WALSCAN_H
 #define MOONCLAVE_STORE_WALSCAN_H

@@ -21,7 +21,8 @@ local MEANINGS = {
   { "log", "this folder has lost entries that the node acknowledged" },
   { "snapshot", "this folder has lost the state up to the snapshot" },
   { "stray_wal", "nothing is lost: this file appeared after the node had stopped, and must be moved away" },
-  { "mark", "nothing is lost: this file only cross-checks the WAL, and is recreated at the next start" },
+  { "mark", "the node starts, but nothing confirms that its log is complete" },
+  { "dropped", "the node starts without that batch: a power loss has torn it, or it was acknowledged and is damaged" },
 }
 
 -- ---- looking ----
@@ -32,16 +33,17 @@ local function progress(done, total)
 end
 
 -- A case: about, findings, peers; damaged: no node starts on this folder; newer: a later release may have written a
--- part; stray: a WAL file that must be moved away, if nothing else is wrong.
+-- part; stray: a WAL file that must be moved away, if nothing else is wrong; unsure: the end of the log may be lost.
 local function examine(folder, quiet)
   local shown = not quiet and tty.isatty(2)
   local case = { about = folder:about(), findings = folder:check(shown and progress or nil), peers = {} }
   if shown then io.stderr:write "\r\27[K" end
   local others = false
   for _, finding in ipairs(case.findings) do
-    if finding.part ~= "mark" then case.damaged = true end
+    local tolerated = view.TOLERATED[finding.part]
+    if tolerated then case.unsure = true else case.damaged = true end
     if finding.code == "version" then case.newer = true end
-    if finding.part == "stray_wal" then case.stray = finding.file elseif finding.part ~= "mark" then others = true end
+    if finding.part == "stray_wal" then case.stray = finding.file elseif not tolerated then others = true end
   end
   if others then case.stray = nil end
   case.about = folder:about() -- complete only after the check
@@ -125,6 +127,9 @@ local function explain(case)
   for _, finding in ipairs(case.findings) do found[finding.part] = found[finding.part] or finding.code ~= "version" end
   for _, row in ipairs(MEANINGS) do
     if found[row[1]] then say(row[2]) end
+  end
+  if case.unsure and not case.damaged then
+    say("until a leader has brought its log up to date, an election may need all voters")
   end
   if case.newer then say "part of the data is damaged or from a later release: this program cannot tell which" end
   if not case.damaged and view.drifted(case.about) then

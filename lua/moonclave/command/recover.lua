@@ -8,7 +8,7 @@ local view = require "moonclave.shell.folder"
 local function check(folder, about, id)
   local path = about.folder
   for _, finding in ipairs(folder:check()) do
-    if finding.part ~= "mark" then
+    if not view.TOLERATED[finding.part] then
       fail("corrupt", "%s: the data is damaged: see `%s doctor %s`. Recover another survivor, or use a backup", path,
         arg[0], path)
     end

@@ -382,6 +382,7 @@ void host_start(struct host *host, const struct raft_durable *durable)
     } else if (host_cluster_of(buffer_slice(&host->first_configuration)) != host->identity.cluster) {
         host_fail(host, ERROR_CORRUPT, "the first configuration is not the one this cluster was named after");
     } else {
+        loss_warn_dropped(host, durable);
         core_start(host, durable);
     }
     arm_timer(host);

@@ -15,6 +15,23 @@
 
 #include <inttypes.h>
 
+#define UNTIL_REPLACED                                                                                        \
+    "Until a leader has brought its log up to date, this node helps to elect a leader that may lack those " \
+    "entries only if all voters take part"
+
+void loss_warn_dropped(struct host *host, const struct raft_durable *durable)
+{
+    const struct raft_position *dropped = &durable->dropped;
+    if (dropped->index == RAFT_INDEX_UNKNOWN)
+        host_log(host, LOG_LEVEL_WARN,
+                 "the file `acknowledged` was missing or damaged, so entries after %" PRIu64 " may be lost. "
+                 UNTIL_REPLACED, durable->last_index);
+    else if (dropped->index != 0)
+        host_log(host, LOG_LEVEL_WARN,
+                 "dropped the journal's last batch, up to entry %" PRIu64 " of term %" PRIu64 ": a power loss has torn "
+                 "it, or it was acknowledged and is damaged. " UNTIL_REPLACED, dropped->index, dropped->term);
+}
+
 void loss_tell(struct host *host, struct hello *hello)
 {
     raft_status(host->raft, &host->status);

@@ -156,6 +156,7 @@ size_t places_hint(struct host *host, struct host_peer *peers, size_t count);
 void places_turn(struct host *host);
 
 /* ---- loss.c: committed entries that a leader lacks ---- */
+void loss_warn_dropped(struct host *host, const struct raft_durable *durable); /* at the start */
 void loss_tell(struct host *host, struct hello *hello); /* adds what this node knows of its log */
 void loss_heard(struct host *host, struct member *member, const struct hello *hello); /* a member's */
 void loss_look(struct host *host); /* this node has begun to lead */
