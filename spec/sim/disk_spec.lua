@@ -27,8 +27,8 @@ describe("clusters on the real store", function()
       SEEDS, sums.virtual_us / 3.6e9, sums.steps, sums["coverage.starts"], found.cpu))
     if SEEDS < 200 then return end -- too few to reach everything
     for _, name in ipairs { "store_crashes", "store_failed_opens", "store_kept_doubts", "store_checkpoints",
-      "store_power_cuts", "store_rots_refused", "store_rots_harmless", "store_rots_untold", "refusals", "disk_errors",
-      "lost_writes", "rots", "rots_read", "lost_tails", "wrecks" } do
+      "store_power_cuts", "store_rots_refused", "store_rots_harmless", "store_rots_untold", "store_rots_dropped",
+      "store_tears_dropped", "refusals", "disk_errors", "lost_writes", "rots", "rots_read", "lost_tails", "wrecks" } do
       assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
     end
   end)
@@ -59,7 +59,8 @@ describe("a broken store", function()
     return
   end
   for _, mutant in ipairs { "store_unsynced", "store_unscanned", "store_unadopted", "store_unmarked",
-    "store_batch_unsynced", "store_torn_believed", "store_unsalted", "unsynced_snapshot" } do
+    "store_batch_unsynced", "store_torn_believed", "store_unsalted", "unsynced_snapshot", "store_seal_unsynced",
+    "store_drop_unsaid", "store_vote_unproven" } do
     it(mutant .. " dies within 300 seeds", function()
       local found = search.seeds { first = 1, last = 300, cpath = cpath, mutant = mutant, disk = "sqlite", stop = true }
       local first = assert(found.violations[1], mutant .. " survives 300 seeds")

@@ -21,6 +21,8 @@ return {
   drift_forgotten = { drift = true },
   damage_unseen = { drift = true },
   damage_saved = { drift = true },
+  unsure_vote_counted = { disk = "sqlite", nodes = 3 },
+  unsure_candidate_counted = { disk = "sqlite", nodes = 3 },
   old_vote_counted = { late = true },
   rejoined_trusted = { nodes = 5 },
   deploy_over_restore = { restores = true },

@@ -533,6 +533,7 @@ static void carry_out(struct sim_node *node, const struct raft_persist *persist)
         disk->rotten = !anew;
     }
     for (size_t i = 0; i < persist->entry_count; i++) disk_log_push(&disk->log, &persist->entries[i]);
+    if (!disk_lacks_lost(disk)) disk->lost = (struct raft_position){0};
     if (persist->committed > disk->committed) disk->committed = persist->committed;
     check_after_durable(node, persist);
 }

@@ -66,11 +66,6 @@ struct sim_wal {
 /* Finds the committed frames; false: the header is damaged. */
 bool wal_read(struct slice bytes, struct sim_wal *wal);
 uint64_t wal_frame_at(const struct sim_wal *wal, uint32_t number); /* from 1 */
-/*
- * `good` are the bytes as they were written, `bad` the same with damage from `from` on. Returns how many of the last
- * transactions may be lost unnoticed when the mark vouches for `vouched` frames, as src/store/README.md allows.
- */
-unsigned wal_untold(struct slice good, struct slice bad, uint64_t from, uint32_t vouched);
 
 /* ---- disk_real.c ---- */
 
@@ -113,9 +108,10 @@ struct sim_real {
     struct sim_print prints[SIM_PRINTS]; /* after each of the last transactions reported as done, the newest last */
     size_t print_count;
     struct sim_damage damage;
-    struct buffer tail; /* what a truncated WAL has lost */
-    uint32_t vouched; /* frames of the WAL that the mark vouched for, before the last open */
-    uint32_t sealed;  /* likewise, bytes of the journal's open segment */
+    bool powerless;               /* the next crash is a power cut */
+    bool synced;                  /* the mark was synced after the last write that was reported */
+    uint32_t sealed;              /* bytes of the journal's open segment that the mark covered before the last open */
+    struct raft_position dropped; /* what the store reported at the last open */
     char segment[24]; /* the name of a damaged file of the journal */
 };
 
@@ -143,11 +139,11 @@ void real_forget_doubt(struct sim_real *real); /* the transaction in doubt at th
 
 /* ---- disk_rot.c ---- */
 
+/* Does the damage explain that the store opens with `found`, which lacks the last batch that it has reported? */
+bool rot_took_last_batch(const struct sim_real *real, const struct sim_print *found);
 /* Does the damage explain that the store opens with `found` and reports nothing? */
-bool rot_untold(const struct sim_node *node, const struct sim_print *found);
-/* The frames that the mark (store/mark.h) vouches for now; 0: none of this WAL. */
-uint32_t rot_vouched(const struct sim_real *real);
-uint32_t rot_sealed(const struct sim_real *real); /* likewise, the bytes of the open segment */
+bool rot_untold(const struct sim_real *real, const struct sim_print *found);
+uint32_t rot_sealed(const struct sim_real *real); /* the bytes of the open segment that the mark covers now */
 bool print_equal(const struct sim_print *a, const struct sim_print *b);
 
 #endif

@@ -5,7 +5,7 @@
  * write that failed, or during which the process died, is in doubt: that transaction is there as a whole or not at
  * all. The next start opens the folder again, and what the store then reports as durable must equal the model, with or
  * without the transaction in doubt. Anything else breaks the contract (store.h), unless data has rotted: then the
- * store may refuse to open, or may have lost the end of the log unnoticed in the cases listed in disk_rot.c.
+ * store may refuse to open, or may have lost the end of the log in the cases listed in disk_rot.c.
  *
  * Draws come from STREAM_DISK; SQLite's own randomness comes from the VFS.
  */
@@ -20,7 +20,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#define FOLDER "/data"
+#define FOLDER     "/data"
+#define MARK_SYNCS 100 /* of a thousand writes: after these the time has come to sync the mark */
 
 /* The VFS's name must be unique in this process; nothing depends on it. */
 struct sim_real *real_new(uint64_t seed)
@@ -37,7 +38,6 @@ void real_free(struct sim_real *real)
     assert(!real->open);
     real_forget_doubt(real);
     vfs_lossy_free(real->vfs);
-    buffer_deinit(&real->tail);
     memory_free(real);
     vfs_lossy_chance(NULL);
 }
@@ -100,7 +100,7 @@ static void cut_power(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_real *real = node->disk.real;
-    uint64_t fate = draw(sim, STREAM_DISK, 3);
+    uint64_t fate = draw_between(sim, STREAM_DISK, real->powerless ? 1 : 0, 2);
     if (real_dead(real)) COVER(sim, store_crashes);
     if (fate == 0) {
         vfs_lossy_kill(real->vfs);
@@ -220,6 +220,50 @@ static bool rest_agrees(const struct sim_node *node)
            slice_equal(store_first_configuration(disk->real->open), configuration) && durable->last_time_ms == time_ms;
 }
 
+/* A leader that has counted the lost entries notices the loss (raft/leader.c), which the checks do not follow. */
+static bool may_have_counted(struct sim_node *node)
+{
+    for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
+        const struct sim_watch *watch = &node->sim->nodes[n].watch;
+        if (watch->role == RAFT_LEADER && watch->term <= node->disk.hard_state.term) return true;
+    }
+    return false;
+}
+
+/* Has the store dropped its last batch because of damage, and said so? */
+static bool told_of_rot(const struct sim_disk *disk, const struct sim_print *found)
+{
+    const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
+    return disk->rotten && rot_took_last_batch(disk->real, found) &&
+           raft_position_reaches(store_durable(disk->real->open)->dropped, end);
+}
+
+/* The node counts as lost until its log has reached its former end again. */
+static void follow_loss(struct sim_node *node, raft_index last)
+{
+    struct sim_disk *disk = &node->disk;
+    const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
+    COVER(node->sim, store_rots_dropped);
+    TRACE(node->sim, node, "has lost entries %" PRIu64 " to %" PRIu64 ", and goes on", last + 1, end.index);
+    if (raft_position_reaches(end, disk->lost)) disk->lost = end;
+    disk_log_cut(&disk->log, last);
+}
+
+/* The store reports dropped entries for as long as they are missing, and never without a cause. */
+static void judge_dropped(struct sim_node *node)
+{
+    struct sim_disk *disk = &node->disk;
+    struct sim_real *real = disk->real;
+    struct raft_position dropped = store_durable(real->open)->dropped;
+    bool news = !raft_position_reaches(real->dropped, dropped);
+    if (news && !disk->rotten) COVER(node->sim, store_tears_dropped);
+    if (news && !disk->rotten && real->doubt_count == 0)
+        violate(node->sim, node, "store_contract", "its store drops entry %" PRIu64 " without a cause", dropped.index);
+    if (disk_lacks_lost(disk) && !raft_position_reaches(dropped, disk->lost))
+        violate(node->sim, node, "store_contract", "its store forgets that it lacks entry %" PRIu64, disk->lost.index);
+    real->dropped = dropped;
+}
+
 /* false: data is lost, and the node must not go on. */
 static bool judge(struct sim_node *node)
 {
@@ -233,8 +277,14 @@ static bool judge(struct sim_node *node)
     if (with && !print_equal(&found, &model)) {
         COVER(sim, store_kept_doubts);
         follow_doubt(node);
+    } else if (told_of_rot(disk, &found)) {
+        if (may_have_counted(node)) {
+            disk_wreck(node);
+            return false;
+        }
+        follow_loss(node, found.last);
     } else if (!print_equal(&found, &model)) {
-        if (disk->rotten && rot_untold(node, &found)) {
+        if (disk->rotten && rot_untold(real, &found)) {
             COVER(sim, store_rots_untold);
             disk_wreck(node);
         } else {
@@ -246,6 +296,7 @@ static bool judge(struct sim_node *node)
         }
         return false;
     }
+    judge_dropped(node);
     if (!rest_agrees(node))
         violate(sim, node, "store_contract", "its store opens with another identity or first configuration");
     if (!real_own_snapshot(node))
@@ -258,6 +309,7 @@ static bool judge(struct sim_node *node)
     real_forget_doubt(real);
     disk->committed = store_durable(real->open)->committed; /* may be less than before, after a power cut */
     real_said(node);
+    real->synced = true;
     return true;
 }
 
@@ -287,7 +339,6 @@ bool real_begin(struct sim_node *node, bool faults)
     }
     struct error error;
     real->failed = real->hurt = false;
-    real->vouched = rot_vouched(real);
     real->sealed = rot_sealed(real);
     vfs_lossy_chance(real->vfs);
     enum error_code code = store_open(&options, &real->open, &error);
@@ -439,6 +490,7 @@ void real_said(struct sim_node *node)
         real->print_count--;
     }
     real->prints[real->print_count++] = print;
+    real->synced = false;
 }
 
 enum error_code real_failing(struct sim_node *node, enum error_code code, const struct error *error)
@@ -467,6 +519,9 @@ enum error_code real_tidy(struct sim_node *node)
     vfs_lossy_chance(real->vfs);
     enum error_code code = real_failing(node, store_tidy(real->open, &error), &error);
     node->sim->result->coverage.store_checkpoints += store_counters(real->open).checkpoints - before;
+    if (code != ERROR_OK || !chance(node->sim, STREAM_DISK, MARK_SYNCS)) return code;
+    code = real_failing(node, store_sync_mark(real->open, node->disk.committed, &error), &error);
+    if (code == ERROR_OK) real->synced = true;
     return code;
 }
 

@@ -5,11 +5,10 @@
  * one of its files change. The store may notice at once, at a read or at the next open, or the bytes may not matter;
  * but it must not go on without data that it has reported as durable. The exceptions that cannot be detected are
  * listed in src/store/README.md, and only those are accepted here. A node with such an undetected loss must not go on
- * either, because only the leader of its term could know of it, and counts as lost.
+ * either, because only the leader of its term could know of it, and counts as lost. A node whose store reports that it
+ * has dropped its last batch does go on.
  */
 #include "sim/disk.h"
-
-#include "base/hash.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -50,14 +49,14 @@ static const char *any_segment(struct sim_node *node)
     return count > 0 ? real->segment : NULL;
 }
 
-/* false: the file is empty, or the damage would change nothing. */
-static bool draw_damage(struct sim_node *node, struct slice content, struct sim_damage *damage)
+/* Damage from `from` on. false: the content is empty, or the damage would change nothing. */
+static bool draw_damage(struct sim_node *node, struct slice content, uint64_t from, struct sim_damage *damage)
 {
     struct sim *sim = node->sim;
     static const enum sim_damage_kind kinds[] = {DAMAGE_BIT, DAMAGE_BIT, DAMAGE_BYTE, DAMAGE_ZEROS, DAMAGE_COPY};
     damage->kind = kinds[draw(sim, STREAM_FAULTS, sizeof kinds / sizeof *kinds)];
     if (content.size == 0) return false;
-    damage->at = draw(sim, STREAM_FAULTS, content.size);
+    damage->at = from + draw(sim, STREAM_FAULTS, content.size - from);
     if (damage->wal.frames > 1) { /* most often near the end, where it matters most */
         uint64_t least = chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&damage->wal, damage->wal.frames - 1);
         damage->at = draw_between(sim, STREAM_FAULTS, least, wal_frame_at(&damage->wal, damage->wal.frames + 1) - 1);
@@ -96,6 +95,16 @@ static bool draw_damage(struct sim_node *node, struct slice content, struct sim_
     return memcmp(damage->before, damage->after, damage->size) != 0;
 }
 
+static void strike(struct sim_node *node, const struct sim_damage *damage)
+{
+    struct sim_real *real = node->disk.real;
+    vfs_lossy_damage(real->vfs, damage->file, damage->at, slice_of(damage->after, damage->size));
+    real->damage = *damage;
+    trace_event(node->sim, TRACE_ROT, node->number, (uint64_t)damage->kind, damage->at);
+    TRACE(node->sim, node, "its disk rots: %s, %zu bytes at %" PRIu64 " (kind %d)", damage->file, damage->size,
+          damage->at, (int)damage->kind);
+}
+
 static bool damage_file(struct sim_node *node)
 {
     struct sim *sim = node->sim;
@@ -109,12 +118,8 @@ static bool damage_file(struct sim_node *node)
     if (snapshot && chance(sim, STREAM_SNAPSHOTS, 300)) damage.file = snapshot;
     if (!vfs_lossy_file_read(real->vfs, damage.file, &content)) return false;
     if (strcmp(damage.file, WAL) == 0) wal_read(content, &damage.wal);
-    if (!draw_damage(node, content, &damage)) return false;
-    vfs_lossy_damage(real->vfs, damage.file, damage.at, slice_of(damage.after, damage.size));
-    real->damage = damage;
-    trace_event(sim, TRACE_ROT, node->number, (uint64_t)damage.kind, damage.at);
-    TRACE(sim, node, "its disk rots: %s, %zu bytes at %" PRIu64 " (kind %d)", damage.file, damage.size, damage.at,
-          (int)damage.kind);
+    if (!draw_damage(node, content, 0, &damage)) return false;
+    strike(node, &damage);
     return true;
 }
 
@@ -137,6 +142,46 @@ bool disk_rot(struct sim_node *node)
     return true;
 }
 
+/* The offset of the batch that ends with this entry, and in *content the file up to the batch's end. The bytes are
+ * those of store/journal_format.c. */
+static bool find_batch(struct slice *content, raft_index last, uint64_t *at)
+{
+    for (*at = 0; *at + SIM_SECTOR <= content->size; *at += SIM_SECTOR) {
+        const uint8_t *head = content->data + *at;
+        if (memcmp(head, "mcJ1", 4) != 0 || get_u64(head + 24) + get_u32(head + 12) != last + 1) continue;
+        if (get_u32(head + 8) == 0 || *at + get_u32(head + 8) > content->size) continue;
+        content->size = *at + get_u32(head + 8);
+        return true;
+    }
+    return false;
+}
+
+bool disk_rot_last_batch(struct sim_node *node)
+{
+    struct sim_real *real = node->disk.real;
+    struct sim_damage damage = {.file = real->segment};
+    struct slice content;
+    const char *name;
+    uint64_t at;
+    for (size_t i = 0; (name = vfs_lossy_file_name(real->vfs, i)); i++) {
+        if (strncmp(name, JOURNAL, strlen(JOURNAL)) != 0 || !vfs_lossy_file_read(real->vfs, name, &content)) continue;
+        if (!find_batch(&content, node->disk.log.count, &at)) continue;
+        snprintf(real->segment, sizeof real->segment, "%s", name);
+        if (!draw_damage(node, content, at, &damage)) return false;
+        strike(node, &damage);
+        node->disk.rotten = true;
+        return true;
+    }
+    return false;
+}
+
+void disk_lose_power(struct sim_node *node)
+{
+    node->disk.real->powerless = true;
+    node_crash(node);
+    node->disk.real->powerless = false;
+}
+
 /* The mark reveals the loss: a store whose mark vouches for more than is there does not open. */
 bool disk_lose_tail(struct sim_node *node)
 {
@@ -150,8 +195,6 @@ bool disk_lose_tail(struct sim_node *node)
         if (damage.wal.frames == 0) return false;
         uint32_t lost = 1 + (uint32_t)draw(sim, STREAM_FAULTS, damage.wal.frames < 8 ? damage.wal.frames : 8);
         damage.at = wal_frame_at(&damage.wal, damage.wal.frames + 1 - lost);
-        buffer_clear(&real->tail);
-        buffer_append(&real->tail, wal.data + damage.at, wal.size - damage.at);
         struct buffer left = {0};
         buffer_append(&left, wal.data, damage.at);
         vfs_lossy_file_write(real->vfs, WAL, buffer_slice(&left)); /* the node is down, so nothing is under way */
@@ -183,52 +226,16 @@ void disk_settle(struct sim_node *node)
 
 /* ---- the real store ---- */
 
-/* `found` is what was reported before the last `gone` transactions, or before some of them. */
-static bool allows(const struct sim_real *real, const struct sim_print *found, unsigned gone)
+bool disk_lacks_lost(const struct sim_disk *disk)
 {
-    for (unsigned i = 0; i <= gone && gone > 0 && i < real->print_count; i++) {
-        if (print_equal(found, &real->prints[real->print_count - 1 - i])) return true;
-    }
-    return false;
+    const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
+    return !raft_position_reaches(end, disk->lost);
 }
 
-static unsigned untold_tail(const struct sim_real *real, struct slice bad)
+bool rot_took_last_batch(const struct sim_real *real, const struct sim_print *found)
 {
-    struct buffer good = {0}, padded = {0};
-    if (bad.size < real->damage.at) return 0;
-    buffer_append(&good, bad.data, real->damage.at);
-    buffer_append_slice(&padded, buffer_slice(&good));
-    buffer_append_slice(&good, buffer_slice(&real->tail));
-    while (padded.size < good.size) buffer_append_byte(&padded, 0);
-    unsigned gone = wal_untold(buffer_slice(&good), buffer_slice(&padded), real->damage.at, real->vouched);
-    buffer_deinit(&good);
-    buffer_deinit(&padded);
-    return gone;
-}
-
-/* After a power loss the mark may be old, so some of the last transactions may be missing. */
-static bool untold_in_wal(const struct sim_node *node, const struct sim_print *found)
-{
-    const struct sim_real *real = node->disk.real;
-    const struct sim_damage *damage = &real->damage;
-    struct slice bad;
-    struct sim_wal wal;
-    if (!vfs_lossy_file_read(real->vfs, WAL, &bad) || !wal_read(bad, &wal)) return false;
-    if (memcmp(wal.salt, damage->wal.salt, sizeof wal.salt) != 0) return false; /* the WAL has been reset since */
-    if (damage->kind == DAMAGE_TAIL) return allows(real, found, untold_tail(real, bad));
-    uint64_t first = damage->at;
-    for (size_t i = 0; damage->before[i] == damage->after[i]; i++) first++;
-    if (first >= wal_frame_at(&damage->wal, damage->wal.frames + 1)) return false; /* there were no frames */
-
-    struct buffer good = {0};
-    buffer_append_slice(&good, bad);
-    for (size_t i = 0; i < damage->size && damage->at + i < good.size; i++) {
-        if (damage->at + i < wal_frame_at(&damage->wal, damage->wal.frames + 1))
-            good.data[damage->at + i] = damage->before[i];
-    }
-    unsigned gone = wal_untold(buffer_slice(&good), bad, first, real->vouched);
-    buffer_deinit(&good);
-    return allows(real, found, gone);
+    if (real->damage.file != real->segment || real->synced || real->damage.at < real->sealed) return false;
+    return real->print_count >= 2 && print_equal(found, &real->prints[real->print_count - 2]);
 }
 
 /* An old but intact page in place of the one that was written. Entries are chained, so only the hard state can be
@@ -244,29 +251,15 @@ static bool untold_in_database(const struct sim_real *real, const struct sim_pri
     return false;
 }
 
-bool rot_untold(const struct sim_node *node, const struct sim_print *found)
+/* A batch leaves no trace only if its head and the copy of it were in the one sector that was replaced. */
+bool rot_untold(const struct sim_real *real, const struct sim_print *found)
 {
-    const struct sim_real *real = node->disk.real;
-    if (strcmp(real->damage.file, WAL) == 0) return untold_in_wal(node, found);
     if (strcmp(real->damage.file, DATABASE) == 0) return untold_in_database(real, found);
-    /* Of the journal only the last batch may be missing, and only if the mark is older than it. */
-    return real->damage.file == real->segment && real->damage.at >= real->sealed && allows(real, found, 1);
+    return real->damage.size == SIM_SECTOR && rot_took_last_batch(real, found);
 }
 
 uint32_t rot_sealed(const struct sim_real *real)
 {
     struct slice mark;
     return vfs_lossy_file_read(real->vfs, MARK, &mark) && mark.size >= 80 ? get_u32(mark.data + 72) : 0;
-}
-
-uint32_t rot_vouched(const struct sim_real *real)
-{
-    struct slice mark, wal;
-    if (!vfs_lossy_file_read(real->vfs, MARK, &mark) || mark.size < 32) return 0;
-    if (!vfs_lossy_file_read(real->vfs, WAL, &wal) || wal.size < 32) return 0;
-    if (memcmp(mark.data, "mcA1", 4) != 0 || get_u64(mark.data + 24) != hash_bytes(mark.data, 24)) return 0;
-    for (size_t i = 0; i < 3; i++) { /* sequence and salts: little-endian in the mark, big-endian in the WAL */
-        if (get_u32(mark.data + 4 + 4 * i) != __builtin_bswap32(get_u32(wal.data + 12 + 4 * i))) return 0;
-    }
-    return get_u32(mark.data + 16);
 }

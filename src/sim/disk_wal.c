@@ -1,7 +1,6 @@
 /*
- * Reads a WAL's bytes, to judge which losses a store may miss (src/store/README.md, "What cannot be detected").
- * Written from SQLite's description of the format and the rule in store/walscan.h, without walscan.c: a check must not
- * share code with what it checks.
+ * Finds a WAL's committed frames, so that faults can aim at them. Written from SQLite's description of the format,
+ * without store/walscan.c: a check must not share code with what it checks.
  */
 #include "sim/disk.h"
 
@@ -59,41 +58,4 @@ bool wal_read(struct slice bytes, struct sim_wal *wal)
 uint64_t wal_frame_at(const struct sim_wal *wal, uint32_t number)
 {
     return HEADER + (uint64_t)(number - 1) * (FRAME + wal->page_size);
-}
-
-static bool intact(struct slice good, struct slice bad, uint64_t at, uint64_t size)
-{
-    return memcmp(good.data + at, bad.data + at, (size_t)size) == 0;
-}
-
-/* `commit` is the last frame of a transaction, and another frame follows. The page of `commit` may be damaged: the
- * next frame continues its checksum, either the stored one or the correct one. */
-static bool proven(struct slice good, struct slice bad, const struct sim_wal *wal, uint32_t commit)
-{
-    uint64_t at = wal_frame_at(wal, commit), next = wal_frame_at(wal, commit + 1);
-    if (!intact(good, bad, next, FRAME + wal->page_size)) return false;
-    if (big(bad.data + at + 4) == 0) return false;
-    if (intact(good, bad, at + 16, 8)) return true;
-    uint64_t seed = commit == 1 ? 24 : wal_frame_at(wal, commit - 1) + 16;
-    return intact(good, bad, seed, 8) && intact(good, bad, at, 8) && intact(good, bad, at + FRAME, wal->page_size);
-}
-
-/* All transactions from the first damaged one on are lost. The loss is detected if a later transaction begins with an
- * intact frame that continues the one before, or if the mark vouches for more frames than are left. */
-unsigned wal_untold(struct slice good, struct slice bad, uint64_t from, uint32_t vouched)
-{
-    struct sim_wal wal;
-    if (from < HEADER || !wal_read(good, &wal)) return 0; /* a damaged header is always detected */
-    unsigned gone = 0;
-    uint32_t left = 0; /* frames before the first damaged transaction */
-    for (uint32_t number = 1; number <= wal.frames; number++) {
-        if (big(good.data + wal_frame_at(&wal, number) + 4) == 0) continue;
-        if (gone == 0 && wal_frame_at(&wal, number + 1) <= from) {
-            left = number;
-            continue;
-        }
-        gone++;
-        if (number < wal.frames && proven(good, bad, &wal, number)) return 0;
-    }
-    return vouched > left ? 0 : gone;
 }

@@ -125,7 +125,8 @@ static void add_configuration(struct sim *sim, const struct raft_configuration *
         const struct sim_node *node = node_find(sim, &server->id);
         incoming.named |= 1u << node->number;
         if (server->role == RAFT_VOTER) incoming.voters |= 1u << node->number;
-        bool lost = server->incarnation != node->disk.incarnation || node->disk.rotten || node->wrecked;
+        bool lost = server->incarnation != node->disk.incarnation || node->disk.rotten || node->wrecked ||
+                    disk_lacks_lost(&node->disk);
         if (lost) incoming.dead |= 1u << node->number;
     }
     add(out, incoming);

@@ -14,6 +14,7 @@
 #include <string.h>
 
 #define SETTLE      1             /* the number of the last FAULT event */
+#define BLACKOUT    (1ULL << 32) /* a FAULT event with this number plus an index waits for a later commit */
 #define CLOCK_HEALS (1ULL << 32) /* a HEAL event with a number from here on restores a node's clock rate */
 
 /* The node is killed if stopping takes too long. */
@@ -406,6 +407,46 @@ void strike_lost_tail(struct sim *sim)
     says(sim, "%s", node->id.text);
 }
 
+static bool ends_with_last_commit(const struct sim_node *node)
+{
+    return node->disk.log.count == node->sim->ledger.committed;
+}
+
+/* All nodes lose power, and the last batch on one disk rots. The other nodes that have this batch are cut off for a
+ * while, so that the rest may elect a leader without it. */
+static void black_out(struct sim *sim)
+{
+    TRACE(sim, NULL, "--- all nodes lose power");
+    for (unsigned n = 0; n < sim->plan.nodes; n++) disk_lose_power(&sim->nodes[n]);
+    struct sim_node *node = node_draw(sim, STREAM_FAULTS, ends_with_last_commit);
+    if (!node) node = any_node(sim);
+    if (!may_lose(sim, node) || !disk_rot_last_batch(node)) return;
+    COVER(sim, rots);
+    uint64_t holders = 0;
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        holders |= (uint64_t)(n != node->number && sim->nodes[n].disk.log.count >= node->disk.log.count) << n;
+    begin_partition(sim);
+    split(sim, holders, NOBODY);
+}
+
+static void black_out_after(struct sim *sim, raft_index committed)
+{
+    if (sim->ledger.committed > committed)
+        black_out(sim);
+    else
+        world_push(&sim->world, sim->plan.election_us / 64, EVENT_FAULT, 0)->number = BLACKOUT + committed;
+}
+
+/* One node is cut off, and the power fails just after the next commit, which that node lacks. */
+void strike_blackout(struct sim *sim)
+{
+    struct sim_node *node = any_node(sim);
+    says(sim, "after a commit without %s", node->id.text);
+    begin_partition(sim);
+    split(sim, 1u << node->number, NOBODY);
+    black_out_after(sim, sim->ledger.committed);
+}
+
 static void (*const strikes[FAULTS])(struct sim *sim) = {
 #define X(name, in_seed, weight_most) [FAULT_##name] = strike_##name,
     SIM_FAULT_TABLE(X)
@@ -469,6 +510,10 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
     if (sim->phase != PHASE_SAFETY || sim->lawless) return;
     if (event->number == SETTLE) {
         settle(sim);
+        return;
+    }
+    if (event->number >= BLACKOUT) {
+        black_out_after(sim, event->number - BLACKOUT);
         return;
     }
     begin_strike(sim);

@@ -100,6 +100,7 @@ enum sim_stream {
     STREAM_LIVES, /* settings that differ from node to node */
     STREAM_COPIES,
     STREAM_DRIFT,
+    STREAM_BLACKOUTS,
     STREAMS
 };
 
@@ -139,7 +140,7 @@ bool chance(struct sim *sim, enum sim_stream stream, unsigned permille);
     X(disk_error, 150, 2) X(clock_jump, 200, 3) X(wipe, 80, 1) X(bit_rot, 200, 3) X(lost_tail, 100, 2) \
     X(clock_rate, 250, 4) X(no_memory, 200, 3) X(join, 800, 5) X(rejoin, 700, 3) X(remove, 600, 4) \
     X(promote, 500, 5) X(demote, 500, 5) X(replace, 500, 5) X(transfer, 800, 10) X(priority, 200, 3) \
-    X(forget, 400, 4) X(snapshot, 400, 6) X(move, 150, 4) X(refuse, 300, 8)
+    X(forget, 400, 4) X(snapshot, 400, 6) X(move, 150, 4) X(refuse, 300, 8) X(blackout, 500, 8)
 /* clang-format on */
 
 enum sim_fault {
@@ -271,6 +272,7 @@ struct sim_disk {
     bool fail_next;
     bool rotten;          /* damaged, and nobody has noticed yet */
     raft_index rot_index; /* of the model: the damaged entry; 0: the hard state */
+    struct raft_position lost; /* the log ended here before it lost reported entries to damage; index 0: it has not */
     struct sim_real *real; /* the real store; null: there is only the model */
 };
 
@@ -282,6 +284,10 @@ bool disk_has_stalled(const struct sim_node *node);
 void disk_heal(struct sim_node *node);  /* ends its faults, except for damage */
 /* Damages durable data; false: there is none. */
 bool disk_rot(struct sim_node *node);
+/* The node is down, and the newest batch of its real store's journal is damaged; false: there is none. */
+bool disk_rot_last_batch(struct sim_node *node);
+void disk_lose_power(struct sim_node *node); /* crashes the node, with the real store, by a power cut */
+bool disk_lacks_lost(const struct sim_disk *disk); /* its log has not reached `lost` again */
 /* The node is down and loses its last durable writes; false: there are none. */
 bool disk_lose_tail(struct sim_node *node);
 /* Settles whether the damage is harmless or the node is lost. */

@@ -199,8 +199,10 @@ static void draw_faults(struct sim *sim, bool operated)
     plan->fault_most_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
     for (unsigned i = 0; i < FAULTS; i++) {
         enum sim_stream stream = i == FAULT_snapshot ? STREAM_SNAPSHOTS : i >= FAULT_move ? STREAM_MOVES : STREAM_PLAN;
+        if (i == FAULT_blackout) stream = STREAM_BLACKOUTS;
         bool in = chance(sim, stream, faults[i].in_seed);
         uint64_t weight = draw_between(sim, stream, 1, faults[i].weight_most);
+        if (i == FAULT_blackout && sim->options.disk != SIM_DISK_SQLITE) in = false;
         bool by_operators = i >= FAULT_join && i <= FAULT_priority;
         plan->weight[i] = in && (operated || !by_operators) ? (unsigned)weight : 0;
         plan->weights += plan->weight[i];

@@ -58,8 +58,8 @@ void policy_draw(struct sim *sim, bool operated)
     settings->policy_dead_ms = election_ms * dead;
     settings->policy_stable_ms = election_ms * stable;
     settings->policy_voters_min = least;
-    for (size_t i = 0; i < 3; i++) {
-        static const enum sim_fault loses_disks[] = {FAULT_wipe, FAULT_bit_rot, FAULT_lost_tail};
+    for (size_t i = 0; i < 4; i++) {
+        static const enum sim_fault loses_disks[] = {FAULT_wipe, FAULT_bit_rot, FAULT_lost_tail, FAULT_blackout};
         plan->weights -= plan->weight[loses_disks[i]];
         plan->weight[loses_disks[i]] = 0;
     }

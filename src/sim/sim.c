@@ -292,6 +292,43 @@ static void check_calm(struct sim *sim)
             sim->nodes[sim->calm_leader].id.text, sim->calm_term);
 }
 
+/* Do these nodes lack a majority without those whose disks have dropped entries? Then only all voters together may be
+ * able to elect a leader (raft/election.c). */
+static bool need_all_voters(struct sim *sim, bool only_healthy)
+{
+    struct sim_electorates electorates;
+    uint32_t sure = 0, unsure = 0;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        const struct sim_node *node = &sim->nodes[n];
+        if ((only_healthy && !sim->healthy[n]) || !node_up(node) || !host_raft(node->host)) continue;
+        *(node_status(node).dropped.index == 0 ? &sure : &unsure) |= 1u << n;
+    }
+    electorates_draw_up(sim, NULL, &electorates);
+    return unsure != 0 && !electorates_have(&electorates, sure);
+}
+
+/* No leader can be elected safely: all voters are needed, and the node with the best log knows one that is lost. */
+static bool is_blocked(struct sim *sim)
+{
+    struct raft_position best = {0};
+    const struct raft_configuration *configuration = NULL;
+    if (node_leading(sim) || !need_all_voters(sim, false)) return false;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        if (!node_up(&sim->nodes[n]) || !host_raft(sim->nodes[n].host)) continue;
+        struct raft_status status = node_status(&sim->nodes[n]);
+        const struct raft_position end = {status.last_term, status.last_index};
+        if (!raft_position_reaches(end, best)) continue;
+        best = end;
+        configuration = status.configuration;
+    }
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        const struct sim_node *node = &sim->nodes[n];
+        bool lost = node->wiped || node->idle || !configuration_names(configuration, node);
+        if (lost && raft_configuration_is_voter(configuration, &node->id)) return true;
+    }
+    return false;
+}
+
 /* First there must be progress. Then, once late messages have arrived, a healed leader must stay leader, whatever the
  * nodes do that can still disturb it. */
 static void go_on_with_majority(struct sim *sim, bool late)
@@ -301,7 +338,9 @@ static void go_on_with_majority(struct sim *sim, bool late)
         bool settled = now_us >= sim->clients.phase_us + 12 * sim->plan.slowest_us;
         if (settled && now_us >= sim->operators.settled_us) begin_convergence(sim);
     } else if (sim->clients.ok_since_phase == 0 || (sim->own && sim->own->deadly(sim))) {
-        if (late) {
+        if (late && need_all_voters(sim, true)) {
+            begin_convergence(sim);
+        } else if (late) {
             violate(sim, NULL, "progress", "a healed majority has committed nothing new in %" PRIu64 " us",
                     now_us - sim->clients.phase_us);
         }
@@ -385,6 +424,9 @@ void sim_on_phase(struct sim *sim, struct sim_event *event)
             begin_calm(sim);
         } else if (sim_agrees(sim, true)) {
             agreement_check_end(sim);
+            sim->over = true;
+        } else if (late && is_blocked(sim)) {
+            COVER(sim, runs_blocked);
             sim->over = true;
         } else if (late && goes_on(sim)) {
             sim->phase_deadline_us += patience_us(sim) / 2;

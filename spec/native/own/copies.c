@@ -35,7 +35,8 @@ struct sim_copy {
 /* Leaves out what would hide the loss: other lost disks, snapshots, membership changes. */
 void copies_plan(struct sim *sim)
 {
-    static const unsigned without[] = {FAULT_wipe, FAULT_bit_rot, FAULT_lost_tail, FAULT_forget, FAULT_snapshot};
+    static const unsigned without[] = {FAULT_wipe,     FAULT_bit_rot, FAULT_lost_tail,
+                                       FAULT_blackout, FAULT_forget,  FAULT_snapshot};
     struct sim_plan *plan = &sim->plan;
     plan->nodes = plan->founders;
     for (unsigned i = 0; i < sizeof without / sizeof *without; i++) plan->weight[without[i]] = 0;
