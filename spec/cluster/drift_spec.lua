@@ -130,6 +130,25 @@ describe("a node that computes differently", function()
     answers(c, "n2", "cost", "8.0")
   end)
 
+  cluster.it("says which answered command the repair undoes, if it was the leader", function()
+    local c <close> = start(3, { n2 = "8.5" })
+    c:start()
+    cluster.eventually("n2 leads", function()
+      return c:leader() == "n2" or run("transfer", "n2", "--addr", c:address "n2") == 0
+    end)
+    assert.are.equal(200, post(c, "n2", "price", '{"x":4}').status)
+    logs(c, "n2", "drift-first.backup")
+    answers(c, "n2", "cost", "8.0")
+    local index = cluster.read_file(c.nodes.n2.data .. "/drift-first.json"):match "^%[%[(%d+),"
+    local told = "answered 'price' at entry " .. index .. " with ok, and the repair undoes that outcome"
+    has(c:log "n2", told)
+    reader.quotes("operating", "this node answered", c:log "n2")
+    cluster.eventually("health tells it, whichever node is asked", function()
+      local _, text = run("health", "--addr", c:address "n1")
+      return text:find(told, 1, true) and text:find "degraded", text
+    end)
+  end)
+
   cluster.it("stops if it cannot record that on its disk", function()
     local c <close> = start(3, { n2 = "8.5" })
     c:start()

@@ -1,4 +1,5 @@
 -- A node with a wrong state fetches the leader's snapshot.
+local base = require "native.base"
 local merged = require "support.merged"
 local support = require "host.drift_support"
 local cluster, say, last, notes = support.cluster, support.say, support.last, support.notes
@@ -20,6 +21,30 @@ describe("a repair", function()
       assert.same({ merged({ standing = "repaired", index = 5 }, shown), { standing = "sound", index = 5 } },
         { table.unpack(node:told_of "drift", 2) })
     end
+  end)
+
+  it("names the commands that this node has answered from the wrong state", function()
+    local w <close>, node = cluster "n1"
+    write(w, 1, base.pack { "pay\n", {} })
+    write(w, 2, base.pack { "$redis", { 0, { "INCR", false, 0, {} } } })
+    support.answer(node, "n2", last(node, "round").hash)
+    write(w, 0)
+    assert.equal(8, last(node, "round").index)
+    outvote(node, { trail = { support.WRONG, support.WRONG, 6 } })
+    assert.equal(1, node:logged "answered 'pay%?' at entry 6 with ok, and the repair undoes that outcome; 2 later")
+    assert.equal(2, node:logged "also answered 'INCR' at entry")
+  end)
+
+  it("doubts every answer since the last agreement, if the entry of the difference is not known", function()
+    local _ <close>, node = cluster "n1"
+    outvote(node)
+    assert.equal(1, node:logged "at entry 3 with ok, and the repair may undo that outcome; 2 later answers")
+  end)
+
+  it("reports no answers on a node that has given none", function()
+    local _ <close>, node = cluster "n2"
+    outvote(node)
+    assert.same({ 1, 0 }, { node:logged "the state drifted at", node:logged "this node answered" })
   end)
 
   it("gets a newer snapshot than the node's own, also from an idle leader", function()

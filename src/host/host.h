@@ -297,15 +297,30 @@ struct host_difference {
     char key[HOST_SHOWN_MAX]; /* "prices.7"; "": not known */
     char ours[HOST_SHOWN_MAX], theirs[HOST_SHOWN_MAX];
 };
+/* Commands that this node answered from a state which was later found wrong. The repair undoes what they did here. */
+#define HOST_COMMAND_MAX 32
+struct host_answer {
+    raft_index index;
+    enum error_code code;
+    char command[HOST_COMMAND_MAX]; /* its name, cut to fit */
+};
+struct host_undone {
+    uint64_t count;           /* 0: none */
+    struct host_answer first; /* of them */
+    bool certain;             /* the states parted at its entry: on the other nodes it had another effect */
+};
 struct host_drift {
     enum host_standing standing;
     raft_index agreed; /* a majority last had this node's state at this index */
     raft_index index;  /* of the last difference */
     char cause[64];    /* "at entry 7" */
     struct host_difference difference;
+    struct host_undone undone; /* by the last difference that had any */
     uint64_t audits, found, repairs; /* since the start */
 };
 const struct host_drift *host_drift(const struct host *host);
+#define HOST_UNDONE_TEXT_MAX 160
+void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]); /* "answered 'put' ..." */
 const char *host_standing_name(enum host_standing standing);
 bool host_member_drifted(const struct host *host, const char *id); /* another member says so of itself */
 

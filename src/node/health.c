@@ -140,6 +140,16 @@ static void add_drift(struct node *node, struct verdict *verdict)
                             drift->cause);
 }
 
+/* A client has a wrong answer, so this is more than a note. It stays until the node restarts. */
+static void add_undone(struct node *node, struct verdict *verdict)
+{
+    const struct host_undone *undone = &host_drift(node->host)->undone;
+    char text[HOST_UNDONE_TEXT_MAX];
+    if (undone->count == 0) return;
+    host_undone_text(undone, text);
+    verdict_add_problem(verdict, "undone", verdict->id, false, false, "%s", text);
+}
+
 /* Slow disk, slow scripts, and what this node is catching up with. */
 static void add_waits(struct node *node, const struct host_load *load, uint64_t installing_index,
                       struct verdict *verdict)
@@ -285,6 +295,7 @@ bool tell_health(struct node *node, struct buffer *out)
     add_loss(node, verdict);
     add_dropped(node, verdict);
     add_drift(node, verdict);
+    add_undone(node, verdict);
     const struct host_load load = host_load(node->host);
     add_waits(node, &load, status.installing_index, verdict);
     add_room(&load, verdict);

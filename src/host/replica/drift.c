@@ -126,6 +126,7 @@ void drift_found(struct host *host, raft_index index, bool exact)
 {
     if (host->ports.mark != NULL) host->ports.mark(host->ports.context, HOST_DRIFTED);
     leave_service(host, index, exact ? "at" : "at or before");
+    undone_report(host, index, exact);
 }
 
 /* No snapshot has this state, so a restart repairs it, too. The only voter has no other way. */

@@ -13,6 +13,7 @@
 #define NOTE_TICKET 0
 #define HASHES_KEPT 4096 /* of the newest entries, and as many of every HASH_STRIDE-th entry */
 #define HASH_STRIDE 1024
+#define ANSWERS_KEPT HASHES_KEPT /* as far back as the entry at which two states parted can be found */
 #define LEND_TOKEN  (UINT64_C(7) << 61) /* marks reads of a snapshot for another node's repair */
 
 enum repair_stage {
@@ -31,6 +32,10 @@ struct drift {
     /* The state's hash after the entries from `first` on. */
     uint64_t hashes[HASHES_KEPT], strides[HASHES_KEPT];
     raft_index first;
+
+    /* undone.c: the newest commands that this node has answered, as a ring. */
+    struct host_answer answers[ANSWERS_KEPT];
+    uint64_t answer_count;
 
     /* members/compare.c */
     uint64_t beat_us;
@@ -101,6 +106,10 @@ void drift_found(struct host *host, raft_index index, bool exact); /* the state 
 void drift_damaged(struct host *host); /* the contents of the state do not match its hash */
 void drift_refuse(struct host *host, struct waiter *waiter);
 bool drift_lets_send(const struct host *host, raft_index snapshot); /* may another node get that snapshot? */
+
+/* ---- undone.c ---- */
+void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code); /* a client got this reply */
+void undone_report(struct host *host, raft_index index, bool exact); /* as for drift_found */
 
 /* ---- audit.c ---- */
 bool audit_turn(struct host *host); /* true: more to do */

@@ -1,0 +1,75 @@
+/*
+ * Answers that a repair takes back. A leader answers a command when it has applied the entry, before the members
+ * compare their states. If its state is then outvoted, clients have answers that the cluster does not stand by. Nothing
+ * can reach those clients any more, so the node tells the operator: in its log, and in `health`.
+ */
+#include "host/replica/replica.h"
+
+#include "base/batch.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define LOGGED_MAX 20 /* answers, a line each */
+
+/* A batch of the Redis port is known by its first call. */
+static struct slice name_of(const struct raft_entry *entry)
+{
+    struct mp_reader reader = mp_reader_of(entry->payload.bytes);
+    struct slice name;
+    uint32_t count;
+    if (entry->type != RAFT_COMMAND) return slice_text(raft_entry_type_name(entry->type));
+    if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)) return slice_text("?");
+    if (!batch_is(entry->payload.bytes)) return name;
+    bool has_call = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count);
+    return has_call && mp_read_string(&reader, &name) ? name : slice_text(BATCH_NAME);
+}
+
+void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code)
+{
+    struct drift *drift = host->drift;
+    struct host_answer *answer = &drift->answers[drift->answer_count++ % ANSWERS_KEPT];
+    struct slice name = name_of(entry);
+    size_t size = name.size < HOST_COMMAND_MAX ? name.size : HOST_COMMAND_MAX - 1;
+    answer->index = entry->index;
+    answer->code = code;
+    for (size_t i = 0; i < size; i++) /* the name comes from a client, and goes into the log */
+        answer->command[i] = name.data[i] >= ' ' && name.data[i] <= '~' ? (char)name.data[i] : '?';
+    answer->command[size] = '\0';
+}
+
+/* Without the exact entry, every answer since the last agreement is in doubt. The ring is emptied, so that a relapse
+ * does not report the same answers again. */
+void undone_report(struct host *host, raft_index index, bool exact)
+{
+    struct drift *drift = host->drift;
+    const raft_index since = exact ? index : drift->told.agreed + 1;
+    const uint64_t end = drift->answer_count;
+    uint64_t first = end;
+    while (first > 0 && end - first < ANSWERS_KEPT && drift->answers[(first - 1) % ANSWERS_KEPT].index >= since)
+        first--;
+    drift->answer_count = 0;
+    if (first == end) return;
+    struct host_undone *undone = &drift->told.undone;
+    char text[HOST_UNDONE_TEXT_MAX];
+    *undone = (struct host_undone){.count = end - first, .first = drift->answers[first % ANSWERS_KEPT]};
+    undone->certain = exact && undone->first.index == index;
+    host_undone_text(undone, text);
+    host_log(host, LOG_LEVEL_ERROR, "this node %s", text);
+    for (uint64_t i = first + 1; i < end && i <= first + LOGGED_MAX; i++) {
+        const struct host_answer *answer = &drift->answers[i % ANSWERS_KEPT];
+        host_log(host, LOG_LEVEL_WARN, "this node also answered '%s' at entry %" PRIu64 " with %s from the wrong state",
+                 answer->command, answer->index, error_name(answer->code));
+    }
+}
+
+void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX])
+{
+    char later[64] = "";
+    if (undone->count > 1)
+        snprintf(later, sizeof later, "; %s%" PRIu64 " later answers are in doubt",
+                 undone->count == ANSWERS_KEPT ? "at least " : "", undone->count - 1);
+    snprintf(out, HOST_UNDONE_TEXT_MAX, "answered '%s' at entry %" PRIu64 " with %s, and the repair %s that outcome%s",
+             undone->first.command, undone->first.index, error_name(undone->first.code),
+             undone->certain ? "undoes" : "may undo", later);
+}
