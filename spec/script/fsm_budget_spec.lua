@@ -113,6 +113,53 @@ describe("memory", function()
     assert.equal(message, spent("local t = {} for i = 1, 30000 do t[i] = ('x'):rep(500) .. i end", many_steps))
   end)
 
+  it("finds values wherever a command holds them", function()
+    for _, body in ipairs {
+      "local t = {} for i = 1, 1e9 do t[i] = 1 end",
+      "local t = {} while true do t[{}] = true end",
+      "local t = {} while true do t = setmetatable({}, t) end",
+      "local f while true do local g = f f = function() return g end end",
+      "local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(10000) end",
+      "local function tree(d) return d > 0 and { tree(d - 1), tree(d - 1) } end tree(30)",
+      [[local a local function b(d) return { a(d - 1), a(d - 1) } end
+        function a(d) if d > 0 then return b(d) end end a(30)]],
+      "local function f() return ('x'):rep(100000) .. f() end f()",
+      "local function f(...) f(('x'):rep(100000), ...) end f()",
+      "local function f() for _ in ('x'):rep(100000):gmatch 'x' do f() end end f()",
+      "local t = {} local function f(...) while true do t[#t + 1] = { ... } end end f(('x'):rep(50000):byte(1, -1))",
+      "local t = {} for i = 1, 23 do t = { t, t } end copy(t)",
+      "state.t = {} for i = 1, 22 do state.t = { state.t, state.t } end copy(state.t)",
+    } do
+      assert.matches("(command_memory_max)", spent(body, many_steps), 1, true, body)
+    end
+  end)
+
+  it("does not count what is left in registers that no variable holds", function()
+    local skipped = "local a, b, c, d, e, f, g, h, j, k, l, m ::continue::"
+    for _, round in ipairs {
+      "",
+      "do local u local _ = function() return u end if i then goto continue end end " .. skipped,
+    } do
+      for padding = 0, 9 do -- so that ticks fall on other instructions
+        local body = ([[
+          local held = ("x"):rep(600000)
+          do local a, b, c, d, e, f, g, h, i, j, k, l, m, n = 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, held end
+          held = nil
+          held = command.text .. "y"
+          for i = 1, 30000 do %s %s end]]):format(("held = held "):rep(padding), round)
+        local options = { settings = { command_memory_max = 1 << 20 }, arguments = { text = ("y"):rep(300000) } }
+        assert.equal("ok", (support.run(body, options)), round)
+      end
+    end
+  end)
+
+  it("refuses arguments that would not fit, before it unpacks them", function()
+    local tables = {}
+    for i = 1, 20000 do tables[i] = {} end
+    local options = { settings = { command_memory_max = 1 << 20 }, arguments = tables }
+    assert.matches("command_memory_max", (support.failure("return 1", options)))
+  end)
+
   it("does not count garbage of earlier commands", function()
     local machine = support.machine(support.app [[
       local t = {} for i = 1, 5000 do t[i] = { i, {} } end]], { settings = small })
@@ -125,7 +172,7 @@ describe("memory", function()
       for i = 1, command.strings do held[i] = ("x"):rep(100000) .. i end
       for _ = 1, 2000 do end]], "local function deep(n) return n > 0 and 1 + deep(n - 1) or 0 end"),
       { settings = { command_memory_max = 16 << 20 } })
-    assert.equal("ok", (machine:query("run", { depth = 80000, strings = 0 })))
+    assert.equal("ok", (machine:query("run", { depth = 9000, strings = 0 })))
     assert.equal("ok", (machine:apply({ index = 1 }, "run", { depth = 0, strings = 160 })))
   end)
 
@@ -140,11 +187,18 @@ describe("memory", function()
   end)
 
   it("ends a command that asks for one block too large", function()
-    local message = "a string or table of more than 1048576 bytes (block_bytes_max)"
+    local message = "a string of more than 1048576 bytes (block_bytes_max)"
     assert.equal(message, spent("local s = 'x' while true do s = s .. s end", many_steps))
     assert.equal(message, spent([[
       pcall(function() local s = 'x' while true do s = s .. s end end) state.x = 1]], many_steps))
-    assert.equal(message, spent("local t = {} for i = 1, 1e9 do t[i] = 1 end", many_steps))
+    for _, use in ipairs {
+      "('x'):rep(9000):gsub('x', { x = s })", "s:gsub('.+', ('%0'):rep(9000))",
+      "s:gsub('(.+)', ('%1'):rep(9000))", "('%s'):rep(9000):format(table.unpack(all))", "table.concat(all)",
+      "('z'):rep(9000):pack(table.unpack(all))", "('c2000000000'):pack ''", "load(function() return s end)",
+    } do -- each would take gigabytes before it made its string
+      local body = "local s, all = ('x'):rep(900000), {} for i = 1, 9000 do all[i] = s end return " .. use
+      assert.equal(message, spent(body, many_steps), use)
+    end
     assert.equal(message, spent("return table.concat({ ('x'):rep(600000), ('y'):rep(600000) })", many_steps))
     assert.matches("resulting string too large", spent("return ('x'):rep(1 << 40)", many_steps))
   end)
@@ -242,6 +296,8 @@ describe("recursion", function()
     assert.matches("^fsm.lua:3: stack overflow", spent("local function f() return 1 + f() end return f()", default))
     assert.matches("C stack overflow", spent([[
       local function f() return string.gsub('x', 'x', f) end return f()]], default))
-    assert.matches("bytes", spent "local function f() return 1 + f() end return f()")
+    assert.matches("stack overflow", spent("local function f() return 1 + f() end pcall(f) state.x = 1", default))
+    assert.matches("stack overflow", spent "local function f() return 1 + f() end return f()")
+    assert.matches("stack overflow", spent("local function f(...) return 1 + f(1, ...) end return f()", default))
   end)
 end)

@@ -1,11 +1,11 @@
--- Compiled code counts its own steps (src/script/bytecode.c).
+-- How steps are counted: by Lua's hook, and by charges before the instructions that can take much memory.
 local support = require "script.fsm_support"
 
 local function options(steps) return { settings = { command_steps_max = steps } } end
 
 -- The least budget with which the body succeeds, to a thousand steps.
 local function steps_of(body)
-  local machine, fails, passes = support.machine(support.app(body), options()), 0, 4000
+  local machine, fails, passes = support.machine(support.app(body)), 0, 4000
   while passes - fails > 1 do
     local middle = (fails + passes) // 2
     machine:configure { command_steps_max = middle * 1000 }
@@ -20,7 +20,7 @@ local function numbered(format, count, separator)
   return table.concat(parts, separator)
 end
 
-describe("counted code", function()
+describe("counting steps", function()
   it("ends every kind of endless loop at its line", function()
     for _, body in ipairs {
       "while true do end",
@@ -30,22 +30,41 @@ describe("counted code", function()
       "for _ = 1, math.huge do end",
       "for _ in math.abs, 1 do end",
       "local function f(...) while true do end end f(1)",
+      "local function f(...) while true do select(1, ...) end end f(table.unpack({}, 1, 9000))",
       "local function f() return f() end f()",
       "return setmetatable({}, { __index = function(t, n) return n > 0 and (t[n - 1] or t[n - 1]) end })[99]",
       "while true do pcall(function() while true do end end) end",
     } do
       local message, reply = support.failure(body, options(100000))
       assert.matches("^fsm.lua:3: more than 100000 steps", message, body)
-      assert.not_matches("'eq'", reply.traceback) -- the metamethod that counted code calls
+      assert.not_matches("'eq'", reply.traceback) -- the metamethod that charges
     end
     assert.matches("more than 100000 steps", (support.failure("load 'while true do end'()", options(100000))))
   end)
 
+  it("charges nothing for a branch that is not taken", function()
+    local loop = "local t = {} for i = 1, 200000 do if i < 0 then %s end end return 'done'"
+    assert.equal("done", support.value(loop:format(numbered("t.x# = t.y + i * #", 60, " "))))
+    assert.equal(steps_of(loop:format "t.x = 1"), steps_of(loop:format(numbered("t.x# = i", 60, " "))))
+  end)
+
+  it("charges for the slots of `...`, of a large constructor and of a closure", function()
+    local names = numbered("a#", 100, ", ")
+    for _, body in ipairs {
+      "local function f(...) for _ = 1, 1000 do local _ = { ... } end end f(table.unpack({}, 1, 200))",
+      "for _ = 1, 1000 do local _ = { " .. ("nil, "):rep(100) .. "} end",
+      "for _ = 1, 100 do local _ = { " .. ("nil, "):rep(1000) .. "} end",
+      "for _ = 1, 1000 do local " .. names .. " local _ = function() return " .. names .. " end end",
+    } do
+      local steps = steps_of(body)
+      assert.is_true(steps > 100000 and steps < 200000, ("%d: %s"):format(steps, body))
+    end
+  end)
+
   it("ends a command at the same step after any other", function()
-    local app = support.app("for _ = 1, command.rounds do end")
-    local limit = steps_of("for _ = 1, 5000 do end")
+    local app = support.app "for _ = 1, command.rounds do end"
     local function most(before)
-      local machine, rounds = support.machine(app, options(limit)), 4000
+      local machine, rounds = support.machine(app, options(5000)), 4000
       repeat
         rounds = rounds + 50
         machine:query("run", { rounds = before })
@@ -54,7 +73,9 @@ describe("counted code", function()
     end
     assert.equal(most(0), most(777))
   end)
+end)
 
+describe("changed code", function()
   it("goes on after an empty loop, whether that runs or not", function()
     assert.equal(4, support.value [[
       local n = 0
@@ -65,12 +86,22 @@ describe("counted code", function()
       return n + 1]])
   end)
 
-  it("refuses a function that has no room for the counter", function()
-    local function body(more)
-      return ("local %s return (function() local %s return function() return { %s, %s } end end)() ~= nil"):format(
-        numbered("a#", 150, ","), numbered("b#", more, ","), numbered("a#", 150, ","), numbered("b#", more, ","))
-    end
-    assert.is_true(support.value(body(104)))
-    assert.error_matches(function() support.value(body(105)) end, "fsm.lua:3: this function has 255 upvalues")
+  it("closes variables at a goto that leads back", function()
+    assert.same({ 1, 2, 3 }, support.value [[
+      local closed, n = {}, 0
+      do
+        ::again::
+        local guard <close> = setmetatable({}, { __close = function() closed[#closed + 1] = n end })
+        local next = n + 1
+        n = next
+        if n < 3 then goto again end
+      end
+      return closed]])
+  end)
+
+  it("may have 255 upvalues in a function", function()
+    local outer, inner = numbered("a#", 150, ","), numbered("b#", 105, ",")
+    assert.is_true(support.value(("local %s return (function() local %s return function() return { %s, %s } end end)()"
+      .. " ~= nil"):format(outer, inner, outer, inner)))
   end)
 end)

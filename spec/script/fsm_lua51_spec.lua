@@ -120,7 +120,7 @@ describe("moonclave.lua51", function()
     }
     for _, use in ipairs {
       "local _ = a == b", "local _ = a < b", "local _ = t[b]", "t[b] = 1", "local _ = -a", "for j = a, 0 do end",
-      "rawget(t, b)", "next(t)", "tonumber(a)", "cjson.decode(a)", "pcall(a.byte, a, 1, 9000)",
+      "rawget(t, b)", "next(t)", "tonumber(a)", "cjson.decode(a)", "pcall(a.byte, a, 1, 7000)",
       "pcall(struct.unpack, 's', a)", "math.sin(a)",
     } do
       texts[#texts + 1] = long:format(use)
@@ -135,7 +135,6 @@ describe("moonclave.lua51", function()
   it("stops at any depth with an error", function()
     local m = machine()
     for _, text in ipairs {
-      "local function f() return 1 + f() end f()",
       "local function f() ('a'):gsub('a', f) end f()",
       "local t = {} setmetatable(t, { __index = t }) return t.a",
       "local t = {} setmetatable(t, { __newindex = t }) t.a = 1",
@@ -146,6 +145,7 @@ describe("moonclave.lua51", function()
     } do
       assert.matches("^error: ", outcome(m, text), text)
     end
+    assert.matches("^failed: s:1: stack overflow", outcome(m, "local function f() return 1 + f() end f()"))
   end)
 
   describe("keeps compiled scripts without changing", function()
@@ -176,7 +176,7 @@ describe("moonclave.lua51", function()
       for i = 1, 600 do assert.equal(i, outcome(m, ("local a = '%s' return %d"):format(("x"):rep(30000), i))) end
       assert.equal(1, outcome(m, text))
       -- Lua frees only half of its spare call frames in one collection.
-      for n = 4000, 12000, 2000 do
+      for n = 3000, 9000, 2000 do
         assert.equal(1, outcome(m, ("local function f(n) return n < 1 and 1 or f(n - 1) end return f(%d)"):format(n)))
         assert.equal(1, outcome(m, text), n)
       end

@@ -249,7 +249,7 @@ describe("a policy that fails", function()
       "promote = function() local s = ('x'):rep(3000000) for _ = 1, 1e5 do utf8.len(s) end end",
       "more than 500000 steps" },
     { "looks at bytes over and over",
-      "promote = function() local s = ('x'):rep(900000) for _ = 1, 1e5 do select('#', s:byte(1, -1)) end end",
+      "promote = function() local s = ('x'):rep(90000) for _ = 1, 1e5 do select('#', s:byte(1, -1)) end end",
       "more than 500000 steps" },
     { "loops for ever as it is collected",
       "promote = function() setmetatable({}, { __gc = function() while true do end end }) end",

@@ -64,10 +64,10 @@
     X(api_memory_max,          2147483648, 33554432, 1099511627776, "bytes", NODE, false, "memory of one worker; Lua may use half of it") \
     X(api_files_max,           4096, 32, 1048576, "files", NODE, false, "open files and sockets of one worker") \
     X(command_steps_max,       50000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "budget of one command or query") \
-    X(command_memory_max,      268435456, 1048576, 17179869184, "bytes", REPLICATED, true, "Lua memory that one command may use") \
+    X(command_memory_max,      268435456, 1048576, 17179869184, "bytes", REPLICATED, true, "Lua values that one command may hold") \
     X(migrate_steps_max,       2000000000, 1000, 100000000000, "VM instructions", REPLICATED, true, "budget of a new version's migrate") \
-    X(migrate_memory_max,      1073741824, 1048576, 17179869184, "bytes", REPLICATED, true, "Lua memory that migrate may use, and bytes of the state that it may write") \
-    X(block_bytes_max,         16777216, 65536, 1073741824, "bytes", REPLICATED, true, "one block of Lua memory, and so one string") \
+    X(migrate_memory_max,      1073741824, 1048576, 17179869184, "bytes", REPLICATED, true, "Lua values that migrate may hold, and bytes of the state that it may write") \
+    X(block_bytes_max,         16777216, 65536, 1073741824, "bytes", REPLICATED, true, "one Lua string, and one result") \
     X(session_timeout_ms,      3600000, 1000, 2592000000, "ms", REPLICATED, true, "a session that is unused for this long, by the replicated clock, expires") \
     X(session_window,          128, 1, 4096, "replies", REPLICATED, true, "newest replies kept for each session, which also limits its commands in flight") \
     X(sessions_max,            10000, 1, 1000000, "sessions", REPLICATED, true, "sessions open at once; above this opening one is refused") \

@@ -2,15 +2,23 @@
 #include "script/budget.h"
 
 #include "base/memory.h"
+#include "script/census.h"
 
 #include <lauxlib.h>
+#include <math.h>
 #include <time.h>
 
-#define BETWEEN_TICKS 2 /* times memory_max may be in use between two ticks */
 #define SCRIPT_PARTS  5
 #define YOUNG_PERCENT 10     /* of growth between two collections */
 #define TIDY_BYTES    262144 /* less is not worth a full collection */
-#define STRINGS_AT_FIRST 128 /* entries in the table of all short strings of a new VM, in every Lua 5.4 */
+#define CHARGED_MAX   16384  /* so many charged steps bring the next tick forward */
+#define CENSUS_BYTES  64     /* memory is judged every memory_max / CENSUS_BYTES steps ... */
+#define CENSUS_CALLS  64     /* ... but not before depth * depth / CENSUS_CALLS steps */
+#define CALLS_MAX     10000  /* nested; a walk over all of them takes a fraction of a second */
+#define SLOTS_MAX     200000 /* on the stack at a tick; before the next tick it cannot grow to Lua's own limit */
+#define SHALLOW_CALLS 64
+#define SLOTS_SLACK   256    /* more than the slots that Lua keeps for itself, also after an overflow */
+#define LARGE_BYTES   (SLOTS_MAX * sizeof(lua_Number)) /* a stack in a smaller block has fewer than SLOTS_MAX slots */
 #define SHORT_STRING_BYTES \
     96 /* the block of a string that Lua may share: whether it is allocated depends on the past */
 
@@ -23,6 +31,8 @@
 #define SANITIZED 0
 #endif
 #define SPARE_BYTES_MAX 4194304 /* a collection frees about as much as the loaded app takes */
+
+_Static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
 
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
 {
@@ -45,29 +55,12 @@ uint64_t budget_cpu_ns(void)
     return (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
 }
 
-/* The table of all short strings is the first block of its size that a new VM requests. Keeps track of where it is. */
-static void note_strings(struct budget *budget, const void *block, void *grown, size_t size)
-{
-    bool first = !budget->L && !budget->strings && !block && size == STRINGS_AT_FIRST * sizeof(void *);
-    if (first || (block && block == budget->strings)) budget->strings = grown;
-}
-
 /* false: the system has no memory, or a test says so. */
 static bool has_memory(struct budget *budget, size_t before, size_t size)
 {
     if (size <= before) return true;
     if (budget->fail_in > 0 && --budget->fail_in == 0) budget->exhausted = true;
     return !budget->exhausted;
-}
-
-/* The table of all short strings may be larger than block_max. If it were refused, Lua would go on, but ask again and
- * again, with a full collection each time; and its size depends on past garbage. memory_max holds for it too. */
-static bool fits(struct budget *budget, const void *block, size_t before, size_t size)
-{
-    bool large = size > budget->block_max && !(block && block == budget->strings);
-    bool room = (budget->memory_used - before + size) / BETWEEN_TICKS <= budget->memory_max;
-    if (large || !room) budget->block_refused = large;
-    return !large && room;
 }
 
 /* Returns the bytes that it has freed. Leaves the generational mode until the next command. */
@@ -85,56 +78,90 @@ static void tidy(struct budget *budget)
 {
     while (budget->memory_used > TIDY_BYTES && collect(budget) > TIDY_BYTES) continue;
     lua_gc(budget->L, LUA_GCGEN, YOUNG_PERCENT, 0);
+    budget->had_large_block = false;
     budget->tidy_from = 2 * budget->memory_used + TIDY_BYTES;
 }
 
-/* Memory in use includes everything reachable, so if this is true on one node, it is true on every node. Nodes may
- * differ in whether they have to collect first, but not in the answer.
- *
- * A collection frees only half of the call frames, and of the table of short strings, that earlier commands have left.
- * So it is repeated while the other half could be enough. */
-static bool is_full(struct budget *budget)
+/* ---- ticks ---- */
+
+/* Only the census decides. A small memory_used proves that the census would find too little, and so saves its time. A
+ * node whose past makes memory_used large takes longer, and gives the same answer. */
+static bool holds_too_much(lua_State *L, struct budget *budget)
 {
-    for (uint64_t freed = UINT64_MAX; budget->memory_used > budget->memory_max;) {
-        if (freed < budget->memory_used - budget->memory_max) return true;
-        freed = collect(budget);
-    }
-    return false;
+    uint64_t kept = budget->kept_bytes ? budget->kept_bytes(L) : 0;
+    if (kept > budget->memory_max) return true;
+    uint64_t room = budget->memory_max - kept;
+    if (census_bytes_bound(budget->memory_used) > room) collect(budget);
+    return census_bytes_bound(budget->memory_used) > room && census_exceeds(L, room);
 }
 
-/* The error's position is on top. */
+/* The census takes a time that grows with the square of the depth, so in a deep recursion it is made less often. */
+static bool is_census_due(lua_State *L, const struct budget *budget)
+{
+    lua_Debug frame;
+    if (budget->unjudged < budget->memory_max / CENSUS_BYTES) return false;
+    return !lua_getstack(L, (int)fmin(sqrt((double)budget->unjudged * CENSUS_CALLS), CALLS_MAX), &frame);
+}
+
+/* true proves that the stack has fewer than SLOTS_MAX slots. */
+static bool is_shallow(lua_State *L)
+{
+    lua_Debug frame;
+    for (int level = 0; lua_getstack(L, level, &frame); level++) {
+        if (level == SHALLOW_CALLS) return false;
+        if (!lua_getlocal(L, &frame, SLOTS_MAX / SHALLOW_CALLS)) continue;
+        lua_pop(L, 1);
+        return false;
+    }
+    return true;
+}
+
+/* Only the count of slots decides. The room on Lua's stack depends on the past, but by less than SLOTS_SLACK. So it
+ * saves the count wherever the answer is clear. */
+static bool is_too_deep(lua_State *L, const struct budget *budget)
+{
+    lua_Debug frame;
+    if (lua_getstack(L, CALLS_MAX, &frame)) return true;
+    if (!budget->had_large_block || is_shallow(L)) return false;
+    if (lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX + SLOTS_SLACK)) return false;
+    return !lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX - SLOTS_SLACK) || census_slots(L) > SLOTS_MAX;
+}
+
+/* Takes the steps of one tick, and returns why the command must end. */
+static enum budget_stop judge(lua_State *L, struct budget *budget)
+{
+    budget->steps_left -= STEPS_PER_TICK;
+    budget->slice_left -= STEPS_PER_TICK;
+    budget->unjudged += STEPS_PER_TICK + budget->charged;
+    budget->charged = 0;
+    if (budget->steps_left < 0) return BUDGET_STEPS;
+    if (is_too_deep(L, budget)) return BUDGET_STACK;
+    if (!is_census_due(L, budget)) return BUDGET_RUNS;
+    budget->unjudged = 0;
+    return holds_too_much(L, budget) ? BUDGET_MEMORY : BUDGET_RUNS;
+}
+
+/* The error's position is on top. Other reasons than these two get their text from fsm_failure_text. */
 static int raise_spent(lua_State *L, const struct budget *budget)
 {
-    lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
-                    (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),
-                    budget->in_script ? "a fifth of " : "", budget->whose);
+    if (budget->stop == BUDGET_STACK)
+        lua_pushfstring(L, "stack overflow: more than %d nested calls, or %d values in their variables: is there an "
+                           "endless recursion?", CALLS_MAX, SLOTS_MAX);
+    else
+        lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
+                        (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),
+                        budget->in_script ? "a fifth of " : "", budget->whose);
     lua_concat(L, 2);
     return lua_error(L);
-}
-
-/* false: the command ends. */
-static bool take_tick(struct budget *budget, int64_t steps)
-{
-    if (budget->stop != BUDGET_RUNS) return false;
-    budget->steps_left -= steps;
-    budget->slice_left -= steps;
-    if (budget->steps_left < 0)
-        budget->stop = BUDGET_STEPS;
-    else if (is_full(budget))
-        budget->stop = BUDGET_MEMORY;
-    return budget->stop == BUDGET_RUNS;
-}
-
-static bool slice_ends(lua_State *L, const struct budget *budget)
-{
-    return budget->sliced && budget->slice_left <= 0 && lua_isyieldable(L);
 }
 
 static void tick(lua_State *L, lua_Debug *where)
 {
     struct budget *budget = budget_of(L);
-    if (take_tick(budget, STEPS_PER_TICK)) {
-        if (slice_ends(L, budget)) lua_yield(L, 0);
+    if (budget->stop == BUDGET_RUNS) budget->stop = judge(L, budget);
+    if (budget->stop == BUDGET_RUNS) {
+        if (lua_gethookcount(L) != STEPS_PER_TICK) lua_sethook(L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
+        if (budget->sliced && budget->slice_left <= 0 && lua_isyieldable(L)) lua_yield(L, 0);
         return;
     }
     lua_sethook(L, tick, LUA_MASKCOUNT, 1);
@@ -143,17 +170,18 @@ static void tick(lua_State *L, lua_Debug *where)
     raise_spent(L, budget);
 }
 
-/* (0, what is left in the counter: at most 0) */
-int budget_tick(lua_State *L)
-{
-    struct budget *budget = budget_of(L);
-    if (!take_tick(budget, STEPS_PER_TICK - lua_tointeger(L, 2))) return budget_end(L, budget->stop);
-    return slice_ends(L, budget) ? lua_yield(L, 0) : 0;
-}
-
 void budget_interrupt(struct budget *budget)
 {
     lua_sethook(budget->L, tick, LUA_MASKCOUNT, 1);
+}
+
+/* Much charged work may have taken much memory or stack, so the next instruction ticks. */
+static void spend(struct budget *budget, uint64_t steps)
+{
+    bool was_little = budget->charged < CHARGED_MAX;
+    budget->steps_left -= (int64_t)steps;
+    budget->charged += steps;
+    if ((was_little && budget->charged >= CHARGED_MAX) || budget->steps_left < 0) budget_interrupt(budget);
 }
 
 /* ---- blocks: a command needs about the same ones as the command before it ---- */
@@ -211,7 +239,11 @@ static void *resize(struct budget *budget, void *block, size_t size)
 __attribute__((noinline)) static void *allocate(struct budget *budget, void *block, size_t old_size, size_t size)
 {
     size_t before = block ? old_size : 0;
-    if (size > before && !fits(budget, block, before, size)) return NULL;
+    bool is_string = !block && old_size == LUA_TSTRING;
+    if (is_string && size > budget->block_max) {
+        budget->block_refused = true;
+        return NULL;
+    }
     void *grown = has_memory(budget, before, size) ? resize(budget, block, size) : NULL;
     if (!grown) {
         budget->exhausted = true;
@@ -219,23 +251,19 @@ __attribute__((noinline)) static void *allocate(struct budget *budget, void *blo
         grown = block; /* Lua relies on shrinking to succeed */
     }
     budget->memory_used = budget->memory_used - before + size;
-    note_strings(budget, block, grown, size);
-    if (!block && old_size == LUA_TSTRING && size > SHORT_STRING_BYTES) {
-        budget->steps_left -= (int64_t)(size / BYTES_PER_STEP);
-        if (budget->steps_left < 0 && budget->L) budget_interrupt(budget);
-    }
+    if (!is_string && size >= LARGE_BYTES) budget->had_large_block = true;
+    if (is_string && size > SHORT_STRING_BYTES && budget->L && !budget->compiling) spend(budget, size / BYTES_PER_STEP);
     return grown;
 }
 
-/* Most blocks are new, too small to be charged, and far from all limits. They need no further call. */
+/* Most blocks are new, and too small to be charged. They need no further call. */
 void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
 {
     struct budget *budget = context;
     if (size == 0) return block ? release(budget, block, old_size) : NULL;
     size_t list = list_of(size);
     bool spare = !block && size <= SHORT_STRING_BYTES && list < SPARE_LISTS && budget->spare[list];
-    if (!spare || budget->memory_used + size > budget->memory_max || budget->fail_in > 0 || budget->exhausted)
-        return allocate(budget, block, old_size, size);
+    if (!spare || budget->fail_in > 0 || budget->exhausted) return allocate(budget, block, old_size, size);
     budget->memory_used += size;
     return take_spare(budget, list);
 }
@@ -248,43 +276,48 @@ enum budget_stop budget_memory_stop(const struct budget *budget)
     return budget->block_refused ? BUDGET_BLOCK : BUDGET_MEMORY;
 }
 
-static void fill_counter(const struct budget *budget)
+/* Returns between a half and all of the number of the caller's varargs; 0 for fewer than 16. */
+static uint64_t weigh_varargs(lua_State *L)
 {
-    lua_rawgeti(budget->L, LUA_REGISTRYINDEX, budget->counter);
-    lua_pushinteger(budget->L, STEPS_PER_TICK);
-    lua_setupvalue(budget->L, -2, 1);
-    lua_pop(budget->L, 1);
+    lua_Debug caller;
+    int count = 16;
+    lua_getstack(L, 1, &caller);
+    for (; lua_getlocal(L, &caller, -count); count *= 2) lua_pop(L, 1);
+    return count > 16 ? (uint64_t)count / 2 : 0;
+}
+
+int budget_event(lua_State *L)
+{
+    lua_Integer steps = lua_tointeger(L, 2);
+    budget_charge(L, steps == CHARGE_VARARGS ? weigh_varargs(L) : (uint64_t)steps);
+    return 0;
 }
 
 void budget_set_event(lua_State *L)
 {
-    lua_pushcfunction(L, budget_tick);
+    lua_pushcfunction(L, budget_event);
     lua_setfield(L, -2, "__eq");
 }
 
-void budget_open_counter(lua_State *L)
+void budget_open(lua_State *L)
 {
-    struct budget *budget = budget_of(L);
     lua_pushinteger(L, 0);
-    lua_getmetatable(L, -1);
+    lua_createtable(L, 0, 2);
     budget_set_event(L);
-    lua_pop(L, 2);
-    if (luaL_loadstring(L, "") != LUA_OK) lua_error(L);
-    budget->counter = luaL_ref(L, LUA_REGISTRYINDEX);
-    fill_counter(budget);
-    budget_pause(budget);
+    lua_setmetatable(L, -2);
+    lua_pop(L, 1);
 }
 
+/* Setting the hook also restarts Lua's count, so the ticks do not depend on the command before. */
 void budget_begin(struct budget *budget)
 {
     if (budget->memory_used >= budget->tidy_from) tidy(budget);
+    budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
+    budget->charged = budget->unjudged = 0;
     budget->stop = BUDGET_RUNS;
-    budget->block_refused = false;
-    if (budget_counts(budget))
-        fill_counter(budget);
-    else
-        lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
+    budget->block_refused = budget->compiling = false;
+    lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
 }
 
 void budget_slice(struct budget *budget, uint64_t steps)
@@ -323,10 +356,16 @@ void budget_charge_bytes(lua_State *L, uint64_t bytes)
     budget_charge(L, bytes / BYTES_PER_STEP);
 }
 
+void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size)
+{
+    if (luaL_bufflen(text) + size > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
+    budget_charge_bytes(L, size);
+}
+
 bool budget_take(struct budget *budget, uint64_t steps)
 {
     if (budget->steps_left < 0 || steps > (uint64_t)budget->steps_left) return false;
-    budget->steps_left -= (int64_t)steps;
+    spend(budget, steps);
     return true;
 }
 

@@ -1,25 +1,25 @@
 /*
- * The budget of one command or query: steps and memory, counted so that every node stops it at the same place.
+ * The budget of one command or query: steps, memory and stack, counted so that every node stops the command at the same
+ * instruction. "One verdict on every node" in the README of this folder explains why each count is the same everywhere.
  *
- * Steps: a tick takes about STEPS_PER_TICK. Compiled code ticks when it has used up its counter (bytecode.c); in a VM
- * without a counter, Lua's count hook ticks. C functions that work for long charge by the byte or the element. Every
- * string longer than a name is charged when its block is allocated, because no tick sees the bytes that `..` copies.
- * A spent budget raises in every further instruction until the outermost call has ended: a pcall cannot catch it.
+ * Steps: Lua's count hook ticks every STEPS_PER_TICK instructions. C functions that work for long charge by the byte or
+ * the element. Every string longer than a name is charged when its block is allocated, because no tick sees the bytes
+ * that `..` copies. A spent budget raises in every further instruction until the outermost call has ended: a pcall
+ * cannot catch it.
  *
- * Memory: all blocks of the VM come from budget_allocate, which refuses a block above block_max. At every tick, when
- * more than memory_max is in use, all garbage is collected, and the command ends if more is still in use: garbage of
- * earlier commands does not count. Between ticks twice as much may be in use; above that allocations fail (Lua then
- * collects and asks again before it gives up).
+ * Memory and stack: ticks judge them by a census of the command's values (census.h), never by what Lua has allocated.
+ * The allocator refuses only one thing: a string above block_max.
  *
  * The collector is generational, so it frees what the last commands have left while that is still in the processor's
  * cache. But in that mode Lua never shrinks a stack. So full collections are made in the other mode.
  *
- * All of this is the same on every node. One case is not: the system has no memory for a block within these limits.
- * Then the VM never gets memory again, and its caller must stop the node (`exhausted`), whatever the script did.
+ * If the system has no memory for a block, there is no verdict. The VM never gets memory again, and its caller must
+ * stop the node (`exhausted`), whatever the script did.
  */
 #ifndef MOONCLAVE_SCRIPT_BUDGET_H
 #define MOONCLAVE_SCRIPT_BUDGET_H
 
+#include <lauxlib.h>
 #include <lua.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -27,27 +27,35 @@
 
 #define STEPS_PER_TICK 1000
 #define BYTES_PER_STEP 8
-#define SPARE_LISTS    64 /* for blocks of up to about 1 KiB, in steps of 16 bytes */
+#define RESULTS_MAX    100000 /* values that a C function may return */
+#define SPARE_LISTS    64     /* for blocks of up to about 1 KiB, in steps of 16 bytes */
 
 /* STATE: the command adds more to the state than fits (fsm_failure.c) */
-enum budget_stop { BUDGET_RUNS, BUDGET_STEPS, BUDGET_MEMORY, BUDGET_BLOCK, BUDGET_STATE, BUDGET_EXHAUSTED };
+enum budget_stop {
+    BUDGET_RUNS, BUDGET_STEPS, BUDGET_STACK, BUDGET_MEMORY, BUDGET_BLOCK, BUDGET_STATE, BUDGET_EXHAUSTED
+};
 
 struct budget {
     lua_State *L;
     bool lua51;            /* a script in Lua 5.1 runs (lua51.h) */
     int frozen;            /* the set of frozen.c, in the registry; 0: there is none yet */
-    int counter;           /* the same for a function whose upvalue has the steps until the next tick */
     uint64_t steps_max, memory_max, block_max;
     const char *whose; /* the first word of their settings' names: "command" */
+    /* Bytes that the VM's owner keeps for the command until it ends; null: none. */
+    uint64_t (*kept_bytes)(lua_State *L);
+    uint64_t commands; /* that have begun in this VM */
     int64_t steps_left;
+    uint64_t charged;   /* steps that were charged since the last tick */
+    uint64_t unjudged;  /* steps since memory was judged */
     int64_t slice_left; /* steps until a sliced coroutine yields */
     bool sliced;
-    bool in_script; /* budget_begin_script */
-    uint64_t memory_used;
+    bool in_script;        /* budget_begin_script */
+    bool compiling;        /* strings are not charged (bytecode.c) */
+    uint64_t memory_used;  /* by all blocks of the VM; it differs between nodes */
+    bool had_large_block;  /* since the last cleanup: Lua's stack may be large */
     uint64_t tidy_from;    /* of memory_used: the next command begins with a full collection */
     enum budget_stop stop; /* why the command was ended */
-    bool block_refused;    /* the last refused block was above block_max */
-    void *strings;         /* Lua's table of all short strings */
+    bool block_refused;    /* a string was above block_max */
     bool exhausted;        /* the system had no memory; stays true */
     uint64_t fail_in;      /* for tests: the system refuses this allocation, counted from now; 0: none */
     void *spare[SPARE_LISTS]; /* freed blocks by size, kept for the next commands; each begins with the next one */
@@ -70,14 +78,11 @@ void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a
 uint64_t budget_cpu_ns(void); /* processor time of this thread */
 
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
-/* Code that is loaded from now on counts its own steps; there must be no other. Call it after frozen_open. */
-void budget_open_counter(lua_State *L);
-void budget_set_event(lua_State *L); /* what such code calls, into the metatable of numbers on top */
-int budget_tick(lua_State *L);       /* ... which is this */
-static inline bool budget_counts(const struct budget *budget)
-{
-    return budget->counter != 0;
-}
+/* Gives numbers a metatable with the event that compiled code calls (bytecode.c). Call it before code is loaded. */
+void budget_open(lua_State *L);
+int budget_event(lua_State *L);      /* that event: (0, steps or CHARGE_VARARGS) */
+#define CHARGE_VARARGS 0             /* charges for the caller's `...` */
+void budget_set_event(lua_State *L); /* puts it into the metatable on top */
 void budget_begin(struct budget *budget); /* a new command, with the full budget */
 /* For a coroutine: a tick yields after about `steps`, as soon as Lua can. */
 void budget_slice(struct budget *budget, uint64_t steps);
@@ -86,12 +91,14 @@ void budget_slice(struct budget *budget, uint64_t steps);
 int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
 void budget_pause(struct budget *budget);     /* between commands: removes the hook */
-void budget_interrupt(struct budget *budget); /* no steps are left: the next instruction raises */
+void budget_interrupt(struct budget *budget); /* the next instruction ticks */
 
 /* Takes steps; raises when too few are left. */
 void budget_charge(lua_State *L, uint64_t steps);
 void budget_charge_bytes(lua_State *L, uint64_t bytes);
-/* The same without raising. false: too few are left, and nothing was taken. */
+/* Call it before `size` bytes are added to a text: charges them, and raises if the text would exceed block_max. */
+void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
+/* Takes steps without raising. false: too few are left, and nothing was taken. */
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Why a call ended with LUA_ERRMEM. */
 enum budget_stop budget_memory_stop(const struct budget *budget);

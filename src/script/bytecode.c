@@ -10,8 +10,11 @@
  *
  * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
  *
- * Counting: every function gets one more upvalue, the counter of budget.h. It takes steps from it when
- * it begins, and before each jump back. Lua's count hook would instead slow down every instruction.
+ * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount of memory: `...`,
+ * a large constructor, and a closure with many upvalues. A call of the same kind charges for them first (budget.h).
+ *
+ * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's compiler leaves some
+ * active where their registers hold leftovers. Here their scopes are made exact.
  */
 #include "script/bytecode.h"
 
@@ -27,17 +30,17 @@ _Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 
 enum {
     MOVE = 0, LOADI = 1, LOADF = 2, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, GETTABLE = 12,
-    SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, ADDI = 21, MODK = 25, MOD = 37, BAND = 41,
-    BXOR = 43, MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, JMP = 56, EQ = 57, EQK = 60, GTI = 64,
-    TESTSET = 67, RETURN = 70, RETURN1 = 72, FORLOOP = 73, FORPREP = 74, TFORPREP = 75, TFORCALL = 76, TFORLOOP = 77,
-    VARARG = 80, VARARGPREP = 81, EXTRAARG = 82,
+    SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, MODK = 25, MOD = 37, BAND = 41, BXOR = 43,
+    MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, TBC = 55, JMP = 56, EQ = 57, EQK = 60, FORLOOP = 73,
+    FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, CLOSURE = 79, VARARG = 80, EXTRAARG = 82,
 };
 
 #define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
+#define HEAD_BYTES_MAX 14      /* of a function without debug information, up to its number of registers */
 #define JUMP_ZERO     0xffffff /* signed operands are stored with these added */
 #define LOADI_ZERO    0xffff
 #define SMALL_ZERO    0x7f
-#define UPVALUES_MAX  255
+#define FREE_SLOTS    8 /* of a constructor or a closure: so few are not charged */
 #define LOOP_MAX      0x1ffff
 #define METHOD_GC     2u
 #define METHOD_MODE   3u
@@ -51,26 +54,24 @@ struct instruction {
     int locals;  /* the registers from this one on are temporary */
     int reached; /* 1 + the first instruction that jumps here; 0: none does */
     int place;   /* in the new code: of what is put before it, if anything is */
-    int depth;   /* instructions on the longest way here that no loop has paid for */
-    int steps;   /* taken from the counter before it */
     bool guarded;
 };
 
 struct function {
     struct slice head, constants, upvalues; /* copied as they are; an upvalue has three bytes */
     struct buffer inner;                    /* the functions within, already changed, and their number */
+    struct buffer captures;                 /* for each function within, a byte: the number of its upvalues */
     const uint8_t *locals, *end;            /* the names of its variables */
     struct instruction *code;               /* one more than count */
-    int count, line, registers, counter;    /* the last is the number of its upvalues */
-    int steps;                              /* taken from the counter when it begins */
+    int count, line, registers;
+    int last;             /* the RETURN that ends its source; only detours follow */
     bool has_long_string; /* among its constants; a short one is compared by its address */
 };
 
 struct pass {
     const uint8_t *at;
-    bool guards, counts, lua51;
+    bool guards, lua51;
     int too_long; /* the line of a loop that has no room for guards; 0: none */
-    int too_wide; /* the same of a function that has none for the counter */
 };
 
 static int op_of(struct instruction i) { return i.word & 0x7f; }
@@ -145,31 +146,38 @@ static void read_debug(const uint8_t **at, struct function *f)
     f->end = *at;
 }
 
+/* Reads the head of a function, and its first line. Returns the number of its registers, which ends the head. */
+static int read_head(const uint8_t **at, int *line)
+{
+    read_string(at);
+    *line = read_number(at);
+    read_number(at);
+    *at += 2;
+    return *(*at)++;
+}
+
 static void write_number(struct buffer *out, int number);
-static void change_function(struct pass *pass, int outer_counter, struct buffer *out);
+static uint8_t change_function(struct pass *pass, struct buffer *out);
 
 static struct function read_function(struct pass *pass)
 {
     struct function f = {0};
     const uint8_t **at = &pass->at, *start = *at;
-    read_string(at);
-    f.line = read_number(at);
-    read_number(at);
-    *at += 2;
-    f.head = since(start, *at);
-    f.registers = *(*at)++;
+    f.registers = read_head(at, &f.line);
+    f.head = since(start, *at - 1);
     f.count = read_number(at);
+    f.last = f.count - 1;
     f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
     for (int pc = 0; pc < f.count; pc++, *at += 4) memcpy(&f.code[pc].word, *at, 4);
     start = *at;
     f.has_long_string = skip_constants(at);
     f.constants = since(start, *at);
-    f.counter = read_number(at);
-    f.upvalues = slice_of(*at, 3 * (size_t)f.counter);
+    size_t upvalues = (size_t)read_number(at);
+    f.upvalues = slice_of(*at, 3 * upvalues);
     *at += f.upvalues.size;
     int inner = read_number(at);
     write_number(&f.inner, inner);
-    for (; inner > 0; inner--) change_function(pass, f.counter, &f.inner);
+    for (; inner > 0; inner--) buffer_append_byte(&f.captures, change_function(pass, &f.inner));
     read_debug(at, &f);
     return f;
 }
@@ -178,6 +186,7 @@ static void function_deinit(struct function *f)
 {
     memory_free(f->code);
     buffer_deinit(&f->inner);
+    buffer_deinit(&f->captures);
 }
 
 /* ---- repairs ---- */
@@ -236,6 +245,39 @@ static void repair(struct function *f)
     }
 }
 
+/* ---- scopes ---- */
+
+static uint32_t jump(int from, int to)
+{
+    return JMP | (uint32_t)(JUMP_ZERO + to - from - 1) << 7;
+}
+
+/* A `goto` that leads back closes variables while they are still active, and the frame of a __close overwrites them.
+ * So its CLOSE and JMP move to the end of the function, where no variable is active. */
+static void add_detours(struct function *f)
+{
+    bool calls_close = false;
+    for (int pc = 0; pc < f->last; pc++) {
+        struct instruction close = f->code[pc];
+        calls_close = calls_close || op_of(close) == TBC || op_of(close) == TFORPREP;
+        if (!calls_close || op_of(close) != CLOSE || op_of(f->code[pc + 1]) != JMP) continue;
+        int target = target_of(f->code, pc + 1);
+        if (target > pc || a_of(close) >= f->code[pc + 1].locals) continue;
+        f->code = memory_resize(f->code, (size_t)f->count + 3, sizeof *f->code);
+        f->code[pc].word = jump(pc, f->count);
+        f->code[f->count] = (struct instruction){.word = close.word, .line = close.line};
+        f->code[f->count + 1] = (struct instruction){.word = jump(f->count + 1, target), .line = close.line};
+        f->code[f->count += 2] = (struct instruction){0};
+    }
+}
+
+/* A `goto` may skip the declaration of a variable, and land on the CLOSE or the last RETURN at the end of its scope. */
+static int scope_end(const struct function *f, int first, int end)
+{
+    while (first > 0 && end > first && (op_of(f->code[end - 1]) == CLOSE || end - 1 == f->last)) end--;
+    return end;
+}
+
 /* ---- guards ---- */
 
 /* A table needs no guard while its constructor runs: it cannot have a metatable yet. */
@@ -273,56 +315,28 @@ static void write_guard(struct buffer *out, struct instruction write, uint32_t s
     write_call(out, load, spare, METHOD_MODE, is_upvalue);
 }
 
-/* ---- counting ---- */
+/* ---- charges ---- */
 
-static void deepen(struct instruction *to, int depth)
+/* The slots that the instruction at pc allocates, if it makes a table or a closure. */
+static int slots_of(const struct function *f, int pc)
 {
-    if (to->depth < depth) to->depth = depth;
+    struct instruction now = f->code[pc];
+    if (op_of(now) == CLOSURE) return f->captures.data[now.word >> 15];
+    if (op_of(now) != NEWTABLE) return 0;
+    int high = now.word >> 15 & 1 ? (int)(f->code[pc + 1].word >> 7) : 0; /* in units of 256 */
+    return (b_of(now) > 0 ? 1 << (b_of(now) - 1) : 0) + c_of(now) + high * 256;
 }
 
-/* A call pays for the greatest depth in its function. Before a jump back, the code pays for the difference to the depth
- * of its target. Every other instruction leads deeper, so no more are run than are paid for.
- * Call it after place_code: guards and the calls of Lua 5.1 are paid for, too. */
-static void find_steps(struct function *f, bool lua51)
+static void write_charge_of(const struct function *f, int steps, struct buffer *out)
 {
-    struct instruction *code = f->code;
-    for (int pc = 0; pc < f->count; pc++) {
-        int op = op_of(code[pc]), next = op_of(code[pc + 1]), depth = code[pc].depth;
-        bool is_pair = (op >= EQ && op <= TESTSET) || op == TFORCALL; /* Lua runs it and the next jump as one */
-        int target = target_of(code, pc + is_pair);
-        depth += code[pc + 1].place - code[pc].place;
-        if (depth > f->steps) f->steps = depth;
-        if (target >= 0 && target <= pc) {
-            code[pc].steps = depth > code[target].depth ? depth - code[target].depth : 1;
-            depth -= code[pc].steps;
-        }
-        if (target > pc) deepen(&code[target], depth);
-        if (op == JMP || (op >= RETURN && op <= RETURN1)) continue;
-        bool skips = next >= MMBIN && next <= MMBINK && !(lua51 && (op == MOD || op == MODK)); /* for numbers */
-        pc += is_pair || skips || next == EXTRAARG;
-        deepen(&code[pc + 1], depth);
-    }
+    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + steps) << 15, (uint32_t)f->registers, METHOD_EQ, 0);
 }
 
-/* counter = counter - steps. When it is not positive, __eq of numbers gets it, and it is filled again. Steps that would
- * always empty it go past it. */
-static void write_count(const struct function *f, int steps, struct buffer *out)
+static void write_charge(const struct function *f, int pc, struct buffer *out)
 {
-    const uint32_t spare = (uint32_t)f->registers, a = spare << 7, b = spare << 16, if_true = 1 << 15;
-    const uint32_t counter = (uint32_t)f->counter << 16, full = LOADI_ZERO + STEPS_PER_TICK;
-    for (int part; steps > STEPS_PER_TICK; steps -= part) {
-        part = steps < LOADI_ZERO ? steps : LOADI_ZERO;
-        write_call(out, LOADI | (full - (uint32_t)part) << 15, spare, METHOD_EQ, 0);
-    }
-    if (steps == 0) return;
-    buffer_append(out, &(uint32_t){GETUPVAL | a | counter}, 4);
-    for (; steps > 0; steps -= SMALL_ZERO) { /* an addition skips the next instruction */
-        uint32_t minus = (uint32_t)(steps < SMALL_ZERO ? SMALL_ZERO - steps : 0);
-        buffer_append(out, (uint32_t[]){ADDI | a | b | minus << 24, MOVE | a | b}, 8);
-    }
-    buffer_append(out, (uint32_t[]){GTI | a | if_true | SMALL_ZERO << 16, JMP | (JUMP_ZERO + 3u) << 7}, 8);
-    write_call(out, MOVE | b, spare, METHOD_EQ, 0);
-    buffer_append(out, (uint32_t[]){LOADI | a | full << 15, SETUPVAL | a | counter}, 8);
+    if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0) write_charge_of(f, CHARGE_VARARGS, out);
+    for (int slots = slots_of(f, pc); slots > FREE_SLOTS; slots -= LOADI_ZERO)
+        write_charge_of(f, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
 }
 
 /* ---- Lua 5.1 ---- */
@@ -343,7 +357,6 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
     bool compares = op == EQK ? f->has_long_string : op >= EQ && op < EQK;
     for (int i = op == FORPREP ? 3 : compares; i > 0; i--)
         write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
-    if (op == VARARG) write_call(out, LOADI, (uint32_t)f->registers, METHOD_GC, EVENT_VARARGS);
     if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */
     if (op == LEN)
         write_event(out, EVENT_LENGTH, b_of(now), a);
@@ -372,26 +385,17 @@ static void write_number(struct buffer *out, int number)
 static void write_instruction(const struct pass *pass, const struct function *f, int pc, uint32_t word,
                               struct buffer *out)
 {
-    write_count(f, f->code[pc].steps, out);
+    write_charge(f, pc, out);
     if (f->code[pc].guarded) write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (pass->lua51)
         write_51(f, pc, word, out);
     else
         buffer_append(out, &word, sizeof word);
-    if (op_of(f->code[pc]) == VARARGPREP) write_count(f, f->steps, out);
-}
-
-/* No jump leads here. */
-static void write_beginning(const struct function *f, struct buffer *out)
-{
-    if (op_of(f->code[0]) != VARARGPREP) write_count(f, f->steps, out);
 }
 
 static void place_code(const struct pass *pass, struct function *f)
 {
     struct buffer words = {0};
-    write_beginning(f, &words);
-    f->code[0].place = (int)(words.size / 4);
     for (int pc = 0; pc < f->count; pc++) {
         write_instruction(pass, f, pc, f->code[pc].word, &words);
         f->code[pc + 1].place = (int)(words.size / 4);
@@ -403,15 +407,13 @@ static void write_code(struct pass *pass, const struct function *f, struct buffe
 {
     const struct instruction *code = f->code;
     write_number(out, code[f->count].place);
-    write_beginning(f, out);
     for (int pc = 0; pc < f->count; pc++) {
         uint32_t word = code[pc].word;
         int target = target_of(code, pc), next = code[pc + 1].place;
         if (op_of(code[pc]) == JMP) {
             word = JMP | (uint32_t)(JUMP_ZERO + code[target].place - next) << 7;
         } else if (target >= 0) {
-            /* The beginning of a `for` must point at the very instruction, not at the count before it. */
-            uint32_t far = (uint32_t)(target > pc ? code[target + 1].place - 1 - next : next - code[target].place);
+            uint32_t far = (uint32_t)abs(code[target].place - next);
             if (far > LOOP_MAX) pass->too_long = code[pc].line;
             word = (word & 0x7fff) | far << 15;
         }
@@ -440,7 +442,7 @@ static void write_constants_51(struct slice constants, struct buffer *out)
     buffer_append_slice(out, since(written, constants.data + constants.size));
 }
 
-static void write_debug(const struct function *f, bool counts, struct buffer *out)
+static void write_debug(const struct function *f, struct buffer *out)
 {
     struct buffer absolute = {0};
     int count = 0, line = f->line;
@@ -462,27 +464,23 @@ static void write_debug(const struct function *f, bool counts, struct buffer *ou
     const uint8_t *at = f->locals;
     for (write_number(out, count = read_number(&at)); count > 0; count--) {
         buffer_append_slice(out, read_string(&at));
-        int first = read_number(&at);
-        write_number(out, first > 0 ? f->code[first].place : 0); /* Lua names the parameters by that 0 */
-        write_number(out, f->code[read_number(&at)].place);
+        int first = read_number(&at), end = read_number(&at);
+        write_number(out, f->code[first].place);
+        write_number(out, f->code[scope_end(f, first, end)].place);
     }
-    write_number(out, read_number(&at) + counts);
     buffer_append_slice(out, since(at, f->end));
-    if (counts) write_number(out, 0); /* the counter has no name */
 }
 
-static void change_function(struct pass *pass, int outer_counter, struct buffer *out)
+/* Returns the number of its upvalues. */
+static uint8_t change_function(struct pass *pass, struct buffer *out)
 {
     struct function f = read_function(pass);
+    uint8_t upvalues = (uint8_t)(f.upvalues.size / 3);
     repair(&f);
+    add_detours(&f);
     find_targets(&f);
     if (pass->guards) find_guarded(&f);
     place_code(pass, &f);
-    if (pass->counts) {
-        find_steps(&f, pass->lua51);
-        place_code(pass, &f);
-    }
-    if (pass->counts && f.counter == UPVALUES_MAX) pass->too_wide = f.line;
     if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);
     write_byte(out, f.registers + 1); /* the compiler uses at most 254 */
@@ -491,12 +489,12 @@ static void change_function(struct pass *pass, int outer_counter, struct buffer 
         write_constants_51(f.constants, out);
     else
         buffer_append_slice(out, f.constants);
-    write_number(out, f.counter + pass->counts);
+    write_number(out, upvalues);
     buffer_append_slice(out, f.upvalues);
-    if (pass->counts) buffer_append(out, (uint8_t[]){false, (uint8_t)outer_counter, 0}, 3);
     buffer_append_slice(out, buffer_slice(&f.inner));
-    write_debug(&f, pass->counts, out);
+    write_debug(&f, out);
     function_deinit(&f);
+    return upvalues;
 }
 
 /* ---- chunks: nothing raises while a buffer is held ---- */
@@ -516,48 +514,67 @@ static bool change(lua_State *L, struct pass pass, const char *name, struct buff
     lua_pop(L, 1);
     pass.at = dump.data + HEADER_BYTES;
     buffer_append(out, dump.data, HEADER_BYTES);
-    out->data[out->size - 1] = (uint8_t)(1 + pass.counts); /* the upvalues of the chunk */
-    change_function(&pass, 0, out);
+    change_function(&pass, out);
     buffer_deinit(&dump);
-    if (!pass.too_long && !pass.too_wide) return true;
+    if (!pass.too_long) return true;
     buffer_deinit(out);
-    lua_pushfstring(L, pass.too_long ? "%s:%d: this block is too long: move parts of it into functions"
-                                     : "%s:%d: this function has 255 upvalues: put some of them into a table",
-                    *name == '@' ? name + 1 : "load", pass.too_long ? pass.too_long : pass.too_wide);
+    lua_pushfstring(L, "%s:%d: this block is too long: move parts of it into functions",
+                    *name == '@' ? name + 1 : "load", pass.too_long);
     return false;
+}
+
+/* The caller has charged for the text. Its strings are not charged again: Lua may find the name in a cache, and a
+ * script in Lua 5.1 is not loaded at all if it is in the cache of lua51_source.c. */
+static int load(lua_State *L, struct slice chunk, const char *name, const char *mode)
+{
+    budget_of(L)->compiling = true;
+    int status = luaL_loadbufferx(L, (const char *)chunk.data, chunk.size, name, mode);
+    budget_of(L)->compiling = false;
+    return status;
 }
 
 int bytecode_undump(lua_State *L, struct slice dump, const char *name)
 {
-    int status = luaL_loadbufferx(L, (const char *)dump.data, dump.size, name, "b");
-    if (status != LUA_OK || !budget_counts(budget_of(L))) return status;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, budget_of(L)->counter);
-    lua_upvaluejoin(L, -2, 2, -1, 1);
-    lua_pop(L, 1);
-    return LUA_OK;
+    return load(L, dump, name, "b");
 }
 
 int bytecode_load(lua_State *L, struct slice text, const char *name)
 {
-    int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
+    int status = load(L, text, name, "t");
     if (status != LUA_OK) return status;
     struct buffer changed = {0};
     lua_pushinteger(L, 0);
-    bool guards = lua_getmetatable(L, -1);
+    bool guards = luaL_getmetafield(L, -1, "__mode") != LUA_TNIL;
     lua_pop(L, 1 + guards);
-    if (!change(L, (struct pass){.guards = guards, .counts = budget_counts(budget_of(L))}, name, &changed))
-        return LUA_ERRSYNTAX;
+    if (!change(L, (struct pass){.guards = guards}, name, &changed)) return LUA_ERRSYNTAX;
     status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);
     return status;
 }
 
-bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, bool counts, struct buffer *out)
+bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out)
 {
     int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
-    if (status == LUA_OK && change(L, (struct pass){.counts = counts, .lua51 = true}, name, out)) return true;
+    if (status == LUA_OK && change(L, (struct pass){.lua51 = true}, name, out)) return true;
     buffer_append_text(out, luaL_gsub(L, lua_tostring(L, -1), " <eof>", " '<eof>'"));
     return false;
+}
+
+/* Stops the dump after the head of its first function. */
+static int collect_head(lua_State *L, const void *bytes, size_t size, void *dump)
+{
+    collect(L, bytes, size, dump);
+    return ((const struct buffer *)dump)->size >= HEADER_BYTES + HEAD_BYTES_MAX;
+}
+
+int bytecode_registers(lua_State *L)
+{
+    struct buffer dump = {0};
+    lua_dump(L, collect_head, &dump, true);
+    const uint8_t *at = dump.data + HEADER_BYTES;
+    int registers = read_head(&at, &(int){0});
+    buffer_deinit(&dump);
+    return registers;
 }
 
 int bytecode_find_write(lua_State *L, int *upvalue)
@@ -570,7 +587,6 @@ int bytecode_find_write(lua_State *L, int *upvalue)
     for (int pc = 0; pc < f.count && line == 0; pc++) {
         int op = op_of(f.code[pc]), top = lua_gettop(L);
         if (op != SETUPVAL && op != SETTABUP) continue;
-        if (op == SETUPVAL && a_of(f.code[pc]) == f.registers - 1) continue; /* only a count uses that register */
         *upvalue = 1 + (op == SETUPVAL ? b_of(f.code[pc]) : a_of(f.code[pc]));
         lua_getupvalue(L, top, *upvalue);
         if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1))) line = f.code[pc].line;

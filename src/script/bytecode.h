@@ -6,26 +6,25 @@
 
 #include <lua.h>
 
-/* As luaL_loadbufferx for text, in a VM that has a budget. After frozen_open the code gets guards, and after
- * budget_open_counter it counts its steps. */
+/* As luaL_loadbufferx for text, in a VM that has a budget. After frozen_open the code gets guards. */
 int bytecode_load(lua_State *L, struct slice text, const char *name);
 int bytecode_undump(lua_State *L, struct slice dump, const char *name); /* the same for a dump that was changed here */
 /* The first line where the function on top assigns to an upvalue, or to a field of a plain table in one; 0: none. */
 int bytecode_find_write(lua_State *L, int *upvalue);
+int bytecode_registers(lua_State *L); /* the size of a frame of the Lua function on top, in slots */
 
 /* Code in Lua 5.1 calls a metamethod of numbers with one of these and a value (lua51_event). */
 #define BYTECODE_EVENT_NAME "__gc"
 enum bytecode_event {
-    EVENT_LENGTH,  /* in place of `#value` */
-    EVENT_WEIGH,   /* before an instruction whose time grows with the value, if that is a string */
-    EVENT_VARARGS, /* before `...` */
-    EVENT_TABLE,   /* after a table was made; plus 1 + log2 of the keys in its constructor, if it has any */
+    EVENT_LENGTH, /* in place of `#value` */
+    EVENT_WEIGH,  /* before an instruction whose time grows with the value, if that is a string */
+    EVENT_TABLE,  /* after a table was made; plus 1 + log2 of the keys in its constructor, if it has any */
 };
 /* These names mean something in Lua 5.4. They have a suffix in the text, which is taken off in the dump. */
 #define BYTECODE_NAMES       "goto, _ENV, close, const"
 #define BYTECODE_NAME_SUFFIX "_in_Lua_5_1"
 /* Appends the dump of a text from lua51_source.c; false: its syntax error. L needs no budget, and must not fail. */
-bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, bool counts, struct buffer *out);
+bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out);
 
 void frozen_open(lua_State *L); /* before the app loads */
 /* Freezes all that the app can reach. `module` is what fsm.lua returned. Raises if a command or query writes to it. */

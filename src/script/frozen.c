@@ -81,11 +81,10 @@ static int guard(lua_State *L)
 void frozen_open(lua_State *L)
 {
     lua_pushinteger(L, 0);
-    lua_createtable(L, 0, 1);
+    lua_getmetatable(L, -1);
     lua_pushcfunction(L, guard);
     lua_setfield(L, -2, "__mode");
-    lua_setmetatable(L, -2);
-    lua_pop(L, 1);
+    lua_pop(L, 2);
 }
 
 /* ---- freezing ---- */

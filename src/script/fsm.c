@@ -13,6 +13,7 @@
 #include "base/request.h"
 #include "script/bundle.h"
 #include "script/bytecode.h"
+#include "script/census.h"
 #include "script/numbers.h"
 #include "script/values.h"
 #include "state/readers.h"
@@ -97,13 +98,20 @@ static int open_vm(lua_State *L)
     return 0;
 }
 
+/* A handle stays until its command ends, even if no variable holds it any more. */
+static uint64_t handle_bytes(lua_State *L)
+{
+    return (uint64_t)fsm_of(L)->handle_count * CENSUS_HANDLE;
+}
+
 /* The VM's first blocks have no limits: no script runs yet. */
 static void open_fsm(struct fsm *fsm)
 {
     fsm_clear_names(fsm);
     fsm->state = state_new();
     fsm->constant.table = NULL;
-    fsm->budget = (struct budget){.whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX};
+    fsm->budget = (struct budget){
+        .whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX, .kept_bytes = handle_bytes};
     fsm->L = fsm->budget.L = lua_newstate(budget_allocate, &fsm->budget);
     assert(fsm->L);
     *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
@@ -322,6 +330,7 @@ static int run_named(lua_State *L)
         return refuse(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
     }
     fsm_push_table(fsm, state_root(fsm->state));
+    fsm_check_unpacked(L, call->arguments);
     const char *objection = fsm_push_declared_arguments(L, 2, call->arguments);
     if (objection) return refuse(call, ERROR_BAD_REQUEST, objection);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->context);

@@ -113,7 +113,8 @@ static struct state_table *build(struct builder *builder, int at, unsigned room)
     return NULL;
 }
 
-/* If value_encode_with finds no mistake, the value was too large. */
+/* The builder has stopped at the first problem that it met, and another node may have met another one first. So this
+ * function looks for each kind in turn: a mistake in the value, too many bytes, too many steps. */
 static _Noreturn void explain(lua_State *L, int at, unsigned depth)
 {
     struct fsm *fsm = fsm_of(L);
@@ -125,6 +126,10 @@ static _Noreturn void explain(lua_State *L, int at, unsigned depth)
     };
     buffer_clear(&fsm->scratch);
     value_encode_with(L, at, &fsm->scratch, &rules);
+    struct builder builder = {.L = L, .steps_max = UINT64_MAX, .bytes_max = fsm_growth_max(fsm)};
+    struct state_table *built = builder.bytes_max < UINT64_MAX ? build(&builder, at, VALUE_DEPTH_MAX) : NULL;
+    if (built) state_discard(built);
+    fsm_check_growth(L, builder.bytes);
     budget_end(L, BUDGET_STEPS);
     abort(); /* budget_end raises */
 }
@@ -139,7 +144,6 @@ struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
     };
     if (depth > VALUE_DEPTH_MAX) explain(L, at, depth);
     struct state_table *built = build(&builder, at, VALUE_DEPTH_MAX - depth + 1);
-    fsm_check_growth(L, builder.bytes);
     if (!built) explain(L, at, depth);
     budget_take(budget, builder.steps);
     return built;

@@ -1,7 +1,7 @@
 /*
  * The reply of a failed command: code, message, traceback. It must be the same on every node, so it has no addresses
- * and nothing in the order of a Lua table. When memory runs out it names no line, because the line may differ between
- * nodes.
+ * and nothing in the order of a Lua table. When memory runs out it names no line, because the line at which the census
+ * falls due may have nothing to do with the cause.
  */
 #include "script/fsm_internal.h"
 
@@ -24,7 +24,7 @@ int fsm_raise(lua_State *L, const char *text)
         lua_pushfstring(L, "%s:%d: %s", frame.short_src, frame.currentline, text);
         return lua_error(L);
     }
-    lua_pushstring(L, text);
+    lua_pushfstring(L, "%s", text); /* lua_pushstring has a cache, which would change the steps */
     return lua_error(L);
 }
 
@@ -33,11 +33,11 @@ int fsm_raise(lua_State *L, const char *text)
 static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
 {
     lua_getinfo(L, "Snlf", frame);
-    bool is_tick = lua_tocfunction(L, -1) == budget_tick;
+    bool is_charge = lua_tocfunction(L, -1) == budget_event;
     lua_pop(L, 1);
     bool is_guard = slice_equal(slice_text(frame->namewhat), slice_text("metamethod")) &&
                     slice_equal(slice_text(frame->name), slice_text("mode")); /* see bytecode.c */
-    if (is_guard || is_tick) return;
+    if (is_guard || is_charge) return;
     if (frame->currentline > 0)
         buffer_append_format(out, "\n%s:%d: in ", frame->short_src, frame->currentline);
     else
@@ -85,6 +85,7 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
     switch (budget->stop) {
     case BUDGET_RUNS:
     case BUDGET_STEPS:
+    case BUDGET_STACK:
         if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "message");
         if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "code");
         if (!message)
@@ -96,7 +97,7 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
                  "more than %" PRIu64 " bytes of memory (%s_memory_max)", budget->memory_max, budget->whose);
         break;
     case BUDGET_BLOCK:
-        snprintf(text, FSM_MESSAGE_MAX, "a string or table of more than %" PRIu64 " bytes (block_bytes_max)",
+        snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)",
                  budget->block_max);
         break;
     case BUDGET_STATE:
@@ -121,7 +122,7 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
 {
     char text[FSM_MESSAGE_MAX];
     fsm_failure_text(fsm, text);
-    bool traced = fsm->budget.stop <= BUDGET_STEPS && fsm->traceback.size > 0;
+    bool traced = fsm->budget.stop <= BUDGET_STACK && fsm->traceback.size > 0;
     struct mp_map map = mp_map_begin(reply);
     mp_put_text(&map, "code", error_name(ERROR_COMMAND_FAILED));
     mp_write_string(mp_put(&map, "message"), slice_of(text, utf8_cut(slice_text(text), FSM_MESSAGE_MAX - 8)));

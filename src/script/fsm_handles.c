@@ -7,7 +7,7 @@
  * table of the state.
  *
  * Handles are numbered from 1. The number is stored in the Lua value, and as the tag of the table. The anchors map the
- * number back to the Lua value, in pages, because no Lua table may be larger than block_bytes_max.
+ * number back to the Lua value, in pages.
  */
 #include "script/fsm_internal.h"
 

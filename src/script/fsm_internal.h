@@ -13,6 +13,7 @@
  *   fsm_state.c      reading, writing and walking those tables
  *   fsm_assign.c     Lua values into the tree
  *   fsm_links.c      one table in several places of the state
+ *   fsm_extent.c     the size of a value before it is made in Lua: arguments, and copy(t)
  *   fsm_timers.c     timers, and the queue of what is due
  *   fsm_expiry.c     keys that expire
  *   sandbox.c        the globals and libraries of a state machine; hints for what is missing
@@ -21,7 +22,8 @@
  *   strings.c        the string library; pattern.c its matcher
  *   bytecode.c       repairs and guards in compiled code
  *   frozen.c         no changes to what the app made while it loaded
- *   budget.c         steps and memory
+ *   budget.c         steps, memory and stack
+ *   census.c         what a command holds, counted by its values
  *   lua51*.c         scripts of clients, in Lua 5.1
  *
  * Every userdata that a script can hold is a handle. A Lua table can be a handle too, so a function that reads or
@@ -227,6 +229,10 @@ void fsm_delete(lua_State *L, struct state_table *table, struct state_key key);
  * it yields an empty table, which fsm_adopt turns into a link. */
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
 
+/* ---- fsm_extent.c: each ends the command if the value would take more than its memory limit ---- */
+void fsm_check_unpacked(lua_State *L, struct slice bytes); /* of one msgpack value */
+void fsm_check_copy(lua_State *L, int at); /* of a copy of the value; also raises if that is nested too deep */
+
 /* ---- fsm_timers.c ---- */
 enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID };
 void fsm_machine_timers(struct machine *machine); /* fills its part of the table */
@@ -268,6 +274,8 @@ void sandbox_table_functions(lua_State *L);
 void sandbox_string_functions(lua_State *L);
 /* Lua's own functions that work for long, with a charge. */
 void sandbox_charged_functions(lua_State *L, const char *library);
+/* For string.byte(s, i, j) and its like: raises if the bytes from i to j are more than `most`. */
+void sandbox_check_slice(lua_State *L, lua_Integer most);
 /* Lua's own functions of these names. `over`: wraps each, as its upvalue; null: does not. */
 void sandbox_keep(lua_State *L, const char *library, const char *const *names, lua_CFunction over);
 
@@ -276,6 +284,7 @@ void sandbox_seal(lua_State *L);
 bool sandbox_sealed(lua_State *L, int at); /* has the table at `at` such a metatable? */
 lua_Integer sandbox_push_keys(lua_State *L, int at); /* a sorted list, for a Lua table; returns its length */
 int sandbox_tostring(lua_State *L);
+int sandbox_log_text(lua_State *L); /* tostring, with a charge for the bytes that log(...) joins */
 int sandbox_random(lua_State *L);
 
 #endif

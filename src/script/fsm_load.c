@@ -168,8 +168,8 @@ int fsm_load_app(lua_State *L)
     bool found = bundle_file(fsm->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked */
     (void)found;
+    budget_open(L);
     frozen_open(L);
-    budget_open_counter(L);
     sandbox_run_file(L, "fsm.lua", source);
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;

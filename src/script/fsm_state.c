@@ -99,6 +99,7 @@ static void copy_value(lua_State *L, int at, int depth)
 int fsm_copy(lua_State *L)
 {
     luaL_checkany(L, 1);
+    fsm_check_copy(L, 1);
     copy_value(L, 1, 0);
     return 1;
 }
@@ -107,6 +108,7 @@ void fsm_make_plain(lua_State *L, int at)
 {
     if (!fsm_is_handle(L, at)) return;
     at = lua_absindex(L, at);
+    fsm_check_copy(L, at);
     copy_out(L, fsm_check_table(L, at), 0);
     lua_replace(L, at);
 }
@@ -117,6 +119,7 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     const struct fsm *fsm = fsm_of(L);
     struct state_table *table = fsm_check_table(L, at);
     if (fsm_check_handle(L, at)->has_links) {
+        fsm_check_copy(L, at);
         copy_out(L, table, depth);
         value_encode_with(L, -1, out, &(struct value_rules){.depth = depth, .bytes_max = fsm->budget.block_max});
         lua_pop(L, 1);

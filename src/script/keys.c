@@ -152,6 +152,7 @@ int ranges_unkey(lua_State *L)
     for (const char *part = lua_tostring(L, 1); *part;) {
         size_t size = strcspn(part, *part == '~' ? "!" : "!_");
         ranges_charge(L, PART_STEPS + size / BYTES_PER_STEP);
+        if (lua_gettop(L) > RESULTS_MAX) return luaL_error(L, "unkey: the key has too many parts");
         luaL_checkstack(L, LUA_MINSTACK, "the key has too many parts");
         (*part == '~' ? push_string : push_number)(L, part, size);
         part += size + (part[size] != '\0');

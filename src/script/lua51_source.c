@@ -6,7 +6,8 @@
  * The cache must not change any outcome, because its contents differ between nodes:
  * - A script is compiled in a Lua state of its own, so the command's budget and the depth of its stack play no part.
  * - A hit is charged the same steps as a miss. The compiled code is kept in C, outside of the budget.
- * - Functions that were loaded from there are kept in a weak table. The budget collects before it judges the memory.
+ * - Functions that were loaded from there are kept in a weak table. A command gets each of them only once: the census
+ *   would count the constants of two runs once after a hit, and twice after a miss.
  */
 #include "script/lua51.h"
 
@@ -19,7 +20,7 @@
 #define TEXT_BYTES_MAX  1048576
 #define CACHED_MAX      512
 #define CACHE_BYTES_MAX 16777216
-#define DUMP_GROWTH_MAX 16 /* a block of a loaded function is at most so many times as large as its dump */
+#define DUMP_GROWTH_MAX 2 /* the block of a long constant is at most so many times as large as the dump */
 
 /* ---- the text ---- */
 
@@ -143,6 +144,7 @@ struct compiled {
     struct buffer name, text;
     struct buffer dump; /* or the syntax error */
     uint64_t steps;
+    uint64_t command; /* that got the function from the weak table last, as the budget counts them */
     bool valid;
 };
 
@@ -182,11 +184,11 @@ void lua51_cache_open(lua_State *L)
 }
 
 /* Without steps, the compiler folds only the powers that are free. */
-static void compile(struct compiled *into, struct slice text, const char *name, bool counts)
+static void compile(struct compiled *into, struct slice text, const char *name)
 {
     struct heap heap = {0};
     struct budget none = {.L = lua_newstate(heap_allocate, &heap), .lua51 = true}, *outer = numbers_use(&none);
-    into->valid = bytecode_compile_51(none.L, text, name, counts, &into->dump);
+    into->valid = bytecode_compile_51(none.L, text, name, &into->dump);
     numbers_use(outer);
     lua_close(none.L);
 }
@@ -209,7 +211,7 @@ static struct compiled *find_or_compile(lua_State *L, struct slice text, const c
     if (cache->count == CACHED_MAX || cache->bytes > CACHE_BYTES_MAX) cache_clear(L);
     buffer_append_text(&new.name, name);
     buffer_append_slice(&new.text, text);
-    compile(&new, buffer_slice(rewritten), name, budget_counts(budget_of(L)));
+    compile(&new, buffer_slice(rewritten), name);
     cache->bytes += new.name.size + new.text.size + new.dump.size;
     cache->all[cache->count++] = new;
     lua_getiuservalue(L, -1, 1);
@@ -219,14 +221,9 @@ static struct compiled *find_or_compile(lua_State *L, struct slice text, const c
     return &cache->all[cache->count - 1];
 }
 
-/* Its long strings are not charged: a hit in the weak table allocates none. */
 static void push_function(lua_State *L, const struct compiled *compiled)
 {
-    struct budget *budget = budget_of(L);
-    int64_t steps = budget->steps_left;
-    budget->steps_left = INT64_MAX;
     int status = bytecode_undump(L, buffer_slice(&compiled->dump), "");
-    budget->steps_left = steps;
     budget_rethrow(L, status);
     if (status != LUA_OK) lua_error(L);
     lua51_get(L, SLOT_ENVIRONMENT);
@@ -241,9 +238,12 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared)
     }
     int at = lua_gettop(L) + 1;
     lua51_get(L, SLOT_CACHE);
-    const struct compiled *compiled = find_or_compile(L, text, name);
+    const struct budget *budget = budget_of(L);
+    struct compiled *compiled = find_or_compile(L, text, name);
     lua_Integer place = compiled - ((struct cache *)lua_touserdata(L, at))->all + 1;
-    shared = shared && compiled->dump.size * DUMP_GROWTH_MAX <= budget_of(L)->block_max;
+    shared = shared && compiled->command != budget->commands &&
+             compiled->dump.size * DUMP_GROWTH_MAX <= budget->block_max;
+    if (shared) compiled->command = budget->commands;
     lua_getiuservalue(L, at, 1);
     if (!compiled->valid) {
         value_push_text(L, buffer_slice(&compiled->dump));

@@ -23,7 +23,8 @@ static uint64_t check_unsigned(lua_State *L, int at)
 
 /* ---- the sandbox's functions ---- */
 
-/* Upvalues: the function, and a letter for each of its arguments: i for an integer. The letter + repeats an i. */
+/* Upvalues: the function; a letter for each of its arguments, where i is an integer and + repeats an i; and whether the
+ * function is `byte`. */
 static int adapted(lua_State *L)
 {
     const char *kinds = lua_tostring(L, lua_upvalueindex(2));
@@ -35,9 +36,9 @@ static int adapted(lua_State *L)
         lua_pushinteger(L, lua51_check_whole(L, at));
         lua_replace(L, at);
     }
+    if (lua_toboolean(L, lua_upvalueindex(3))) sandbox_check_slice(L, LUA51_VALUES_MAX);
     int results = lua_tocfunction(L, lua_upvalueindex(1))(L);
     budget_charge(L, (uint64_t)(count + results));
-    if (results > LUA51_VALUES_MAX) return luaL_error(L, "stack overflow (string slice too long)");
     luaL_checkstack(L, 1, NULL);
     for (int at = -results; at < 0; at++) {
         if (!lua_isinteger(L, at)) continue;
@@ -140,7 +141,8 @@ void lua51_string(lua_State *L)
     for (size_t i = 0; i < sizeof arguments / sizeof *arguments; i++) {
         lua_getfield(L, -1, arguments[i][0]);
         lua_pushstring(L, arguments[i][1]);
-        lua_pushcclosure(L, adapted, 2);
+        lua_pushboolean(L, strcmp(arguments[i][0], "byte") == 0);
+        lua_pushcclosure(L, adapted, 3);
         lua_setfield(L, -3, arguments[i][0]);
     }
     lua_pop(L, 1);

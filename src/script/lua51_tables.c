@@ -375,15 +375,6 @@ int lua51_next(lua_State *L)
 
 /* ---- what compiled code calls ---- */
 
-static void weigh_varargs(lua_State *L)
-{
-    lua_Debug caller;
-    int count = 16;
-    lua_getstack(L, 1, &caller);
-    for (; lua_getlocal(L, &caller, -count); count *= 2) lua_pop(L, 1);
-    budget_charge(L, (uint64_t)count / 16);
-}
-
 /* (event, value) */
 int lua51_event(lua_State *L)
 {
@@ -394,8 +385,6 @@ int lua51_event(lua_State *L)
         if (type == LUA_TSTRING) return lua51_push_whole(L, (int64_t)lua_rawlen(L, 2));
         if (type == LUA_TTABLE) return lua51_push_whole(L, lua51_length(L, 2));
         return luaL_error(L, "attempt to get length of a %s value", luaL_typename(L, 2));
-    } else if (event == EVENT_VARARGS) {
-        weigh_varargs(L);
     } else if (event == EVENT_TABLE) {
         lua51_get(L, SLOT_BLANK);
         lua_setmetatable(L, 2);

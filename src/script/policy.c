@@ -41,7 +41,7 @@ static inline struct policy_vm *policy_vm_of(lua_State *L)
 static int base_log(lua_State *L)
 {
     const struct policy_vm *vm = policy_vm_of(L);
-    const char *text = value_join(L, sandbox_tostring);
+    const char *text = value_join(L, sandbox_log_text);
     if (vm->log) vm->log(vm->log_context, text);
     return 0;
 }
@@ -77,6 +77,7 @@ static int open_vm(lua_State *L)
 {
     static const luaL_Reg own[] = {{"log", base_log}, {"require", base_require}, {NULL, NULL}};
     struct policy_vm *vm = policy_vm_of(L);
+    budget_open(L);
     library_open_pure(L, true);
     if (luaL_dostring(L, "dofile, loadfile, collectgarbage, print, warn = nil "
                          "math.random, math.randomseed, string.dump = nil") != LUA_OK) return lua_error(L);
@@ -159,7 +160,7 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
         const char *end = strstr(text, ": more than");
         error_set(error, ERROR_SCRIPT, "%.*s: more than %d steps: is there an endless loop?",
                   (int)(end ? end - text : (long)strlen(text)), text, STEPS_MAX);
-    } else if (stop != BUDGET_RUNS) {
+    } else if (stop != BUDGET_RUNS && stop != BUDGET_STACK) {
         error_set(error, ERROR_SCRIPT, "%s: it uses more than %d MiB of memory", OWN_FILE, (int)(MEMORY_MAX >> 20));
     } else {
         error_set(error, ERROR_SCRIPT, "%s", text);

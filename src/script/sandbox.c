@@ -63,6 +63,24 @@ static int charged(lua_State *L)
     return results;
 }
 
+void sandbox_check_slice(lua_State *L, lua_Integer most)
+{
+    if (lua_type(L, 1) != LUA_TSTRING || lua_rawlen(L, 1) <= (lua_Unsigned)most) return;
+    lua_Integer size = (lua_Integer)lua_rawlen(L, 1);
+    lua_Integer first = luaL_optinteger(L, 2, 1), last = luaL_optinteger(L, 3, first);
+    if (first < 0) first += size + 1;
+    if (last < 0) last += size + 1;
+    if (first < 1) first = 1;
+    if (last > size) last = size;
+    if (last >= first && last - first >= most) luaL_error(L, "stack overflow (string slice too long)");
+}
+
+static int charged_slice(lua_State *L)
+{
+    sandbox_check_slice(L, RESULTS_MAX);
+    return charged(L);
+}
+
 void sandbox_keep(lua_State *L, const char *library, const char *const *names, lua_CFunction over)
 {
     lua_getfield(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
@@ -78,8 +96,9 @@ void sandbox_keep(lua_State *L, const char *library, const char *const *names, l
 
 void sandbox_charged_functions(lua_State *L, const char *library)
 {
-    static const char *const of_string[] = {"byte", NULL}, *const of_utf8[] = {"codepoint", "len", "offset", NULL};
-    sandbox_keep(L, library, strcmp(library, LUA_UTF8LIBNAME) == 0 ? of_utf8 : of_string, charged);
+    bool is_utf8 = strcmp(library, LUA_UTF8LIBNAME) == 0;
+    sandbox_keep(L, library, (const char *const[]){is_utf8 ? "codepoint" : "byte", NULL}, charged_slice);
+    if (is_utf8) sandbox_keep(L, library, (const char *const[]){"len", "offset", NULL}, charged);
 }
 
 /* In Lua's math.fmod, the C compiler chooses which of two bad arguments the error names. */

@@ -5,6 +5,7 @@
 #include "script/fsm_internal.h"
 
 #include "script/bytecode.h"
+#include "script/census.h"
 #include "script/library.h"
 #include "script/lua51.h"
 #include "script/values.h"
@@ -223,10 +224,17 @@ int sandbox_tostring(lua_State *L)
     return 1;
 }
 
+int sandbox_log_text(lua_State *L)
+{
+    sandbox_tostring(L);
+    budget_charge_bytes(L, lua_rawlen(L, -1));
+    return 1;
+}
+
 static int base_log(lua_State *L)
 {
     const struct fsm *fsm = fsm_of(L);
-    const char *text = value_join(L, sandbox_tostring);
+    const char *text = value_join(L, sandbox_log_text);
     if (fsm->log) fsm->log(fsm->log_context, text);
     return 0;
 }
@@ -385,6 +393,7 @@ static void gather_pieces(lua_State *L)
         if (lua_isnil(L, -1)) break;
         if (!lua_isstring(L, -1)) luaL_error(L, "reader function must return a string");
         if (lua_rawlen(L, -1) == 0) break;
+        budget_charge_text(L, &text, lua_rawlen(L, -1));
         luaL_addvalue(&text);
     }
     lua_pop(L, 1);
@@ -402,7 +411,8 @@ static int base_load(lua_State *L)
     size_t size;
     const char *text = lua_tolstring(L, 1, &size);
     const char *name = luaL_optstring(L, 2, is_string ? text : "=(load)");
-    budget_charge(L, size);
+    budget_charge(L, size + strlen(name) / BYTES_PER_STEP);
+    if (CENSUS_STRING + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK); /* even if Lua has it */
     int status = bytecode_load(L, slice_of(text, size), name);
     budget_rethrow(L, status);
     if (status != LUA_OK) {

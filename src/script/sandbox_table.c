@@ -10,8 +10,6 @@
 #include <lauxlib.h>
 #include <string.h>
 
-#define UNPACK_MAX 100000
-
 /* Returns the length of the table or handle at `at`. Respects metamethods of Lua tables. */
 static lua_Integer check_list(lua_State *L, int at)
 {
@@ -124,6 +122,7 @@ static int table_concat(lua_State *L)
         lua_geti(L, 1, i);
         if (!lua_isstring(L, -1))
             return luaL_error(L, "invalid value (at index %I) in table for 'concat'", (LUAI_UACINT)i);
+        budget_charge_text(L, &text, lua_rawlen(L, -1));
         luaL_addvalue(&text);
         if (i == last) break; /* i + 1 could overflow */
         luaL_addlstring(&text, separator, separator_size);
@@ -138,7 +137,7 @@ static int table_unpack(lua_State *L)
     lua_Integer last = lua_isnoneornil(L, 3) ? check_list(L, 1) : luaL_checkinteger(L, 3);
     if (first > last) return 0;
     lua_Unsigned count = (lua_Unsigned)last - (lua_Unsigned)first;
-    if (count >= UNPACK_MAX || !lua_checkstack(L, (int)count + 1))
+    if (count >= RESULTS_MAX || !lua_checkstack(L, (int)count + 1))
         return luaL_error(L, "too many results to unpack");
     budget_charge(L, count);
     for (; first < last; first++) lua_geti(L, 1, first);

@@ -12,6 +12,7 @@
 #include <ctype.h>
 #include <lauxlib.h>
 #include <lualib.h>
+#include <stdlib.h>
 #include <string.h>
 
 static struct slice check_slice(lua_State *L, int at)
@@ -147,11 +148,13 @@ static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_
         if (c == '%') {
             luaL_addchar(out, '%');
         } else if (c == '0') {
+            budget_charge_text(L, out, (size_t)(end - start));
             luaL_addlstring(out, (const char *)start, (size_t)(end - start));
         } else if (c >= '1' && c <= '9') {
             pattern_push_capture(pattern, c - '1', start, end);
             luaL_tolstring(L, -1, NULL);
             lua_remove(L, -2);
+            budget_charge_text(L, out, lua_rawlen(L, -1));
             luaL_addvalue(out);
         } else if (budget_of(L)->lua51) {
             luaL_addchar(out, (char)c);
@@ -180,6 +183,7 @@ static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_
     }
     if (!lua_isstring(L, -1))
         luaL_error(L, "invalid replacement value (a %s)", fsm_is_handle(L, -1) ? "table" : luaL_typename(L, -1));
+    budget_charge_text(L, out, lua_rawlen(L, -1));
     luaL_addvalue(out);
 }
 
@@ -286,6 +290,7 @@ static int string_format(lua_State *L)
 {
     struct slice format = check_slice(L, 1);
     int arguments = lua_gettop(L), at = 1;
+    uint64_t bytes = 0; /* of the strings that are printed whole */
     for (size_t i = 0; i < format.size; i++) {
         if (format.data[i] != '%') continue;
         if (++i < format.size && format.data[i] == '%') continue;
@@ -297,8 +302,12 @@ static int string_format(lua_State *L)
                                  "it differs between nodes", conversion);
         }
         check_conversion(L, from, (const char *)format.data + i);
-        if (++at <= arguments) make_printable(L, at, conversion);
+        if (++at > arguments) continue;
+        make_printable(L, at, conversion);
+        bool is_cut = memchr(from, '.', (size_t)((const char *)format.data + i - from)) != NULL;
+        if (lua_type(L, at) == LUA_TSTRING && !is_cut) bytes += lua_rawlen(L, at);
     }
+    if (bytes > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
@@ -337,6 +346,29 @@ static int string_packed(lua_State *L)
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
+/* The stock function would make a text of any size before the allocator could refuse the string. */
+static int string_pack(lua_State *L)
+{
+    uint64_t bytes = 0, sized = 0;
+    for (int at = lua_gettop(L); at > 1; at--) bytes += lua_type(L, at) == LUA_TSTRING ? lua_rawlen(L, at) : 0;
+    for (const char *at = luaL_checkstring(L, 1); (at = strchr(at, 'c')) != NULL;) {
+        unsigned long long size = isdigit((uint8_t)*++at) ? strtoull(at, NULL, 10) : 0;
+        sized += size < UINT32_MAX ? size : UINT32_MAX;
+    }
+    if (bytes > budget_of(L)->block_max || sized > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
+    budget_charge_bytes(L, bytes + sized);
+    return string_packed(L);
+}
+
+/* Each character of the format gives at most one result. */
+static int string_unpack(lua_State *L)
+{
+    luaL_argcheck(L, check_slice(L, 1).size < RESULTS_MAX, 1, "the format is too long");
+    int results = string_packed(L);
+    budget_charge(L, (uint64_t)results);
+    return results;
+}
+
 /* ---- by their names ---- */
 
 void sandbox_string_functions(lua_State *L)
@@ -345,8 +377,11 @@ void sandbox_string_functions(lua_State *L)
         {"find", string_find}, {"match", string_match}, {"gmatch", string_gmatch},
         {"gsub", string_gsub}, {"rep", string_rep},     {NULL, NULL},
     };
-    static const char *const format[] = {"format", NULL}, *const pack[] = {"pack", "packsize", "unpack", NULL};
+    static const luaL_Reg wrappers[] = {
+        {"format", string_format}, {"pack", string_pack}, {"packsize", string_packed}, {"unpack", string_unpack},
+        {NULL, NULL},
+    };
     luaL_setfuncs(L, functions, 0);
-    sandbox_keep(L, LUA_STRLIBNAME, format, string_format);
-    sandbox_keep(L, LUA_STRLIBNAME, pack, string_packed);
+    for (const luaL_Reg *row = wrappers; row->name; row++)
+        sandbox_keep(L, LUA_STRLIBNAME, (const char *const[]){row->name, NULL}, row->func);
 }

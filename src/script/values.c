@@ -112,7 +112,7 @@ bool value_is_refusal(lua_State *L, int index)
 static void default_field(lua_State *L, const char *name, const char *text)
 {
     if (lua_getfield(L, -1, name) == LUA_TNIL) {
-        lua_pushstring(L, text);
+        lua_pushfstring(L, "%s", text); /* lua_pushstring has a cache, which would change a command's steps */
         lua_setfield(L, -3, name);
     }
     lua_pop(L, 1);
