@@ -135,6 +135,7 @@ describe("moonclave.lua51", function()
   it("stops at any depth with an error", function()
     local m = machine()
     for _, text in ipairs {
+      "local function f() return 1 + f() end f()",
       "local function f() ('a'):gsub('a', f) end f()",
       "local t = {} setmetatable(t, { __index = t }) return t.a",
       "local t = {} setmetatable(t, { __newindex = t }) t.a = 1",
@@ -145,7 +146,7 @@ describe("moonclave.lua51", function()
     } do
       assert.matches("^error: ", outcome(m, text), text)
     end
-    assert.matches("^failed: s:1: stack overflow", outcome(m, "local function f() return 1 + f() end f()"))
+    assert.equal("s:1: stack overflow", outcome(m, "local function f() return 1 + f() end return select(2, pcall(f))"))
   end)
 
   describe("keeps compiled scripts without changing", function()

@@ -135,6 +135,7 @@ static enum budget_stop judge(lua_State *L, struct budget *budget)
     budget->unjudged += STEPS_PER_TICK + budget->charged;
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
+    budget->ticked_in_script = budget->lua51;
     if (is_too_deep(L, budget)) return BUDGET_STACK;
     if (!is_census_due(L, budget)) return BUDGET_RUNS;
     budget->unjudged = 0;
@@ -144,7 +145,9 @@ static enum budget_stop judge(lua_State *L, struct budget *budget)
 /* The error's position is on top. Other reasons than these two get their text from fsm_failure_text. */
 static int raise_spent(lua_State *L, const struct budget *budget)
 {
-    if (budget->stop == BUDGET_STACK)
+    if (budget->stop == BUDGET_STACK && budget->ticked_in_script)
+        lua_pushliteral(L, "stack overflow"); /* as in Redis */
+    else if (budget->stop == BUDGET_STACK)
         lua_pushfstring(L, "stack overflow: more than %d nested calls, or %d values in their variables: is there an "
                            "endless recursion?", CALLS_MAX, SLOTS_MAX);
     else
@@ -376,6 +379,11 @@ int budget_end(lua_State *L, enum budget_stop why)
     lua_sethook(L, tick, LUA_MASKCOUNT, 1);
     luaL_where(L, 1);
     return raise_spent(L, budget);
+}
+
+void budget_forgive_overflow(struct budget *budget)
+{
+    if (budget->stop == BUDGET_STACK && budget->ticked_in_script) budget->stop = BUDGET_RUNS;
 }
 
 void budget_rethrow(lua_State *L, int status)

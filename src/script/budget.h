@@ -50,6 +50,7 @@ struct budget {
     int64_t slice_left; /* steps until a sliced coroutine yields */
     bool sliced;
     bool in_script;        /* budget_begin_script */
+    bool ticked_in_script; /* the last tick fell in Lua 5.1 code, not in a function of the app */
     bool compiling;        /* strings are not charged (bytecode.c) */
     uint64_t memory_used;  /* by all blocks of the VM; it differs between nodes */
     bool had_large_block;  /* since the last cleanup: Lua's stack may be large */
@@ -104,6 +105,9 @@ bool budget_take(struct budget *budget, uint64_t steps);
 enum budget_stop budget_memory_stop(const struct budget *budget);
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);
+/* Redis lets a script survive its own stack overflow. Call this before budget_rethrow to allow that. The next
+ * instruction ticks, so the command ends after all if its stack is still too deep. */
+void budget_forgive_overflow(struct budget *budget);
 /* Call it after every protected call: raises errors again that a script must not catch. */
 void budget_rethrow(lua_State *L, int status);
 

@@ -7,6 +7,7 @@
 #include <string.h>
 
 #define SEEN_AT_FIRST 1024
+#define NEIGHBOURHOOD 1024 /* bytes */
 
 struct census {
     lua_State *L;
@@ -21,9 +22,12 @@ struct census {
 
 /* ---- each value counts once ---- */
 
+/* Values that were made together are usually met together. So neighbours in memory stay neighbours in the set, which
+ * saves most misses of the processor's cache. */
 static const void **find(const struct census *census, const void *address)
 {
-    size_t mask = census->seen_capacity - 1, at = (size_t)hash_pair((uintptr_t)address, 0) & mask;
+    size_t mask = census->seen_capacity - 1, page = (uintptr_t)address / NEIGHBOURHOOD;
+    size_t at = ((size_t)hash_pair(page, 0) + (uintptr_t)address % NEIGHBOURHOOD / 16) & mask;
     while (census->seen[at] && census->seen[at] != address) at = (at + 1) & mask;
     return &census->seen[at];
 }

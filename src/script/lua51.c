@@ -296,6 +296,7 @@ static int module_call(lua_State *L)
     budget_end_script(budget_of(L), withheld);
     lua51_switch(L, false);
     end_call(L);
+    budget_forgive_overflow(budget_of(L));
     budget_rethrow(L, status);
     lua_pushboolean(L, status == LUA_OK);
     lua_insert(L, -2);

@@ -29,6 +29,7 @@ static int base_error(lua_State *L)
 static int call_protected(lua_State *L, int handler)
 {
     int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, handler);
+    if (handler == 0) budget_forgive_overflow(budget_of(L)); /* the handler of an xpcall could not run */
     budget_rethrow(L, status);
     luaL_checkstack(L, LUA_MINSTACK, NULL);
     budget_charge(L, status == LUA_OK ? 8 + (uint64_t)lua_gettop(L) : 400); /* to word an error takes microseconds */
