@@ -135,19 +135,17 @@ describe("memory", function()
   end)
 
   it("does not count what is left in registers that no variable holds", function()
-    local skipped = "local a, b, c, d, e, f, g, h, j, k, l, m ::continue::"
+    local names = "a, b, c, d, e, f, g, h, j, k"
+    local options = { settings = { command_memory_max = 1 << 20 }, before = "local LARGE = ('y'):rep(600000)" }
     for _, round in ipairs {
       "",
-      "do local u local _ = function() return u end if i then goto continue end end " .. skipped,
+      "do local _ <close> = nil if i then goto continue end end local " .. names .. " ::continue::",
     } do
       for padding = 0, 9 do -- so that ticks fall on other instructions
         local body = ([[
           local held = ("x"):rep(600000)
-          do local a, b, c, d, e, f, g, h, i, j, k, l, m, n = 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, held end
-          held = nil
-          held = command.text .. "y"
-          for i = 1, 30000 do %s %s end]]):format(("held = held "):rep(padding), round)
-        local options = { settings = { command_memory_max = 1 << 20 }, arguments = { text = ("y"):rep(300000) } }
+          do local %s = 0, 0, 0, 0, 0, 0, 0, 0, 0, LARGE end
+          for i = 1, 30000 do %s %s end]]):format(names, ("held = held "):rep(padding), round)
         assert.equal("ok", (support.run(body, options)), round)
       end
     end
