@@ -99,6 +99,25 @@ describe("deploy", function()
     assert.matches('"deployed":false.*"same":true', select(2, deploy(c.app, "--json", "--yes")))
   end)
 
+  it("shows a table whose JSON type changes, and warns of lost expiries", function()
+    local fsm, report = require "moonclave.fsm", require "moonclave.deploy.report"
+    local function machine(body)
+      local made = require("script.fsm_support").machine(("return { commands = { run = function(state) %s end } }")
+        :format(body))
+      made:apply({ index = 2 }, "run")
+      return made
+    end
+    local old = machine "state.ids = moonclave.object { 1, 2 } expire(state.ids, 1, 10)"
+    local bundle = fsm.bundle { ["fsm.lua"] = "" }
+    local found = { report = { warnings = {} }, app = { bundle = bundle }, contents = fsm.files(bundle), about = {},
+      trial = { changes = old:changes(machine "state.ids = { 1, 2 }"), before = old:names(), after = old:names(),
+        commands = {} } }
+    report.complete(found)
+    assert.same({ { change = "changed", path = "ids", before = "a JSON object", after = "a JSON array" } },
+      found.report.state.first)
+    assert.matches("^keys that will expire: 1 now, 0 after migrate", found.report.warnings[1])
+  end)
+
   it("shows what would change, and sends nothing", function()
     local before = hash()
     local next_version = app(2, MIGRATE, { ["more.lua"] = "return 1\nlocal x = os.time()\n",
@@ -110,7 +129,7 @@ describe("deploy", function()
       "version   1 -> 2\n", "files     ~ api.lua  +1 -1\n", "          ~ fsm.lua  +10 -2\n",
       "          + more.lua  +2\n",
       "commands  + touch\n          - put\n",
-      "state     items: 1 added, 2 removed, 13 changed; ",
+      "state     items: 1 added, 2 removed, 14 changed; ",
       "          ~ flat.two  2 -> 2.0\n", "          - gone  \"text\"\n", "          + flat.three  { \"new\" }\n",
       "          ~ items.k01  { value = \"v1\" } -> { ttl = 0, value = \"v1\" }\n", "            ... and more\n",
       "it logs   from 1\n", "warning   more.lua:2: ", "dry run: nothing was sent\n",

@@ -109,6 +109,17 @@ static void note_change(struct comparing *comparing, enum change change, const s
     lua_rawseti(L, -2, comparing->shown);
 }
 
+/* Clients notice when an object becomes an array, even if its items stay the same. The change has no values, but
+ * `becomes`, which is the new JSON type. */
+static void note_kind(struct comparing *comparing, const struct state_table *after)
+{
+    note_change(comparing, CHANGE_CHANGED, NULL, NULL);
+    if (comparing->shown > SHOWN_MOST) return;
+    lua_rawgeti(comparing->L, -1, comparing->shown);
+    set_text(comparing->L, "becomes", state_is_object(after) ? "object" : "array");
+    lua_pop(comparing->L, 1);
+}
+
 static void compare_tables(struct comparing *comparing, const struct state_table *before,
                            const struct state_table *after);
 
@@ -118,10 +129,12 @@ static void compare_values(struct comparing *comparing, const struct state_value
 {
     int depth = comparing->depth + 1;
     bool tables = before->type == STATE_TABLE && after->type == STATE_TABLE;
-    if (tables && !(is_item(before, depth) && is_item(after, depth)))
+    if (tables && !(is_item(before, depth) && is_item(after, depth))) {
+        if (state_is_object(before->table) != state_is_object(after->table)) note_kind(comparing, after->table);
         compare_tables(comparing, before->table, after->table);
-    else if (!state_value_equal(*before, *after))
+    } else if (!state_value_equal(*before, *after)) {
         note_change(comparing, CHANGE_CHANGED, before, after);
+    }
 }
 
 static void compare_tables(struct comparing *comparing, const struct state_table *before,

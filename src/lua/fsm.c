@@ -209,7 +209,11 @@ static int machine_traceback(lua_State *L)
 /* machine:changes(after): how the other machine's state differs (changes.h) */
 static int machine_changes(lua_State *L)
 {
-    return push_changes(L, fsm_state(to_box(L, 1)->fsm), fsm_state(to_box(L, 2)->fsm));
+    const struct box *before = to_box(L, 1), *after = to_box(L, 2);
+    push_changes(L, fsm_state(before->fsm), fsm_state(after->fsm));
+    set_u64(L, "expiries_before", before->machine.pending(before->fsm).expiries);
+    set_u64(L, "expiries_after", after->machine.pending(after->fsm).expiries);
+    return 1;
 }
 
 /* machine:snapshot_begin(): the hash. snapshot_step(work): bytes, more. snapshot_end() */

@@ -30,7 +30,11 @@ local function differences(changes)
   local list = {}
   for i, one in ipairs(changes.first) do
     local before, after = shown(one, "before"), shown(one, "after")
-    if before == "{}" and after == "{}" then before, after = printer.json(one.before), printer.json(one.after) end
+    if one.becomes then
+      before, after = one.becomes == "array" and "a JSON object" or "a JSON array", "a JSON " .. one.becomes
+    elseif before == after and one.before then -- The values differ only in a JSON type.
+      before, after = printer.json(one.before), printer.json(one.after)
+    end
     list[i] = { change = one.change, path = printer.path(one.path), before = before, after = after }
   end
   return list
@@ -65,6 +69,11 @@ function M.complete(found)
   report.state = { added = changes.added, removed = changes.removed, changed = changes.changed,
     index = found.about.index, bytes_before = trial.bytes_before, bytes_after = trial.bytes_after,
     first = differences(changes), more = changes.more or false }
+  if changes.expiries_after < changes.expiries_before then
+    table.insert(report.warnings, ("keys that will expire: %d now, %d after migrate. A value that is assigned to " ..
+      "another key loses its expiry: add expire(u, j, expires(t, k))"):format(changes.expiries_before,
+      changes.expiries_after))
+  end
   report.takes_ms = trial.took_ms
   report.tried = { commands = commands.tried, failed_after = commands.after, failed_before = commands.before,
     error = worst and worst.error }
