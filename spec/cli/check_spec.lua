@@ -35,8 +35,8 @@ describe("moonclave check", function()
       end
       return { commands = { toggle = toggle }, queries = { users = users } }]]
     local code, lines = check({ ["fsm.lua"] = app:format "{}" }, "--entries 20")
-    assert.same({ 0, "app/fsm.lua: users: result[].online is a JSON array in one call and an object in another: " ..
-      "make it with moonclave.object {} or moonclave.array {} [json type]" }, { code, lines[1] })
+    assert.same({ 0, "app/fsm.lua: note: users: result[].online is a JSON array in one call and an object in " ..
+      "another: make it with moonclave.object {} or moonclave.array {} [json type]" }, { code, lines[1] })
     assert.equal(1, #select(2, check({ ["fsm.lua"] = app:format "moonclave.object {}" }, "--entries 20")))
   end)
 
@@ -270,7 +270,8 @@ function fsm.commands.add(state, command) state.n = state.n + (command.by or 1) 
 function fsm.queries.get(state, query) return state.items[query.key] end
 return fsm]]
     local lines = expect.exit(1, check({ ["fsm.lua"] = fsm }, "--entries 60"))
-    assert.matches("^app/fsm.lua: every command no is refused, (%d+) of %1: never. Its arguments are made up", lines[1])
+    assert.matches("^app/fsm.lua: note: every command no is refused, (%d+) of %1: never. Its arguments are made up",
+      lines[1])
     assert.matches("^app/fsm.lua:3: every command put fails, (%d+) of %1: attempt to index a nil value " ..
       "%(field 'totals'%)", lines[2])
     assert.matches("^app/fsm.lua:6: every query get fails, (%d+) of %1: .* %[never done%]$", lines[3])

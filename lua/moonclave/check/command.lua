@@ -160,11 +160,13 @@ local function report(path, options, findings, files, entries)
   if options.json then
     local list = {}
     for i, one in ipairs(findings) do
-      list[i] = core.object { file = one.file, line = one.line, rule = one.rule, text = one.text }
+      list[i] = { file = one.file, line = one.line, rule = one.rule, text = one.text, note = one.note or nil }
     end
     print(core.json(core.object { files = count, entries = entries, findings = list }))
   else
-    for _, one in ipairs(findings) do print(("%s: %s [%s]"):format(place(path, one), one.text, one.rule)) end
+    for _, one in ipairs(findings) do
+      print(("%s: %s%s [%s]"):format(place(path, one), one.note and "note: " or "", one.text, one.rule))
+    end
     local applied = entries > 0 and ("; %d entries applied alike by three machines"):format(entries) or ""
     for _, one in ipairs(findings) do
       if one.rule == "diverges" then applied = "; machines differ" end

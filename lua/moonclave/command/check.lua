@@ -21,7 +21,7 @@ what to do about it:
 The replay draws commands as `moonclave sim` does (from APP/sim.lua, or with made-up arguments) and applies them to
 three machines: one is left alone, one also answers queries, one is restored from its snapshot every few entries. A
 line that ends in `-- check: ignore` is not reported; `-- check: ignore file` leaves out the whole file, for example a
-bundled library. Exits with 1 if there are findings.
+bundled library. Exits with 1 if there are findings. A note is not a finding: the app may be right.
 
   moonclave check examples/kv
   moonclave check counter.lua --entries 100000 --seed 7
