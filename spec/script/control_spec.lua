@@ -356,13 +356,15 @@ describe("a handler that misbehaves", function()
       assert.same(expected, { answer.status, answer.value.error }, raised)
       assert.same({}, node.lines)
     end
-    local node = handling 'return 200, assert(cluster.propose "buy")'
-    local exchange = node:request "POST /x"
-    node:reply({ code = "sold_out", message = "m", status = 410 }, "rejected")
-    assert.same({ 410, "sold_out" }, { node.answers[exchange].status, node.answers[exchange].value.error.code })
-    exchange = node:request "POST /x"
-    node:reply({ code = "timeout", message = "m" }, "timeout")
-    assert.equal(504, node.answers[exchange].status)
+    for _, body in ipairs { 'return 200, assert(cluster.propose "buy")', 'return 200, cluster.propose "buy"' } do
+      local node = handling(body)
+      local exchange = node:request "POST /x"
+      node:reply({ code = "sold_out", message = "m", status = 410 }, "rejected")
+      assert.same({ 410, "sold_out" }, { node.answers[exchange].status, node.answers[exchange].value.error.code })
+      exchange = node:request "POST /x"
+      node:reply({ code = "timeout", message = "m" }, "timeout")
+      assert.equal(504, node.answers[exchange].status)
+    end
   end)
 
   it("by returning what is not a response answers 500", function()

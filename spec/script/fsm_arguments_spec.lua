@@ -38,20 +38,20 @@ describe("declared arguments", function()
 
   it("are refused where they are of another type, with what was wanted", function()
     for message, arguments in pairs {
-      ["range: the argument 'from' is an integer, not the text \"ten\""] = { from = "ten" },
-      ["range: the argument 'to' is an integer, not the text \"010\""] = { to = "010" },
-      ["range: the argument 'to' is an integer, not a number"] = { to = 1.5 },
-      ["range: the argument 'from' is an integer, not a table"] = { from = { 1 }, to = "x" },
+      ["range: the argument 'from' must be an integer, not the text \"ten\""] = { from = "ten" },
+      ["range: the argument 'to' must be an integer, not the text \"010\""] = { to = "010" },
+      ["range: the argument 'to' must be an integer, not a number"] = { to = 1.5 },
+      ["range: the argument 'from' must be an integer, not a table"] = { from = { 1 }, to = "x" },
     } do
       assert.equal("bad_request: " .. message, ask("range", arguments))
     end
-    assert.equal("bad_request: add: the argument 'key' is a string, not a number", apply("add", { key = 10 }))
-    assert.equal("bad_request: add: the argument 'by' is a number, not the text \"0x10\"",
+    assert.equal("bad_request: add: the argument 'key' must be a string, not a number", apply("add", { key = 10 }))
+    assert.equal("bad_request: add: the argument 'by' must be a number, not the text \"0x10\"",
       apply("add", { by = "0x10" }))
-    assert.equal("bad_request: add: the argument 'by' is a number, not the text \"1e999\"",
+    assert.equal("bad_request: add: the argument 'by' must be a number, not the text \"1e999\"",
       apply("add", { by = "1e999" }))
-    assert.equal("bad_request: add: the argument 'by' is a number, not these bytes", apply("add", { by = "\xff" }))
-    assert.equal(("bad_request: add: the argument 'by' is a number, not the text \"%s\"..."):format(("é"):rep(20)),
+    assert.equal("bad_request: add: the argument 'by' must be a number, not these bytes", apply("add", { by = "\xff" }))
+    assert.equal(("bad_request: add: the argument 'by' must be a number, not the text \"%s\"..."):format(("é"):rep(20)),
       apply("add", { by = ("é"):rep(30) }))
   end)
 

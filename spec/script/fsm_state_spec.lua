@@ -428,6 +428,12 @@ describe("queries", function()
 end)
 
 describe("results", function()
+  it("are a refusal for false and an error, as for nil", function()
+    local code, reply, machine = support.run "state.x = 1 return false, { code = 'no' }"
+    assert.same({ "rejected", "no", {} }, { code, reply.code, machine:state() })
+    assert.is_false(value "return false")
+  end)
+
   it("are plain data, with tables of the state in them", function()
     assert.same({ { n = 1 }, deep = { { n = 1 } } }, value "state.a = { n = 1 } return { state.a, deep = { state.a } }")
     assert.matches("%.f: a function is not plain data", (failure "return { f = log }"))

@@ -78,6 +78,8 @@ static int handled(lua_State *L, int status, lua_KContext context)
         return luaL_error(L, "a handler returns status, body, headers: its status is a number from 200 to 599, not %s",
                           lua_istable(L, 1) ? "a table" : luaL_tolstring(L, 1, NULL));
     }
+    /* A failed call in `return 200, cluster.query(...)` puts its error where the headers belong. */
+    if (lua_isnil(L, 2) && value_is_refusal(L, 3)) return lua_error(L);
     buffer_clear(scratch);
     if (luaL_testudata(L, 2, RESULT_METATABLE) != NULL)
         buffer_append(scratch, lua_touserdata(L, 2), lua_rawlen(L, 2));

@@ -255,6 +255,8 @@ static void open_libraries(lua_State *L)
     lua_createtable(L, 0, 1);
     value_push_object_function(L);
     lua_setfield(L, -2, "object");
+    value_push_array_function(L);
+    lua_setfield(L, -2, "array");
     value_push_null(L);
     lua_setfield(L, -2, "null");
     lua_pushlightuserdata(L, (void *)(uintptr_t)&no_budget);

@@ -3,7 +3,7 @@
  *
  * A command runs in one protected call, from its bytes to the bytes of its result. Its transaction on the state tree is
  * committed only if all of that succeeds. A command that raises an error, exceeds its budget, returns something that is
- * not plain data, or refuses (nil and an error, or error{ code = ... }) changes nothing.
+ * not plain data, or refuses (nil or false and an error, or error{ code = ... }) changes nothing.
  */
 #include "script/fsm_internal.h"
 
@@ -336,7 +336,7 @@ static int run_named(lua_State *L)
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->context);
     if (call->has_database) lua_pushinteger(L, call->database);
     lua_call(L, 3 + call->has_database, 2);
-    if (lua_isnil(L, -2) && !lua_isnil(L, -1)) {
+    if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
         call->code = ERROR_REJECTED;
         encode_refusal(L, lua_gettop(L), call->reply);
     } else {

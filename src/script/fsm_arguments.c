@@ -244,7 +244,7 @@ static const char *fit_all(lua_State *L, const char *name, struct slice fields)
             known++;
         } else {
             const char *shown = push_shown(L);
-            return lua_pushfstring(L, "%s: the argument '%s' is %s, not %s", name, text, wanted->wanted, shown);
+            return lua_pushfstring(L, "%s: the argument '%s' must be %s, not %s", name, text, wanted->wanted, shown);
         }
         lua_rawset(L, arguments);
     }

@@ -226,6 +226,16 @@ static int object(lua_State *L)
     return value_mark_argument(L, VALUE_OBJECT);
 }
 
+static int array(lua_State *L)
+{
+    return value_mark_argument(L, VALUE_ARRAY);
+}
+
+void value_push_array_function(lua_State *L)
+{
+    lua_pushcfunction(L, array);
+}
+
 void value_push_object_function(lua_State *L)
 {
     lua_pushcfunction(L, object);

@@ -67,6 +67,7 @@ void value_set_mark(lua_State *L, int index, enum value_mark mark); /* Replaces 
 /* The body of a Lua function that marks its argument, or a new table for nil, and returns it. Raises. */
 int value_mark_argument(lua_State *L, enum value_mark mark);
 void value_push_object_function(lua_State *L); /* Pushes moonclave.object, which is such a function. */
+void value_push_array_function(lua_State *L);  /* Pushes moonclave.array. */
 
 /* Is it an app's own error: a table whose `code` is a string, or whose `status` is a number? */
 bool value_is_refusal(lua_State *L, int index);

@@ -17,6 +17,7 @@ Handlers and tasks are ordinary Lua 5.4, without `os.exit` and `os.setlocale`. `
 ---@field on_event? fun(event: moonclave.event)  called for events of this node, after loading. It cannot wait
 ---@field globals? string[]  the globals that handlers and tasks may set. Setting another one raises an error
 ---@field access? table<string, moonclave.role>  the role that a command or query needs, if more than the usual one.
+---It applies to calls by name, not to the app's own handlers, which decide for themselves whom they serve.
 ---A name that the app lacks is an error, except SUBSCRIBE, which stands for subscriptions on the Redis port
 ---@field generic? boolean  false: only the roles operate and admin may call commands and queries by name, or subscribe
 ---@field ["public"]? boolean true: clients without a token reach the routes. Handlers check request.identity
@@ -98,8 +99,14 @@ function moonclave.key(...) end
 ---@return string|number ...
 function moonclave.unkey(key) end
 
----Marks a table as a map. Without the mark, an empty table is sent as an array.
+---Marks a table as a JSON object. Without the mark, a table that is empty or has the keys 1..n is sent as an array.
 ---@generic T: table
 ---@param table? T
 ---@return T
 function moonclave.object(table) end
+
+---Marks a table as a JSON array, so that a module can serve both fsm.lua and api.lua.
+---@generic T: table
+---@param table? T
+---@return T
+function moonclave.array(table) end

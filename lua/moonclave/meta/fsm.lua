@@ -25,9 +25,10 @@ or coroutines. `require` loads the app's own files, while the app loads. The san
 ---migrate_memory_max); commands and queries wait meanwhile. `init` is not called. The code is loaded again after
 ---migrate, so variables that migrate sets in its module are lost.
 ---
----To refuse, a command or query returns `nil, err` or calls `error(err)`. err is a table with a `code`, which is sent
----to the client as it is, with `message`, `status` (for HTTP, from 400 to 599) and any other fields. The code
----"bad_request" is for wrong arguments. Any other error is a failure: `command_failed`.
+---To refuse, a command or query returns `nil, err` or `false, err`, or calls `error(err)`. err is a table with a
+---`code`, which is sent to the client as it is, with `message`, `status` (for HTTP, from 400 to 599) and any other
+---fields. A returned string is both code and message. The code "bad_request" is for wrong arguments. Any other raised
+---error is a failure: `command_failed`.
 ---
 ---`arguments` declares the arguments of commands and queries: `{ range = { from = "integer", to = "integer" } }`. Other
 ---names and types are then refused (bad_request), and text is converted to a number or boolean: `?from=10` gives 10.
@@ -125,7 +126,8 @@ moonclave.null = nil
 function moonclave.object(table) end
 
 ---Marks a table as a JSON array. Use it for a list that may be empty when it is stored: in the state, an unmarked empty
----table is an object until the first append. Returns the table; for nil, a new one.
+---table is an object until the first append. Returns the table; for nil, a new one. Like `moonclave.object`, it raises
+---for a table that is in the state already.
 ---@generic T: table
 ---@param table? T
 ---@return T

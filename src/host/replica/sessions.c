@@ -287,7 +287,7 @@ static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, 
     if (entry->provenance.inputs_hash != 0)
         return refuse(code, reply, ERROR_REUSED, "this idempotency key was used for another request, or the handler "
                       "sent another command in an earlier attempt: what was done then stands, and this command was "
-                      "not done");
+                      "not done. A retry must have the same URL, headers and body");
     return refuse(code, reply, ERROR_REUSED, "this %s was used for another command: that one stands, and this one was "
                   "not done", entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
 }
