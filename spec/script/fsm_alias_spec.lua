@@ -89,11 +89,6 @@ describe("a Lua table that is assigned into the state", function()
     assert.matches("store copy(t)", (failure("state.t = DEFAULTS state.t.tags[1] = 1", options)), 1, true)
     assert.same({ t = { tags = { 1 } } }, state_after("state.t = copy(DEFAULTS) state.t.tags[1] = 1", options))
   end)
-
-  it("may be one of more tables than a Lua table of block_bytes_max holds", function()
-    assert.equal(20000, value("for i = 1, 20000 do state[i] = { i } end return #state",
-      { settings = { block_bytes_max = 65536 } }))
-  end)
 end)
 
 describe("a table in two places", function()

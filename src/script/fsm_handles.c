@@ -6,8 +6,8 @@
  * adopted: it is emptied and gets the metatable of handles, so that every variable that refers to it now refers to the
  * table of the state.
  *
- * Handles are numbered from 1. The number is stored in the Lua value, and as the tag of the table. The anchors map the
- * number back to the Lua value, in pages.
+ * Handles are numbered from 1. The number is stored in the Lua value, and as the tag of the table. The anchors, a Lua
+ * table, map the number back to the Lua value.
  */
 #include "script/fsm_internal.h"
 
@@ -17,7 +17,7 @@
 
 #include <lauxlib.h>
 
-#define PAGE_SIZE 64 /* anchors; the first page is kept between commands */
+#define ANCHORS_KEPT 64 /* A command with more handles leaves no userdata for the next one. */
 
 static const char number_key; /* An adopted table has its number under the address of this variable. */
 
@@ -91,21 +91,6 @@ struct fsm_handle *fsm_add_handle(struct fsm *fsm, struct state_table *table)
     return handle;
 }
 
-/* Pushes the anchors and the page for this handle. Returns the handle's index in that page. */
-static lua_Integer push_page(const struct fsm *fsm, uint32_t number)
-{
-    lua_State *L = fsm->L;
-    lua_Integer page = (number - 1) / PAGE_SIZE + 1;
-    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
-    if (lua_rawgeti(L, -1, page) == LUA_TNIL) {
-        lua_pop(L, 1);
-        lua_createtable(L, PAGE_SIZE, 0);
-        lua_pushvalue(L, -1);
-        lua_rawseti(L, -3, page);
-    }
-    return (number - 1) % PAGE_SIZE + 1;
-}
-
 /* The userdata of an earlier command is used again, because no script can have kept it (frozen.c). */
 void fsm_push_table(struct fsm *fsm, struct state_table *table)
 {
@@ -113,17 +98,16 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
     const struct fsm_handle *handle = fsm_handle_of(fsm, table);
     if (!handle) handle = fsm_add_handle(fsm, table);
     uint32_t number = state_table_tag(handle->target ? handle->target : table);
-    lua_Integer index = push_page(fsm, number);
-    if (lua_rawgeti(L, -1, index) == LUA_TNIL) {
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    if (lua_rawgeti(L, -1, number) == LUA_TNIL) {
         lua_pop(L, 1);
         *(uint32_t *)lua_newuserdatauv(L, sizeof number, 0) = number;
         lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
         lua_setmetatable(L, -2);
         lua_pushvalue(L, -1);
-        lua_rawseti(L, -3, index);
+        lua_rawseti(L, -3, number);
     }
-    lua_copy(L, -1, -3);
-    lua_pop(L, 2);
+    lua_replace(L, -2);
 }
 
 /* ---- adopting Lua tables ---- */
@@ -152,12 +136,13 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
         fsm_add_link(fsm, copy, fsm_check_handle(L, at)->table);
         return;
     }
-    fsm_add_handle(fsm, copy)->is_adopted = true;
+    fsm_add_handle(fsm, copy);
     const uint32_t number = fsm->handle_count;
-    lua_Integer index = push_page(fsm, number);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
     lua_pushvalue(L, at);
-    lua_rawseti(L, -2, index);
-    lua_pop(L, 2);
+    lua_rawseti(L, -2, number);
+    lua_pop(L, 1);
+    fsm->handles[number - 1].is_adopted = true;
     if (frozen_has(L, lua_topointer(L, at))) return;
     if (state_height(copy) > 1) adopt_nested(L, at, copy);
     for (lua_pushnil(L); lua_next(L, at); lua_rawset(L, at)) {
@@ -172,16 +157,14 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
 
 /* ---- the end of a command ---- */
 
-/* This function runs outside of protected calls, so it allocates nothing. */
+/* This function runs outside of protected calls. Storing nil at an existing key allocates nothing. */
 static void drop_anchor(const struct fsm *fsm, uint32_t number)
 {
     lua_State *L = fsm->L;
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
-    if (lua_rawgeti(L, -1, 1) == LUA_TTABLE) {
-        lua_pushnil(L);
-        lua_rawseti(L, -2, number);
-    }
-    lua_pop(L, 2);
+    lua_pushnil(L);
+    lua_rawseti(L, -2, number);
+    lua_pop(L, 1);
 }
 
 static int drop_anchors(lua_State *L)
@@ -194,10 +177,10 @@ static int drop_anchors(lua_State *L)
 void fsm_end_handles(struct fsm *fsm)
 {
     for (uint32_t i = 0; i < fsm->handle_count; i++) {
-        if (fsm->handles[i].is_adopted && i < PAGE_SIZE) drop_anchor(fsm, i + 1);
+        if (fsm->handles[i].is_adopted) drop_anchor(fsm, i + 1);
         state_table_drop(fsm->handles[i].table);
     }
-    if (fsm->handle_count > PAGE_SIZE) {
+    if (fsm->handle_count > ANCHORS_KEPT) {
         lua_pushcfunction(fsm->L, drop_anchors);
         if (lua_pcall(fsm->L, 0, 0, 0) != LUA_OK) lua_pop(fsm->L, 1);
     }
