@@ -49,9 +49,10 @@ function blocking.ready(state, wanted)
   return false
 end
 
-function blocking.served(state, id)
+-- A waiter that is missing was removed, perhaps by a restore, unless this node has not applied its entry yet.
+function blocking.served(state, id, ctx)
   local waiter = state.waiters[id]
-  if not waiter then return state.serial >= id end -- it was removed, unless this node has not applied it yet
+  if not waiter then return state.serial >= id or ctx.index >= id end
   for _, name in ipairs(waiter.group and waiter.names or {}) do
     if not group_of(state, waiter, name) then return true end -- a stream that expires signals nothing
   end
@@ -67,7 +68,7 @@ local function set_timer(state, ctx, id, ms)
 end
 
 local function add(state, ctx, wanted, timeout_ms)
-  local id = keyspace.serial(state)
+  local id = keyspace.serial(state, ctx)
   wanted.session = ctx.session
   state.waiters[id] = wanted
   if not state.queues then state.queues = {} end
@@ -108,7 +109,7 @@ local function offer(state, ctx, id, name)
   if not done then reply = parse.error_reply(reply) end
   if not reply then return false end
   if loan then
-    loan.database, loan.name, loan.ends, loan.serial = waiter.database, name, ends, keyspace.serial(state)
+    loan.database, loan.name, loan.ends, loan.serial = waiter.database, name, ends, keyspace.serial(state, ctx)
   end
   leave_queues(state, id)
   waiter.reply, waiter.loan = reply, loan

@@ -19,9 +19,9 @@ function keyspace.init()
   return state
 end
 
--- A number that has not been given out before.
-function keyspace.serial(state)
-  state.serial = state.serial + 1
+-- Returns a number that has not been given out before. A restore takes state.serial back, but never ctx.index.
+function keyspace.serial(state, ctx)
+  state.serial = math.max(state.serial + 1, ctx.index)
   return state.serial
 end
 

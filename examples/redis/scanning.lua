@@ -99,7 +99,7 @@ function scanning.page(state, ctx, items, options, all, with_texts)
   if not all then
     for name in range(items, { after = state.cursors[options.cursor], prefix = prefix }) do
       if #names == options.size or bytes >= PAGE_BYTES then
-        cursor = tostring(keyspace.serial(state))
+        cursor = tostring(keyspace.serial(state, ctx))
         state.cursors[cursor] = names[#names]
         expire(state.cursors, cursor, ctx.time + CURSOR_MS)
         break

@@ -44,7 +44,7 @@ registry.command("WATCH", -2, function(state, args, ctx, database)
   local keys, watched, tokens = keyspace.of(state, database), state.watched, {}
   for i, name in ipairs(args) do
     local place = key(database, name)
-    watched[place] = watched[place] or ctx.index + keyspace.serial(state) -- a restore takes only the serial back
+    watched[place] = watched[place] or keyspace.serial(state, ctx)
     expire(watched, place, ctx.time + WATCH_MS)
     tokens[i] = { database = database, name = name, mark = watched[place], exists = keys[name] ~= nil }
   end

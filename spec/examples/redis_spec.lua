@@ -171,6 +171,16 @@ describe("in one machine, examples/redis", function()
     assert.same({ none = true }, reply)
   end)
 
+  it("begins a scan again whose cursor a restore has taken back, though another scan is under way", function()
+    call "MSET a 1 b 1 c 1"
+    local cursor = call "SCAN 0 COUNT 1"[1]
+    local restored, entry = fsm.new(), { time = now, fence_offset = 1 << 32 }
+    assert.equal("ok", restored:load(fsm.bundle "examples/redis", {}, { time = now }))
+    assert.equal("ok", (restored:apply(entry, "MSET", words "a 1 b 1 c 1")))
+    assert.equal("ok", (restored:apply(entry, "SCAN", words "0 COUNT 2")))
+    assert.same({ "0", { "a", "b", "c" } }, (select(2, restored:apply(entry, "SCAN", { cursor }))))
+  end)
+
   it("scans each name that stays, once, while others come and go", function()
     for scan, change in pairs {
       ["SCAN"] = { "SET %s 1", "DEL %s" }, ["HSCAN h"] = { "HSET h %s 1", "HDEL h %s" },

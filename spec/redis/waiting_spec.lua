@@ -1,6 +1,7 @@
 -- Clients of examples/redis that wait in blocking commands, on three real nodes. scripts/redis compares the replies
 -- with those of Redis, and spec/examples/redis_spec.lua has the details of giving items back.
 local cluster = require "support.cluster"
+local expect = require "support.expect"
 local resp = require "support.resp"
 
 local function start() return cluster.started { app = "examples/redis", redis = true } end
@@ -132,5 +133,19 @@ describe("a client that waits", function()
     assert.same({ "w", "1" }, (waiter:receive()))
     assert.same({ "2" }, last(other, "RPUSH later 3;LRANGE w 0 -1"))
     assert.same({ "later", "3" }, (idle:receive()))
+  end)
+
+  cluster.it("is served after a restore of a backup from before it came", function()
+    local c <close> = start()
+    local backup = c.folder .. "/backup"
+    local other <close> = connect(c, "n1")
+    local waiter <close> = connect(c, "n2")
+    assert.equal(0, last(other, "DEL w"))
+    expect.exit(0, cluster.moonclave("backup", backup, "--addr", c:address "n1"))
+    waiter:send { "BLPOP", "w", 0 }
+    blocked(c, "n2", 1)
+    expect.exit(0, cluster.moonclave("restore", backup, "--addr", c:address "n1", "--yes"))
+    assert.equal(1, last(other, "RPUSH w 1"))
+    assert.same({ "w", "1" }, (waiter:receive()))
   end)
 end)
