@@ -13,7 +13,6 @@
 #include <assert.h>
 #include <string.h>
 
-
 /* ---- writing: keys in bytewise order ---- */
 
 static void write_address(struct buffer *out, const struct raft_address *address)
