@@ -336,6 +336,24 @@ describe("a table that was taken out of the state", function()
 end)
 
 describe("copy", function()
+  -- Each machine has its own seed for the hashes of strings, and so walks the original in another order.
+  it("has the same length on every node, also if the table has holes", function()
+    local body = [[
+      local lengths = {}
+      for places = 1, 255 do
+        local t = { a = 1, b = 2, c = 3 }
+        for i = 8, 1, -1 do t[i] = places >> (i - 1) & 1 == 1 or nil end
+        lengths[places] = #copy(t)
+      end
+      return table.concat(lengths)]]
+    local machines, first = {}, nil
+    for i = 1, 8 do
+      local code, lengths, machine = support.run(body)
+      machines[i], first = machine, first or lengths
+      assert.same({ "ok", first }, { code, lengths }, #machines)
+    end
+  end)
+
   it("gives a plain table of one's own, all the way down", function()
     assert.same({ { a = { 2 } }, { a = { 1 } }, 5, "x" }, value [[
       state.t = { a = { 1 } }

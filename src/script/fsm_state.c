@@ -72,6 +72,16 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
     }
 }
 
+/* Pushes an empty table with room for all keys of the Lua table at `at`. A table that grew while it was filled would
+ * be laid out by the order of its keys, which differs between nodes and decides the length of a table with holes. */
+static void push_table_like(lua_State *L, int at)
+{
+    int length = 0, count = 0;
+    for (; lua_rawgeti(L, at, length + 1) != LUA_TNIL; lua_pop(L, 1)) length++;
+    for (; lua_next(L, at); lua_pop(L, 1)) count++;
+    lua_createtable(L, length, count - length);
+}
+
 static void copy_value(lua_State *L, int at, int depth)
 {
     if (fsm_is_handle(L, at)) {
@@ -83,7 +93,7 @@ static void copy_value(lua_State *L, int at, int depth)
         return;
     }
     check_depth(L, depth);
-    lua_newtable(L);
+    push_table_like(L, at);
     enum value_mark mark = value_mark_of(L, at);
     if (mark == VALUE_OBJECT || mark == VALUE_ARRAY) value_set_mark(L, -1, mark);
     int copy = lua_gettop(L);
