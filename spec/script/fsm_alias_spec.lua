@@ -83,6 +83,17 @@ describe("a Lua table that is assigned into the state", function()
     assert.matches("cannot be a metatable: use copy", (failure "local t = {} state.t = t setmetatable({}, t)"))
   end)
 
+  it("is refused if its metatable is only a tag, which getmetatable would no longer return", function()
+    assert.matches("a table with a metatable is not plain data",
+      (failure("local p = setmetatable({}, Point) state.p = p return getmetatable(p) == Point",
+        { before = "local Point = {}" })))
+    assert.matches("a table with a metatable is not plain data", (failure [[
+      local meta = setmetatable({ __index = { n = 1 } }, {})
+      local t = setmetatable({}, meta)
+      state.meta = meta
+      return t.n]]))
+  end)
+
   it("cannot be changed if the app made it while it loaded, and the error names copy", function()
     local options = { before = "local DEFAULTS = { tags = {} }" }
     assert.same({ t = { tags = {} } }, state_after("state.t = DEFAULTS assert(state.t == DEFAULTS)", options))

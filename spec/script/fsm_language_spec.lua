@@ -55,7 +55,7 @@ local commands = {
     "command_failed: range: there is no option 'form': there are from, to, after, prefix, limit and reverse" },
   { "return count(state, { from = 'b' })", { 2 } },
   { "return setmetatable({ 1 }, {})", { { 1 } } },
-  { "state.a = setmetatable({ 1 }, {}) return state.a", { { 1 } } },
+  { "state.a = copy(setmetatable({ 1 }, {})) return state.a", { { 1 } } },
   { "return #setmetatable({ 1 }, { __mode = 'k' })", { 1 } },
   { "return getmetatable(state) == nil", { true } },
   { "return setmetatable(state, nil)", "command_failed: a table of the state has no metatable: give one to copy(t)" },

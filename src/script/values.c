@@ -152,13 +152,16 @@ bool value_is_plain(lua_State *L, int index)
     return !has_any_event(L, index, events);
 }
 
-/* Losing any other metamethod leads to an error, never to a wrong result. */
+/* Only the mark of an object or an array may go. Losing another metamethod than these with it leads to an error, never
+ * to a wrong result. */
 bool value_is_storable(lua_State *L, int index)
 {
     static const char *const events[] = {"__newindex", "__eq", "__tostring"};
     if (!lua_getmetatable(L, index)) return true;
     lua_pop(L, 1);
-    return value_is_plain(L, index) && !has_any_event(L, index, events) && value_mark_of(L, index) != VALUE_METATABLE;
+    enum value_mark mark = value_mark_of(L, index);
+    if (mark != VALUE_OBJECT && mark != VALUE_ARRAY) return false;
+    return value_is_plain(L, index) && !has_any_event(L, index, events);
 }
 
 static void push_mark(lua_State *L, enum value_mark mark)
