@@ -21,6 +21,20 @@ describe("a table of the state", function()
       return { all, list, { next(state.t) }, tostring(next(state.empty)) }]])
   end)
 
+  it("gets an iterator from pairs that goes by its arguments, as a plain table does", function()
+    for _, made in ipairs { "local t = { a = 1, b = 2 }", "state.t = { a = 1, b = 2 } local t = state.t" } do
+      assert.same({ "a", "a", "b", "abab", "z" }, value(made .. [[
+
+        local step, subject, start = pairs(t)
+        local first, again, after, seen = step(subject, start), step(subject, start), step(subject, "a"), ""
+        for _ = 1, 2 do
+          for key in step, subject, start do seen = seen .. key end
+        end
+        return { first, again, after, seen, (step { z = 1 }) }]]))
+    end
+    assert.equal("z", value("return (step { z = 1 })", { before = "local step = pairs { a = 0 }" }))
+  end)
+
   it("may change while it is walked", function()
     assert.same({ { "a", "c", "d", "x" }, {} }, value [[
       state.t = { a = 1, b = 2, c = 3, d = 4 }

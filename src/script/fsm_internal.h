@@ -283,6 +283,7 @@ void sandbox_keep(lua_State *L, const char *library, const char *const *names, l
 void sandbox_seal(lua_State *L);
 bool sandbox_sealed(lua_State *L, int at); /* has the table at `at` such a metatable? */
 lua_Integer sandbox_push_keys(lua_State *L, int at); /* a sorted list, for a Lua table; returns its length */
+int sandbox_next(lua_State *L);
 int sandbox_tostring(lua_State *L);
 int sandbox_log_text(lua_State *L); /* tostring, with a charge for the bytes that log(...) joins */
 int sandbox_random(lua_State *L);

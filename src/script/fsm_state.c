@@ -206,16 +206,26 @@ static int walk_next(lua_State *L)
     return 2;
 }
 
+/* The iterator of pairs has its last key in place of the options. Other arguments are passed on to next. */
+static int pairs_next(lua_State *L)
+{
+    lua_settop(L, 2);
+    bool goes_on = lua_rawequal(L, 1, lua_upvalueindex(2)) && lua_rawequal(L, 2, lua_upvalueindex(3));
+    if (!goes_on && !lua_isnil(L, 1)) return sandbox_next(L);
+    if (walk_next(L) == 1) return 1;
+    lua_copy(L, -2, lua_upvalueindex(3));
+    return 2;
+}
+
 /* Stack: 1 the handle, 2 nil or the options, 3 the walk. */
-static int push_walk(lua_State *L, struct walk *walk, const struct state_range *range)
+static void push_walk(lua_State *L, struct walk *walk, const struct state_range *range, lua_CFunction step)
 {
     state_scan(&walk->cursor, fsm_table_of(L, 1), range);
     if (state_reading) state_read_range(walk->cursor.table, range);
     lua_pushvalue(L, 3);
     lua_pushvalue(L, 1);
     lua_pushvalue(L, 2);
-    lua_pushcclosure(L, walk_next, 3);
-    return 1;
+    lua_pushcclosure(L, step, 3);
 }
 
 static struct walk *new_walk(lua_State *L)
@@ -229,7 +239,9 @@ int fsm_state_pairs(lua_State *L)
 {
     lua_settop(L, 1);
     lua_pushnil(L);
-    return push_walk(L, new_walk(L), NULL);
+    push_walk(L, new_walk(L), NULL, pairs_next);
+    lua_pushvalue(L, 1);
+    return 2;
 }
 
 /* next(handle, key or nil) */
@@ -254,7 +266,8 @@ static int walk_range(lua_State *L)
 {
     struct walk *walk = new_walk(L);
     tree_read_range(L, 2, "range", &walk->options);
-    return push_walk(L, walk, &walk->options.range);
+    push_walk(L, walk, &walk->options.range, walk_next);
+    return 1;
 }
 
 static const struct state_table *ranked_table(lua_State *L, int at)

@@ -125,10 +125,16 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
     return count;
 }
 
-/* Upvalues: the table, its keys, the place of the last one. Skips keys that have been deleted since. */
+/* Upvalues: the table, its keys, the place of the last one. Skips keys that have been deleted since.
+ * Lua's own iterator is `next`. So a call with another table or key than the last is passed on to next. */
 static int pairs_step(lua_State *L)
 {
+    lua_settop(L, 2);
+    bool has_table = !lua_isnil(L, 1);
+    if (has_table && !lua_rawequal(L, 1, lua_upvalueindex(1))) return sandbox_next(L);
     lua_Integer at = frozen_position(L);
+    lua_rawgeti(L, lua_upvalueindex(2), at);
+    if (has_table && !lua_rawequal(L, 2, 3)) return sandbox_next(L);
     for (;;) {
         if (lua_rawgeti(L, lua_upvalueindex(2), ++at) == LUA_TNIL) return 1;
         lua_pushvalue(L, -1);
@@ -155,13 +161,16 @@ static int base_pairs(lua_State *L)
     lua_settop(L, 1);
     sandbox_push_keys(L, 1);
     lua_pushinteger(L, 0);
+    lua_pushvalue(L, 1);
+    lua_insert(L, 1);
     lua_pushcclosure(L, pairs_step, 3);
-    return 1;
+    lua_insert(L, 1);
+    return 2;
 }
 
 /* Returns the first pair in order, or the pair after a key. Each call looks at every key of a Lua table; pairs sorts
  * them once. */
-static int base_next(lua_State *L)
+int sandbox_next(lua_State *L)
 {
     lua_settop(L, 2);
     if (fsm_is_handle(L, 1)) return fsm_state_next(L);
@@ -506,7 +515,7 @@ bool sandbox_in_module(lua_State *L)
 void sandbox_base_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"pairs", base_pairs}, {"next", base_next}, {"type", base_type}, {"pcall", base_pcall},
+        {"pairs", base_pairs}, {"next", sandbox_next}, {"type", base_type}, {"pcall", base_pcall},
         {"xpcall", base_xpcall}, {"tostring", sandbox_tostring}, {"load", base_load}, {"log", base_log},
         {"getmetatable", base_getmetatable}, {"setmetatable", base_setmetatable}, {"require", base_require},
         {NULL, NULL},
