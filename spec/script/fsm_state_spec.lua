@@ -460,6 +460,13 @@ describe("queries", function()
 end)
 
 describe("results", function()
+  it("have an integer as the status of a refusal, also if it was computed as a float", function()
+    for _, body in ipairs { "error { code = 'busy', status = 858 / 2 }", "return nil, { status = 429.0 }" } do
+      local code, reply = support.run(body)
+      assert.same({ "rejected", "429" }, { code, tostring(reply.status) })
+    end
+  end)
+
   it("are a refusal for false and an error, as for nil", function()
     local code, reply, machine = support.run "state.x = 1 return false, { code = 'no' }"
     assert.same({ "rejected", "no", {} }, { code, reply.code, machine:state() })

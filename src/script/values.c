@@ -128,6 +128,14 @@ void value_push_refusal(lua_State *L, int index, const char *message)
         lua_insert(L, -2);
         lua_rawset(L, -4);
     }
+    /* Readers ignore a status that is not an integer, so 429.0 would lose its meaning. */
+    int is_whole = false;
+    lua_Integer status = lua_getfield(L, -1, "status") == LUA_TNUMBER ? lua_tointegerx(L, -1, &is_whole) : 0;
+    lua_pop(L, 1);
+    if (is_whole) {
+        lua_pushinteger(L, status);
+        lua_setfield(L, -2, "status");
+    }
     default_field(L, "code", text != NULL ? text : error_name(ERROR_REJECTED));
     default_field(L, "message", text != NULL ? text : message);
 }
