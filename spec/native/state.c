@@ -128,12 +128,6 @@ static int table_put(lua_State *L)
     return 1;
 }
 
-static int table_make_array(lua_State *L)
-{
-    state_make_array(tree_of(L, 1), to_table(L, 1));
-    return 0;
-}
-
 static int table_put_record(lua_State *L)
 {
     struct state_field fields[STATE_FIELDS_MAX];
@@ -509,7 +503,6 @@ int luaopen_native_state(lua_State *L)
         {"depth", table_depth},     {"alive", table_alive}, {"is_object", table_is_object},
         {"encode", table_encode},   {"scan", table_scan},   {"tag", table_tag},
         {"below", table_below},     {"key_at", table_key_at},
-        {"make_array", table_make_array},
         {"put_record", table_put_record}, {"release", table_gc}, {"__gc", table_gc}, {NULL, NULL},
     };
     static const luaL_Reg tree_methods[] = {

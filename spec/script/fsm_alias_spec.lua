@@ -203,11 +203,11 @@ describe("random commands", function()
       parts[#parts + 1], more = machine:snapshot_step(100)
       if more then return false end
       machine:snapshot_end()
-      assert.equal(expected, table.concat(parts))
       local restored = require("native.machine").new()
       assert.equal("ok", (restored:restore_begin(bundle, { index = 1, term = 1 })))
-      assert.equal("ok", (restored:restore_feed(expected)))
+      assert.equal("ok", (restored:restore_feed(table.concat(parts))))
       assert.equal("ok", (restored:restore_finish({ index = 1, term = 1 }, hash)))
+      assert.equal(expected, restored:encode())
       return true
     end
   end

@@ -181,6 +181,18 @@ describe("the JSON type of a table", function()
     end
   end)
 
+  it("stays an object if the app has said so, or if it has had a key", function()
+    assert.equal('{} {"1":7}', json_after("state.t = moonclave.object {}", "state.t[#state.t + 1] = 7"))
+    assert.equal('{} {"1":7}', json_after("state.t = { a = 1 } state.t.a = nil", "table.insert(state.t, 7)"))
+    assert.equal('{} {"1":7}', json_after("state.t = {} state.t.a = 1 state.t.a = nil", "table.insert(state.t, 7)"))
+  end)
+
+  it("is still open in a copy of a plain {}", function()
+    assert.equal('[{}] [{}] [[7]]',
+      json_after("state.t = { {} }", "state.t = copy(state.t)", "table.insert(state.t[1], 7)"))
+    assert.equal("{}", printer.json(value "state.t = {} return copy(state.t)"))
+  end)
+
   it("is what the client has sent", function()
     local object = require("moonclave.fsm").object
     local _, _, machine = support.run("state.t = command", { arguments = { {}, object {}, object { 1 } } })

@@ -115,10 +115,6 @@ function History:change()
   local at, node = self:place()
   local key, length, value = self:key_in(node, at:depth()), model.length(node), nil
   if chance(10) then return self:read(at, node, true) end
-  if node.object and next(node.values) == nil and chance(30) then
-    node.object = false
-    return at:make_array()
-  end
   if length > 1 and chance(10) then
     local from, old = {}, table.move(node.values, 1, length, 1, {})
     for i = 1, length do from[i], node.values[i] = i % length + 1, old[i % length + 1] end
@@ -213,7 +209,7 @@ describe("records", function()
       if seed <= 60 then digest = digest * 31 + result end
     end
     -- Nodes compare hashes and refuse commands by these counts, so a change here is a change of the format.
-    assert.equal("5347911220040181670", tostring(digest))
+    assert.equal("-7462701440841231731", tostring(digest))
   end)
 
   it("are packed again after a change, once a snapshot no longer needs them", function()

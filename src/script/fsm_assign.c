@@ -7,8 +7,8 @@
  * Afterwards the Lua table becomes the handle of what was built (fsm_adopt).
  *
  * The kind of a table decides whether clients get a JSON array or an object. A table that is stored with the keys 1..n
- * is an array, and any other, also an empty one, is an object. A mark (values.h) overrides that. Only the idioms that
- * append to a list turn an empty object into an array, because Lua writes an empty list as {} too.
+ * is an array, and any other is an object. A mark (values.h) overrides that. Lua writes an empty list as {} too, so an
+ * empty table without a mark is undecided: it is an object, but becomes an array if its first key is appended.
  */
 #include "script/fsm_internal.h"
 
@@ -69,8 +69,8 @@ static struct state_table *build_record(struct builder *builder, int at, enum va
         lua_pop(L, 2);
         return NULL;
     }
-    bool object = mark == VALUE_OBJECT || (count == 0 && mark != VALUE_ARRAY);
-    struct state_table *record = state_build_record(fields, count, object);
+    if (count == 0 && mark != VALUE_OBJECT && mark != VALUE_ARRAY) return state_build_undecided();
+    struct state_table *record = state_build_record(fields, count, mark == VALUE_OBJECT);
     if (record) builder->steps = trial.steps;
     return record;
 }
@@ -160,11 +160,10 @@ void fsm_charge_written(lua_State *L, uint64_t before)
     fsm_check_growth(L, state_grown(fsm->state));
 }
 
-/* Returns true for the first table.insert(t, x) or t[#t + 1] = x on an empty object. */
+/* Returns true for the first table.insert(t, x) or t[#t + 1] = x on an undecided table. */
 static bool starts_list(const struct fsm *fsm, const struct state_table *table, struct state_key key)
 {
-    return !key.is_string && key.integer == 1 && state_count(table) == 0 && state_is_object(table) &&
-           fsm_handle_of(fsm, table)->was_measured;
+    return state_is_undecided(table) && !key.is_string && key.integer == 1 && fsm_handle_of(fsm, table)->was_measured;
 }
 
 /* A table is never too deep here, because fsm_build has checked. */

@@ -31,7 +31,7 @@ struct encoder {
 
 /* The address of each name is the registry's key for the metatable of that mark. */
 static const char *const mark_names[] = {
-    [VALUE_OBJECT] = "object", [VALUE_ARRAY] = "array", [VALUE_METATABLE] = "meta"};
+    [VALUE_OBJECT] = "object", [VALUE_ARRAY] = "array", [VALUE_UNDECIDED] = "undecided", [VALUE_METATABLE] = "meta"};
 
 const char *value_join(lua_State *L, lua_CFunction to_text)
 {
@@ -160,15 +160,15 @@ bool value_is_plain(lua_State *L, int index)
     return !has_any_event(L, index, events);
 }
 
-/* Only the mark of an object or an array may go. Losing another metamethod than these with it leads to an error, never
- * to a wrong result. */
+/* The only metatable that a stored table may lose is the mark of its JSON type. If a library's mark has metamethods
+ * that are not listed here, their loss leads to an error, never to a wrong result. */
 bool value_is_storable(lua_State *L, int index)
 {
     static const char *const events[] = {"__newindex", "__eq", "__tostring"};
     if (!lua_getmetatable(L, index)) return true;
     lua_pop(L, 1);
     enum value_mark mark = value_mark_of(L, index);
-    if (mark != VALUE_OBJECT && mark != VALUE_ARRAY) return false;
+    if (mark == VALUE_UNMARKED || mark == VALUE_METATABLE) return false;
     return value_is_plain(L, index) && !has_any_event(L, index, events);
 }
 
@@ -529,7 +529,8 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
         if (key > last) last = key;
     }
     if (count > UINT32_MAX) refuse(encoder, where, "a table of over 2^32 keys is too large", NULL);
-    if (array && last == count && value_mark_of(L, index) != VALUE_OBJECT)
+    enum value_mark mark = value_mark_of(L, index);
+    if (array && last == count && mark != VALUE_OBJECT && !(mark == VALUE_UNDECIDED && count == 0))
         encode_array(encoder, index, count, depth, where);
     else
         encode_map(encoder, index, (size_t)count, depth, where);

@@ -58,8 +58,9 @@ bool value_is_plain(lua_State *L, int index);
 bool value_is_storable(lua_State *L, int index);
 
 /* A mark is a metatable whose field __jsontype says what a table is. The library dkjson uses the same field for objects
- * and arrays. VALUE_METATABLE is for tables that serve as metatables, which cannot be stored. */
-enum value_mark { VALUE_UNMARKED, VALUE_OBJECT, VALUE_ARRAY, VALUE_METATABLE };
+ * and arrays. VALUE_UNDECIDED is for the copy of an undecided table of the state, which is an object while it is empty.
+ * VALUE_METATABLE is for tables that serve as metatables, which cannot be stored. */
+enum value_mark { VALUE_UNMARKED, VALUE_OBJECT, VALUE_ARRAY, VALUE_UNDECIDED, VALUE_METATABLE };
 void value_open_marks(lua_State *L); /* Creates the metatables now, which otherwise happens at their first use. */
 enum value_mark value_mark_of(lua_State *L, int index);
 bool value_has_own_mark(lua_State *L, int index);                   /* Was its metatable set by value_set_mark? */

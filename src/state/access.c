@@ -35,6 +35,11 @@ bool state_is_object(const struct state_table *table)
     return table->object || table->count > table->length;
 }
 
+bool state_is_undecided(const struct state_table *table)
+{
+    return table->undecided;
+}
+
 unsigned state_depth(const struct state_table *table)
 {
     return table->depth;
@@ -132,6 +137,13 @@ struct state_table *state_build(bool object)
     return table_new(object);
 }
 
+struct state_table *state_build_undecided(void)
+{
+    struct state_table *table = table_new(true);
+    table->undecided = true;
+    return table;
+}
+
 struct state_table *state_build_record(struct state_field *fields, unsigned count, bool object)
 {
     for (unsigned i = 1; i < count; i++) {
@@ -164,6 +176,7 @@ struct state_table *state_copy(const struct state_table *table)
         return record;
     }
     struct state_table *copy = table_new(state_is_object(table));
+    copy->undecided = table->undecided;
     table_each(table, visit_copy, copy);
     return copy;
 }

@@ -264,8 +264,18 @@ struct state_table {
     uint8_t place;     /* enum table_place */
     uint8_t depth;     /* in the tree, or before it was taken out */
     bool object;       /* its kind, whatever keys it has; see state_is_object */
+    bool undecided;    /* see state.h; such a table is never packed */
     bool is_view;      /* it has its counts of keys, but no array, trees, texts or sum */
 };
+
+enum table_kind { KIND_ARRAY, KIND_OBJECT, KIND_UNDECIDED };
+#define UNDECIDED_HEAD      "\xde\0\0" /* in a snapshot */
+#define UNDECIDED_HEAD_SIZE 3
+
+static inline enum table_kind table_kind(const struct state_table *table)
+{
+    return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
+}
 
 struct state_table *table_new(bool object);
 /* With all its content. A referenced table's struct stays. */
@@ -330,7 +340,7 @@ uint64_t term_of(uint64_t path, const struct state_field *field);
 uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object);
 /* Of a table itself: that it exists, and its kind. */
 uint64_t term_of_table(const struct state_table *table);
-uint64_t term_of_kind(uint64_t path, bool object);
+uint64_t term_of_kind(uint64_t path, enum table_kind kind);
 uint64_t terms_of_packed(uint64_t path, const struct packed *packed);
 uint64_t path_below(uint64_t path, struct state_key key);
 uint64_t path_of(const struct state_table *table, struct state_key key);

@@ -81,7 +81,7 @@ static void close_tables(struct state_restore *restore)
     }
 }
 
-static enum error_code open_table(struct state_restore *restore, const struct mp_item *item)
+static enum error_code open_table(struct state_restore *restore, const struct mp_item *item, struct slice head)
 {
     if (restore->depth == VALUE_DEPTH_MAX) return fail(restore, "tables within tables too deep");
     struct state_table *table;
@@ -107,6 +107,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         table->parent = outer->table;
         table->key = key.is_string ? item_key(order_item(order_seek(outer->table->strings, NULL, false, true))) : key;
     }
+    table->undecided = slice_equal(head, slice_of(UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE));
     struct reading *reading = &restore->stack[restore->depth++];
     struct buffer key_bytes = reading->key_bytes;
     *reading = (struct reading){.table = table, .count = item->count, .left = item->count, .map = item->type == MP_MAP,
@@ -171,7 +172,8 @@ static bool take_records(struct state_restore *restore, struct mp_reader *bytes)
     return true;
 }
 
-static enum error_code take(struct state_restore *restore, const struct mp_item *item)
+/* `bytes` are those that the item was read from. */
+static enum error_code take(struct state_restore *restore, const struct mp_item *item, struct slice bytes)
 {
     if (!restore->has_root && !restore->annexed && item->type == MP_BOOLEAN && item->boolean) {
         restore->annexed = true;
@@ -185,7 +187,7 @@ static enum error_code take(struct state_restore *restore, const struct mp_item 
     struct state_value value;
     const char *wrong = value_of_item(item, &value);
     if (wrong) return fail(restore, wrong);
-    return value.type == STATE_TABLE ? open_table(restore, item) : take_scalar(restore, value);
+    return value.type == STATE_TABLE ? open_table(restore, item, bytes) : take_scalar(restore, value);
 }
 
 /* ---- beginning and end ---- */
@@ -233,8 +235,9 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     enum error_code code = restore->failure.code;
     while (!code && !restore->whole) {
         if (take_records(restore, &reader)) continue;
+        const uint8_t *start = reader.at;
         if (!mp_read(&reader, &item) && !mp_read_some(&reader, &item, &malformed)) break; /* the second says why */
-        code = take(restore, &item);
+        code = take(restore, &item, slice_of(start, (size_t)(reader.at - start)));
     }
     if (!code && malformed) code = fail(restore, "malformed msgpack");
     if (code) return error_set(error, code, "%s", restore->failure.text);

@@ -26,7 +26,7 @@
 struct overlay {
     struct state_table *table;
     uint64_t count; /* the table's at the beginning */
-    bool object;
+    enum table_kind kind;
     struct state_node *integers, *strings; /* old values; NIL: the key did not exist. Tables are not owned */
     struct overlay *next, **link;          /* in the list of all */
 };
@@ -83,7 +83,7 @@ static struct overlay *make_overlay(struct state_snapshot *snapshot, struct stat
     struct overlay *overlay = memory_zero(1, sizeof *overlay);
     overlay->table = table;
     overlay->count = table->count;
-    overlay->object = state_is_object(table);
+    overlay->kind = table_kind(table);
     overlay->next = snapshot->overlays;
     overlay->link = &snapshot->overlays;
     if (overlay->next) overlay->next->link = &overlay->next;
@@ -157,10 +157,14 @@ static void open_table(struct state_snapshot *snapshot, struct state_table *tabl
     const struct overlay *overlay = table->overlay;
     *open = (struct open_table){.table = table, .path = path};
     open->left = overlay ? overlay->count : table->count;
-    open->object = overlay ? overlay->object : state_is_object(table);
+    enum table_kind kind = overlay ? overlay->kind : table_kind(table);
+    open->object = kind != KIND_ARRAY;
     state_scan(&open->cursor, table, NULL);
-    snapshot->sum += term_of_kind(path, open->object);
-    encode_head(open->object, open->left, out);
+    snapshot->sum += term_of_kind(path, kind);
+    if (kind == KIND_UNDECIDED)
+        buffer_append(out, UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE);
+    else
+        encode_head(open->object, open->left, out);
 }
 
 static void close_table(struct state_snapshot *snapshot)

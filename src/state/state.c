@@ -21,7 +21,7 @@
 #define JOURNAL_KEPT 1024 /* records; a larger journal is freed when its transaction ends */
 
 struct journal_record {
-    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_MAKE_ARRAY, RECORD_ROOT, RECORD_ANNEX } kind;
+    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_DECIDE, RECORD_ROOT, RECORD_ANNEX } kind;
     bool given;                /* the table in `old` is back in the tree, or owned by another record */
     bool returned;             /* PUT: of a table that an earlier record owned */
     bool unfit;                /* PUT: the key's item does not fit the new value */
@@ -106,11 +106,11 @@ static void change_loose(struct state_table *table, struct state_key key, struct
     slot_deinit(&old);
 }
 
-/* Updates the hash after a change that may have altered what state_is_object says about the table. */
-static void hash_kind(struct state *state, const struct state_table *table, bool was_object)
+/* Updates the hash after a change that may have altered the table's kind. */
+static void hash_kind(struct state *state, const struct state_table *table, enum table_kind before)
 {
-    if (table->place == TABLE_ATTACHED && state_is_object(table) != was_object)
-        state->hash += term_of_table(table) - term_of_kind(table->path, was_object);
+    if (table->place == TABLE_ATTACHED && table_kind(table) != before)
+        state->hash += term_of_table(table) - term_of_kind(table->path, before);
 }
 
 /* An array that has other keys than 1..n stays an object from now on, as it would after encoding and decoding. */
@@ -137,10 +137,10 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
                                           struct state_key key, struct state_slot *gone)
 {
     uint64_t moved = 0, weight = state_weight(table);
-    bool was_object = state_is_object(table);
+    enum table_kind kind = table_kind(table);
     struct state_item *item = table_remove(table, key, gone, &moved);
     weigh(state, table, weight);
-    hash_kind(state, table, was_object);
+    hash_kind(state, table, kind);
     terms_out(state, table, item ? item_key(item) : key, gone, TABLE_DELETED);
     state->written += moved * MOVED_BYTES;
     return item;
@@ -180,14 +180,25 @@ static void put_attached(struct state *state, struct state_table *table, struct 
                          struct state_slot slot, struct state_slot *gone, struct state_item **item)
 {
     uint64_t moved = 0, weight = state_weight(table);
-    bool was_object = state_is_object(table);
+    enum table_kind kind = table_kind(table);
     *item = table_put(table, key, slot, gone, &moved);
     weigh(state, table, weight);
-    hash_kind(state, table, was_object);
+    hash_kind(state, table, kind);
     terms_out(state, table, key, gone, TABLE_DELETED);
     if (*item) slot = item_slot(*item); /* a record may have moved into the item */
     terms_in(state, table, *item ? item_key(*item) : key, &slot);
     state->written += moved * MOVED_BYTES;
+}
+
+/* Gives an undecided table its kind. A snapshot saves the old kind along with any key. */
+static void decide(struct state *state, struct state_table *table, bool object)
+{
+    assert(table->undecided && table->count == 0);
+    if (state->snapshot) snapshot_before(state->snapshot, table, state_key_integer(1));
+    table->undecided = false;
+    table->object = object;
+    hash_kind(state, table, KIND_UNDECIDED);
+    *journal_add(state) = (struct journal_record){.kind = RECORD_DECIDE, .table = table};
 }
 
 static void change(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
@@ -233,11 +244,13 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
     }
     if (table->is_view) view_expand(table);
     if (table->place < TABLE_ATTACHED) {
+        assert(!table->undecided);
         change_loose(table, key, value);
         return true;
     }
     assert(state->open);
     if (value.type == STATE_TABLE && table->depth + state_height(value.table) > VALUE_DEPTH_MAX) return false;
+    if (table->undecided && value.type != STATE_NIL) decide(state, table, true);
     change(state, table, key, value);
     return true;
 }
@@ -255,12 +268,7 @@ struct state_table *state_make_table(struct state *state, struct state_table *ta
 void state_make_array(struct state *state, struct state_table *table)
 {
     assert(state->open && (table->place == TABLE_ATTACHED || table->place == TABLE_DELETED));
-    assert(table->count == 0 && table->object);
-    if (table->is_view) view_expand(table);
-    if (state->snapshot) snapshot_before(state->snapshot, table, state_key_integer(1)); /* This saves the kind too. */
-    table->object = false;
-    hash_kind(state, table, true);
-    *journal_add(state) = (struct journal_record){.kind = RECORD_MAKE_ARRAY, .table = table};
+    decide(state, table, false);
 }
 
 bool state_put_root(struct state *state, struct state_table *built)
@@ -371,11 +379,11 @@ static void undo_remove(struct state *state, const struct journal_record *record
         put_attached(state, table, record->key, record->old, &nothing, &item);
         return;
     }
-    bool was_object = state_is_object(table);
+    enum table_kind kind = table_kind(table);
     uint64_t weight = state_weight(table);
     table_restore_item(table, item, record->old);
     weigh(state, table, weight);
-    hash_kind(state, table, was_object);
+    hash_kind(state, table, kind);
     struct state_slot slot = item_slot(item);
     terms_in(state, table, record->key, &slot);
 }
@@ -393,10 +401,12 @@ static void undo(struct state *state, const struct journal_record *record)
         permute_attached(state, record->table, record->from, record->count);
         memory_free(record->from);
         break;
-    case RECORD_MAKE_ARRAY:
-        record->table->object = true;
-        hash_kind(state, record->table, false);
+    case RECORD_DECIDE: {
+        enum table_kind kind = table_kind(record->table);
+        record->table->undecided = record->table->object = true;
+        hash_kind(state, record->table, kind);
         break;
+    }
     case RECORD_ANNEX: {
         struct state_table *put = exchange_annex(state, record->table);
         if (put) table_free(put);

@@ -13,7 +13,8 @@
  *
  * A table has a kind, array or object, which is part of its content: the hash and the msgpack encoding preserve it. An
  * object may have any keys. An array that has other keys than 1..n counts as an object, and if it still has them when
- * the transaction commits, it stays one.
+ * the transaction commits, it stays one. An undecided table is an empty object that has never had a key. It alone can
+ * become an array (state_make_array).
  *
  * All trees of a process share their memory pool: use them on one thread.
  */
@@ -131,6 +132,7 @@ struct state_table *state_get_table(const struct state_table *table, struct stat
 uint64_t state_count(const struct state_table *table);  /* all keys; O(1) */
 int64_t state_length(const struct state_table *table);  /* the n of 1..n without a gap; O(1) */
 bool state_is_object(const struct state_table *table);  /* encodes as a map */
+bool state_is_undecided(const struct state_table *table);
 /* 1 for the root. After removal from the tree: the former depth. 0: never in the tree. */
 unsigned state_depth(const struct state_table *table);
 unsigned state_height(const struct state_table *table); /* levels of tables, itself included */
@@ -152,7 +154,7 @@ void state_expect(const struct state_table *table, struct state_key key);
 bool state_put(struct state *state, struct state_table *table, struct state_key key, struct state_value value);
 /* The table at that key; if there is none, puts an empty object there. Null: too deep. */
 struct state_table *state_make_table(struct state *state, struct state_table *table, struct state_key key);
-/* Turns an empty object into an array, in a transaction. The table must be, or have been, in the tree. */
+/* Turns an undecided table into an array, in a transaction. The table must be, or have been, in the tree. */
 void state_make_array(struct state *state, struct state_table *table);
 bool state_put_root(struct state *state, struct state_table *built);
 /* Reorders 1..count (count is at most the length): the element at from[i], counted from 0, moves to i. */
@@ -164,6 +166,7 @@ uint64_t state_weight_deep(const struct state_table *table);
 
 /* Tables that are not in the tree yet. Pass each to state_put or to state_discard. */
 struct state_table *state_build(bool object);
+struct state_table *state_build_undecided(void); /* It must stay empty until it is in the tree. */
 struct state_table *state_copy(const struct state_table *table); /* with all its content */
 void state_discard(struct state_table *built);
 
@@ -213,7 +216,8 @@ bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct 
 
 /* ---- snapshots: the tree at one moment, as bytes, while it continues to change ---- */
 /*
- * The bytes are those of state_encode(root) at the beginning. They are written in steps between transactions. The first
+ * The bytes are those of state_encode(root) at the beginning, except that an undecided table has msgpack's 16-bit head
+ * for an empty map, so that a restore can recognize it. They are written in steps between transactions. The first
  * change of a key that is not yet written saves the old value; deleted ones are freed once written. One at a time.
  */
 struct state_snapshot;

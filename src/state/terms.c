@@ -54,14 +54,14 @@ uint64_t term_of(uint64_t path, const struct state_field *field)
     return hash_pair(mark, bits);
 }
 
-uint64_t term_of_kind(uint64_t path, bool object)
+uint64_t term_of_kind(uint64_t path, enum table_kind kind)
 {
-    return hash_pair(path ^ type_marks[STATE_TABLE], object);
+    return hash_pair(path ^ type_marks[STATE_TABLE], kind);
 }
 
 uint64_t term_of_table(const struct state_table *table)
 {
-    return term_of_kind(table->path, state_is_object(table));
+    return term_of_kind(table->path, table_kind(table));
 }
 
 uint64_t path_below(uint64_t path, struct state_key key)
@@ -77,7 +77,7 @@ uint64_t path_of(const struct state_table *table, struct state_key key)
 __attribute__((flatten))
 uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object)
 {
-    uint64_t sum = term_of_kind(path, object);
+    uint64_t sum = term_of_kind(path, object ? KIND_OBJECT : KIND_ARRAY);
     for (unsigned i = 0; i < count; i++) sum += term_of(path, &fields[i]);
     return sum;
 }
@@ -87,7 +87,7 @@ uint64_t terms_of_packed(uint64_t path, const struct packed *packed)
 {
     struct state_field field;
     struct packed_reader reader = packed_read(packed);
-    uint64_t sum = term_of_kind(path, reader.object);
+    uint64_t sum = term_of_kind(path, reader.object ? KIND_OBJECT : KIND_ARRAY);
     while (packed_next(&reader, &field)) sum += term_of(path, &field);
     return sum;
 }

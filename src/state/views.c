@@ -131,7 +131,7 @@ static struct state_slot pack_table(struct state_table *table)
     if (table->is_view) return view_close(table);
     packed_free(table->packed);
     table->packed = NULL;
-    if (!may_be_record(table)) return same;
+    if (!may_be_record(table) || table->undecided) return same;
     struct state_field fields[STATE_FIELDS_MAX], *next = fields;
     table_each(table, visit_field, &next);
     struct packed *packed = packed_new(fields, table->count, state_is_object(table));

@@ -120,7 +120,6 @@ null = nil
 moonclave.null = nil
 
 ---Marks a table as a JSON object, even if it is empty or has the keys 1..n. Returns the table; for nil, a new one.
----In the state, an object that is empty still becomes an array if you append to it, as in `t[#t + 1] = x`.
 ---@generic T: table
 ---@param table? T
 ---@return T
