@@ -11,7 +11,6 @@
 #include "node/workers.h"
 #include "raft/configuration.h"
 #include "resp/resp.h"
-#include "secure/records.h"
 #include "wire/rpc.h"
 #include "wire/wire.h"
 
@@ -239,30 +238,11 @@ static void fuzz_frames(uint8_t how, struct slice bytes)
     check_frame(how, bytes, false);
 }
 
-/* A true record, then the same bytes as a stranger inserts them: only the record is believed. */
-static void check_records(uint8_t how, struct slice bytes)
-{
-    struct records records = {.size_max = RECORD_SIZE};
-    struct buffer sealed = {0}, plain = {0};
-    records_seal(&records, bytes, &sealed);
-    buffer_append_slice(&sealed, bytes);
-    for (size_t at = 0, size = (size_t)1 << (how & PIECES); at < sealed.size; at += size) {
-        if (size > sealed.size - at) size = sealed.size - at;
-        if (records_open(&records, slice_of(sealed.data + at, size), &plain) != NULL) break;
-    }
-    assert(slice_equal(buffer_slice(&plain), bytes));
-    buffer_deinit(&records.part);
-    buffer_deinit(&sealed);
-    buffer_deinit(&plain);
-}
-
 /* The first bytes at the node's port: TLS's hello, or a node's. WITH_TOKEN: a node's hello that has got past TLS. */
 static void fuzz_hello(uint8_t how, struct slice bytes)
 {
     if (how & WITH_TOKEN)
         check_frame(how, bytes, true);
-    else if ((how & OVER_TLS) == OVER_TLS)
-        check_records(how, bytes);
     else
         visit(&node_port, how, true, NULL, bytes);
 }

@@ -2,20 +2,21 @@
 #include "secure/tls.h"
 
 #include "base/memory.h"
-#include "secure/records.h"
 
-#include <assert.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <string.h>
 
+#define RECORD_SIZE     SSL3_RT_MAX_PLAIN_LENGTH
+#define RECORDS_PER_KEY (UINT64_C(1) << 20) /* RFC 8446, section 5.5, allows 2^24.5 */
+
 struct tls {
-    SSL *ssl; /* null: the pre-shared key handshake is done, and `records` has taken over */
+    SSL *ssl;
     bool failed;
     bool pre_shared;
-    unsigned secrets; /* secrets for `records` that OpenSSL has reported */
-    struct buffer own; /* what OpenSSL has written */
-    struct records records;
+    uint64_t records; /* sent with the current key */
+    struct buffer own; /* handshake messages and alerts that OpenSSL has written */
+    struct buffer *sealed; /* where OpenSSL writes: the caller's buffer within tls_seal, otherwise `own` */
     struct slice received; /* within tls_open: what OpenSSL has not read yet */
     struct credential credential; /* ours, or the one that the other side named */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
@@ -38,7 +39,7 @@ static int bio_read(BIO *bio, char *bytes, size_t room, size_t *size)
 
 static int bio_write(BIO *bio, const char *bytes, size_t size, size_t *written)
 {
-    buffer_append(&((struct tls *)BIO_get_data(bio))->own, bytes, size);
+    buffer_append(((struct tls *)BIO_get_data(bio))->sealed, bytes, size);
     *written = size;
     return 1;
 }
@@ -101,18 +102,6 @@ static int find_key(SSL *ssl, const unsigned char *name, size_t size, SSL_SESSIO
     return *session != NULL;
 }
 
-/* OpenSSL reports a connection's secrets as lines: a label, the client's random number, the secret. */
-static void take_secret(const SSL *ssl, const char *line)
-{
-    struct tls *tls = SSL_get_app_data(ssl);
-    bool of_server = strncmp(line, "SERVER_TRAFFIC_SECRET_0 ", 24) == 0;
-    if (!of_server && strncmp(line, "CLIENT_TRAFFIC_SECRET_0 ", 24) != 0) return;
-    struct traffic *traffic = of_server == (SSL_is_server(ssl) == 1) ? &tls->records.out : &tls->records.in;
-    size_t size = 0;
-    OPENSSL_hexstr2buf_ex(traffic->secret, sizeof traffic->secret, &size, strrchr(line, ' ') + 1, 0);
-    tls->secrets += size == sizeof traffic->secret;
-}
-
 /* Shared by the whole process; holds no connection state. */
 static SSL_CTX *context_of(void)
 {
@@ -125,8 +114,8 @@ static SSL_CTX *context_of(void)
         fputs("moonclave: OpenSSL cannot do TLS 1.3 with TLS_AES_128_GCM_SHA256 and X25519\n", stderr);
         abort();
     }
-    SSL_CTX_set_num_tickets(context, 0); /* also because records.c counts from the end of the handshake */
-    SSL_CTX_set_keylog_callback(context, take_secret);
+    SSL_CTX_set_num_tickets(context, 0);
+    SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_psk_use_session_callback(context, offer_key);
     SSL_CTX_set_psk_find_session_callback(context, find_key);
     return context;
@@ -194,6 +183,7 @@ static struct tls *tls_new(SSL_CTX *context)
     BIO *bio = bio_new(tls);
     SSL_set_bio(tls->ssl, bio, bio);
     SSL_set_app_data(tls->ssl, tls);
+    tls->sealed = &tls->own;
     return tls;
 }
 
@@ -232,19 +222,18 @@ void tls_free(struct tls *tls)
     if (tls == NULL) return;
     SSL_free(tls->ssl);
     buffer_deinit(&tls->own);
-    buffer_deinit(&tls->records.part);
     OPENSSL_cleanse(tls, sizeof *tls);
     memory_free(tls);
 }
 
 bool tls_ready(const struct tls *tls)
 {
-    return !tls->failed && (tls->ssl == NULL || SSL_is_init_finished(tls->ssl));
+    return !tls->failed && SSL_is_init_finished(tls->ssl);
 }
 
 bool tls_ended(const struct tls *tls)
 {
-    return tls->ssl == NULL ? tls->records.ended : (SSL_get_shutdown(tls->ssl) & SSL_RECEIVED_SHUTDOWN) != 0;
+    return (SSL_get_shutdown(tls->ssl) & SSL_RECEIVED_SHUTDOWN) != 0;
 }
 
 const struct credential *tls_credential(const struct tls *tls)
@@ -271,26 +260,20 @@ static enum error_code broken(struct tls *tls, struct error *error)
                      "the node does not accept this secret or token: it is expired, revoked or from another cluster");
 }
 
-/* Lets OpenSSL read the received bytes: all of them, or up to the end of a pre-shared key handshake. */
-static bool read_by_openssl(struct tls *tls, struct buffer *plain)
+/* Lets OpenSSL read all received bytes, or those up to the end of the connection. false: TLS has failed. */
+static bool read_received(struct tls *tls, struct buffer *plain)
 {
     int outcome = SSL_ERROR_NONE;
-    ERR_clear_error(); /* SSL_get_error reads this queue, and another connection may have left an error */
+    /* SSL_get_error reads this queue, and another connection may have left an error in it. */
+    if (ERR_peek_error() != 0) ERR_clear_error();
     while (tls->received.size > 0 && (outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ)) {
         size_t size = 0;
         buffer_reserve(plain, RECORD_SIZE);
-        int result = tls->pre_shared ? SSL_do_handshake(tls->ssl)
-                                     : SSL_read_ex(tls->ssl, plain->data + plain->size, RECORD_SIZE, &size);
+        int result = SSL_read_ex(tls->ssl, plain->data + plain->size, RECORD_SIZE, &size);
         outcome = SSL_get_error(tls->ssl, result);
+        /* A handshake that did not use the pre-shared key has not authenticated the other side. */
+        if (tls->pre_shared && SSL_is_init_finished(tls->ssl) && SSL_session_reused(tls->ssl) != 1) return false;
         if (result == 1) plain->size += size;
-        if (result != 1 || !tls->pre_shared) continue;
-        if (SSL_session_reused(tls->ssl) != 1) return false; /* not authenticated by the key */
-        assert(tls->secrets == 2);
-        uint8_t asked = SSL_SESSION_get_max_fragment_length(SSL_get_session(tls->ssl)); /* RFC 6066, section 4 */
-        records_begin(&tls->records, asked >= 1 && asked <= 4 ? 256u << asked : RECORD_SIZE);
-        SSL_free(tls->ssl);
-        tls->ssl = NULL;
-        return true;
     }
     return outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ || outcome == SSL_ERROR_ZERO_RETURN;
 }
@@ -298,18 +281,10 @@ static bool read_by_openssl(struct tls *tls, struct buffer *plain)
 enum error_code tls_open(struct tls *tls, struct slice received, struct buffer *plain, struct error *error)
 {
     if (tls->failed) return error_set(error, ERROR_BAD_REQUEST, "TLS: the connection broke");
-    if (tls->ssl != NULL) {
-        tls->received = received;
-        bool sound = read_by_openssl(tls, plain);
-        received = tls->received;
-        tls->received = slice_of(NULL, 0);
-        if (tls->ssl != NULL) return sound ? ERROR_OK : broken(tls, error); /* bytes after the end are dropped */
-    }
-    const char *wrong = records_open(&tls->records, received, plain);
-    if (wrong == NULL) return ERROR_OK;
-    tls->failed = true;
-    records_close(&tls->records, true, &tls->own);
-    return error_set(error, ERROR_BAD_REQUEST, "TLS: %s", wrong);
+    tls->received = received;
+    bool sound = read_received(tls, plain);
+    tls->received = slice_of(NULL, 0); /* bytes after the end are dropped */
+    return sound ? ERROR_OK : broken(tls, error);
 }
 
 /* ---- out ---- */
@@ -326,23 +301,27 @@ bool tls_speaks(const struct tls *tls)
     return tls->own.size > 0;
 }
 
+/* Connections between nodes last for months, and OpenSSL leaves it to its caller to change the key in time. */
+static bool renew_key(struct tls *tls)
+{
+    if (!tls->pre_shared || tls->records < RECORDS_PER_KEY) return true;
+    tls->records = 0;
+    return SSL_key_update(tls->ssl, SSL_KEY_UPDATE_NOT_REQUESTED) == 1;
+}
+
 void tls_seal(struct tls *tls, struct buffer *plain, struct buffer *sealed)
 {
     take_own(tls, sealed);
     if (plain->size == 0 || !tls_ready(tls)) return;
-    if (tls->ssl == NULL)
-        records_seal(&tls->records, buffer_slice(plain), sealed);
-    else if (SSL_write_ex(tls->ssl, plain->data, plain->size, &(size_t){0}) != 1)
-        broken(tls, NULL);
-    take_own(tls, sealed);
+    tls->sealed = sealed;
+    if (!renew_key(tls) || SSL_write_ex(tls->ssl, plain->data, plain->size, &(size_t){0}) != 1) broken(tls, NULL);
+    tls->sealed = &tls->own;
+    tls->records += (plain->size + RECORD_SIZE - 1) / RECORD_SIZE;
     buffer_clear(plain);
 }
 
 void tls_end(struct tls *tls, struct buffer *sealed)
 {
-    if (tls->ssl == NULL)
-        records_close(&tls->records, false, &tls->own);
-    else if (tls_ready(tls))
-        SSL_shutdown(tls->ssl);
+    if (tls_ready(tls)) SSL_shutdown(tls->ssl);
     take_own(tls, sealed);
 }
