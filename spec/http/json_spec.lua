@@ -102,12 +102,17 @@ describe("JSON", function()
     for byte = 0, 255 do all[#all + 1] = string.char(byte) end
     all = table.concat(all)
     assert.equal(all, value_of(json_of(all)))
+    for extra = 0, 3 do -- encoded in several pieces
+      local long = all:rep(384) .. ("\xff"):rep(extra)
+      assert.is_true(long == value_of(json_of(long)))
+    end
     assert.equal("plain", value_of '{"$bytes":"cGxhaW4="}')
     assert.equal('{"a":{"$bytes":"/w=="}}', json_of { a = "\xff" })
   end)
 
   it("refuses base64 that is none, and leaves other maps with that key alone", function()
-    for _, text in ipairs { "/w=", "/w", "/x==", "/w==\\n", "=w==", "/===", "====", "//9=", "_w==", "/w==/w==" } do
+    for _, text in ipairs { "/w=", "/w", "/x==", "/w==\\n", "=w==", "/===", "====", "//9=", "_w==", "/w==/w==",
+      "    /w==", "////    ", "////\\r\\n\\r\\n", "////----", "// /", "/w=A", "AA=A", "    " } do
       assert.truthy(refused('{"$bytes":"' .. text .. '"}'):find("base64", 1, true), text)
     end
     assert.equal("", value_of '{"$bytes":""}')

@@ -6,6 +6,7 @@
 
 #include "base/memory.h"
 #include "base/mp.h"
+#include "secure/base64.h"
 
 #include <jansson.h>
 #include <inttypes.h>
@@ -19,61 +20,6 @@ static const char bytes_name[] = "$bytes", float_name[] = "$float";
 
 static enum error_code write_json(const json_t *json, bool nulls, struct buffer *out, struct error *error);
 static bool read_value(struct mp_reader *reader, struct buffer *out, int depth);
-
-/* ---- base64, for the bytes that JSON cannot carry (RFC 4648, section 4) ---- */
-
-static const char alphabet[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-static void encode_base64(struct slice bytes, struct buffer *out)
-{
-    buffer_reserve(out, bytes.size / 3 * 4 + 4);
-    for (size_t i = 0; i < bytes.size; i += 3) {
-        size_t left = bytes.size - i;
-        uint32_t group = (uint32_t)bytes.data[i] << 16;
-        if (left > 1) group |= (uint32_t)bytes.data[i + 1] << 8;
-        if (left > 2) group |= bytes.data[i + 2];
-        buffer_append_byte(out, (uint8_t)alphabet[group >> 18]);
-        buffer_append_byte(out, (uint8_t)alphabet[group >> 12 & 63]);
-        buffer_append_byte(out, left > 1 ? (uint8_t)alphabet[group >> 6 & 63] : '=');
-        buffer_append_byte(out, left > 2 ? (uint8_t)alphabet[group & 63] : '=');
-    }
-}
-
-static int digit_of(char c)
-{
-    if (c >= 'A' && c <= 'Z') return c - 'A';
-    if (c >= 'a' && c <= 'z') return c - 'a' + 26;
-    if (c >= '0' && c <= '9') return c - '0' + 52;
-    if (c == '+') return 62;
-    return c == '/' ? 63 : -1;
-}
-
-/* Strict: each sequence of bytes has one text. False: nothing was appended. */
-static bool decode_base64(const char *text, size_t size, struct buffer *out)
-{
-    if (size % 4 != 0) return false;
-    size_t padding = 0;
-    while (padding < 2 && padding < size && text[size - 1 - padding] == '=') padding++;
-    size_t before = out->size;
-    uint32_t group = 0;
-    for (size_t i = 0; i < size; i++) {
-        int digit = i < size - padding ? digit_of(text[i]) : 0;
-        if (digit < 0) goto bad;
-        group = group << 6 | (uint32_t)digit;
-        if (i % 4 < 3) continue;
-        uint8_t bytes[3] = {(uint8_t)(group >> 16), (uint8_t)(group >> 8), (uint8_t)group};
-        size_t kept = i + 1 == size ? 3 - padding : 3;
-        for (size_t j = kept; j < 3; j++) {
-            if (bytes[j] != 0) goto bad; /* bits that mean nothing must be zero */
-        }
-        buffer_append(out, bytes, kept);
-        group = 0;
-    }
-    return true;
-bad:
-    out->size = before;
-    return false;
-}
 
 /* ---- text to jansson's tree ---- */
 
@@ -261,7 +207,7 @@ static enum error_code write_bytes(const json_t *text, struct buffer *out, struc
 {
     struct buffer bytes = {0};
     enum error_code code = ERROR_OK;
-    if (decode_base64(json_string_value(text), json_string_length(text), &bytes))
+    if (base64_decode(slice_of(json_string_value(text), json_string_length(text)), &bytes))
         mp_write_string(out, buffer_slice(&bytes));
     else
         code = error_set(error, ERROR_BAD_REQUEST, "the string of \"%s\" is not base64", bytes_name);
@@ -338,7 +284,7 @@ static void append_string(struct buffer *out, struct slice text)
 static void append_bytes(struct buffer *out, const char *before, struct slice bytes, const char *after)
 {
     buffer_append_text(out, before);
-    encode_base64(bytes, out);
+    base64_encode(bytes, out);
     buffer_append_text(out, after);
 }
 

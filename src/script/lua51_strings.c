@@ -1,6 +1,8 @@
 /* The libraries `string` of Lua 5.1 and `struct` of Redis' scripts, and SHA-1. See lua51.h. */
 #include "script/lua51.h"
 
+#include "secure/sha1.h"
+
 #include <ctype.h>
 #include <math.h>
 #include <stdio.h>
@@ -316,43 +318,14 @@ void lua51_struct(lua_State *L)
     luaL_setfuncs(L, functions, 0);
 }
 
-/* ---- SHA-1 (FIPS 180-4), which names Redis' scripts ---- */
-
-static uint32_t rotate(uint32_t word, int count)
-{
-    return word << count | word >> (32 - count);
-}
-
-static void sha1_block(uint32_t hash[5], const uint8_t *block)
-{
-    uint32_t words[80], a = hash[0], b = hash[1], c = hash[2], d = hash[3], e = hash[4];
-    for (int t = 0; t < 16; t++) words[t] = __builtin_bswap32(get_u32(block + 4 * t));
-    for (int t = 16; t < 80; t++) words[t] = rotate(words[t - 3] ^ words[t - 8] ^ words[t - 14] ^ words[t - 16], 1);
-    for (int t = 0; t < 80; t++) {
-        uint32_t mixed = t < 20   ? ((b & c) | (~b & d)) + 0x5a827999
-                         : t < 40 ? (b ^ c ^ d) + 0x6ed9eba1
-                         : t < 60 ? ((b & c) | (b & d) | (c & d)) + 0x8f1bbcdc
-                                  : (b ^ c ^ d) + 0xca62c1d6;
-        mixed += rotate(a, 5) + e + words[t];
-        e = d, d = c, c = rotate(b, 30), b = a, a = mixed;
-    }
-    hash[0] += a, hash[1] += b, hash[2] += c, hash[3] += d, hash[4] += e;
-}
+/* ---- SHA-1, which names Redis' scripts ---- */
 
 int lua51_sha1(lua_State *L)
 {
     struct slice text = check_text(L, 1);
-    uint32_t hash[5] = {0x67452301, 0xefcdab89, 0x98badcfe, 0x10325476, 0xc3d2e1f0};
-    uint8_t last[128] = {0};
-    size_t rest = text.size % 64, padded = rest < 56 ? 64 : 128;
-    char digits[41];
+    char digits[SHA1_TEXT_SIZE + 1];
     budget_charge(L, 100 + text.size / 2);
-    memcpy(last, text.data + text.size - rest, rest);
-    last[rest] = 0x80;
-    put_sorted(last + padded - 8, 8 * (uint64_t)text.size);
-    for (size_t at = 0; at < text.size - rest; at += 64) sha1_block(hash, text.data + at);
-    for (size_t at = 0; at < padded; at += 64) sha1_block(hash, last + at);
-    for (int i = 0; i < 5; i++) snprintf(digits + 8 * i, 9, "%08x", hash[i]);
+    sha1_text(text, digits);
     lua_pushstring(L, digits);
     return 1;
 }
