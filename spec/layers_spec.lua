@@ -293,6 +293,11 @@ describe("the house rules", function()
     end
     assert(#list == 0, report(list))
   end)
+
+  it("refuse a build without assertions", function()
+    local said = lines_of "cc -DNDEBUG -Isrc -fsyntax-only src/base/error.c 2>&1 || echo failed"
+    assert.matches("remove %-DNDEBUG.*failed$", table.concat(said, "\n"))
+  end)
 end)
 
 -- A checker that finds nothing proves nothing: each rule is shown something made up that breaks it.

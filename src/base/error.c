@@ -5,6 +5,10 @@
 #include <stdio.h>
 #include <string.h>
 
+#ifdef NDEBUG
+#error "Moonclave's assertions guard its data, and stay on in every build: remove -DNDEBUG from CFLAGS"
+#endif
+
 enum outcome { DEFINITE, UNKNOWN };
 
 struct error_row {
