@@ -27,9 +27,10 @@ INCLUDE_DIRS ?=
 LIBRARY_DIRS ?=
 PKG_CONFIG ?= pkg-config
 LUA_PKG    ?= $(shell for p in lua5.4 lua-5.4 lua54 lua; do $(PKG_CONFIG) --exists "$$p" 2>/dev/null && { echo $$p; break; }; done)
-PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv liburing sqlite3 jansson libxxhash openssl mpfr 2>/dev/null)
+PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv liburing sqlite3 jansson libxxhash openssl mpfr libcurl 2>/dev/null)
 LUA_LIBS   := $(shell $(PKG_CONFIG) --libs $(LUA_PKG) 2>/dev/null)
 LIBS       := $(shell $(PKG_CONFIG) --libs libuv liburing sqlite3 jansson openssl 2>/dev/null) -lhttp_parser -lz -lmpfr -lm -lpthread
+CURL_LIBS  := $(shell $(PKG_CONFIG) --libs libcurl 2>/dev/null || echo -lcurl)
 STATIC_LIBS = $(shell $(PKG_CONFIG) --static --libs $(LUA_PKG) libuv-static liburing sqlite3 jansson openssl mpfr) -lhttp_parser
 
 SEARCHED   := $(patsubst %,-isystem %,$(filter-out /usr/include,$(sort $(INCLUDE_DIRS))))
@@ -86,15 +87,19 @@ natives: modules $(NATIVES)
 .PRECIOUS: $(BUILD)/native/%.o # kept for the next build
 
 $(BUILD)/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
-	$(CC) $(LDFLAGS) -o $@ $^ $(LUA_LIBS) $(LIBS) -ldl
+	$(CC) $(LDFLAGS) -o $@ $^ $(LUA_LIBS) $(LIBS) $(CURL_LIBS) -ldl
 
 # The same for a system without any package: all libraries are linked in, from the .a files of Debian's -dev packages.
 # It cannot load modules in C. ld warns about getaddrinfo (DNS and /etc/hosts work; other name services need glibc's
 # files) and about dlopen and getpwuid_r, which are not called. src/script/numbers_bind.c explains --wrap and nodelete.
 static: $(BUILD)/static/moonclave
-$(BUILD)/static/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
-	@mkdir -p $(@D)
+$(BUILD)/static/moonclave: $(filter-out %/node/fetch.o,$(PROGRAM_OBJ)) $(BUILD)/static/fetch.o $(BUILD)/embedded.o
 	$(CC) $(LDFLAGS) -static -s -Wl,--wrap=pow,--wrap=snprintf,--wrap=__snprintf_chk,-u,pow -o $@ $^ $(STATIC_LIBS)
+
+# The static program has no HTTP client: Debian's libcurl.a needs Kerberos, of which Debian has no .a file.
+$(BUILD)/static/fetch.o: $(SOURCE)/node/fetch.c
+	@mkdir -p $(@D)
+	$(CC) $(CFLAGS) -DMOONCLAVE_WITHOUT_CURL -MMD -MP -c -o $@ $<
 
 # These files change only when their value does. A new commit compiles no C; a new version only the files that name it.
 $(BUILD)/VERSION $(BUILD)/COMMIT: FORCE
@@ -137,7 +142,7 @@ $(BUILD)/spec/native/box.so: $(BUILD)/net/box.o
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum
 $(BUILD)/spec/fuzz: spec/fuzz/fuzz.c $(filter-out %/main.o,$(PROGRAM_OBJ)) $(BUILD)/embedded.o
 	@mkdir -p $(@D)
-	$(CC) $(CFLAGS) $(LDFLAGS) $(FUZZ_WRAPS:%=-Wl,--wrap=%) -o $@ $^ $(FUZZER) $(LUA_LIBS) $(LIBS) -ldl
+	$(CC) $(CFLAGS) $(LDFLAGS) $(FUZZ_WRAPS:%=-Wl,--wrap=%) -o $@ $^ $(FUZZER) $(LUA_LIBS) $(LIBS) $(CURL_LIBS) -ldl
 
 # The load generator has sockets on libuv.
 $(BUILD)/lua/moonclave/load.so: $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/net/*.c))
@@ -154,7 +159,7 @@ $(BUILD)/native/%.o: spec/native/%.c
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -Ispec -MMD -MP -c -o $@ $<
 
--include $(PROGRAM_OBJ:.o=.d) $(OWN_OBJ:.o=.d) $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
+-include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/fetch.d $(OWN_OBJ:.o=.d) $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
 
 clean:
 	rm -rf $(BUILD)

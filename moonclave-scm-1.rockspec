@@ -18,7 +18,6 @@ supported_platforms = { "linux" }
 dependencies = {
   "lua >= 5.4, < 5.5",
 }
--- The build also needs curl/curl.h. It is not listed, because LuaRocks does not search the folder where Debian has it.
 external_dependencies = {
   UV = { header = "uv.h", library = "uv" },
   URING = { header = "liburing.h", library = "uring" },
@@ -31,6 +30,7 @@ external_dependencies = {
   MPFR = { header = "mpfr.h", library = "mpfr" },
   ZLIB = { header = "zlib.h", library = "z" },
   XXHASH = { header = "xxhash.h" },
+  CURL = { library = "curl" }, -- LuaRocks does not search the folder where Debian has curl/curl.h
 }
 build = {
   type = "make",
@@ -41,7 +41,7 @@ build = {
       .. "$(JANSSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) $(URING_INCDIR) "
       .. "$(MPFR_INCDIR)",
     LIBRARY_DIRS = "$(UV_LIBDIR) $(SQLITE_LIBDIR) $(HTTP_PARSER_LIBDIR) $(JANSSON_LIBDIR) $(OPENSSL_LIBDIR) "
-      .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(URING_LIBDIR) $(MPFR_LIBDIR)",
+      .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(URING_LIBDIR) $(MPFR_LIBDIR) $(CURL_LIBDIR)",
   },
   -- Manual pages, completion and the unit are for systems: `moonclave help --man` and `--completion` print them.
   install_variables = {

@@ -32,11 +32,11 @@ describe("moonclave.http", function()
   end
 
   local function path() return "/run?url=http://127.0.0.1:" .. server:getsockname().port end
-  local function run(code, on) return assert((on or c):http("n1", "POST", path(), code)).body end
+  local function run(code) return assert(c:http("n1", "POST", path(), code)).body end
 
-  local function start(variable)
+  local function start()
     return cluster.started { nodes = 1, app = folder, wrap = function(_, _, program, arguments)
-      return "env", { variable, program, table.unpack(arguments) }
+      return "env", { "no_proxy=*", program, table.unpack(arguments) }
     end }
   end
 
@@ -46,7 +46,7 @@ describe("moonclave.http", function()
     assert(server:listen(64, accept))
     cluster.write_file(folder .. "/fsm.lua", "return { commands = {} }")
     cluster.write_file(folder .. "/api.lua", API)
-    cluster.run(function() c = start "no_proxy=*" end)
+    cluster.run(function() c = start() end)
   end)
   lazy_teardown(function()
     server:close()
@@ -116,11 +116,5 @@ describe("moonclave.http", function()
     assert.matches("^http_failed: .*certificate", run(("return http.request { url = 'https://%s' }"):format(at)))
     assert.equal("200",
       run(("return assert(http.request { url = 'https://%s', ca_file = '%s/server.pem' }).status"):format(at, folder)))
-  end)
-
-  cluster.it("says that libcurl cannot be loaded", function()
-    cluster.write_file(folder .. "/libcurl.so.4", "")
-    local without <close> = start("LD_LIBRARY_PATH=" .. folder)
-    assert.matches("libcurl cannot be loaded .*: install it", run("return http.request { url = url }", without))
   end)
 end)

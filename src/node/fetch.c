@@ -1,29 +1,42 @@
-/* libcurl's multi interface on libuv: see fetch.h. Only the headers of libcurl are needed to build this. */
+/* libcurl's multi interface on libuv: see fetch.h. */
 #include "node/fetch.h"
 
 #include "base/memory.h"
 #include "base/mp.h"
 #include "http/json.h"
 
+#ifdef MOONCLAVE_WITHOUT_CURL /* `make static`: see the Makefile */
+
+#include <stdlib.h>
+
+struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, struct error *error)
+{
+    (void)loop, (void)done, (void)context;
+    error_set(error, ERROR_USAGE, "the static program has no HTTP client: use the dynamically linked program");
+    return NULL;
+}
+
+/* These two need a fetcher, so they are never called. */
+enum error_code fetch_start(struct fetcher *fetcher, uint64_t ticket, struct slice options, struct error *error)
+{
+    (void)fetcher, (void)ticket, (void)options, (void)error;
+    abort();
+}
+
+void fetch_cancel(struct fetcher *fetcher, uint64_t ticket)
+{
+    (void)fetcher, (void)ticket;
+    abort();
+}
+
+#else
+
 #if !__has_include(<curl/curl.h>) /* LuaRocks cannot check this: see the rockspec */
 #error "curl/curl.h is missing: install libcurl4-openssl-dev (Debian) or libcurl-devel (Fedora)"
 #endif
-#define CURL_DISABLE_TYPECHECK
 #include <curl/curl.h>
-#include <dlfcn.h>
 
 #define HEAD_BYTES_MAX 262144
-
-#define FUNCTIONS(X) \
-    X(global_init) X(easy_init) X(easy_setopt) X(easy_getinfo) X(easy_strerror) X(easy_cleanup) X(slist_append) \
-    X(slist_free_all) X(multi_init) X(multi_setopt) X(multi_add_handle) X(multi_remove_handle) X(multi_assign) \
-    X(multi_socket_action) X(multi_info_read)
-
-static struct {
-#define X(name) __typeof__(curl_##name) *name;
-    FUNCTIONS(X)
-#undef X
-} curl;
 
 struct received {
     struct buffer bytes;
@@ -55,9 +68,9 @@ static void transfer_free(struct fetcher *fetcher, struct transfer *transfer)
 {
     *transfer->link = transfer->next;
     if (transfer->next != NULL) transfer->next->link = transfer->link;
-    curl.multi_remove_handle(fetcher->multi, transfer->easy);
-    curl.easy_cleanup(transfer->easy);
-    curl.slist_free_all(transfer->headers);
+    curl_multi_remove_handle(fetcher->multi, transfer->easy);
+    curl_easy_cleanup(transfer->easy);
+    curl_slist_free_all(transfer->headers);
     buffer_deinit(&transfer->sent);
     buffer_deinit(&transfer->head.bytes);
     buffer_deinit(&transfer->body.bytes);
@@ -78,7 +91,7 @@ static void finish(struct fetcher *fetcher, struct transfer *transfer, CURLcode 
     uint64_t ticket = transfer->ticket;
     if (result == CURLE_OK) {
         long status = 0;
-        curl.easy_getinfo(transfer->easy, CURLINFO_RESPONSE_CODE, &status);
+        curl_easy_getinfo(transfer->easy, CURLINFO_RESPONSE_CODE, &status);
         mp_write_string(mp_put(&map, "body"), buffer_slice(&transfer->body.bytes));
         mp_write_string(mp_put(&map, "head"), buffer_slice(&transfer->head.bytes));
         mp_put_u64(&map, "status", (uint64_t)status);
@@ -86,7 +99,7 @@ static void finish(struct fetcher *fetcher, struct transfer *transfer, CURLcode 
         mp_put_text(&map, "code", result == CURLE_OPERATION_TIMEDOUT ? "http_timeout"
                                   : result == CURLE_WRITE_ERROR      ? "http_too_large"
                                                                      : "http_failed");
-        mp_put_text(&map, "message", transfer->problem[0] != 0 ? transfer->problem : curl.easy_strerror(result));
+        mp_put_text(&map, "message", transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
     }
     transfer_free(fetcher, transfer);
     fetcher->done(fetcher->context, ticket, &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
@@ -99,10 +112,10 @@ static void act(struct fetcher *fetcher, curl_socket_t fd, int events)
 {
     int count;
     const CURLMsg *message;
-    curl.multi_socket_action(fetcher->multi, fd, events, &count);
-    while ((message = curl.multi_info_read(fetcher->multi, &count)) != NULL) {
+    curl_multi_socket_action(fetcher->multi, fd, events, &count);
+    while ((message = curl_multi_info_read(fetcher->multi, &count)) != NULL) {
         char *transfer;
-        curl.easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, &transfer);
+        curl_easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, &transfer);
         finish(fetcher, (void *)transfer, message->data.result);
     }
 }
@@ -142,7 +155,7 @@ static int watch_socket(CURL *easy, curl_socket_t fd, int what, void *context, v
             return 0; /* this transfer times out; an error would end all of them */
         }
         poll->data = fetcher;
-        curl.multi_assign(fetcher->multi, fd, poll);
+        curl_multi_assign(fetcher->multi, fd, poll);
     }
     uv_poll_start(poll, (what & CURL_POLL_IN ? UV_READABLE : 0) | (what & CURL_POLL_OUT ? UV_WRITABLE : 0), on_socket);
     return 0;
@@ -185,22 +198,22 @@ static void set_request(struct fetcher *fetcher, struct transfer *transfer, stru
     mp_map_get(options, "headers", &value);
     struct mp_reader lines = mp_reader_of(value);
     for (mp_read_array(&lines, &count); count > 0 && mp_read_string(&lines, &value); count--)
-        transfer->headers = curl.slist_append(transfer->headers, terminated(fetcher, value));
-    curl.easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
-    if (mp_get_string(options, "url", &value)) curl.easy_setopt(easy, CURLOPT_URL, terminated(fetcher, value));
+        transfer->headers = curl_slist_append(transfer->headers, terminated(fetcher, value));
+    curl_easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
+    if (mp_get_string(options, "url", &value)) curl_easy_setopt(easy, CURLOPT_URL, terminated(fetcher, value));
     if (mp_get_string(options, "ca_file", &value)) {
-        curl.easy_setopt(easy, CURLOPT_CAINFO, terminated(fetcher, value));
-        curl.easy_setopt(easy, CURLOPT_CAPATH, NULL);
+        curl_easy_setopt(easy, CURLOPT_CAINFO, terminated(fetcher, value));
+        curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
     }
     bool has_body = mp_get_string(options, "body", &value);
     if (has_body) buffer_append_slice(&transfer->sent, value);
     if (has_body || transfer->sent.size > 0) {
-        curl.easy_setopt(easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)transfer->sent.size);
-        curl.easy_setopt(easy, CURLOPT_POSTFIELDS, transfer->sent.size > 0 ? (const char *)transfer->sent.data : "");
+        curl_easy_setopt(easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)transfer->sent.size);
+        curl_easy_setopt(easy, CURLOPT_POSTFIELDS, transfer->sent.size > 0 ? (const char *)transfer->sent.data : "");
     }
     mp_get_string(options, "method", &value);
-    curl.easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(fetcher, value));
-    if (slice_equal(value, slice_text("HEAD"))) curl.easy_setopt(easy, CURLOPT_NOBODY, 1L);
+    curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(fetcher, value));
+    if (slice_equal(value, slice_text("HEAD"))) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
 }
 
 static void set_response(struct transfer *transfer, struct slice options)
@@ -210,17 +223,17 @@ static void set_response(struct transfer *transfer, struct slice options)
     mp_get_u64(options, "timeout_ms", &timeout_ms);
     mp_get_u64(options, "bytes_max", &transfer->body.bytes_max);
     transfer->head.bytes_max = HEAD_BYTES_MAX;
-    curl.easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)timeout_ms);
-    curl.easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
+    curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)timeout_ms);
+    curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
 #if LIBCURL_VERSION_NUM >= 0x075700
-    curl.easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L); /* a timeout does not wait for the thread that resolves a name */
+    curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L); /* a timeout does not wait for the thread that resolves a name */
 #endif
-    curl.easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
-    curl.easy_setopt(easy, CURLOPT_WRITEDATA, &transfer->body);
-    curl.easy_setopt(easy, CURLOPT_HEADERFUNCTION, receive);
-    curl.easy_setopt(easy, CURLOPT_HEADERDATA, &transfer->head);
-    curl.easy_setopt(easy, CURLOPT_ERRORBUFFER, transfer->problem);
-    curl.easy_setopt(easy, CURLOPT_PRIVATE, transfer);
+    curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
+    curl_easy_setopt(easy, CURLOPT_WRITEDATA, &transfer->body);
+    curl_easy_setopt(easy, CURLOPT_HEADERFUNCTION, receive);
+    curl_easy_setopt(easy, CURLOPT_HEADERDATA, &transfer->head);
+    curl_easy_setopt(easy, CURLOPT_ERRORBUFFER, transfer->problem);
+    curl_easy_setopt(easy, CURLOPT_PRIVATE, transfer);
 }
 
 enum error_code fetch_start(struct fetcher *fetcher, uint64_t ticket, struct slice options, struct error *error)
@@ -230,36 +243,22 @@ enum error_code fetch_start(struct fetcher *fetcher, uint64_t ticket, struct sli
     *transfer = (struct transfer){.next = fetcher->transfers, .link = &fetcher->transfers, .ticket = ticket};
     if (transfer->next != NULL) transfer->next->link = &transfer->next;
     fetcher->transfers = transfer;
-    transfer->easy = curl.easy_init();
+    transfer->easy = curl_easy_init();
     if (!mp_map_get(options, "json", &json) || json_from_value(json, &transfer->sent, error) == ERROR_OK) {
         set_request(fetcher, transfer, options);
         set_response(transfer, options);
-        if (curl.multi_add_handle(fetcher->multi, transfer->easy) == CURLM_OK) return ERROR_OK;
+        if (curl_multi_add_handle(fetcher->multi, transfer->easy) == CURLM_OK) return ERROR_OK;
         error_set(error, ERROR_OVERLOADED, "libcurl cannot start another request: try again later");
     }
     transfer_free(fetcher, transfer);
     return error->code;
 }
 
-/* ---- loading ---- */
-
-static enum error_code load(struct error *error)
-{
-    if (dlsym(RTLD_DEFAULT, "malloc") == NULL)
-        return error_set(error, ERROR_USAGE, "the static program cannot load libcurl: use the dynamically linked one");
-    void *library = dlopen("libcurl.so.4", RTLD_NOW);
-    bool whole = library != NULL;
-#define X(name) whole = whole && (*(void **)&curl.name = dlsym(library, "curl_" #name)) != NULL;
-    FUNCTIONS(X)
-#undef X
-    if (whole) return ERROR_OK;
-    return error_set(error, ERROR_USAGE, "libcurl cannot be loaded (%s): install it (Debian: libcurl4)", dlerror());
-}
+/* ---- the fetcher ---- */
 
 struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, struct error *error)
 {
-    if (load(error) != ERROR_OK) return NULL;
-    CURLM *multi = curl.global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK ? curl.multi_init() : NULL;
+    CURLM *multi = curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK ? curl_multi_init() : NULL;
     if (multi == NULL) {
         error_set(error, ERROR_INTERNAL, "libcurl failed to start");
         return NULL;
@@ -267,9 +266,11 @@ struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, st
     struct fetcher *fetcher = memory_alloc(sizeof *fetcher);
     *fetcher = (struct fetcher){.timer.data = fetcher, .multi = multi, .done = done, .context = context};
     uv_timer_init(loop, &fetcher->timer);
-    curl.multi_setopt(multi, CURLMOPT_SOCKETFUNCTION, watch_socket);
-    curl.multi_setopt(multi, CURLMOPT_SOCKETDATA, fetcher);
-    curl.multi_setopt(multi, CURLMOPT_TIMERFUNCTION, set_timer);
-    curl.multi_setopt(multi, CURLMOPT_TIMERDATA, &fetcher->timer);
+    curl_multi_setopt(multi, CURLMOPT_SOCKETFUNCTION, watch_socket);
+    curl_multi_setopt(multi, CURLMOPT_SOCKETDATA, fetcher);
+    curl_multi_setopt(multi, CURLMOPT_TIMERFUNCTION, set_timer);
+    curl_multi_setopt(multi, CURLMOPT_TIMERDATA, &fetcher->timer);
     return fetcher;
 }
+
+#endif

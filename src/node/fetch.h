@@ -1,6 +1,6 @@
 /*
- * The HTTP client of api.lua: libcurl's transfers on a worker's loop. The first request loads libcurl, so a node whose
- * app makes none does not need it. lua/moonclave/api/http.lua checks the options and reads the answers.
+ * The HTTP client of api.lua: libcurl's transfers on a worker's loop.
+ * lua/moonclave/api/http.lua checks the options and reads the answers.
  */
 #ifndef MOONCLAVE_NODE_FETCH_H
 #define MOONCLAVE_NODE_FETCH_H
@@ -14,7 +14,8 @@ struct fetcher;
 /* The reply's body is a map: {body, head, status}, or {code, message} after a failure. */
 typedef void fetch_done(void *context, uint64_t ticket, const struct reply *reply);
 
-/* The fetcher lasts until the process ends. Null: libcurl cannot be loaded. */
+/* The fetcher lasts until the process ends. Null, with an error: libcurl has failed to start, or the program
+ * was built without it. */
 struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, struct error *error);
 /* `options` is a map, which is copied: url, method, headers (a list of lines), timeout_ms, bytes_max, and perhaps
  * ca_file and body or json. After OK, `done` is called once from the loop, unless the ticket is cancelled. */

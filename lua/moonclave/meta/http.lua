@@ -24,7 +24,7 @@ local http = {}
 ---@field json fun(self): any, moonclave.error?  the body as JSON
 
 ---Sends a request and waits for the response. Other handlers run meanwhile. The request ends when its handler or task
----is cancelled. It needs libcurl on the node, and does not work in the static program.
+---is cancelled. It does not work in the static program.
 ---
 ---An error's code is "http_timeout", "http_too_large" or "http_failed". The server may have got the request anyway.
 ---A url can reach everything that the node can, the node included: check a url that comes from a client.
