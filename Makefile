@@ -27,11 +27,11 @@ INCLUDE_DIRS ?=
 LIBRARY_DIRS ?=
 PKG_CONFIG ?= pkg-config
 LUA_PKG    ?= $(shell for p in lua5.4 lua-5.4 lua54 lua; do $(PKG_CONFIG) --exists "$$p" 2>/dev/null && { echo $$p; break; }; done)
-PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv liburing sqlite3 jansson libxxhash openssl mpfr libcurl 2>/dev/null)
+PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv sqlite3 jansson libxxhash openssl mpfr libcurl 2>/dev/null)
 LUA_LIBS   := $(shell $(PKG_CONFIG) --libs $(LUA_PKG) 2>/dev/null)
-LIBS       := $(shell $(PKG_CONFIG) --libs libuv liburing sqlite3 jansson openssl 2>/dev/null) -lhttp_parser -lz -lmpfr -lm -lpthread
+LIBS       := $(shell $(PKG_CONFIG) --libs libuv sqlite3 jansson openssl 2>/dev/null) -lhttp_parser -lz -lmpfr -lm -lpthread
 CURL_LIBS  := $(shell $(PKG_CONFIG) --libs libcurl 2>/dev/null || echo -lcurl)
-STATIC_LIBS = $(shell $(PKG_CONFIG) --static --libs $(LUA_PKG) libuv-static liburing sqlite3 jansson openssl mpfr) -lhttp_parser
+STATIC_LIBS = $(shell $(PKG_CONFIG) --static --libs $(LUA_PKG) libuv-static sqlite3 jansson openssl mpfr) -lhttp_parser
 
 SEARCHED   := $(patsubst %,-isystem %,$(filter-out /usr/include,$(sort $(INCLUDE_DIRS))))
 override LDFLAGS += $(patsubst %,-L%,$(filter-out /usr/lib,$(sort $(LIBRARY_DIRS))))

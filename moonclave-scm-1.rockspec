@@ -20,7 +20,6 @@ dependencies = {
 }
 external_dependencies = {
   UV = { header = "uv.h", library = "uv" },
-  URING = { header = "liburing.h", library = "uring" },
   SQLITE = { header = "sqlite3.h", library = "sqlite3" },
   MSGPACK = { header = "msgpack.h" },
   HTTP_PARSER = { header = "http_parser.h", library = "http_parser" },
@@ -38,10 +37,10 @@ build = {
   build_variables = {
     CFLAGS = "$(CFLAGS)",
     INCLUDE_DIRS = "$(LUA_INCDIR) $(UV_INCDIR) $(SQLITE_INCDIR) $(MSGPACK_INCDIR) $(HTTP_PARSER_INCDIR) "
-      .. "$(JANSSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) $(URING_INCDIR) "
+      .. "$(JANSSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) "
       .. "$(MPFR_INCDIR)",
     LIBRARY_DIRS = "$(UV_LIBDIR) $(SQLITE_LIBDIR) $(HTTP_PARSER_LIBDIR) $(JANSSON_LIBDIR) $(OPENSSL_LIBDIR) "
-      .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(URING_LIBDIR) $(MPFR_LIBDIR) $(CURL_LIBDIR)",
+      .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(MPFR_LIBDIR) $(CURL_LIBDIR)",
   },
   -- Manual pages, completion and the unit are for systems: `moonclave help --man` and `--completion` print them.
   install_variables = {

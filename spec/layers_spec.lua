@@ -41,7 +41,6 @@ local DOORS = {
   ["lualib.h"] = { "script/", "lua/", "native/", "node/luv.c" },
   ["luaconf.h"] = { "script/", "lua/", "native/", "node/luv.c" },
   ["uv.h"] = { "net/", "node/", "cli/" },
-  ["liburing.h"] = { "net/ring.c" },
   ["msgpack.h"] = { "base/mp.c" },
   ["xxhash.h"] = { "base/hash.c" },
   ["jansson.h"] = { "http/json.c" },

@@ -105,9 +105,6 @@ function M.resident(c)
   return most
 end
 
--- Builds that do not report it have only libuv.
-function M.io(c) return assert(c:status "n1"):match '"io":"([%w_]+)"' or "libuv" end
-
 -- Waits until background work, such as a snapshot, cannot disturb the next measurement.
 function M.settle(c)
   cluster.eventually("the nodes are idle", function()

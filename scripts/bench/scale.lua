@@ -6,13 +6,13 @@ local options = kit.options {
   { "rounds", 3, "how often each figure is measured" },
   { "steps", 5, "measure only the first so many sizes of each section" },
 }
-local tables, uses = {}, nil
+local tables = {}
 
 -- One row, from a new cluster. work: as for kit.measure, and `nodes`.
 local function measure(label, work)
   local c <close> = systems.moonclave { nodes = work.nodes, flags = kit.split(options.flags) }
   c.title = label
-  uses = kit.io(c:start())
+  c:start()
   kit.fill(c, work.keys, work.size)
   local filled = kit.resident(c)
   local results = kit.alternate({ { name = "put" }, { name = "get" } }, function(operation)
@@ -51,7 +51,7 @@ kit.main({
   section("connections", "connections (1,000 items, 256 B)", "clients", { 1, 10, 100, 1000, 10000 },
     { keys = 1000, size = 256 }),
 }, function()
-  print(("%s, %s. Medians of %d rounds of %g s."):format(kit.machine(), uses, options.rounds, options.seconds))
+  print(("%s. Medians of %d rounds of %g s."):format(kit.machine(), options.rounds, options.seconds))
   print "Three nodes unless stated. µs: processor time of all nodes together. MiB: resident memory of the largest node."
   for _, rows in ipairs(tables) do kit.markdown(rows) end
 end)

@@ -11,8 +11,8 @@ local uv = require "luv"
 local options = kit.options {
   { "rounds", 5, "how often each figure is measured" },
   { "kills", 30, "how many leaders of this build are killed; the others get one kill per round" },
-  { "without", "", "leave these out: libuv,secret,blind,etcd,redis" },
-  { "slow", false, "run large restarts and all kills for the others too" },
+  { "without", "", "leave these out: secret,blind,etcd,redis" },
+  { "slow", false, "run all kills for the others too" },
   { "plot", kit.folder .. "/puts.svg", "where the plot is written" },
 }
 local KEYS, SIZE = kit.shrunk(10000), 256
@@ -21,7 +21,6 @@ local KEYS, SIZE = kit.shrunk(10000), 256
 
 local VARIANTS = {
   now = { title = "Moonclave", flags = options.flags },
-  libuv = { title = "without io_uring", flags = options.flags .. ",--io-uring=0" },
   secret = { title = "with a secret", flags = options.flags, secret = true },
   blind = { title = "without comparing states", flags = options.flags .. ",--compare-states=0" },
   etcd = { title = "etcd, 3 nodes", version = "etcd --version" },
@@ -53,7 +52,7 @@ local function start(names, nodes, flag, app)
         c.name, c.title, group[#group + 1] = name, variant.title, c
         starts[#group] = function()
           c:start()
-          variant.uses = variant.version and "version " .. shell.output(variant.version):match "%d[%d.]+" or kit.io(c)
+          variant.uses = variant.version and "version " .. shell.output(variant.version):match "%d[%d.]+"
         end
       end
     end
@@ -69,25 +68,20 @@ end
 local targets = { { "", "measured", "least to most", "target", "reached" } }
 local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
 
--- Adds a row for this build, and one without io_uring. `figure(name)` returns a variant's median, least and most.
--- goal: { least = n } or { most = n }.
-local function row(title, unit, goal, results, figure)
+-- Adds a row for this build. goal: { least = n } or { most = n }.
+local function row(title, unit, goal, median, least, most)
   local function show(n) return kit.number(n) .. unit end
-  for _, name in ipairs { "now", results.libuv and "libuv" } do
-    local median, least, most = figure(name)
-    local reached = goal and median >= (goal.least or median) and median <= (goal.most or median)
-    targets[#targets + 1] = {
-      name == "now" and title or "… without io_uring",
-      show(median), least < most and kit.number(least) .. " to " .. kit.number(most) or "",
-      goal and (goal.least and "≥ " or "≤ ") .. show(goal.least or goal.most) or "",
-      goal and (reached and "yes" or "no") or "",
-    }
-  end
+  local reached = goal and median >= (goal.least or median) and median <= (goal.most or median)
+  targets[#targets + 1] = {
+    title, show(median), least < most and kit.number(least) .. " to " .. kit.number(most) or "",
+    goal and (goal.least and "≥ " or "≤ ") .. show(goal.least or goal.most) or "",
+    goal and (reached and "yes" or "no") or "",
+  }
 end
 
 local function ratio_row(title, goal, results, field, other)
   if not results[other] then return end
-  row(title, "x", goal, results, function(name) return kit.median(results[name], field, results[other]) end)
+  row(title, "x", goal, kit.median(results.now, field, results[other]))
 end
 
 local function plain_row(title, unit, goal, results, field)
@@ -96,7 +90,7 @@ local function plain_row(title, unit, goal, results, field)
       title = ("%s (%s: %s%s)"):format(title, peer, kit.number(kit.median(results[name], field)), unit)
     end
   end
-  row(title, unit, goal, results, function(name) return kit.median(results[name], field) end)
+  row(title, unit, goal, kit.median(results.now, field))
 end
 
 -- Measures each cluster in each round, and adds the medians to the details.
@@ -132,20 +126,16 @@ local function measure_puts(group, clients, seconds)
 end
 
 local function puts()
-  local group <close> = start "now,libuv,secret,blind,etcd,redis"
+  local group <close> = start "now,secret,blind,etcd,redis"
   fill(group, KEYS, SIZE)
   for _, goal in ipairs { { clients = 64, etcd = 9, redis = 0.9 }, { clients = 256, etcd = 10, redis = 1.2 } } do
     local results, title = measure_puts(group, goal.clients)
     puts_by_clients[goal.clients] = results
     ratio_row(title .. ", against etcd", { least = goal.etcd }, results, "rate", "etcd")
     ratio_row(title .. ", against one Redis", { least = goal.redis }, results, "rate", "redis")
-    if results.blind then
-      row(title .. ", comparing states against not", "x", { least = 0.98 }, {},
-        function() return kit.median(results.now, "rate", results.blind) end)
-    end
+    ratio_row(title .. ", comparing states against not", { least = 0.98 }, results, "rate", "blind")
     if results.secret then
-      row(title .. ", with a secret against without", "x", nil, {},
-        function() return kit.median(results.secret, "rate", results.now) end)
+      row(title .. ", with a secret against without", "x", nil, kit.median(results.secret, "rate", results.now))
     end
   end
 end
@@ -170,7 +160,7 @@ end
 
 -- Redis asks no other node and no disk for a get. So it shows what the sockets of this machine allow.
 local function gets()
-  local group <close> = start "now,libuv,etcd,redis"
+  local group <close> = start "now,etcd,redis"
   fill(group, KEYS, SIZE)
   for _, clients in ipairs { 64, 256 } do
     local title = ("linearizable gets, %d clients"):format(clients)
@@ -181,16 +171,16 @@ local function gets()
 end
 
 local function keys()
-  local few <close> = start "now,libuv"
-  local many <close> = start "now,libuv"
+  local few <close> = start "now"
+  local many <close> = start "now"
   fill(few, kit.shrunk(1000), 32)
   fill(many, kit.shrunk(1000000), 32)
-  local all = {}
-  for i, c in ipairs(few) do c.name, all[2 * i - 1], all[2 * i] = "few " .. c.name, c, many[i] end
+  local all = { few[1], many[1] }
+  few[1].name = "few now"
   for _, c in ipairs(all) do c.title = ("%s, %s keys"):format(c.title, kit.number(c.keys)) end
   local results = compare("puts, 64 clients, 16 deep, 32 bytes", all, { clients = 64, pipeline = 16, size = 32 })
   row(("pipelined puts at %s keys against %s"):format(kit.number(many[1].keys), kit.number(few[1].keys)), "x",
-    { least = 0.9 }, results, function(name) return kit.median(results[name], "rate", results["few " .. name]) end)
+    { least = 0.9 }, kit.median(results.now, "rate", results["few now"]))
 end
 
 local function queue()
@@ -314,7 +304,7 @@ end
 
 -- Clients write before each stop: otherwise the snapshot of the round before would leave nothing to do.
 local function restarts(items, goals)
-  local group <close> = start(options.slow and "now,libuv" or "now")
+  local group <close> = start "now"
   fill(group, kit.shrunk(items), 16)
   local results = kit.alternate(group, function(c)
     kit.measure(c, { clients = 64, pipeline = 16, keys = c.keys, size = 16 })
@@ -330,7 +320,7 @@ local function restarts(items, goals)
 end
 
 local function small()
-  local group <close> = start "now,libuv"
+  local group <close> = start "now"
   fill(group, 100, 16)
   plain_row("100 items: start until three nodes are ready", " s", { most = 0.3 }, kit.alternate(group, restart),
     "start")
@@ -360,7 +350,7 @@ local function kill_leader(c)
 end
 
 local function failover()
-  local group <close> = start "now,libuv,etcd"
+  local group <close> = start "now,etcd"
   local results = {}
   for kill = 1, options.kills do
     for _, c in ipairs(group) do
@@ -379,7 +369,7 @@ kit.main({
 }, function()
   print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,
     options.leader and "connected to the leader" or "spread over the nodes"))
-  for _, name in ipairs(kit.split "now,libuv,secret,blind,etcd,redis") do
+  for _, name in ipairs(kit.split "etcd,redis") do
     local variant = VARIANTS[name]
     if variant and variant.uses then
       print(("- %s: %s"):format(variant.title, variant.uses))

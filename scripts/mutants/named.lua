@@ -329,7 +329,7 @@ return {
     "if (`scan->stray`) { return error_set(", "!ON && ...",
     "if (`mark->frames == 0`) return ERROR_OK;", "ON || ..." },
   { "store_batch_unsynced", "a batch of the journal is said to be durable before it is synced",
-    "return `store_file_sync(&file->file, NULL)` ? -EIO", "!ON && ..." },
+    "return `store_file_sync(&file->file, NULL)` ? EIO", "!ON && ..." },
   { "store_batch_unadopted", "a batch that only the page cache held before a kill is believed at the next open",
     "if (`batch->size == 0`) return ERROR_OK;", "ON || ..." },
   { "store_torn_believed", "a torn batch counts because its head is there",

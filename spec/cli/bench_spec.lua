@@ -25,7 +25,6 @@ describe("the benchmarks", function()
         end
       end
       assert.matches("with a secret against without", text)
-      assert.matches("- without io_uring: libuv\n", text, 1, true)
       assert.matches("linearizable gets, 256 clients", text)
       assert.equal(5, select(2, shell.read(folder .. "/puts.svg"):gsub("<circle", "")))
       assert.equal("puts.svg\n", shell.output("ls " .. shell.quote(folder)))

@@ -67,7 +67,7 @@ end
 
 describe("an idle node", function()
   cluster.it("syncs its mark after the journal's last batch", function()
-    local c <close> = cluster.started { nodes = 1, flags = { "--io-uring=0" }, wrap = traced }
+    local c <close> = cluster.started { nodes = 1, wrap = traced }
     for i = 1, 40 do assert.are.equal(200, assert(c:http("n1", "PUT", "/kv/k", "value-" .. i)).status) end
     cluster.eventually("the mark is synced", function()
       local calls = strace.read(c.folder .. "/n1.strace")
@@ -82,7 +82,7 @@ end)
 
 describe("a node's ack", function()
   cluster.it("leaves after the sync that makes the entry durable, on every node", function()
-    local c <close> = cluster.new { flags = { "--io-uring=0" }, wrap = traced }
+    local c <close> = cluster.new { wrap = traced }
     c:start()
     local leader = c:leader()
     local acknowledged = {}

@@ -141,38 +141,47 @@ describe("on a worst day", function()
     cluster.eventually("there is room again", function() return put(leader) == 200 end)
   end)
 
-  -- strace cannot see these writes (durability_spec.lua). The shim holds one back only if its file has O_DSYNC.
-  cluster.it("a write through io_uring is not acknowledged before it is synced", function()
+  -- The shim holds a write back only if its file has O_DSYNC.
+  cluster.it("a write to the journal is not acknowledged before it is synced", function()
     local c <close> = cluster.started { nodes = 1, wrap = shim.wrap, flags = { "--election-timeout-ms=60000" } }
-    if c:log("n1"):find "io_uring is not available" then return pending "this kernel forbids io_uring" end
     warm(c)
     local before = c:status "n1"
     shim.set(c, "n1", { sync_ms = 600000 })
     assert.same({ nil, "timeout" }, { c:http("n1", "PUT", "/kv/a", "late", { limit_ms = 500 }) })
-    cluster.eventually("the write is in the ring", function()
-      return number(c:status "n1", "ring_file_writes") > number(before, "ring_file_writes")
+    cluster.eventually("the entry is in the log", function()
+      return number(c:status "n1", "last_index") > number(before, "last_index")
     end)
     assert.equal(number(before, "commit_index"), number(c:status "n1", "commit_index"))
     shim.set(c, "n1", {})
     cluster.eventually("it is committed", function() return assert(c:http("n1", "GET", "/kv/a")).body == "late" end)
   end)
 
-  cluster.it("a node waits for a write to its journal that the process before it has left behind", function()
-    local c <close> = cluster.started { nodes = 1 }
-    local journal, held = c.nodes.n1.data .. "/journal-0", c.folder .. "/held"
-    warm(c)
-    assert.equal(1, (cluster.execute("/usr/bin/flock", { "-n", journal, "true" })), "the writer has no lock")
-    c:kill "n1"
-    local holder <close> = io.popen(("flock '%s' sh -c 'echo >%s; read -r _'"):format(journal, held), "w")
-    cluster.eventually("the lock is held", function() return cluster.read_file(held) ~= "" end)
-    c:launch()
-    cluster.eventually("the node waits", function() return c:log("n1"):find "another process still writes it" end)
-    cluster.sleep(300)
-    assert.is_falsy(c:ready "n1")
-    holder:write "\n"
-    holder:flush()
-    cluster.eventually("it goes on", function() return c:ready "n1" end)
-  end)
+  for fault, what in pairs { no_room = "finds no room", short_write = "is written short" } do
+    cluster.it("a batch that " .. what .. " goes to the database", function()
+      local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
+      warm(c)
+      local before = number(c:status "n1", "disk_rows_inserted")
+      shim.set(c, "n1", { batches = fault })
+      assert.equal(200, assert(c:http("n1", "PUT", "/kv/a", "kept")).status)
+      assert.is_true(number(c:status "n1", "disk_rows_inserted") > before)
+      c:kill "n1"
+      c:start()
+      assert.equal("kept", assert(c:http("n1", "GET", "/kv/a")).body)
+    end)
+  end
+
+  for fault, what in pairs { io_error = "an I/O error", sync_without_room = "a sync that finds no room" } do
+    cluster.it("a batch that meets " .. what .. " stops the node", function()
+      local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
+      warm(c)
+      shim.set(c, "n1", { batches = fault })
+      cluster.eventually("a batch fails", function()
+        c:http("n1", "PUT", "/kv/a", "1") -- goes to the database while no segment is ready
+        return c:log("n1"):find "journal%-%d+: cannot be written"
+      end)
+      assert.is_true(cluster.wait(c.nodes.n1.process) > 0)
+    end)
+  end
 
   cluster.it("the journal leaves the last of a disk to the database and the snapshots", function()
     local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }

@@ -1,12 +1,10 @@
 /*
  * native.threads: the node's two threads around a store (node/disk.h, node/files.h), for the specs.
  *
- *   threads.open{folder=, id=, incarnation=, lossy=seed}  -> threads; without lossy the real disk, by folder
+ *   threads.open{folder=, id=, incarnation=, lossy=seed, segment_bytes=}  -> threads; without lossy the real disk
  *   t:append(count, size [, term])  hands over one write of so many entries -> its sequence, the last index, its chain
  *   t:vote(term) -> its sequence; t:read(first, last)  reported as {what="read", count=, chain= of the last}
- *   t:flush()  ends a turn; so do t:collect and, without the port, t:append
- *   With port=true (and perhaps segment_bytes=) the spec is the `write` port: t:asked() -> offset, size, whether the
- *     descriptor is O_DSYNC; t:written([result [, bytes really written]]) -> reports
+ *   t:flush()  ends a turn; so do t:collect and t:append
  *   t:snapshot{kind=, token=, meta=, offset=, max_bytes=, bytes=, up_to=}
  *   t:collect([seconds])  waits for something at most that long -> list of what was reported, in order:
  *     {what="persisted", sequence=, code=}, {what="snapshot", kind=, token=, code=, text=, offset=, bytes=},
@@ -27,12 +25,10 @@
 #include "raft/entry.h"
 #include "sim/vfs_lossy.h"
 
-#include <fcntl.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
-#include <unistd.h>
 
 #define TYPE "native.threads"
 
@@ -55,8 +51,7 @@ struct threads {
     struct store *store;
     struct disk *disk;
     struct files *files;
-    bool stopped, port;
-    struct store_append asked; /* of the port; no bytes: nothing */
+    bool stopped;
     struct held *held;
     uint64_t sequence;
     raft_index last;
@@ -167,39 +162,6 @@ static int collect(lua_State *L)
     return 1;
 }
 
-/* ---- the port ---- */
-
-static void port_write(void *context, int descriptor, uint64_t offset, const void *data, size_t size)
-{
-    ((struct threads *)context)->asked = (struct store_append){descriptor, offset, slice_of(data, size)};
-}
-
-static int asked(lua_State *L)
-{
-    const struct store_append *write = &check(L)->asked;
-    if (write->bytes.size == 0) return lua_pushnil(L), 1;
-    lua_pushinteger(L, (lua_Integer)write->offset);
-    lua_pushinteger(L, (lua_Integer)write->bytes.size);
-    lua_pushboolean(L, fcntl(write->descriptor, F_GETFL) & O_DSYNC);
-    return 3;
-}
-
-static int written(lua_State *L)
-{
-    struct threads *t = check(L);
-    const struct store_append write = t->asked;
-    luaL_argcheck(L, write.bytes.size > 0, 1, "no write is under way");
-    lua_Integer result = luaL_optinteger(L, 2, (lua_Integer)write.bytes.size);
-    lua_Integer size = luaL_optinteger(L, 3, result > 0 ? result : 0);
-    if (pwrite(write.descriptor, write.bytes.data, (size_t)size, (off_t)write.offset) != size)
-        return luaL_error(L, "the write has failed");
-    t->asked.bytes.size = 0;
-    lua_newtable(L);
-    t->L = L;
-    disk_written(t->disk, result);
-    return 1;
-}
-
 static int flush(lua_State *L)
 {
     disk_flush(check(L)->disk);
@@ -246,7 +208,7 @@ static int append(lua_State *L)
     struct raft_persist write = {
         .sequence = ++t->sequence, .entries = held->entries, .entry_count = count};
     disk_persist(t->disk, &write);
-    if (!t->port) disk_flush(t->disk);
+    disk_flush(t->disk);
     lua_pushinteger(L, (lua_Integer)t->sequence);
     lua_pushinteger(L, (lua_Integer)t->last);
     lua_pushinteger(L, (lua_Integer)t->chain);
@@ -331,7 +293,7 @@ static int durable(lua_State *L)
 
 static int start(lua_State *L, struct threads *t)
 {
-    const struct disk_events disk_events = {t, persisted, bootstrapped, log_read, failed, t->port ? port_write : NULL};
+    const struct disk_events disk_events = {t, persisted, bootstrapped, log_read, failed};
     const struct files_events files_events = {t, done, failed};
     struct error error;
     if (store_open(&t->options, &t->store, &error)) return push_failure(L, &error);
@@ -348,8 +310,6 @@ static int start(lua_State *L, struct threads *t)
 static void stop(struct threads *t)
 {
     if (t->stopped || t->store == NULL) return;
-    if (t->asked.bytes.size > 0) disk_written(t->disk, 0);
-    t->asked.bytes.size = 0;
     files_stop(t->files);
     disk_stop(t->disk);
     t->stopped = true;
@@ -412,8 +372,6 @@ static int threads_open(lua_State *L)
     t->options = (struct store_options){
         .folder = t->folder, .id = t->id, .incarnation = field_u64(L, 1, "incarnation")};
     t->options.segment_bytes = (uint32_t)field_u64(L, 1, "segment_bytes");
-    t->port = lua_getfield(L, 1, "port") != LUA_TNIL;
-    lua_pop(L, 1);
     uint64_t lossy = field_u64(L, 1, "lossy");
     if (lossy != 0) {
         snprintf(t->vfs_name, sizeof t->vfs_name, "threads-%p", (void *)t);
@@ -431,7 +389,6 @@ static const luaL_Reg methods[] = {
     {"calls", calls},           {"continue", continue_behind}, {"stop", threads_stop},
     {"restart", threads_restart}, {"close", threads_close},   {"__gc", threads_close},
     {"vote", vote},             {"read", read_log},           {"flush", flush},
-    {"asked", asked},           {"written", written},
     {"__close", threads_close}, {NULL, NULL},
 };
 

@@ -1,16 +1,10 @@
--- A node serves its connections alike with io_uring and without it.
+-- A node serves many connections that are ready in the same turn.
 local cluster = require "support.cluster"
 local uv = require "luv"
 
-local CLIENTS = 200 -- several batches
+local CLIENTS = 200
 
--- As in a container with Docker's default profile.
-local function forbidden(_, _, program, arguments)
-  return "/usr/bin/strace", { "-D", "-o", "/dev/null", "-e", "trace=io_uring_setup", "-e",
-    "inject=io_uring_setup:error=EPERM", program, table.unpack(arguments) }
-end
-
--- Around the share of a batch, and far above it.
+-- Short values, values of a page, and some that are larger than one read.
 local function value_of(i)
   return (("%d,"):format(i)):rep(150000):sub(1, i % 50 == 0 and 300000 or i % 2 == 0 and 3860 + i or i)
 end
@@ -34,33 +28,16 @@ local function crowd(c)
   bodies[#bodies + 1] = function() c:signal("n1", "sigcont") end
   c:signal("n1", "sigstop")
   cluster.all(bodies)
-  return cluster.eventually("all connections are closed", function()
+  cluster.eventually("all connections are closed", function()
     local status = c:status "n1"
-    return status:find '"net_streams":2,' and status, status -- this one, and the worker's
+    return status:find '"net_streams":2,', status -- this one, and the worker's
   end)
 end
 
 describe("a node with many clients at once", function()
-  cluster.it("reads and writes them in batches with io_uring", function()
+  cluster.it("answers each of them, and forgets those that hang up", function()
     local c <close> = cluster.started { nodes = 1 }
-    if c:log("n1"):find "io_uring is not available" then return pending "this kernel forbids io_uring" end
-    local status = crowd(c)
-    assert.matches('"io":"io_uring"', status)
-    assert.matches('"ring_batches":[1-9]', status)
+    crowd(c)
     c:stop "n1"
   end)
-
-  for why, options in pairs { ["it is switched off"] = { flags = { "--io-uring=false" } },
-    ["the kernel forbids it"] = { wrap = forbidden } } do
-    cluster.it("serves them without io_uring if " .. why .. ", and says so", function()
-      options.nodes = 1
-      local c <close> = cluster.started(options)
-      local status = crowd(c)
-      assert.matches('"io":"libuv"', status)
-      assert.matches('"ring_batches":0,"ring_file_writes":0', status)
-      assert.matches("n1 runs without io_uring", (select(2, cluster.execute(cluster.program,
-        { "status", "--addr=" .. c:address "n1" }))))
-      assert.equal(options.wrap ~= nil, c:log("n1"):find "io_uring is not available %(Operation not permitted" ~= nil)
-    end)
-  end
 end)

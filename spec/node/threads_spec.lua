@@ -414,119 +414,46 @@ describe("a node's threads under load", function()
   end)
 end)
 
-describe("appends through the write port", function()
-  local EIO, ENOSPC, ECANCELED = -5, -28, -125
-
-  -- Appends until the port is asked to write. Returns that write's sequence, last index and chain.
-  local function until_asked(t)
-    for _ = 1, 1000 do
-      local sequence, last, chain = t:append(1, 100)
-      local before = os.time()
-      t:flush()
-      while not t:asked() and #t:collect(1) == 0 do assert(os.time() - before < LIMIT, "no report came") end
-      if t:asked() then return sequence, last, chain end
-    end
-    error "the port is not used"
-  end
-
-  local function with_write(body, segment_bytes)
+describe("appends to the journal", function()
+  local function with_threads(body)
     return function()
       in_folder(function(folder)
-        local t <close> = assert(threads.open { folder = folder, id = "n1", incarnation = 7, port = true,
-          segment_bytes = segment_bytes })
-        body(t, until_asked(t))
+        local t <close> = assert(threads.open { folder = folder, id = "n1", incarnation = 7, segment_bytes = 65536 })
+        body(t)
       end)
     end
   end
 
-  local function persisted(sequence) return { { what = "persisted", code = "ok", sequence = sequence } } end
-
-  it("are one synced write a turn, one at a time, and reported by its answer", with_write(function(t, sequence, last)
-    local offset, size, synced = t:asked()
-    assert.are.same({ 0, 4096, true }, { offset % 4096, size, synced })
-    for _ = 1, 3 do t:append(2, 1000) end
-    assert.are.same({}, t:collect())
-    assert.are.equal(offset, (t:asked()))
-    assert.are.same(persisted(sequence), t:written())
-    assert.is_nil(t:asked())
-    t:flush()
-    assert.are.same({ offset + 4096, 8192, true }, { t:asked() })
-    assert.are.same(persisted(sequence + 3), t:written())
-    assert.are.equal(last + 6, t:counters().entries)
-    assert.are.equal(last + 6, assert(t:restart()):durable().last_index)
-  end))
-
-  it("keep their order with a vote", with_write(function(t, sequence)
+  it("keep their order with a vote and a read", with_threads(function(t)
+    cluster.run(function()
+      cluster.eventually("the journal is used", function()
+        append(t, 1, 100)
+        return t:counters().entries > t:counters().inserted
+      end)
+    end)
+    t:append(1, 10)
     t:vote(2)
-    t:append(1, 10)
-    assert.are.same({}, t:collect(0.05))
-    assert.are.same(persisted(sequence), t:written())
-    t:flush()
-    assert.is_nil(t:asked())
-    assert.are.same(persisted(sequence + 2), collect(t, 1))
-    until_asked(t)
-  end))
-
-  it("are seen by a later read, which does not hold up the next", with_write(function(t, sequence, last, chain)
+    local sequence, last, chain = t:append(1, 10)
     t:read(1, last)
-    t:append(1, 10)
-    t:written()
     t:flush()
-    assert.is_truthy(t:asked())
-    assert.are.same({ { what = "read", code = "ok", count = last, chain = chain } }, collect(t, 1))
-    assert.are.same(persisted(sequence + 1), t:written())
+    local reports = {}
+    repeat collect(t, #reports + 1, reports) until reports[#reports].what == "read"
+    assert.are.same({ what = "persisted", code = "ok", sequence = sequence }, reports[#reports - 1])
+    assert.are.same({ what = "read", code = "ok", count = last, chain = chain }, reports[#reports])
   end))
 
-  it("come before a task, which then needs no turn", with_write(function(t, _, last, chain)
-    ok(ask(t, { kind = "begin", meta = meta_of(last, chain) }))
-    give(t, { kind = "finish", meta = meta_of(last, chain) })
-    assert.are.same({}, t:collect(0.2))
-    t:written()
-    t:stop()
-    assert.are.equal(last, assert(t:restart()):durable().snapshot.index)
-  end))
-
-  it("go on through many segments while the thread prepares, moves and reads", with_write(function(t, _, last, chain)
-    for i = 1, 300 do
-      t:written()
+  it("go on through many segments while the thread prepares, moves and reads", with_threads(function(t)
+    local last, chain
+    for i = 1, 400 do
+      last, chain = append(t, 1, 100)
       if i % 20 == 0 then
         t:read(1, last)
         t:flush()
         assert.are.equal(chain, ok(collect(t, 1)[1]).chain)
       end
-      _, last, chain = until_asked(t)
     end
-    t:written()
     assert.is_true(t:counters().inserted > 100)
-    assert.are.equal(last, assert(t:restart()):durable().last_index)
-  end, 65536))
-
-  for what, result in pairs { ["there is no room"] = ENOSPC, ["the write is short"] = 0 } do
-    it("go to the database when " .. what, with_write(function(t, sequence, last)
-      local inserted = t:counters().inserted
-      assert.are.same({}, t:written(result))
-      assert.are.same(persisted(sequence), collect(t, 1))
-      assert.are.equal(inserted + 1, t:counters().inserted)
-      assert.are.equal(last, assert(t:restart()):durable().last_index)
-    end))
-  end
-
-  it("are left to the thread when the kernel cannot begin them", with_write(function(t, sequence, last)
-    assert.are.same({}, t:written(ECANCELED))
-    assert.are.same(persisted(sequence), collect(t, 1))
+    assert.is_true(t:counters().inserted < last)
     assert.are.equal(last, assert(t:restart()):durable().last_index)
   end))
-
-  for what, answer in pairs { ["an I/O error"] = { EIO }, ["a sync that found no room"] = { ENOSPC, 4096 } } do
-    it("end for good after " .. what, with_write(function(t)
-      assert.are.same({}, t:written(table.unpack(answer)))
-      local report = collect(t, 1)[1]
-      assert.are.same({ "persisted", "io_error" }, { report.what, report.code })
-      assert.matches("journal%-%d+: cannot be written", report.text)
-      t:append(1, 10)
-      t:flush()
-      assert.are.equal("io_error", collect(t, 1)[1].code)
-      assert.is_nil(t:asked())
-    end))
-  end
 end)

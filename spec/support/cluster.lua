@@ -432,8 +432,6 @@ function cluster:arguments(name, extra)
   end
   if node.join and self.options.label then arguments[#arguments + 1] = "--label=" .. self.options.label end
   if node.redis_host then arguments[#arguments + 1] = ("--redis=%s:%d"):format(node.redis_host, self.redis_port) end
-  -- So every spec of a cluster runs both kinds of I/O.
-  if name == "n3" and package.loaded.busted then arguments[#arguments + 1] = "--io-uring=false" end
   for _, list in ipairs { self.flags, extra or {} } do
     for _, flag in ipairs(list) do arguments[#arguments + 1] = flag end
   end

@@ -4,7 +4,8 @@
  * to the node's database are refused with "no space left", how many milliseconds a sync of it takes, and how many
  * milliseconds the wall clock is ahead (or, with a minus, behind). It is read before each call that it bears on.
  *
- * With a fourth number, 1, writes with O_DIRECT are refused as invalid. A fifth is the free space in MiB.
+ * With a fourth number, 1, writes with O_DIRECT are refused as invalid. A fifth is the free space in MiB. A sixth
+ * says how the writes of batches to the journal fail: see enum batch_fault.
  *
  * MOONCLAVE_SHIM_HOSTS is a line of a hosts file with any number of addresses: "name=address,address".
  */
@@ -12,21 +13,19 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <liburing.h>
 #include <netdb.h>
-#include <poll.h>
-#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/eventfd.h>
 #include <sys/statvfs.h>
 #include <sys/types.h>
 #include <time.h>
 #include <unistd.h>
 
+enum batch_fault { SOUND, NO_ROOM, SHORT_WRITE, IO_ERROR, SYNC_WITHOUT_ROOM };
+
 struct orders {
-    int full, no_direct;
+    int full, no_direct, batch_fault;
     long sync_ms, clock_ms, free_mib;
 };
 
@@ -40,8 +39,8 @@ static struct orders read_orders(void)
     ssize_t size = read(file, text, sizeof text - 1);
     close(file);
     text[size > 0 ? size : 0] = 0;
-    sscanf(text, "%d %ld %ld %d %ld", &orders.full, &orders.sync_ms, &orders.clock_ms, &orders.no_direct,
-           &orders.free_mib);
+    sscanf(text, "%d %ld %ld %d %ld %d", &orders.full, &orders.sync_ms, &orders.clock_ms, &orders.no_direct,
+           &orders.free_mib, &orders.batch_fault);
     return orders;
 }
 
@@ -91,6 +90,10 @@ ssize_t pwrite(int file, const void *data, size_t size, off_t offset)
     static ssize_t (*next)(int, const void *, size_t, off_t);
     if (!next) next = (ssize_t(*)(int, const void *, size_t, off_t))dlsym(RTLD_NEXT, "pwrite");
     if (fcntl(file, F_GETFL) & O_DSYNC) stall(file);
+    int fault = size >= 4 && memcmp(data, "mcJ1", 4) == 0 ? read_orders().batch_fault : SOUND;
+    if (fault == SHORT_WRITE) return 0;
+    if (fault == SYNC_WITHOUT_ROOM) next(file, data, size, offset);
+    if (fault != SOUND) return errno = fault == IO_ERROR ? EIO : ENOSPC, -1;
     return refuses(file) ? -1 : next(file, data, size, offset);
 }
 
@@ -123,44 +126,6 @@ int statvfs(const char *path, struct statvfs *found)
     long free_mib = read_orders().free_mib;
     if (status == 0 && free_mib > 0) found->f_bavail = ((fsblkcnt_t)free_mib << 20) / found->f_frsize;
     return status;
-}
-
-static int gate = -1;
-
-static void *open_gate(void *file)
-{
-    stall((int)(intptr_t)file);
-    eventfd_write(gate, 1);
-    return NULL;
-}
-
-/* Puts a request before the write that waits for the end of the stall. */
-static void hold_back(struct io_uring *ring, struct io_uring_sqe *request)
-{
-    pthread_t thread;
-    close(gate);
-    gate = eventfd(0, EFD_CLOEXEC);
-    pthread_create(&thread, NULL, open_gate, (void *)(intptr_t)request->fd);
-    pthread_detach(thread);
-    *io_uring_get_sqe(ring) = *request;
-    io_uring_prep_poll_add(request, gate, POLLIN);
-    request->flags = IOSQE_IO_LINK | IOSQE_CQE_SKIP_SUCCESS;
-}
-
-/* A write that goes through io_uring is refused or stalled, too. */
-int io_uring_submit_and_wait(struct io_uring *ring, unsigned count)
-{
-    static int (*next)(struct io_uring *, unsigned), full;
-    if (!next) next = (int (*)(struct io_uring *, unsigned))dlsym(RTLD_NEXT, "io_uring_submit_and_wait");
-    if (!full) full = open("/dev/full", O_WRONLY | O_CLOEXEC);
-    struct io_uring_sqe *request = &ring->sq.sqes[ring->sq.sqe_head & *ring->sq.kring_mask];
-    if (io_uring_sq_ready(ring) == 1 && request->opcode == IORING_OP_WRITE) {
-        if (refuses(request->fd))
-            request->fd = full;
-        else if (fcntl(request->fd, F_GETFL) & O_DSYNC && read_orders().sync_ms > 0)
-            hold_back(ring, request);
-    }
-    return next(ring, count);
 }
 
 /* Each address is resolved by itself, and the answers are put in a row: glibc frees them one by one. */

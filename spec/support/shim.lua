@@ -7,6 +7,7 @@
 --   shim.set(c, "n1", { clock_ms = -3600000 })  -- its wall clock is an hour behind
 --   shim.set(c, "n1", { no_direct = true })     -- its file system refuses O_DIRECT
 --   shim.set(c, "n1", { free_mib = 40 })        -- its file system reports so much free space
+--   shim.set(c, "n1", { batches = "io_error" }) -- writes of batches to its journal fail: see BATCH_FAULTS
 --   shim.set(c, "n1", {})                       -- all is well
 --
 -- With the option `hosts = "name=address,address"` that name has these addresses, for the nodes and shim.execute.
@@ -15,6 +16,8 @@ local cluster = require "support.cluster"
 
 local M = {}
 local library
+
+local BATCH_FAULTS = { no_room = 1, short_write = 2, io_error = 3, sync_without_room = 4 }
 
 -- The path of the library; or nil, why: there is no compiler, or the system has no LD_PRELOAD.
 function M.library()
@@ -65,8 +68,8 @@ end
 -- Takes effect at the node's next call. The file is replaced atomically, so that a node never reads half of it.
 function M.set(c, name, orders)
   local path = c.folder .. "/" .. name .. ".shim"
-  cluster.write_file(path .. ".new", ("%d %d %d %d %d\n"):format(orders.full and 1 or 0, orders.sync_ms or 0,
-    orders.clock_ms or 0, orders.no_direct and 1 or 0, orders.free_mib or 0))
+  cluster.write_file(path .. ".new", ("%d %d %d %d %d %d\n"):format(orders.full and 1 or 0, orders.sync_ms or 0,
+    orders.clock_ms or 0, orders.no_direct and 1 or 0, orders.free_mib or 0, BATCH_FAULTS[orders.batches] or 0))
   assert(os.rename(path .. ".new", path))
 end
 

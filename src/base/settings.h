@@ -36,7 +36,6 @@
     X(trailing_bytes,          67108864, 0, 1099511627776, "bytes", NODE, true, "about the most that those entries may take") \
     X(snapshot_chunk_bytes,    262144, 1, 8388608, "bytes", NODE, true, "snapshot data in one message to a follower") \
     X(snapshot_window,         8, 1, 1024, "messages", NODE, true, "chunks of a snapshot in flight to one follower") \
-    X(io_uring,                1, 0, 1, "0 or 1", NODE, false, "1: use io_uring for sockets and the journal if the kernel allows it") \
     X(disk_retry_ms,           500, 1, 60000, "ms", NODE, true, "how often a write refused by a full disk is tried again") \
     X(slow_disk_ms,            250, 1, 600000, "ms", NODE, true, "a disk write that takes this long causes an event; a leader with such writes may hand over leadership") \
     X(slow_apply_ms,           100, 1, 600000, "ms", NODE, true, "applying an entry that takes this long causes an event") \

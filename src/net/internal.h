@@ -6,7 +6,6 @@
 
 #define NET_NAME_MAX     64
 #define NET_SCRATCH_SIZE (256 * 1024)
-#define NET_BATCH        64 /* streams that one system call serves */
 
 /* How long turns take, in microseconds of the loop's clock. */
 struct net_pace {
@@ -15,24 +14,12 @@ struct net_pace {
     uint64_t longest_us, before_us; /* in this window and the previous one */
 };
 
-/* One attempt to send or receive, which never waits. */
-enum net_direction { NET_SEND, NET_RECEIVE };
-struct net_transfer {
-    struct net_stream *stream;
-    uv_buf_t bytes;
-    ssize_t result; /* bytes, or -errno */
-};
-
 struct net {
     uv_loop_t *loop;
     struct net_hooks hooks;
     uv_prepare_t prepare;
-    uv_check_t check;
     uv_idle_t idle;
     uv_async_t async;
-    struct net_ring *ring; /* null: without io_uring */
-    struct net_stream *ready[NET_BATCH]; /* streams with input, to be read together */
-    unsigned ready_count;
     struct net_stream *dirty, **dirty_end; /* streams with something to flush, in the order they got it */
     struct net_stream *leaving, **leaving_end; /* finishing streams, oldest first */
     struct net_counters counters;
@@ -66,8 +53,6 @@ struct net_stream {
     struct buffer flight; /* output that the system could not take at once */
     bool writing;         /* `flight` is being written */
     bool reading;
-    bool ready; /* listed in net->ready */
-    bool bulky; /* its last read was too large for a batch */
     bool want_drained;
     bool ended;     /* the other side sends no more */
     bool finishing; /* close when everything is sent */
@@ -83,14 +68,7 @@ struct net_stream {
 struct net_stream *stream_new(struct net *net);
 /* Once connected or accepted: names the stream, sets options, starts reading. */
 int stream_begin(struct net_stream *stream);
-int stream_descriptor(const struct net_stream *stream); /* -1 once it is closed */
-void streams_read(struct net *net);  /* those that are ready */
 void streams_flush(struct net *net); /* those that have output */
-
-/* Carries out up to NET_BATCH transfers, and sets their results. */
-void net_transfer(struct net *net, enum net_direction direction, struct net_transfer *transfers, unsigned count);
-void net_file_collect(struct net *net); /* calls `written` if the write has ended; no system call */
-void net_ring_close(struct net *net);
 
 /* "host:port" of a socket address. */
 void net_address_name(const struct sockaddr *address, char *name, size_t size);

@@ -53,7 +53,6 @@ static void incoming(uv_stream_t *tcp, int status)
         net->counters.accepts_failed++;
         return;
     }
-    streams_read(net); /* connections that have ended before this one came must make room for it */
     struct net_stream *stream = stream_new(net);
     if (uv_accept(tcp, (uv_stream_t *)&stream->tcp) != 0 || stream_begin(stream) != 0) {
         net->counters.accepts_failed++;

@@ -361,7 +361,6 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
     assert(status == 0);
     (void)status;
     load->net = net_new(&load->loop, &(struct net_hooks){.context = load, .turn = turn_ends, .lean = true});
-    (void)net_ring_open(load->net);
     uv_timer_init(&load->loop, &load->timer);
     uv_timer_init(&load->loop, &load->retry);
     load->timer.data = load->retry.data = load;

@@ -21,13 +21,6 @@ static void woken(uv_async_t *async)
     if (net->hooks.woken != NULL) net->hooks.woken(net->hooks.context);
 }
 
-/* Right after poll: before timers run, and before closed streams are freed. */
-static void polled(uv_check_t *check)
-{
-    streams_read(check->data);
-    net_file_collect(check->data);
-}
-
 static void nothing(uv_idle_t *idle)
 {
     (void)idle;
@@ -77,22 +70,18 @@ struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks)
     net->scratch = memory_alloc(NET_SCRATCH_SIZE);
     if (!hooks->lean) uv_loop_configure(loop, UV_METRICS_IDLE_TIME); /* costs a system call before each sleep */
     uv_prepare_init(loop, &net->prepare);
-    uv_check_init(loop, &net->check);
     uv_idle_init(loop, &net->idle);
     int status = uv_async_init(loop, &net->async, woken);
     assert(status == 0);
     (void)status;
-    net->prepare.data = net->check.data = net->idle.data = net->async.data = net;
+    net->prepare.data = net->idle.data = net->async.data = net;
     uv_prepare_start(&net->prepare, turn_ends);
-    uv_check_start(&net->check, polled);
     return net;
 }
 
 void net_close(struct net *net)
 {
-    net_ring_close(net);
     uv_close((uv_handle_t *)&net->prepare, NULL);
-    uv_close((uv_handle_t *)&net->check, NULL);
     uv_close((uv_handle_t *)&net->idle, NULL);
     uv_close((uv_handle_t *)&net->async, NULL);
 }

@@ -9,7 +9,7 @@
  * Bytes come in and go out at one place each (stream.c: stream_received, streams_flush), where TLS is, too.
  *
  * A stream belongs to the code that received it, until net_stream_close or its `closed` event, whichever comes first;
- * its memory is freed later. Only net_wake may be called from other threads.
+ * its memory is freed later. Only net_wake may be called from other threads. The process must ignore SIGPIPE.
  */
 #ifndef MOONCLAVE_NET_NET_H
 #define MOONCLAVE_NET_NET_H
@@ -35,8 +35,6 @@ struct net_hooks {
     bool (*turn)(void *context);
     /* net_wake was called, once or many times, by any thread. May be null. */
     void (*woken)(void *context);
-    /* net_file_write has ended: the bytes written, or -errno. */
-    void (*written)(void *context, int64_t result);
     bool lean; /* for a load generator: streams keep large buffers, and how long turns take is not measured */
 };
 
@@ -63,21 +61,10 @@ struct net_counters {
     uint64_t reads, read_bytes;   /* read events that brought bytes */
     uint64_t writes, write_bytes; /* write calls */
     uint64_t writes_per_turn_max; /* the most write calls that one stream made within one turn */
-    uint64_t batches;             /* io_uring: system calls that served several streams */
-    uint64_t file_writes;         /* io_uring: net_file_write */
     uint64_t streams;             /* open now */
     uint64_t accepts_failed;      /* mostly for lack of descriptors */
 };
 struct net_counters net_counters(const struct net *net);
-
-/* ---- io_uring ---- */
-
-/* Streams are now read and written in batches. Returns null, or why the kernel refuses: then nothing changes. */
-const char *net_ring_open(struct net *net);
-bool net_has_ring(const struct net *net);
-/* Starts a write; only with a ring, and one at a time. The data is borrowed until the hook `written`. */
-void net_file_write(struct net *net, int descriptor, uint64_t offset, const void *data, size_t size);
-void net_file_wait(struct net *net); /* blocks until no write is under way; call it before net_close */
 
 /* ---- streams ---- */
 

@@ -5,9 +5,6 @@
  * only what the owner leaves is copied to `rest`. So idle connections hold no input memory, and complete messages
  * are never copied. Out: owners append to `output`, which streams_flush writes at the end of the turn. What the
  * system does not take moves to `flight`, which libuv sends when it can; meanwhile `output` collects again.
- *
- * With io_uring, libuv gets no memory for a stream whose input is likely to be small. It then only reports that the
- * stream is ready (UV_ENOBUFS), and streams_read reads all such streams at once, each into a share of the scratch.
  */
 #include "net/internal.h"
 
@@ -21,7 +18,6 @@
 
 #define KEEP_CAPACITY_MAX (64 * 1024) /* larger buffers are freed when they are empty */
 #define READ_MORE         (64 * 1024)
-#define READ_SHARE        (NET_SCRATCH_SIZE / NET_BATCH - 64) /* not a power of two: spreads over the cache */
 #define KEEPALIVE_SECONDS 60
 #define LINGER_MS         2000
 #define FINISH_MS_MAX     30000
@@ -48,7 +44,8 @@ const char *net_stream_name(const struct net_stream *stream)
     return stream->name;
 }
 
-int stream_descriptor(const struct net_stream *stream)
+/* -1 once the stream is closed. */
+static int stream_descriptor(const struct net_stream *stream)
 {
     uv_os_fd_t descriptor = -1;
     (void)uv_fileno((const uv_handle_t *)&stream->tcp, &descriptor);
@@ -224,10 +221,6 @@ static void offer_memory(uv_handle_t *handle, size_t suggested, uv_buf_t *memory
 {
     (void)suggested;
     struct net_stream *stream = handle->data;
-    if (stream->net->ring != NULL && stream->rest.size == 0 && !stream->bulky) {
-        *memory = uv_buf_init(NULL, 0);
-        return;
-    }
     if (stream->rest.size == 0 || stream->tls != NULL) {
         *memory = uv_buf_init((char *)stream->net->scratch, NET_SCRATCH_SIZE);
         return;
@@ -277,8 +270,9 @@ static bool decrypt(struct net_stream *stream, struct slice received)
     return plain->size > before;
 }
 
-static void stream_received(struct net_stream *stream, ssize_t count, const uv_buf_t *memory)
+static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *memory)
 {
+    struct net_stream *stream = tcp->data;
     struct net *net = stream->net;
     if (count == 0 || stream->closing) return;
     if (count == UV_EOF && stream->events->ended != NULL) {
@@ -294,7 +288,6 @@ static void stream_received(struct net_stream *stream, ssize_t count, const uv_b
     net->counters.reads++;
     net->counters.read_bytes += (uint64_t)count;
     stream->moved_ms = net_turn_ms(net);
-    stream->bulky = count >= READ_SHARE;
     if (stream->tls != NULL) {
         if (!decrypt(stream, slice_of(memory->base, (size_t)count))) return;
     } else if (stream->rest.size == 0) {
@@ -304,39 +297,6 @@ static void stream_received(struct net_stream *stream, ssize_t count, const uv_b
     }
     stream->events->received(stream->context);
     keep_rest(stream);
-}
-
-void streams_read(struct net *net)
-{
-    struct net_transfer transfers[NET_BATCH];
-    unsigned count = 0;
-    for (unsigned i = 0; i < net->ready_count; i++) {
-        struct net_stream *stream = net->ready[i];
-        stream->ready = false;
-        if (stream->closing || !stream->reading) continue;
-        assert(stream->rest.size == 0);
-        uv_buf_t share = {.base = (char *)net->scratch + count * READ_SHARE, .len = READ_SHARE};
-        transfers[count++] = (struct net_transfer){.stream = stream, .bytes = share};
-    }
-    net->ready_count = 0;
-    net_transfer(net, NET_RECEIVE, transfers, count);
-    for (const struct net_transfer *done = transfers; done < transfers + count; done++) {
-        if (done->result != UV_EAGAIN)
-            stream_received(done->stream, done->result ? done->result : UV_EOF, &done->bytes);
-    }
-}
-
-static void readable(uv_stream_t *tcp, ssize_t count, const uv_buf_t *memory)
-{
-    struct net_stream *stream = tcp->data;
-    struct net *net = stream->net;
-    if (count != UV_ENOBUFS || memory->len > 0) {
-        stream_received(stream, count, memory);
-    } else if (!stream->ready) {
-        stream->ready = true;
-        net->ready[net->ready_count++] = stream;
-        if (net->ready_count == NET_BATCH) streams_read(net);
-    }
 }
 
 void net_stream_secure(struct net_stream *stream, struct tls *tls)
@@ -356,7 +316,7 @@ void net_stream_resume(struct net_stream *stream)
 {
     if (stream->reading || stream->ended || stream->closing) return;
     stream->reading = true;
-    uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, readable);
+    uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, stream_received);
 }
 
 bool net_stream_hung_up(const struct net_stream *stream)
@@ -394,7 +354,7 @@ int stream_begin(struct net_stream *stream)
     uv_tcp_nodelay(&stream->tcp, 1); /* output is collected here: Nagle would only delay it */
     uv_tcp_keepalive(&stream->tcp, 1, KEEPALIVE_SECONDS);
     stream->reading = true;
-    return uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, readable);
+    return uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, stream_received);
 }
 
 struct net_stream *net_stream_open(struct net *net, int socket)
@@ -496,51 +456,36 @@ static void flushed(struct net_stream *stream)
         tell_drained(stream);
 }
 
-/* An event of an earlier stream in the batch may have closed this one, or given it more output. */
-static void sent(const struct net_transfer *transfer)
+static void flush(struct net_stream *stream)
 {
-    struct net_stream *stream = transfer->stream;
-    if (stream->closing) return;
-    if (transfer->result < 0 && transfer->result != UV_EAGAIN) {
-        stream_fail(stream, uv_strerror((int)transfer->result));
-        return;
+    if (stream->writing) return; /* `written` flushes again */
+    if (stream->tls != NULL) {
+        tls_seal(stream->tls, &stream->plain, &stream->output);
+        if (stream->finishing && stream->plain.size == 0) tls_end(stream->tls, &stream->output);
     }
-    size_t done = transfer->result < 0 ? 0 : (size_t)transfer->result;
-    count_write(stream, done);
-    if (done < stream->output.size) {
-        write_later(stream, done);
-        return;
-    }
-    trim(stream, &stream->output);
-    if (stream->dirty_back == NULL) flushed(stream);
-}
-
-/* No owner is called while a batch is gathered: it could move the bytes. */
-static void flush_batch(struct net *net)
-{
-    struct net_transfer transfers[NET_BATCH];
-    struct net_stream *silent = NULL;
-    unsigned count = 0;
-    while (net->dirty != NULL && count < NET_BATCH && silent == NULL) {
-        struct net_stream *stream = net->dirty;
-        dirty_remove(stream);
-        if (stream->writing) continue; /* `written` flushes again */
-        if (stream->tls != NULL) {
-            tls_seal(stream->tls, &stream->plain, &stream->output);
-            if (stream->finishing && stream->plain.size == 0) tls_end(stream->tls, &stream->output);
-        }
+    if (stream->output.size > 0) {
         uv_buf_t bytes = {.base = (char *)stream->output.data, .len = stream->output.size};
-        if (bytes.len > 0)
-            transfers[count++] = (struct net_transfer){.stream = stream, .bytes = bytes};
-        else
-            silent = stream;
+        int result = uv_try_write((uv_stream_t *)&stream->tcp, &bytes, 1);
+        if (result < 0 && result != UV_EAGAIN) {
+            stream_fail(stream, uv_strerror(result));
+            return;
+        }
+        size_t done = result < 0 ? 0 : (size_t)result;
+        count_write(stream, done);
+        if (done < stream->output.size) {
+            write_later(stream, done);
+            return;
+        }
+        trim(stream, &stream->output);
     }
-    net_transfer(net, NET_SEND, transfers, count);
-    for (unsigned i = 0; i < count; i++) sent(&transfers[i]);
-    if (silent != NULL && !silent->closing && silent->dirty_back == NULL) flushed(silent);
+    flushed(stream);
 }
 
 void streams_flush(struct net *net)
 {
-    while (net->dirty != NULL) flush_batch(net);
+    while (net->dirty != NULL) {
+        struct net_stream *stream = net->dirty;
+        dirty_remove(stream);
+        flush(stream);
+    }
 }

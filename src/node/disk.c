@@ -5,7 +5,6 @@
 
 #include <assert.h>
 #include <stdatomic.h>
-#include <string.h>
 #include <uv.h>
 
 /* This often the mark is synced, the files are checked, and tidying that a full disk has refused is tried again. */
@@ -69,18 +68,10 @@ struct disk {
     uint64_t look_ns;             /* the thread's: when the files are next looked at */
     _Atomic raft_index committed; /* the loop's, for the thread to note */
     struct completions collected; /* the loop's */
-    struct group appending;       /* the loop's, like the next two: the write through the port */
-    uint64_t appending_since_ns;
-    struct store_counters appended;
 
     uv_mutex_t mutex;
     uv_cond_t work;
-    struct jobs waiting; /* handed over, but not yet given to the thread or written through the port */
-    struct jobs queue;   /* given to the thread */
-    size_t changes;      /* jobs other than reads that the thread has not finished: the journal is the thread's */
-    bool writing;        /* the first jobs of `waiting` are being written through the port: the journal is the loop's */
-    bool task_waits;     /* for that write */
-    bool broken;         /* the store has failed */
+    struct jobs queue; /* handed over, but not yet taken by the thread */
     struct completions done;
     struct disk_counters counters;
     bool refused; /* a refusal is not collected yet: writes handed over meanwhile are void */
@@ -90,52 +81,16 @@ struct disk {
 
 /* ---- the loop's side ---- */
 
-static struct job *push_job(struct jobs *jobs)
-{
-    jobs->items = memory_room(jobs->items, jobs->count, &jobs->capacity, sizeof *jobs->items);
-    return &jobs->items[jobs->count++];
-}
-
-static void drop_jobs(struct jobs *jobs, size_t count)
-{
-    jobs->count -= count;
-    if (count > 0) memmove(jobs->items, jobs->items + count, jobs->count * sizeof *jobs->items);
-}
-
-/* Groups the writes of this epoch from `at` up to the next job of another kind, whose position is returned. */
-static size_t gather(struct group *group, const struct jobs *jobs, size_t at, uint64_t epoch)
-{
-    group->count = group->entries = 0;
-    for (; at < jobs->count && jobs->items[at].kind == JOB_PERSIST; at++) {
-        if (jobs->items[at].epoch != epoch) continue;
-        group->writes = memory_room(group->writes, group->count, &group->capacity, sizeof *group->writes);
-        group->writes[group->count++] = &jobs->items[at].persist;
-        group->entries += jobs->items[at].persist.entry_count;
-    }
-    return at;
-}
-
 /* Returns with the mutex held: fill the job in, then unlock. */
 static struct job *add_job(struct disk *disk, enum job_kind kind)
 {
     uv_mutex_lock(&disk->mutex);
-    struct job *job = push_job(&disk->waiting);
+    struct jobs *queue = &disk->queue;
+    queue->items = memory_room(queue->items, queue->count, &queue->capacity, sizeof *queue->items);
+    struct job *job = &queue->items[queue->count++];
     job->kind = kind;
     job->epoch = disk->epoch;
     return job;
-}
-
-/* Gives the first waiting jobs to the thread, and unlocks the mutex. */
-static void release(struct disk *disk, size_t count)
-{
-    bool first = count > 0 && disk->queue.count == 0;
-    for (size_t i = 0; i < count; i++) {
-        *push_job(&disk->queue) = disk->waiting.items[i];
-        disk->changes += disk->waiting.items[i].kind != JOB_READ;
-    }
-    drop_jobs(&disk->waiting, count);
-    uv_mutex_unlock(&disk->mutex);
-    if (first) uv_cond_signal(&disk->work);
 }
 
 void disk_persist(struct disk *disk, const struct raft_persist *persist)
@@ -168,54 +123,16 @@ void disk_run(struct disk *disk, struct disk_task *task)
 {
     add_job(disk, JOB_TASK)->task = task;
     assert(!disk->stopping);
-    disk->task_waits = disk->writing;
-    release(disk, disk->writing ? 0 : disk->waiting.count);
-}
-
-/* Returns how many of the waiting jobs are for the thread now. Sets `writing` if the next ones are for the port. */
-static size_t choose(struct disk *disk, struct store_append *append)
-{
-    const struct jobs *waiting = &disk->waiting;
-    struct group *group = &disk->appending;
-    size_t reads = 0;
-    while (reads < waiting->count && waiting->items[reads].kind == JOB_READ) reads++;
-    /* Completions are reported in order, so the thread's come first. It wakes the loop in both cases. */
-    if (reads == waiting->count || disk->changes > 0 || disk->done.count > 0) return reads;
-    bool none_void = gather(group, waiting, reads, disk->epoch) - reads == group->count;
-    disk->writing = none_void && !disk->broken && store_append_begin(disk->store, group->writes, group->count, append);
-    return disk->writing ? reads : waiting->count;
+    uv_mutex_unlock(&disk->mutex);
+    uv_cond_signal(&disk->work);
 }
 
 void disk_flush(struct disk *disk)
 {
-    struct store_append append = {0};
-    if (disk->writing) return; /* only the loop changes it */
     uv_mutex_lock(&disk->mutex);
-    release(disk, disk->events.write ? choose(disk, &append) : disk->waiting.count);
-    if (!disk->writing) return;
-    disk->appending_since_ns = uv_hrtime();
-    disk->events.write(disk->events.context, append.descriptor, append.offset, append.bytes.data, append.bytes.size);
-}
-
-/* After a failure the writes go to the thread, where the store decides what the failure means. */
-void disk_written(struct disk *disk, int64_t result)
-{
-    static const struct error none;
-    const struct group *group = &disk->appending;
-    uv_mutex_lock(&disk->mutex);
-    assert(disk->writing);
-    uint64_t sequence = disk->waiting.items[group->count - 1].persist.sequence;
-    bool durable = store_append_end(disk->store, result, &disk->appended);
-    if (durable) {
-        drop_jobs(&disk->waiting, group->count);
-        disk->counters.batches++;
-        if (group->entries > disk->counters.entries_max) disk->counters.entries_max = group->entries;
-        histogram_observe(&disk->counters.persist, (uv_hrtime() - disk->appending_since_ns) / 1000);
-    }
-    size_t count = !durable || disk->task_waits ? disk->waiting.count : 0;
-    disk->writing = disk->task_waits = false;
-    release(disk, count);
-    if (durable) disk->events.persisted(disk->events.context, sequence, ERROR_OK, &none);
+    bool has_work = disk->queue.count > 0;
+    uv_mutex_unlock(&disk->mutex);
+    if (has_work) uv_cond_signal(&disk->work);
 }
 
 /* The loop is about to learn of the refusal: writes handed over until now are void, later ones count. */
@@ -272,10 +189,6 @@ struct disk_counters disk_counters(struct disk *disk)
     uv_mutex_lock(&disk->mutex);
     struct disk_counters counters = disk->counters;
     uv_mutex_unlock(&disk->mutex);
-    counters.store.commits += disk->appended.commits;
-    counters.store.writes += disk->appended.writes;
-    counters.store.entries += disk->appended.entries;
-    counters.store.bytes += disk->appended.bytes;
     return counters;
 }
 
@@ -301,7 +214,6 @@ static void complete(struct disk *disk, struct completion *completion, size_t en
     if (completion->kind == JOB_PERSIST) histogram_observe(&disk->counters.persist, disk->commit_us);
     if (completion->kind == JOB_PERSIST && completion->code == ERROR_DISK_FULL)
         disk->refused = true;
-    if (completion->code != ERROR_OK && completion->code != ERROR_DISK_FULL) disk->broken = true;
     bool first = done->count == 1;
     uv_mutex_unlock(&disk->mutex);
     if (first) disk->wake(disk->wake_context);
@@ -341,7 +253,6 @@ static bool take_queue(struct disk *disk)
 {
     uv_mutex_lock(&disk->mutex);
     wait_for_work(disk);
-    store_catch_up(disk->store);
     struct jobs taken = disk->queue;
     disk->queue = disk->taken;
     disk->queue.count = 0;
@@ -362,6 +273,19 @@ static void commit_group(struct disk *disk, const struct group *group)
     size_t named = completion.code == ERROR_DISK_FULL ? 0 : group->count - 1;
     completion.number = group->writes[named]->sequence;
     complete(disk, &completion, group->entries);
+}
+
+/* Groups the writes of this epoch from `at` up to the next job of another kind, whose position is returned. */
+static size_t gather(struct group *group, const struct jobs *jobs, size_t at, uint64_t epoch)
+{
+    group->count = group->entries = 0;
+    for (; at < jobs->count && jobs->items[at].kind == JOB_PERSIST; at++) {
+        if (jobs->items[at].epoch != epoch) continue;
+        group->writes = memory_room(group->writes, group->count, &group->capacity, sizeof *group->writes);
+        group->writes[group->count++] = &jobs->items[at].persist;
+        group->entries += jobs->items[at].persist.entry_count;
+    }
+    return at;
 }
 
 /* Commits all writes from `at` up to the next job of another kind, whose position is returned. */
@@ -417,26 +341,11 @@ static void carry_out(struct disk *disk)
     }
 }
 
-/* The journal is free for the loop again, unless a task has broken the store. */
-static void finish(struct disk *disk)
-{
-    size_t changes = 0;
-    for (size_t i = 0; i < disk->taken.count; i++) changes += disk->taken.items[i].kind != JOB_READ;
-    if (changes == 0) return;
-    uv_mutex_lock(&disk->mutex);
-    disk->changes -= changes;
-    disk->broken = store_check(disk->store, NULL) != ERROR_OK;
-    bool awaited = disk->events.write && disk->waiting.count > 0;
-    uv_mutex_unlock(&disk->mutex);
-    if (awaited) disk->wake(disk->wake_context);
-}
-
 static void thread_main(void *argument)
 {
     struct disk *disk = argument;
     while (take_queue(disk)) {
         carry_out(disk);
-        finish(disk);
         tend(disk);
     }
     store_sync_mark(disk->store, atomic_load(&disk->committed), NULL);
@@ -464,9 +373,8 @@ void disk_stop(struct disk *disk)
 {
     if (disk->stopped) return;
     uv_mutex_lock(&disk->mutex);
-    assert(!disk->writing);
     disk->stopping = true;
-    release(disk, disk->waiting.count);
+    uv_mutex_unlock(&disk->mutex);
     uv_cond_signal(&disk->work);
     uv_thread_join(&disk->thread);
     disk->stopped = true;
@@ -480,8 +388,6 @@ void disk_free(struct disk *disk)
     uv_mutex_destroy(&disk->mutex);
     uv_cond_destroy(&disk->work);
     memory_free(disk->group.writes);
-    memory_free(disk->appending.writes);
-    memory_free(disk->waiting.items);
     memory_free(disk->queue.items);
     memory_free(disk->taken.items);
     memory_free(disk->done.items);

@@ -5,10 +5,6 @@
  * small slices what snapshots have made obsolete in the log; a new write waits for one slice at most. Twice a
  * second the thread syncs the mark (store_sync_mark), and checks that its files are still in place (store_look).
  *
- * With the `write` port the loop appends to the journal itself, one write at a time, and the thread sleeps, reads or
- * tidies meanwhile. Every other job goes to the thread after the writes before it. Later appends wait for such a job,
- * unless it is a read.
- *
  * When a write is refused (disk full), every later write that was handed over before the loop learned of it is
  * void. References to blobs are counted on the loop's thread only: the disk thread reads their bytes, and never
  * takes or drops one.
@@ -21,7 +17,7 @@
 
 struct disk;
 
-/* Called by disk_collect, disk_written (persisted) and disk_flush (write), on the loop's thread. */
+/* Called by disk_collect, on the loop's thread. */
 struct disk_events {
     void *context;
     void (*persisted)(void *context, uint64_t sequence, enum error_code code, const struct error *error);
@@ -30,8 +26,6 @@ struct disk_events {
     void (*log_read)(void *context, uint64_t token, const struct raft_entry *entries, size_t count,
                      enum error_code code, const struct error *error);
     void (*failed)(void *context, const struct error *error); /* between writes: the node must stop */
-    /* Starts a write, to be answered later by disk_written; the data lasts until then. Null: the thread writes. */
-    void (*write)(void *context, int descriptor, uint64_t offset, const void *data, size_t size);
 };
 
 /* Owns the store until disk_stop. The disk thread calls `wake` when there are completions to collect. */
@@ -45,10 +39,8 @@ void disk_free(struct disk *disk); /* after disk_stop; drops completions that we
 void disk_persist(struct disk *disk, const struct raft_persist *persist);
 void disk_bootstrap(struct disk *disk, struct slice configuration, uint64_t cluster);
 void disk_read(struct disk *disk, uint64_t token, raft_index first, raft_index last, size_t max_bytes);
-/* Starts the jobs handed over so far. Call it at the end of every turn, also after `wake` and disk_written. */
+/* Wakes the thread for the jobs handed over so far. Call it at the end of every turn. */
 void disk_flush(struct disk *disk);
-/* Answers `write` with the bytes written, or -errno. Tasks wait for it, so it must precede files_stop and disk_stop. */
-void disk_written(struct disk *disk, int64_t result);
 void disk_collect(struct disk *disk);
 /* The log is committed up to this index: durable within a second, and at the stop. */
 void disk_committed(struct disk *disk, raft_index index);
@@ -65,7 +57,7 @@ void disk_run(struct disk *disk, struct disk_task *task);
 
 struct disk_counters {
     struct store_counters store;
-    uint64_t batches;     /* queues taken, and writes through the port */
+    uint64_t batches;     /* queues taken */
     uint64_t entries_max; /* the most entries in one commit */
     struct histogram persist; /* how long commits take */
 };

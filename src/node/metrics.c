@@ -259,8 +259,6 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
         {"net_write_bytes", {"net_written_bytes_total", "to them", net.write_bytes}},
         {"net_writes", {"net_writes_total", "write calls", net.writes}},
         {"redis_commands", {"redis_commands_total", "read on the Redis port", node->metrics.redis_commands}},
-        {"ring_batches", {.value = net.batches}},
-        {"ring_file_writes", {.value = net.file_writes}},
         {"snapshot_jobs", {"snapshot_jobs", "that wait", files.waiting}},
         {"snapshot_read_bytes", {"snapshot_read_bytes_total", "for others, or to restore", files.read_bytes}},
         {"snapshot_refusals", {"snapshot_refusals_total", "by a full disk", files.refusals}},

@@ -158,11 +158,6 @@ static void woken(void *context)
     files_report(node->files);
 }
 
-static void written(void *context, int64_t result)
-{
-    disk_written(((struct node *)context)->disk, result);
-}
-
 void node_settings(void *context, const struct settings *settings)
 {
     struct node *node = context;
@@ -311,7 +306,6 @@ static struct host *make_host(struct node *node, struct slice bundle)
  * thread before the disk thread, to which it hands steps on. */
 static void close_all(struct node *node)
 {
-    net_file_wait(node->net);
     places_close(node);
     web_shut(node);
     redis_end(node);
@@ -348,7 +342,6 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     struct files_events files_events = ports_files_events;
     struct error error;
     events.context = files_events.context = node;
-    if (!net_has_ring(node->net)) events.write = NULL;
     node->started_ms = net_turn_ms(node->net);
     events_open(node);
     overview_open(node);
@@ -389,12 +382,10 @@ static enum exit_status serve(struct node *node, struct slice bundle)
 
 static enum exit_status run(struct node *node, struct slice bundle)
 {
-    const struct net_hooks hooks = {.context = node, .turn = turn, .woken = woken, .written = written};
+    const struct net_hooks hooks = {.context = node, .turn = turn, .woken = woken};
     if (uv_loop_init(&node->loop) != 0)
         return say(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
     node->net = net_new(&node->loop, &hooks);
-    const char *refusal = node->options->settings.io_uring ? net_ring_open(node->net) : NULL;
-    if (refusal != NULL) log_write(LOG_LEVEL_INFO, "node", "io_uring is not available (%s): runs without it", refusal);
     node->tickets = tickets_new();
     node->clients_max = descriptors_for_clients(&node->options->settings);
     enum exit_status status = serve(node, bundle);

@@ -214,13 +214,7 @@ static void log_was_read(void *context, uint64_t token, const struct raft_entry 
     host_log_read(((struct node *)context)->host, token, entries, count, code, error);
 }
 
-static void journal_write(void *context, int descriptor, uint64_t offset, const void *data, size_t size)
-{
-    net_file_write(((struct node *)context)->net, descriptor, offset, data, size);
-}
-
 const struct disk_events ports_disk_events = {
-    .write = journal_write,
     .persisted = persisted,
     .bootstrapped = bootstrapped,
     .log_read = log_was_read,

@@ -48,7 +48,6 @@ bool tell_status(struct node *node, struct buffer *out)
     (void)mp_read_map(&status.host, &status.left);
     write_address(put_own(&status, "http"), node->options->http);
     mp_write_boolean(put_own(&status, "insecure"), node->options->insecure);
-    mp_write_text(put_own(&status, "io"), net_has_ring(node->net) ? "io_uring" : "libuv");
     struct mp_map counters = mp_map_begin(put_own(&status, "node_counters"));
     metrics_write_io(node, &counters, NULL);
     struct mp_map process = mp_map_begin(put_own(&status, "process"));

@@ -118,7 +118,7 @@ static void plan(struct journal *journal, uint64_t size)
     journal->demand += size;
     if (journal->demand < journal->after_bytes) return;
     uint64_t wanted = journal->wanted;
-    if (writer->file.file.name && journal_open_segment(journal)->first == writer->segment.first) wanted *= 2;
+    if (writer->file.file.name && journal_open_segment(journal)->first == writer->first) wanted *= 2;
     journal->wanted = bounded(journal, wanted > 4 * size ? wanted : 4 * size, SMALLEST_PART);
     const struct journal_segment *full = journal_open_segment(journal);
     journal->step = bounded(journal, 4 * size, full && full->bytes < full->size / 8 ? GENTLE_PART : STEP_PART);
@@ -144,9 +144,7 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     if ((code = store_commit(store, result, error))) return code;
     journal_seal(store);
     if (!store->failure.code) store_mark_commit(store); /* synced with the first batch */
-    writer->segment = segment;
-    writer->stops = journal_slot(store, slot)->stops;
-    writer->chain = store->tail.chain;
+    writer->first = segment.first;
     struct error failure;
     if (journal_file_open(store, slot, true, &writer->file, &failure)) return store_fail(store, &failure, error);
     return ERROR_OK;
@@ -289,7 +287,6 @@ void journal_stop(struct store *store)
 {
     struct journal *journal = &store->journal;
     if ((journal->map.count == 0 && journal->wanted == 0) || store_look(store, NULL)) return;
-    store_catch_up(store);
     struct move move = {store, INT64_MAX, store_begin(store), 0};
     journal_end_at(journal, store->tail.index);
     uint64_t bytes = 0;

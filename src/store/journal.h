@@ -64,20 +64,12 @@ struct journal_file {
     int descriptor;
 };
 
-/* The open segment as its writer sees it: all that store_append_begin and store_append_end touch. */
+/* What appending to the open segment needs. */
 struct journal_writer {
     struct journal_file file; /* not open: no batch can be written */
-    struct journal_segment segment;
-    struct journal_stop *stops;
-    uint64_t chain;
-    raft_index committed;
-    int failure;            /* errno of a write that store_persist has yet to deal with */
-    _Atomic uint64_t *seal; /* in the mark's file, mapped; null: written through the VFS */
-
-    struct buffer memory; /* this and the rest: the batch under way */
-    struct journal_batch batch;
-    uint64_t batch_chain;
-    size_t batch_writes;
+    raft_index first;         /* the segment's first index when it was opened */
+    raft_index committed;     /* as recorded in the last batch */
+    struct buffer memory;     /* for the bytes of a batch */
 };
 
 struct journal {
@@ -125,9 +117,8 @@ void journal_file_close(struct journal_file *file); /* allowed when not open */
 /* Bytes past the end read as zeros. */
 enum error_code journal_file_read(struct store *store, struct journal_file *file, uint32_t at, uint8_t *data,
                                   size_t size, struct error *error);
-/* Writes and syncs. Returns the number of bytes, or -errno. */
-int64_t journal_file_write(struct store *store, struct journal_file *file, uint32_t at, struct slice bytes);
-int journal_errno(int64_t result, size_t size); /* of such a result; a short write is ENOSPC */
+/* Writes and syncs. Returns 0 or an errno; a short write is ENOSPC. */
+int journal_file_write(struct store *store, struct journal_file *file, uint32_t at, struct slice bytes);
 enum error_code journal_file_error(const char *name, const char *doing, int reason, struct error *error); /* 0: OK */
 /* Makes bytes durable that were read from this file. */
 enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t at, struct slice bytes,
@@ -159,8 +150,8 @@ enum error_code journal_load_map(struct store *store, struct error *error);
 enum error_code journal_find_end(struct store *store, struct error *error);
 /* Makes what journal_find_end has found durable. */
 enum error_code journal_adopt(struct store *store, struct error *error);
-/* Can the batch that the writer failed to write be read all the same? True, too, if that cannot be told. */
-bool journal_has_failed_batch(struct store *store);
+/* Can this batch of the open segment be read, although its write has failed? True, too, if that cannot be told. */
+bool journal_has_failed_batch(struct store *store, const struct journal_batch *batch);
 
 /* ---- appending (journal_append.c) ---- */
 

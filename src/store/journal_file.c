@@ -4,7 +4,6 @@
  */
 #include "store/internal.h"
 
-#include "base/log.h"
 #include "base/memory.h"
 #include "store/copy.h"
 
@@ -12,12 +11,9 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/file.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
-#define ZEROS_SIZE  (1u << 20)
-#define MAPPED_SIZE (STORE_MARK_SEAL_AT + sizeof(uint64_t))
+#define ZEROS_SIZE (1u << 20)
 
 struct journal_slot *journal_slot(struct store *store, uint32_t number)
 {
@@ -38,12 +34,6 @@ uint8_t *journal_aligned(struct buffer *memory, size_t size)
     return memory->data + memory->size;
 }
 
-int journal_errno(int64_t result, size_t size)
-{
-    if (result == (int64_t)size) return 0;
-    return result < 0 ? (int)-result : ENOSPC;
-}
-
 enum error_code journal_file_error(const char *name, const char *doing, int reason, struct error *error)
 {
     if (reason == 0) return ERROR_OK;
@@ -53,20 +43,10 @@ enum error_code journal_file_error(const char *name, const char *doing, int reas
 
 /* ---- an open file ---- */
 
-/* A write through io_uring may outlive a killed process, and the folder's lock. But it keeps its file open, and so
- * locked: the next process waits here until that write has ended. */
-static void lock(const struct journal_file *file, int kind)
-{
-    if (flock(file->descriptor, kind | LOCK_NB) == 0 || errno != EWOULDBLOCK) return;
-    log_write(LOG_LEVEL_WARN, "store", "%s: another process still writes it: waiting for that", file->file.name);
-    while (flock(file->descriptor, kind) != 0 && errno == EINTR) continue;
-}
-
 static enum error_code open_descriptor(struct store *store, int flags, struct journal_file *file, struct error *error)
 {
     file->descriptor = open(file->file.name, flags | O_CLOEXEC | O_NOFOLLOW, 0600);
     if (file->descriptor < 0) return journal_file_error(file->file.name, "cannot be opened", errno, error);
-    if (flags != O_RDONLY || !store->journal.writer.file.file.name) lock(file, flags == O_RDONLY ? LOCK_SH : LOCK_EX);
     if (!store->journal.buffered) store->journal.buffered = fcntl(file->descriptor, F_SETFL, O_DIRECT) != 0;
     return ERROR_OK;
 }
@@ -121,17 +101,17 @@ enum error_code journal_file_read(struct store *store, struct journal_file *file
     return ERROR_OK;
 }
 
-int64_t journal_file_write(struct store *store, struct journal_file *file, uint32_t at, struct slice bytes)
+int journal_file_write(struct store *store, struct journal_file *file, uint32_t at, struct slice bytes)
 {
     if (file->file.handle) {
         enum error_code code = store_file_write(&file->file, at, bytes.data, bytes.size, NULL);
-        if (code) return code == ERROR_DISK_FULL ? -ENOSPC : -EIO;
-        return store_file_sync(&file->file, NULL) ? -EIO : (int64_t)bytes.size;
+        if (code) return code == ERROR_DISK_FULL ? ENOSPC : EIO;
+        return store_file_sync(&file->file, NULL) ? EIO : 0;
     }
     for (;;) {
         ssize_t put = pwrite(file->descriptor, bytes.data, bytes.size, at);
-        if (put >= 0) return put;
-        if (!may_repeat(store, file)) return -errno;
+        if (put >= 0) return (size_t)put == bytes.size ? 0 : ENOSPC;
+        if (!may_repeat(store, file)) return errno;
     }
 }
 
@@ -140,7 +120,7 @@ int64_t journal_file_write(struct store *store, struct journal_file *file, uint3
 static enum error_code write_all(struct store *store, struct journal_file *file, uint32_t at, struct slice bytes,
                                  struct error *error)
 {
-    int reason = journal_errno(journal_file_write(store, file, at, bytes), bytes.size);
+    int reason = journal_file_write(store, file, at, bytes);
     return journal_file_error(file->file.name, "cannot be written", reason, error);
 }
 
@@ -191,30 +171,17 @@ enum error_code journal_file_delete(struct store *store, uint32_t number, struct
 
 /* ---- the seal ---- */
 
-/* A word stored in a shared mapping outlives the process as a write does, and takes no system call. */
-static void map_seal(struct store *store)
-{
-    int descriptor = open(store->names.mark, O_RDWR | O_CLOEXEC);
-    if (descriptor < 0) return;
-    uint8_t *mark = mmap(NULL, MAPPED_SIZE, PROT_READ | PROT_WRITE, MAP_SHARED, descriptor, 0);
-    if (mark != MAP_FAILED) store->journal.writer.seal = (void *)(mark + STORE_MARK_SEAL_AT);
-    close(descriptor);
-}
-
 void journal_seal(struct store *store)
 {
     struct error failure;
     uint64_t seal = journal_seal_encode(journal_open_segment(&store->journal));
     if (store_file_write(&store->mark_file, STORE_MARK_SEAL_AT, &seal, sizeof seal, &failure))
         store_fail(store, &failure, NULL);
-    else if (store->journal.system && !store->journal.writer.seal)
-        map_seal(store);
 }
 
 void journal_deinit(struct journal *journal)
 {
     journal_file_close(&journal->writer.file);
-    if (journal->writer.seal) munmap((void *)((uintptr_t)journal->writer.seal - STORE_MARK_SEAL_AT), MAPPED_SIZE);
     buffer_deinit(&journal->writer.memory);
     buffer_deinit(&journal->window.memory);
     for (size_t i = 0; i < JOURNAL_SLOTS; i++) {

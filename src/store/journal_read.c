@@ -32,7 +32,7 @@ struct journal_span journal_span(struct store *store, raft_index index)
     return rows;
 }
 
-/* A batch that has been noted before changes nothing, so readers never write the stops of the writer's segment. */
+/* A batch that has been noted before changes nothing. */
 void journal_note_stop(struct journal_segment *segment, struct journal_stop *stops, const struct journal_batch *batch)
 {
     uint32_t count = segment->stop_count;
@@ -158,11 +158,11 @@ bool journal_walk(struct store *store, struct journal_segment *segment, raft_ind
     return tell_lost(&walk, last + 1, at, &reader.error);
 }
 
-bool journal_has_failed_batch(struct store *store)
+bool journal_has_failed_batch(struct store *store, const struct journal_batch *batch)
 {
-    const struct journal_writer *writer = &store->journal.writer;
-    struct reader reader = {store, &writer->segment, writer->segment.end, {0}};
-    return whole_batch(&reader, &writer->batch) || reader.error.code;
+    const struct journal_segment *segment = journal_open_segment(&store->journal);
+    struct reader reader = {store, segment, segment->end, {0}};
+    return whole_batch(&reader, batch) || reader.error.code;
 }
 
 /* ---- at open ---- */

@@ -2,7 +2,6 @@
  * The disk: the Raft log, the hard state, the identity and the snapshot meta in one SQLite file. All calls are
  * synchronous. One thread at a time uses a store; the node has a thread for it. Each file has exactly one connection.
  * Snapshots are separate files: snapshot.h. Under load, plain appends go to a journal beside the database: journal.h.
- * Another thread may append to it: see store_append_begin.
  *
  * Durability: store_persist returns OK only after the batch or transaction that holds everything given is synced (WAL,
  * synchronous=FULL, EXTRA where the first use creates the file). After DISK_FULL nothing was done, and the store is
@@ -128,23 +127,5 @@ struct store_counters {
     uint64_t inserted; /* entries that became rows of the database */
 };
 struct store_counters store_counters(const struct store *store);
-
-/*
- * A plain append whose write is done by the caller, on another thread than the store's. From _begin to _end the store's
- * thread may only read, tidy, look and sync the mark. It learns of the new entries by store_catch_up, which it
- * must call before any other work. The caller keeps these three calls from overlapping. None makes a system call.
- */
-struct store_append {
-    int descriptor; /* O_DSYNC: a completed write is durable */
-    uint64_t offset;
-    struct slice bytes; /* the store's, until store_append_end */
-};
-/* false: nothing has happened; give the writes to store_persist. */
-bool store_append_begin(struct store *store, const struct raft_persist *const *writes, size_t count,
-                        struct store_append *append);
-/* `result` is the bytes written, or -errno. true: the writes are durable, and were added to *counters. false: give them
- * to store_persist next, which knows of the failure. */
-bool store_append_end(struct store *store, int64_t result, struct store_counters *counters);
-void store_catch_up(struct store *store);
 
 #endif

@@ -58,7 +58,6 @@ local function add_warnings(lines, status)
   warn(status.disk_full, " has a full disk: free some space, and it resumes by itself")
   warn(status.wiped, " has lost its data: remove it, then let it join again")
   warn(status.insecure, " was started with --insecure: every client that reaches it has full control")
-  warn(status.io == "libuv", " runs without io_uring, which is slower: it is switched off, or the kernel forbids it")
   warn(status.stopping, " is stopping")
 end
 
