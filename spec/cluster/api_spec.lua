@@ -113,7 +113,7 @@ describe("an app's clients", function()
         assert.equal(400, answer.status)
         assert.matches([["code":"bad_request","message":"range has no argument 'form': it takes from and on"]],
           answer.body, 1, true)
-        assert.matches("'from' is an integer, not the text \\\"ten\\\"", http("GET", path .. "?from=ten").body)
+        assert.matches("'from' must be an integer, not the text \\\"ten\\\"", http("GET", path .. "?from=ten").body)
       end
     end)
     assert.same({ 3, "integer", false }, client:query("range", { from = "3", on = false }))

@@ -48,6 +48,7 @@ local OPERATIONS = {
   { "admin", "console/cancel" },
   { "read", nil, "GET, HEAD", "/v1/openapi.json" },
   { "anybody", "auth" },
+  { "anybody", "cluster/expect" },
   { "anybody", nil, "GET, HEAD", "/healthz" },
   { "anybody", nil, "GET, HEAD", "/readyz" },
   { "read", nil, "GET, HEAD", "/metrics" },
