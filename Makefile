@@ -136,8 +136,6 @@ $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/lua/simcore.o $(OWN_OBJ) $(ARCHIVE)
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,allowance.o disk.o files.o history.o)
 
-$(BUILD)/spec/native/box.so: $(BUILD)/net/box.o
-
 # The fuzz targets, around a whole node (spec/fuzz/README.md).
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum
 $(BUILD)/spec/fuzz: spec/fuzz/fuzz.c $(filter-out %/main.o,$(PROGRAM_OBJ)) $(BUILD)/embedded.o

@@ -7,7 +7,6 @@
 #define MOONCLAVE_NODE_LINK_H
 
 #include "base/request.h"
-#include "net/box.h"
 
 #include <signal.h>
 #include <stdatomic.h>
@@ -57,7 +56,6 @@ struct link_page {
     _Atomic uint64_t running; /* the exchange whose handler runs; 0: none */
     _Atomic uint64_t stalled; /* from the node: the beat that LINK_INTERRUPT is meant for */
     char script[64];          /* the route or task that runs, such as "GET /kv/:key"; empty: none */
-    struct box to_worker, to_node;
 };
 
 #define LINK_FAULT_MAX 100

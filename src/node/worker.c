@@ -24,9 +24,6 @@
 
 #define READ_BYTES (256 * 1024)
 #define GATHER_US  1000 /* in a longer turn, the node gets the first messages meanwhile */
-#define WATCH_US   400  /* for the node's next message: enough for a query in a local network */
-#define STREAK     16   /* before the worker watches */
-#define REST       10   /* after a watch that took too long, none for so many times its length */
 #define BUCKETS    4093 /* of sleepers */
 #define NOTHING    ((struct slice){0})
 #define NOTE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
@@ -44,10 +41,6 @@ static struct {
     struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
     struct sleeper *sleepers[BUCKETS];     /* by ticket */
     uint64_t beats, taken;
-    uint64_t received;           /* bytes from the socket */
-    uint64_t idle_us, rested_us; /* when the last message was done; when watching may begin again */
-    uint64_t streak;             /* messages that came alone, and within WATCH_US; any other turn halves it */
-    bool watches;                /* its box, in the next turn */
 } self;
 
 /* Also ends the programs that handlers have started: they are in the worker's process group. */
@@ -67,7 +60,6 @@ static void beat(void)
 
 static void flush(void)
 {
-    if (self.out.size > 0 && box_put(&self.page->to_node, buffer_slice(&self.out))) buffer_clear(&self.out);
     for (size_t done = 0; done < self.out.size;) {
         ssize_t size = send(LINK_SOCKET, self.out.data + done, self.out.size - done, MSG_NOSIGNAL);
         if (size < 0 && errno != EINTR) end(0);
@@ -81,9 +73,7 @@ static void receive(int flags)
     buffer_reserve(&self.in, READ_BYTES);
     ssize_t size = recv(LINK_SOCKET, self.in.data + self.in.size, READ_BYTES, flags);
     if (size == 0 || (size < 0 && errno != EINTR && errno != EAGAIN)) end(0);
-    if (size <= 0) return;
-    self.in.size += (size_t)size;
-    self.received += (size_t)size;
+    if (size > 0) self.in.size += (size_t)size;
 }
 
 static void say(enum link_type type, uint64_t number, struct slice first, struct slice second)
@@ -375,27 +365,11 @@ static void ring(uv_timer_t *timer)
     (void)timer;
 }
 
-/* On a busy machine, a process that yields gets the processor back much later than one that is woken. */
-static void watch(void)
-{
-    uint64_t began_us = net_now_us();
-    box_watch(&self.page->to_worker, self.received, WATCH_US, &self.in);
-    uint64_t took_us = net_now_us() - began_us;
-    if (took_us > 3 * WATCH_US) self.rested_us = began_us + REST * took_us;
-}
-
-/*
- * luv has a loop of its own, so that a script may also call uv.run(). This loop sleeps for both.
- *
- * The worker watches instead of sleeping only while messages come one by one and in quick succession. Messages that
- * come together share a wake-up, and then the node needs the processors.
- */
+/* luv has a loop of its own, so that a script may also call uv.run(). This loop sleeps for both. */
 static void turn(uv_prepare_t *prepare)
 {
     (void)prepare;
     int wait_ms = -1, descriptor = -1;
-    if (self.watches && self.in.size == 0) watch();
-    uint64_t taken = self.taken, now_us = net_now_us();
     do {
         beat();
         if (self.control != NULL) wait_ms = control_turn(self.control, &descriptor);
@@ -404,11 +378,6 @@ static void turn(uv_prepare_t *prepare)
     if (self.luv.loop != NULL && (descriptor >= 0) != uv_is_active((uv_handle_t *)&self.luv))
         uv_poll_start(&self.luv, descriptor >= 0 ? UV_READABLE : 0, readable);
     flush();
-    bool quick = self.taken == taken + 1 && now_us - self.idle_us < WATCH_US;
-    self.streak = quick ? self.streak + (self.streak < 4 * STREAK) : self.streak / 2;
-    self.watches = self.streak >= STREAK && now_us >= self.rested_us;
-    if (self.taken > taken) self.idle_us = net_now_us();
-    if (self.watches) wait_ms = 0;
     if (wait_ms >= 0) uv_timer_start(&self.alarm, ring, (uint64_t)wait_ms, 0);
     uv_update_time(&self.loop);
     NOTE(beat, 0);

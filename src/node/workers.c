@@ -1,6 +1,5 @@
 /*
- * The node's side of its workers. The node never waits longer than WATCH_US for a worker, and trusts nothing that a
- * worker sends.
+ * The node's side of its workers. The node never waits for a worker, and trusts nothing that a worker sends.
  *
  * The node keeps each request for a handler (a job) until it is answered. A worker counts the jobs that it begins on
  * the shared page. When the worker retires or dies, the node closes that count: later jobs go to another worker, and
@@ -28,7 +27,6 @@
 #define PAUSE_DOUBLINGS 6
 #define FINISH_MS       1000  /* for handlers that still wait when the node has stopped */
 #define FAULT_MS        60000 /* a fault counts for this long: for pauses, and for health */
-#define WATCH_US        120   /* for the answer of a worker that is awake */
 #define UNFINISHED      "the handler did not finish, but commands that it has sent may have been done: "
 #define NOTHING         ((struct slice){0})
 
@@ -61,8 +59,6 @@ struct worker {
     struct jobs jobs;
     struct ticket_list tickets; /* its requests to the host */
     uint64_t sent, given;       /* messages, and jobs among them */
-    uint64_t received;          /* bytes from the socket */
-    struct later answer;        /* watches for the answer to a message in the worker's box */
     uint64_t beat, taken;       /* of the page, at the last tick */
     unsigned quiet, late;       /* ticks without progress; ticks since its fault or LINK_STOP */
     char fault[17];             /* the id in the log and in answers; empty: none */
@@ -73,7 +69,6 @@ struct workers {
     struct worker *trial; /* loads node->bundle */
     bool untried;         /* it is not known yet whether node->bundle loads */
     struct buffer next, app; /* LINK_LOAD for that bundle, and for the last one that has loaded; empty: none */
-    struct buffer boxed;     /* a copy of a box, which its worker cannot change */
     struct jobs waiting;
     size_t job_bytes;
     uv_timer_t tick, pause;
@@ -85,12 +80,7 @@ struct workers {
 static void send_to(struct worker *worker, struct link_head head, struct slice first, struct slice second)
 {
     worker->sent++;
-    struct buffer *out = net_stream_output(worker->stream);
-    size_t before = out->size;
-    link_write(out, head, first, second);
-    if (!box_put(&worker->page->to_worker, slice_of(out->data + before, out->size - before))) return;
-    out->size = before;
-    node_later(worker->node, &worker->answer);
+    link_write(net_stream_output(worker->stream), head, first, second);
 }
 
 static void tend_later(struct node *node)
@@ -311,7 +301,6 @@ static void bury(struct worker *worker)
     kill(worker->pid, SIGKILL); /* it may have left its group */
     cancel_all(worker->node, &worker->tickets);
     while (worker->jobs.first != NULL) job_fail(worker, worker->jobs.first);
-    node_forget_later(worker->node, &worker->answer);
     net_stream_close(worker->stream);
     munmap(worker->page, sizeof *worker->page);
     tend_later(worker->node);
@@ -495,16 +484,6 @@ static void received(void *context)
     struct worker *worker = context;
     size_t size = hear_all(worker, net_stream_input(worker->stream));
     net_stream_consume(worker->stream, size);
-    worker->received += size;
-}
-
-static void watch_box(void *context)
-{
-    struct worker *worker = context;
-    struct buffer *boxed = &worker->node->workers->boxed;
-    buffer_clear(boxed);
-    box_watch(&worker->page->to_node, worker->received, WATCH_US, boxed);
-    hear_all(worker, buffer_slice(boxed));
 }
 
 /* ---- keeping them running ---- */
@@ -525,7 +504,6 @@ static struct worker *start(struct node *node, const struct buffer *load)
     }
     worker->node = node;
     worker->jobs.worker = worker;
-    worker->answer = (struct later){.run = watch_box, .context = worker};
     worker->stream = net_stream_open(node->net, socket);
     net_stream_bind(worker->stream, &events, worker);
     send_to(worker, (struct link_head){.type = LINK_LOAD}, buffer_slice(load), NOTHING);
@@ -654,7 +632,6 @@ void workers_close(struct node *node)
     outline_free(node->outline);
     buffer_deinit(&workers->next);
     buffer_deinit(&workers->app);
-    buffer_deinit(&workers->boxed);
     workers->tick.data = workers;
     uv_close((uv_handle_t *)&workers->tick, net_free_data); /* libuv finishes the handle that was closed first last */
     uv_close((uv_handle_t *)&workers->pause, NULL);
