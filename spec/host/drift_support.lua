@@ -19,8 +19,8 @@ function M.cluster(id, options)
   end
   local deliver = w.deliver
   function w.deliver(_, packet)
-    if packet.kind == "forward_reply" and packet.ticket == 0 then
-      table.insert(w[packet.from].notes, merged(base.unpack(packet.body), { to = packet.to }))
+    if packet.kind == "state_note" then
+      table.insert(w[packet.from].notes, merged(base.unpack(packet.note), { to = packet.to }))
       if w[packet.from].muted then return end
     end
     deliver(w, packet)
@@ -61,7 +61,7 @@ local function pack(note)
 end
 
 function M.hear(node, from, note)
-  node.host:forward_reply(type(from) == "table" and from or node.world[from]:identity(), 0, "ok", pack(note))
+  node.host:receive_state_note(type(from) == "table" and from or node.world[from]:identity(), pack(note))
 end
 
 function M.say(node, from, note)

@@ -48,6 +48,7 @@ describe("a node that has given up", function()
     h:receive(n2, packet.frame)
     h:forwarded(n2, 1, { kind = "command", body = "x" })
     h:forward_reply(n2, 1, "ok", "")
+    h:receive_state_note(n2, "\x80")
     h:peer_lost "n2"
     h:cancel(1)
     h:stop()

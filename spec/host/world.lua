@@ -202,6 +202,7 @@ local function ports_of(node)
     forward_reply = function(to, ticket, code, body)
       packet("forward_reply", to, { ticket = ticket, code = code, body = body })
     end,
+    send_state_note = function(to, note) packet("state_note", to, { note = note }) end,
     peers = function(peers)
       node.peers = peers
       node.peers_told = node.peers_told + 1
@@ -534,8 +535,10 @@ function World:deliver(p)
     assert(to.host:receive(identity, p.frame))
   elseif p.kind == "forward" then
     to.host:forwarded(identity, p.ticket, p.request)
-  elseif identity or p.ticket ~= 0 then -- a note about states may be sent before the hello is accepted
+  elseif p.kind == "forward_reply" then
     to.host:forward_reply(identity, p.ticket, p.code, p.body)
+  elseif identity then -- a state note may be sent before the hello is accepted
+    to.host:receive_state_note(identity, p.note)
   end
 end
 

@@ -451,6 +451,15 @@ static int forward_reply(lua_State *L)
     return finish(box, 0);
 }
 
+/* host:receive_state_note(identity, note) */
+static int receive_state_note(lua_State *L)
+{
+    struct box *box = check_box(L);
+    struct identity from = check_identity(L, 2);
+    host_receive_state_note(box->host, &from, check_slice(L, 3));
+    return finish(box, 0);
+}
+
 static int tell_of_peer(lua_State *L, void (*tell)(struct host *, const struct raft_id *))
 {
     struct box *box = check_box(L);
@@ -654,6 +663,7 @@ int luaopen_native_host(lua_State *L)
         {"refused", refused},     {"receive_hello", receive_hello},
         {"receive", receive},     {"forwarded", forwarded},
         {"cancel", cancel},       {"forward_reply", forward_reply},
+        {"receive_state_note", receive_state_note},
         {"submit", submit},       {"peer_lost", peer_lost},
         {"peer_gone", peer_gone}, {"peer_reached", peer_reached},
         {"drift", drift},         {"said", said},

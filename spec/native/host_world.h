@@ -198,6 +198,14 @@ static inline void port_forward_reply(void *context, const struct raft_id *to, u
     call(context, 4, 0);
 }
 
+static inline void port_send_state_note(void *context, const struct raft_id *to, struct slice note)
+{
+    lua_State *L = begin(context, PORTS, "send_state_note");
+    lua_pushstring(L, to->text);
+    push_slice(L, note);
+    call(context, 2, 0);
+}
+
 static inline void port_peers(void *context, const struct host_peer *peers, size_t count)
 {
     lua_State *L = begin(context, PORTS, "peers");
@@ -577,6 +585,7 @@ static const struct host_ports world_ports = {
     .send = port_send,
     .forward = port_forward,
     .forward_reply = port_forward_reply,
+    .send_state_note = port_send_state_note,
     .peers = port_peers,
     .applying = port_applying,
     .mark = port_mark,

@@ -131,7 +131,7 @@ describe("a record", function()
       local function never_sent(event) return forwarded(event) and event.text == "no connection" end
 
       assert.are.equal(met.messages, count(events, "send", function(event) return not event.forwarded end))
-      assert.are.equal(met.forwards + met.forward_replies, count(events, "send", forwarded))
+      assert.are.equal(met.forwards + met.forward_replies + met.state_notes, count(events, "send", forwarded))
       assert.are.equal(met.message_entries, entries)
       assert.are.equal(met.dropped, count(events, "lost", function(event) return not never_sent(event) end))
       assert.are.equal(met.duplicated, count(events, "double"))

@@ -113,6 +113,15 @@ local golden = {
   { "subscriptions_ack", { type = "subscriptions_ack", sequence = 7 },
     [[02000000 45 00 0000 d4f77e49dd949a32
       9107]] },
+  { "state_note", { type = "state_note", note = "\x81\xa5least\x07" },
+    [[0b000000 46 00 0000 c7234d2cd1fba65d
+      91c40881a56c6561737407]] },
+  { "overview_request", { type = "overview_request" },
+    [[01000000 47 00 0000 30bf3f8bfb92da5a
+      90]] },
+  { "overview_reply", { type = "overview_reply", view = "\x81\xa7samples\x90" },
+    [[0d000000 48 00 0000 637da0a117b5b276
+      91c40a81a773616d706c657390]] },
 }
 
 local function frame_of(name)
@@ -123,7 +132,8 @@ end
 
 local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, timeout_now = 8, install_snapshot = 9,
   snapshot_result = 10, read_index = 11, read_index_result = 12, hello = 64, hello_refused = 65,
-  forward = 66, forward_reply = 67, subscriptions = 68, subscriptions_ack = 69 }
+  forward = 66, forward_reply = 67, subscriptions = 68, subscriptions_ack = 69, state_note = 70,
+  overview_request = 71, overview_reply = 72 }
 
 -- A frame around a body, by the page in wire.h.
 local function framed(type, body, covered)
@@ -235,7 +245,7 @@ describe("a frame's limits", function()
   end)
 
   it("an unknown type is refused by its number", function()
-    for _, number in ipairs { 0, 5, 7, 13, 31, 63, 70, 255 } do
+    for _, number in ipairs { 0, 5, 7, 13, 31, 63, 73, 255 } do
       local text = expect.failure("version", wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000))
       assert.matches("type " .. number .. " is not known", text, 1, true)
       assert.is_nil((wire.decode(framed(number, "\x90"))))
@@ -272,7 +282,8 @@ describe("a body", function()
   it("with an element after its array instead of within is refused", function()
     for _, row in ipairs(golden) do
       local values, behind = elements(body_of(row[2]))
-      local body = array { table.unpack(values, 1, #values - 1) } .. values[#values] .. behind
+      local last = values[#values] or "\0" -- an overview_request has no elements
+      local body = array { table.unpack(values, 1, #values - 1) } .. last .. behind
       local covered = row[2].type == "append" and #table.concat(values) + 1 or nil
       assert.is_nil((wire.decode(framed(NUMBERS[row[2].type], body, covered))), row[1])
     end
@@ -359,6 +370,16 @@ describe("fields that are out of their range", function()
     end
     assert.is_not_nil((wire.decode(framed(66, head .. ("\x91"):rep(26) .. "\1"))))
     assert.equal("", wire.decode(framed(67, "\x92\1\0")).body)
+  end)
+
+  it("a state note or an overview that is not exactly one value of bearable depth", function()
+    for _, number in ipairs { NUMBERS.state_note, NUMBERS.overview_reply } do
+      local function holding(value) return framed(number, "\x91\xc4" .. string.pack("s1", value)) end
+      for _, value in ipairs { "", "\x92\x01", "\x01\x02", "\xc1", ("\x91"):rep(33) .. "\1" } do
+        expect.failure("bad_request", wire.decode(holding(value)))
+      end
+      assert.is_not_nil((wire.decode(holding "\x80")))
+    end
   end)
 
   it("an error number of a newer peer is internal to us: outcome unknown", function()

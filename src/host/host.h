@@ -115,6 +115,8 @@ struct host_ports {
     void (*send)(void *context, const struct raft_message *message); /* to message->to */
     void (*forward)(void *context, const struct raft_id *to, uint64_t ticket, const struct request *request);
     void (*forward_reply)(void *context, const struct raft_id *to, uint64_t ticket, const struct reply *reply);
+    /* `note`: a msgpack map that compares or repairs states, for the peer's host_receive_state_note. */
+    void (*send_state_note)(void *context, const struct raft_id *to, struct slice note);
     /* The peers to connect to; copied. Each call also means that host_hello may say something new (this node has become
      * a member, say): send it again on open connections. */
     void (*peers)(void *context, const struct host_peer *peers, size_t count);
@@ -217,6 +219,7 @@ void host_refused(struct host *host, const struct raft_id *by, enum error_code c
 void host_receive(struct host *host, const struct identity *from, const struct raft_message *message);
 void host_forwarded(struct host *host, const struct identity *from, uint64_t ticket, const struct request *request);
 void host_forward_reply(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply);
+void host_receive_state_note(struct host *host, const struct identity *from, struct slice note);
 void host_peer_lost(struct host *host, const struct raft_id *id); /* the connection to it broke */
 /* No connection to or from that node is left, and its address refuses a new one: its process seems to have ended. */
 void host_peer_gone(struct host *host, const struct raft_id *id);

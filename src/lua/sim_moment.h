@@ -69,7 +69,7 @@ static void push_half_hash(lua_State *L, uint64_t hash)
     lua_pushstring(L, text);
 }
 
-/* The type, or 0 for a forwarded request. Then that one's name, or the term and the fields of the type. */
+/* A Raft message's type, term and fields. For any other packet: 0 and the packet's name. */
 static void push_message(lua_State *L, const struct sim_moment *moment)
 {
     const struct raft_message *message = moment->message;

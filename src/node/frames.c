@@ -16,7 +16,8 @@ static size_t frame_bytes_max(const struct node *node, struct slice input)
 {
     const struct settings *settings = &node->options->settings;
     size_t reply = settings->block_bytes_max + BATCH_REPLY_BYTES + REPLY_ROOM;
-    bool replies = input.size > AT_TYPE && input.data[AT_TYPE] == WIRE_FORWARD_REPLY;
+    unsigned type = input.size > AT_TYPE ? input.data[AT_TYPE] : 0;
+    bool replies = type == WIRE_FORWARD_REPLY || type == WIRE_OVERVIEW_REPLY;
     return replies && reply > settings->frame_bytes_max ? reply : settings->frame_bytes_max;
 }
 

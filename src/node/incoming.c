@@ -97,10 +97,16 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         host_forwarded(host, &incoming->from, frame->forward.ticket, &frame->forward.request);
         return true;
     case WIRE_FORWARD_REPLY:
-        if (overview_hear(incoming->node, incoming->from.id, frame->forward_reply.ticket,
-                          frame->forward_reply.reply.body))
-            return true;
         host_forward_reply(host, &incoming->from, frame->forward_reply.ticket, &frame->forward_reply.reply);
+        return true;
+    case WIRE_STATE_NOTE:
+        host_receive_state_note(host, &incoming->from, frame->state_note.note);
+        return true;
+    case WIRE_OVERVIEW_REQUEST:
+        overview_receive_request(incoming->node, incoming->from.id);
+        return true;
+    case WIRE_OVERVIEW_REPLY:
+        overview_receive_reply(incoming->node, incoming->from.id, frame->overview_reply.view);
         return true;
     case WIRE_SUBSCRIPTIONS:
     case WIRE_SUBSCRIPTIONS_ACK: {

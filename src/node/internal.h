@@ -277,11 +277,12 @@ void repl_free(struct repl *repl);
 /* ---- peers.c ---- */
 void peers_open(struct node *node);
 void peers_close(struct node *node);
-/* For host_ports: peers (takes effect later), send, forward and forward_reply. */
+/* For host_ports: peers (takes effect later), send, forward, forward_reply and send_state_note. */
 void peers_want(void *node, const struct host_peer *peers, size_t count);
 void peers_send(void *node, const struct raft_message *message);
 void peers_forward(void *node, const struct raft_id *to, uint64_t ticket, const struct request *request);
 void peers_forward_reply(void *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply);
+void peers_send_state_note(void *node, const struct raft_id *to, struct slice note);
 /* false: the frame was certainly not sent. */
 bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame);
 bool peers_connected(struct node *node, const struct raft_id *id); /* can frames be sent to that node? */

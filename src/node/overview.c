@@ -2,20 +2,19 @@
  * GET /v1/overview: health, members and the last minutes, as this node and as its leader see them.
  *
  * Only the leader knows lag and commit latency, and a web page may talk to its own node only. So a follower asks the
- * leader. Question and answer are FORWARD_REPLY frames with tickets that no request has.
+ * leader with an OVERVIEW_REQUEST frame, and the leader answers with an OVERVIEW_REPLY.
  */
 #include "node/overview.h"
 
 #include "base/memory.h"
 #include "base/mp.h"
+#include "wire/wire.h"
 
 #include <string.h>
 
 #define SAMPLE_MS   2000
 #define SAMPLES     150
 #define PATIENCE_MS 500 /* with the leader */
-#define TICKET_ASKS  ((uint64_t)INT64_MAX - 2)
-#define TICKET_TELLS ((uint64_t)INT64_MAX - 1)
 
 struct sample {
     uint64_t time_ms, span_ms, commits;
@@ -115,24 +114,25 @@ void overview_begin(struct node *node, struct web_connection *connection)
     buffer_append(&overview->waiting, &number, sizeof number);
     if (overview->waiting.size > sizeof number) return; /* the leader has been asked already */
     bool follows = status.role != RAFT_LEADER && !raft_id_none(&status.leader);
-    if (follows) peers_forward_reply(node, &status.leader, TICKET_ASKS, &(struct reply){ERROR_OK, slice_of(&nil, 1)});
+    if (follows) (void)peers_send_frame(node, &status.leader, &(struct wire_frame){.type = WIRE_OVERVIEW_REQUEST});
     uv_timer_start(&overview->patience, give_up, follows ? PATIENCE_MS : 0, 0);
 }
 
-bool overview_hear(struct node *node, const char *from, uint64_t ticket, struct slice body)
+void overview_receive_request(struct node *node, const char *from)
 {
-    if (ticket != TICKET_ASKS && ticket != TICKET_TELLS) return false;
-    struct raft_status status = status_of(node);
-    struct raft_id id = raft_id_of(from);
-    if (ticket == TICKET_ASKS && status.role == RAFT_LEADER) {
-        struct buffer view = {0};
-        write_view(node, &view);
-        peers_forward_reply(node, &id, TICKET_TELLS, &(struct reply){ERROR_OK, buffer_slice(&view)});
-        buffer_deinit(&view);
-    } else if (ticket == TICKET_TELLS && raft_id_equal(&id, &status.leader)) {
-        answer_all(node, body);
-    }
-    return true;
+    if (status_of(node).role != RAFT_LEADER) return;
+    const struct raft_id id = raft_id_of(from);
+    struct buffer view = {0};
+    write_view(node, &view);
+    const struct wire_frame frame = {WIRE_OVERVIEW_REPLY, .overview_reply = {buffer_slice(&view)}};
+    (void)peers_send_frame(node, &id, &frame);
+    buffer_deinit(&view);
+}
+
+void overview_receive_reply(struct node *node, const char *from, struct slice view)
+{
+    const struct raft_status status = status_of(node);
+    if (strcmp(from, status.leader.text) == 0) answer_all(node, view);
 }
 
 /* ---- life ---- */

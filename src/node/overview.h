@@ -8,8 +8,9 @@
 void overview_open(struct node *node);
 void overview_close(struct node *node);
 void overview_begin(struct node *node, struct web_connection *connection); /* the answer follows later */
-/* A FORWARD_REPLY of another node. False: it is for the host. */
-bool overview_hear(struct node *node, const char *from, uint64_t ticket, struct slice body);
+/* Frames from the node with the id `from`. Only a leader answers a request, and only the leader's reply is used. */
+void overview_receive_request(struct node *node, const char *from);
+void overview_receive_reply(struct node *node, const char *from, struct slice view);
 
 /* ---- browse.c ---- */
 /* Writes one page of a table of the state. `asked` is a msgpack map, or empty. BAD_REQUEST, NOT_FOUND, UNAVAILABLE. */

@@ -86,6 +86,11 @@ void peers_forward_reply(void *node, const struct raft_id *to, uint64_t ticket, 
     (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_FORWARD_REPLY, .forward_reply = {ticket, *reply}});
 }
 
+void peers_send_state_note(void *node, const struct raft_id *to, struct slice note)
+{
+    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_STATE_NOTE, .state_note = {note}});
+}
+
 void peers_hello_again(struct node *node)
 {
     struct peers *peers = node->peers;

@@ -177,6 +177,7 @@ void ports_fill(struct node *node, struct host_ports *ports)
         .send = peers_send,
         .forward = peers_forward,
         .forward_reply = peers_forward_reply,
+        .send_state_note = peers_send_state_note,
         .peers = peers_want,
         .applying = deaths_applying,
         .mark = evidence_mark,

@@ -321,6 +321,7 @@ struct sim_network {
 void network_send(struct sim_node *node, const struct raft_message *message);
 void network_forward(struct sim_node *node, const struct raft_id *to, uint64_t ticket, const struct request *request);
 void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply);
+void network_send_state_note(struct sim_node *node, const struct raft_id *to, struct slice note);
 void network_peers(struct sim_node *node, const struct host_peer *peers, size_t count);
 void network_packet_drop(void *packet);
 void network_break(struct sim *sim, unsigned a, unsigned b); /* both notice after a while */

@@ -34,7 +34,7 @@ struct sim_order;
     X(kept)       /* after a crash; values: writes under way that were kept, and that were lost */ \
     X(role)       /* number: the term; values: enum raft_role; peer: the leader it knows */ \
     X(state)      /* part of the node's state has changed: state, before */ \
-    X(send)       /* node to peer; number links the moments of a packet; message, or text for a forwarded request */ \
+    X(send)       /* node to peer; number links the moments of a packet; message, or text for any other packet */ \
     X(receive)    /* peer gets what node sent under that number */ \
     X(double)     /* it will arrive twice */ \
     X(lost)       /* it will not arrive (or once less, if duplicated); text: why */ \

@@ -4,8 +4,8 @@
  * A connection joins two lifetimes after a hello in each direction; if a hello is refused there is none. Raft's
  * messages are treated worse than TCP would: they may be lost, duplicated, reordered, and outlive the process that
  * sent them or the one they were sent to, as long as the receiver has accepted a hello of the sender's incarnation.
- * Forwarded requests and their replies are treated as by TCP: delivered at most once, and only to the process at the
- * other end.
+ * Forwarded requests, their replies and state notes are treated as by TCP: delivered at most once, and only to the
+ * process at the other end.
  *
  * The address of a process that has ended refuses connections, unless its machine has gone down with it.
  *
@@ -21,8 +21,9 @@
 #include <stdio.h>
 #include <string.h>
 
-enum packet_kind { PACKET_MESSAGE, PACKET_FORWARD, PACKET_REPLY };
-static const char *const packet_names[] = {[PACKET_FORWARD] = "forward", [PACKET_REPLY] = "forward_reply"};
+enum packet_kind { PACKET_MESSAGE, PACKET_FORWARD, PACKET_REPLY, PACKET_STATE_NOTE };
+static const char *const packet_names[] = {
+    [PACKET_FORWARD] = "forward", [PACKET_REPLY] = "forward_reply", [PACKET_STATE_NOTE] = "state_note"};
 
 struct sim_packet {
     unsigned references;
@@ -89,6 +90,13 @@ static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool 
     const struct sim_node *from = &sim->nodes[packet->from], *to = &sim->nodes[packet->to];
     if (packet->kind == PACKET_MESSAGE) {
         trace_message(sim, from, to, &packet->message, sent);
+        return;
+    }
+    if (packet->kind == PACKET_STATE_NOTE) {
+        trace_event(sim, TRACE_STATE_NOTE, from->number << 8 | to->number,
+                    hash_bytes(packet->body.data, packet->body.size), sent);
+        TRACE(sim, sent ? from : to, "%s %s a state note", sent ? "sends to" : "receives from",
+              sent ? to->id.text : from->id.text);
         return;
     }
     bool forward = packet->kind == PACKET_FORWARD;
@@ -210,6 +218,15 @@ void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint
     dispatch(node->sim, packet);
 }
 
+void network_send_state_note(struct sim_node *node, const struct raft_id *to, struct slice note)
+{
+    COVER(node->sim, state_notes);
+    struct sim_packet *packet = packet_new(node, to, PACKET_STATE_NOTE, 0, NULL);
+    if (!packet) return;
+    keep(packet, note);
+    dispatch(node->sim, packet);
+}
+
 /* The nodes that are at the wanted addresses now. */
 static void find_wanted(struct sim_node *node)
 {
@@ -308,6 +325,9 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
         break;
     case PACKET_REPLY:
         host_forward_reply(node->host, &from, packet->ticket, &packet->reply);
+        break;
+    case PACKET_STATE_NOTE:
+        host_receive_state_note(node->host, &from, buffer_slice(&packet->body));
         break;
     }
     node_leave(node);

@@ -191,6 +191,12 @@ static void port_forward_reply(void *context, const struct raft_id *to, uint64_t
     if (node) network_forward_reply(node, to, ticket, reply);
 }
 
+static void port_send_state_note(void *context, const struct raft_id *to, struct slice note)
+{
+    struct sim_node *node = port(context);
+    if (node) network_send_state_note(node, to, note);
+}
+
 static void port_peers(void *context, const struct host_peer *peers, size_t count)
 {
     struct sim_node *node = port(context);
@@ -322,6 +328,7 @@ static void make_ports(struct sim_node *node, struct host_ports *ports)
         .send = port_send,
         .forward = port_forward,
         .forward_reply = port_forward_reply,
+        .send_state_note = port_send_state_note,
         .peers = port_peers,
         .applying = node->sim->own ? port_applying : NULL,
         .mark = port_mark,

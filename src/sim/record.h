@@ -26,8 +26,8 @@ struct sim_recorder { /* what record_look saw last */
 void record_look(struct sim *sim);        /* after every event */
 void record_state(struct sim_node *node); /* after every call of its host */
 
-/* What happens to a packet. `message` is null for a forwarded request; `text` names that, or says why a packet is
- * lost. */
+/* What happens to a packet. `message` is null unless it is a Raft message; `text` names any other packet, or says why
+ * a packet is lost. */
 uint64_t record_message_number(struct sim *sim);
 void record_packet(struct sim *sim, enum sim_moment_kind kind, unsigned from, unsigned to, uint64_t number,
                    const struct raft_message *message, const char *text);

@@ -166,7 +166,7 @@ struct sim_options {
     X(commands_ok) X(commands_failed) X(commands_unknown) X(queries_ok) X(queries_failed) X(cancelled) \
     X(messages) X(message_entries) X(dropped) X(duplicated) X(late) /* delayed beyond an election timeout */ \
     X(across_restarts)  /* messages that outlived their sender's or receiver's process */ \
-    X(forwards) X(forward_replies) \
+    X(forwards) X(forward_replies) X(state_notes) \
     X(request_votes) X(pre_votes) X(votes_granted) X(votes_refused) X(appends) X(heartbeats) \
     X(append_ok) X(append_conflicts) \
     X(persists) X(persisted_entries) X(truncations) X(log_reads) X(refusals) X(snapshot_refusals) X(disk_errors) \

@@ -61,6 +61,13 @@ static const struct field control_fields[][18] = {
     [WIRE_SUBSCRIPTIONS_ACK - WIRE_HELLO] = {
         {.name = "sequence", PLAIN(subscriptions_ack.sequence)},
     },
+    [WIRE_STATE_NOTE - WIRE_HELLO] = {
+        {.name = "note", PLAIN(state_note.note)},
+    },
+    [WIRE_OVERVIEW_REQUEST - WIRE_HELLO] = {{0}},
+    [WIRE_OVERVIEW_REPLY - WIRE_HELLO] = {
+        {.name = "view", PLAIN(overview_reply.view)},
+    },
 };
 
 const struct field *wire_fields(unsigned type)
@@ -179,6 +186,10 @@ static bool settle(struct wire_frame *frame)
     case WIRE_FORWARD_REPLY:
         settle_code(&reply->code);
         return reply->body.size == 0 || is_value(reply->body);
+    case WIRE_STATE_NOTE:
+        return is_value(frame->state_note.note);
+    case WIRE_OVERVIEW_REPLY:
+        return is_value(frame->overview_reply.view);
     default:
         return true;
     }

@@ -17,8 +17,6 @@
  * for the others. Raw bytes are HELLO's encoded configuration, the body of a FORWARD or a FORWARD_REPLY, the entries of
  * an APPEND (raft/entry.h), whose last element is their count, and the chunk of an INSTALL_SNAPSHOT.
  *
- * A FORWARD_REPLY with the ticket 0 answers no request: it is a note about states (host/replica/drift.h).
- *
  * A later release may add elements at the end of an array: readers skip the elements that they do not know. A HELLO
  * keeps its first elements in every format level, so that a node of another level can be refused by name.
  *
@@ -58,7 +56,10 @@ enum wire_language wire_language_of(uint8_t first);
     X(FORWARD,           66, "forward") \
     X(FORWARD_REPLY,     67, "forward_reply") \
     X(SUBSCRIPTIONS,     68, "subscriptions") \
-    X(SUBSCRIPTIONS_ACK, 69, "subscriptions_ack")
+    X(SUBSCRIPTIONS_ACK, 69, "subscriptions_ack") \
+    X(STATE_NOTE,        70, "state_note") \
+    X(OVERVIEW_REQUEST,  71, "overview_request") \
+    X(OVERVIEW_REPLY,    72, "overview_reply")
 /* clang-format on */
 
 enum wire_type {
@@ -95,6 +96,14 @@ struct wire_frame {
         struct {
             uint64_t sequence; /* of the last frame that was applied; 0: one is missing, send the whole list */
         } subscriptions_ack;
+        /* Compares or repairs the states of two nodes (host/replica/drift.h). */
+        struct {
+            struct slice note; /* one msgpack value, checked to be one */
+        } state_note;
+        /* The leader's answer to an OVERVIEW_REQUEST, which has no fields (node/overview.c). */
+        struct {
+            struct slice view; /* one msgpack value, checked to be one */
+        } overview_reply;
         struct raft_message message; /* the types of RAFT_MESSAGE_TABLE; decoding sets its type */
     };
 };

@@ -236,10 +236,15 @@ void host_forward_reply(struct host *host, const struct identity *from, uint64_t
 {
     if (!enter(host)) return;
     host_now(host); /* retries are timed from now, even if this node was idle */
-    if (ticket == NOTE_TICKET)
-        compare_hear(host, from, reply->body);
-    else if (!bootstrap_answered(host, from, ticket, reply))
-        forward_answered(host, from, ticket, reply);
+    if (!bootstrap_answered(host, from, ticket, reply)) forward_answered(host, from, ticket, reply);
+    leave(host);
+}
+
+void host_receive_state_note(struct host *host, const struct identity *from, struct slice note)
+{
+    if (!enter(host)) return;
+    host_now(host);
+    compare_hear(host, from, note);
     leave(host);
 }
 

@@ -64,8 +64,7 @@ struct mp_map note_begin(struct host *host)
 
 void note_send(struct host *host, const struct raft_id *to)
 {
-    const struct reply note = {ERROR_OK, buffer_slice(&host->scratch)};
-    host->ports.forward_reply(host->ports.context, to, NOTE_TICKET, &note);
+    host->ports.send_state_note(host->ports.context, to, buffer_slice(&host->scratch));
 }
 
 uint64_t note_number(struct slice note, const char *key)

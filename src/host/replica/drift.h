@@ -2,15 +2,14 @@
  * A state that differs from the others. members/compare.c and audit.c find it, drift.c takes the node out of service,
  * and repair.c replaces the state. The README of the host has the rules.
  *
- * Nodes tell each other about this in notes: msgpack maps, which may be lost. A note travels as the reply to the
- * forward ticket 0, which no request has.
+ * Nodes tell each other about this in notes: msgpack maps, which may be lost. Notes leave through the port
+ * send_state_note, and arrive at host_receive_state_note.
  */
 #ifndef MOONCLAVE_HOST_REPLICA_DRIFT_H
 #define MOONCLAVE_HOST_REPLICA_DRIFT_H
 
 #include "host/turn/turn.h"
 
-#define NOTE_TICKET 0
 #define HASHES_KEPT 4096 /* of the newest entries, and as many of every HASH_STRIDE-th entry */
 #define HASH_STRIDE 1024
 #define ANSWERS_KEPT HASHES_KEPT /* as far back as the entry at which two states parted can be found */
