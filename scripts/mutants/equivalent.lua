@@ -193,7 +193,7 @@ return {
   ["host/members/config.c read_change remove: map"] =
     "behind a name that cannot be read nothing is added, and the answer is the same",
   ["host/members/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
-  ["host/front/stats.c contact_ms bound: now_us > host->heard_us"] = EQUAL,
+  ["host/front/status.c write_last_contact bound: now_us > host->heard_us"] = EQUAL,
   ["host/turn/watch.c watch_completed bound: took_us > watch->disk.longest_us"] = EQUAL,
   ["host/turn/watch.c watch_peers remove: host->role != RAFT_LEADER"] = "only a leader's status has peers",
   ["host/front/status.c host_load bound: now_us > disk_us"] = EQUAL,

@@ -1,6 +1,5 @@
 -- Edges of what a node tells and measures: servers that fall silent, roles, members, snapshots, how long commits take
--- and how long nobody leads; and of the status under hashicorp/raft's names. Most were a guard that nothing else missed
--- (scripts/mutants).
+-- and how long nobody leads; and of the status. Most were a guard that nothing else missed (scripts/mutants).
 local base = require "native.base"
 local world = require "host.world"
 
@@ -84,11 +83,12 @@ describe("a silent server", function()
     w:settle()
     w.n1.host:stop()
     w:advance(5100)
-    assert.same({ "Shutdown", 0 }, { w.n1.host:status().raft.state, w.n1.stopped })
+    assert.same({ true, 0 }, { w.n1.host:status().stopping, w.n1.stopped })
+    local steps = w.n1.host:status().counters.steps
     w:isolate "n1"
     assert.equal(0, turn_at(w, w.now + ELECTION_US))
     assert.equal(0, turn_at(w, w.now + 3 * ELECTION_US))
-    assert.equal(0, w.n1.stopped)
+    assert.same({ steps, 0 }, { w.n1.host:status().counters.steps, w.n1.stopped })
   end)
 end)
 
@@ -221,7 +221,6 @@ describe("events", function()
     w:settle()
     assert.is_not_nil(w.n1.fatal)
     assert.same({}, w.n1.events)
-    assert.equal("Shutdown", w.n1.host:status().raft.state)
   end)
 
   it("name voters and learners apart", function()
@@ -273,7 +272,7 @@ describe("events", function()
   end)
 end)
 
-describe("the status in hashicorp/raft's names", function()
+describe("the status", function()
   it("says when the leader was heard last, in milliseconds from 1 on", function()
     local w <close> = world.cluster()
     w.n1:submit "x"
@@ -281,48 +280,31 @@ describe("the status in hashicorp/raft's names", function()
     local heard = w.now
     local function contact(us)
       w.now = heard + us
-      local status = w.n2.host:status()
-      assert.equal(status.last_contact_ms .. "ms", status.raft.last_contact)
-      return status.last_contact_ms
+      return w.n2.host:status().last_contact_ms
     end
     assert.same({ 1, 1, 1, 2, 45 }, { contact(0), contact(999), contact(1999), contact(2000), contact(45678) })
     assert.equal(1, contact(-5)) -- a clock that goes back
-    assert.same({ 0, "0" }, { w.n1.host:status().last_contact_ms, w.n1.host:status().raft.last_contact })
+    assert.equal(0, w.n1.host:status().last_contact_ms)
   end)
 
-  it("counts the other voters, of one that votes", function()
+  it("lists the servers of the configuration, with their addresses and roles", function()
     local w <close> = world.cluster { nodes = 4 }
-    assert.equal(3, w.n1.host:status().num_peers)
     w.n1:admin("demote", { id = "n2", force = true })
     w:advance(500)
-    local peers, roles = {}, {}
+    local roles = {}
     for i, node in ipairs(w.nodes) do
       local status = node.host:status()
-      peers[i], roles[i] = status.num_peers, status.configuration[i].role
-      assert.equal(status.num_peers, status.raft.num_peers)
+      roles[i] = status.configuration[i].role
       assert.same({ 4, "127.0.0.1:" .. 5000 + i }, { #status.configuration, status.configuration[i].address })
-      assert.same(status.configuration, status.raft.latest_configuration)
+      assert.equal(node.id, status.configuration[i].id)
     end
-    assert.same({ 2, 0, 2, 2 }, peers)
     assert.same({ "voter", "learner", "voter", "voter" }, roles)
-  end)
-
-  it("calls any node that asks for votes a candidate, and one that has stopped shut down", function()
-    local w <close> = world.cluster()
-    assert.same({ "Leader", "Follower" }, { w.n1.host:status().raft.state, w.n2.host:status().raft.state })
-    w:isolate "n2"
-    w:advance(5000)
-    assert.equal("Candidate", w.n2.host:status().raft.state)
-    w.n3.host:stop()
-    w:settle()
-    assert.same({ 1, "Shutdown" }, { w.n3.stopped, w.n3.host:status().raft.state })
   end)
 
   it("is that of nobody where there is no cluster yet", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     local status = w.n1.host:status()
-    assert.same({ {}, {}, 0, base.null, "never", "Follower" }, { status.configuration, status.raft.latest_configuration,
-      status.num_peers, status.last_contact_ms, status.raft.last_contact, status.raft.state })
+    assert.same({ {}, base.null }, { status.configuration, status.last_contact_ms })
   end)
 end)

@@ -69,12 +69,6 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t t
 void forward_lost(struct host *host, const struct raft_id *id);
 void forward_reconsider(struct host *host); /* sends again what a former leader has not answered */
 
-/* ---- stats.c: the status as in hashicorp/raft ---- */
-void stats_write_servers(const struct raft_configuration *configuration, struct buffer *out); /* null: none */
-void stats_put_contact(const struct host *host, struct mp_map *map);
-void stats_write_raft(const struct host *host, const struct raft_status *status, struct buffer *out);
-uint64_t stats_other_voters(const struct host *host, const struct raft_status *status);
-
 /* ---- stop.c ---- */
 void stop_turn(struct host *host);
 

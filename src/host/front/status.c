@@ -54,6 +54,36 @@ static void write_clock(const struct host *host, const char *id, struct buffer *
         mp_write_nil(out);
 }
 
+static void write_configuration(const struct raft_configuration *configuration, struct buffer *out)
+{
+    static const char *const roles[] = {
+        [RAFT_VOTER] = "voter", [RAFT_LEARNER] = "learner", [RAFT_LEAVING] = "leaving"};
+    size_t count = configuration != NULL ? configuration->server_count : 0;
+    mp_write_array(out, (uint32_t)count);
+    for (size_t i = 0; i < count; i++) {
+        const struct raft_server *server = &configuration->servers[i];
+        char address[ADDRESS_MAX + 1] = "";
+        raft_server_address(server, "node", address);
+        struct mp_map map = mp_map_begin(out);
+        mp_put_text(&map, "address", address);
+        mp_put_text(&map, "id", server->id.text);
+        mp_put_text(&map, "role", roles[server->role]);
+    }
+}
+
+/* Milliseconds since the last contact with a leader: 0 only on the leader, and nil if there was no contact. */
+static void write_last_contact(const struct host *host, struct buffer *out)
+{
+    uint64_t now_us = host->ports.now_us(host->ports.context);
+    uint64_t ms = now_us > host->heard_us ? (now_us - host->heard_us) / 1000 : 0;
+    if (host->role == RAFT_LEADER)
+        mp_write_u64(out, 0);
+    else if (host->heard_us == 0)
+        mp_write_nil(out);
+    else
+        mp_write_u64(out, ms > 0 ? ms : 1);
+}
+
 static void write_counters(const struct host_counters *counters, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
@@ -145,7 +175,7 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_hex(&map, "cluster", host->identity.cluster);
     mp_put_u64(&map, "commit_index", status.commit_index);
     watch_write_commits(host, mp_put(&map, "commit_latency"));
-    stats_write_servers(status.configuration, mp_put(&map, "configuration"));
+    write_configuration(status.configuration, mp_put(&map, "configuration"));
     mp_put_u64(&map, "configuration_index", status.configuration_index);
     write_counters(&host->counters,  mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", host->deploy->index);
@@ -153,21 +183,18 @@ void host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "durable_index", status.durable_index);
     mp_put_u64(&map, "first_index", status.first_index);
     mp_put_u64(&map, "format_level", FORMAT_LEVEL);
-    mp_put_u64(&map, "fsm_pending", host->apply->committed - host->apply->applied);
     mp_put_u64(&map, "halted_at", host_halted(host));
     mp_put_text(&map, "id", host->identity.id);
     mp_put_hex(&map, "incarnation", host->identity.incarnation);
-    stats_put_contact(host, &map);
+    write_last_contact(host, mp_put(&map, "last_contact_ms"));
     mp_put_u64(&map, "last_index", status.last_index);
     mp_put_u64(&map, "last_term", status.last_term);
     mp_put_text(&map, "leader", host->leader.text);
     mp_put_text(&map, "leader_address", leader != NULL ? member_place(leader) : "");
     mp_put_u64(&map, "lost_index", host_lost(host, &by));
     mp_put_text(&map, "lua", host->platform.lua);
-    mp_put_u64(&map, "num_peers", stats_other_voters(host, &status));
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
-    stats_write_raft(host, &status, mp_put(&map, "raft"));
     mp_put_boolean(&map, "ready", host_ready(host));
     mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "blank");
     write_sessions(&host->system->sessions, mp_put(&map, "sessions"));
