@@ -144,7 +144,7 @@ cjson.decode('"\\u12"')
 cjson.decode("1\0")
 cjson.decode(("["):rep(1001))
 #cjson.encode(cjson.decode(("["):rep(1000) .. ("]"):rep(1000)))
-cmsgpack.pack(nil, true, false, "", {}, { 1, { 2 } }, { a = 1, b = 2, c = 3 }, { 1, nil, 3 }, type, cjson.null)
+cmsgpack.pack(nil, true, false, "", {}, { 1, { 2 } }, { a = 1, b = 2 }, { 1, nil, 3 }, type, cjson.null)
 cmsgpack.pack(("a"):rep(31), ("a"):rep(32), ("a"):rep(256)), cmsgpack.pack(("a"):rep(65536)):sub(1, 6)
 cmsgpack.pack({ ("a"):rep(16):byte(1, -1) }), cmsgpack.pack((function() local t = {} t.t = t return t end)())
 cmsgpack.pack()
@@ -206,7 +206,7 @@ return
 return 1, 2
 return { 1.9, -1.9, "a", true, false, { {} }, type, cjson.null, nil, 5 }
 return { { ok = "a\nb" }, { err = "X y\r\n" }, { err = "-x" }, { ok = 1 }, { double = 1.5 }, { big_number = "12" } }
-return { { map = { a = 1, b = { 2 }, c = false } }, { set = { a = 1, b = 1 } }, { map = {} } }
+return { { map = { a = 1, b = { 2 } } }, { map = { c = false } }, { set = { a = 1, b = 1 } }, { map = {} } }
 return { verbatim_string = { format = "txt", string = "a" } }
 return setmetatable({}, { __index = function() return "x" end })
 return { _G, redis }
@@ -289,7 +289,7 @@ if x then
 ]==]
 
 -- Fills tables in several ways, with keys that depend on ARGV[1].
-corpus.order = [[
+corpus.keys = [[
 math.randomseed(ARGV[1])
 local made, listed, fields = {}, {}, {}
 for i = 1, math.random(40) do
@@ -301,7 +301,9 @@ local unpacked = cmsgpack.unpack(cmsgpack.pack(decoded))
 local built = loadstring("return {" .. table.concat(fields, ","):gsub('(%b""):', "[%1]=") .. "}")()
 unpacked.one, unpacked.two, built.more = 1, 2, 3
 for name in pairs(made) do listed[#listed + 1] = name end
-return { listed, cjson.encode(decoded), cjson.encode(unpacked), cmsgpack.pack(built) }
+table.sort(listed)
+local packed = cmsgpack.pack(built)
+return { listed, cjson.encode(decoded), cjson.encode(unpacked), #packed, cjson.encode(cmsgpack.unpack(packed)) }
 ]]
 
 -- One command a line, with | between its words. LIBRARY stands for FUNCTION LOAD and a first line.

@@ -106,6 +106,32 @@ describe("moonclave.lua51", function()
       return true]]))
   end)
 
+  it("visits keys in sorted order, and then tables and functions in the order in which they were first set", function()
+    assert.equal("-1 0 1 1.5 2 10 a ab b false true T2 T1 null F T3", outcome(machine(), [[
+      local one, two, three, gone = {}, {}, {}, {}
+      local names = { [one] = "T1", [two] = "T2", [three] = "T3", [type] = "F", [cjson.null] = "null" }
+      local t, seen = { b = 1, [two] = 1, [true] = 1, [10] = 1 }, {}
+      for _, key in ipairs { 2, one, "ab", gone, cjson.null, 1.5, false, type, 0, "a", three, -1, 1 } do t[key] = 1 end
+      t[gone], t[two] = nil, nil
+      t[two] = 1
+      for key in pairs(t) do seen[#seen + 1] = names[key] or tostring(key) end
+      return table.concat(seen, " ")]]))
+  end)
+
+  it("encodes tables with the same contents alike, however they were filled", function()
+    local m = machine()
+    for _, fill in ipairs {
+      "{ a = 1, b = 2, c = 3 }", "{ c = 3, a = 1, b = 2 }", [[cjson.decode '{"b":2,"c":3,"a":1}']],
+    } do
+      assert.equal('{"a":1,"b":2,"c":3}', outcome(m, "return cjson.encode(" .. fill .. ")"))
+      assert.equal("\x83\xa1a\1\xa1b\2\xa1c\3", outcome(m, "return cmsgpack.pack(" .. fill .. ")"))
+    end
+  end)
+
+  it("gives a script its integer keys as floats", function()
+    assert.equal(2.0 ^ 124, outcome(machine(), "local key = next { [2 ^ 62] = true } return key * key"))
+  end)
+
   it("ends a script that spends its budget, whatever it catches", function()
     local m = machine { command_steps_max = 1500000, command_memory_max = 4 << 20, block_bytes_max = 1 << 20 }
     local long = "local a, b = ('0'):rep(400000), ('0'):rep(400000) local t = { [a] = 1 } for i = 1, 100 do %s end"

@@ -363,7 +363,7 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
     else
         buffer_append(out, &word, sizeof word);
     if (op == EXTRAARG && op_of(before) == NEWTABLE)
-        write_event(out, EVENT_TABLE + b_of(before), a_of(before), f->registers);
+        write_event(out, EVENT_TABLE, a_of(before), f->registers);
 }
 
 /* ---- writing a dump ---- */

@@ -18,7 +18,7 @@ int bytecode_registers(lua_State *L); /* the size of a frame of the Lua function
 enum bytecode_event {
     EVENT_LENGTH, /* in place of `#value` */
     EVENT_WEIGH,  /* before an instruction whose time grows with the value, if that is a string */
-    EVENT_TABLE,  /* after a table was made; plus 1 + log2 of the keys in its constructor, if it has any */
+    EVENT_TABLE,  /* after a table was made */
 };
 /* These names mean something in Lua 5.4. They have a suffix in the text, which is taken off in the dump. */
 #define BYTECODE_NAMES       "goto, _ENV, close, const"

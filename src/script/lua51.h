@@ -5,7 +5,6 @@
  *   lua51_caller.c   the usual path of redis.call
  *   lua51_source.c   rewrites the text for Lua 5.4; the cache of compiled scripts
  *   lua51_tables.c   the private metatables, read-only views, `#` and `next`
- *   lua51_order.c    the order in which Lua 5.1 visits keys
  *   lua51_base.c     the base functions and `table`
  *   lua51_strings.c  `string`, `struct` and SHA-1
  *   lua51_numbers.c  numbers from and to text, arithmetic, `math` and `bit`
@@ -74,10 +73,10 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared);
 void lua51_tables_open(lua_State *L);
 int lua51_event(lua_State *L); /* what compiled code calls: enum bytecode_event */
 void lua51_new_table(lua_State *L, int elements, int fields);
-void lua51_put(lua_State *L, int at);         /* as lua_rawset, and remembers the order of keys; raises for a view */
+void lua51_put(lua_State *L, int at);         /* as lua_rawset, for a script's table; raises for a view */
 void lua51_will_change(lua_State *L, int at); /* before lua_rawseti; raises for a view */
 lua_Integer lua51_length(lua_State *L, int at);
-/* Pushes a list of the table's keys, in the order of Lua 5.1; returns their number. Some may have been deleted. */
+/* Pushes a list of the table's keys, in the order of `pairs`; returns their number. Some may have been deleted. */
 lua_Integer lua51_push_keys(lua_State *L, int at);
 void lua51_view(lua_State *L);                /* replaces the table on top by a read-only view of it */
 bool lua51_push_shown(lua_State *L, int at);  /* the table behind a view; false: it is not a view */
@@ -85,11 +84,6 @@ int lua51_next(lua_State *L);
 int lua51_getmetatable(lua_State *L);
 int lua51_setmetatable(lua_State *L);
 bool lua51_push_handler(lua_State *L, int at, const char *event); /* of the script's metatable; false: none */
-
-/* ---- lua51_order.c ---- */
-/* As lua51_push_keys. On top is the table's own metatable with its list of keys, or nil. `room`: for how many keys its
- * constructor made room. */
-lua_Integer lua51_order(lua_State *L, int at, uint32_t room);
 
 /* ---- lua51_numbers.c ---- */
 bool lua51_to_number(lua_State *L, int at, double *number); /* also of a string */

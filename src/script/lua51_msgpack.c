@@ -1,6 +1,6 @@
 /*
  * The library `cmsgpack` of Redis' scripts. It does not use base/mp.h, whose form is canonical: cmsgpack writes a float
- * in 4 bytes where it can, keeps the order of keys, takes keys of any type, and knows no binary strings.
+ * in 4 bytes where it can, takes keys of any type, and knows no binary strings.
  */
 #include "script/lua51.h"
 

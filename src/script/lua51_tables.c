@@ -1,9 +1,9 @@
 /*
  * The tables of a script in Lua 5.1. Nothing here depends on how Lua 5.4 lays a table out, which differs between nodes.
  *
- * Every table has a private metatable: first the blank one that all share, later one of its own. Its __newindex lists
- * the new keys, except positive integers. From that list follows the order in which Lua 5.1 would visit them
- * (lua51_order.c).
+ * Every table has a private metatable: first the blank one that all share, later one of its own. Its __newindex sees
+ * each new key. Keys are visited in sorted order. Tables, functions and null cannot be sorted, so the private metatable
+ * lists such keys, and they are visited last, in the order in which they were first set.
  *
  * A metatable that the script sets is never Lua's: the private one looks into it at each event. So a script cannot make
  * a table weak, and the events that are new in Lua 5.4 mean nothing.
@@ -12,14 +12,15 @@
 
 #include "script/bytecode.h"
 
-/* Fields of a private metatable. From 1 on it has the list of keys. A key that was set to nil takes a slot in Lua 5.1,
- * too: before such a key the list has the private metatable itself. */
+/* Fields of a private metatable. From 1 on it lists the keys that cannot be sorted, and it maps each of them to
+ * true. */
 enum {
-    OWN = 0,        /* the number of keys that the table's constructor had room for; nil in the blank one */
+    OWN = 0,        /* true; nil in the blank one */
     METATABLE = -1, /* the script's */
     FOLLOWERS = -2, /* for next: each key's follower; the private metatable stands for the beginning and the end */
     CURRENT = -3,   /* true: no key was added since */
     VIEW = -4,      /* true: the table is empty, and shows __index */
+    ZERO = -5,      /* the key 0 as the script has set it: Lua 5.1 keeps the sign of -0, and Lua 5.4 does not */
 };
 
 #define HOLES_MAX 4 /* in a row, that `#` looks past */
@@ -28,9 +29,9 @@ static int assign(lua_State *L);
 
 /* ---- private metatables ---- */
 
-static void push_private(lua_State *L, lua_CFunction newindex, int keys)
+static void push_private(lua_State *L, lua_CFunction newindex)
 {
-    lua_createtable(L, keys, 4);
+    lua_createtable(L, 0, 4);
     lua_pushcfunction(L, newindex);
     lua_setfield(L, -2, "__newindex");
     lua_pushboolean(L, false);
@@ -39,7 +40,7 @@ static void push_private(lua_State *L, lua_CFunction newindex, int keys)
 
 void lua51_tables_open(lua_State *L)
 {
-    push_private(L, assign, 0);
+    push_private(L, assign);
     lua51_set(L, SLOT_BLANK);
 }
 
@@ -63,7 +64,7 @@ static bool has_field(lua_State *L, int at, int field)
 }
 
 /* Pushes the table's own metatable, and makes it if necessary. */
-static void push_own(lua_State *L, int at, int room)
+static void push_own(lua_State *L, int at)
 {
     if (lua_getmetatable(L, at)) {
         bool own = lua_rawgeti(L, -1, OWN) != LUA_TNIL;
@@ -71,8 +72,8 @@ static void push_own(lua_State *L, int at, int room)
         if (own) return;
     }
     budget_charge(L, 8);
-    push_private(L, assign, room > 8 ? room : 8);
-    lua_pushinteger(L, room);
+    push_private(L, assign);
+    lua_pushboolean(L, true);
     lua_rawseti(L, -2, OWN);
     lua_pushvalue(L, -1);
     lua_setmetatable(L, at);
@@ -95,7 +96,7 @@ static int refuse_change(lua_State *L)
 void lua51_view(lua_State *L)
 {
     lua_newtable(L);
-    push_private(L, refuse_change, 0);
+    push_private(L, refuse_change);
     lua_pushboolean(L, true);
     lua_rawseti(L, -2, VIEW);
     lua_rotate(L, -3, -1);
@@ -128,9 +129,10 @@ static void copy_view(lua_State *L, int at)
 
 /* ---- changes ---- */
 
-static bool is_place(lua_State *L, int at)
+static bool is_sortable(lua_State *L, int at)
 {
-    return lua_type(L, at) == LUA_TNUMBER && lua_tointeger(L, at) > 0;
+    int type = lua_type(L, at);
+    return type == LUA_TNUMBER || type == LUA_TSTRING || type == LUA_TBOOLEAN;
 }
 
 void lua51_will_change(lua_State *L, int at)
@@ -147,11 +149,31 @@ void lua51_will_change(lua_State *L, int at)
     lua_pop(L, 3);
 }
 
-/* To the list on top. */
-static void append(lua_State *L, int at)
+/* Adds the key to the list in the table's own metatable, unless the list has it. */
+static void list_key(lua_State *L, int at, int key)
 {
-    lua_pushvalue(L, at);
-    lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
+    push_own(L, at);
+    int own = lua_gettop(L);
+    lua_pushvalue(L, key);
+    if (lua_rawget(L, own) == LUA_TNIL) {
+        lua_pushvalue(L, key);
+        lua_rawseti(L, own, (lua_Integer)lua_rawlen(L, own) + 1);
+        lua_pushvalue(L, key);
+        lua_pushboolean(L, true);
+        lua_rawset(L, own);
+    }
+    lua_settop(L, own - 1);
+}
+
+static void keep_sign_of_zero(lua_State *L, int at, int key)
+{
+    int top = lua_gettop(L);
+    if (lua_rawgeti(L, at, 0) == LUA_TNIL) {
+        push_own(L, at);
+        lua_pushvalue(L, key);
+        lua_rawseti(L, -2, ZERO);
+    }
+    lua_settop(L, top);
 }
 
 void lua51_put(lua_State *L, int at)
@@ -160,13 +182,8 @@ void lua51_put(lua_State *L, int at)
     lua51_will_change(L, at);
     if (lua_isnil(L, key)) luaL_error(L, "table index is nil");
     if (lua_type(L, key) == LUA_TNUMBER && !lua_rawequal(L, key, key)) luaL_error(L, "table index is NaN");
-    lua_pushvalue(L, key);
-    if (!is_place(L, key) && lua_rawget(L, at) == LUA_TNIL) {
-        push_own(L, at, 0);
-        if (lua_isnil(L, key + 1)) append(L, -1);
-        append(L, key);
-    }
-    lua_settop(L, key + 1);
+    if (!is_sortable(L, key) && !lua_isnil(L, key + 1)) list_key(L, at, key);
+    if (lua_type(L, key) == LUA_TNUMBER && lua_tonumber(L, key) == 0) keep_sign_of_zero(L, at, key);
     budget_charge(L, 4);
     lua_rawset(L, at);
 }
@@ -277,7 +294,7 @@ int lua51_setmetatable(lua_State *L)
     if (lua51_push_handler(L, 1, "__metatable")) return luaL_error(L, "cannot change a protected metatable");
     lua51_will_change(L, 1);
     budget_charge(L, 64);
-    push_own(L, 1, 0);
+    push_own(L, 1);
     luaL_setfuncs(L, events, 0);
     lua51_arithmetic(L);
     lua_pushvalue(L, 2);
@@ -312,15 +329,52 @@ lua_Integer lua51_length(lua_State *L, int at)
 
 /* ---- the order of keys ---- */
 
+/* Pushes a table that has only the sortable keys of the table at `at`. */
+static void push_sortable(lua_State *L, int at)
+{
+    uint64_t steps = 0;
+    lua_newtable(L);
+    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1), steps += 4) {
+        if (!is_sortable(L, -2)) continue;
+        lua_pushvalue(L, -2);
+        lua_pushboolean(L, true);
+        lua_rawset(L, -5);
+    }
+    budget_charge(L, steps);
+}
+
+/* On top are the sorted keys of the table at `at`. Turns integers into floats, and charges for the strings' length. */
+static void finish_sorted(lua_State *L, int at, lua_Integer count)
+{
+    uint64_t bytes = 0;
+    for (lua_Integer i = 1; i <= count; i++, lua_pop(L, 1)) {
+        if (lua_rawgeti(L, -1, i) == LUA_TSTRING) bytes += lua_rawlen(L, -1);
+        if (!lua_isinteger(L, -1)) continue;
+        if (lua_tointeger(L, -1) == 0 && has_field(L, at, ZERO))
+            push_field(L, at, ZERO);
+        else
+            lua51_push_whole(L, lua_tointeger(L, -1));
+        lua_rawseti(L, -3, i);
+    }
+    budget_charge(L, 8 + bytes / BYTES_PER_STEP);
+}
+
 lua_Integer lua51_push_keys(lua_State *L, int at)
 {
     luaL_checkstack(L, LUA_MINSTACK, NULL);
     if (has_field(L, at, VIEW)) copy_view(L, at);
-    push_field(L, at, OWN);
-    uint32_t room = (uint32_t)lua_tointeger(L, -1);
-    if (!lua_isnil(L, -1) && lua_getmetatable(L, at)) lua_replace(L, -2);
-    lua_Integer count = lua51_order(L, at, room);
-    lua_replace(L, -2);
+    int top = lua_gettop(L);
+    lua_Integer listed = has_field(L, at, OWN) && lua_getmetatable(L, at) ? (lua_Integer)lua_rawlen(L, -1) : 0;
+    if (listed > 0) push_sortable(L, at);
+    lua_Integer count = sandbox_push_keys(L, listed > 0 ? top + 2 : at);
+    finish_sorted(L, at, count);
+    budget_charge(L, 4 * (uint64_t)listed);
+    for (lua_Integer i = 1; i <= listed; i++) {
+        lua_rawgeti(L, top + 1, i);
+        lua_rawseti(L, -2, ++count);
+    }
+    lua_copy(L, -1, top + 1);
+    lua_settop(L, top + 1);
     return count;
 }
 
@@ -355,7 +409,7 @@ int lua51_next(lua_State *L)
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 2);
     if (has_field(L, 1, VIEW)) copy_view(L, 1);
-    push_own(L, 1, 0);
+    push_own(L, 1);
     bool outdated = lua_isnil(L, 2) && !has_field(L, 1, CURRENT);
     if (lua_isnil(L, 2)) lua_copy(L, 3, 2);
     lua_rawgeti(L, 3, FOLLOWERS);
@@ -385,12 +439,9 @@ int lua51_event(lua_State *L)
         if (type == LUA_TSTRING) return lua51_push_whole(L, (int64_t)lua_rawlen(L, 2));
         if (type == LUA_TTABLE) return lua51_push_whole(L, lua51_length(L, 2));
         return luaL_error(L, "attempt to get length of a %s value", luaL_typename(L, 2));
-    } else if (event == EVENT_TABLE) {
+    } else {
         lua51_get(L, SLOT_BLANK);
         lua_setmetatable(L, 2);
-    } else {
-        push_own(L, 2, 1 << (event - EVENT_TABLE - 1));
-        lua_pop(L, 1);
     }
     return 1;
 }
