@@ -277,7 +277,7 @@ describe("a table that cannot be stored for several reasons", function()
     local body = [[
       local t = { wrong = function() end }
       for i = 1, 3 do t["k" .. i] = { ("x"):rep(50000) } end
-      return pcall(function() state.t = t end)]]
+      return { pcall(function() state.t = t end) }]]
     local bundle, settings, replies = bundle_of(body), { state_bytes_max = 120000 }, {}
     for _ = 1, 30 do
       local machine = fsm.new()
