@@ -302,10 +302,10 @@ describe("a stock lua5.4", function()
       for name in pairs(_G) do before[name] = true end
       local moonclave = require "moonclave"
       for name in pairs(_G) do assert(before[name], name) end
-      print(moonclave._VERSION, getmetatable(moonclave.object {}), package.loaded.luv)
+      print(moonclave._VERSION, getmetatable(moonclave.object {}).__jsontype, package.loaded.luv)
     ]] })
     assert.are.equal(0, code, text)
-    assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\tmoonclave%.object\tnil\n$", text)
+    assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\tobject\tnil\n$", text)
     local count = "nm '" .. cluster.program .. "' | grep -c ' T luaopen_moonclave_channel'"
     code, text = cluster.execute("sh", { "-c", count })
     assert.are.same({ 0, "1\n" }, { code, text })
