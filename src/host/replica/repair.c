@@ -28,7 +28,9 @@ void repair_lend(struct host *host, const struct raft_id *to, struct slice note)
     if (index < least) {
         drift->loan.least = least;
         raft_status(host->raft, &host->status);
-        if (host->status.last_index < least) propose_one(host, RAFT_NOOP, slice_text(""));
+        /* A restore prevents snapshots. If its operator has gone, it ends only when an entry advances the time. */
+        bool held_up = host->staged->id != 0 && host->apply->applied == host->status.last_index;
+        if (host->status.last_index < least || held_up) propose_one(host, RAFT_NOOP, slice_text(""));
         return;
     }
     drift->loan.until_us = host->now_us + timeouts_us(host, 2);
