@@ -9,7 +9,7 @@ end
 describe("random programs", function()
   -- After a change to the grammar: run the same command with build/differ/lua/bin/lua, as scripts/differ/run does.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
-    assert.equal("3342241697 976747\n",
+    assert.equal("3828664578 977672\n",
       output 'LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua sandbox 5000 | cksum')
   end)
 

@@ -249,6 +249,55 @@ describe("collection", function()
   end)
 end)
 
+describe("the length of a Lua table", function()
+  it("is a border that follows from the contents alone", function()
+    assert.equal(4, value "local t = { a = 1, b = 2, c = 3, d = 4 } t.a = nil t[1] = 1 t[2] = 2 t[4] = 4 return #t")
+    assert.same({}, value [[
+      local wrong = {}
+      for places = 0, 1023 do
+        local up, down, roomy = {}, { a = 1, b = 2, c = 3 }, { table.unpack({}, 1, 10) }
+        for i = 1, 10 do
+          if places >> (i - 1) & 1 == 1 then up[i], roomy[i] = i, i end
+          if places >> (10 - i) & 1 == 1 then down[11 - i] = i end
+        end
+        local n = #up
+        local good = (n == 0 or up[n]) and not up[n + 1]
+        for _, t in ipairs { up, down, roomy } do
+          good = good and #t == n and rawlen(t) == n and select("#", table.unpack(t)) == n
+          table.insert(t, "last")
+          good = good and t[n + 1] == "last"
+        end
+        if not good then wrong[#wrong + 1] = places end
+      end
+      return wrong]])
+  end)
+
+  it("lies after small holes, and is a border among very large keys too", function()
+    assert.same({ 3, 2 }, value "return { #{ 1, nil, 3 }, select('#', table.unpack { nil, 'why' }) }")
+    assert.is_true(value [[
+      local t = { [math.maxinteger] = 1 }
+      for i = 0, 62 do t[1 << i] = 1 end
+      return t[#t] and not t[#t + 1] ]])
+  end)
+
+  it("respects __len, except in rawlen", function()
+    assert.same({ "long", 1, 2 }, value [[
+      local t = setmetatable({ 1 }, { __len = function() return "long" end })
+      local u = setmetatable({ 1 }, { __len = function() return 2 end })
+      return { #t, rawlen(t), select("#", table.unpack(u)) }]])
+  end)
+
+  it("fails with Lua's own words, and assigns nothing then", function()
+    assert.equal("fsm.lua:3: attempt to get length of a nil value (local 't')", (failure "local t return #t"))
+    assert.equal("fsm.lua:3: attempt to get length of a nil value (field 'x')", (failure "return #state.x"))
+    assert.equal("fsm.lua:3: attempt to get length of a number value (local 'n')", (failure "local n = 1 n = #n"))
+    assert.equal(7, value [[
+      local get
+      pcall(function(t) local n = 7 get = function() return n end n = #t end)
+      return get()]])
+  end)
+end)
+
 describe("tables", function()
   it("have the library as ever", function()
     assert.same({ 1, 9, 2, 3 }, value "local t = { 1, 2, 3 } table.insert(t, 2, 9) return t")

@@ -153,6 +153,15 @@ describe("an app's policy", function()
     assert.are.equal("evict 02", (decided(vm, view_of "01* 02! 03 04")))
   end)
 
+  it("measures a table with holes by its contents", function()
+    local vm = vm_of [[
+      local t, u = { 1, nil, 3 }, { 1 }
+      u[3] = 3
+      assert(#t == 3 and #u == 3 and rawlen(u) == 3 and select("#", table.unpack(u)) == 3)
+      return {}]]
+    assert.equal("", decided(vm, view_of "01* 02 03"))
+  end)
+
   it("may be spread over modules of the app", function()
     local vm = policyvm.new()
     assert(vm:load(bundle { ["policy.lua"] = [[return { promote = require "rules.promotion" }]],

@@ -8,6 +8,9 @@
  * number of the upvalue, into an extra register. The second, MMBINI, calls the metamethod __mode of numbers with it
  * (frozen.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
  *
+ * Length: a call of the same kind goes before every `#`, because Lua's length of a table with holes differs between
+ * nodes. If the call returns a length, the instruction is skipped.
+ *
  * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
  *
  * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount of memory: `...`,
@@ -31,8 +34,8 @@ _Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 enum {
     MOVE = 0, LOADI = 1, LOADF = 2, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, GETTABLE = 12,
     SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, MODK = 25, MOD = 37, BAND = 41, BXOR = 43,
-    MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, TBC = 55, JMP = 56, EQ = 57, EQK = 60, FORLOOP = 73,
-    FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, CLOSURE = 79, VARARG = 80, EXTRAARG = 82,
+    MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, TBC = 55, JMP = 56, EQ = 57, EQK = 60, TEST = 66,
+    FORLOOP = 73, FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, CLOSURE = 79, VARARG = 80, EXTRAARG = 82,
 };
 
 #define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
@@ -339,11 +342,25 @@ static void write_charge(const struct function *f, int pc, struct buffer *out)
         write_charge_of(f, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
 }
 
-/* ---- Lua 5.1 ---- */
+/* ---- length, and Lua 5.1 ---- */
 
 static void write_event(struct buffer *out, int event, int from, int into)
 {
     write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_GC, (uint32_t)event);
+}
+
+/* Appends what stands for a LEN. A LEN is still there for __len and for errors, which name the variable. */
+static void write_length(struct buffer *out, struct instruction length, int spare)
+{
+    const int if_true = 1 << 15;
+    const uint32_t words[] = {
+        (uint32_t)(TEST | spare << 7 | if_true),
+        jump(0, 2),
+        (uint32_t)(LEN | spare << 7 | b_of(length) << 16),
+        (uint32_t)(MOVE | a_of(length) << 7 | spare << 16),
+    };
+    write_event(out, EVENT_LENGTH, b_of(length), spare);
+    buffer_append(out, words, sizeof words);
 }
 
 /* Appends what stands for the instruction at pc. `word` is that instruction with its new target. */
@@ -389,6 +406,8 @@ static void write_instruction(const struct pass *pass, const struct function *f,
     if (f->code[pc].guarded) write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (pass->lua51)
         write_51(f, pc, word, out);
+    else if (op_of(f->code[pc]) == LEN)
+        write_length(out, f->code[pc], f->registers);
     else
         buffer_append(out, &word, sizeof word);
 }

@@ -13,7 +13,8 @@ int bytecode_undump(lua_State *L, struct slice dump, const char *name); /* the s
 int bytecode_find_write(lua_State *L, int *upvalue);
 int bytecode_registers(lua_State *L); /* the size of a frame of the Lua function on top, in slots */
 
-/* Code in Lua 5.1 calls a metamethod of numbers with one of these and a value (lua51_event). */
+/* Code in Lua 5.1 calls a metamethod of numbers with one of these and a value (lua51_event). Other code uses only
+ * EVENT_LENGTH (sandbox_length_event). */
 #define BYTECODE_EVENT_NAME "__gc"
 enum bytecode_event {
     EVENT_LENGTH, /* in place of `#value` */

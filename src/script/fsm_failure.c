@@ -33,11 +33,11 @@ int fsm_raise(lua_State *L, const char *text)
 static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
 {
     lua_getinfo(L, "Snlf", frame);
-    bool is_charge = lua_tocfunction(L, -1) == budget_event;
+    bool is_event = lua_tocfunction(L, -1) == budget_event || lua_tocfunction(L, -1) == sandbox_length_event;
     lua_pop(L, 1);
     bool is_guard = slice_equal(slice_text(frame->namewhat), slice_text("metamethod")) &&
                     slice_equal(slice_text(frame->name), slice_text("mode")); /* see bytecode.c */
-    if (is_guard || is_charge) return;
+    if (is_guard || is_event) return;
     if (frame->currentline > 0)
         buffer_append_format(out, "\n%s:%d: in ", frame->short_src, frame->currentline);
     else

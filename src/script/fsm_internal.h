@@ -18,7 +18,7 @@
  *   fsm_expiry.c     keys that expire
  *   sandbox.c        the globals and libraries of a state machine; hints for what is missing
  *   sandbox_base.c   pairs, next, type, tostring, pcall, load, require ...
- *   sandbox_table.c  the table library, over Lua tables and state tables alike
+ *   sandbox_table.c  `#` and the table library, over Lua tables and state tables alike
  *   strings.c        the string library; pattern.c its matcher
  *   bytecode.c       repairs and guards in compiled code
  *   frozen.c         no changes to what the app made while it loaded
@@ -283,6 +283,11 @@ void sandbox_keep(lua_State *L, const char *library, const char *const *names, l
 void sandbox_seal(lua_State *L);
 bool sandbox_sealed(lua_State *L, int at); /* has the table at `at` such a metatable? */
 lua_Integer sandbox_push_keys(lua_State *L, int at); /* a sorted list, for a Lua table; returns its length */
+/* Returns the length of the Lua table at `at`, an absolute index, without __len: a border that depends only on the
+ * table's contents. Charges steps, and so may raise. */
+lua_Integer sandbox_border(lua_State *L, int at);
+void sandbox_open_length(lua_State *L); /* Makes `#` work in compiled code. Call it after budget_open. */
+int sandbox_length_event(lua_State *L); /* what that code calls (bytecode.c) */
 int sandbox_next(lua_State *L);
 int sandbox_tostring(lua_State *L);
 int sandbox_log_text(lua_State *L); /* tostring, with a charge for the bytes that log(...) joins */

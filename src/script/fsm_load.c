@@ -169,6 +169,7 @@ int fsm_load_app(lua_State *L)
     assert(found); /* bundle_verify has checked */
     (void)found;
     budget_open(L);
+    sandbox_open_length(L);
     frozen_open(L);
     sandbox_run_file(L, "fsm.lua", source);
     int module = lua_gettop(L);

@@ -75,8 +75,7 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
     }
 }
 
-/* Pushes an empty table with room for all keys of the Lua table at `at`. A table that grew while it was filled would
- * be laid out by the order of its keys, which differs between nodes and decides the length of a table with holes. */
+/* Pushes an empty table with room for all keys of the Lua table at `at`. */
 static void push_table_like(lua_State *L, int at)
 {
     int length = 0, count = 0;

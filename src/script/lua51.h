@@ -4,7 +4,7 @@
  *   lua51.c          the module: calls, globals, and the border between the app and a script
  *   lua51_caller.c   the usual path of redis.call
  *   lua51_source.c   rewrites the text for Lua 5.4; the cache of compiled scripts
- *   lua51_tables.c   the private metatables, read-only views, `#` and `next`
+ *   lua51_tables.c   the private metatables, read-only views, and `next`
  *   lua51_base.c     the base functions and `table`
  *   lua51_strings.c  `string`, `struct` and SHA-1
  *   lua51_numbers.c  numbers from and to text, arithmetic, `math` and `bit`
@@ -75,7 +75,6 @@ int lua51_event(lua_State *L); /* what compiled code calls: enum bytecode_event 
 void lua51_new_table(lua_State *L, int elements, int fields);
 void lua51_put(lua_State *L, int at);         /* as lua_rawset, for a script's table; raises for a view */
 void lua51_will_change(lua_State *L, int at); /* before lua_rawseti; raises for a view */
-lua_Integer lua51_length(lua_State *L, int at);
 /* Pushes a list of the table's keys, in the order of `pairs`; returns their number. Some may have been deleted. */
 lua_Integer lua51_push_keys(lua_State *L, int at);
 void lua51_view(lua_State *L);                /* replaces the table on top by a read-only view of it */

@@ -216,7 +216,7 @@ static int base_ipairs(lua_State *L)
 static lua_Integer check_length(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
-    return lua51_length(L, 1);
+    return sandbox_border(L, 1);
 }
 
 /* A place in a list is an int in Lua 5.1. */

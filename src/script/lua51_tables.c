@@ -23,8 +23,6 @@ enum {
     ZERO = -5,      /* the key 0 as the script has set it: Lua 5.1 keeps the sign of -0, and Lua 5.4 does not */
 };
 
-#define HOLES_MAX 4 /* in a row, that `#` looks past */
-
 static int assign(lua_State *L);
 
 /* ---- private metatables ---- */
@@ -303,30 +301,6 @@ int lua51_setmetatable(lua_State *L)
     return 1;
 }
 
-/* ---- length ---- */
-
-static bool holds(lua_State *L, int at, lua_Integer place)
-{
-    bool held = lua_rawgeti(L, at, place) != LUA_TNIL;
-    lua_pop(L, 1);
-    return held;
-}
-
-/* Any border is a valid length. This one follows from the contents alone. It lies after small holes, as the length of
- * `{ 1, nil, 3 }` does in Lua 5.1. */
-lua_Integer lua51_length(lua_State *L, int at)
-{
-    for (lua_Integer low = 0, stride = 1;; stride = 1) {
-        while (stride <= HOLES_MAX + 1 && !holds(L, at, low + stride)) stride++;
-        if (stride > HOLES_MAX + 1) return low;
-        uint64_t steps = 4;
-        for (low += stride, stride = 1; low < INT32_MAX && holds(L, at, low + stride); stride *= 2, steps++)
-            low += stride;
-        while ((stride /= 2) > 0) low += holds(L, at, low + stride) ? stride : 0;
-        budget_charge(L, steps);
-    }
-}
-
 /* ---- the order of keys ---- */
 
 /* Pushes a table that has only the sortable keys of the table at `at`. */
@@ -437,7 +411,7 @@ int lua51_event(lua_State *L)
         if (type == LUA_TSTRING) budget_charge(L, lua_rawlen(L, 2) / 64);
     } else if (event == EVENT_LENGTH) {
         if (type == LUA_TSTRING) return lua51_push_whole(L, (int64_t)lua_rawlen(L, 2));
-        if (type == LUA_TTABLE) return lua51_push_whole(L, lua51_length(L, 2));
+        if (type == LUA_TTABLE) return lua51_push_whole(L, sandbox_border(L, 2));
         return luaL_error(L, "attempt to get length of a %s value", luaL_typename(L, 2));
     } else {
         lua51_get(L, SLOT_BLANK);

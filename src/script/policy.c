@@ -78,6 +78,7 @@ static int open_vm(lua_State *L)
     static const luaL_Reg own[] = {{"log", base_log}, {"require", base_require}, {NULL, NULL}};
     struct policy_vm *vm = policy_vm_of(L);
     budget_open(L);
+    sandbox_open_length(L);
     library_open_pure(L, true);
     if (luaL_dostring(L, "dofile, loadfile, collectgarbage, print, warn = nil "
                          "math.random, math.randomseed, string.dump = nil") != LUA_OK) return lua_error(L);

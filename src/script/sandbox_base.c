@@ -294,7 +294,7 @@ static int base_rawlen(lua_State *L)
 {
     if (fsm_is_handle(L, 1)) return fsm_handle_length(L);
     luaL_argexpected(L, lua_istable(L, 1) || lua_type(L, 1) == LUA_TSTRING, 1, "table or string");
-    lua_pushinteger(L, (lua_Integer)lua_rawlen(L, 1));
+    lua_pushinteger(L, lua_istable(L, 1) ? sandbox_border(L, 1) : (lua_Integer)lua_rawlen(L, 1));
     return 1;
 }
 

@@ -10,13 +10,80 @@
 #include <lauxlib.h>
 #include <string.h>
 
+#define HOLES_MAX  4  /* in a row, that `#` looks past */
+#define PROBES_MAX 64 /* more than one round of sandbox_border makes */
+
+/* ---- length ---- */
+
+/* Leaves the value on the stack: one pop for a whole round takes less time. */
+static bool holds(lua_State *L, int at, lua_Integer place)
+{
+    return lua_rawgeti(L, at, place) != LUA_TNIL;
+}
+
+/* Any border is a valid length. Lua's own choice depends on the table's layout, which differs between nodes. This one
+ * lies after small holes, as the length of `{ 1, nil, 3 }` does in Lua. */
+lua_Integer sandbox_border(lua_State *L, int at)
+{
+    int top = lua_gettop(L);
+    luaL_checkstack(L, PROBES_MAX, NULL);
+    for (lua_Integer low = 0, stride = 1;; stride = 1) {
+        while (stride <= HOLES_MAX + 1 && !holds(L, at, low + stride)) stride++;
+        if (stride > HOLES_MAX + 1) {
+            lua_settop(L, top);
+            return low;
+        }
+        uint64_t steps = 4;
+        for (low += stride, stride = 1; low < INT32_MAX && holds(L, at, low + stride); steps++) {
+            low += stride;
+            stride *= stride < 16 ? 2 : 8;
+        }
+        while ((stride /= 2) > 0) low += holds(L, at, low + stride) ? stride : 0;
+        lua_settop(L, top);
+        budget_charge(L, steps);
+    }
+}
+
+static bool has_own_length(lua_State *L, int at)
+{
+    if (luaL_getmetafield(L, at, "__len") == LUA_TNIL) return false;
+    lua_pop(L, 1);
+    return true;
+}
+
+/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or raise. */
+int sandbox_length_event(lua_State *L)
+{
+    int type = lua_type(L, 2);
+    if (type == LUA_TSTRING)
+        lua_pushinteger(L, (lua_Integer)lua_rawlen(L, 2));
+    else if (type == LUA_TUSERDATA)
+        lua_pushinteger(L, fsm_length(L, 2));
+    else if (type == LUA_TTABLE && !has_own_length(L, 2))
+        lua_pushinteger(L, sandbox_border(L, 2));
+    else
+        return 0;
+    return 1;
+}
+
+void sandbox_open_length(lua_State *L)
+{
+    lua_pushinteger(L, 0);
+    lua_getmetatable(L, -1);
+    lua_pushcfunction(L, sandbox_length_event);
+    lua_setfield(L, -2, BYTECODE_EVENT_NAME);
+    lua_pop(L, 2);
+}
+
 /* Returns the length of the table or handle at `at`. Respects metamethods of Lua tables. */
 static lua_Integer check_list(lua_State *L, int at)
 {
     if (fsm_is_handle(L, at)) return fsm_length(L, at);
     luaL_checktype(L, at, LUA_TTABLE);
-    return luaL_len(L, at);
+    return has_own_length(L, at) ? luaL_len(L, at) : sandbox_border(L, at);
 }
+
+/* ---- insert and remove ---- */
 
 /* Checks every element: a metamethod may have changed where the assignment goes. */
 static void set(lua_State *L, int list, lua_Integer index)
@@ -24,8 +91,6 @@ static void set(lua_State *L, int list, lua_Integer index)
     frozen_check(L, list);
     lua_seti(L, list, index);
 }
-
-/* ---- insert and remove ---- */
 
 /* Moves the element `from` of a list of the state to `to`; both count from 1. */
 static void rotate(lua_State *L, struct state_table *table, lua_Integer from, lua_Integer to)

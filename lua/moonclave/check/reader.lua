@@ -2,8 +2,8 @@
 -- and fields. Only for text that compiles; Lua itself has refused everything else.
 --
 -- An expression is { kind =, line = } with kind "name" (name, variable: nil for a global), "index" (base, key: the text
--- of a constant key, or nil), "call" (target, arguments, method), "table" (items, has_hole), "function" (scope),
--- "value", "nil", "other" (operator, with left and right or with operand).
+-- of a constant key, or nil), "call" (target, arguments, method), "table" (items), "function" (scope),
+-- "value", "other" (operator, with left and right or with operand).
 -- A variable is { name, line, scope, attribute, value: its first value }. A scope is a function: { parent, line,
 -- parameters, name: as it is written }; parent is nil for the file itself.
 local keywords = require "moonclave.printer".keywords
@@ -166,9 +166,8 @@ end
 -- { ... }: functions in fields are named after their key.
 local function constructor(self)
   local node = { kind = "table", line = take(self, "{").line, items = {} }
-  local after_nil = false
   while peek(self) ~= "}" do
-    local key, start = nil, self.at
+    local key
     if peek(self) == "name" and self.tokens[self.at + 1].type == "=" then
       key = take(self).text
       take(self, "=")
@@ -178,13 +177,12 @@ local function constructor(self)
       take(self, "]")
       take(self, "=")
     end
-    local listed, line = self.at == start, self.tokens[self.at].line
+    local line = self.tokens[self.at].line
     self.naming = key
     local item = expression(self)
     self.naming = nil
     node.items[#node.items + 1] = item
     if key then say(self, "field", key, line, item) end
-    if listed and item.kind == "nil" then after_nil = true elseif listed then node.has_hole = after_nil end
     if not (accept(self, ",") or accept(self, ";")) then break end
   end
   take(self, "}")
@@ -248,7 +246,7 @@ local function simple(self)
     return { kind = "value", value = token.text, line = token.line }
   elseif kind == "nil" or kind == "true" or kind == "false" or kind == "..." then
     take(self)
-    return { kind = kind == "nil" and kind or "other", line = token.line }
+    return { kind = "other", line = token.line }
   elseif kind == "{" then
     return constructor(self)
   elseif kind == "function" then
@@ -266,7 +264,6 @@ function expression(self, limit)
   if UNARY[token.type] then
     take(self)
     node = { kind = "other", line = token.line, operator = token.type, operand = expression(self, UNARY_PRIORITY) }
-    if token.type == "#" then say(self, "length", node.operand, token.line) end
   else
     node = simple(self)
   end

@@ -6,8 +6,6 @@ local M = {}
 M.__index = M
 
 local WORDING = "Lua's own error texts differ between its releases"
-local MEASURES = { ["table.unpack"] = 3, ["table.concat"] = 4, ["table.insert"] = 4, ["table.remove"] = 3,
-  ["table.sort"] = 3, rawlen = 2 } -- with fewer arguments than this, the function takes the length of the first
 local ITERATORS = { pairs = true, ipairs = true, range = true,
   ["string.gmatch"] = true, ["utf8.codes"] = true }
 
@@ -112,12 +110,6 @@ function M:declare(variable)
   end
 end
 
-function M:length(node, line)
-  if not value_of(node).has_hole then return end
-  self.find(line, "release", "the length of a list with a nil in it differs between releases of Lua: " ..
-    "write false or null in place of nil")
-end
-
 function M:field(key, line, value)
   self.fields[key] = line
   if key == "__close" then self.closers[#self.closers + 1] = value_of(value).scope end
@@ -128,7 +120,6 @@ function M:assign(target, value)
   if not target.base then return end
   if target.key then self:field(target.key, target.line, value) end
   local base = value_of(target.base)
-  base.has_hole = nil -- it may be filled now
   if target.key == "__mode" and (base.is_metatable or called(base) == "getmetatable") then
     self.find(target.line, "release", "a __mode that is set after setmetatable makes the table weak, and nodes " ..
       "collect memory at different times: leave it out")
@@ -139,7 +130,6 @@ function M:call(node)
   local name, first, scope = called(node), node.arguments[1], reader.scope(self.listener)
   if name == "error" or name == "assert" then scope.raises = scope.raises or node.line end
   if name == "setmetatable" then value_of(node.arguments[2]).is_metatable = true end
-  if #node.arguments < (MEASURES[name] or 0) then self:length(first, node.line) end
   if first then self:test(first) end -- assert(ok), or the app's own function of that kind
   local pattern = (node.method == "find" or node.method == "match") and first and first.value or ""
   if (pattern:find "attempt to" or pattern:find "bad argument") and self:has_text(node.target) then
