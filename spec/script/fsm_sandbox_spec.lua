@@ -241,11 +241,64 @@ describe("errors", function()
   end)
 end)
 
+-- Each assigns v to the field __NAME of the metatable m.
+local LATE_ASSIGNMENTS = {
+  "m.__NAME = v",
+  "local key = '__' m[key .. 'NAME'] = v",
+  "rawset(m, '__NAME', v)",
+  "local function f() m.__NAME = v end f()",
+  "load('__NAME = ...', '', 't', m)(v)",
+  "setmetatable({}, { __newindex = setmetatable({}, { __newindex = m }) }).__NAME = v",
+  "setmetatable(m, { __newindex = rawset }).__NAME = v",
+  "setmetatable(m, m).__NAME = v",
+  "setmetatable(m, nil).__NAME = v",
+  "moonclave.object(m).__NAME = v",
+}
+
 describe("collection", function()
   it("cannot be observed", function()
     assert.matches("__gc is not available", (failure "setmetatable({}, { __gc = function() end })"))
     assert.is_nil(value "return getmetatable(setmetatable({}, { __mode = 'k' })).__mode") -- all tables are strong
     assert.equal(1, value "return setmetatable({}, { __index = { a = 1 } }).a")
+  end)
+
+  it("cannot be observed through a __mode that comes after setmetatable", function()
+    for _, way in ipairs(LATE_ASSIGNMENTS) do
+      assert.is_true(value([[
+        local m, v = {}, "v"
+        local t = setmetatable({}, m)
+        ]] .. way:gsub("NAME", "mode") .. [[
+
+        t[1] = {}
+        for _ = 1, 50000 do local _ = {} end
+        return t[1] ~= nil and rawget(m, "__mode") == nil]]), way)
+    end
+    local library = "local m = {} setmetatable({}, m) m.__mode = 'v' local mode = m.__mode"
+    assert.is_true(value("return mode == nil", { before = library }))
+  end)
+
+  it("cannot be observed through a table that a script in Lua 5.1 can change", function()
+    assert.matches("cannot be a metatable", value([[
+      local globals = lua51.globals { use = function(_, m) setmetatable({}, m) end }
+      return select(2, lua51.call({ globals = globals, name = "@s" }, "return select(2, pcall(use, {}))"))]],
+      { before = "local lua51 = require 'moonclave.lua51'" }))
+  end)
+
+  it("leaves other assignments as they are, to a metatable too", function()
+    assert.same({ "v", "v", 1, 2, 3, "k" }, value [[
+      local plain, object, class, behind, seen = {}, setmetatable({}, {}), { a = 0 }, {}
+      plain.__mode, object.__mode = "v", "v"
+      setmetatable({}, class)
+      class[1] = 1
+      setmetatable(class, { __newindex = behind })
+      class.a, class.b = 2, 3
+      setmetatable(behind, { __newindex = function(t, _, v) seen = t == behind and v end })
+      class.__mode = "k"
+      return { plain.__mode, object.__mode, class[1], class.a, behind.b, seen }]])
+    assert.matches("chain too long", (failure "local t = {} t.__newindex = t setmetatable(t, t).x = 1"))
+    assert.matches("index a nil value %(local 't'%)", (failure "local t t.x = 1"))
+    assert.matches("index a nil value %(field 'a'%)", (failure "state.a[1] = 1"))
+    assert.matches("index a nil value %(upvalue 't'%)", (failure "local t; (function() t.x = 1 end)()"))
   end)
 end)
 

@@ -162,6 +162,14 @@ describe("an app's policy", function()
     assert.equal("", decided(vm, view_of "01* 02 03"))
   end)
 
+  it("cannot make a table weak", function()
+    local vm = vm_of [[
+      local m = {}
+      setmetatable({}, m)
+      return { evict = function() m.__mode = "v" assert(m.__mode == nil) end }]]
+    assert.equal("", decided(vm, view_of "01* 02 03!"))
+  end)
+
   it("may be spread over modules of the app", function()
     local vm = policyvm.new()
     assert(vm:load(bundle { ["policy.lua"] = [[return { promote = require "rules.promotion" }]],

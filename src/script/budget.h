@@ -44,6 +44,7 @@ struct budget {
     /* Bytes that the VM's owner keeps for the command until it ends; null: none. */
     uint64_t (*kept_bytes)(lua_State *L);
     uint64_t commands; /* that have begun in this VM */
+    uint64_t metatables_of; /* the last of them that has added to the set of metatables.c */
     int64_t steps_left;
     uint64_t charged;   /* steps that were charged since the last tick */
     uint64_t unjudged;  /* steps since memory was judged */

@@ -7,6 +7,7 @@
  * Guards: two instructions go before every assignment to an upvalue or into a table. The first loads the table, or the
  * number of the upvalue, into an extra register. The second, MMBINI, calls the metamethod __mode of numbers with it
  * (frozen.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
+ * An assignment into a table then goes to the value that the call has returned (metatables.h).
  *
  * Length: a call of the same kind goes before every `#`, because Lua's length of a table with holes differs between
  * nodes. If the call returns a length, the instruction is skipped.
@@ -73,7 +74,7 @@ struct function {
 
 struct pass {
     const uint8_t *at;
-    bool guards, lua51;
+    bool lua51;
     int too_long; /* the line of a loop that has no room for guards; 0: none */
 };
 
@@ -310,12 +311,15 @@ static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_
     buffer_append(out, words, sizeof words);
 }
 
-static void write_guard(struct buffer *out, struct instruction write, uint32_t spare)
+/* Returns the instruction that stands for `write` after its guard. */
+static uint32_t write_guard(struct buffer *out, struct instruction write, uint32_t spare)
 {
     uint32_t is_upvalue = op_of(write) == SETUPVAL;
     uint32_t load = is_upvalue ? LOADI | (uint32_t)(LOADI_ZERO + b_of(write) + 1) << 15
                                : (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
     write_call(out, load, spare, METHOD_MODE, is_upvalue);
+    if (is_upvalue) return write.word;
+    return (write.word & ~0x7fffu) | spare << 7 | (uint32_t)(op_of(write) == SETTABUP ? SETFIELD : op_of(write));
 }
 
 /* ---- charges ---- */
@@ -403,7 +407,7 @@ static void write_instruction(const struct pass *pass, const struct function *f,
                               struct buffer *out)
 {
     write_charge(f, pc, out);
-    if (f->code[pc].guarded) write_guard(out, f->code[pc], (uint32_t)f->registers);
+    if (f->code[pc].guarded) word = write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (pass->lua51)
         write_51(f, pc, word, out);
     else if (op_of(f->code[pc]) == LEN)
@@ -498,7 +502,7 @@ static uint8_t change_function(struct pass *pass, struct buffer *out)
     repair(&f);
     add_detours(&f);
     find_targets(&f);
-    if (pass->guards) find_guarded(&f);
+    if (!pass->lua51) find_guarded(&f);
     place_code(pass, &f);
     if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);
@@ -562,10 +566,7 @@ int bytecode_load(lua_State *L, struct slice text, const char *name)
     int status = load(L, text, name, "t");
     if (status != LUA_OK) return status;
     struct buffer changed = {0};
-    lua_pushinteger(L, 0);
-    bool guards = luaL_getmetafield(L, -1, "__mode") != LUA_TNIL;
-    lua_pop(L, 1 + guards);
-    if (!change(L, (struct pass){.guards = guards}, name, &changed)) return LUA_ERRSYNTAX;
+    if (!change(L, (struct pass){0}, name, &changed)) return LUA_ERRSYNTAX;
     status = bytecode_undump(L, buffer_slice(&changed), name);
     buffer_deinit(&changed);
     return status;
@@ -605,8 +606,9 @@ int bytecode_find_write(lua_State *L, int *upvalue)
     int line = 0;
     for (int pc = 0; pc < f.count && line == 0; pc++) {
         int op = op_of(f.code[pc]), top = lua_gettop(L);
-        if (op != SETUPVAL && op != SETTABUP) continue;
-        *upvalue = 1 + (op == SETUPVAL ? b_of(f.code[pc]) : a_of(f.code[pc]));
+        bool is_guard = op_of(f.code[pc + 1]) == MMBINI && c_of(f.code[pc + 1]) == (int)METHOD_MODE;
+        if (op != SETUPVAL && !(op == GETUPVAL && is_guard)) continue;
+        *upvalue = 1 + b_of(f.code[pc]);
         lua_getupvalue(L, top, *upvalue);
         if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1))) line = f.code[pc].line;
         lua_settop(L, top);

@@ -6,7 +6,7 @@
 
 #include <lua.h>
 
-/* As luaL_loadbufferx for text, in a VM that has a budget. After frozen_open the code gets guards. */
+/* As luaL_loadbufferx for text, in a VM that has a budget. The code needs frozen_open for its guards. */
 int bytecode_load(lua_State *L, struct slice text, const char *name);
 int bytecode_undump(lua_State *L, struct slice dump, const char *name); /* the same for a dump that was changed here */
 /* The first line where the function on top assigns to an upvalue, or to a field of a plain table in one; 0: none. */
@@ -27,13 +27,15 @@ enum bytecode_event {
 /* Appends the dump of a text from lua51_source.c; false: its syntax error. L needs no budget, and must not fail. */
 bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out);
 
-void frozen_open(lua_State *L); /* before the app loads */
+void frozen_open(lua_State *L); /* before the app or the policy loads */
 /* Freezes all that the app can reach. `module` is what fsm.lua returned. Raises if a command or query writes to it. */
 void frozen_close(lua_State *L, int module);
 bool frozen_is_closed(lua_State *L);
 bool frozen_has(lua_State *L, const void *address); /* of a table or an upvalue */
 void frozen_check_raw(lua_State *L, int at); /* raises if the value is a frozen table */
-void frozen_check(lua_State *L, int at);     /* the same for an assignment, which follows __newindex */
+/* The same for an assignment, which follows __newindex. true: the assignment may change a metatable. */
+bool frozen_check(lua_State *L, int at);
+#define NEWINDEX_CHAIN_MAX 2000 /* Lua follows no more __newindex */
 /* The position of the running iterator, which must be its third upvalue. Raises if the iterator is frozen. */
 lua_Integer frozen_position(lua_State *L);
 

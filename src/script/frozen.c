@@ -6,13 +6,13 @@
 #include "script/fsm_internal.h"
 
 #include "script/bytecode.h"
+#include "script/metatables.h"
 
 #include <lauxlib.h>
 
-#define POSITION  3
-#define CHAIN_MAX 2000 /* Lua follows no more __newindex */
-#define INSTEAD   "a restart would lose the change. Keep the value in `state`, or in a local of the command"
-#define VARIABLE  "'%s' is outside the state and cannot be changed after loading: " INSTEAD
+#define POSITION 3
+#define INSTEAD  "a restart would lose the change. Keep the value in `state`, or in a local of the command"
+#define VARIABLE "'%s' is outside the state and cannot be changed after loading: " INSTEAD
 
 /* ---- refusing ---- */
 
@@ -38,10 +38,12 @@ void frozen_check_raw(lua_State *L, int at)
 }
 
 /* An empty table with a __newindex is never changed itself. */
-void frozen_check(lua_State *L, int at)
+bool frozen_check(lua_State *L, int at)
 {
     int top = lua_gettop(L);
-    for (int i = 0; i <= CHAIN_MAX && lua_istable(L, at); i++) {
+    bool meets_metatable = false;
+    for (int i = 0; i <= NEWINDEX_CHAIN_MAX && lua_istable(L, at); i++) {
+        meets_metatable = meets_metatable || metatables_has(L, at);
         if (luaL_getmetafield(L, at, "__newindex") == LUA_TNIL) {
             frozen_check_raw(L, at);
             break;
@@ -54,6 +56,7 @@ void frozen_check(lua_State *L, int at)
         budget_charge(L, 1);
     }
     lua_settop(L, top);
+    return meets_metatable;
 }
 
 lua_Integer frozen_position(lua_State *L)
@@ -64,12 +67,13 @@ lua_Integer frozen_position(lua_State *L)
     return position;
 }
 
-/* (0, the value that is assigned into) or (1, the number of the caller's upvalue) */
+/* (0, the value that is assigned into): returns the value that gets the assignment.
+ * (1, the number of the caller's upvalue) */
 static int guard(lua_State *L)
 {
     int type = lua_type(L, 2);
-    if (type == LUA_TTABLE) frozen_check(L, 2);
-    if (type != LUA_TNUMBER || lua_tointeger(L, 1) == 0) return 0;
+    if (type == LUA_TTABLE && frozen_check(L, 2)) metatables_push_checker(L, 2);
+    if (type != LUA_TNUMBER || lua_tointeger(L, 1) == 0) return 1;
     lua_Debug caller;
     int upvalue = (int)lua_tointeger(L, 2);
     lua_getstack(L, 1, &caller);

@@ -22,6 +22,7 @@
  *   strings.c        the string library; pattern.c its matcher
  *   bytecode.c       repairs and guards in compiled code
  *   frozen.c         no changes to what the app made while it loaded
+ *   metatables.c     setmetatable, and later changes to a metatable
  *   budget.c         steps, memory and stack
  *   census.c         what a command holds, counted by its values
  *   lua51*.c         scripts of clients, in Lua 5.1

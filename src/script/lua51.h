@@ -72,6 +72,7 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared);
 /* ---- lua51_tables.c: `at` is an absolute index ---- */
 void lua51_tables_open(lua_State *L);
 int lua51_event(lua_State *L); /* what compiled code calls: enum bytecode_event */
+bool lua51_is_table(lua_State *L, int at); /* Is it a table that a script can change? */
 void lua51_new_table(lua_State *L, int elements, int fields);
 void lua51_put(lua_State *L, int at);         /* as lua_rawset, for a script's table; raises for a view */
 void lua51_will_change(lua_State *L, int at); /* before lua_rawseti; raises for a view */

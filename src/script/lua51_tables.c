@@ -77,6 +77,14 @@ static void push_own(lua_State *L, int at)
     lua_setmetatable(L, at);
 }
 
+bool lua51_is_table(lua_State *L, int at)
+{
+    if (luaL_getmetafield(L, at, "__newindex") == LUA_TNIL) return false;
+    bool is_private = lua_tocfunction(L, -1) == assign;
+    lua_pop(L, 1);
+    return is_private;
+}
+
 void lua51_new_table(lua_State *L, int elements, int fields)
 {
     lua_createtable(L, elements, fields);

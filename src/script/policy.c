@@ -6,6 +6,7 @@
 
 #include "base/memory.h"
 #include "script/bundle.h"
+#include "script/bytecode.h"
 #include "script/fsm_internal.h" /* the language: sandbox_*, budget */
 #include "script/library.h"
 #include "script/numbers.h"
@@ -79,6 +80,7 @@ static int open_vm(lua_State *L)
     struct policy_vm *vm = policy_vm_of(L);
     budget_open(L);
     sandbox_open_length(L);
+    frozen_open(L); /* A policy is never frozen, but the guards also check its metatables. */
     library_open_pure(L, true);
     if (luaL_dostring(L, "dofile, loadfile, collectgarbage, print, warn = nil "
                          "math.random, math.randomseed, string.dump = nil") != LUA_OK) return lua_error(L);

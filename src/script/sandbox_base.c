@@ -8,6 +8,7 @@
 #include "script/census.h"
 #include "script/library.h"
 #include "script/lua51.h"
+#include "script/metatables.h"
 #include "script/values.h"
 #include "state/readers.h"
 
@@ -284,7 +285,7 @@ static int base_rawset(lua_State *L)
         lua_settable(L, 1);
     } else {
         frozen_check_raw(L, 1);
-        lua_rawset(L, 1);
+        metatables_rawset(L, 1);
     }
     lua_settop(L, 1);
     return 1;
@@ -308,40 +309,6 @@ static int base_getmetatable(lua_State *L)
         lua_pushnil(L);
     else
         luaL_getmetafield(L, 1, "__metatable");
-    return 1;
-}
-
-/* Storing a table in the state empties it (fsm_adopt), and its metamethods would silently vanish. The mark makes the
- * state refuse it. */
-static void mark_metatable(lua_State *L, int at)
-{
-    if (frozen_has(L, lua_topointer(L, at))) return;
-    if (!lua_getmetatable(L, at) || value_has_own_mark(L, at)) value_set_mark(L, at, VALUE_METATABLE);
-}
-
-/* Makes all tables strong: a weak table would show when memory is collected. */
-static int base_setmetatable(lua_State *L)
-{
-    if (fsm_is_handle(L, 1)) return luaL_error(L, "a table of the state has no metatable: give one to copy(t)");
-    if (fsm_is_handle(L, 2)) return luaL_error(L, "a table of the state cannot be a metatable: use copy(t)");
-    luaL_checktype(L, 1, LUA_TTABLE);
-    if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
-    if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL)
-        return luaL_error(L, "cannot change a protected metatable");
-    frozen_check_raw(L, 1);
-    lua_settop(L, 2);
-    if (lua_istable(L, 2)) {
-        lua_pushliteral(L, "__gc");
-        if (lua_rawget(L, 2) != LUA_TNIL)
-            return luaL_error(L, "__gc is not available in a state machine: when memory is collected differs between "
-                                 "nodes");
-        lua_pushliteral(L, "__mode");
-        lua_pushnil(L);
-        lua_rawset(L, 2);
-        mark_metatable(L, 2);
-        lua_settop(L, 2);
-    }
-    lua_setmetatable(L, 1);
     return 1;
 }
 
@@ -517,7 +484,7 @@ void sandbox_base_functions(lua_State *L)
     static const luaL_Reg functions[] = {
         {"pairs", base_pairs}, {"next", sandbox_next}, {"type", base_type}, {"pcall", base_pcall},
         {"xpcall", base_xpcall}, {"tostring", sandbox_tostring}, {"load", base_load}, {"log", base_log},
-        {"getmetatable", base_getmetatable}, {"setmetatable", base_setmetatable}, {"require", base_require},
+        {"getmetatable", base_getmetatable}, {"setmetatable", metatables_set}, {"require", base_require},
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);

@@ -117,19 +117,12 @@ end
 
 function M:assign(target, value)
   if target.variable then self:set(target.variable, value, target.line) end
-  if not target.base then return end
-  if target.key then self:field(target.key, target.line, value) end
-  local base = value_of(target.base)
-  if target.key == "__mode" and (base.is_metatable or called(base) == "getmetatable") then
-    self.find(target.line, "release", "a __mode that is set after setmetatable makes the table weak, and nodes " ..
-      "collect memory at different times: leave it out")
-  end
+  if target.base and target.key then self:field(target.key, target.line, value) end
 end
 
 function M:call(node)
   local name, first, scope = called(node), node.arguments[1], reader.scope(self.listener)
   if name == "error" or name == "assert" then scope.raises = scope.raises or node.line end
-  if name == "setmetatable" then value_of(node.arguments[2]).is_metatable = true end
   if first then self:test(first) end -- assert(ok), or the app's own function of that kind
   local pattern = (node.method == "find" or node.method == "match") and first and first.value or ""
   if (pattern:find "attempt to" or pattern:find "bad argument") and self:has_text(node.target) then
