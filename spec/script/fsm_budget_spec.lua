@@ -81,6 +81,25 @@ describe("steps", function()
     end
   end)
 
+  it("count work that fails", function()
+    for _, case in ipairs {
+      { "t.me = t", "copy(t)" },
+      { "t.me = t", "state.t = t" },
+      { "t[0] = log", "state.t = t" },
+      { "t[0] = log", "ctx.after(1, 'run', t)" },
+      { "state.t = t t.me = t", "copy(t)" },
+      { "state.t = t", "state.u = { t, log }" },
+      { "t = {} for _ = 1, 12 do t = { t, t } end", "state.t = { t, log }" },
+      { "t[log] = 1", "pairs(t)" },
+      { "t[log] = 1", "next(t)" },
+    } do
+      local body = "local t = {} for i = 1, 2000 do t[i] = i end %s " ..
+        "for _ = 1, %d do assert(not pcall(function() %s end)) end state.t = nil"
+      assert.matches(steps, spent(body:format(case[1], 300, case[2])), case[2])
+      assert.equal("ok", (support.run(body:format(case[1], 1, case[2]), { settings = small })), case[2])
+    end
+  end)
+
   it("are renewed for every command", function()
     local machine = support.machine(support.app "for i = 1, 200000 do end", { settings = small })
     for i = 1, 20 do assert.equal("ok", (machine:apply({ index = i }, "run"))) end

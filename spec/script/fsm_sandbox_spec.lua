@@ -255,6 +255,19 @@ local LATE_ASSIGNMENTS = {
   "moonclave.object(m).__NAME = v",
 }
 
+describe("a __call", function()
+  it("must be a function, so that no call goes round in circles", function()
+    local refused = "^[^\n]*:%d+: a __call must be a function"
+    assert.matches(refused, (failure "local t = {} setmetatable(t, { __call = t })"))
+    for _, way in ipairs(LATE_ASSIGNMENTS) do
+      local body = "local m = {} local t = setmetatable({}, m) local v = %s " .. way:gsub("NAME", "call") .. " %s"
+      assert.matches(refused, (failure(body:format("t", ""))), way)
+      assert.equal(7, value(body:format("function() return 7 end", "return t()")), way)
+    end
+    assert.equal(1, value "local counts = {} counts.__call = 1 return counts.__call")
+  end)
+end)
+
 describe("collection", function()
   it("cannot be observed", function()
     assert.matches("__gc is not available", (failure "setmetatable({}, { __gc = function() end })"))

@@ -257,6 +257,11 @@ describe("the limit of steps gives one verdict", function()
       for i = 1, 50 do t["k" .. i] = { 1, 2, 3 } end
       t.self = t
       pcall(copy, t)]] },
+    { "an assignment and a `next` that fail", [[
+      local t = { [log] = 1 }
+      for i = 1, 300 do t["k" .. i] = { 1, 2, 3 } end
+      pcall(function() state.t = t end)
+      pcall(next, t)]] },
     { "a script in Lua 5.1, cached or not", [[script("for i = 1, 100 do end return '" .. ("c"):rep(900) .. "'")]] },
   } do
     it("for " .. case[1], function() sweep_steps(case[2] .. " linger()") end)

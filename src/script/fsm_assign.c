@@ -18,7 +18,6 @@
 #include <lauxlib.h>
 #include <stdlib.h>
 
-#define ITEM_STEPS  8 /* for each element, in addition to its bytes */
 #define STACK_SLOTS 8 /* for each level of tables; fsm_adopt relies on them too */
 
 struct builder {
@@ -32,7 +31,7 @@ struct builder {
 /* Counts the work: a table that contains the same table many times is small in Lua and large in the tree. */
 static bool spend(struct builder *builder, size_t bytes)
 {
-    builder->steps += ITEM_STEPS + bytes / BYTES_PER_STEP;
+    builder->steps += FSM_ITEM_STEPS + bytes / BYTES_PER_STEP;
     return builder->steps <= builder->steps_max;
 }
 
@@ -124,6 +123,7 @@ static _Noreturn void explain(lua_State *L, int at, unsigned depth)
         .bytes_max = fsm->budget.block_max,
         .accepts = value_is_storable,
     };
+    fsm_charge_refused(L, at);
     buffer_clear(&fsm->scratch);
     value_encode_with(L, at, &fsm->scratch, &rules);
     struct builder builder = {.L = L, .steps_max = UINT64_MAX, .bytes_max = fsm_growth_max(fsm)};

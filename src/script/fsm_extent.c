@@ -1,6 +1,7 @@
 /*
  * The size of a value before it is made in Lua. No tick falls within a C function, so the two that can make a value of
- * any size out of little are judged before they begin: unpacking the arguments, and copy(t).
+ * any size out of little are judged before they begin: unpacking the arguments, and copy(t). Also the price of
+ * a value that is refused.
  */
 #include "script/fsm_internal.h"
 
@@ -28,6 +29,88 @@ void fsm_check_unpacked(lua_State *L, struct slice bytes)
     }
 }
 
+/* ---- refused values ---- */
+
+struct survey {
+    lua_State *L;
+    uint64_t steps, steps_max;
+    const void *path[VALUE_DEPTH_MAX]; /* the tables around the present one */
+    bool has_cycle;
+};
+
+static void survey_value(struct survey *survey, int at, int depth);
+
+static void survey_stored(struct survey *survey, const struct state_table *table)
+{
+    if (state_reading) state_read_deep(table);
+    survey->steps += state_weight_deep(table) / BYTES_PER_STEP;
+}
+
+/* A link is followed through the handle of its target. */
+static void survey_handle(struct survey *survey, int at, int depth)
+{
+    lua_State *L = survey->L;
+    const struct state_table *table = fsm_check_table(L, at);
+    if (!fsm_check_handle(L, at)->has_links) {
+        survey_stored(survey, table);
+        return;
+    }
+    survey->steps += state_weight(table) / BYTES_PER_STEP;
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    state_scan(&cursor, table, NULL);
+    while (survey->steps <= survey->steps_max && state_scan_next(&cursor, &key, &value)) {
+        survey->steps += FSM_ITEM_STEPS;
+        if (value.type != STATE_TABLE) continue;
+        if (!fsm_handle_of(fsm_of(L), value.table)) {
+            survey_stored(survey, value.table);
+            continue;
+        }
+        fsm_push_table(fsm_of(L), value.table);
+        survey_value(survey, lua_gettop(L), depth + 1);
+        lua_pop(L, 1);
+    }
+}
+
+static void survey_table(struct survey *survey, int at, int depth)
+{
+    lua_State *L = survey->L;
+    int top = lua_gettop(L);
+    for (lua_pushnil(L); survey->steps <= survey->steps_max && lua_next(L, at); lua_pop(L, 1)) {
+        survey->steps += FSM_ITEM_STEPS + (lua_type(L, -2) == LUA_TSTRING ? lua_rawlen(L, -2) / BYTES_PER_STEP : 0);
+        survey_value(survey, top + 2, depth + 1);
+    }
+    lua_settop(L, top);
+}
+
+static void survey_value(struct survey *survey, int at, int depth)
+{
+    lua_State *L = survey->L;
+    if (lua_type(L, at) == LUA_TSTRING) survey->steps += lua_rawlen(L, at) / BYTES_PER_STEP;
+    if (depth == VALUE_DEPTH_MAX || !(lua_istable(L, at) || fsm_is_handle(L, at))) return;
+    survey->path[depth] = lua_topointer(L, at);
+    for (int i = 0; i < depth; i++) {
+        if (survey->path[i] != survey->path[depth]) continue;
+        survey->has_cycle = true;
+        return;
+    }
+    luaL_checkstack(L, 8, "in a nested table");
+    (fsm_is_handle(L, at) ? survey_handle : survey_table)(survey, at, depth);
+}
+
+/* A walk that fails stops at a place that differs between nodes. So the price is that of the whole value, which is a
+ * sum and does not depend on the order. A walk may go round a cycle once for each level. */
+void fsm_charge_refused(lua_State *L, int at)
+{
+    struct budget *budget = budget_of(L);
+    struct survey survey = {.L = L, .steps_max = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0};
+    survey_value(&survey, at, 0);
+    if (budget_take(budget, survey.steps * (survey.has_cycle ? VALUE_DEPTH_MAX : 1))) return;
+    budget_take(budget, survey.steps_max);
+    budget_interrupt(budget);
+}
+
 /* ---- copies ---- */
 
 struct extent {
@@ -36,7 +119,7 @@ struct extent {
 };
 
 /* `known` is the stack index of a table with the extents of the tables that were met, because one table may stand in
- * very many places. It is nil until there is a table within another. */
+ * very many places. It is nil until there is a table within another. The whole value is just below it. */
 static struct extent measure(lua_State *L, int at, int known, int depth);
 
 static void add(struct extent *extent, struct extent inner, bool has_integer_key)
@@ -103,6 +186,7 @@ static struct extent measure(lua_State *L, int at, int known, int depth)
         extent = (fsm_is_handle(L, at) ? measure_handle : measure_table)(L, at, known, depth);
     if (depth == VALUE_DEPTH_MAX || depth + extent.height > VALUE_DEPTH_MAX) {
         lua_settop(L, known); /* a census in the error's handler counts these slots */
+        fsm_charge_refused(L, known - 1);
         luaL_error(L, "copy: the table is nested too deep, or within itself");
     }
     if (depth > 0) {
@@ -113,11 +197,12 @@ static struct extent measure(lua_State *L, int at, int known, int depth)
 }
 
 /* A copy walks Lua's tables in an order that differs between nodes, and charges as it goes. If it could fail halfway,
- * nodes would have charged different steps. So this walk finds every error first, and charges nothing. */
+ * nodes would have charged different steps. So this walk finds every error first, and charges only if it does. */
 void fsm_check_copy(lua_State *L, int at)
 {
-    at = lua_absindex(L, at);
+    lua_pushvalue(L, at);
     lua_pushnil(L);
-    if (measure(L, at, lua_gettop(L), 0).bytes > budget_of(L)->memory_max) budget_end(L, BUDGET_MEMORY);
-    lua_pop(L, 1);
+    int known = lua_gettop(L);
+    if (measure(L, known - 1, known, 0).bytes > budget_of(L)->memory_max) budget_end(L, BUDGET_MEMORY);
+    lua_pop(L, 2);
 }

@@ -233,6 +233,10 @@ struct state_table *fsm_build(lua_State *L, int at, unsigned depth);
 /* ---- fsm_extent.c: each ends the command if the value would take more than its memory limit ---- */
 void fsm_check_unpacked(lua_State *L, struct slice bytes); /* of one msgpack value */
 void fsm_check_copy(lua_State *L, int at); /* of a copy of the value; also raises if that is nested too deep */
+#define FSM_ITEM_STEPS 8 /* for each element of a value that is stored or refused, in addition to its bytes */
+/* Charges for the walks over a value that is refused; `at` is an absolute index. If too few steps are left, the caller
+ * can still raise its own error, but a script that catches the error ends at its next instruction. */
+void fsm_charge_refused(lua_State *L, int at);
 
 /* ---- fsm_timers.c ---- */
 enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID };

@@ -87,6 +87,26 @@ static struct fsm *check_changing(lua_State *L)
     return fsm_of(L);
 }
 
+/* (value, buffer) */
+static int encode_protected(lua_State *L)
+{
+    fsm_encode_plain(L, 1, lua_touserdata(L, 2));
+    return 0;
+}
+
+/* As fsm_encode_plain, but a failure is charged, because the script can catch it. */
+static void encode_arguments(lua_State *L, int at, struct buffer *out)
+{
+    lua_pushcfunction(L, encode_protected);
+    lua_pushvalue(L, at);
+    lua_pushlightuserdata(L, out);
+    int status = lua_pcall(L, 2, 0, 0);
+    budget_rethrow(L, status);
+    if (status == LUA_OK) return;
+    fsm_charge_refused(L, at);
+    fsm_raise(L, lua_tostring(L, -1));
+}
+
 /* Stack: 2 the command's name, 3 its argument. A timer that is set by a timer waits for a later millisecond, so that
  * every entry comes to an end. */
 static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
@@ -105,7 +125,7 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     buffer_append(timer, head, sizeof head);
     mp_write_array(timer, 2);
     mp_write_string(timer, value_text(L, 2));
-    fsm_encode_plain(L, 3, timer);
+    encode_arguments(L, 3, timer);
 
     uint64_t before = state_written(fsm->state), earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
     timers_prepare(fsm);

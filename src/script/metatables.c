@@ -4,6 +4,8 @@
 #include "script/bytecode.h"
 #include "script/lua51.h"
 
+#define NO_CALL "a __call must be a function: write `function(...) return other(...) end`"
+
 static const char set_key;    /* The registry has the set of metatables under the address of this variable. */
 static const char target_key; /* A checker has its table under the address of this variable. */
 
@@ -74,6 +76,8 @@ static void admit(lua_State *L, int at)
     if (lua51_is_table(L, at)) luaL_error(L, "a table of a script in Lua 5.1 cannot be a metatable: use copy(t)");
     if (raw_type(L, at, "__gc") != LUA_TNIL)
         luaL_error(L, "__gc is not available in a state machine: when memory is collected differs between nodes");
+    int call = raw_type(L, at, "__call");
+    if (call != LUA_TNIL && call != LUA_TFUNCTION) luaL_error(L, NO_CALL);
     lua_pushliteral(L, "__mode");
     lua_pushnil(L);
     lua_rawset(L, at);
@@ -108,6 +112,8 @@ static bool is_name(lua_State *L, int at, const char *name)
 
 void metatables_rawset(lua_State *L, int at)
 {
+    bool is_bad_call = is_name(L, -2, "__call") && !lua_isnil(L, -1) && !lua_isfunction(L, -1);
+    if (is_bad_call && metatables_has(L, at)) fsm_raise(L, NO_CALL);
     if (is_name(L, -2, "__mode") && metatables_has(L, at))
         lua_pop(L, 2);
     else

@@ -33,7 +33,18 @@ struct sort_key {
     };
 };
 
-static void to_sort_key(lua_State *L, int at, struct sort_key *key)
+/* The walk of the table at `table` has stopped at a place that differs between nodes, so all keys are charged. */
+static void refuse_key(lua_State *L, int table)
+{
+    uint64_t count = 0;
+    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) count++;
+    budget_charge(L, 4 * count);
+    luaL_error(L, "the keys of this table have no order that is the same on every node: "
+                  "only numbers, strings and booleans have one");
+}
+
+/* false: the value has no order. */
+static bool to_sort_key(lua_State *L, int at, struct sort_key *key)
 {
     switch (lua_type(L, at)) {
     case LUA_TNUMBER:
@@ -51,9 +62,9 @@ static void to_sort_key(lua_State *L, int at, struct sort_key *key)
         key->boolean = lua_toboolean(L, at);
         break;
     default:
-        luaL_error(L, "the keys of this table have no order that is the same on every node: "
-                      "only numbers, strings and booleans have one");
+        return false;
     }
+    return true;
 }
 
 /* Compares numbers as floats first: a float key is never equal to an integer key, but an integer may round to it. */
@@ -86,7 +97,7 @@ static bool list_keys(lua_State *L, int at, lua_Integer *count)
     lua_pushnil(L);
     while (lua_next(L, at)) {
         lua_pop(L, 1);
-        to_sort_key(L, -1, &key);
+        if (!to_sort_key(L, -1, &key)) refuse_key(L, at);
         if (*count > 0 && compare_keys(&last, &key) > 0) sorted = false;
         last = key;
         uint64_t place = key.kind == SORT_NUMBER && key.integer > 0 ? (uint64_t)key.integer : UINT64_MAX;
@@ -179,12 +190,12 @@ int sandbox_next(lua_State *L)
     struct sort_key least = {.kind = SORT_NUMBER}, key = least, last = least;
     bool has_last = !lua_isnil(L, 2), found = false;
     uint64_t count = 0;
-    if (has_last) to_sort_key(L, 2, &last);
+    if (has_last && !to_sort_key(L, 2, &last)) refuse_key(L, 1);
     lua_pushnil(L); /* at 3: the least key so far */
     lua_pushnil(L);
     for (; lua_next(L, 1); count++) {
         lua_pop(L, 1);
-        to_sort_key(L, -1, &key);
+        if (!to_sort_key(L, -1, &key)) refuse_key(L, 1);
         if (has_last && compare_keys(&key, &last) <= 0) continue;
         if (found && compare_keys(&key, &least) > 0) continue;
         found = true;
