@@ -426,7 +426,7 @@ void sim_on_phase(struct sim *sim, struct sim_event *event)
             agreement_check_end(sim);
             sim->over = true;
         } else if (late && is_blocked(sim)) {
-            COVER(sim, runs_blocked);
+            COVER(sim, store_runs_blocked);
             sim->over = true;
         } else if (late && goes_on(sim)) {
             sim->phase_deadline_us += patience_us(sim) / 2;

@@ -204,7 +204,7 @@ struct sim_options {
     X(store_checkpoints) X(store_power_cuts) \
     X(store_rots_refused) X(store_rots_harmless) X(store_rots_untold) \
     X(store_rots_dropped) /* a node goes on without its last batch */ X(store_tears_dropped) \
-    X(runs_blocked) /* by a dropped batch, while a voter is lost for good */ \
+    X(store_runs_blocked) /* by a dropped batch, while a voter is lost for good */ \
     /* of the fsm VM only */ \
     X(fsm_exhausted) \
     /* of runs with restores only */ \
