@@ -322,7 +322,7 @@ struct host_drift {
     uint64_t audits, found, repairs; /* since the start */
 };
 const struct host_drift *host_drift(const struct host *host);
-#define HOST_UNDONE_TEXT_MAX 160
+#define HOST_UNDONE_TEXT_MAX 256
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]); /* "answered 'put' ..." */
 const char *host_standing_name(enum host_standing standing);
 bool host_member_drifted(const struct host *host, const char *id); /* another member says so of itself */
