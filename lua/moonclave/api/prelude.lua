@@ -5,6 +5,14 @@ setmetatable(parked, { __mode = "k" })
 
 os.exit, os.setlocale = nil, nil -- they would affect all handlers
 
+-- Lua seeds math.random with the second and an address. Where addresses are not randomized, workers that start
+-- together would draw the same numbers.
+do
+  local entropy <close> = assert(io.open("/dev/urandom", "rb"))
+  local first, second = string.unpack("i8i8", entropy:read(16))
+  math.randomseed(first, second)
+end
+
 -- Lets the script's own coroutines wait for the cluster: resume and wrap pass the host's wait outwards, and the reply
 -- back inwards. So a generator can send a query.
 local resume, yield, create = coroutine.resume, coroutine.yield, coroutine.create
