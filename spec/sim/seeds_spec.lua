@@ -29,6 +29,7 @@ describe("simulated clusters", function()
     for name, met in pairs(sums) do
       local state = name:match "^state%.(.*)$"
       local elsewhere = name:find "^coverage%.store_" or name:find "^coverage%.fsm_" -- disk_spec.lua
+        or name:find "^state%.fault blackout," -- disk_spec.lua
         or name:find "^coverage%.poison_" -- below
         or name:find "^coverage%.restores_" -- restores_spec.lua
         or name:find "^coverage%.copies_" -- copies_spec.lua
