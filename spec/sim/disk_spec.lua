@@ -31,6 +31,7 @@ describe("clusters on the real store", function()
       "store_tears_dropped", "refusals", "disk_errors", "lost_writes", "rots", "rots_read", "lost_tails", "wrecks" } do
       assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
     end
+    assert.is_true(sums["state.fault blackout, someone leads"] > 0, "no blackout was played")
   end)
 
   it("replay to the byte: every call of the disk is part of the trace", function()
