@@ -58,15 +58,15 @@ endif
 endif
 
 # ---- sources and products ----
-CORE_DIRS    := base raft state wire store http resp secure script $(addprefix host/,turn replica members front) sim
-PROGRAM_DIRS := net node lua cli
-CORE_SRC     := $(foreach d,$(CORE_DIRS),$(wildcard $(SOURCE)/$(d)/*.c))
-PROGRAM_SRC  := $(CORE_SRC) $(foreach d,$(PROGRAM_DIRS),$(wildcard $(SOURCE)/$(d)/*.c)) $(SOURCE)/main.c
+CORE_DIRS    := base raft state protocol store secure script host sim
+PROGRAM_DIRS := net node server worker bindings cli
+CORE_SRC     := $(sort $(shell find $(CORE_DIRS:%=$(SOURCE)/%) -name '*.c'))
+PROGRAM_SRC  := $(CORE_SRC) $(sort $(shell find $(PROGRAM_DIRS:%=$(SOURCE)/%) -name '*.c')) $(SOURCE)/main.c
 CORE_OBJ     := $(CORE_SRC:$(SOURCE)/%.c=$(BUILD)/%.o)
 PROGRAM_OBJ  := $(PROGRAM_SRC:$(SOURCE)/%.c=$(BUILD)/%.o)
 ARCHIVE      := $(BUILD)/libmoonclave.a
 # C modules that Lua programs require: each is a file of its own, and linked into the program.
-MODULES      := $(patsubst src/lua/%.c,$(BUILD)/lua/moonclave/%.so,$(wildcard src/lua/*.c))
+MODULES      := $(patsubst src/bindings/%.c,$(BUILD)/lua/moonclave/%.so,$(wildcard src/bindings/*.c))
 # ... and that only specs require. Their simulator has a workload of its own.
 NATIVES      := $(patsubst spec/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard spec/native/*.c)) $(BUILD)/spec/moonclave/simcore.so
 OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c))
@@ -91,13 +91,13 @@ $(BUILD)/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 
 # The same for a system without any package: all libraries are linked in, from the .a files of Debian's -dev packages.
 # It cannot load modules in C. ld warns about getaddrinfo (DNS and /etc/hosts work; other name services need glibc's
-# files) and about dlopen and getpwuid_r, which are not called. src/script/numbers_bind.c explains --wrap and nodelete.
+# files) and about dlopen and getpwuid_r, which are not called. src/script/sandbox/numbers_bind.c explains --wrap and nodelete.
 static: $(BUILD)/static/moonclave
-$(BUILD)/static/moonclave: $(filter-out %/node/fetch.o,$(PROGRAM_OBJ)) $(BUILD)/static/fetch.o $(BUILD)/embedded.o
+$(BUILD)/static/moonclave: $(filter-out %/worker/http_client.o,$(PROGRAM_OBJ)) $(BUILD)/static/http_client.o $(BUILD)/embedded.o
 	$(CC) $(LDFLAGS) -static -s -Wl,--wrap=pow,--wrap=snprintf,--wrap=__snprintf_chk,-u,pow -o $@ $^ $(STATIC_LIBS)
 
 # The static program has no HTTP client: Debian's libcurl.a needs Kerberos, of which Debian has no .a file.
-$(BUILD)/static/fetch.o: $(SOURCE)/node/fetch.c
+$(BUILD)/static/http_client.o: $(SOURCE)/worker/http_client.c
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -DMOONCLAVE_WITHOUT_CURL -MMD -MP -c -o $@ $<
 
@@ -121,7 +121,7 @@ $(BUILD)/embedded.o: $(BUILD)/embedded.s
 	$(CC) -c -o $@ $<
 
 # The modules find Lua in the interpreter that loads them: they are never linked with liblua.
-$(BUILD)/lua/moonclave/%.so: $(BUILD)/lua/%.o $(ARCHIVE)
+$(BUILD)/lua/moonclave/%.so: $(BUILD)/bindings/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
@@ -129,12 +129,12 @@ $(BUILD)/spec/native/%.so: $(BUILD)/native/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
-$(BUILD)/spec/moonclave/simcore.so: $(BUILD)/lua/simcore.o $(OWN_OBJ) $(ARCHIVE)
+$(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(OWN_OBJ) $(ARCHIVE)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
 # The node's threads, for their spec: all of the node that a module may know.
-$(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,allowance.o disk.o files.o history.o)
+$(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
 
 # The fuzz targets, around a whole node (spec/fuzz/README.md).
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum
@@ -157,7 +157,7 @@ $(BUILD)/native/%.o: spec/native/%.c
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -Ispec -MMD -MP -c -o $@ $<
 
--include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/fetch.d $(OWN_OBJ:.o=.d) $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
+-include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/http_client.d $(OWN_OBJ:.o=.d) $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
 
 clean:
 	rm -rf $(BUILD)

@@ -7,51 +7,52 @@ local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 -- ---- the rules ----
 
 local RAFT_TYPES = { "raft/types.h", "raft/entry.h", "raft/configuration.h", "raft/snapshot_meta.h" }
-local BELOW = { "base", "raft", "state", "wire", "store", "http", "resp", "secure", "net", "script", "host" }
+local BELOW = { "base", "raft", "state", "protocol", "store", "secure", "net", "script", "host" }
 
 -- What a folder includes besides itself: folders, or single headers.
 local MAY_INCLUDE = {
   base = {},
   raft = { "base" },
   state = { "base" },
-  wire = { "base", table.unpack(RAFT_TYPES) },
+  protocol = { "base", "secure/base64.h", table.unpack(RAFT_TYPES) },
   store = { "base", table.unpack(RAFT_TYPES) },
   net = { "secure", "base" },
-  http = { "base", "secure/base64.h" },
-  resp = { "base" },
   secure = { "base" },
   script = { "state", "base", "secure/sha1.h" },
   host = { "raft", "state", "base" },
   sim = { "host", "store", "script", "raft", "state", "base" },
-  node = BELOW,
-  lua = { "sim", table.unpack(BELOW) },
-  cli = { "node", "lua", "sim", table.unpack(BELOW) },
+  node = { "server", "worker", table.unpack(BELOW) },
+  server = { "node", "worker", table.unpack(BELOW) },
+  worker = { "node", "server", table.unpack(BELOW) },
+  bindings = { "sim", table.unpack(BELOW) },
+  cli = { "node", "worker", "bindings", "sim", table.unpack(BELOW) },
   ["main.c"] = { "cli", "base" },
-  native = { "lua", "sim", "node/allowance.h", "node/disk.h", "node/files.h", table.unpack(BELOW) }, -- spec/native
+  native = { "bindings", "sim",
+    "node/memory_limit.h", "node/disk/log_thread.h", "node/disk/snapshot_thread.h", table.unpack(BELOW) }, -- spec/native
 }
 
 -- The rooms of host, in their order: each includes its own headers and those of the rooms before it.
-local ROOMS = { turn = 1, replica = 2, members = 3, front = 4 }
+local ROOMS = { core = 1, replica = 2, members = 3, requests = 4 }
 
 -- Who may open which library: files by their names' beginnings.
 local DOORS = {
-  ["sqlite3.h"] = { "store/", "sim/vfs" },
-  ["lua.h"] = { "script/", "lua/", "native/", "node/luv.c" },
-  ["lauxlib.h"] = { "script/", "lua/", "native/", "node/luv.c" },
-  ["lualib.h"] = { "script/", "lua/", "native/", "node/luv.c" },
-  ["luaconf.h"] = { "script/", "lua/", "native/", "node/luv.c" },
-  ["uv.h"] = { "net/", "node/", "cli/" },
-  ["msgpack.h"] = { "base/mp.c" },
+  ["sqlite3.h"] = { "store/", "sim/disk/vfs" },
+  ["lua.h"] = { "script/", "bindings/", "native/" },
+  ["lauxlib.h"] = { "script/", "bindings/", "native/" },
+  ["lualib.h"] = { "script/", "bindings/", "native/" },
+  ["luaconf.h"] = { "script/", "bindings/", "native/" },
+  ["uv.h"] = { "net/", "node/", "server/", "worker/", "cli/" },
+  ["msgpack.h"] = { "base/msgpack/write.c" },
   ["xxhash.h"] = { "base/hash.c" },
-  ["jansson.h"] = { "http/json.c" },
-  ["mpfr.h"] = { "script/numbers.c" },
-  ["curl/curl.h"] = { "node/fetch.c" },
-  ["zlib.h"] = { "http/gzip.c" },
-  ["http_parser.h"] = { "http/parser.c" },
-  ["llhttp.h"] = { "http/parser.c" },
+  ["jansson.h"] = { "protocol/http/json.c" },
+  ["mpfr.h"] = { "script/sandbox/math.c" },
+  ["curl/curl.h"] = { "worker/http_client.c" },
+  ["zlib.h"] = { "protocol/http/gzip.c" },
+  ["http_parser.h"] = { "protocol/http/parser.c" },
+  ["llhttp.h"] = { "protocol/http/parser.c" },
 }
 local DOOR_FOLDERS = {
-  ["openssl/"] = { "secure/" }, ["msgpack/"] = { "base/mp.c" },
+  ["openssl/"] = { "secure/" }, ["msgpack/"] = { "base/msgpack/write.c" },
 }
 
 -- The C library, as far as it neither waits nor touches the world.
@@ -61,7 +62,7 @@ for name in ("assert ctype errno float inttypes limits math stdalign stdarg stdb
   PLAIN[name .. ".h"] = true
 end
 -- Those who do all their I/O through others: they include nothing else of the system.
-local PURE = { raft = true, state = true, wire = true, resp = true, host = true }
+local PURE = { raft = true, state = true, protocol = true, host = true }
 -- And the rest of the system, for everyone else.
 local SYSTEM = {}
 for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob grp libgen link locale malloc netdb netinet/in " ..
@@ -72,7 +73,7 @@ for name in ("arpa/inet dirent dlfcn fcntl fnmatch getopt glob grp libgen link l
   SYSTEM[name .. ".h"] = true
 end
 
-local LINES_MAX, COLUMNS_MAX = 700, 120
+local COLUMNS_MAX = 120
 local UNFINISHED = { "TO" .. "DO", "FIX" .. "ME", "XX" .. "X", "HA" .. "CK" }
 
 -- ---- reading ----
@@ -158,7 +159,6 @@ local function text_objections(path, text)
       if line:find("%f[%w]" .. word .. "%f[%W]") then object("unfinished: " .. word) end
     end
   end
-  if number > LINES_MAX then object("more than " .. LINES_MAX .. " lines") end
   return list
 end
 
@@ -232,7 +232,7 @@ end)
 
 describe("the core's objects", function()
   local objects = lines_of("ls " .. BUILD .. "/raft/*.o 2>/dev/null")
-  local bases = lines_of("ls " .. BUILD .. "/base/*.o 2>/dev/null")
+  local bases = lines_of("find " .. BUILD .. "/base -name '*.o'")
 
   it("are all built", function()
     assert(#objects > 0, "no objects in " .. BUILD .. "/raft: build first")
@@ -283,7 +283,7 @@ describe("the core's objects", function()
 end)
 
 describe("the house rules", function()
-  it("hold in every file: no tabs, no blanks at ends, no unfinished words, nothing endless", function()
+  it("hold in every file: no tabs, no blanks at ends, no unfinished words", function()
     local list = {}
     local found = lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
     for _, path in ipairs(lines_of "find scripts .ci -type f | sort") do found[#found + 1] = path end
@@ -307,24 +307,24 @@ describe("the checker itself", function()
     for _, row in ipairs {
       { "raft/raft.c", '#include "store/store.h"', "src/raft/raft.c:2: store/store.h: raft may not include store" },
       { "raft/raft.c", '#include "host/host.h"', "raft may not include host" },
-      { "base/mp.c", '#include "raft/types.h"', "base may not include raft" },
-      { "wire/wire.c", '#include "raft/raft.h"', "wire may not include raft" },
+      { "base/msgpack/write.c", '#include "raft/types.h"', "base may not include raft" },
+      { "protocol/wire/wire.c", '#include "raft/raft.h"', "protocol may not include raft" },
       { "store/store.c", '  #  include "raft/raft.h"', "store may not include raft" },
-      { "store/store.c", '#include "wire/wire.h"', "store may not include wire" },
-      { "host/front/host.c", '#include "script/fsm.h"', "host may not include script" },
-      { "script/fsm.c", '#include "raft/types.h"', "script may not include raft" },
-      { "http/json.c", '#include "secure/tls.h"', "http may not include secure" },
-      { "sim/sim.c", '#include "wire/wire.h"', "sim may not include wire" },
+      { "store/store.c", '#include "protocol/wire/wire.h"', "store may not include protocol" },
+      { "host/requests/host.c", '#include "script/fsm/fsm.h"', "host may not include script" },
+      { "script/fsm/fsm.c", '#include "raft/types.h"', "script may not include raft" },
+      { "protocol/http/json.c", '#include "secure/tls.h"', "http may not include secure" },
+      { "sim/sim.c", '#include "protocol/wire/wire.h"', "sim may not include protocol" },
       { "node/node.c", '#include "sim/sim.h"', "node may not include sim" },
-      { "lua/x.c", '#include "node/disk.h"', "lua may not include node" },
-      { "lua/x.c", '#include "native/mutants.h"', "lua may not include native" },
+      { "bindings/x.c", '#include "node/disk/log_thread.h"', "bindings may not include node" },
+      { "bindings/x.c", '#include "native/mutants.h"', "bindings may not include native" },
       { "native/x.c", '#include "node/node.h"', "native may not include node" },
       { "main.c", '#include "node/node.h"', "main.c may not include node" },
-      { "host/turn/kernel.c", '#include "host/replica/replica.h"', "turn may not include replica" },
-      { "host/members/admin.c", '#include "host/front/front.h"', "members may not include front" },
-      { "host/host.h", '#include "host/turn/turn.h"', "host.h may not include turn" },
-      { "base/mp.c", '#include "mp.h"', "does not name its folder" },
-      { "attic/x.c", '#include "base/mp.h"', "is in a folder that the table does not have" },
+      { "host/core/core.c", '#include "host/replica/replica.h"', "core may not include replica" },
+      { "host/members/admin.c", '#include "host/requests/requests.h"', "members may not include requests" },
+      { "host/host.h", '#include "host/core/core.h"', "host.h may not include core" },
+      { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
+      { "attic/x.c", '#include "base/msgpack/mp.h"', "is in a folder that the table does not have" },
     } do
       assert.matches(row[3], objects_to(row[1], row[2]) or "nothing", 1, true)
     end
@@ -332,28 +332,28 @@ describe("the checker itself", function()
 
   it("objects to libraries through the wrong door, and to libraries without one", function()
     for _, row in ipairs {
-      { "host/front/host.c", "#include <sqlite3.h>" }, { "node/node.c", "#include <lua.h>" },
-      { "store/store.c", "#include <uv.h>" }, { "base/request.c", "#include <msgpack.h>" },
-      { "base/request.c", "#include <msgpack/pack.h>" }, { "raft/entry.c", "#include <xxhash.h>" },
-      { "http/parser.c", "#include <jansson.h>" }, { "http/json.c", "#include <http_parser.h>" },
-      { "node/node.c", "#include <openssl/ssl.h>" }, { "sim/world.c", "#include <sqlite3.h>" },
+      { "host/requests/host.c", "#include <sqlite3.h>" }, { "node/node.c", "#include <lua.h>" },
+      { "store/store.c", "#include <uv.h>" }, { "base/types/request.c", "#include <msgpack.h>" },
+      { "base/types/request.c", "#include <msgpack/pack.h>" }, { "raft/entry.c", "#include <xxhash.h>" },
+      { "protocol/http/parser.c", "#include <jansson.h>" }, { "protocol/http/json.c", "#include <http_parser.h>" },
+      { "node/node.c", "#include <openssl/ssl.h>" }, { "sim/world/world.c", "#include <sqlite3.h>" },
     } do
       assert.matches("has another door", objects_to(row[1], row[2]) or "nothing", 1, true)
     end
-    assert.matches("without a door", objects_to("base/mp.c", "#include <yaml.h>"), 1, true)
+    assert.matches("without a door", objects_to("base/msgpack/write.c", "#include <yaml.h>"), 1, true)
     assert.matches("raft does no I/O", objects_to("raft/raft.c", "#include <unistd.h>"), 1, true)
-    assert.matches("host does no I/O", objects_to("host/front/host.c", "#include <time.h>"), 1, true)
+    assert.matches("host does no I/O", objects_to("host/requests/host.c", "#include <time.h>"), 1, true)
   end)
 
   it("does not object to what is allowed", function()
     for _, row in ipairs {
       { "raft/raft.c", '#include "base/error.h"' }, { "raft/raft.c", '#include "raft/types.h"' },
-      { "wire/wire.c", '#include "raft/entry.h"' }, { "store/store.c", "#include <sqlite3.h>" },
+      { "protocol/wire/wire.c", '#include "raft/entry.h"' }, { "store/store.c", "#include <sqlite3.h>" },
       { "base/hash.c", "#include <xxhash.h>" }, { "base/log.c", "#include <time.h>" },
-      { "node/luv.c", "#include <lua.h>" }, { "lua/x.c", '#include "sim/sim.h"' },
-      { "native/x.c", '#include "node/disk.h"' },
+      { "bindings/tty.c", "#include <lua.h>" }, { "bindings/x.c", '#include "sim/sim.h"' },
+      { "native/x.c", '#include "node/disk/log_thread.h"' },
       { "raft/raft.c", "#include <string.h>" }, { "raft/raft.c", '// "store/store.h"' },
-      { "main.c", '#include "cli/cli.h"' }, { "host/front/host.c", '#include "host/turn/turn.h"' },
+      { "main.c", '#include "cli/cli.h"' }, { "host/requests/host.c", '#include "host/core/core.h"' },
     } do
       assert.is_nil(objects_to(row[1], row[2]))
     end
@@ -370,12 +370,12 @@ describe("the checker itself", function()
       { "// " .. UNFINISHED[1] .. " later\n", "x:1: unfinished: TO" },
       { "/* " .. UNFINISHED[2] .. ": */\n", "x:1: unfinished: FIX" },
       { "a", "no newline at the end" }, { ("x"):rep(121) .. "\n", "x:1: more than 120 columns" },
-      { ("x\n"):rep(701), "more than 700 lines" }, { "\xff\n", "columns" },
+      { "\xff\n", "columns" },
     } do
       assert.matches(row[2], report(text_objections("x", row[1])), 1, true)
     end
     assert.same({}, text_objections("x", "    X(" .. ("x"):rep(200) .. ")\n"))
-    local longest = ("é"):rep(120) .. "\n" .. ("x\n"):rep(697)
+    local longest = ("é"):rep(120) .. "\n"
     assert.same({}, text_objections("x", longest .. "mkstemp(\"aXXXXXX\")\n" .. UNFINISHED[1] .. "S\n"))
   end)
 

@@ -1,5 +1,5 @@
 -- Backups for the program's commands: fetched from a running node, or read from a file. Everything is checked while it
--- is read (src/lua/archive.c).
+-- is read (src/bindings/archive.c).
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.cluster".fail

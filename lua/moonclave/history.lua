@@ -1,4 +1,4 @@
--- A node's history: a base snapshot and the entries after it (src/node/history.h), fetched or from a backup.
+-- A node's history: a base snapshot and the entries after it (src/node/disk/retention.h), fetched or from a backup.
 -- Its bytes are HEAD, the base's data, and the encoded entries (src/raft/entry.h).
 --
 -- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, and the node's `state_hash` at `last`.
@@ -42,7 +42,7 @@ function M:each()
   end
 end
 
--- This and the next are like those of a folder (src/lua/folders.c).
+-- This and the next are like those of a folder (src/bindings/folders.c).
 function M:snapshot()
   if self.index == 0 then return 0 end
   return self.index, self.meta, { self.bytes:sub(self.base_at, self.log_at - 1) }

@@ -138,7 +138,7 @@ function M.run(options)
   return result
 end
 
--- The states that runs can reach, by name; false: the current code cannot reach it (src/sim/coverage.c).
+-- The states that runs can reach, by name; false: the current code cannot reach it (src/sim/checks/coverage.c).
 ---@return table<string, boolean>
 function M.states() return core.states() end
 

@@ -46,13 +46,13 @@ return {
     "entry.c and wire decode no such type: a newer program's entry ends the node before; this guards the table",
   ["host/replica/apply.c apply_new bound: entry->type >= RAFT_ENTRY_TYPES"] =
     "entry.c and wire decode no such type: a newer program's entry ends the node before; this guards the table",
-  ["host/turn/answer.c read_order remove: mp_read_array(&reader, &count)"] = "what is no list has no two elements",
-  ["host/turn/answer.c read_order remove: mp_read_string(&reader, action)"] =
+  ["host/core/answer.c read_order remove: mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["host/core/answer.c read_order remove: mp_read_string(&reader, action)"] =
     "what is no text is the name of no action",
   ["host/members/bootstrap.c bootstrap_init never: count == 0"] =
     "bootstrap_begin refuses an empty list in its own words; a member's is never looked at",
-  ["host/front/forward.c remaining_ms bound: waiter->deadline_us > host->now_us"] = EQUAL,
-  ["host/front/forward.c remaining_ms bound: left_ms > 0"] =
+  ["host/requests/forward.c remaining_ms bound: waiter->deadline_us > host->now_us"] = EQUAL,
+  ["host/requests/forward.c remaining_ms bound: left_ms > 0"] =
     "who is due has been told earlier in the turn, by the same reading of the clock: some time is left",
   ["host/members/members.c members_set negate: server->role == RAFT_LEARNER"] = SPEED,
   ["host/members/members.c members_remember bound: i <= durable->configuration_count"] =
@@ -83,25 +83,25 @@ return {
     "snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] =
     "a piece of exactly that size, or one slice longer",
   ["host/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
-  ["host/front/status.c write_member bound: status->last_index > match"] = EQUAL,
-  ["host/front/submit.c intake_copy bound: body.size > INTAKE_BYTES / 4"] = MEMORY,
-  ["host/front/submit.c intake_copy bound: host->front->intake_used + body.size > INTAKE_BYTES"] = MEMORY,
-  ["host/turn/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
-  ["host/turn/waiters.c before bound: a->order < b->order"] = "no two waiters have one order; none meets itself",
+  ["host/requests/status.c write_member bound: status->last_index > match"] = EQUAL,
+  ["host/requests/submit.c intake_copy bound: body.size > INTAKE_BYTES / 4"] = MEMORY,
+  ["host/requests/submit.c intake_copy bound: host->front->intake_used + body.size > INTAKE_BYTES"] = MEMORY,
+  ["host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
+  ["host/core/waiters.c before bound: a->order < b->order"] = "no two waiters have one order; none meets itself",
 
-  ["host/front/forward.c forward_or_park remove: !host_runs(host)"] =
+  ["host/requests/forward.c forward_or_park remove: !host_runs(host)"] =
     "who is blank or left alone knows no leader, or has answered everyone",
-  ["host/front/forward.c forward_or_park remove: is_self(host, leader->id.text)"] =
+  ["host/requests/forward.c forward_or_park remove: is_self(host, leader->id.text)"] =
     "who is its own leader leads: what comes to it does not come here",
 
-  ["host/front/host.c host_turn remove: !host->dead"] = "one turn more, which a dead host ends at once",
-  ["host/front/host.c host_receive remove: is_self(host, message->to.text)"] =
+  ["host/requests/host.c host_turn remove: !host->dead"] = "one turn more, which a dead host ends at once",
+  ["host/requests/host.c host_receive remove: is_self(host, message->to.text)"] =
     "the core asks the same",
-  ["host/turn/kernel.c host_fatal never: host->dead"] = "doors are closed and loops end then: nobody comes here twice",
-  ["host/front/host.c update_ready remove: host_runs(host)"] =
+  ["host/core/core.c host_fatal never: host->dead"] = "doors are closed and loops end then: nobody comes here twice",
+  ["host/requests/host.c update_ready remove: host_runs(host)"] =
     "host_ready asks whether it stops or is dead; a blank one has no leader",
-  ["host/front/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
-  ["host/front/host.c update_ready remove: able"] = "until it is able, what was noted is noted anew each time",
+  ["host/requests/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
+  ["host/requests/host.c update_ready remove: able"] = "until it is able, what was noted is noted anew each time",
   ["host/members/policy.c policy_read_action remove: mp_read_array(reader, &two)"] =
     "what is no list has no two elements",
   ["host/members/policy_view.c policy_peer bound: i < status->peer_count"] =
@@ -109,38 +109,38 @@ return {
   ["host/members/policy_view.c write_server bound: last > match"] = EQUAL,
   ["host/replica/propose.c propose_turn remove: host_runs(host)"] = "a proposal cannot end the node",
   ["host/replica/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
-  ["host/front/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
-  ["host/front/reads.c run_query never: !host->apply->app_loaded"] =
+  ["host/requests/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
+  ["host/requests/reads.c run_query never: !host->apply->app_loaded"] =
     "both ways here pass one who asks whether the app is loaded",
-  ["host/front/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
-  ["host/front/stop.c answer_the_rest remove: (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == " ..
+  ["host/requests/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
+  ["host/requests/stop.c answer_the_rest remove: (state == WAITER_PROPOSED || state == WAITER_FORWARDED || state == " ..
     "WAITER_TRANSFER)"] = "everyone else was refused as the stop began",
-  ["host/turn/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
-  ["host/front/submit.c intake_copy never: body.size == 0"] = MEMORY,
+  ["host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
+  ["host/requests/submit.c intake_copy never: body.size == 0"] = MEMORY,
   ["host/replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
   ["host/replica/system.c init_payload_decode remove: !mp_map_get(bytes, \"settings\", &settings)"] =
     "what is not there is empty, and no map",
-  ["host/front/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
-  ["host/turn/waiters.c heap_up remove: before(waiter, waiters->heap[(place - 1) / 2])"] =
+  ["host/requests/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
+  ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(place - 1) / 2])"] =
     "whoever is added or moved sinks to its place right after",
-  ["host/front/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != " ..
+  ["host/requests/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != " ..
     "effect->role.term"] = LOG_ONLY,
-  ["host/front/effects.c effects_carry_out remove: !host->dead"] = "no effect ends the node while it is carried out",
-  ["host/front/effects.c on_role remove: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
-  ["host/front/effects.c on_role remove: host->term != effect->role.term"] = LOG_ONLY,
-  ["host/turn/waiters.c waiter_index_add never: index->count == index->slot_count"] =
+  ["host/requests/effects.c effects_carry_out remove: !host->dead"] = "no effect ends the node while it is carried out",
+  ["host/requests/effects.c on_role remove: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
+  ["host/requests/effects.c on_role remove: host->term != effect->role.term"] = LOG_ONLY,
+  ["host/core/waiters.c waiter_index_add never: index->count == index->slot_count"] =
     "chains grow instead of the table",
-  ["host/turn/waiters.c waiter_index_find remove: fits"] =
+  ["host/core/waiters.c waiter_index_find remove: fits"] =
     "a log index and a forward ticket, which begins at random in 64 bits, would have to be one number",
 
   ["host/replica/propose.c propose_turn never: !host_runs(host)"] =
     "who does not run leads nobody, or has refused all commands",
   ["host/replica/propose.c gather remove: before > 0"] =
     "the core refuses it then, and the answer is the same",
-  ["host/front/submit.c intake_copy invert: host->front->intake_used + body.size > INTAKE_BYTES"] = MEMORY,
-  ["host/front/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
-  ["host/front/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
-  ["host/turn/waiters.c heap_remove never: last == waiter"] =
+  ["host/requests/submit.c intake_copy invert: host->front->intake_used + body.size > INTAKE_BYTES"] = MEMORY,
+  ["host/requests/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
+  ["host/requests/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
+  ["host/core/waiters.c heap_remove never: last == waiter"] =
     "the last one is not before its parent, and has no children",
 
   ["host/members/contacts.c contact_heard never: host->roster->contact_count == 0"] = SPEED,
@@ -154,7 +154,7 @@ return {
   ["host/replica/propose.c refuse remove: passes"] = "a leader with a full disk leads no more: it is want of room",
   ["host/replica/propose.c refuse remove: may_ask_again(host, waiter)"] =
     "who may not be asked again was parked earlier in this turn",
-  ["host/front/reads.c ask never: !host_runs(host)"] = "queries gather with one who runs; one that stops has told them",
+  ["host/requests/reads.c ask never: !host_runs(host)"] = "queries gather with one who runs; one that stops has told them",
   ["host/replica/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
   ["host/replica/sessions.c admit_in_session never: sessions->bytes < settings->session_bytes_max"] =
     "a shortcut: what would be let go of makes it no less true",
@@ -185,47 +185,47 @@ return {
   ["host/replica/sessions_bytes.c by_time bound: first->id < second->id"] = MOMENT,
   ["host/replica/sessions_bytes.c by_time negate: first->id > second->id"] = MOMENT,
   ["host/replica/sessions_bytes.c by_time bound: first->id > second->id"] = MOMENT,
-  ["host/front/submit.c route remove: waiter->kind == REQUEST_ADMIN"] =
+  ["host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] =
     "who has forwarded it looks at the code, and knows the leader's address",
-  ["host/front/submit.c route remove: host_runs(host)"] =
+  ["host/requests/submit.c route remove: host_runs(host)"] =
     "who is blank knows no leader, and who stops has refused it above",
 
   ["host/members/config.c read_change remove: map"] =
     "behind a name that cannot be read nothing is added, and the answer is the same",
   ["host/members/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
-  ["host/front/status.c write_last_contact bound: now_us > host->heard_us"] = EQUAL,
-  ["host/turn/watch.c watch_completed bound: took_us > watch->disk.longest_us"] = EQUAL,
-  ["host/turn/watch.c watch_peers remove: host->role != RAFT_LEADER"] = "only a leader's status has peers",
-  ["host/front/status.c host_load bound: now_us > disk_us"] = EQUAL,
-  ["host/front/status.c host_load bound: now_us > none_us"] = EQUAL,
+  ["host/requests/status.c write_last_contact bound: now_us > host->heard_us"] = EQUAL,
+  ["host/core/monitor.c watch_completed bound: took_us > watch->disk.longest_us"] = EQUAL,
+  ["host/core/monitor.c watch_peers remove: host->role != RAFT_LEADER"] = "only a leader's status has peers",
+  ["host/requests/status.c host_load bound: now_us > disk_us"] = EQUAL,
+  ["host/requests/status.c host_load bound: now_us > none_us"] = EQUAL,
 
-  ["host/front/verdict.c verdict_judge bound: verdict->voters_good > majority"] = EQUAL,
-  ["host/front/verdict.c verdict_read remove: mp_skip(&reader, &item)"] = "mp_map_get has skipped the whole list",
-  ["host/front/verdict.c verdict_read remove: mp_skip(&reader, &item) (2)"] = "mp_map_get has skipped the whole list",
+  ["host/requests/health_report.c verdict_judge bound: verdict->voters_good > majority"] = EQUAL,
+  ["host/requests/health_report.c verdict_read remove: mp_skip(&reader, &item)"] = "mp_map_get has skipped the whole list",
+  ["host/requests/health_report.c verdict_read remove: mp_skip(&reader, &item) (2)"] = "mp_map_get has skipped the whole list",
   ["host/members/clocks.c right_us bound: time_us < clock->least_us"] = EQUAL,
   ["host/members/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
   ["host/members/clocks.c clock_hear remove: host->role != RAFT_LEADER"] = AFRESH,
   ['host/members/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] =
     "a name that was not read is empty, which is not valid",
   ["host/members/loss.c compare remove: index == 0"] = SPEED,
-  ["host/members/places.c places_turn remove: !roster->places_differ"] = SPEED,
-  ["host/members/room.c room_said remove: raft_id_equal(&candidate->id, &member->id)"] =
+  ["host/members/addresses.c places_turn remove: !roster->places_differ"] = SPEED,
+  ["host/members/memory_limit.c room_said remove: raft_id_equal(&candidate->id, &member->id)"] =
     "two servers would have to draw the same incarnation",
-  ["host/members/room.c room_choose remove: least == 0 (2)"] = "the result is 0, which is the default",
-  ["host/members/room.c room_choose bound: room > ROUND"] = EQUAL,
+  ["host/members/memory_limit.c room_choose remove: least == 0 (2)"] = "the result is 0, which is the default",
+  ["host/members/memory_limit.c room_choose bound: room > ROUND"] = EQUAL,
   ["host/replica/clock.c passed_us bound: clock->apart_us < 0"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
   ["host/replica/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
   ["host/replica/deploy.c entry_at remove: index < former->index"] = "the difference wraps around, beyond any count",
-  ["host/front/effects.c on_role remove: !was_leader"] = ELECTED,
-  ["host/front/effects.c on_role remove: host->role == RAFT_LEADER (2)"] = SPEED,
-  ["host/front/effects.c on_role remove: !was_leader (2)"] = ELECTED,
-  ["host/front/front.h disown_due remove: host->waiters.lists[WAITER_PROPOSED].count > 0"] = SPEED,
-  ["host/front/front.h disown_due bound: host->waiters.lists[WAITER_PROPOSED].count > 0"] = SPEED,
-  ["host/front/front.h reads_due bound: host->waiters.lists[WAITER_STALE].count > 0"] = SPEED,
-  ["host/front/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
-  ["host/front/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
+  ["host/requests/effects.c on_role remove: !was_leader"] = ELECTED,
+  ["host/requests/effects.c on_role remove: host->role == RAFT_LEADER (2)"] = SPEED,
+  ["host/requests/effects.c on_role remove: !was_leader (2)"] = ELECTED,
+  ["host/requests/requests.h disown_due remove: host->waiters.lists[WAITER_PROPOSED].count > 0"] = SPEED,
+  ["host/requests/requests.h disown_due bound: host->waiters.lists[WAITER_PROPOSED].count > 0"] = SPEED,
+  ["host/requests/requests.h reads_due bound: host->waiters.lists[WAITER_STALE].count > 0"] = SPEED,
+  ["host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
+  ["host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
   ["host/members/admin.c argument_true remove: mp_read_boolean(&reader, &is)"] = "`is` stays false",
   ["host/members/admin.c take_labels remove: mp_read(&reader, &item)"] = WHOLE,
   ["host/members/admin.c add_server remove: wants != NULL"] = "null removes a label, and a new server has none",
@@ -250,8 +250,8 @@ return {
   ["host/replica/restore.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
   ["host/replica/sessions.c sessions_attach_key bound: sessions->key_at > sessions->key_capacity / 2"] = MEMORY,
   ["host/replica/snapshot.c keep_from remove: mark->index > 0"] = "an unused mark keeps from 1 on, as 0 does",
-  ["host/turn/watch.c compare remove: took_us >= least_us"] = SPEED,
-  ["host/turn/watch.c compare remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
+  ["host/core/monitor.c compare remove: took_us >= least_us"] = SPEED,
+  ["host/core/monitor.c compare remove: host->role == RAFT_LEADER"] = "only a leader's status has peers",
   ["host/members/due.c plan bound: roster->learner_count > 0"] = IDLE,
   ["host/members/due.c plan remove: roster->member_until > 0"] = IDLE,
   ["host/members/due.c plan bound: roster->member_until > 0"] = IDLE,
@@ -355,11 +355,11 @@ return {
     "what a peer lacks begins a round in the same step: none moves up without one",
   ["raft/configuration.c raft_configuration_insert bound: " ..
     "strcmp(configuration->servers[place].id.text, server->id.text) < 0"] = "nobody is inserted who is there",
-  ["raft/handover.c raft_advance_handover remove: !peer"] = HANDED,
-  ["raft/handover.c raft_advance_handover remove: " ..
+  ["raft/transfer.c raft_advance_handover remove: !peer"] = HANDED,
+  ["raft/transfer.c raft_advance_handover remove: " ..
     "!raft_configuration_stays_voter(raft_effective(raft), &peer->id)"] = HANDED,
-  ["raft/handover.c best_of bound: i < raft->peers.count"] = SPARE,
-  ["raft/handover.c better bound: priority > other"] = "they differ here",
+  ["raft/transfer.c best_of bound: i < raft->peers.count"] = SPARE,
+  ["raft/transfer.c better bound: priority > other"] = "they differ here",
   ["raft/install.c is_here bound: meta->index <= raft->commit_index"] =
     "an entry that is committed has the leader's term: it is here by that too",
   ["raft/log.c raft_log_keep_payload never: payload->blob || payload->bytes.size == 0"] =

@@ -63,7 +63,7 @@ local function verify(bytes, ...)
   return code, text
 end
 
--- The parts of a backup, by the page (src/store/backup.h) and nothing else.
+-- The parts of a backup, by the page (src/store/snapshot/backup.h) and nothing else.
 local function by_the_page(file)
   local magic, version, block, meta_size, cluster_id, time_ms, app, checksum =
     string.unpack("<c4I1xxxI4I4i8i8i8i8", file)

@@ -133,7 +133,7 @@ describe("the page about HTTP", function()
   end
 
   it("has each operation, with its verbs, role and RPC method", function()
-    assert_lists("Routes", "\n| `", "src/node/operations.c", "{ROLE_(%u+), (%S+), (.-), %.", function(role, rpc, http)
+    assert_lists("Routes", "\n| `", "src/server/operations.c", "{ROLE_(%u+), (%S+), (.-), %.", function(role, rpc, http)
       local verbs, path = http:gsub(", HEAD", ""):match '"(.-)", "(.-)"'
       local method = rpc:gsub('"(.*)"', "`%1` "):gsub("NULL", "")
       if not path then return ("| %s| %s |"):format(method, role:lower()) end

@@ -59,7 +59,7 @@ describe("make install", function()
       local installed = "share/lua/5.4/" .. path:match "^lua/(.*)$"
       assert.is_true(contains(tree, installed), installed)
       for name in shell.read(path):gmatch "[\"']moonclave%.([%a_]+)[\"']" do
-        if io.open("src/lua/" .. name .. ".c") then wanted["lib/lua/5.4/moonclave/" .. name .. ".so"] = true end
+        if io.open("src/bindings/" .. name .. ".c") then wanted["lib/lua/5.4/moonclave/" .. name .. ".so"] = true end
       end
     end
     for _, path in ipairs(tree) do

@@ -12,7 +12,7 @@ local FOREVER = 4102444800
 local ROLES = { "read", "write", "operate", "admin" }
 local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 
--- Each row of src/node/operations.c: the role, the RPC method, HTTP's verbs and path. `name` follows where they end in
+-- Each row of src/server/operations.c: the role, the RPC method, HTTP's verbs and path. `name` follows where they end in
 -- "/": none of them does any harm where the role is enough.
 local OPERATIONS = {
   { "write", "command/", "POST", "/v1/command/", name = "none" },
@@ -170,7 +170,7 @@ end)
 describe("a cluster with a secret", function()
   it("asks each operation for its role", function()
     local rows = {}
-    for role, rest in cluster.read_file "src/node/operations.c":gmatch "\n    {ROLE_(%u+), ([^\n]*)" do
+    for role, rest in cluster.read_file "src/server/operations.c":gmatch "\n    {ROLE_(%u+), ([^\n]*)" do
       local fields = { role:lower() }
       for field in rest:match "^(.-) %.":gsub("NULL", '"NULL"'):gmatch '"(.-)"' do fields[#fields + 1] = field end
       rows[#rows + 1] = table.concat(fields, " ")

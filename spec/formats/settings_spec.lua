@@ -1,4 +1,4 @@
--- What a SETTINGS entry says: frozen, as is what of it may be said (base/settings.h).
+-- What a SETTINGS entry says: frozen, as is what of it may be said (base/types/settings.h).
 local base = require "native.base"
 local formats = require "native.formats"
 

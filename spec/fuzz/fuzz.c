@@ -6,13 +6,13 @@
  * without libFuzzer they are files, each with one input.
  */
 #include "base/memory.h"
-#include "base/mp.h"
-#include "http/json.h"
-#include "node/workers.h"
+#include "base/msgpack/mp.h"
+#include "protocol/http/json.h"
+#include "worker/pool.h"
 #include "raft/configuration.h"
-#include "resp/resp.h"
-#include "wire/rpc.h"
-#include "wire/wire.h"
+#include "protocol/resp/resp.h"
+#include "protocol/wire/rpc.h"
+#include "protocol/wire/wire.h"
 
 #include <assert.h>
 #include <errno.h>

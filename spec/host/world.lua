@@ -72,7 +72,7 @@ function Node:plant(entry)
   return entry.index
 end
 
--- What the process before left in its page (node/deaths.c).
+-- What the process before left in its page (node/disk/crash_marker.c).
 local function count_deaths(page)
   if page.applying ~= 0 then
     page.count = page.suspect == page.applying and page.count + 1 or 1

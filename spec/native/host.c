@@ -4,18 +4,18 @@
  *   host.new{id=, incarnation=, cluster=, address=, peers=, join=, bundle=, config=, lua_release=, seed=,
  *            apply_slice_us=, settings={name=value}, ports={name=function}, machine={name=function}}
  *
- * Ports get plain Lua values: messages and hellos travel as frames (wire/wire.h), entries as their
+ * Ports get plain Lua values: messages and hellos travel as frames (protocol/wire/wire.h), entries as their
  * bytes (raft/entry.h). What a port or the machine raises is raised again by the call it was in.
  */
 #include "base/memory.h"
 #include "host/host.h"
-#include "host/replica/drift.h"
-#include "lua/fields.h"
+#include "host/replica/divergence.h"
+#include "bindings/fields.h"
 #include "native/values.h"
 #include "native/host_measures.h"
 #include "native/host_world.h"
 #include "raft/entry.h"
-#include "wire/wire.h"
+#include "protocol/wire/wire.h"
 
 #include <string.h>
 

@@ -6,10 +6,10 @@
 #define MOONCLAVE_NATIVE_HOST_WORLD_H
 
 #include "host/host.h"
-#include "lua/fields.h"
+#include "bindings/fields.h"
 #include "native/snapshot_table.h"
 #include "raft/entry.h"
-#include "wire/wire.h"
+#include "protocol/wire/wire.h"
 
 #define PORTS 1
 #define MACHINE 2

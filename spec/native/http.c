@@ -4,9 +4,9 @@
  * unpacks them.
  */
 #include "base/uri.h"
-#include "http/http.h"
-#include "http/json.h"
-#include "lua/fields.h"
+#include "protocol/http/http.h"
+#include "protocol/http/json.h"
+#include "bindings/fields.h"
 
 #include <lualib.h>
 

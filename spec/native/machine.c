@@ -1,7 +1,7 @@
 /*
  * native.machine: moonclave.fsm and what only specs ask of a state machine. Its objects get more methods.
  */
-#include "lua/machine.h"
+#include "bindings/machine.h"
 
 #include "script/bundle.h"
 

@@ -12,9 +12,9 @@
  *   sessions.body(action[, acknowledged]) -> the body of a SESSION request
  *   sessions.key(text[, nth]) -> session, sequence; or nil, code, text
  */
-#include "base/request.h"
+#include "base/types/request.h"
 #include "host/replica/sessions.h"
-#include "lua/fields.h"
+#include "bindings/fields.h"
 #include "native/sessions_bytes.h"
 
 #include <string.h>

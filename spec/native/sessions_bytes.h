@@ -4,7 +4,7 @@
 #ifndef MOONCLAVE_NATIVE_SESSIONS_BYTES_H
 #define MOONCLAVE_NATIVE_SESSIONS_BYTES_H
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "host/replica/sessions.h"
 
 static inline void sessions_encode(const struct sessions *sessions, struct buffer *out)

@@ -2,7 +2,7 @@
 #ifndef MOONCLAVE_NATIVE_SNAPSHOT_TABLE_H
 #define MOONCLAVE_NATIVE_SNAPSHOT_TABLE_H
 
-#include "lua/fields.h"
+#include "bindings/fields.h"
 #include "raft/snapshot_meta.h"
 
 #define META_FIELD(field) {.name = #field, FIELD_PLAIN(struct raft_snapshot_meta, field)}

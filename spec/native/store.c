@@ -8,13 +8,13 @@
  *   store.inspect(folder)                         what is wrong there: a list of {part=, code=, index=, offset=, text=}
  * What fails returns nil, the error's code and its text.
  */
-#include "lua/fields.h"
+#include "bindings/fields.h"
 #include "native/entry_table.h"
 #include "native/snapshot_table.h"
-#include "sim/vfs_lossy.h"
-#include "store/inspect.h"
+#include "sim/disk/vfs_lossy.h"
+#include "store/inspect/inspect.h"
 #include "store/meta.h"
-#include "store/snapshot.h"
+#include "store/snapshot/snapshot.h"
 #include "store/store.h"
 
 #include <stdio.h>

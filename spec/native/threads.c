@@ -1,5 +1,5 @@
 /*
- * native.threads: the node's two threads around a store (node/disk.h, node/files.h), for the specs.
+ * native.threads: the node's two threads around a store (node/disk/log_thread.h, node/disk/snapshot_thread.h), for the specs.
  *
  *   threads.open{folder=, id=, incarnation=, lossy=seed, segment_bytes=}  -> threads; without lossy the real disk
  *   t:append(count, size [, term])  hands over one write of so many entries -> its sequence, the last index, its chain
@@ -14,16 +14,16 @@
  *   t:fail(kind, nth), t:calls()  of the lossy disk, which one thread uses at a time: with one job under way, and no
  *     COMPACT
  *   t:stop()  both threads, in order; t:restart()  stops, opens again; t:close()
- *   threads.memory_allowed(root)  how much this process may use (node/allowance.h), with /proc and /sys below root
+ *   threads.memory_allowed(root)  how much this process may use (node/memory_limit.h), with /proc and /sys below root
  * What fails returns nil, the error's code and its text.
  */
 #include "base/memory.h"
-#include "lua/fields.h"
+#include "bindings/fields.h"
 #include "native/snapshot_table.h"
-#include "node/allowance.h"
-#include "node/files.h"
+#include "node/memory_limit.h"
+#include "node/disk/snapshot_thread.h"
 #include "raft/entry.h"
-#include "sim/vfs_lossy.h"
+#include "sim/disk/vfs_lossy.h"
 
 #include <pthread.h>
 #include <stdio.h>

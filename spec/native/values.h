@@ -1,5 +1,5 @@
 /*
- * Lua values and canonical msgpack, for the specs' modules: the plain reading of base/mp.h, made to
+ * Lua values and canonical msgpack, for the specs' modules: the plain reading of base/msgpack/mp.h, made to
  * be compared with. (The values that apps see are script's, with objects and limits of their own.)
  * A table with keys 1 ... n is an array, one with the metatable given as `object` or with other
  * keys a map; a null light userdata is nil within tables.
@@ -7,8 +7,8 @@
 #ifndef MOONCLAVE_NATIVE_VALUES_H
 #define MOONCLAVE_NATIVE_VALUES_H
 
-#include "base/mp.h"
-#include "lua/fields.h"
+#include "base/msgpack/mp.h"
+#include "bindings/fields.h"
 
 #include <stdlib.h>
 

@@ -3,11 +3,11 @@
  * and its fields by their names in wire.h. Functions that can fail answer nil, the error's code and
  * its text.
  */
-#include "wire/wire.h"
+#include "protocol/wire/wire.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "native/message_table.h"
-#include "wire/rpc.h"
+#include "protocol/wire/rpc.h"
 
 #include <string.h>
 

@@ -185,7 +185,7 @@ describe("a worker", function()
   cluster.it("is not trusted", function()
     local function message(kind, body, number) return ("=I8I8I8I8"):pack(kind, #body, 0, number or 0) .. body end
     local kinds, count = {}, 0
-    for name in cluster.read_file "src/node/link.h":match "enum link_type (%b{})":gmatch "\n    LINK_(%u+)," do
+    for name in cluster.read_file "src/worker/protocol.h":match "enum link_type (%b{})":gmatch "\n    LINK_(%u+)," do
       kinds[name], count = count, count + 1
     end
     local c <close> = node {}

@@ -1,5 +1,5 @@
 -- What the simulator has found, kept: each seed below failed once, for the reason told. What a seed draws changes with
--- src/sim/plan.c, so each story also says what its runs have to meet.
+-- src/sim/world/plan.c, so each story also says what its runs have to meet.
 local merged = require "support.merged"
 local sim = require "moonclave.sim"
 

@@ -36,7 +36,7 @@ describe("simulated clusters", function()
       if elsewhere then
         assert.are.equal(0, met, name .. " was met without what it belongs to")
       elseif state and not possible[state] then
-        assert.are.equal(0, met, state .. " was met: src/sim/coverage.c calls it impossible")
+        assert.are.equal(0, met, state .. " was met: src/sim/checks/coverage.c calls it impossible")
       else
         assert.is_true(met > 0, name .. " was never met: the seeds do not reach it")
       end

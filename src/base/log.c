@@ -1,8 +1,8 @@
 /* Log lines: formats and cleans them, and passes them to the sink. No allocation: it works without memory. */
 #include "base/log.h"
 
-#include "base/access.h"
-#include "base/mp.h"
+#include "base/types/access.h"
+#include "base/msgpack/mp.h"
 
 #include <errno.h>
 #include <inttypes.h>

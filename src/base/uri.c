@@ -1,7 +1,7 @@
 /* Decoding URLs: uri.h. Names and values are decoded into one temporary buffer, then sorted. */
 #include "base/uri.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -2,7 +2,7 @@
  * Validating UTF-8 by table 3-7 of Unicode 15: no overlong forms, no surrogates, nothing above U+10FFFF. Every written
  * string passes here, so plain ASCII is checked eight bytes at a time.
  */
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <string.h>
 

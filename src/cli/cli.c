@@ -4,8 +4,8 @@
  */
 #include "cli/cli.h"
 
-#include "base/mp.h"
-#include "lua/modules.h"
+#include "base/msgpack/mp.h"
+#include "bindings/modules.h"
 #include "node/node.h"
 #include "script/library.h"
 

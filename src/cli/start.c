@@ -2,7 +2,7 @@
  * Runs a node with the options that lua/moonclave/command/start.lua has checked: a row for each field of struct
  * node_options. The Lua state is closed by then.
  */
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "cli/cli.h"
 #include "node/node.h"
 

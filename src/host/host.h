@@ -13,13 +13,13 @@
 #define MOONCLAVE_HOST_HOST_H
 
 #include "base/error.h"
-#include "base/event.h"
+#include "base/types/event.h"
 #include "base/histogram.h"
-#include "base/identity.h"
+#include "base/types/identity.h"
 #include "base/log.h"
-#include "base/machine.h"
-#include "base/request.h"
-#include "base/settings.h"
+#include "base/types/machine.h"
+#include "base/types/request.h"
+#include "base/types/settings.h"
 #include "raft/raft.h"
 
 struct host;
@@ -151,7 +151,7 @@ struct host_ports {
     /* The node must stop at once with an error. The host does nothing any more. */
     void (*fatal)(void *context, const struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);
-    /* An event for operators (base/event.h): `data` is one msgpack map, borrowed for the call. May be null. */
+    /* An event for operators (base/types/event.h): `data` is one msgpack map, borrowed for the call. May be null. */
     void (*event)(void *context, enum event_type type, struct slice data);
 };
 

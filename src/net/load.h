@@ -10,7 +10,7 @@
 #define MOONCLAVE_NET_LOAD_H
 
 #include "base/buffer.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "secure/secret.h"
 
 #include <stdbool.h>

@@ -14,7 +14,7 @@
  */
 #include "net/internal.h"
 
-#include "base/identity.h"
+#include "base/types/identity.h"
 #include "base/memory.h"
 #include "base/random.h"
 

@@ -3,7 +3,7 @@
  * membership policy. What the host asks the policy is answered at the end of the turn.
  */
 #include "base/memory.h"
-#include "node/workers.h"
+#include "worker/pool.h"
 #include "script/bundle.h"
 #include "script/policy.h"
 

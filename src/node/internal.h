@@ -7,16 +7,16 @@
 #ifndef MOONCLAVE_NODE_INTERNAL_H
 #define MOONCLAVE_NODE_INTERNAL_H
 
-#include "base/access.h"
+#include "base/types/access.h"
 #include "host/host.h"
 #include "net/net.h"
-#include "node/disk.h"
-#include "node/files.h"
-#include "node/metrics.h"
+#include "node/disk/log_thread.h"
+#include "node/disk/snapshot_thread.h"
+#include "node/monitor/metrics.h"
 #include "node/node.h"
-#include "node/tickets.h"
-#include "script/control.h"
-#include "script/fsm.h"
+#include "node/requests.h"
+#include "script/api/api.h"
+#include "script/fsm/fsm.h"
 #include "store/store.h"
 
 #define NAME_MAX_BYTES 256 /* of a command or query */

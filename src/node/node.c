@@ -4,14 +4,14 @@
  * In one turn of the loop, all sockets are read and their requests submitted to the host. At the end of the turn
  * the host proposes them in one step, its answers are passed on, and every connection makes one write call.
  */
-#include "node/allowance.h"
+#include "node/memory_limit.h"
 #include "node/internal.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "base/mp.h"
-#include "node/overview.h"
-#include "node/workers.h"
+#include "base/msgpack/mp.h"
+#include "node/monitor/overview.h"
+#include "worker/pool.h"
 #include "script/bundle.h"
 #include "script/library.h"
 #include "script/policy.h"

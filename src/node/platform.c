@@ -1,7 +1,7 @@
 /* What this node runs on, and the differences between nodes that can make their states differ. */
 #include "node/internal.h"
 
-#include "host/front/verdict.h"
+#include "host/requests/health_report.h"
 #include "script/library.h"
 
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /* struct host_ports on libuv: passes on what the host asks for. Nothing here calls the host back. */
-#include "node/live.h"
-#include "node/workers.h"
+#include "server/live.h"
+#include "worker/pool.h"
 
 #include <inttypes.h>
 

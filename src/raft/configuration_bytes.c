@@ -8,7 +8,7 @@
 #include "raft/configuration.h"
 
 #include "base/memory.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <assert.h>
 #include <string.h>

@@ -7,7 +7,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/memory.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "script/library.h"
 
 #include <dirent.h>

@@ -11,8 +11,8 @@
  */
 #include "script/ranges.h"
 
-#include "script/budget.h"
-#include "script/numbers.h"
+#include "script/sandbox/budget.h"
+#include "script/sandbox/math.h"
 #include "script/values.h"
 
 #include <lauxlib.h>

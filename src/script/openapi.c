@@ -1,9 +1,9 @@
 /* Collects the facts for lua/moonclave/openapi.lua. The call is protected, because the outline comes from a worker. */
 #include "script/openapi.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "script/bundle.h"
-#include "script/fsm_internal.h"
+#include "script/fsm/internal.h"
 #include "script/library.h"
 #include "script/values.h"
 

@@ -6,10 +6,10 @@
 
 #include "base/memory.h"
 #include "script/bundle.h"
-#include "script/bytecode.h"
-#include "script/fsm_internal.h" /* the language: sandbox_*, budget */
+#include "script/sandbox/write_guards/bytecode.h"
+#include "script/fsm/internal.h" /* the language: sandbox_*, budget */
 #include "script/library.h"
-#include "script/numbers.h"
+#include "script/sandbox/math.h"
 #include "script/values.h"
 
 #include <lauxlib.h>

@@ -5,8 +5,8 @@
  */
 #include "script/ranges.h"
 
-#include "script/budget.h"
-#include "script/bytecode.h"
+#include "script/sandbox/budget.h"
+#include "script/sandbox/write_guards/bytecode.h"
 #include "script/tree.h"
 #include "state/ranks.h"
 #include "state/readers.h"

@@ -1,6 +1,6 @@
 /*
  * Lua values as msgpack bytes and back: nil, boolean, integer, float, string, and tables of these with string and
- * integer keys, in the canonical form of base/mp.h. Used by every VM of this folder.
+ * integer keys, in the canonical form of base/msgpack/mp.h. Used by every VM of this folder.
  *
  * A table whose keys are exactly 1..n is an array. So is an empty table, unless it is marked as an object. JSON's
  * null is nil by itself. Within a table it is the value `null`, a light userdata of the null pointer: it equals itself
@@ -10,7 +10,7 @@
 #define MOONCLAVE_SCRIPT_VALUES_H
 
 #include "base/buffer.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "state/state.h"
 
 #include <lua.h>

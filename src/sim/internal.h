@@ -10,13 +10,13 @@
 
 #include "base/random.h"
 #include "host/host.h"
-#include "sim/clients.h"
-#include "sim/deploys.h"
-#include "sim/operators.h"
+#include "sim/world/clients.h"
+#include "sim/faults/deploys.h"
+#include "sim/faults/operators.h"
 #include "sim/own.h"
 #include "sim/record.h"
-#include "sim/settings.h"
-#include "sim/snapshots.h"
+#include "sim/faults/settings.h"
+#include "sim/checks/snapshots.h"
 #include "sim/trace.h"
 #include "sim/sim.h"
 

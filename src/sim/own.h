@@ -8,7 +8,7 @@
 #ifndef MOONCLAVE_SIM_OWN_H
 #define MOONCLAVE_SIM_OWN_H
 
-#include "base/machine.h"
+#include "base/types/machine.h"
 #include "raft/types.h"
 #include "sim/sim.h"
 

@@ -11,7 +11,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/request.h"
+#include "base/types/request.h"
 #include "sim/moment.h"
 
 #include <stdbool.h>

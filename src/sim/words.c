@@ -3,7 +3,7 @@
  */
 #include "sim/sim.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 

@@ -11,8 +11,8 @@
 #ifndef MOONCLAVE_STATE_INTERNAL_H
 #define MOONCLAVE_STATE_INTERNAL_H
 
-#include "base/mp_inline.h"
-#include "state/annex.h"
+#include "base/msgpack/inline.h"
+#include "state/system_root.h"
 
 #include <assert.h>
 #include <string.h>

@@ -23,7 +23,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/mp.h" /* VALUE_DEPTH_MAX */
+#include "base/msgpack/mp.h" /* VALUE_DEPTH_MAX */
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -246,7 +246,7 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
                                      struct state *state, struct error *error);
 void state_restore_free(struct state_restore *restore); /* with what it owns; null is allowed */
 
-/* ---- as bytes: canonical msgpack, base/mp.h ---- */
+/* ---- as bytes: canonical msgpack, base/msgpack/mp.h ---- */
 void state_encode(const struct state_table *table, struct buffer *out);
 void state_encode_value(struct state_value value, struct buffer *out);
 /* Stops when `out` has more than bytes_max in total: then false, and the bytes in `out` are useless. */

@@ -5,7 +5,7 @@
 
 #include "base/buffer.h"
 #include "base/memory.h"
-#include "store/copy.h"
+#include "store/inspect/copy.h"
 #include "store/store.h"
 
 #include <errno.h>

@@ -16,11 +16,11 @@
 #define MOONCLAVE_STORE_INTERNAL_H
 
 #include "store/file.h"
-#include "store/inspect.h"
-#include "store/journal.h"
-#include "store/mark.h"
+#include "store/inspect/inspect.h"
+#include "store/journal/journal.h"
+#include "store/watermark.h"
 #include "store/meta.h"
-#include "store/snapshot.h"
+#include "store/snapshot/snapshot.h"
 #include "store/store.h"
 
 #define STORE_APPLICATION_ID   0x4d434c56 /* "MCLV" */

@@ -12,7 +12,7 @@
 #define MOONCLAVE_STORE_STORE_H
 
 #include "base/error.h"
-#include "base/identity.h"
+#include "base/types/identity.h"
 #include "raft/types.h"
 
 struct store;

@@ -34,7 +34,7 @@
 #ifndef MOONCLAVE_STORE_WALSCAN_H
 #define MOONCLAVE_STORE_WALSCAN_H
 
-#include "store/mark.h"
+#include "store/watermark.h"
 
 struct store_walscan {
     bool valid; /* the WAL has a valid header */

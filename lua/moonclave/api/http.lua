@@ -1,5 +1,5 @@
 -- moonclave.http: the HTTP client of handlers and tasks. lua/moonclave/meta/http.lua documents it.
--- fetch(options) waits for src/node/fetch.c. json(message) is request:json().
+-- fetch(options) waits for src/worker/http_client.c. json(message) is request:json().
 local fetch, json, error_text = ...
 local M = {}
 local Error, Response = { __tostring = error_text }, { __index = {} }

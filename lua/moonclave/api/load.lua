@@ -1,4 +1,4 @@
--- Checks the table that api.lua returns, and gives its routes to the node (src/script/control_vm.c), which loads this
+-- Checks the table that api.lua returns, and gives its routes to the node (src/script/api/vm.c), which loads this
 -- before api.lua. distance(a, b) is the number of characters that differ; add(pattern, handler) adds a route.
 local distance, add, add_tasks = ...
 local globals = require "moonclave.api.globals"

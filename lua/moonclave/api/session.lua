@@ -1,5 +1,5 @@
 -- cluster.session() of api.lua: numbers its commands, so that they can be retried until their outcome is known. The
--- host opens, renews and closes sessions (src/script/control_cluster.c).
+-- host opens, renews and closes sessions (src/script/api/cluster.c).
 --
 -- A command keeps its sequence number in all attempts. `waiting` holds the numbers of pending commands. The oldest must
 -- stay within the window of replies that the cluster keeps, otherwise its retry would find no reply. If a client

@@ -1,4 +1,4 @@
--- api.tasks: what a task gets, and what happens when it raises. The node says when tasks run (src/node/tasks.c).
+-- api.tasks: what a task gets, and what happens when it raises. The node says when tasks run (src/worker/tasks.c).
 -- add(title, run) has run(term) called in a coroutine of its own. report(rows) sets `tasks` in the node's status.
 -- luacheck: read globals sleep
 local add, report = ...

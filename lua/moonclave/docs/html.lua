@@ -1,4 +1,4 @@
--- The guide as web pages, for src/node/pages.c. They have no script, and all their links are relative.
+-- The guide as web pages, for src/server/http/static.c. They have no script, and all their links are relative.
 local guide = require "moonclave.docs.guide"
 local markdown = require "moonclave.docs.markdown"
 

@@ -164,7 +164,7 @@ end
 
 -- ---- the editor ----
 
--- The globals of Lua on a node (src/script/console.h).
+-- The globals of Lua on a node (src/script/console/console.h).
 local INSIDE = { "state", "count", "range", "status", "members", "print", "assert", "error", "getmetatable", "ipairs",
   "load", "next", "pairs", "pcall", "rawequal", "rawget", "rawlen", "rawset", "select", "setmetatable", "tonumber",
   "tostring", "type", "xpcall", "string", "table", "math", "utf8", "coroutine", "os", "at", "rank", "key", "unkey" }

@@ -10,7 +10,7 @@
 #include "native/own/own.h"
 
 #include "base/memory.h"
-#include "sim/disk.h"
+#include "sim/disk/disk.h"
 
 #include <assert.h>
 #include <inttypes.h>

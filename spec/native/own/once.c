@@ -12,7 +12,7 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "host/replica/offsets.h"
 #include "native/sessions_bytes.h"
 

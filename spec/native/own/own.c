@@ -2,7 +2,7 @@
 #include "native/own/own.h"
 
 #include "base/memory.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 static void prepare(struct sim *sim)
 {

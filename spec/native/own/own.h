@@ -151,7 +151,7 @@ void regulars_end(struct sim *sim);
 
 /* ---- poison.c: a command that kills each node that applies it, until it is skipped ---- */
 
-struct sim_page { /* as kept by node/deaths.c: survives the process */
+struct sim_page { /* as kept by node/disk/crash_marker.c: survives the process */
     raft_index applying, suspect;
     unsigned count;
 };

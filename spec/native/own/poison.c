@@ -11,7 +11,7 @@
  */
 #include "native/own/own.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 

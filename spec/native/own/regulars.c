@@ -14,7 +14,7 @@
 #include "native/own/own.h"
 
 #include "base/memory.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <assert.h>
 #include <inttypes.h>

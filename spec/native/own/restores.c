@@ -10,7 +10,7 @@
 #include "native/own/own.h"
 
 #include "base/memory.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "raft/snapshot_meta.h"
 
 #include <inttypes.h>

@@ -9,7 +9,7 @@
  */
 #include "host/members/members.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 #include <string.h>

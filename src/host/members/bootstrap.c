@@ -17,7 +17,7 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <assert.h>
 #include <inttypes.h>

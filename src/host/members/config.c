@@ -5,8 +5,8 @@
  */
 #include "host/members/members.h"
 
-#include "base/access.h"
-#include "base/mp.h"
+#include "base/types/access.h"
+#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 #include <stdio.h>

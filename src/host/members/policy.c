@@ -10,7 +10,7 @@
 #include "host/members/members.h"
 
 #include "base/hash.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <stdio.h>
 #include <string.h>

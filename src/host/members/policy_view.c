@@ -2,7 +2,7 @@
  * keys, and lua/moonclave/meta/policy.lua explains them to authors of policies. */
 #include "host/members/members.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <string.h>
 

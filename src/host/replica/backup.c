@@ -6,7 +6,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "raft/snapshot_meta.h"
 
 #include <inttypes.h>

@@ -17,7 +17,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -5,9 +5,9 @@
 #ifndef MOONCLAVE_HOST_REPLICA_REPLICA_H
 #define MOONCLAVE_HOST_REPLICA_REPLICA_H
 
-#include "host/replica/drift.h"
+#include "host/replica/divergence.h"
 #include "host/replica/system.h"
-#include "host/turn/turn.h"
+#include "host/core/core.h"
 
 /* ---- timers.c ---- */
 struct timers {

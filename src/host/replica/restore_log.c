@@ -24,7 +24,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "host/replica/offsets.h"
 #include "raft/snapshot_meta.h"
 

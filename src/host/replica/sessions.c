@@ -4,8 +4,8 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "base/mp.h"
-#include "base/request.h"
+#include "base/msgpack/mp.h"
+#include "base/types/request.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -9,14 +9,14 @@
  * used for session_timeout_ms of the replicated time expires. Its id is never used again, so later commands with it are
  * refused (SESSION_EXPIRED). While no entry is applied, no time passes and nothing expires.
  *
- * Sessions and keys belong to the owner in the entry's provenance (base/provenance.h). For any other owner a session
+ * Sessions and keys belong to the owner in the entry's provenance (base/types/provenance.h). For any other owner a session
  * does not exist, and an equal key is another key.
  *
  * Only final replies are kept (reply_is_final). After a refusal that means "try again", the sequence or key is as free
  * as before.
  *
  * A command gets a kept reply if it comes from the same request, and either has the same bytes or was made by a handler
- * from the same inputs (script/control_retries.c). Any other command is refused (REUSED).
+ * from the same inputs (script/api/retries.c). Any other command is refused (REUSED).
  *
  * A command with RAFT_ENTRY_KEYED has the 128-bit hash of a client's key in (session, sequence). Its reply is kept for
  * at least idempotency_timeout_ms. The age of keys is counted separately: a gap between two entries counts as at most a
@@ -35,7 +35,7 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/settings.h"
+#include "base/types/settings.h"
 #include "raft/types.h"
 #include "state/state.h"
 
@@ -90,7 +90,7 @@ bool sessions_admit(struct sessions *sessions, const struct settings *settings,
 void sessions_keep(struct sessions *sessions, const struct settings *settings,
                    const struct raft_entry *entry, enum error_code code, struct slice reply);
 
-/* Applies a SESSION entry: opens, renews or closes (base/request.h), and appends the answer. VERSION: an action of a
+/* Applies a SESSION entry: opens, renews or closes (base/types/request.h), and appends the answer. VERSION: an action of a
  * newer program; nothing was done. */
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
                                const struct raft_entry *entry, uint64_t id_offset, struct buffer *reply);

@@ -9,11 +9,11 @@
  * A refused change has no effect. An accepted one applies from the next entry on and deletes nothing: sessions above
  * sessions_max stay open, replies above a limit of bytes stay kept, a session drops the replies above its window with
  * its next command, and sessions that are idle for longer than a new session_timeout_ms expire with the next entry.
- * idempotency_timeout_ms can only grow: see base/settings_rules.c.
+ * idempotency_timeout_ms can only grow: see base/types/settings_rules.c.
  */
 #include "host/replica/replica.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -25,7 +25,7 @@
 #include "host/replica/replica.h"
 
 #include "base/memory.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 
 #include <inttypes.h>
 #include <stdio.h>

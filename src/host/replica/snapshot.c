@@ -10,7 +10,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "raft/entry.h"
 
 #include <assert.h>

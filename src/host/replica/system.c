@@ -3,7 +3,7 @@
 #include "host/replica/system.h"
 
 #include "base/hash.h"
-#include "base/mp.h"
+#include "base/msgpack/mp.h"
 #include "host/replica/offsets.h"
 
 #include <assert.h>

@@ -5,7 +5,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "base/batch.h"
+#include "base/types/batch.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,0 +1,138 @@
+/*
+ * The only place where msgpack is written and read.
+ *
+ * Values between folders are msgpack bytes in canonical form: shortest integers, floats always 8 bytes with one NaN,
+ * strings as `str` where they are valid UTF-8 and as `bin` otherwise, map keys in order (integers ascending, then
+ * strings bytewise). Equal values give equal bytes.
+ *
+ * Writing uses msgpack-c. Reading is a cursor over the bytes that never allocates. Bytes from outside first pass
+ * mp_check, which scans them once against limits, so that five hostile bytes cannot reserve gigabytes.
+ */
+#ifndef MOONCLAVE_BASE_MSGPACK_MP_H
+#define MOONCLAVE_BASE_MSGPACK_MP_H
+
+#include "base/buffer.h"
+#include "base/error.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define VALUE_DEPTH_MAX 24 /* containers within containers; msgpack-c cannot decode deeper than 32 */
+
+enum mp_type {
+    MP_NIL,
+    MP_BOOLEAN,
+    MP_INTEGER,  /* fits int64_t */
+    MP_UNSIGNED, /* above INT64_MAX: not a valid value here; read only to be refused, or as an id */
+    MP_FLOAT,
+    MP_STRING,   /* str or bin: Lua has one string type */
+    MP_ARRAY,
+    MP_MAP,
+};
+
+/* One element's head. For arrays and maps the elements (for maps: key, value, key, value ...) follow in the reader. */
+struct mp_item {
+    enum mp_type type;
+    union {
+        bool boolean;
+        int64_t integer;
+        uint64_t unsigned_integer;
+        double number;
+        struct slice string; /* borrowed from the bytes read */
+        uint32_t count;      /* elements of an array, pairs of a map */
+    };
+};
+
+struct mp_reader {
+    const uint8_t *at;
+    const uint8_t *end;
+};
+
+static inline struct mp_reader mp_reader_of(struct slice bytes)
+{
+    if (!bytes.data) return (struct mp_reader){0};
+    return (struct mp_reader){bytes.data, bytes.data + bytes.size};
+}
+bool mp_read(struct mp_reader *reader, struct mp_item *item); /* false: malformed, ended, or an ext type */
+/* For streams. false: incomplete or, with *malformed, invalid; nothing was read. */
+bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malformed);
+bool mp_skip(struct mp_reader *reader, struct slice *skipped); /* one whole value; its bytes in *skipped if not null */
+bool mp_at_end(const struct mp_reader *reader);
+
+/* Typed reads. false: malformed, or of another type; do not use the reader any more. */
+bool mp_read_integer(struct mp_reader *reader, int64_t *value);
+bool mp_read_u64(struct mp_reader *reader, uint64_t *value); /* 0 ... 2^64-1 */
+bool mp_read_boolean(struct mp_reader *reader, bool *value);
+bool mp_read_string(struct mp_reader *reader, struct slice *value);
+bool mp_read_array(struct mp_reader *reader, uint32_t *count);
+bool mp_read_map(struct mp_reader *reader, uint32_t *count);
+
+struct mp_limits {
+    uint32_t depth;    /* containers within containers; 0: none allowed */
+    uint64_t elements; /* in total: the value itself, every element, every key */
+    size_t bytes;
+    const char *bytes_note; /* appended to the error about them, as in " (frame_bytes_max)"; null: nothing */
+};
+
+/* Is this exactly one well-formed value within the limits? OK, BAD_REQUEST or TOO_LARGE with a text. */
+enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, struct error *error);
+
+/* How long is the value at the start of these bytes? For streams: begin with {0}, then call with all bytes received so
+ * far, which only ever grow; each call goes on where the last one ended. OK with *size; OK with *size 0: more bytes
+ * are needed; otherwise as mp_check. Begin again with {0} once the value is complete or has failed. */
+#define MP_SCAN_DEPTH_MAX 32 /* limits.depth may not be more: the scan keeps its own small stack */
+struct mp_scan {
+    size_t offset;                       /* scanned so far */
+    uint64_t elements;                   /* announced so far */
+    uint32_t depth;                      /* containers open */
+    uint64_t left[MP_SCAN_DEPTH_MAX];    /* values still missing in each open container */
+};
+enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits, size_t *size,
+                        struct error *error);
+
+void mp_write_nil(struct buffer *out);
+void mp_write_boolean(struct buffer *out, bool value);
+void mp_write_integer(struct buffer *out, int64_t value);
+void mp_write_u64(struct buffer *out, uint64_t value);
+void mp_write_float(struct buffer *out, double value);
+void mp_write_string(struct buffer *out, struct slice value); /* str where valid UTF-8, else bin */
+void mp_write_text(struct buffer *out, const char *value);
+/* The head of a string that is written in pieces; `text`: all of it is valid UTF-8. */
+void mp_write_string_head(struct buffer *out, uint32_t size, bool text);
+void mp_write_array(struct buffer *out, uint32_t count);
+void mp_write_map(struct buffer *out, uint32_t count);
+void mp_write_raw(struct buffer *out, struct slice value); /* bytes that are already one value */
+
+/*
+ * A map that counts its own pairs: after each mp_put its bytes are a complete map. Pairs are appended to `out`, so
+ * finish an inner map before the next pair of the outer one. The caller puts keys in order.
+ */
+struct mp_map {
+    struct buffer *out;
+    size_t at; /* position of its head */
+    uint32_t count;
+};
+
+struct mp_map mp_map_begin(struct buffer *out);
+struct buffer *mp_put_pair(struct mp_map *map); /* the caller writes a key and a value to it */
+struct buffer *mp_put(struct mp_map *map, const char *key); /* the caller writes one value to it */
+struct mp_map mp_put_map(struct mp_map *map, const char *key);
+void mp_put_boolean(struct mp_map *map, const char *key, bool value);
+void mp_put_u64(struct mp_map *map, const char *key, uint64_t value);
+void mp_put_known(struct mp_map *map, const char *key, bool known, uint64_t value); /* nil if unknown */
+void mp_put_text(struct mp_map *map, const char *key, const char *value);
+void mp_put_hex(struct mp_map *map, const char *key, uint64_t value); /* hashes, as text of 16 digits */
+
+/* Finds a string key in the map at the start of `map`. false: not a map, or no such key. */
+bool mp_map_get(struct slice map, const char *key, struct slice *value);
+/* The same for a value of one type; also false for another type. *value changes only with true. */
+bool mp_get_u64(struct slice map, const char *key, uint64_t *value);
+bool mp_get_string(struct slice map, const char *key, struct slice *value);
+/* Copies a valid map, with `text` in place of the values of `keys`, a list such as "address, name". */
+void mp_write_masked(struct buffer *out, struct slice map, const char *keys, const char *text);
+
+bool utf8_valid(struct slice bytes);
+size_t utf8_cut(struct slice text, size_t most); /* the largest size up to `most` that does not cut a character */
+struct slice utf8_shown(struct slice text, size_t most); /* the same for messages; "?" if not valid UTF-8 */
+
+#endif

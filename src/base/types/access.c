@@ -1,0 +1,87 @@
+/* See access.h. */
+#include "base/types/access.h"
+
+#include "base/hash.h"
+#include "base/types/provenance.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+static const char *const names[] = {"unset", "anybody", "read", "write", "operate", "admin", "node"};
+
+const char *role_name(enum role role)
+{
+    return names[role];
+}
+
+bool role_from_name(struct slice name, enum role *role)
+{
+    for (*role = ROLE_READ; *role <= ROLE_ADMIN; ++*role) {
+        if (slice_equal(name, slice_text(names[*role]))) return true;
+    }
+    return false;
+}
+
+bool access_name_valid(struct slice name)
+{
+    for (size_t i = 0; i < name.size; i++) {
+        uint8_t at = name.data[i];
+        bool letter = (at | 32) >= 'a' && (at | 32) <= 'z';
+        if (!letter && !(at >= '0' && at <= '9') && at != '-' && at != '_') return false;
+    }
+    return name.size > 0 && name.size <= ACCESS_NAME_MAX;
+}
+
+/* Takes the part up to the next '.' from `text`, and removes the '.' too. */
+static struct slice next_part(struct slice *text)
+{
+    const uint8_t *dot = text->size > 0 ? memchr(text->data, '.', text->size) : NULL;
+    size_t size = dot != NULL ? (size_t)(dot - text->data) : text->size;
+    struct slice part = slice_of(text->data, size);
+    size_t taken = size + (dot != NULL);
+    *text = slice_of(text->data + taken, text->size - taken);
+    return part;
+}
+
+bool access_parse(struct slice identity, struct access *access)
+{
+    *access = (struct access){0};
+    if (slice_equal(identity, slice_text("node")) || slice_equal(identity, slice_text("operator"))) {
+        access->role = identity.size == 4 ? ROLE_NODE : ROLE_ADMIN;
+        memcpy(access->name, identity.data, identity.size);
+        return true;
+    }
+    struct slice role = next_part(&identity), name = next_part(&identity);
+    int64_t until;
+    if (!role_from_name(role, &access->role) || !access_name_valid(name)) return false;
+    if (!slice_integer(identity, &until) || until < 0) return false;
+    memcpy(access->name, name.data, name.size);
+    access->until_s = (uint64_t)until;
+    return true;
+}
+
+bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1])
+{
+    if (!access_name_valid(slice_text(access->name))) return false;
+    snprintf(identity, ACCESS_IDENTITY_MAX + 1, "%s.%s.%" PRIu64, names[access->role], access->name, access->until_s);
+    return true;
+}
+
+uint64_t access_owner(const struct access *access)
+{
+    if (access->role <= ROLE_ANYBODY) return OWNER_ANONYMOUS;
+    struct slice name = slice_text(access->name);
+    bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0 && slice_is_listed(name, "operator, node");
+    if (has_secret || name.size == 0) return OWNER_OPERATOR;
+    return hash_bytes(name.data, name.size) | UINT64_C(1) << 63; /* never one of the owners without a token */
+}
+
+void access_redact(char *text)
+{
+    for (char *at = text; (at = strstr(at, "mc")) != NULL;) {
+        at += 2;
+        if (strncmp(at, "s1.", 3) != 0 && strncmp(at, "t1.", 3) != 0) continue;
+        for (at += 3; *at == '.' || access_name_valid(slice_of(at, 1)); at++) *at = '*';
+    }
+}

@@ -1,0 +1,49 @@
+/*
+ * Access control: roles, and the identities that have them.
+ *
+ * An identity is text: "node" (the cluster's own nodes), "operator" (any holder of the cluster's secret), or
+ * "ROLE.NAME.UNTIL" of a token, such as "read.grafana.1805241600". Its key is derived from all of that text
+ * (secure/secret.h), so nobody can change the role, the name or the expiry of a token.
+ */
+#ifndef MOONCLAVE_BASE_TYPES_ACCESS_H
+#define MOONCLAVE_BASE_TYPES_ACCESS_H
+
+#include "base/buffer.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+
+/* Each role includes those before it. UNSET: no role was assigned, which is a bug. */
+enum role {
+    ROLE_UNSET,
+    ROLE_ANYBODY, /* liveness checks */
+    ROLE_READ,    /* queries, status, members, health, events, metrics */
+    ROLE_WRITE,   /* commands, sessions */
+    ROLE_OPERATE, /* members, transfer, snapshot, backup, settings */
+    ROLE_ADMIN,   /* deploy, restore, skip, tokens */
+    ROLE_NODE,    /* messages between nodes */
+};
+
+#define ACCESS_NAME_MAX     64
+#define ACCESS_IDENTITY_MAX 96 /* of the text */
+
+struct access {
+    enum role role;
+    char name[ACCESS_NAME_MAX + 1]; /* a token's name, "node" or "operator"; empty: anonymous */
+    uint64_t until_s;               /* expiry time, since 1970; 0: never */
+};
+
+const char *role_name(enum role role);                      /* "read" */
+bool role_from_name(struct slice name, enum role *role);    /* of tokens: read, write, operate or admin */
+bool access_name_valid(struct slice name);                  /* of a token: 1 to 64 letters, digits, '-' and '_' */
+/* false: the text is not an identity. */
+bool access_parse(struct slice identity, struct access *access);
+/* The identity of a token. false: its name is not valid. */
+bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);
+/* The owner of this client's sessions and idempotency keys (base/types/provenance.h). Of a token only the name counts, so a
+ * renewed token keeps them. */
+uint64_t access_owner(const struct access *access);
+/* Overwrites each secret and token in the text with asterisks, after its prefix (secure/secret.h). */
+void access_redact(char *text);
+
+#endif

@@ -1,0 +1,51 @@
+/*
+ * Events of a node, for operators and monitoring programs: one row per type. An event is its type and a msgpack map;
+ * `node` adds a number and a time, and keeps the newest.
+ */
+#ifndef MOONCLAVE_BASE_TYPES_EVENT_H
+#define MOONCLAVE_BASE_TYPES_EVENT_H
+
+#include "base/buffer.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+
+/* clang-format off */
+#define EVENT_TABLE(X) \
+    /* name, text, what its data has */ \
+    X(STARTED,             "started",             "the process has started: {address, id, lua, version}") \
+    X(READY,               "ready",               "the node has become ready for requests, or is no longer ready: {ready}") \
+    X(DENIED,              "denied",              "a request was refused because its client lacks a role: {address, asked, identity}") \
+    X(ACTED,               "acted",               "a request of the role operate or admin was accepted: {address, asked, identity}") \
+    X(STOPPING,            "stopping",            "a graceful stop has begun: {}") \
+    X(ROLE,                "role",                "this node's role has changed: {leader, role, term}") \
+    X(TERM,                "term",                "a higher term is known: {leader, role, term}") \
+    X(LEADER,              "leader",              "another leader is known, or none: {leader, role, term}") \
+    X(CONFIGURATION,       "configuration",       "who is a member: {index, learners, voters}") \
+    X(HANDOVER,            "handover",            "this leader hands leadership over by itself: {reason}") \
+    X(SNAPSHOT_TAKEN,      "snapshot_taken",      "a snapshot of this node is complete: {index, size}") \
+    X(SNAPSHOT_INSTALLING, "snapshot_installing", "a snapshot from the leader has arrived and replaces this node's state: {index, size}") \
+    X(SNAPSHOT_INSTALLED,  "snapshot_installed",  "the replacement is complete: {index}") \
+    X(PEER_SILENT,         "peer_lost",           "this leader has not heard from a server for two election timeouts: {id, silent_ms}") \
+    X(PEER_HEARD,          "peer_regained",       "this leader hears from that server again: {id, silent_ms}") \
+    X(SLOW_DISK,           "slow_disk",           "a write takes, or took, longer than slow_disk_ms; a second event follows once writes have been fast for a while: {count, longest_ms, slow}") \
+    X(SLOW_APPLY,          "slow_apply",          "the same for applying an entry, with slow_apply_ms: {count, index, longest_ms, slow}") \
+    X(DRIFT,               "drift",               "this node's state is disputed, has drifted, is repaired, or is sound again: {cause, index, key, ours, standing, theirs}") \
+    X(WORKER_FAILED,       "worker_failed",       "a process that runs api.lua has stalled, crashed or not started: {id, pause_ms, reason}") \
+    X(TIMER_FAILED,        "timer_failed",        "a timer's command has failed or refused; at most ten events a second: {code, command, due, index, message, timer}") \
+    X(DISK_FULL,           "disk_full",           "a write was refused because the disk is full: {}") \
+    X(DISK_ROOM,           "disk_room",           "the disk has space again: {}")
+/* clang-format on */
+
+enum event_type {
+#define X(name, text, help) EVENT_##name,
+    EVENT_TABLE(X)
+#undef X
+        EVENT_TYPES
+};
+
+const char *event_name(enum event_type type);
+/* Parses names separated by commas into bits, 1 << type. Empty: all types. false: *wrong is the first unknown name. */
+bool event_types_of(struct slice list, uint64_t *types, struct slice *wrong);
+
+#endif

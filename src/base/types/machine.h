@@ -1,0 +1,159 @@
+/*
+ * The replicated machine as the host sees it: a table of functions. `script` provides one that runs fsm.lua; the
+ * simulator may use its own in C. All calls are made from one thread and are synchronous; slices are borrowed for the
+ * call; replies are appended to the buffer given.
+ *
+ * All results must depend only on the calls made so far: the same calls give the same bytes on every node.
+ */
+#ifndef MOONCLAVE_BASE_TYPES_MACHINE_H
+#define MOONCLAVE_BASE_TYPES_MACHINE_H
+
+#include "base/buffer.h"
+#include "base/error.h"
+#include "base/types/settings.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+
+/* The stamps of the entry being applied (formats.md). */
+struct machine_entry {
+    uint64_t index;
+    uint64_t term;
+    uint64_t fence_offset; /* the app sees index and term plus this (host/replica/offsets.h) */
+    uint64_t time_ms;  /* the replicated time, never less than the previous entry's */
+    uint64_t seed;     /* for ctx.random() and math.random */
+    uint64_t session;  /* 0: none */
+    uint64_t sequence;
+};
+
+/* The version numbers in the app's code; 0: none. */
+struct machine_versions {
+    int64_t from, to;
+};
+
+#define MACHINE_NEVER UINT64_MAX
+
+/* What has fired. The slices are borrowed until the next one fires. */
+struct machine_timer {
+    uint64_t id; /* 0: a key has expired */
+    uint64_t due_ms;
+    struct slice command, body; /* the name, and [name, argument] */
+};
+
+struct machine_pending {
+    uint64_t timers, expiries;
+};
+
+struct state;
+
+struct machine {
+    void *context;
+
+    /* Sets the settings from now on: called before load or restore_begin, and then between any two entries. The
+     * replicated settings are the cluster's, from the log: results may depend on these only. May be null. */
+    void (*configure)(void *context, const struct settings *settings);
+
+    /* Loads the app's code from a bundle (script/bundle.h) and creates the first state with its init(config); config is
+     * one msgpack value. OK, or SCRIPT with the reason: nothing is loaded, and load may be called again. */
+    enum error_code (*load)(void *context, const struct machine_entry *entry, struct slice bundle, struct slice config,
+                            struct error *error);
+
+    /* Applies one command: body is [name, arguments]. OK: reply holds the result, one msgpack value. Otherwise the
+     * state is unchanged and reply holds an error body (base/types/request.h): REJECTED with the app's own error,
+     * COMMAND_FAILED, NO_SUCH_COMMAND, BAD_REQUEST; STATE_FULL if the state would exceed state_bytes_max.
+     *
+     * INTERNAL, from this function as from load and query, is never a result: only this node has run out of memory. The
+     * machine cannot be used any more, and the node must stop. */
+    enum error_code (*apply)(void *context, const struct machine_entry *entry, struct slice body, struct buffer *reply);
+
+    /* Upgrades the loaded app to other code, keeping the state. begin loads `bundle` without its init, beside the
+     * running code: OK, with both versions; SCRIPT, with the reason: it does not load or cannot follow, and nothing
+     * was begun. step runs about work_max VM instructions of its migrate, which converts the state. After OK without
+     * *more the new code and state are in force. SCRIPT with the reason: everything is as before, and *more is
+     * false. INTERNAL as above. end abandons an upgrade, and everything is as before; harmless if there is none.
+     *
+     * Meanwhile only hash may be called, which answers as before begin, and restore_begin, which abandons the
+     * upgrade. */
+    enum error_code (*upgrade_begin)(void *context, const struct machine_entry *entry, struct slice bundle,
+                                     struct machine_versions *versions, struct error *error);
+    enum error_code (*upgrade_step)(void *context, uint64_t work_max, bool *more, struct error *error);
+    void (*upgrade_end)(void *context);
+
+    /* Answers one query on the present state; never changes it. Replies like apply. */
+    enum error_code (*query)(void *context, struct slice body, struct buffer *reply);
+
+    /* Timers and expiries, which are part of the state. A machine without them leaves all four functions null.
+     *
+     * advance sets the time that queries see, and returns the time at which the first one is due, or MACHINE_NEVER.
+     * fire spends the first one, before `entry` is applied, and replies like apply. With `skip`, a timer's command
+     * fails without running. saw_time: has the last query looked at the time? */
+    uint64_t (*advance)(void *context, uint64_t time_ms);
+    enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip, struct machine_timer *timer,
+                            struct buffer *reply);
+    bool (*saw_time)(void *context);
+    struct machine_pending (*pending)(void *context);
+
+    /* A hash of the whole state, updated with every change: cheap. */
+    uint64_t (*hash)(void *context);
+
+    /* Appends the canonical encoding of the state without its timers: for tests. */
+    void (*encode)(void *context, struct buffer *out);
+
+    /* A snapshot: the bytes of the whole state as it is, written in steps between other calls, even if these change the
+     * state. One at a time. begin returns the hash of what will be written. step appends about work_max bytes, and
+     * returns whether there is more. end is called once, complete or not. */
+    uint64_t (*snapshot_begin)(void *context);
+    bool (*snapshot_step)(void *context, size_t work_max, struct buffer *out);
+    void (*snapshot_end)(void *context);
+    /* After the last step: the hash computed from what was written. It differs from begin's if memory was damaged. May
+     * be null. */
+    uint64_t (*snapshot_sum)(void *context);
+
+    /* Restores a snapshot, whether an app is loaded or not. begin drops app and state and loads the app's code without
+     * its init; `entry` is as in load. SCRIPT, with the reason: it does not load. Present limits do not apply, because
+     * the code did load once, with the settings of that time. feed takes the state's bytes in pieces of any size, and
+     * sets *used to how many of them belong to it. finish makes it the state; `entry` was the last one applied to it.
+     * CORRUPT: not what snapshot_step wrote, or of another hash; INTERNAL as above. */
+    enum error_code (*restore_begin)(void *context, const struct machine_entry *entry, struct slice bundle,
+                                     struct error *error);
+    enum error_code (*restore_feed)(void *context, struct slice bytes, size_t *used, struct error *error);
+    enum error_code (*restore_finish)(void *context, const struct machine_entry *entry, uint64_t hash,
+                                      struct error *error);
+
+    /* Stages an app and a state from a snapshot beside the current ones, to replace them at one index or never. One at
+     * a time; everything else continues meanwhile. begin checks that the code loads under `settings` (SCRIPT, with the
+     * reason: nothing was begun); `entry` and `bundle` are as in restore_begin. feed is like restore_feed. take makes
+     * them the current app and state; it is given the same arguments again, and `last`, the entry applied last. From
+     * feed and take: STATE_FULL: the state is larger than `settings` allow; CORRUPT: not what snapshot_step wrote, or
+     * of another hash. Then everything is as before. INTERNAL as above. Always call end, after an error or when done:
+     * it drops what was not taken, and is harmless if there is nothing. */
+    enum error_code (*stage_begin)(void *context, const struct settings *settings, const struct machine_entry *entry,
+                                   struct slice bundle, struct error *error);
+    enum error_code (*stage_feed)(void *context, struct slice bytes, size_t *used, struct error *error);
+    enum error_code (*stage_take)(void *context, const struct settings *settings, const struct machine_entry *entry,
+                                  struct slice bundle, const struct machine_entry *last, uint64_t hash,
+                                  struct error *error);
+    void (*stage_end)(void *context);
+    /* The replaced app and state may be large: each call frees a part. true: there is more. May be null. */
+    bool (*stage_sweep)(void *context);
+
+    /* The state's memory, as state_bytes_max counts it; it depends on the content alone. May be null: unknown. */
+    uint64_t (*bytes)(void *context);
+
+    /* The present tree, if queries note what they read in it (state/readers.h). May be null: live queries then run
+     * again after every entry. */
+    const struct state *(*state)(void *context);
+};
+
+/* A whole upgrade in one call. */
+static inline enum error_code machine_upgrade(const struct machine *machine, const struct machine_entry *entry,
+                                              struct slice bundle, struct machine_versions *versions,
+                                              struct error *error)
+{
+    bool more = true;
+    enum error_code code = machine->upgrade_begin(machine->context, entry, bundle, versions, error);
+    while (code == ERROR_OK && more) code = machine->upgrade_step(machine->context, UINT64_MAX, &more, error);
+    return code;
+}
+
+#endif

@@ -1,0 +1,220 @@
+/* Shared by all protocols: the body of an error, which has the same two keys for every client; idempotency keys and
+ * sessions; and the HTTP headers that scripts and the node read. */
+#include "base/types/request.h"
+
+#include "base/hash.h"
+#include "base/msgpack/mp.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+void reply_write_error(struct buffer *out, enum error_code code, const char *message)
+{
+    mp_write_map(out, 2);
+    mp_write_text(out, "code");
+    mp_write_text(out, error_name(code));
+    mp_write_text(out, "message");
+    mp_write_text(out, message ? message : error_help(code));
+}
+
+bool request_is_error_status(int64_t status)
+{
+    return status >= 400 && status <= 599;
+}
+
+int request_rejection_status(struct slice code)
+{
+    enum error_code ours;
+    bool blames = error_from_name((const char *)code.data, code.size, &ours) && ours != ERROR_OK &&
+                  error_http_status(ours) < 500;
+    return error_http_status(blames ? ours : ERROR_REJECTED);
+}
+
+int reply_http_status(const struct reply *reply)
+{
+    struct slice value, code = {0};
+    int64_t status;
+    if (reply->code != ERROR_REJECTED) return error_http_status(reply->code);
+    if (mp_map_get(reply->body, "status", &value)) {
+        struct mp_reader reader = mp_reader_of(value);
+        if (mp_read_integer(&reader, &status) && request_is_error_status(status)) return (int)status;
+    }
+    (void)mp_get_string(reply->body, "code", &code);
+    return request_rejection_status(code);
+}
+
+/* ---- exactly once ---- */
+
+bool request_is_retry_status(int status)
+{
+    return status == 408 || status == 429 || status > 500;
+}
+
+bool reply_is_final(const struct reply *reply)
+{
+    switch (reply->code) {
+    case ERROR_OK:
+    case ERROR_COMMAND_FAILED:
+    case ERROR_NO_SUCH_COMMAND:
+    case ERROR_BAD_REQUEST:
+        return true;
+    case ERROR_REJECTED:
+        return !request_is_retry_status(reply_http_status(reply));
+    default:
+        return false;
+    }
+}
+
+enum error_code request_key(struct request *request, struct slice key, uint64_t nth, struct error *error)
+{
+    if (key.size == 0 || key.size > REQUEST_KEY_MAX)
+        return error_set(error, ERROR_BAD_REQUEST, "an idempotency key has 1 to %d bytes", REQUEST_KEY_MAX);
+    uint8_t bytes[REQUEST_KEY_MAX + 8];
+    uint64_t hash[2];
+    put_u64(bytes, nth);
+    memcpy(bytes + 8, key.data, key.size);
+    hash_wide(bytes, key.size + 8, hash);
+    request->kind = REQUEST_KEYED;
+    request->session = hash[0];
+    request->sequence = hash[1];
+    return ERROR_OK;
+}
+
+static const char *const actions[] = {
+    [SESSION_OPEN] = "open",
+    [SESSION_RENEW] = "renew",
+    [SESSION_CLOSE] = "close",
+};
+
+void session_body_write(struct buffer *out, enum session_action action, uint64_t acknowledged)
+{
+    mp_write_array(out, action == SESSION_RENEW ? 2 : 1);
+    mp_write_text(out, actions[action]);
+    if (action == SESSION_RENEW) mp_write_u64(out, acknowledged);
+}
+
+bool session_body_read(struct slice body, enum session_action *action, uint64_t *acknowledged)
+{
+    struct mp_reader reader = mp_reader_of(body);
+    struct slice name;
+    uint32_t count;
+    *acknowledged = 0;
+    if (!mp_read_array(&reader, &count) || count == 0 || !mp_read_string(&reader, &name)) return false;
+    for (size_t i = 0; i < sizeof actions / sizeof *actions; i++) {
+        if (!slice_equal(name, slice_text(actions[i]))) continue;
+        *action = (enum session_action)i;
+        if (i != SESSION_RENEW) return count == 1 && mp_at_end(&reader);
+        return count == 2 && mp_read_u64(&reader, acknowledged) && mp_at_end(&reader);
+    }
+    return false;
+}
+
+/* ---- headers ---- */
+
+bool http_header_is_sound(const struct http_header *header)
+{
+    for (size_t i = 0; i < header->name.size; i++) {
+        uint8_t byte = header->name.data[i];
+        if (byte <= ' ' || byte >= 0x7f || strchr("\"(),/:;<=>?@[\\]{}", byte)) return false;
+    }
+    for (size_t i = 0; i < header->value.size; i++) {
+        uint8_t byte = header->value.data[i];
+        if ((byte < ' ' && byte != '\t') || byte == 0x7f) return false;
+    }
+    return header->name.size > 0;
+}
+
+enum error_code http_single_header(const struct http_request *request, const char *name, struct slice *value,
+                                   struct error *error)
+{
+    bool found = false;
+    *value = slice_of(NULL, 0);
+    for (size_t i = 0; i < request->header_count; i++) {
+        if (!slice_equal(request->headers[i].name, slice_text(name))) continue;
+        if (found) return error_set(error, ERROR_BAD_REQUEST, "the header %s appears twice", name);
+        found = true;
+        *value = request->headers[i].value;
+    }
+    while (value->size > 0 && memchr(" \t", value->data[0], 2) != NULL) {
+        value->data++;
+        value->size--;
+    }
+    while (value->size > 0 && memchr(" \t", value->data[value->size - 1], 2) != NULL) value->size--;
+    if (found && value->size == 0) return error_set(error, ERROR_BAD_REQUEST, "the header %s is empty", name);
+    return ERROR_OK;
+}
+
+enum error_code http_check_charset(struct slice content_type, struct error *error)
+{
+    static const char *const fine[] = {"utf-8", "utf8", "us-ascii"};
+    static const char parameter[] = "charset=";
+    const char *text = (const char *)content_type.data;
+    size_t size = sizeof parameter - 1, at = 0;
+    while (at + size <= content_type.size && strncasecmp(text + at, parameter, size) != 0) at++;
+    if (at + size > content_type.size) return ERROR_OK;
+    at += size;
+    if (at < content_type.size && text[at] == '"') at++;
+    size_t end = at;
+    while (end < content_type.size && memchr("\"; \t", text[end], 4) == NULL) end++;
+    for (size_t i = 0; i < sizeof fine / sizeof *fine; i++) {
+        if (end - at == strlen(fine[i]) && strncasecmp(text + at, fine[i], end - at) == 0) return ERROR_OK;
+    }
+    struct slice shown = utf8_shown(slice_of(text + at, end - at), 64);
+    return error_set(error, ERROR_BAD_REQUEST, "JSON is read as UTF-8, and the content-type says %.*s", (int)shown.size,
+                     (const char *)shown.data);
+}
+
+enum error_code http_idempotency_key(const struct http_request *request, struct slice *key, struct error *error)
+{
+    enum error_code code = http_single_header(request, "idempotency-key", key, error);
+    if (code != ERROR_OK || key->size == 0) return code;
+    if (key->size >= 2 && key->data[0] == '"' && key->data[key->size - 1] == '"')
+        *key = slice_of(key->data + 1, key->size - 2);
+    if (key->size > 0 && key->size <= REQUEST_KEY_MAX) return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST, "idempotency-key has 1 to %d bytes", REQUEST_KEY_MAX);
+}
+
+/* ---- live queries ---- */
+
+#define TAG_DIGITS 24 /* after the index and a dot */
+
+void live_tag_write(struct buffer *out, const struct live_tag *tag)
+{
+    char text[LIVE_TAG_MAX];
+    snprintf(text, sizeof text, "%" PRIu64 ".%016" PRIx64 "%08" PRIx32, tag->index, tag->hash, tag->origin);
+    mp_write_text(out, text);
+}
+
+const char *live_tag_read(struct slice text, struct live_tag *tag)
+{
+    static const char wrong[] = "this is not the tag of a result: pass the last tag or event id unchanged, or none";
+    uint64_t parts[2] = {0};
+    int64_t index;
+    *tag = (struct live_tag){0};
+    if (text.size == 0) return NULL;
+    if (text.size < TAG_DIGITS + 2 || text.size >= LIVE_TAG_MAX) return wrong;
+    size_t dot = text.size - TAG_DIGITS - 1;
+    if (text.data[dot] != '.' || !slice_integer(slice_of(text.data, dot), &index) || index < 0) return wrong;
+    for (size_t i = 0; i < TAG_DIGITS; i++) {
+        uint8_t digit = text.data[dot + 1 + i];
+        if ((digit < '0' || digit > '9') && (digit < 'a' || digit > 'f')) return wrong;
+        parts[i / 16] = parts[i / 16] << 4 | (uint64_t)(digit <= '9' ? digit - '0' : digit - 'a' + 10);
+    }
+    *tag = (struct live_tag){(uint64_t)index, parts[0], (uint32_t)parts[1]};
+    return NULL;
+}
+
+void live_body_end(struct buffer *body, struct slice tag, uint64_t wait_ms)
+{
+    mp_write_string(body, tag);
+    mp_write_u64(body, wait_ms);
+}
+
+const char *live_body_read(struct slice *body, struct live_tag *tag, uint64_t *wait_ms)
+{
+    struct mp_reader reader = mp_reader_of(*body);
+    struct slice text;
+    bool valid = mp_skip(&reader, body) && mp_read_string(&reader, &text) && mp_read_u64(&reader, wait_ms);
+    return valid && *wait_ms <= LIVE_WAIT_MS_MAX ? live_tag_read(text, tag) : "the live query is malformed";
+}

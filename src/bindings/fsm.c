@@ -1,0 +1,322 @@
+/*
+ * moonclave.fsm: state machines and bundles, for `moonclave check`, `sim` and specs. What a state machine logs is kept
+ * until `logged` is called. `ranges` has the functions of script/ranges.h, for plain tables.
+ */
+#include "base/types/batch.h"
+#include "bindings/changes.h"
+#include "bindings/machine.h"
+#include "bindings/modules.h"
+#include "script/bundle.h"
+#include "script/ranges.h"
+
+#include <string.h>
+
+static void keep_line(void *context, const char *text)
+{
+    buffer_append_text(context, text);
+    buffer_append_byte(context, '\n');
+}
+
+/* ---- bundles ---- */
+
+/* bundle(path) or bundle({path = contents}): bytes, or nil, code, text. */
+static int make_bundle(lua_State *L)
+{
+    struct buffer out = {0};
+    struct error error;
+    enum error_code code = ERROR_OK;
+    if (lua_isstring(L, 1)) {
+        code = bundle_read(lua_tostring(L, 1), &out, &error);
+    } else {
+        struct bundle_source files[64];
+        size_t count = 0;
+        luaL_checktype(L, 1, LUA_TTABLE);
+        for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) {
+            luaL_argcheck(L, count < 64, 1, "at most 64 files");
+            luaL_argcheck(L, lua_type(L, -2) == LUA_TSTRING && lua_type(L, -1) == LUA_TSTRING, 1,
+                          "files are texts by their paths");
+            files[count].path = lua_tostring(L, -2);
+            files[count++].contents = check_slice(L, -1);
+        }
+        bundle_make(files, count, &out);
+    }
+    return code == ERROR_OK ? push_buffer(L, &out) : push_failure(L, &error);
+}
+
+static int verify(lua_State *L)
+{
+    struct error error;
+    return push_error(L, bundle_verify(check_slice(L, 1), &error), &error);
+}
+
+/* batch_replies(bytes of a batch's result): a list of { code, answer } */
+static int replies_of_batch(lua_State *L)
+{
+    luaL_checkstring(L, 1);
+    struct mp_reader replies = batch_replies(value_text(L, 1));
+    struct reply reply;
+    lua_newtable(L);
+    for (lua_Integer i = 1; batch_next_reply(&replies, &reply); i++) {
+        struct mp_reader reader = mp_reader_of(reply.body);
+        lua_createtable(L, 0, 2);
+        set_slice(L, "code", slice_text(error_name(reply.code)));
+        if (value_push_data(L, &reader)) lua_setfield(L, -2, "answer");
+        lua_rawseti(L, -2, i);
+    }
+    return 1;
+}
+
+/* files(bundle): {path = contents}, and the hash */
+static int files(lua_State *L)
+{
+    struct slice bundle = check_slice(L, 1), path, contents;
+    lua_newtable(L);
+    for (size_t i = 0; bundle_each(bundle, i, &path, &contents); i++) {
+        push_slice(L, path);
+        push_slice(L, contents);
+        lua_rawset(L, -3);
+    }
+    lua_pushinteger(L, (lua_Integer)bundle_hash(bundle));
+    return 2;
+}
+
+/* ---- a machine ---- */
+
+static int new_machine(lua_State *L)
+{
+    struct settings settings;
+    lua_settop(L, 1);
+    check_settings(L, 1, &settings);
+    struct box *box = lua_newuserdatauv(L, sizeof *box, 0);
+    memset(box, 0, sizeof *box);
+    box->fsm = fsm_new(&settings, keep_line, &box->logged);
+    fsm_machine(box->fsm, &box->machine);
+    luaL_setmetatable(L, MACHINE);
+    return 1;
+}
+
+/* machine:load(bundle, config, entry): code, text */
+static int machine_load(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    lua_settop(L, 4);
+    struct machine_entry entry = check_entry(L, 4);
+    struct slice config = push_encoded(L, 3);
+    struct error error;
+    return push_error(L, box->machine.load(box->fsm, &entry, check_slice(L, 2), config, &error), &error);
+}
+
+/* machine:apply(entry, name, arguments): code, reply, the reply's bytes */
+static int machine_apply(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct machine_entry entry = check_entry(L, 2);
+    lua_settop(L, 4);
+    struct slice body = check_body(L, 3);
+    struct buffer reply = {0};
+    return push_reply(L, box->machine.apply(box->fsm, &entry, body, &reply), &reply);
+}
+
+/* machine:advance(entry): fires what is due at the entry's time, as a node does before it applies the entry. Returns
+ * the timers, as a list of { command, code, reply }. */
+static int machine_advance(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct machine_entry entry = check_entry(L, 2);
+    lua_newtable(L);
+    while (entry.time_ms != MACHINE_NEVER && box->machine.advance(box->fsm, entry.time_ms) <= entry.time_ms) {
+        struct machine_timer timer;
+        struct buffer reply = {0};
+        enum error_code code = box->machine.fire(box->fsm, &entry, false, &timer, &reply);
+        if (timer.id == 0) continue;
+        lua_createtable(L, 0, 3);
+        set_slice(L, "command", timer.command);
+        push_reply(L, code, &reply);
+        lua_pop(L, 1);
+        lua_setfield(L, -3, "reply");
+        lua_setfield(L, -2, "code");
+        lua_rawseti(L, -2, luaL_len(L, -2) + 1);
+    }
+    return 1;
+}
+
+/* machine:query(name, arguments): code, reply, the reply's bytes */
+static int machine_query(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    lua_settop(L, 3);
+    struct slice body = check_body(L, 2);
+    struct buffer reply = {0};
+    return push_reply(L, box->machine.query(box->fsm, body, &reply), &reply);
+}
+
+static int machine_hash(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    lua_pushinteger(L, (lua_Integer)box->machine.hash(box->fsm));
+    return 1;
+}
+
+static int machine_encode(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct buffer out = {0};
+    box->machine.encode(box->fsm, &out);
+    return push_buffer(L, &out);
+}
+
+/* machine:state(): the whole state as a Lua table */
+static int machine_state(lua_State *L)
+{
+    machine_encode(L);
+    struct mp_reader reader = mp_reader_of(check_slice(L, -1));
+    return value_push_data(L, &reader) ? 1 : luaL_error(L, "the state cannot be read");
+}
+
+static int push_read(lua_State *L, struct slice bytes)
+{
+    struct mp_reader reader = mp_reader_of(bytes);
+    return value_push(L, &reader) ? 1 : luaL_error(L, "these bytes are not a value");
+}
+
+/* machine:names(): { commands, queries } */
+static int machine_names(lua_State *L)
+{
+    return push_read(L, fsm_names(to_box(L, 1)->fsm));
+}
+
+/* machine:types(): what the app declares of its arguments */
+static int machine_types(lua_State *L)
+{
+    return push_read(L, fsm_types(to_box(L, 1)->fsm));
+}
+
+static int machine_logged(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    push_slice(L, buffer_slice(&box->logged));
+    buffer_clear(&box->logged);
+    return 1;
+}
+
+/* machine:traceback(): where the last call's error was raised, a line for each frame; "" if no script raised it */
+static int machine_traceback(lua_State *L)
+{
+    push_slice(L, fsm_traceback(to_box(L, 1)->fsm));
+    return 1;
+}
+
+/* machine:changes(after): how the other machine's state differs (changes.h) */
+static int machine_changes(lua_State *L)
+{
+    const struct box *before = to_box(L, 1), *after = to_box(L, 2);
+    push_changes(L, fsm_state(before->fsm), fsm_state(after->fsm));
+    set_u64(L, "expiries_before", before->machine.pending(before->fsm).expiries);
+    set_u64(L, "expiries_after", after->machine.pending(after->fsm).expiries);
+    return 1;
+}
+
+/* machine:snapshot_begin(): the hash. snapshot_step(work): bytes, more. snapshot_end() */
+static int machine_snapshot_begin(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    lua_pushinteger(L, (lua_Integer)box->machine.snapshot_begin(box->fsm));
+    return 1;
+}
+
+static int machine_snapshot_step(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct buffer out = {0};
+    bool more = box->machine.snapshot_step(box->fsm, (size_t)luaL_checkinteger(L, 2), &out);
+    push_buffer(L, &out);
+    lua_pushboolean(L, more);
+    return 2;
+}
+
+static int machine_snapshot_end(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    box->machine.snapshot_end(box->fsm);
+    return 0;
+}
+
+/* machine:restore_begin(bundle, entry): code, text. restore_feed(bytes): code, text or how many bytes were used.
+ * restore_finish(entry, hash): code, text */
+static int machine_restore_begin(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct machine_entry entry = check_entry(L, 3);
+    struct error error;
+    return push_error(L, box->machine.restore_begin(box->fsm, &entry, check_slice(L, 2), &error), &error);
+}
+
+static int machine_restore_feed(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct error error;
+    size_t used = 0;
+    enum error_code code = box->machine.restore_feed(box->fsm, check_slice(L, 2), &used, &error);
+    if (code) return push_error(L, code, &error);
+    lua_pushstring(L, error_name(code));
+    lua_pushinteger(L, (lua_Integer)used);
+    return 2;
+}
+
+static int machine_restore_finish(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct machine_entry entry = check_entry(L, 2);
+    uint64_t hash = (uint64_t)luaL_checkinteger(L, 3);
+    struct error error;
+    return push_error(L, box->machine.restore_finish(box->fsm, &entry, hash, &error), &error);
+}
+
+/* machine:upgrade(bundle, entry) -> "ok", nil, from, to; or a code and its text, from, to */
+static int machine_upgrade_whole(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    struct machine_entry entry = check_entry(L, 3);
+    struct machine_versions versions;
+    struct error error;
+    enum error_code code = machine_upgrade(&box->machine, &entry, check_slice(L, 2), &versions, &error);
+    return push_upgrade(L, code, &error, &versions);
+}
+
+static int machine_gc(lua_State *L)
+{
+    struct box *box = to_box(L, 1);
+    fsm_free(box->fsm);
+    box->fsm = NULL;
+    buffer_deinit(&box->logged);
+    return 0;
+}
+
+int luaopen_moonclave_fsm(lua_State *L)
+{
+    static const luaL_Reg methods[] = {
+        {"load", machine_load}, {"apply", machine_apply}, {"query", machine_query}, {"hash", machine_hash},
+        {"encode", machine_encode}, {"state", machine_state}, {"names", machine_names}, {"types", machine_types},
+        {"logged", machine_logged}, {"traceback", machine_traceback}, {"changes", machine_changes},
+        {"snapshot_begin", machine_snapshot_begin}, {"snapshot_step", machine_snapshot_step},
+        {"snapshot_end", machine_snapshot_end}, {"restore_begin", machine_restore_begin},
+        {"restore_feed", machine_restore_feed}, {"restore_finish", machine_restore_finish},
+        {"upgrade", machine_upgrade_whole}, {"advance", machine_advance}, {"__gc", machine_gc}, {NULL, NULL},
+    };
+    static const luaL_Reg functions[] = {
+        {"new", new_machine}, {"bundle", make_bundle}, {"verify", verify}, {"files", files},
+        {"batch_replies", replies_of_batch}, {NULL, NULL},
+    };
+    define_type(L, MACHINE, methods);
+    luaL_newlib(L, functions);
+    static const struct ranges_host plain = {0};
+    lua_newtable(L);
+    ranges_functions(L, &plain);
+    lua_setfield(L, -2, "ranges");
+    value_push_object_function(L);
+    lua_setfield(L, -2, "object");
+    value_push_null(L);
+    lua_setfield(L, -2, "null");
+    set_slice(L, "BATCH", slice_text(BATCH_NAME));
+    return 1;
+}

@@ -1,0 +1,69 @@
+/*
+ * moonclave.secret: the cluster's secret and its tokens (secure/secret.h), for commands.
+ *
+ *   make() -> text                        a new secret. If stdout is a file, only its owner may use it from now on
+ *   operator(path) -> text                proof that the bearer has the secret in this file; nil, code, text
+ *   token(path, role, name, until) -> text    a token from the first secret of the file; until: seconds since 1970.
+ *                                         nil, code, text if there is no such secret, role or name
+ */
+#include "bindings/fields.h"
+#include "bindings/modules.h"
+#include "secure/secret.h"
+
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+static int make(lua_State *L)
+{
+    char text[SECRET_TEXT_SIZE + 1];
+    struct stat output;
+    if (fstat(STDOUT_FILENO, &output) == 0 && S_ISREG(output.st_mode)) (void)fchmod(STDOUT_FILENO, S_IRUSR | S_IWUSR);
+    secret_make(text);
+    lua_pushstring(L, text);
+    return 1;
+}
+
+/* Uses the first secret in the file. */
+static int push_token(lua_State *L, const char *path, const char *identity)
+{
+    struct secrets secrets;
+    struct credential credential;
+    struct error error;
+    char text[TOKEN_TEXT_MAX + 1];
+    if (secrets_read(path, &secrets, &error) != ERROR_OK) return push_failure(L, &error);
+    secrets_credential(&secrets, identity, &credential);
+    token_write(&credential, text);
+    lua_pushstring(L, text);
+    return 1;
+}
+
+static int token(lua_State *L)
+{
+    struct access access = {.until_s = (uint64_t)luaL_checkinteger(L, 4)};
+    struct slice name = check_slice(L, 3);
+    struct error error;
+    char identity[ACCESS_IDENTITY_MAX + 1];
+    snprintf(access.name, sizeof access.name, "%s", lua_tostring(L, 3));
+    if (!role_from_name(check_slice(L, 2), &access.role)) {
+        error_set(&error, ERROR_USAGE, "a role is read, write, operate or admin");
+        return push_failure(L, &error);
+    }
+    if (!access_name_valid(name) || !access_identity(&access, identity)) {
+        error_set(&error, ERROR_USAGE, "a name is 1 to %d letters, digits, - and _", ACCESS_NAME_MAX);
+        return push_failure(L, &error);
+    }
+    return push_token(L, luaL_checkstring(L, 1), identity);
+}
+
+static int operator(lua_State *L)
+{
+    return push_token(L, luaL_checkstring(L, 1), "operator");
+}
+
+int luaopen_moonclave_secret(lua_State *L)
+{
+    static const luaL_Reg functions[] = {{"make", make}, {"operator", operator}, {"token", token}, {NULL, NULL}};
+    luaL_newlib(L, functions);
+    return 1;
+}

@@ -1,0 +1,336 @@
+/*
+ * moonclave.workers: child processes that send messages, for work that uses every core and may die of an assert.
+ *
+ *   start(function(send) ... end) -> worker   forks; the child runs the function, which sends messages by send(bytes)
+ *   run(file, words, shares) -> worker        forks; the child runs the program `file` with these words, its name
+ *                                             first. Its standard input ends when this process ends, and Ctrl-C does
+ *                                             not reach it; with `shares` it uses the terminal instead
+ *   worker:take() -> the next message; nil: none has arrived
+ *   worker:ended() -> nil while it runs or sends; then { status= or signal=, noise= what it printed }
+ *   worker:printed() -> what a program has printed since the last call
+ *   worker:terminate()  sends SIGTERM;  worker:kill()
+ *   wait(workers, seconds)  until one of them has sent or printed something, or has ended
+ *   asked() -> the signal that has asked this process to end since the last call: SIGINT, SIGTERM or SIGHUP; or nil.
+ *                       From the first call on these signals, and SIGPIPE, have no other effect
+ *   cores() -> the number of processors
+ *
+ * A worker is killed when it is collected. The output of functions only goes into `noise`, of which the last 16 KiB are
+ * kept. A message is its length (4 bytes, little-endian) and its bytes.
+ */
+#include "base/buffer.h"
+#include "bindings/fields.h"
+#include "bindings/modules.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define WORKER      "moonclave.worker"
+#define HEADER      4
+#define WORKERS_MAX 256
+#define NOISE_KEPT  16384
+#define WORDS_MAX   128
+
+struct worker {
+    pid_t pid;           /* 0: reaped */
+    int messages, noise; /* the pipes; -1: at their end */
+    bool is_program;     /* all of its output is kept */
+    struct buffer arrived, printed;
+    size_t taken; /* bytes of `arrived` already handed out */
+    int wait_status;
+};
+
+static int send_fd; /* in a child: its end of the pipe for messages */
+static volatile sig_atomic_t asked_by;
+
+/* ---- the child ---- */
+
+static void write_all(int fd, const void *bytes, size_t size)
+{
+    const char *at = bytes;
+    while (size > 0) {
+        ssize_t written = write(fd, at, size);
+        if (written < 0 && errno == EINTR) continue;
+        if (written <= 0) _exit(1); /* the parent has closed the pipe */
+        at += written;
+        size -= (size_t)written;
+    }
+}
+
+static int child_send(lua_State *L)
+{
+    struct slice message = check_slice(L, 1);
+    uint8_t header[HEADER];
+    put_u32(header, (uint32_t)message.size);
+    write_all(send_fd, header, sizeof header);
+    write_all(send_fd, message.data, message.size);
+    return 0;
+}
+
+static void print_into(int noise)
+{
+    dup2(noise, STDOUT_FILENO);
+    dup2(noise, STDERR_FILENO);
+    close(noise);
+}
+
+static void run_function(lua_State *L, int messages, int noise)
+{
+    prctl(PR_SET_PDEATHSIG, SIGKILL); /* other children have the parent's end of the pipe, too */
+    print_into(noise);
+    send_fd = messages;
+    lua_pushvalue(L, 1);
+    lua_pushcfunction(L, child_send);
+    int status = lua_pcall(L, 1, 0, 0);
+    if (status != LUA_OK) fprintf(stderr, "%s\n", luaL_tolstring(L, -1, NULL));
+    fflush(NULL);
+    _exit(status == LUA_OK ? 0 : 1);
+}
+
+/* One of the pipes is open while the program runs: `noise` or, if it has the terminal, `messages`. */
+static void run_program(lua_State *L, int messages, int noise)
+{
+    const char *words[WORDS_MAX + 1] = {0};
+    for (int i = 0; i < WORDS_MAX && lua_geti(L, 2, i + 1) == LUA_TSTRING; i++) words[i] = lua_tostring(L, -1);
+    signal(SIGPIPE, SIG_DFL);
+    if (lua_toboolean(L, 3)) {
+        fcntl(messages, F_SETFD, 0);
+    } else {
+        setsid();
+        dup2((int)lua_tointeger(L, 4), STDIN_FILENO);
+        print_into(noise);
+    }
+    execv(lua_tostring(L, 1), (char **)(uintptr_t)words);
+    fprintf(stderr, "%s cannot be run: %s\n", lua_tostring(L, 1), strerror(errno));
+    _exit(127);
+}
+
+/* ---- the parent ---- */
+
+static struct worker *to_worker(lua_State *L, int at)
+{
+    return luaL_checkudata(L, at, WORKER);
+}
+
+static void close_end(int *fd)
+{
+    if (*fd < 0) return;
+    close(*fd);
+    *fd = -1;
+}
+
+static int start_child(lua_State *L, void (*child)(lua_State *L, int messages, int noise))
+{
+    struct worker *worker = lua_newuserdatauv(L, sizeof *worker, 0);
+    *worker = (struct worker){.messages = -1, .noise = -1};
+    luaL_setmetatable(L, WORKER);
+    int messages[2], noise[2];
+    if (pipe2(messages, O_CLOEXEC) != 0) return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
+    if (pipe2(noise, O_CLOEXEC) != 0) {
+        close(messages[0]), close(messages[1]);
+        return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
+    }
+    fflush(NULL);
+    pid_t pid = fork();
+    if (pid == 0) {
+        close(messages[0]), close(noise[0]);
+        child(L, messages[1], noise[1]);
+    }
+    int reason = errno;
+    close(messages[1]), close(noise[1]);
+    worker->messages = messages[0];
+    worker->noise = noise[0];
+    if (pid < 0) return luaL_error(L, "no child process can be started: %s", strerror(reason));
+    worker->pid = pid;
+    fcntl(worker->messages, F_SETFL, O_NONBLOCK);
+    fcntl(worker->noise, F_SETFL, O_NONBLOCK);
+    return 1;
+}
+
+static int start(lua_State *L)
+{
+    luaL_checktype(L, 1, LUA_TFUNCTION);
+    lua_settop(L, 1);
+    return start_child(L, run_function);
+}
+
+static int run(lua_State *L)
+{
+    static int input[2] = {-1, -1}; /* of all programs: nothing is written into it, and it ends with this process */
+    luaL_checkstring(L, 1);
+    luaL_checktype(L, 2, LUA_TTABLE);
+    luaL_argcheck(L, luaL_len(L, 2) <= WORDS_MAX, 2, "too many words");
+    lua_settop(L, 3);
+    if (input[0] < 0 && pipe2(input, O_CLOEXEC) != 0)
+        return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
+    lua_pushinteger(L, input[0]);
+    start_child(L, run_program);
+    to_worker(L, -1)->is_program = true;
+    return 1;
+}
+
+static void reap(struct worker *worker)
+{
+    while (waitpid(worker->pid, &worker->wait_status, 0) < 0 && errno == EINTR) {}
+    worker->pid = 0;
+}
+
+static void read_pipe(int *fd, struct buffer *into)
+{
+    while (*fd >= 0) {
+        buffer_reserve(into, 65536);
+        ssize_t got = read(*fd, into->data + into->size, into->capacity - into->size);
+        if (got < 0 && errno == EINTR) continue;
+        if (got < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) return;
+        if (got <= 0)
+            close_end(fd);
+        else
+            into->size += (size_t)got;
+    }
+}
+
+static void pump(struct worker *worker)
+{
+    read_pipe(&worker->messages, &worker->arrived);
+    read_pipe(&worker->noise, &worker->printed);
+    if (!worker->is_program && worker->printed.size > 2 * NOISE_KEPT)
+        buffer_consume(&worker->printed, worker->printed.size - NOISE_KEPT);
+}
+
+static int take(lua_State *L)
+{
+    struct worker *worker = to_worker(L, 1);
+    const uint8_t *at = worker->arrived.data + worker->taken;
+    size_t left = worker->arrived.size - worker->taken;
+    if (left < HEADER || left - HEADER < get_u32(at)) {
+        if (worker->taken > 0) buffer_consume(&worker->arrived, worker->taken);
+        worker->taken = 0;
+        return 0;
+    }
+    size_t size = get_u32(at);
+    push_slice(L, slice_of(at + HEADER, size));
+    worker->taken += HEADER + size;
+    return 1;
+}
+
+static int printed(lua_State *L)
+{
+    struct worker *worker = to_worker(L, 1);
+    push_slice(L, buffer_slice(&worker->printed));
+    buffer_clear(&worker->printed);
+    return 1;
+}
+
+static int ended(lua_State *L)
+{
+    struct worker *worker = to_worker(L, 1);
+    if (worker->messages >= 0 || worker->noise >= 0) return 0;
+    if (worker->pid > 0) reap(worker);
+    lua_newtable(L);
+    if (WIFSIGNALED(worker->wait_status))
+        set_u64(L, "signal", (uint64_t)WTERMSIG(worker->wait_status));
+    else
+        set_u64(L, "status", (uint64_t)WEXITSTATUS(worker->wait_status));
+    size_t size = worker->printed.size, cut = size > NOISE_KEPT ? size - NOISE_KEPT : 0;
+    set_slice(L, "noise", slice_of(worker->printed.data + cut, size - cut));
+    return 1;
+}
+
+static int terminate(lua_State *L)
+{
+    const struct worker *worker = to_worker(L, 1);
+    if (worker->pid > 0) kill(worker->pid, SIGTERM);
+    return 0;
+}
+
+static int stop(lua_State *L)
+{
+    struct worker *worker = to_worker(L, 1);
+    if (worker->pid > 0) {
+        kill(worker->pid, SIGKILL);
+        reap(worker);
+    }
+    return 0;
+}
+
+static int collect(lua_State *L)
+{
+    struct worker *worker = to_worker(L, 1);
+    stop(L);
+    close_end(&worker->messages);
+    close_end(&worker->noise);
+    buffer_deinit(&worker->arrived);
+    buffer_deinit(&worker->printed);
+    return 0;
+}
+
+static int wait_for(lua_State *L)
+{
+    struct pollfd polls[2 * WORKERS_MAX];
+    nfds_t count = 0;
+    luaL_checktype(L, 1, LUA_TTABLE);
+    int timeout_ms = (int)(luaL_checknumber(L, 2) * 1000);
+    lua_Integer workers = luaL_len(L, 1);
+    luaL_argcheck(L, workers <= WORKERS_MAX, 1, "too many workers");
+    for (lua_Integer i = 1; i <= workers; i++) {
+        lua_geti(L, 1, i);
+        const struct worker *worker = to_worker(L, -1);
+        if (worker->messages >= 0) polls[count++] = (struct pollfd){.fd = worker->messages, .events = POLLIN};
+        if (worker->noise >= 0) polls[count++] = (struct pollfd){.fd = worker->noise, .events = POLLIN};
+        lua_pop(L, 1);
+    }
+    if (count > 0) (void)poll(polls, count, timeout_ms);
+    for (lua_Integer i = 1; i <= workers; i++) {
+        lua_geti(L, 1, i);
+        pump(to_worker(L, -1));
+        lua_pop(L, 1);
+    }
+    return 0;
+}
+
+static void note_signal(int number)
+{
+    asked_by = number;
+}
+
+static int asked(lua_State *L)
+{
+    static const int numbers[] = {SIGINT, SIGTERM, SIGHUP};
+    for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
+        struct sigaction action = {.sa_handler = note_signal}; /* without SA_RESTART, so that it ends a wait */
+        sigaction(numbers[i], &action, NULL);
+    }
+    signal(SIGPIPE, SIG_IGN);
+    int number = asked_by;
+    asked_by = 0;
+    lua_pushinteger(L, number);
+    return number != 0;
+}
+
+static int cores(lua_State *L)
+{
+    long count = sysconf(_SC_NPROCESSORS_ONLN);
+    lua_pushinteger(L, count > 0 ? count : 1);
+    return 1;
+}
+
+int luaopen_moonclave_workers(struct lua_State *L)
+{
+    static const luaL_Reg methods[] = {
+        {"take", take}, {"printed", printed}, {"ended", ended}, {"terminate", terminate}, {"kill", stop},
+        {"__gc", collect}, {NULL, NULL},
+    };
+    static const luaL_Reg functions[] = {
+        {"start", start}, {"run", run}, {"wait", wait_for}, {"asked", asked}, {"cores", cores}, {NULL, NULL},
+    };
+    define_type(L, WORKER, methods);
+    luaL_newlib(L, functions);
+    return 1;
+}

@@ -1,0 +1,119 @@
+/* How a request ends or goes on waiting: answered now or at the end of the turn, parked, or routed again. */
+#include "host/core/core.h"
+
+#include "base/msgpack/mp.h"
+
+#include <stdio.h>
+
+bool read_order(const struct waiter *waiter, struct slice *action, struct slice *arguments)
+{
+    struct mp_reader reader = mp_reader_of(waiter->body.bytes);
+    uint32_t count = 0;
+    return mp_read_array(&reader, &count) && count == 2 && mp_read_string(&reader, action) &&
+           mp_skip(&reader, arguments);
+}
+
+bool is_order(const struct waiter *waiter, const char *action, struct slice *arguments)
+{
+    struct slice name, ignored;
+    return waiter->kind == REQUEST_ADMIN && !waiter->remote &&
+           read_order(waiter, &name, arguments != NULL ? arguments : &ignored) && slice_equal(name, slice_text(action));
+}
+
+void park(struct host *host, struct waiter *waiter, uint64_t wake_us)
+{
+    waiter_move(&host->waiters, waiter, WAITER_PARKED);
+    waiter_wake_at(&host->waiters, waiter, wake_us);
+}
+
+void await_entry(struct host *host, struct waiter *waiter, raft_index index, raft_term term)
+{
+    waiter_move(&host->waiters, waiter, WAITER_PROPOSED);
+    waiter->number = index;
+    waiter->term = term;
+    waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, index, waiter);
+}
+
+void arrive_again(struct host *host, struct waiter *waiter)
+{
+    waiter->term = 0;
+    waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
+    waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
+}
+
+bool may_ask_again(const struct host *host, const struct waiter *waiter)
+{
+    return waiter->kind == REQUEST_QUERY || host->now_us < waiter->again_until_us;
+}
+
+void answer_later(struct host *host, struct waiter *waiter, enum error_code code, const char *message)
+{
+    waiter->code = code;
+    waiter->message = message;
+    waiter_drop_body(waiter);
+    waiter_move(&host->waiters, waiter, WAITER_ANSWERED);
+}
+
+/* A refusal is about one attempt only, whether it comes from a host or from the app. */
+static bool is_refusal(const struct reply *reply)
+{
+    return error_is_definite(reply->code) && !reply_is_final(reply);
+}
+
+/* If an earlier attempt may have been done, a refusal of the last one is not the outcome. */
+void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body)
+{
+    struct reply reply = {code, body};
+    if (waiter->uncertain && is_refusal(&reply)) {
+        char text[128];
+        snprintf(text, sizeof text, "the last attempt was refused (%s), but an earlier one may have been done",
+                 error_name(code));
+        buffer_clear(&host->scratch);
+        code = code == ERROR_DISK_FULL ? ERROR_UNSTORED : ERROR_TIMEOUT;
+        reply_write_error(&host->scratch, code, text);
+        reply = (struct reply){code, buffer_slice(&host->scratch)};
+    }
+    if (waiter->remote) {
+        host->ports.forward_reply(host->ports.context, &waiter->peer, waiter->ticket, &reply);
+    } else {
+        bool command = waiter->kind == REQUEST_COMMAND || waiter->kind == REQUEST_KEYED;
+        if (command && reply.code == ERROR_OK)
+            histogram_observe(&host->watch.timings.proposal, host->now_us - waiter->arrived_us);
+        host->ports.reply(host->ports.context, waiter->ticket, &reply);
+    }
+    waiter_free(&host->waiters, waiter);
+}
+
+void answer_error(struct host *host, struct waiter *waiter, enum error_code code, const char *message)
+{
+    if (code == ERROR_SCRIPT && message == NULL) message = host->app_error.text;
+    buffer_clear(&host->scratch);
+    reply_write_error(&host->scratch, code, message);
+    answer(host, waiter, code, buffer_slice(&host->scratch));
+}
+
+void answer_unknown(struct host *host, struct waiter *waiter)
+{
+    if (waiter_is_deduplicated(waiter)) {
+        waiter->uncertain = true;
+        arrive_again(host, waiter);
+    } else {
+        answer_error(host, waiter, ERROR_TIMEOUT, NULL);
+    }
+}
+
+void answer_number(struct host *host, struct waiter *waiter, const char *key, uint64_t number)
+{
+    buffer_clear(&host->scratch);
+    struct mp_map map = mp_map_begin(&host->scratch);
+    mp_put_u64(&map, key, number);
+    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+}
+
+void answer_text(struct host *host, struct waiter *waiter, const char *key, const char *text)
+{
+    buffer_clear(&host->scratch);
+    struct mp_map map = mp_map_begin(&host->scratch);
+    mp_put_text(&map, key, text);
+    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+}

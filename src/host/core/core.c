@@ -1,0 +1,138 @@
+/*
+ * The base of all rooms: the time, the log, and the core. One event goes into the core and all its effects are carried
+ * out (front/effects.c) before the next event. Effects live in the memory of the core until the next step, so none of
+ * them is kept.
+ */
+#include "host/core/core.h"
+
+#include <assert.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+
+uint64_t host_now(struct host *host)
+{
+    uint64_t now_us = host->ports.now_us(host->ports.context);
+    if (now_us > host->now_us) host->now_us = now_us;
+    return host->now_us;
+}
+
+bool is_self(const struct host *host, const char *id)
+{
+    return strcmp(id, host->identity.id) == 0;
+}
+
+bool host_is_leader(const struct host *host)
+{
+    return host_runs(host) && host->role == RAFT_LEADER;
+}
+
+bool host_ready(const struct host *host)
+{
+    return host->ready && host->stop.stage == STOP_NONE && !host->dead;
+}
+
+uint64_t retry_at(const struct host *host)
+{
+    return host->now_us + host->settings.heartbeat_ms * 1000;
+}
+
+void host_log(struct host *host, enum log_level level, const char *format, ...)
+{
+    char text[LOG_TEXT_MAX];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    host->ports.log(host->ports.context, level, text);
+}
+
+void host_fatal(struct host *host, const struct error *error)
+{
+    if (host->dead) return;
+    host->dead = true;
+    host->ports.fatal(host->ports.context, error);
+}
+
+enum error_code host_fail(struct host *host, enum error_code code, const char *format, ...)
+{
+    char text[ERROR_TEXT_MAX];
+    struct error error;
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    error_set(&error, code, "%s", text);
+    host_fatal(host, &error);
+    return code;
+}
+
+/* ---- the core ---- */
+
+struct raft_settings core_settings(const struct host *host)
+{
+    return (struct raft_settings){
+        .election_timeout_us = host->settings.election_timeout_ms * 1000,
+        .heartbeat_us = host->settings.heartbeat_ms * 1000,
+        .disk_retry_us = host->settings.disk_retry_ms * 1000,
+        .slow_write_us = host->settings.slow_disk_ms * 1000,
+        .append_bytes_max = host->settings.append_bytes_max,
+        .append_window = host->settings.append_window,
+        .uncommitted_bytes_max = host->settings.uncommitted_bytes_max,
+        .tail_bytes_max = host->settings.tail_bytes_max,
+        .leases = host->settings.leases != 0,
+        .clock_drift_ppm = (uint32_t)host->settings.clock_drift_ppm,
+        .snapshot_chunk_bytes = host->settings.snapshot_chunk_bytes,
+        .snapshot_window = host->settings.snapshot_window,
+        .trailing_entries = host->settings.trailing_entries,
+    };
+}
+
+void core_adjust(struct host *host)
+{
+    const struct raft_settings settings = core_settings(host);
+    if (host->raft != NULL) raft_adjust(host->raft, &settings);
+}
+
+enum error_code host_step(struct host *host, struct raft_event *event)
+{
+    struct raft_effects effects = {0};
+    struct error error = {.text = ""};
+    assert(host->inside && !host->stepping && host_runs(host));
+    host->stepping = true;
+    host->counters.steps++;
+    event->now_us = host_now(host);
+    enum error_code code = raft_step(host->raft, event, &effects, &error);
+    if (code == ERROR_CORRUPT || code == ERROR_VERSION) {
+        host_fatal(host, &error);
+    } else {
+        host->carry_out(host, &effects);
+    }
+    host->stepping = false;
+    return code;
+}
+
+void core_persisted(struct host *host)
+{
+    if (host->persist_noted == 0 || !host_runs(host)) return;
+    struct raft_event event = {.type = RAFT_EVENT_PERSISTED, .persisted = host->persist_noted};
+    host->persist_noted = 0;
+    host_step(host, &event);
+}
+
+/* ---- stopping ---- */
+
+void stop_begin(struct host *host)
+{
+    if (host->stop.stage != STOP_NONE) return;
+    uint64_t now_us = host_now(host);
+    host->stop.stage = STOP_ANSWERING;
+    host->stop.deadline_us = host->stop.save_until_us = now_us + host->settings.stop_timeout_ms * 500;
+    host->stop.last_us = now_us + host->settings.stop_timeout_ms * 1000;
+    host->members_us = 0;
+    host->route_again = true; /* to refuse the parked requests */
+    host_log(host, LOG_LEVEL_INFO, "stopping");
+    watch_stopping(host);
+    host->stop.hands_over = true; /* if this node leads */
+    host->stop.hand_over_until_us = now_us + host->settings.election_timeout_ms * 1000;
+}

@@ -1,0 +1,127 @@
+/*
+ * Waiting requests, from clients of this node and from nodes that forwarded them. They come from a pool, so that a
+ * request costs no allocation once the pool has grown.
+ *
+ * A waiter is in exactly one list, which its state names, and in the heap of deadlines. One table finds it by its
+ * client's ticket, another by a number (a forward ticket, or the log index of its entry) while it has one.
+ */
+#ifndef MOONCLAVE_HOST_CORE_WAITERS_H
+#define MOONCLAVE_HOST_CORE_WAITERS_H
+
+#include "base/types/request.h"
+#include "raft/types.h"
+
+enum waiter_state {
+    WAITER_FREE,
+    WAITER_ARRIVED,   /* new, or to be routed again */
+    WAITER_PARKED,    /* no leader or no app yet; certainly not proposed */
+    WAITER_COMMAND,   /* part of this turn's proposal */
+    WAITER_QUERY,     /* part of this turn's read */
+    WAITER_STALE,     /* a query that may run on the state as it is */
+    WAITER_ADMIN,     /* an operator's request, carried out in this turn */
+    WAITER_TRANSFER,  /* waits until another server leads */
+    WAITER_SNAPSHOT,  /* waits for the snapshot at `number`; 0: the next one */
+    WAITER_PROPOSED,  /* in the log at (number, term), not yet applied */
+    WAITER_FORWARDED, /* sent to the leader `peer` with the forward ticket `number` */
+    WAITER_READING,   /* in a read round */
+    WAITER_WATCHING,  /* a live query, in the list of its view */
+    WAITER_ANSWERED,  /* to be refused with `code` at the end of the turn */
+    WAITER_STATES
+};
+
+enum waiter_table { WAITERS_BY_TICKET, WAITERS_BY_NUMBER, WAITER_TABLES };
+
+struct waiter;
+
+struct waiter_list {
+    struct waiter *first, *last;
+    size_t count;
+};
+
+struct waiter_link {
+    uint64_t key;
+    struct waiter *next;
+};
+
+struct waiter {
+    struct waiter *previous, *next;
+    struct waiter_list *list;
+    struct waiter_link links[WAITER_TABLES];
+    enum waiter_state state;
+    bool in_table[WAITER_TABLES];
+    bool remote;         /* forwarded by `peer` with its forward ticket `ticket` */
+    struct raft_id peer; /* the node that sent it, or the leader that it was sent to (never both) */
+    uint64_t ticket;
+    uint64_t number;
+    raft_term term; /* PROPOSED: of its entry; PARKED: in which the leader refused it, 0: none */
+    uint64_t order; /* of arrival: breaks ties */
+    uint64_t arrived_us;
+    uint64_t deadline_us;
+    uint64_t wake_us; /* key of the heap: the deadline, or earlier to retry */
+    size_t heap_place;
+    enum request_kind kind;
+    enum consistency consistency;
+    uint64_t session, sequence;
+    struct provenance provenance;
+    raft_term fence;          /* request.term */
+    raft_index least_index;   /* a backup must hold the log up to here; 0: not decided yet */
+    uint64_t again_until_us;  /* a command may be sent again until then; 0: never */
+    uint8_t attempts;         /* number of forwards */
+    bool uncertain;           /* an earlier attempt without an answer may have been proposed */
+    bool live;                /* a query that waits for a result with another hash, at most until that time */
+    uint64_t live_hash, live_until_us;
+    uint64_t live_least_ms;   /* the replicated time that its result needs, if the time matters */
+    struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */
+    size_t size;              /* counted against waiting_bytes_max */
+    enum error_code code;     /* ANSWERED */
+    const char *message;      /* ANSWERED: a literal; null: the help text of the code */
+    const char *limit;        /* ANSWERED: the setting whose limit was reached; null: none */
+};
+
+struct waiter_slab;
+
+struct waiter_index {
+    struct waiter **slots;
+    size_t slot_count; /* a power of two */
+    size_t count;
+};
+
+struct waiters {
+    struct waiter_list lists[WAITER_STATES]; /* by state; those in READING are in the lists of their rounds */
+    struct waiter_index tables[WAITER_TABLES];
+    struct waiter **heap;
+    size_t heap_count, heap_capacity;
+    struct waiter_slab *slabs;
+    uint64_t order;
+    size_t count; /* without the free ones */
+    size_t bytes;
+};
+
+void waiters_init(struct waiters *waiters);
+void waiters_deinit(struct waiters *waiters); /* without answering */
+
+/* In state ARRIVED with this deadline; all other fields are zero. */
+struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us);
+void waiter_free(struct waiters *waiters, struct waiter *waiter);
+
+/* Moves it to the end of the state's list, or of `list` for READING and WATCHING. */
+void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_state state);
+void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list);
+void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wake_us);
+void waiter_drop_body(struct waiter *waiter);
+/* Is it a command in a session or under a key, done once even if it is proposed again? */
+bool waiter_is_deduplicated(const struct waiter *waiter);
+
+void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key, struct waiter *waiter);
+void waiter_index_remove(struct waiters *waiters, enum waiter_table table, struct waiter *waiter);
+/* The first one with this key in `state` (WAITER_STATES: any state); null: none. */
+struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table,
+                                 uint64_t key, enum waiter_state state);
+
+/* The waiter to wake first; null: none. */
+static inline struct waiter *waiters_first_due(const struct waiters *waiters)
+{
+    return waiters->heap_count > 0 ? waiters->heap[0] : NULL;
+}
+
+#endif

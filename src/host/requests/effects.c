@@ -1,0 +1,143 @@
+/*
+ * Carries out the effects of a step of the core, through one table. They live in the memory of the core until the next
+ * step, so all of them are done before it.
+ */
+#include "host/requests/requests.h"
+
+#include <assert.h>
+#include <inttypes.h>
+
+/* ---- one function per effect ---- */
+
+static void on_persist(struct host *host, const struct raft_effect *effect)
+{
+    assert(effect->persist.sequence > host->persist_given);
+    /* A new leader continues from the last stamp in its log. */
+    if (host->role == RAFT_LEADER && effect->persist.entry_count > 0)
+        clock_note(host, effect->persist.entries[effect->persist.entry_count - 1].time_ms);
+    host->persist_given = effect->persist.sequence;
+    skips_persisted(host, &effect->persist);
+    watch_given(host);
+    host->ports.persist(host->ports.context, &effect->persist);
+}
+
+static void on_send(struct host *host, const struct raft_effect *effect)
+{
+    if (effect->message.type == RAFT_APPEND) {
+        host->counters.append_messages++;
+        host->counters.append_entries += effect->message.append.entry_count;
+    }
+    if (effect->message.type == RAFT_APPEND_RESULT) { /* the core has no wall clock */
+        struct raft_message message = effect->message;
+        message.append_result.clock_ms = host->ports.wall_ms(host->ports.context);
+        message.append_result.eager = host->front->live != NULL;
+        host->ports.send(host->ports.context, &message);
+    } else if (effect->message.type == RAFT_READ_INDEX_RESULT) {
+        struct raft_message message = effect->message;
+        message.read_index_result.time_ms = clock_sure_ms(host);
+        host->ports.send(host->ports.context, &message);
+    } else {
+        host->ports.send(host->ports.context, &effect->message);
+    }
+}
+
+/* Committed and durable here. Applied in slices at the end of turns. */
+static void on_apply(struct host *host, const struct raft_effect *effect)
+{
+    assert(effect->apply.first == host->apply->committed + 1 && effect->apply.last >= effect->apply.first);
+    host->apply->committed = effect->apply.last;
+    watch_committed(host, effect->apply.last);
+}
+
+static void on_read_log(struct host *host, const struct raft_effect *effect)
+{
+    assert((effect->read_log.token & APPLY_TOKEN) == 0);
+    host->ports.log_read(host->ports.context, effect->read_log.token, effect->read_log.first,
+                         effect->read_log.last, effect->read_log.max_bytes);
+}
+
+static void on_role(struct host *host, const struct raft_effect *effect)
+{
+    host->members_us = 0;
+    bool was_leader = host->role == RAFT_LEADER;
+    bool new_leader = !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term;
+    enum raft_role role_before = host->role;
+    raft_term term_before = host->term;
+    struct raft_id leader_before = host->leader;
+    host->role = effect->role.role;
+    host->term = effect->role.term;
+    host->leader = effect->role.leader;
+    host->route_again = true;
+    if (host->role == RAFT_LEADER && !was_leader) {
+        host->led_us = host->now_us;
+        host->roster->resumed = false; /* its log has every committed configuration */
+        clock_begin(host);
+        host_log(host, LOG_LEVEL_INFO, "leads in term %" PRIu64, host->term);
+    } else if (was_leader && host->role != RAFT_LEADER) {
+        host_log(host, LOG_LEVEL_INFO, "no longer leads; term %" PRIu64, host->term);
+    } else if (host->role == RAFT_FOLLOWER && new_leader && !raft_id_none(&host->leader)) {
+        host_log(host, LOG_LEVEL_INFO, "follows %s in term %" PRIu64, host->leader.text, host->term);
+    }
+    if (host->role == RAFT_LEADER && !was_leader) loss_look(host);
+    host->ports.role(host->ports.context, host->role, host->term, &host->leader);
+    watch_role(host, role_before, term_before, &leader_before);
+}
+
+static void on_configuration(struct host *host, const struct raft_effect *effect)
+{
+    host->members_us = 0;
+    members_set(host, effect->configuration.configuration);
+    host->configuration_index = effect->configuration.index;
+    members_look_for_self(host);
+    watch_configuration(host, effect->configuration.configuration);
+}
+
+static void on_deadline(struct host *host, const struct raft_effect *effect)
+{
+    host->raft_deadline_us = effect->deadline_us;
+}
+
+static void on_transfer_failed(struct host *host, const struct raft_effect *effect)
+{
+    host_log(host, LOG_LEVEL_INFO, "still leads: %s did not take over", effect->target.text);
+    host->members_us = 0;
+    host->transfer_failed = true;
+    host->route_again = true;
+}
+
+static void on_forgot(struct host *host, const struct raft_effect *effect)
+{
+    host_log(host, LOG_LEVEL_ERROR,
+             "%s has lost acknowledged entries: its log ends at %" PRIu64 ", but it had acknowledged %" PRIu64
+             ". It counts for nothing in term %" PRIu64 "; remove it, and let it join again with an empty folder",
+             effect->forgot.peer.text, effect->forgot.last, effect->forgot.acknowledged, host->term);
+}
+
+/* ---- the table ---- */
+
+static void (*const effect_rows[])(struct host *host, const struct raft_effect *effect) = {
+    [RAFT_EFFECT_PERSIST] = on_persist,
+    [RAFT_EFFECT_SEND] = on_send,
+    [RAFT_EFFECT_APPLY] = on_apply,
+    [RAFT_EFFECT_READ_LOG] = on_read_log,
+    [RAFT_EFFECT_READ_READY] = reads_ready,
+    [RAFT_EFFECT_READ_FAILED] = reads_failed,
+    [RAFT_EFFECT_ROLE] = on_role,
+    [RAFT_EFFECT_CONFIGURATION] = on_configuration,
+    [RAFT_EFFECT_DEADLINE] = on_deadline,
+    [RAFT_EFFECT_TRANSFER_FAILED] = on_transfer_failed,
+    [RAFT_EFFECT_FORGOT] = on_forgot,
+    [RAFT_EFFECT_CHUNK_READ] = snapshot_chunk,
+    [RAFT_EFFECT_CHUNK_WRITE] = snapshot_chunk,
+    [RAFT_EFFECT_SNAPSHOT_INSTALL] = snapshot_install,
+    [RAFT_EFFECT_COMPACT] = snapshot_compact,
+};
+
+void effects_carry_out(struct host *host, const struct raft_effects *effects)
+{
+    for (size_t i = 0; i < effects->count && !host->dead; i++) {
+        const struct raft_effect *effect = &effects->effects[i];
+        assert(effect->type < sizeof effect_rows / sizeof *effect_rows);
+        effect_rows[effect->type](host, effect);
+    }
+}

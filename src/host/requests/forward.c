@@ -1,0 +1,122 @@
+/*
+ * A follower forwards commands and linearizable queries to the leader, with its own forward tickets.
+ *
+ * A plain command is sent again only after a definite refusal. If the connection breaks or the leader is silent, the
+ * command may have been proposed: it waits until its deadline, and the outcome is unknown. A command in a session or
+ * under a key is done once even if it is proposed again, and a query has no effect, so these are sent again to the
+ * present leader with a new ticket. From then on a command is uncertain: a refusal of one attempt is not the answer for
+ * all.
+ */
+#include "host/requests/requests.h"
+
+#include <string.h>
+
+#define ATTEMPTS_COUNTED 8
+
+/* An operator's request may wait at the leader until its deadline. The leader's answer, which has the reason, needs
+ * time for the way back. */
+static uint32_t remaining_ms(const struct host *host, const struct waiter *waiter)
+{
+    uint64_t left_us = waiter->deadline_us > host->now_us ? waiter->deadline_us - host->now_us : 0;
+    uint64_t back_us = waiter->kind == REQUEST_ADMIN ? retry_at(host) - host->now_us : 0;
+    if (left_us > 2 * back_us) left_us -= back_us;
+    uint64_t left_ms = (left_us + 999) / 1000; /* rounded up, but never more than at first */
+    return left_ms > 0 ? (uint32_t)left_ms : 1;
+}
+
+/* A silent leader is asked again after an election timeout, because there may be a new leader by then. Each attempt of
+ * a command may cost an entry, so its waiting time doubles. */
+static void send_forward(struct host *host, struct waiter *waiter)
+{
+    struct request request = {
+        .kind = waiter->kind,
+        .consistency = waiter->consistency,
+        .session = waiter->session,
+        .sequence = waiter->sequence,
+        .timeout_ms = remaining_ms(host, waiter),
+        .body = waiter->body.bytes,
+        .provenance = waiter->provenance,
+    };
+    waiter_move(&host->waiters, waiter, WAITER_FORWARDED);
+    waiter->peer = host->leader;
+    waiter->term = host->term;
+    waiter->number = ++host->ticket;
+    waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
+    if (may_ask_again(host, waiter)) {
+        unsigned doubled = waiter->kind == REQUEST_QUERY ? 0 : waiter->attempts;
+        waiter_wake_at(&host->waiters, waiter, host->now_us + (timeouts_us(host, 1) << doubled));
+    }
+    if (waiter->attempts < ATTEMPTS_COUNTED) waiter->attempts++;
+    host->counters.forwards++;
+    host->ports.forward(host->ports.context, &waiter->peer, waiter->number, &request);
+}
+
+/* Forwards the request, or parks it until there is another leader or, after a broken connection, for a moment. */
+void forward_or_park(struct host *host, struct waiter *waiter)
+{
+    const struct member *leader = raft_id_none(&host->leader) ? NULL : member_find(host, host->leader.text);
+    bool refused = waiter->term == host->term;
+    if (!host_runs(host) || leader == NULL || refused || is_self(host, leader->id.text)) {
+        park(host, waiter, waiter->deadline_us);
+    } else if (leader->lost_until_us > host->now_us) {
+        park(host, waiter, leader->lost_until_us);
+    } else {
+        send_forward(host, waiter);
+    }
+}
+
+/* Has the leader lost track of a command, or no room now for one that may have been done before? */
+static bool lost(const struct reply *reply, const struct waiter *waiter)
+{
+    if (waiter->kind == REQUEST_QUERY) return false;
+    bool full = reply->code == ERROR_OVERLOADED || reply->code == ERROR_DISK_FULL;
+    return !error_is_definite(reply->code) || (waiter->uncertain && full);
+}
+
+/*
+ * NOT_LEADER and SHUTTING_DOWN: ask the next leader. waiter->term keeps the request from going to the same leader
+ * again. UNAVAILABLE: the leader was not reachable or could not do it now, so retry soon if there is time. Anything
+ * else is the answer.
+ */
+void forward_answered(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply)
+{
+    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, ticket, WAITER_FORWARDED);
+    /* An answer to an earlier attempt, or a late one, finds no waiter. */
+    if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
+    if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
+        waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
+    } else if (reply->code == ERROR_UNAVAILABLE && retry_at(host) < waiter->deadline_us) {
+        waiter->term = 0;
+        park(host, waiter, retry_at(host));
+    } else if (lost(reply, waiter) && may_ask_again(host, waiter)) {
+        waiter->uncertain = true;
+        waiter->term = 0;
+        park(host, waiter, retry_at(host));
+    } else {
+        answer(host, waiter, reply->code, reply->body);
+    }
+}
+
+/* Sends requests again, as far as that is safe, that wait for this node or (`of_that` false) for any other. */
+static void ask_again(struct host *host, const struct raft_id *id, bool of_that)
+{
+    struct waiter *next;
+    for (struct waiter *waiter = host->waiters.lists[WAITER_FORWARDED].first; waiter != NULL; waiter = next) {
+        next = waiter->next;
+        if (!may_ask_again(host, waiter) || raft_id_equal(&waiter->peer, id) != of_that) continue;
+        if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
+        arrive_again(host, waiter);
+    }
+}
+
+void forward_lost(struct host *host, const struct raft_id *id)
+{
+    struct member *member = member_find(host, id->text);
+    if (member != NULL) member->lost_until_us = retry_at(host);
+    ask_again(host, id, true);
+}
+
+void forward_reconsider(struct host *host)
+{
+    ask_again(host, &host->leader, false);
+}

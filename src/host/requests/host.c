@@ -1,0 +1,463 @@
+/* All calls from outside, and host_turn, which does the work of a turn. */
+#include "host/requests/requests.h"
+
+#include "base/hash.h"
+#include "base/memory.h"
+
+#include <assert.h>
+#include <stdio.h>
+#include <string.h>
+
+/* The state of all rooms, in one allocation. */
+#define PARTS                                                                                                          \
+    X(apply) X(batch) X(bootstrap) X(clock) X(deploy) X(front) X(policy) X(restore) X(roster) X(skips) X(snapshots)    \
+    X(staged) X(system) X(drift)
+struct whole {
+    struct host host; /* first, so that host_free can free it */
+#define X(part) struct part part;
+    PARTS
+#undef X
+};
+
+/* ---- entering and leaving ---- */
+
+static bool enter(struct host *host)
+{
+    assert(!host->inside); /* a port has called back into the host */
+    if (host->dead || host->stop.stage == STOP_DONE) return false;
+    host->inside = true;
+    return true;
+}
+
+static void leave(struct host *host)
+{
+    assert(host->inside && !host->stepping);
+    host->inside = false;
+}
+
+/* Ready: a member that has applied everything that was committed when it first knew both the leader and the app. */
+static void update_ready(struct host *host)
+{
+    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded &&
+                host->roster->named && host->stop.stage == STOP_NONE && !host->skips->halted && state_trusted(host);
+    if (able && !host->front->ready_armed) host->front->ready_floor = host->apply->committed;
+    host->front->ready_armed = able;
+    host->ready = able && host->apply->applied >= host->front->ready_floor;
+    if (host->ready && !host->settings_compared) settings_compare(host);
+}
+
+static void arm_timer(struct host *host)
+{
+    const struct waiter *due = waiters_first_due(&host->waiters);
+    uint64_t at_us = sooner(host->members_wake_us, host->stop.deadline_us);
+    if (due != NULL) at_us = sooner(at_us, due->wake_us);
+    if (host_runs(host)) at_us = sooner(at_us, sooner(host->raft_deadline_us, watch_wakes_us(host)));
+    if (host_runs(host)) at_us = sooner(at_us, host->drift->wake_us);
+    at_us = sooner(at_us, host->snapshots->look_us);
+    at_us = sooner(at_us, host->front->due_us);
+    if (host->front->live != NULL) at_us = sooner(at_us, live_wakes_us(host));
+    if (host->stop.stage == STOP_DONE) at_us = 0;
+    if (host->dead || at_us == host->front->timer_us) return;
+    host->front->timer_us = at_us;
+    host->ports.timer(host->ports.context, at_us);
+}
+
+/* ---- the disk ---- */
+
+/* Reported to the core at the end of the turn: many completions make one step and one acknowledgement. */
+static void report_disk(struct host *host, uint64_t sequence)
+{
+    if (sequence <= host->persist_done) return; /* was rolled back with an earlier one */
+    host->persist_done = host->persist_noted = sequence;
+    watch_completed(host);
+    if (!host->disk_full) return;
+    host->disk_full = false;
+    watch_room(host, false);
+    host_log(host, LOG_LEVEL_INFO, "there is room on the disk again");
+}
+
+/* The core must hear of the refusal before any other event, so that no new write follows one that was rolled back.
+ * Earlier writes that are durable (persist_noted) are reported at the end of the turn as usual. */
+static void refuse_disk(struct host *host, uint64_t sequence)
+{
+    if (sequence <= host->persist_done) return;
+    if (!host->disk_full) {
+        host_log(host, LOG_LEVEL_WARN, "the disk is full: nothing can be stored until there is room again");
+        watch_room(host, true);
+    }
+    host->disk_full = host->route_again = true; /* parked requests may have to be refused (submit.c) */
+    host->persist_done = host->persist_given;
+    watch_completed(host);
+    if (!host_runs(host)) return;
+    host_step(host, &(struct raft_event){.type = RAFT_EVENT_PERSIST_REFUSED, .persisted = sequence});
+    assert(host->persist_done == host->persist_given); /* else a write would overtake those rolled back */
+}
+
+void host_persisted(struct host *host, uint64_t sequence, enum error_code code, const struct error *error)
+{
+    if (!enter(host)) return;
+    assert(sequence <= host->persist_given);
+    if (code == ERROR_OK) {
+        report_disk(host, sequence);
+    } else if (code == ERROR_DISK_FULL) {
+        refuse_disk(host, sequence);
+    } else {
+        host_fatal(host, error);
+    }
+    leave(host);
+}
+
+void host_bootstrapped(struct host *host, enum error_code code, const struct error *error)
+{
+    if (!enter(host)) return;
+    host->members_us = 0;
+    assert(host->bootstrap->stage == BOOTSTRAP_STORING);
+    if (code == ERROR_OK) {
+        bootstrap_stored(host);
+    } else if (code == ERROR_DISK_FULL) {
+        host_log(host, LOG_LEVEL_WARN, "the disk is full: the first configuration cannot be stored; retrying");
+        host->bootstrap->stage = BOOTSTRAP_REFUSED;
+        host->bootstrap->retry_us = host_now(host) + host->settings.disk_retry_ms * 1000;
+    } else {
+        host_fatal(host, error);
+    }
+    leave(host);
+}
+
+void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries,
+                   size_t count, enum error_code code, const struct error *error)
+{
+    if (!enter(host)) return;
+    if (code != ERROR_OK) {
+        host_fatal(host, error);
+    } else if (token & APPLY_TOKEN) {
+        bool wanted = token == host->apply->token; /* else it is from the log before a snapshot was installed */
+        if (wanted) apply_log_read(host, entries, count);
+    } else if (host_runs(host)) {
+        struct raft_event event = {.type = RAFT_EVENT_LOG_READ};
+        event.log_read.token = token;
+        event.log_read.entries = entries;
+        event.log_read.entry_count = count;
+        host_step(host, &event);
+    }
+    leave(host);
+}
+
+void host_snapshot_done(struct host *host, const struct host_snapshot_report *report)
+{
+    if (!enter(host)) return;
+    host_snapshot_reported(host, report);
+    leave(host);
+}
+
+/* ---- the network ---- */
+
+void host_hello(struct host *host, struct hello *hello)
+{
+    *hello = (struct hello){
+        .identity = host->identity,
+        .format_level = FORMAT_LEVEL,
+        .peers_hash = host->bootstrap->peers_hash,
+        .joining = host->bootstrap->joining && host->identity.cluster == 0,
+        .member_until = host->roster->member_until,
+        .life = host->life,
+        .platform = host->platform,
+        .memory_bytes = host->memory_bytes,
+    };
+    memcpy(hello->address, host->address, sizeof hello->address);
+    if (host->identity.cluster != 0)
+        hello->configuration = buffer_slice(&host->first_configuration);
+    if (host->raft != NULL) loss_tell(host, hello);
+}
+
+enum error_code host_receive_hello(struct host *host, const struct hello *hello, struct error *error)
+{
+    if (!enter(host)) return error_set(error, ERROR_UNAVAILABLE, "this node is stopping");
+    host->members_us = 0;
+    enum error_code code = hello_check(host, hello, error);
+    if (code == ERROR_OK && host->identity.cluster == 0) code = bootstrap_hello(host, hello, error);
+    struct member *member = member_find(host, hello->identity.id);
+    if (code == ERROR_OK && member != NULL && member->lost_until_us != 0) {
+        member->lost_until_us = 0;
+        host->route_again = true;
+    }
+    bool known = member != NULL && member->incarnation == hello->identity.incarnation;
+    if (known) member->guest = hello->joining;
+    if (known && code == ERROR_OK) loss_heard(host, member, hello);
+    if (code == ERROR_OK && known) place_hear(host, member, hello);
+    bool speaks = host->identity.cluster != 0 || hello->identity.cluster != 0; /* at least one of them is a member */
+    if (code == ERROR_OK && !known && speaks) contact_note(host, hello);
+    if (code == ERROR_OK) room_heard(host, hello);
+    if (code == ERROR_OK && member == NULL) contact_prove_lead(host, hello);
+    leave(host);
+    return code;
+}
+
+void host_refused(struct host *host, const struct raft_id *by, enum error_code code, const char *text)
+{
+    if (!enter(host)) return;
+    host->members_us = 0;
+    bool blank = host->identity.cluster == 0; /* a member does not believe a peer that refuses it */
+    if (code == ERROR_REMOVED && !blank) host_removed(host, by->text);
+    if (code == ERROR_CONFLICT) place_refused(host, text);
+    /* A node that asks to join keeps asking: the refusing peer may not know yet that its id was freed. */
+    if (code == ERROR_WIPED && blank && !host->bootstrap->joining)
+        host_lost_its_data(host, raft_id_none(by) ? "another node" : by->text);
+    leave(host);
+}
+
+void host_receive(struct host *host, const struct identity *from, const struct raft_message *message)
+{
+    if (!enter(host)) return;
+    bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
+    if (message->type == RAFT_TIMEOUT_NOW && state_drifted(host)) for_us = false; /* this node does not take over */
+    if (for_us && host_runs(host) && member_says(host, from, message->type)) {
+        contact_heard(host, from->id);
+        if (message->type == RAFT_READ_INDEX_RESULT) host->front->reads.told_ms = message->read_index_result.time_ms;
+        host_step(host, &(struct raft_event){.type = RAFT_EVENT_RECEIVE, .message = message});
+        if (message->type == RAFT_APPEND) host->heard_us = host->now_us;
+        if (message->type == RAFT_APPEND_RESULT) clock_hear(host, message);
+    }
+    leave(host);
+}
+
+void host_forwarded(struct host *host, const struct identity *from, uint64_t ticket, const struct request *request)
+{
+    if (!enter(host)) return;
+    struct raft_id id = raft_id_of(from->id);
+    if (member_speaks(host, from) || contact_may_ask(host, from, request)) {
+        contact_heard(host, from->id);
+        if (request->body.size > 1 || !live_hear(host, request)) submit_admit(host, ticket, request, &id);
+    }
+    leave(host);
+}
+
+void host_forward_reply(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply)
+{
+    if (!enter(host)) return;
+    host_now(host); /* retries are timed from now, even if this node was idle */
+    if (!bootstrap_answered(host, from, ticket, reply)) forward_answered(host, from, ticket, reply);
+    leave(host);
+}
+
+void host_receive_state_note(struct host *host, const struct identity *from, struct slice note)
+{
+    if (!enter(host)) return;
+    host_now(host);
+    compare_hear(host, from, note);
+    leave(host);
+}
+
+void host_peer_lost(struct host *host, const struct raft_id *id)
+{
+    if (!enter(host)) return;
+    host->members_us = 0;
+    host_now(host);
+    forward_lost(host, id);
+    struct member *member = member_find(host, id->text);
+    struct contact *contact = contact_find(host, id->text);
+    if (member != NULL) place_lost(host, member);
+    if (contact != NULL) contact->life = 0;
+    if (host_runs(host) && member != NULL)
+        host_step(host, &(struct raft_event){.type = RAFT_EVENT_UNREACHABLE, .peer = *id});
+    leave(host);
+}
+
+void host_peer_gone(struct host *host, const struct raft_id *id)
+{
+    if (!enter(host)) return;
+    if (host_runs(host) && !raft_id_none(id) && raft_id_equal(id, &host->leader)) {
+        host_log(host, LOG_LEVEL_INFO, "the leader, %s, refuses connections: it seems to have ended", id->text);
+        host_step(host, &(struct raft_event){.type = RAFT_EVENT_GONE, .peer = *id});
+    }
+    leave(host);
+}
+
+void host_peer_reached(struct host *host, const struct raft_id *id)
+{
+    if (!enter(host)) return;
+    if (host_runs(host)) host_step(host, &(struct raft_event){.type = RAFT_EVENT_REACHED, .peer = *id});
+    leave(host);
+}
+
+/* ---- clients ---- */
+
+void host_submit(struct host *host, uint64_t ticket, const struct request *request)
+{
+    if (!enter(host)) return;
+    submit_admit(host, ticket, request, NULL);
+    leave(host);
+}
+
+void host_cancel(struct host *host, uint64_t ticket)
+{
+    if (!enter(host)) return;
+    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_TICKET, ticket, WAITER_STATES);
+    if (waiter != NULL && waiter->state == WAITER_WATCHING)
+        live_leave(host, waiter, false);
+    else if (waiter != NULL)
+        waiter_free(&host->waiters, waiter);
+    leave(host);
+}
+
+void host_policy_decided(struct host *host, uint64_t ticket, struct slice actions, const struct error *problem)
+{
+    if (!enter(host)) return;
+    host->members_us = 0;
+    host_now(host);
+    policy_hear(host, ticket, actions, problem);
+    leave(host);
+}
+
+void host_stop(struct host *host)
+{
+    if (!enter(host)) return;
+    stop_begin(host);
+    leave(host);
+}
+
+/* ---- the life of a host ---- */
+
+struct host *host_new(const struct host_options *options, const struct settings *settings,
+                      const struct host_ports *ports, const struct machine *machine)
+{
+    struct whole *whole = memory_zero(1, sizeof *whole);
+    struct host *host = &whole->host;
+#define X(part) host->part = &whole->part;
+    PARTS
+#undef X
+    assert(id_valid(options->identity.id) && options->identity.incarnation != 0);
+    assert(options->address != NULL);
+    host->identity = options->identity;
+    snprintf(host->address, sizeof host->address, "%s", options->address);
+    host->platform = options->platform;
+    buffer_append_slice(&host->first_configuration, options->first_configuration);
+    buffer_append_slice(&host->bundle, options->bundle);
+    buffer_append_slice(&host->config, options->config);
+    host->settings = host->started = *settings;
+    host->ports = *ports;
+    host->machine = *machine;
+    host->carry_out = effects_carry_out;
+    host->front->apply_slice_us = options->apply_slice_us;
+    host->memory_bytes = options->memory_bytes;
+    settings_begin(host, options->sources);
+    random_init(&host->random, options->seed);
+    host->ticket = random_next(&host->random); /* so that answers to a former process find no waiter */
+    host->life = hash_pair(options->seed, options->identity.incarnation) | 1;
+    waiters_init(&host->waiters);
+    system_init(host->system);
+    host->apply->timers.due_ms = MACHINE_NEVER;
+    skips_init(host, &options->deaths);
+    drift_init(host, options);
+    bootstrap_init(host, options);
+    return host;
+}
+
+void host_free(struct host *host)
+{
+    if (host == NULL) return;
+    watch_deinit(host);
+    live_close(host);
+    reads_deinit(host);
+    waiters_deinit(&host->waiters);
+    snapshot_deinit(host);
+    restore_drop(host);
+    apply_deinit(host);
+    skips_deinit(host);
+    system_deinit(host->system);
+    bootstrap_deinit(host);
+    if (host->raft != NULL) raft_free(host->raft);
+    blob_drop(host->front->intake);
+    memory_free(host->batch->entries);
+    memory_free(host->roster->members);
+    memory_free(host->roster->contacts);
+    buffer_deinit(&host->bundle);
+    buffer_deinit(&host->config);
+    buffer_deinit(&host->first_configuration);
+    buffer_deinit(&host->scratch);
+    memory_free(host);
+}
+
+void host_start(struct host *host, const struct raft_durable *durable)
+{
+    if (!enter(host)) return;
+    assert(host->raft == NULL && host->bootstrap->stage == BOOTSTRAP_NONE);
+    if (durable->snapshot.configuration.size == 0) {
+        bootstrap_begin(host);
+    } else if (host_cluster_of(buffer_slice(&host->first_configuration)) != host->identity.cluster) {
+        host_fail(host, ERROR_CORRUPT, "the first configuration is not the one this cluster was named after");
+    } else {
+        loss_warn_dropped(host, durable);
+        core_start(host, durable);
+    }
+    arm_timer(host);
+    leave(host);
+}
+
+/* Messages and writes leave when a turn ends. So a long slice of entries is applied one turn later, while the disk and
+ * the other nodes work. true: more to do. */
+static bool apply_turn(struct host *host, uint64_t until_us)
+{
+    struct front *front = host->front;
+    bool many = host->apply->committed >= host->apply->applied + APPLY_BATCH_MIN;
+    front->deferred = until_us > 0 && (many || front->applied_long) && !front->deferred;
+    if (front->deferred) return true;
+    uint64_t began_us = host->now_us;
+    bool more = apply_run(host, until_us);
+    front->applied_long = host->now_us - began_us >= APPLY_LONG_US;
+    return more;
+}
+
+/*
+ * Each room's header says when its parts are due.
+ *
+ * The order is for speed. Writes and messages go out before the time is spent on applying, and durable writes are
+ * reported first, so that messages have the newest commit index.
+ */
+bool host_turn(struct host *host)
+{
+    if (!enter(host)) return false;
+    uint64_t now_us = host_now(host);
+    uint64_t until_us = host->front->apply_slice_us > 0 ? now_us + host->front->apply_slice_us : 0;
+    bool more = false;
+    host->front->arrivals_us = 0;
+    core_persisted(host);
+    clock_follow(host);
+    if (members_due(host)) members_prepare(host);
+    if (expire_due(host)) submit_expire(host);
+    if (disown_due(host)) submit_disown(host);
+    if (route_due(host)) submit_route(host);
+    if (propose_due(host)) propose_turn(host);
+    if (members_due(host)) members_act(host);
+    if (host->waiters.lists[WAITER_QUERY].first != NULL) reads_ask(host);
+    if (apply_due(host)) more |= apply_turn(host, until_us);
+    host->front->due_us = timers_due(host) ? timers_turn(host) : 0;
+    if (compare_due(host)) more |= compare_turn(host);
+    if (reads_due(host)) more |= reads_run(host, until_us);
+    if (host->front->live != NULL) more |= live_turn(host, until_us);
+    if (snapshot_due(host)) more |= snapshot_turn(host);
+    if (host->apply->sweeps) more |= restore_sweep(host);
+    if (members_due(host)) members_settle(host);
+    if (host->stop.stage != STOP_NONE) stop_turn(host);
+    if (host->waiters.lists[WAITER_ANSWERED].first != NULL) submit_tell(host);
+    update_ready(host);
+    watch_turn(host);
+    arm_timer(host);
+    more |= route_due(host); /* requests that admin_turn routes again have arrived after submit_route */
+    leave(host);
+    return more && !host->dead;
+}
+
+void host_timer(struct host *host)
+{
+    if (!enter(host)) return;
+    host->front->timer_us = 0;
+    uint64_t now_us = host_now(host);
+    if (host_runs(host) && host->raft_deadline_us > 0 && now_us >= host->raft_deadline_us) {
+        host->raft_deadline_us = 0;
+        core_persisted(host);
+        host_step(host, &(struct raft_event){.type = RAFT_EVENT_TIMER});
+    }
+    bootstrap_timer(host);
+    leave(host);
+}

@@ -1,0 +1,436 @@
+/*
+ * Live queries (REQUEST_LIVE): a request waits until the result differs from the one that its tag names. A stream is
+ * one such request after another. The node that is asked answers from its own state, whatever its role.
+ *
+ * All requests for the same query and arguments share a view: the newest result, and what the query has read. A write
+ * to any of that makes the view dirty. A dirty view runs at once, unless it has run within PACE_US.
+ * A batch has no such pause: a Redis client waits for it in a command that blocks.
+ *
+ * A request first takes part in a read round, so its result is not older than any result that a node has given before.
+ * Indexes could not promise that: the tag may come from another cluster. Only a tag of this very process saves the
+ * round.
+ *
+ * The time moves only with entries. While a view depends on it, this node asks the leader for clock entries.
+ */
+#include "host/requests/requests.h"
+
+#include "base/types/batch.h"
+#include "base/hash.h"
+#include "base/memory.h"
+#include "state/readers.h"
+
+#include <string.h>
+
+#define PACE_US   20000
+#define TICK_US   80000   /* after that pause: the time may stand still for so long */
+#define UNUSED_US 1000000 /* a view outlives its last request, because the next one usually follows */
+#define SLOTS     16384
+
+enum view_stage {
+    VIEW_DUE,     /* dirty, and runs as soon as possible */
+    VIEW_RESTING, /* has just run */
+    VIEW_IDLE,    /* not dirty, and requests wait */
+    VIEW_TIMED,   /* the same, and the time matters */
+    VIEW_UNUSED,  /* no request waits */
+    VIEW_STAGES
+};
+
+struct view {
+    struct state_reader reader; /* first, so that `touched` finds the view */
+    struct waiter_list waiters;
+    struct view *next, **back; /* in the queue of its stage */
+    struct view *beside;       /* in its slot */
+    enum view_stage stage;
+    uint64_t since_us; /* in that stage */
+    bool dirty, timed;
+    enum error_code code;
+    struct blob *result; /* null: it has not run yet */
+    uint64_t hash;       /* of code and result; 0: none */
+    uint64_t index;      /* at which it ran: see shown_index */
+    size_t bytes;        /* its part of live->bytes */
+    struct slice query;  /* [name, arguments], after the struct */
+};
+
+/* Exists only while there are views. */
+struct live {
+    struct state_readers readers;
+    struct {
+        struct view *first, **end;
+    } queues[VIEW_STAGES];
+    size_t count, bytes;
+    raft_index applied; /* as the views know them */
+    uint64_t epoch;
+    uint64_t ticked_us; /* when this node last asked for a clock entry */
+    bool hurries;       /* a first result waits for one */
+    struct buffer reply; /* the last one, which the next request often gets too */
+    struct live_tag reply_tag;
+    bool reply_changed;
+    struct view *slots[SLOTS];
+};
+
+/* ---- views ---- */
+
+static void dequeue(struct live *live, struct view *view)
+{
+    *view->back = view->next;
+    *(view->next != NULL ? &view->next->back : &live->queues[view->stage].end) = view->back;
+}
+
+static void move(struct host *host, struct view *view, enum view_stage stage)
+{
+    struct live *live = host->front->live;
+    if (view->back != NULL) dequeue(live, view);
+    view->stage = stage;
+    view->since_us = host->now_us;
+    view->next = NULL;
+    view->back = live->queues[stage].end;
+    *view->back = view;
+    live->queues[stage].end = &view->next;
+}
+
+/* Moves the view to the stage that suits it. */
+static void settle(struct host *host, struct view *view)
+{
+    if (view->stage == VIEW_RESTING && host->now_us < view->since_us + PACE_US) return;
+    enum view_stage stage = view->dirty ? VIEW_DUE : view->timed ? VIEW_TIMED : VIEW_IDLE;
+    if (view->waiters.count == 0) stage = VIEW_UNUSED;
+    if (stage != view->stage) move(host, view, stage);
+}
+
+static void touched(void *host, struct state_reader *reader)
+{
+    struct view *view = (struct view *)reader;
+    view->dirty = true;
+    settle(host, view);
+}
+
+static struct view **find(struct host *host, struct slice query)
+{
+    struct view **at = &host->front->live->slots[hash_seeded(query.data, query.size, host->life) % SLOTS];
+    while (*at != NULL && !slice_equal((*at)->query, query)) at = &(*at)->beside;
+    return at;
+}
+
+static struct view *view_new(struct host *host, struct slice query)
+{
+    struct view *view = memory_zero(1, sizeof *view + query.size);
+    view->query = slice_of(memcpy(view + 1, query.data, query.size), query.size);
+    view->reader.readers = &host->front->live->readers;
+    view->dirty = true;
+    host->front->live->count++;
+    move(host, view, VIEW_DUE);
+    return view;
+}
+
+static void view_free(struct host *host, struct view *view)
+{
+    struct live *live = host->front->live;
+    *find(host, view->query) = view->beside;
+    dequeue(live, view);
+    live->count--;
+    live->bytes -= view->bytes;
+    state_reader_forget(&view->reader);
+    blob_drop(view->result);
+    memory_free(view);
+}
+
+static void observe(struct host *host, const struct state_observer *observer)
+{
+    if (host->machine.state != NULL) state_observe(host->machine.state(host->machine.context), observer);
+}
+
+static void live_open(struct host *host)
+{
+    struct live *live = host->front->live = memory_zero(1, sizeof *live);
+    for (int stage = 0; stage < VIEW_STAGES; stage++) live->queues[stage].end = &live->queues[stage].first;
+    state_readers_init(&live->readers, touched, host);
+    live->epoch = host->apply->epoch;
+    observe(host, &live->readers.observer);
+}
+
+static void set_deadline(struct host *host, struct waiter *waiter, uint64_t deadline_us)
+{
+    waiter->deadline_us = deadline_us;
+    waiter_wake_at(&host->waiters, waiter, deadline_us);
+}
+
+/* Requests are routed again. They are refused if this node cannot serve them within the usual time. */
+void live_close(struct host *host)
+{
+    struct live *live = host->front->live;
+    if (live == NULL) return;
+    for (int stage = 0; stage < VIEW_STAGES; stage++) {
+        for (struct view *view; (view = live->queues[stage].first) != NULL; view_free(host, view)) {
+            for (struct waiter *waiter; (waiter = view->waiters.first) != NULL; arrive_again(host, waiter))
+                waiter->deadline_us = host->now_us + host->settings.request_timeout_ms * 1000;
+        }
+    }
+    observe(host, NULL);
+    state_readers_deinit(&live->readers);
+    buffer_deinit(&live->reply);
+    memory_free(live);
+    host->front->live = NULL;
+}
+
+/* ---- this node ---- */
+
+static uint64_t cut_off_us(const struct host *host) /* when, unless the leader is heard; 0: never */
+{
+    return host->role == RAFT_LEADER ? 0 : host->heard_us + timeouts_us(host, 2);
+}
+
+/* Does this node's state follow the cluster's? */
+static bool follows(const struct host *host)
+{
+    return host->ready && host->stop.stage == STOP_NONE && state_trusted(host) && !restoring(host) &&
+           (host->role == RAFT_LEADER || (host->now_us < cut_off_us(host) && !disk_stands(host)));
+}
+
+/* Takes in what the observer of the state does not report. May close all views. */
+static void catch_up(struct host *host)
+{
+    struct live *live = host->front->live;
+    if (live->epoch != host->apply->epoch || !follows(host)) {
+        live_close(host);
+    } else if (live->applied != host->apply->applied) {
+        live->applied = host->apply->applied;
+        state_readers_advance(&live->readers);
+    }
+}
+
+/* ---- the time ---- */
+
+#define TICK "\xc0" /* the body of a forwarded query that asks for a clock entry, and gets no answer */
+
+static void propose_tick(struct host *host)
+{
+    uint64_t now_ms = clock_sure_ms(host);
+    if (follows(host) && now_ms > host->system->clock_ms + SLACK_MS) propose_time(host, now_ms - SLACK_MS);
+}
+
+static void tick(struct host *host)
+{
+    const struct request request = {.kind = REQUEST_QUERY, .body = slice_text(TICK)};
+    host->front->live->ticked_us = host->now_us;
+    host->front->live->hurries = false;
+    if (host->role == RAFT_LEADER)
+        propose_tick(host);
+    else if (member_find(host, host->leader.text) != NULL && !is_self(host, host->leader.text))
+        host->ports.forward(host->ports.context, &host->leader, ++host->ticket, &request);
+}
+
+static uint64_t tick_us(const struct live *live) /* when to ask next; 0: never */
+{
+    const struct view *view = live->queues[VIEW_TIMED].first;
+    return view == NULL ? 0 : TICK_US + (view->since_us > live->ticked_us ? view->since_us : live->ticked_us);
+}
+
+bool live_hear(struct host *host, const struct request *request)
+{
+    if (request->kind != REQUEST_QUERY || !slice_equal(request->body, slice_text(TICK))) return false;
+    host_now(host);
+    propose_tick(host);
+    return true;
+}
+
+/* As in reads.c, a first result must not be behind the time. true: the view runs again after the next entry. */
+static bool awaits_time(struct host *host, struct view *view, uint64_t least_ms)
+{
+    if ((host->system->clock_ms >= least_ms || !view->timed) && host->apply->timers.due_ms > least_ms) return false;
+    state_reading = &view->reader;
+    if (!view->timed) state_read_anything();
+    state_reading = NULL;
+    view->timed = host->front->live->hurries = true;
+    return true;
+}
+
+/* ---- requests ---- */
+
+static uint32_t origin_of(const struct host *host)
+{
+    return (uint32_t)(host->life >> 32);
+}
+
+/* The applied index as the app sees it in ctx.index, so that clients can compare it with the app's revisions. */
+static uint64_t shown_index(const struct host *host)
+{
+    return host->system->fence_offset + host->apply->applied;
+}
+
+static void tell(struct host *host, const struct view *view, struct waiter *waiter)
+{
+    struct live *live = host->front->live;
+    struct slice result = slice_of(view->result->data, view->result->size);
+    if (view->code != ERROR_OK && view->code != ERROR_REJECTED && view->code != ERROR_COMMAND_FAILED) {
+        answer(host, waiter, view->code, result); /* no change of the state would help */
+        return;
+    }
+    const struct live_tag tag = {view->dirty ? view->index : shown_index(host), view->hash, origin_of(host)};
+    bool changed = waiter->live_hash != view->hash;
+    if (tag.index != live->reply_tag.index || tag.hash != live->reply_tag.hash || changed != live->reply_changed) {
+        live->reply_tag = tag;
+        live->reply_changed = changed;
+        buffer_clear(&live->reply);
+        struct mp_map map = mp_map_begin(&live->reply);
+        mp_put_boolean(&map, "changed", changed);
+        if (changed && view->code != ERROR_OK) mp_write_raw(mp_put(&map, "error"), result);
+        mp_put_u64(&map, "index", tag.index);
+        if (changed && view->code == ERROR_OK) mp_write_raw(mp_put(&map, "result"), result);
+        live_tag_write(mp_put(&map, "tag"), &tag);
+    }
+    answer(host, waiter, ERROR_OK, buffer_slice(&live->reply));
+}
+
+/* The view is not dirty. */
+static void offer(struct host *host, struct view *view, struct waiter *waiter)
+{
+    view->index = shown_index(host);
+    if (awaits_time(host, view, waiter->live_least_ms)) return;
+    if (waiter->live_hash != view->hash || host->now_us >= waiter->live_until_us)
+        tell(host, view, waiter);
+    else if (waiter->deadline_us != waiter->live_until_us)
+        set_deadline(host, waiter, waiter->live_until_us);
+}
+
+void live_admit(struct host *host, struct waiter *waiter)
+{
+    struct live_tag after;
+    uint64_t wait_ms;
+    const char *wrong = live_body_read(&waiter->body.bytes, &after, &wait_ms);
+    waiter->kind = REQUEST_QUERY;
+    if (wrong != NULL) {
+        answer_later(host, waiter, ERROR_BAD_REQUEST, wrong);
+        return;
+    }
+    waiter->live = true;
+    waiter->live_hash = after.hash;
+    waiter->live_until_us = waiter->arrived_us + wait_ms * 1000;
+    bool own = after.origin == origin_of(host) && after.index <= shown_index(host);
+    if (after.hash != 0) waiter->consistency = own ? CONSISTENCY_STALE : CONSISTENCY_LINEARIZABLE;
+}
+
+void live_route(struct host *host, struct waiter *waiter)
+{
+    if (host->app_error.code != ERROR_OK) {
+        answer_later(host, waiter, ERROR_SCRIPT, NULL);
+    } else if (follows(host)) {
+        waiter_move(&host->waiters, waiter, waiter->consistency == CONSISTENCY_STALE ? WAITER_STALE : WAITER_QUERY);
+    } else {
+        waiter->consistency = CONSISTENCY_LINEARIZABLE; /* a repair takes the state back for a moment */
+        park(host, waiter, retry_at(host));
+    }
+}
+
+void live_join(struct host *host, struct waiter *waiter, uint64_t least_ms)
+{
+    if (!follows(host)) {
+        arrive_again(host, waiter);
+        return;
+    }
+    if (host->front->live != NULL) catch_up(host);
+    if (host->front->live == NULL) live_open(host);
+    struct view **at = find(host, waiter->body.bytes);
+    if (*at == NULL) *at = view_new(host, waiter->body.bytes);
+    struct view *view = *at;
+    waiter->live_least_ms = least_ms < MACHINE_NEVER - 1 ? least_ms : host->system->clock_ms + 1;
+    waiter_move_to(&host->waiters, waiter, WAITER_WATCHING, &view->waiters);
+    if (!view->dirty) offer(host, view, waiter);
+    settle(host, view);
+}
+
+void live_leave(struct host *host, struct waiter *waiter, bool answers)
+{
+    struct view *view = (struct view *)(void *)((char *)waiter->list - offsetof(struct view, waiters));
+    if (!answers)
+        waiter_free(&host->waiters, waiter);
+    else if (view->result != NULL && waiter->live_hash == view->hash)
+        tell(host, view, waiter);
+    else
+        answer_error(host, waiter, ERROR_UNAVAILABLE, "this node was too busy to run the query in time: try again");
+    settle(host, view);
+}
+
+/* ---- a turn ---- */
+
+static void refuse(struct host *host, struct view *view)
+{
+    for (struct waiter *waiter; (waiter = view->waiters.first) != NULL;) {
+        waiter->limit = "waiting_bytes_max";
+        answer_later(host, waiter, ERROR_OVERLOADED, NULL);
+    }
+    view_free(host, view);
+}
+
+static void run(struct host *host, struct view *view)
+{
+    struct live *live = host->front->live;
+    struct buffer *reply = &host->apply->reply;
+    buffer_clear(reply);
+    state_reading = &view->reader;
+    if (host->machine.state == NULL) state_read_anything();
+    view->code = host->machine.query(host->machine.context, view->query, reply);
+    state_reading = NULL;
+    host->counters.live_runs++;
+    if (view->code == ERROR_INTERNAL) {
+        machine_failed(host, host->apply->applied);
+        return;
+    }
+    live->bytes -= view->bytes;
+    view->bytes = sizeof *view + view->query.size + reply->size + view->reader.count * STATE_READ_BYTES;
+    live->bytes += view->bytes;
+    if (live->bytes > host->settings.waiting_bytes_max) {
+        refuse(host, view);
+        return;
+    }
+    blob_drop(view->result);
+    view->result = blob_new(reply->data, reply->size);
+    view->hash = hash_seeded(reply->data, reply->size, view->code) | 1;
+    view->dirty = false;
+    view->timed = host->machine.saw_time != NULL && host->machine.saw_time(host->machine.context);
+    host_now(host);
+    if (!batch_is(view->query)) move(host, view, VIEW_RESTING);
+    for (struct waiter *waiter = view->waiters.first, *next; waiter != NULL; waiter = next) {
+        next = waiter->next;
+        offer(host, view, waiter);
+    }
+    settle(host, view);
+}
+
+/* When the first view has been in the stage for so long; 0: there is none. */
+static uint64_t ends_us(const struct live *live, enum view_stage stage, uint64_t lasts_us)
+{
+    return live->queues[stage].first != NULL ? live->queues[stage].first->since_us + lasts_us : 0;
+}
+
+bool live_turn(struct host *host, uint64_t until_us)
+{
+    catch_up(host);
+    struct live *live = host->front->live;
+    struct view *view;
+    if (live == NULL) return false;
+    while ((view = live->queues[VIEW_RESTING].first) != NULL && host->now_us >= view->since_us + PACE_US)
+        settle(host, view);
+    while ((view = live->queues[VIEW_UNUSED].first) != NULL && host->now_us >= view->since_us + UNUSED_US)
+        view_free(host, view);
+    while ((view = live->queues[VIEW_DUE].first) != NULL && reads_may_run(host)) {
+        run(host, view);
+        if (until_us > 0 && host_now(host) >= until_us) break;
+    }
+    if (live->hurries || (tick_us(live) != 0 && host->now_us >= tick_us(live))) tick(host);
+    bool more = live->queues[VIEW_DUE].first != NULL && reads_may_run(host);
+    if (live->count == 0) live_close(host);
+    return more;
+}
+
+uint64_t live_wakes_us(const struct host *host)
+{
+    const struct live *live = host->front->live;
+    if (!host->ready) return host->now_us;
+    uint64_t at_us = sooner(ends_us(live, VIEW_RESTING, PACE_US), ends_us(live, VIEW_UNUSED, UNUSED_US));
+    return sooner(at_us, sooner(tick_us(live), cut_off_us(host)));
+}
+
+size_t live_views(const struct host *host)
+{
+    return host->front->live != NULL ? host->front->live->count : 0;
+}

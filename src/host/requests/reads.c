@@ -1,0 +1,235 @@
+/*
+ * Queries. All queries of a turn share one READ of the core and one confirmation by a majority. Each of them runs when
+ * the state has applied the index that the core has given. A stale query runs on the state as it is. Queries that
+ * accept the lease of the leader have their own round, which needs no messages while the lease holds.
+ *
+ * A round also has the leader's time, taken after its queries arrived. A query waits for a clock entry on the leader if
+ * a timer or an expiry was due SLACK_MS before that time, or if the query looks at the time and the state's is that
+ * old. Answers show only committed times, so they never go back.
+ */
+#include "host/requests/requests.h"
+
+#include "base/memory.h"
+
+#include <assert.h>
+
+struct round {
+    struct round *next;
+    uint64_t context;
+    raft_index index; /* 0: not confirmed yet */
+    uint64_t asked_us;
+    uint64_t time_ms; /* 0: not known */
+    bool answered;
+    struct waiter_list waiters;
+};
+
+static struct round *round_new(struct reads *reads)
+{
+    struct round *round = memory_zero(1, sizeof *round);
+    round->context = ++reads->context;
+    if (reads->last != NULL)
+        reads->last->next = round;
+    else
+        reads->first = round;
+    reads->last = round;
+    return round;
+}
+
+/* One round for all queries of this mode. A follower asks the leader for the index. */
+static void ask(struct host *host, enum raft_read_mode mode)
+{
+    struct waiter_list *queries = &host->waiters.lists[WAITER_QUERY];
+    if (!host_runs(host)) return;
+    struct round *round = NULL;
+    struct waiter *next;
+    for (struct waiter *waiter = queries->first; waiter != NULL; waiter = next) {
+        next = waiter->next;
+        bool lease = waiter->consistency == CONSISTENCY_LEASE && host->settings.leases != 0;
+        if (lease != (mode == RAFT_READ_LEASE)) continue;
+        if (round == NULL) round = round_new(&host->front->reads);
+        host->counters.reads++;
+        waiter_move_to(&host->waiters, waiter, WAITER_READING, &round->waiters);
+    }
+    if (round == NULL) return;
+    host->counters.read_rounds++;
+    round->asked_us = host->now_us;
+    round->time_ms = clock_sure_ms(host);
+    struct raft_event event = {.type = RAFT_EVENT_READ};
+    event.read.context = round->context;
+    event.read.mode = mode;
+    event.read.ask = host->role != RAFT_LEADER;
+    host_step(host, &event);
+}
+
+void reads_ask(struct host *host)
+{
+    ask(host, RAFT_READ_LEASE);
+    ask(host, RAFT_READ_ROUND);
+}
+
+void reads_deinit(struct host *host)
+{
+    struct round *next;
+    for (struct round *round = host->front->reads.first; round != NULL; round = next) {
+        next = round->next;
+        memory_free(round);
+    }
+}
+
+/* ---- answers of the core, within effects ---- */
+
+static struct round *round_find(struct reads *reads, uint64_t context)
+{
+    struct round *round = reads->first;
+    while (round != NULL && round->context != context) round = round->next;
+    assert(round != NULL && !round->answered); /* each context is answered once */
+    return round;
+}
+
+void reads_ready(struct host *host, const struct raft_effect *effect)
+{
+    struct round *round = round_find(&host->front->reads, effect->read.context);
+    round->answered = true;
+    round->index = effect->read.index;
+    if (host->role != RAFT_LEADER) round->time_ms = host->front->reads.told_ms;
+    histogram_observe(&host->watch.timings.read_round, host->now_us - round->asked_us);
+}
+
+/* The queries are parked; a change of role routes them again at once. */
+void reads_failed(struct host *host, const struct raft_effect *effect)
+{
+    struct round *round = round_find(&host->front->reads, effect->read.context);
+    round->answered = true;
+    while (round->waiters.first != NULL) park(host, round->waiters.first, retry_at(host));
+}
+
+void reads_abandon(struct host *host)
+{
+    for (struct round *round = host->front->reads.first; round != NULL; round = round->next) {
+        while (round->waiters.first != NULL)
+            answer_later(host, round->waiters.first, ERROR_SHUTTING_DOWN, NULL);
+    }
+}
+
+/* ---- running queries ---- */
+
+/* The time that the state should have reached for this round. If that is not known, no time is late enough. */
+static uint64_t least_time(const struct host *host, struct round *round)
+{
+    if (round->time_ms == 0) round->time_ms = clock_sure_ms(host);
+    return round->time_ms > SLACK_MS ? round->time_ms - SLACK_MS : MACHINE_NEVER - 1;
+}
+
+/* The query joins a round that is confirmed already. If the clock entry gets lost, the query is routed again. */
+static void await_time(struct host *host, struct waiter *waiter, uint64_t least_ms)
+{
+    raft_index index = least_ms <= clock_sure_ms(host) ? propose_time(host, least_ms) : 0;
+    struct round *round = host->front->reads.last;
+    if (index != 0) {
+        if (round->index != index || round->time_ms != least_ms + SLACK_MS) round = round_new(&host->front->reads);
+        round->answered = true;
+        round->index = index;
+        round->time_ms = least_ms + SLACK_MS;
+        waiter_move_to(&host->waiters, waiter, WAITER_READING, &round->waiters);
+        waiter_wake_at(&host->waiters, waiter, host->now_us + timeouts_us(host, 2));
+    } else if (host->role == RAFT_LEADER || waiter->remote) {
+        park(host, waiter, retry_at(host));
+    } else {
+        forward_or_park(host, waiter);
+    }
+}
+
+static void run_query(struct host *host, struct waiter *waiter, uint64_t least_ms)
+{
+    if (snapshot_is_asked(waiter)) { /* a backup: this node has applied everything that it must contain */
+        snapshot_ask(host, waiter);
+        return;
+    }
+    if (!state_trusted(host)) { /* another node may answer it */
+        arrive_again(host, waiter);
+        return;
+    }
+    if (!host->apply->app_loaded) {
+        answer_error(host, waiter, ERROR_SCRIPT, NULL);
+        return;
+    }
+    if (waiter->live) {
+        live_join(host, waiter, least_ms);
+        return;
+    }
+    bool old = host->system->clock_ms < least_ms && host->machine.saw_time != NULL;
+    if (host->apply->timers.due_ms <= least_ms) {
+        await_time(host, waiter, least_ms);
+        return;
+    }
+    struct buffer *reply = &host->apply->reply;
+    buffer_clear(reply);
+    enum error_code code = host->machine.query(host->machine.context, waiter->body.bytes, reply);
+    if (code == ERROR_INTERNAL)
+        machine_failed(host, host->apply->applied);
+    else if (old && host->machine.saw_time(host->machine.context))
+        await_time(host, waiter, least_ms);
+    else
+        answer(host, waiter, code, buffer_slice(reply));
+}
+
+/* Runs at least one query, then more until the time is over. true: some are left. */
+static bool run_list(struct host *host, struct waiter_list *list, uint64_t least_ms, uint64_t until_us)
+{
+    while (list->first != NULL) {
+        run_query(host, list->first, least_ms);
+        if (host->dead) return false;
+        if (until_us > 0 && host_now(host) >= until_us) break;
+    }
+    return list->first != NULL;
+}
+
+/* This node has halted, or its disk accepts nothing, so it will not reach the index of these rounds. In the latter case
+ * the leader can answer the queries; but a backup must be of this node. */
+static void leave_unreachable(struct host *host)
+{
+    for (struct round *round = host->front->reads.first; round != NULL; round = round->next) {
+        if (!round->answered || round->index <= host->apply->applied) continue;
+        struct waiter *next;
+        for (struct waiter *waiter = round->waiters.first; waiter != NULL; waiter = next) {
+            next = waiter->next;
+            if (host->skips->halted) {
+                skip_refuse(host, waiter);
+            } else if (!snapshot_is_asked(waiter)) {
+                arrive_again(host, waiter);
+            }
+        }
+    }
+}
+
+/* Frees rounds that are answered and have no queries left. */
+static void rounds_sweep(struct reads *reads)
+{
+    struct round **at = &reads->first;
+    reads->last = NULL;
+    while (*at != NULL) {
+        struct round *round = *at;
+        if (round->answered && round->waiters.count == 0) {
+            *at = round->next;
+            memory_free(round);
+        } else {
+            reads->last = round;
+            at = &round->next;
+        }
+    }
+}
+
+bool reads_run(struct host *host, uint64_t until_us)
+{
+    if (!reads_may_run(host)) return false;
+    bool more = run_list(host, &host->waiters.lists[WAITER_STALE], 0, until_us);
+    for (struct round *round = host->front->reads.first; round != NULL && !more && !host->dead;
+         round = round->next) {
+        if (round->answered && round->index <= host->apply->applied)
+            more = run_list(host, &round->waiters, least_time(host, round), until_us);
+    }
+    bool behind = host->role != RAFT_LEADER && (disk_stands(host) || state_drifted(host));
+    if (host->skips->halted || behind) leave_unreachable(host);
+    rounds_sweep(&host->front->reads);
+    return more;
+}

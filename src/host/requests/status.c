@@ -1,0 +1,295 @@
+/* The status of this node and the list of members. README.md lists the keys. */
+#include "host/requests/requests.h"
+
+#include "base/msgpack/mp.h"
+
+const struct raft *host_raft(const struct host *host)
+{
+    return host->raft;
+}
+
+const struct sessions *host_sessions(const struct host *host)
+{
+    return &host->system->sessions;
+}
+
+struct host_counters host_counters(const struct host *host)
+{
+    return host->counters;
+}
+
+static void write_timers(const struct host *host, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, "expired", host->counters.keys_expired);
+    mp_put_u64(&map, "expiring", timers_pending(host).expiries);
+    mp_put_u64(&map, "failed", host->counters.timers_failed);
+    if (host->apply->timers.due_ms != MACHINE_NEVER) mp_put_u64(&map, "next_ms", host->apply->timers.due_ms);
+    mp_put_u64(&map, "pending", timers_pending(host).timers);
+    mp_put_u64(&map, "run", host->counters.timers_run);
+}
+
+/* As counted for state_bytes_max; 0: not known. */
+static uint64_t bytes_held(const struct host *host)
+{
+    bool known = host->apply->app_loaded && host->machine.bytes != NULL;
+    return known ? host->machine.bytes(host->machine.context) : 0;
+}
+
+static void write_app(const struct host *host, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    if (host->app_error.code != ERROR_OK) mp_put_text(&map, "error", host->app_error.text);
+    mp_put_hex(&map, "hash", host->system->app_hash);
+    mp_put_boolean(&map, "loaded", host->apply->app_loaded);
+    mp_put_u64(&map, "version", host->system->app_index);
+}
+
+static void write_clock(const struct host *host, const char *id, struct buffer *out)
+{
+    int64_t off_ms;
+    if (host_clock_off(host, id, &off_ms))
+        mp_write_integer(out, off_ms);
+    else
+        mp_write_nil(out);
+}
+
+static void write_configuration(const struct raft_configuration *configuration, struct buffer *out)
+{
+    static const char *const roles[] = {
+        [RAFT_VOTER] = "voter", [RAFT_LEARNER] = "learner", [RAFT_LEAVING] = "leaving"};
+    size_t count = configuration != NULL ? configuration->server_count : 0;
+    mp_write_array(out, (uint32_t)count);
+    for (size_t i = 0; i < count; i++) {
+        const struct raft_server *server = &configuration->servers[i];
+        char address[ADDRESS_MAX + 1] = "";
+        raft_server_address(server, "node", address);
+        struct mp_map map = mp_map_begin(out);
+        mp_put_text(&map, "address", address);
+        mp_put_text(&map, "id", server->id.text);
+        mp_put_text(&map, "role", roles[server->role]);
+    }
+}
+
+/* Milliseconds since the last contact with a leader: 0 only on the leader, and nil if there was no contact. */
+static void write_last_contact(const struct host *host, struct buffer *out)
+{
+    uint64_t now_us = host->ports.now_us(host->ports.context);
+    uint64_t ms = now_us > host->heard_us ? (now_us - host->heard_us) / 1000 : 0;
+    if (host->role == RAFT_LEADER)
+        mp_write_u64(out, 0);
+    else if (host->heard_us == 0)
+        mp_write_nil(out);
+    else
+        mp_write_u64(out, ms > 0 ? ms : 1);
+}
+
+static void write_counters(const struct host_counters *counters, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, "append_entries", counters->append_entries);
+    mp_put_u64(&map, "append_messages", counters->append_messages);
+    mp_put_u64(&map, "applied", counters->applied);
+    mp_put_u64(&map, "forwards", counters->forwards);
+    mp_put_u64(&map, "handovers", counters->handovers);
+    mp_put_u64(&map, "live_runs", counters->live_runs);
+    mp_put_u64(&map, "proposals", counters->proposals);
+    mp_put_u64(&map, "propose_steps", counters->propose_steps);
+    mp_put_u64(&map, "read_rounds", counters->read_rounds);
+    mp_put_u64(&map, "reads", counters->reads);
+    mp_put_u64(&map, "slow_applies", counters->slow_applies);
+    mp_put_u64(&map, "slow_writes", counters->slow_writes);
+    mp_put_u64(&map, "steps", counters->steps);
+}
+
+/* On a leader: the state of replication to each peer. */
+static void write_peers(const struct host *host, const struct raft_status *status, struct buffer *out)
+{
+    mp_write_array(out, (uint32_t)status->peer_count);
+    for (size_t i = 0; i < status->peer_count; i++) {
+        const struct raft_peer_status *peer = &status->peers[i];
+        struct mp_map map = mp_map_begin(out);
+        write_clock(host, peer->id.text, mp_put(&map, "clock_off_ms"));
+        mp_put_boolean(&map, "forgot", peer->forgot);
+        mp_put_text(&map, "id", peer->id.text);
+        mp_put_u64(&map, "in_flight", peer->in_flight);
+        mp_put_u64(&map, "match", peer->match);
+        mp_put_u64(&map, "next", peer->next);
+        mp_put_text(&map, "progress", peer->progress);
+    }
+}
+
+/* What is kept for retries: the same on every node at the same index. */
+static void write_sessions(const struct sessions *sessions, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, "bytes", sessions->bytes);
+    mp_put_u64(&map, "key_bytes", sessions->key_bytes);
+    mp_put_u64(&map, "keys", sessions->key_count);
+    mp_put_u64(&map, "open", sessions->count);
+}
+
+/* The newest snapshot, the log since then, and snapshots in progress. */
+static void write_snapshot(const struct host *host, const struct raft_status *status, struct buffer *out)
+{
+    const struct snapshots *snapshots = host->snapshots;
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, "index", snapshots->index);
+    mp_put_u64(&map, "installing", status->installing_index);
+    mp_put_u64(&map, "log_bytes", snapshots->log_bytes);
+    mp_put_boolean(&map, "restoring", restoring(host));
+    mp_put_u64(&map, "size", snapshots->size);
+    mp_put_u64(&map, "staged", host->staged->offset);
+    mp_put_u64(&map, "taken", snapshots->taken);
+    mp_put_boolean(&map, "taking", snapshots->stage != SNAPSHOT_NONE);
+    mp_put_u64(&map, "term", status->snapshot_term);
+}
+
+/* Where the newest terms begin in the log, to compare two logs. */
+static void write_terms(const struct host *host, struct buffer *out)
+{
+    struct raft_term_run runs[16];
+    size_t count = host->raft != NULL ? raft_log_terms(host->raft, runs, sizeof runs / sizeof *runs) : 0;
+    mp_write_array(out, (uint32_t)count);
+    for (size_t i = 0; i < count; i++) {
+        struct mp_map map = mp_map_begin(out);
+        mp_put_hex(&map, "chain", raft_log_chain(host->raft, runs[i].first));
+        mp_put_u64(&map, "first", runs[i].first);
+        mp_put_u64(&map, "term", runs[i].term);
+    }
+}
+
+/* Keys must be sorted. */
+void host_status(const struct host *host, struct buffer *out)
+{
+    struct raft_status status = {0};
+    const struct member *leader = member_find(host, host->leader.text);
+    if (host->raft != NULL) raft_status(host->raft, &status);
+    const char *by;
+    struct mp_map map = mp_map_begin(out);
+    mp_put_text(&map, "address", host->address);
+    write_app(host, mp_put(&map, "app"));
+    mp_put_u64(&map, "applied_index", host->apply->applied);
+    mp_put_hex(&map, "chain", host->system->chain);
+    write_clock(host, host->identity.id, mp_put(&map, "clock_off_ms"));
+    mp_put_hex(&map, "cluster", host->identity.cluster);
+    mp_put_u64(&map, "commit_index", status.commit_index);
+    watch_write_commits(host, mp_put(&map, "commit_latency"));
+    write_configuration(status.configuration, mp_put(&map, "configuration"));
+    mp_put_u64(&map, "configuration_index", status.configuration_index);
+    write_counters(&host->counters,  mp_put(&map, "counters"));
+    mp_put_u64(&map, "deploying_at", host->deploy->index);
+    mp_put_boolean(&map, "disk_full", host->disk_full);
+    mp_put_u64(&map, "durable_index", status.durable_index);
+    mp_put_u64(&map, "first_index", status.first_index);
+    mp_put_u64(&map, "format_level", FORMAT_LEVEL);
+    mp_put_u64(&map, "halted_at", host_halted(host));
+    mp_put_text(&map, "id", host->identity.id);
+    mp_put_hex(&map, "incarnation", host->identity.incarnation);
+    write_last_contact(host, mp_put(&map, "last_contact_ms"));
+    mp_put_u64(&map, "last_index", status.last_index);
+    mp_put_u64(&map, "last_term", status.last_term);
+    mp_put_text(&map, "leader", host->leader.text);
+    mp_put_text(&map, "leader_address", leader != NULL ? member_place(leader) : "");
+    mp_put_u64(&map, "lost_index", host_lost(host, &by));
+    mp_put_text(&map, "lua", host->platform.lua);
+    write_peers(host, &status, mp_put(&map, "peers"));
+    policy_write_status(host, mp_put(&map, "policy"));
+    mp_put_boolean(&map, "ready", host_ready(host));
+    mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "blank");
+    write_sessions(&host->system->sessions, mp_put(&map, "sessions"));
+    write_snapshot(host, &status, mp_put(&map, "snapshot"));
+    mp_put_text(&map, "standing", host_standing_name(host->drift->told.standing));
+    mp_put_u64(&map, "state_bytes", bytes_held(host));
+    mp_put_u64(&map, "state_bytes_max", host->settings.state_bytes_max);
+    mp_put_hex(&map, "state_hash", host_applied(host).state_hash);
+    mp_put_boolean(&map, "stopping", host->stop.stage != STOP_NONE);
+    mp_put_u64(&map, "term", host->term);
+    write_terms(host, mp_put(&map, "terms"));
+    mp_put_u64(&map, "time_ms", host->system->clock_ms);
+    write_timers(host, mp_put(&map, "timers"));
+    mp_put_u64(&map, "uncommitted_bytes", status.uncommitted_bytes);
+    mp_put_text(&map, "version", MOONCLAVE_VERSION);
+    mp_put_text(&map, "voted_for", status.vote.text);
+    mp_put_u64(&map, "waiting", host->waiters.count);
+    mp_put_u64(&map, "waiting_bytes", host->waiters.bytes);
+    mp_put_boolean(&map, "wiped", host->wiped);
+}
+
+/* ---- members ---- */
+
+/* Values that only a leader knows are null on other nodes. */
+static void write_member(const struct host *host, const struct raft_status *status,
+                         const struct raft_server *server, struct buffer *out)
+{
+    char address[ADDRESS_MAX + 1] = "";
+    bool own = is_self(host, server->id.text);
+    const struct raft_peer_status *peer = policy_peer(status, server->id.text);
+    uint64_t now_us = host->ports.now_us(host->ports.context);
+    uint64_t match = own ? status->durable_index : peer->match;
+    raft_server_address(server, "node", address);
+    bool known = own || !raft_id_none(&peer->id);
+    bool met = peer->contact_us != 0 && now_us >= peer->contact_us, labelled = false;
+    for (size_t i = 0; i < server->label_count; i++) labelled = labelled || !label_is_own(&server->labels[i]);
+    struct mp_map map = mp_map_begin(out);
+    mp_put_text(&map, "address", address);
+    mp_put_hex(&map, "cluster", host->identity.cluster);
+    mp_put_known(&map, "contact_ms", met, met ? (now_us - peer->contact_us) / 1000 : 0);
+    if (known)
+        mp_put_boolean(&map, "heard", own || policy_answers(host, peer));
+    else
+        mp_write_nil(mp_put(&map, "heard"));
+    mp_put_text(&map, "id", server->id.text);
+    if (labelled) policy_write_labels(server, mp_put(&map, "labels"));
+    mp_put_known(&map, "lag", known, status->last_index > match ? status->last_index - match : 0);
+    mp_put_known(&map, "match", known, match);
+    mp_put_u64(&map, "priority", server->priority);
+    mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
+    mp_put_text(&map, "state", raft_id_equal(&server->id, &host->leader) ? "leader" : "follower");
+}
+
+uint64_t host_cluster(const struct host *host)
+{
+    return host->identity.cluster;
+}
+
+void host_members(const struct host *host, struct buffer *out)
+{
+    struct raft_status status = {0};
+    if (host->raft != NULL) raft_status(host->raft, &status);
+    const struct raft_configuration *configuration = status.configuration;
+    size_t count = configuration != NULL ? configuration->server_count : 0;
+    mp_write_array(out, (uint32_t)count);
+    for (size_t i = 0; i < count; i++) write_member(host, &status, &configuration->servers[i], out);
+}
+
+struct host_load host_load(const struct host *host)
+{
+    const struct watch *watch = &host->watch;
+    const struct sessions *sessions = &host->system->sessions;
+    uint64_t now_us = host->ports.now_us(host->ports.context);
+    uint64_t disk_us = watch->disk_since_us, none_us = watch->leaderless_us;
+    return (struct host_load){
+        .waiting = host->waiters.count,
+        .live_views = live_views(host),
+        .waiting_bytes = host->waiters.bytes,
+        .state_bytes = bytes_held(host),
+        .pending = timers_pending(host),
+        .state_bytes_max = host->settings.state_bytes_max,
+        .memory_bytes = host->memory_bytes,
+        .apply_pending = host->apply->committed - host->apply->applied,
+        .sessions = sessions->count,
+        .session_bytes = sessions->bytes,
+        .keys = sessions->key_count,
+        .key_bytes = sessions->key_bytes,
+        .snapshot_bytes = host->snapshots->size,
+        .log_bytes = host->snapshots->log_bytes,
+        .snapshot_taking = host->snapshots->stage != SNAPSHOT_NONE,
+        .restoring = restoring(host),
+        .disk_waits_us = disk_us != 0 && now_us > disk_us ? now_us - disk_us : 0,
+        .leaderless_us = none_us != 0 && now_us > none_us ? now_us - none_us : 0,
+        .clock_ms = host->system->clock_ms,
+        .disk_slow = watch->disk.on,
+        .apply_slow = watch->apply.on,
+    };
+}

@@ -1,0 +1,76 @@
+/*
+ * Stopping has stages. New requests are refused at once. Pending requests may still be answered for half of
+ * stop_timeout_ms, while this node takes part as usual. Then the core gets no more events, the remaining requests are
+ * answered as far as their outcome is known, and the disk finishes its writes.
+ *
+ * A leader first transfers leadership. Commands wait meanwhile, and go to the next leader.
+ *
+ * Within the first half of stop_timeout_ms, the node also writes a snapshot if that shortens its next start.
+ */
+#include "host/requests/requests.h"
+
+/* When a whole cluster is stopped, the followers end first. */
+static bool left_alone(const struct host *host)
+{
+    for (size_t i = 0; i < host->roster->member_count; i++) {
+        const struct member *member = &host->roster->members[i];
+        if (member->lost_until_us == 0 && !is_self(host, member->id.text)) return false;
+    }
+    return true;
+}
+
+/* Tries to transfer leadership for an election timeout, because a new leader, or one whose followers lag, cannot do it
+ * at once. If it fails, the others elect a leader without this node. */
+static void hand_over(struct host *host)
+{
+    struct stop *stop = &host->stop;
+    if (host->role != RAFT_LEADER || left_alone(host) || host->now_us >= stop->hand_over_until_us) {
+        stop->hands_over = false;
+        return;
+    }
+    if (host->now_us < stop->again_us) return;
+    /* If this fails, a transfer is in progress, or no voter can take over. */
+    host_step(host, &(struct raft_event){.type = RAFT_EVENT_TRANSFER});
+    stop->again_us = retry_at(host);
+}
+
+/* The outcome of requests that may be in a log is unknown. All others were certainly not done. */
+static void answer_the_rest(struct host *host)
+{
+    for (int state = WAITER_ARRIVED; state < WAITER_ANSWERED; state++) {
+        struct waiter_list *list = &host->waiters.lists[state];
+        while (list->first != NULL) {
+            struct waiter *waiter = list->first;
+            bool may_be_done = (state == WAITER_PROPOSED || state == WAITER_FORWARDED ||
+                                state == WAITER_TRANSFER) && waiter->kind != REQUEST_QUERY;
+            answer_later(host, waiter, may_be_done ? ERROR_TIMEOUT : ERROR_SHUTTING_DOWN, NULL);
+        }
+    }
+    reads_abandon(host);
+}
+
+void stop_turn(struct host *host)
+{
+    struct stop *stop = &host->stop;
+    if (host->dead) return;
+    if (stop->hands_over) hand_over(host);
+    bool answered = host->waiters.count == host->waiters.lists[WAITER_ANSWERED].count && !stop->hands_over;
+    if (stop->stage == STOP_ANSWERING && (answered || host->now_us >= stop->deadline_us)) {
+        answer_the_rest(host);
+        host->frozen = true;
+        stop->hands_over = false;
+        stop->stage = STOP_DRAINING;
+    }
+    bool saves = host->snapshots->stage != SNAPSHOT_NONE;
+    if (stop->stage == STOP_DRAINING) stop->deadline_us = saves ? stop->save_until_us : stop->last_us;
+    bool drained = host->persist_done == host->persist_given && host->apply->token == 0 &&
+                   host->bootstrap->stage != BOOTSTRAP_STORING && !saves;
+    if (stop->stage == STOP_DRAINING && (drained || host->now_us >= stop->last_us)) {
+        submit_tell(host);
+        deploy_abandon(host); /* the next process starts it again; it has not killed this one */
+        if (host->apply->timers.firing) say_applying(host, 0);
+        stop->stage = STOP_DONE;
+        host->ready = false;
+        host->ports.stopped(host->ports.context);
+    }
+}

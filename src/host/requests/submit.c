@@ -1,0 +1,340 @@
+/*
+ * Requests: how they are admitted, routed and answered.
+ *
+ * All requests of a turn are routed together at its end (submit_route). A leader puts commands into one proposal and
+ * queries into one read round, a follower forwards them, and without a leader they are parked. Refusals are also sent
+ * at the end of the turn, never within the call of the client.
+ */
+#include "host/requests/requests.h"
+
+#include "base/msgpack/mp.h"
+
+#include <assert.h>
+#include <stdio.h>
+#include <string.h>
+
+#define ORDERS_WAITING 64
+#define INTAKE_BYTES   16384 /* small bodies share a blob of this size, which saves allocations */
+
+/* The answer at the deadline, by state. The outcome is unknown only if the request may have reached a log. */
+static const struct {
+    enum error_code code;
+    const char *message;
+} overdue_rows[WAITER_STATES] = {
+    [WAITER_ARRIVED] = {ERROR_UNAVAILABLE, "nobody could take it in time: it was not done"},
+    [WAITER_PARKED] = {ERROR_UNAVAILABLE, "no leader with the app was found in time: it was not done"},
+    [WAITER_COMMAND] = {ERROR_UNAVAILABLE, "it was not proposed in time: it was not done"},
+    [WAITER_QUERY] = {ERROR_UNAVAILABLE, "it was not asked in time"},
+    [WAITER_STALE] = {ERROR_UNAVAILABLE, "it was not asked in time"},
+    [WAITER_ADMIN] = {ERROR_UNAVAILABLE,
+                      "the server to add did not answer in time: start it with --join, then try again"},
+    [WAITER_TRANSFER] = {ERROR_TIMEOUT, "leadership was to be handed over; who leads now is not known yet"},
+    [WAITER_SNAPSHOT] = {ERROR_TIMEOUT, "the snapshot is not complete yet: it is being taken"},
+    [WAITER_PROPOSED] = {ERROR_TIMEOUT, NULL},
+    [WAITER_FORWARDED] = {ERROR_TIMEOUT, NULL},
+    [WAITER_READING] = {ERROR_TIMEOUT, "no majority confirmed in time that the answer would be the newest"},
+};
+
+/* ---- admission ---- */
+
+/* Operators' requests are accepted even when commands fill the limit, because then they are needed most. */
+static enum error_code admission(const struct host *host, const struct request *request, const char **limit)
+{
+    const struct waiters *waiters = &host->waiters;
+    bool orders = request->kind == REQUEST_ADMIN;
+    uint64_t count_max = host->settings.waiting_max + (orders ? ORDERS_WAITING : 0);
+    uint64_t bytes_max = host->settings.waiting_bytes_max + (orders ? host->settings.entry_bytes_max : 0);
+    if (host->stop.stage != STOP_NONE) return ERROR_SHUTTING_DOWN;
+    if (host->wiped) return ERROR_UNAVAILABLE;
+    if (request->body.size > host->settings.entry_bytes_max) {
+        *limit = "entry_bytes_max";
+        return ERROR_TOO_LARGE;
+    }
+    if (waiters->count >= count_max) *limit = "waiting_max";
+    if (waiters->bytes + request->body.size > bytes_max) *limit = "waiting_bytes_max";
+    return *limit != NULL ? ERROR_OVERLOADED : ERROR_OK;
+}
+
+/* Until when a command may be sent again. A key expires, and a later retry would be done again, so half of its time is
+ * a safe limit. Before INIT this node does not know that time. */
+static uint64_t ask_again_until(const struct host *host, const struct waiter *waiter)
+{
+    if (!waiter_is_deduplicated(waiter)) return 0;
+    if (waiter->kind != REQUEST_KEYED) return waiter->deadline_us;
+    if (!host->system->initialised) return 0;
+    uint64_t kept_us = host->front->arrivals_us + host->settings.idempotency_timeout_ms * 500;
+    return kept_us < waiter->deadline_us ? kept_us : waiter->deadline_us;
+}
+
+/* What is wrong with session and sequence? Null: nothing. */
+static const char *malformed(const struct request *request)
+{
+    enum session_action action;
+    uint64_t acknowledged;
+    if (request->kind == REQUEST_SESSION) {
+        bool valid = session_body_read(request->body, &action, &acknowledged) &&
+                     (action == SESSION_OPEN) == (request->session == 0);
+        return valid ? NULL : "a session is opened without its number, renewed and closed with it";
+    }
+    if (request->kind != REQUEST_COMMAND) return NULL;
+    if (request->session == 0)
+        return request->sequence == 0 ? NULL : "a sequence is of no use without a session";
+    bool valid = request->sequence > 0 && request->sequence <= INT64_MAX;
+    return valid ? NULL : "a sequence in a session is from 1 to 2^63 - 1";
+}
+
+/* Bytes that were handed out are never changed, because other threads may read them. */
+static struct raft_payload intake_copy(struct host *host, struct slice body)
+{
+    if (body.size == 0) return (struct raft_payload){0};
+    if (body.size > INTAKE_BYTES / 4) {
+        struct blob *blob = blob_new(body.data, body.size);
+        return (struct raft_payload){blob, slice_of(blob->data, body.size)};
+    }
+    if (host->front->intake == NULL || host->front->intake_used + body.size > INTAKE_BYTES) {
+        blob_drop(host->front->intake);
+        host->front->intake = blob_new_empty(INTAKE_BYTES);
+        host->front->intake_used = 0;
+    }
+    uint8_t *at = host->front->intake->data + host->front->intake_used;
+    memcpy(at, body.data, body.size);
+    host->front->intake_used += body.size;
+    return (struct raft_payload){blob_take(host->front->intake), slice_of(at, body.size)};
+}
+
+struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct request *request,
+                            const struct raft_id *from)
+{
+    uint64_t timeout_ms = request->timeout_ms != 0 ? request->timeout_ms : host->settings.request_timeout_ms;
+    const char *limit = NULL;
+    enum error_code code = admission(host, request, &limit);
+    if (host->front->arrivals_us == 0) host->front->arrivals_us = host_now(host); /* the clock is read once per turn */
+    struct waiter *waiter = waiter_new(&host->waiters, host->front->arrivals_us + timeout_ms * 1000);
+    waiter->limit = limit;
+    waiter->ticket = ticket;
+    waiter->arrived_us = host->front->arrivals_us;
+    waiter->kind = request->kind;
+    waiter->consistency = request->consistency;
+    waiter->session = request->session;
+    waiter->sequence = request->sequence;
+    if (waiter_is_deduplicated(waiter)) waiter->provenance = request->provenance;
+    waiter->again_until_us = ask_again_until(host, waiter);
+    if (from != NULL) {
+        waiter->remote = true;
+        waiter->peer = *from;
+    } else {
+        waiter->fence = request->term;
+        assert(waiter_index_find(&host->waiters, WAITERS_BY_TICKET, ticket, WAITER_STATES) == NULL);
+        waiter_index_add(&host->waiters, WAITERS_BY_TICKET, ticket, waiter);
+    }
+    const char *wrong = code == ERROR_OK ? malformed(request) : NULL;
+    if (wrong != NULL) code = ERROR_BAD_REQUEST;
+    if (code != ERROR_OK) {
+        answer_later(host, waiter, code, wrong);
+        return waiter;
+    }
+    waiter->body = intake_copy(host, request->body);
+    waiter->size = request->body.size;
+    host->waiters.bytes += waiter->size;
+    if (request->kind == REQUEST_LIVE) live_admit(host, waiter);
+    return waiter;
+}
+
+/* ---- routing ---- */
+
+/*
+ * The other servers commit or replace the entries of a former leader. If the disk of this node is full or stalled, it
+ * cannot apply the result. So its clients are told at once that the outcome is unknown, and commands that are done only
+ * once go to the next leader.
+ */
+void submit_disown(struct host *host)
+{
+    struct waiter_list *proposed = &host->waiters.lists[WAITER_PROPOSED];
+    if (!disk_stands(host)) return;
+    while (proposed->first != NULL) {
+        struct waiter *waiter = proposed->first;
+        if (may_ask_again(host, waiter)) {
+            waiter->uncertain = true;
+            arrive_again(host, waiter);
+        } else if (host->disk_full) {
+            answer_error(host, waiter, ERROR_UNSTORED, NULL);
+        } else {
+            answer_error(host, waiter, ERROR_TIMEOUT, "the former leader's disk does not respond: the command may or "
+                         "may not have been done");
+        }
+    }
+}
+
+/* Until when a node with a full disk waits for a leader. After that the others seem to have full disks, too. */
+static uint64_t full_until_us(const struct host *host)
+{
+    uint64_t since_us = raft_id_none(&host->leader) ? host->watch.leaderless_us : host->heard_us;
+    return since_us + timeouts_us(host, 1);
+}
+
+static void look_again(struct host *host)
+{
+    struct waiter_list *parked = &host->waiters.lists[WAITER_PARKED];
+    host->route_again = false;
+    while (parked->first != NULL) waiter_move(&host->waiters, parked->first, WAITER_ARRIVED);
+    forward_reconsider(host);
+}
+
+static void route_stale(struct host *host, struct waiter *waiter)
+{
+    if (host->app_error.code != ERROR_OK) {
+        answer_later(host, waiter, ERROR_SCRIPT, NULL);
+    } else if (host->apply->app_loaded) {
+        waiter_move(&host->waiters, waiter, WAITER_STALE);
+    } else {
+        park(host, waiter, waiter->deadline_us);
+    }
+}
+
+static void route_leading(struct host *host, struct waiter *waiter)
+{
+    if (waiter->kind == REQUEST_ADMIN) {
+        host->members_us = 0;
+        waiter_move(&host->waiters, waiter, WAITER_ADMIN);
+    } else if (host->app_error.code != ERROR_OK) {
+        answer_later(host, waiter, ERROR_SCRIPT, NULL);
+    } else if (!host->apply->app_loaded || (waiter->kind != REQUEST_QUERY && !host->clock->set)) {
+        park(host, waiter, waiter->deadline_us);
+    } else {
+        waiter_move(&host->waiters, waiter, waiter->kind == REQUEST_QUERY ? WAITER_QUERY : WAITER_COMMAND);
+    }
+}
+
+/* The sender may be a node that wants to join: tells it the address of the leader, if known. */
+static void answer_guest(struct host *host, struct waiter *waiter)
+{
+    const struct member *leader = member_find(host, host->leader.text);
+    struct buffer *body = &host->scratch;
+    buffer_clear(body);
+    struct mp_map map = mp_map_begin(body);
+    mp_put_text(&map, "code", error_name(ERROR_NOT_LEADER));
+    mp_put_text(&map, "leader_address", leader != NULL ? member_place(leader) : "");
+    mp_put_text(&map, "message", error_help(ERROR_NOT_LEADER));
+    answer(host, waiter, ERROR_NOT_LEADER, buffer_slice(body));
+}
+
+/* Snapshots, backups and a node's own settings do not go to the leader. false: it is another order. */
+static bool route_own_order(struct host *host, struct waiter *waiter)
+{
+    if (!snapshot_is_asked(waiter)) return settings_ask(host, waiter);
+    snapshot_route(host, waiter);
+    return true;
+}
+
+/* This node does not answer from its state. A leader is about to hand over, or to be sound again. */
+static void route_distrusted(struct host *host, struct waiter *waiter)
+{
+    bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
+    if (stale || host->drift->told.standing == HOST_DISPUTED)
+        drift_refuse(host, waiter);
+    else if (waiter->remote && host->role != RAFT_LEADER)
+        answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
+    else
+        forward_or_park(host, waiter);
+}
+
+/* Every attempt is routed, and a command is proposed in the turn that routes it. So its entry has the fence's term. */
+static bool fenced_off(const struct host *host, const struct waiter *waiter)
+{
+    uint64_t fence_term = host->system->fence_offset + host->term;
+    return waiter->fence != 0 && (host->role != RAFT_LEADER || waiter->fence != fence_term);
+}
+
+/* Always moves the waiter out of ARRIVED. */
+static void route(struct host *host, struct waiter *waiter)
+{
+    waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
+    if (host->stop.stage != STOP_NONE) {
+        answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
+    } else if (fenced_off(host, waiter)) {
+        answer_later(host, waiter, ERROR_NOT_LEADER, "this node does not lead in the request's term: it was not done");
+    } else if (waiter->live) {
+        live_route(host, waiter);
+    } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
+        park(host, waiter, waiter->deadline_us);
+    } else if (!state_trusted(host) && waiter->kind != REQUEST_ADMIN) {
+        route_distrusted(host, waiter);
+    } else if (waiter->kind == REQUEST_QUERY && waiter->consistency == CONSISTENCY_STALE) {
+        route_stale(host, waiter);
+    } else if (waiter->kind == REQUEST_ADMIN && route_own_order(host, waiter)) {
+        return;
+    } else if (host->role == RAFT_LEADER) {
+        route_leading(host, waiter);
+    } else if (host->disk_full && host->now_us >= full_until_us(host)) {
+        answer_later(host, waiter, ERROR_DISK_FULL, NULL);
+    } else if (waiter->remote && waiter->kind == REQUEST_ADMIN) {
+        answer_guest(host, waiter);
+    } else if (waiter->remote) {
+        answer_later(host, waiter, ERROR_NOT_LEADER, NULL); /* a forwarded request is never forwarded again */
+    } else if (waiter->kind == REQUEST_QUERY && host->settings.follower_reads != 0 && host->apply->app_loaded &&
+               !raft_id_none(&host->leader) && host_runs(host) && !host->skips->halted && !disk_stands(host)) {
+        waiter_move(&host->waiters, waiter, WAITER_QUERY);
+    } else {
+        forward_or_park(host, waiter);
+        bool sooner = host->disk_full && full_until_us(host) < waiter->wake_us;
+        if (sooner && waiter->state == WAITER_PARKED) waiter_wake_at(&host->waiters, waiter, full_until_us(host));
+    }
+}
+
+void submit_route(struct host *host)
+{
+    if (host->route_again) look_again(host);
+    struct waiter_list *arrived = &host->waiters.lists[WAITER_ARRIVED];
+    while (arrived->first != NULL) route(host, arrived->first);
+}
+
+/* ---- deadlines and refusals ---- */
+
+/* Names the limit that was reached and its value, so that users know what to change. */
+static void tell(struct host *host, struct waiter *waiter)
+{
+    char text[160], value[SETTING_TEXT_MAX];
+    const char *message = waiter->message;
+    if (waiter->limit != NULL) {
+        const struct setting_row *row = settings_find(waiter->limit);
+        snprintf(text, sizeof text, "%s: %s is %s", error_help(waiter->code), row->name,
+                 settings_format(row, settings_get(&host->settings, row), value));
+        message = text;
+    }
+    answer_error(host, waiter, waiter->code, message);
+}
+
+/* A forwarded command that can no longer be sent again waits for its answer until the deadline. */
+static void try_again(struct host *host, struct waiter *waiter)
+{
+    if (waiter->state == WAITER_FORWARDED && !may_ask_again(host, waiter)) {
+        waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
+        return;
+    }
+    if (waiter->state == WAITER_FORWARDED && waiter->kind != REQUEST_QUERY)
+        waiter->uncertain = true;
+    arrive_again(host, waiter);
+}
+
+/* A waiter that wakes before its deadline is routed again. */
+void submit_expire(struct host *host)
+{
+    while (expire_due(host)) {
+        struct waiter *waiter = waiters_first_due(&host->waiters);
+        if (waiter->state == WAITER_ANSWERED) {
+            tell(host, waiter);
+        } else if (waiter->state == WAITER_WATCHING) {
+            live_leave(host, waiter, true);
+        } else if (waiter->deadline_us <= host->now_us) {
+            answer_error(host, waiter, overdue_rows[waiter->state].code, overdue_rows[waiter->state].message);
+        } else {
+            try_again(host, waiter);
+        }
+    }
+}
+
+void submit_tell(struct host *host)
+{
+    struct waiter_list *answered = &host->waiters.lists[WAITER_ANSWERED];
+    while (answered->first != NULL) tell(host, answered->first);
+}

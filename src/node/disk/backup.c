@@ -1,0 +1,267 @@
+/*
+ * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshots' thread reads it piece by
+ * piece, whenever the client asks for the next one. What the client gets are a backup's bytes (store/snapshot/backup.h).
+ * Commands and later snapshots do not wait for a backup.
+ *
+ * The history (history.h) is read in the same way: the base's bytes, then the encoded entries up to the last one
+ * applied. It takes no snapshot and pins nothing, so a slow client cannot make the log grow.
+ */
+#include "node/internal.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "raft/snapshot_meta.h"
+#include "store/snapshot/backup.h"
+
+#include <assert.h>
+
+#define BACKUPS_MAX 2                  /* of a node at once: each keeps a snapshot */
+#define PIECE_BYTES (4 * BACKUP_BLOCK) /* of one read */
+#define IDLE_MS     60000              /* a backup that is not read for this long makes room for another */
+#define OWN_TOKEN   (UINT64_C(1) << 62) /* the host's tokens have the bit above it, the core's neither */
+
+enum stage { WAITING, READY, READING, DONE, FAILED };
+
+struct backup {
+    struct node *node;
+    struct backup *next;
+    backup_answer *answer;
+    void *context;
+    struct ticket_list tickets;
+    enum stage stage;
+    bool pinned, history;
+    raft_index index;
+    raft_index entry, last; /* of a history: the entries still to be read; entry 0: the base is not known yet */
+    uint64_t token; /* of the read under way */
+    uint64_t quiet_since_ms;
+    struct backup_writer writer;
+    struct buffer bytes; /* written, and not given to the client: the head, at first */
+};
+
+static void enter(struct backup *backup, enum stage stage)
+{
+    backup->stage = stage;
+    backup->quiet_since_ms = net_turn_ms(backup->node->net);
+    if (stage < DONE || !backup->pinned) return;
+    files_unpin(backup->node->files, backup->index);
+    backup->pinned = false;
+}
+
+static bool has_room(struct node *node)
+{
+    uint64_t now_ms = net_turn_ms(node->net);
+    size_t count = 0;
+    for (struct backup *at = node->backups; at != NULL; at = at->next) {
+        if (at->stage == READY && now_ms - at->quiet_since_ms > IDLE_MS) enter(at, FAILED);
+        count += at->stage < DONE;
+    }
+    return count < BACKUPS_MAX;
+}
+
+static uint64_t begin_read(struct backup *backup)
+{
+    backup->stage = READING;
+    return backup->token = OWN_TOKEN | ++backup->node->backup_token;
+}
+
+struct backup *backup_begin(struct node *node, const struct request *options, backup_answer *answer, void *context,
+                            struct error *error)
+{
+    if (!has_room(node)) {
+        error_set(error, ERROR_OVERLOADED, "two backups of this node are being made already: try again later");
+        return NULL;
+    }
+    struct backup *backup = memory_zero(1, sizeof *backup);
+    backup->node = node;
+    backup->answer = answer;
+    backup->context = context;
+    backup->next = node->backups;
+    node->backups = backup;
+    backup->history = options == NULL;
+    if (backup->history) {
+        files_read_base(node->files, begin_read(backup));
+        return backup;
+    }
+    struct buffer body = {0};
+    mp_write_array(&body, 2);
+    mp_write_text(&body, "backup");
+    mp_write_map(&body, 0);
+    struct request request = {.kind = REQUEST_ADMIN,
+                              .consistency = options->consistency,
+                              .timeout_ms = options->timeout_ms,
+                              .body = buffer_slice(&body)};
+    struct ticket ticket = {.kind = TICKET_BACKUP, .owner = backup};
+    host_submit(node->host, tickets_add(node->tickets, ticket, &backup->tickets), &request);
+    buffer_deinit(&body);
+    return backup;
+}
+
+void backup_end(struct backup *backup)
+{
+    if (backup == NULL) return;
+    struct backup **at = &backup->node->backups;
+    cancel_all(backup->node, &backup->tickets);
+    while (*at != backup) at = &(*at)->next;
+    *at = backup->next;
+    enter(backup, DONE);
+    buffer_deinit(&backup->bytes);
+    memory_free(backup);
+}
+
+bool backup_is_busy(const struct backup *backup)
+{
+    return backup != NULL && (backup->stage == WAITING || backup->stage == READING);
+}
+
+/* ---- the head ---- */
+
+static bool read_number(struct slice body, const char *key, uint64_t *number)
+{
+    struct slice value;
+    int64_t integer;
+    if (!mp_map_get(body, key, &value)) return false;
+    struct mp_reader reader = mp_reader_of(value);
+    bool read = mp_read_integer(&reader, &integer);
+    *number = (uint64_t)integer;
+    return read;
+}
+
+static bool read_head(struct slice body, struct backup_head *head)
+{
+    struct slice meta;
+    return mp_get_string(body, "meta", &meta) && raft_snapshot_meta_decode(meta, &head->meta, NULL) == ERROR_OK &&
+           read_number(body, "app", &head->app_hash) && read_number(body, "cluster", &head->cluster) &&
+           read_number(body, "time_ms", &head->time_ms);
+}
+
+/* Called from within the host. The snapshot is the newest: only jobs given to its thread from now on can delete it. */
+void backup_reply(void *context, const struct reply *reply)
+{
+    struct backup *backup = context;
+    struct backup_head head = {0};
+    struct buffer body = {0};
+    if (reply->code != ERROR_OK) {
+        enter(backup, FAILED);
+        backup->answer(backup->context, reply);
+        return;
+    }
+    bool sound = read_head(reply->body, &head);
+    assert(sound);
+    (void)sound;
+    backup->index = head.meta.index;
+    backup->pinned = true;
+    files_pin(backup->node->files, backup->index);
+    backup_write_begin(&backup->writer, &head, &backup->bytes);
+    struct mp_map map = mp_map_begin(&body);
+    mp_put_u64(&map, "bytes", backup_file_size(&head));
+    mp_put_hex(&map, "checksum", head.checksum);
+    mp_put_u64(&map, "index", backup->index);
+    enter(backup, READY);
+    backup->answer(backup->context, &(struct reply){ERROR_OK, buffer_slice(&body)});
+    buffer_deinit(&body);
+}
+
+/* ---- its pieces ---- */
+
+/* Answers with all bytes that are written, or with an error where `failure` is not null. */
+static void give(struct backup *backup, enum stage next, enum error_code code, const char *failure)
+{
+    struct buffer body = {0};
+    if (code == ERROR_OK)
+        mp_write_string(&body, buffer_slice(&backup->bytes));
+    else
+        reply_write_error(&body, code, failure);
+    buffer_deinit(&backup->bytes);
+    enter(backup, next);
+    backup->answer(backup->context, &(struct reply){code, buffer_slice(&body)});
+    buffer_deinit(&body);
+}
+
+/* A snapshot always has bytes: the system tree is never empty. */
+void backup_next(struct backup *backup)
+{
+    struct node *node = backup->node;
+    assert(!backup_is_busy(backup));
+    if (backup->stage == DONE) {
+        give(backup, DONE, ERROR_OK, NULL);
+        return;
+    }
+    if (backup->stage == FAILED) {
+        give(backup, FAILED, ERROR_UNAVAILABLE, "this backup has failed: open another one");
+        return;
+    }
+    if (backup->history && backup->writer.offset == backup->writer.size) {
+        files_read_log(node->files, begin_read(backup), backup->entry, backup->last, PIECE_BYTES);
+        return;
+    }
+    files_give(node->files, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
+                                                        .token = begin_read(backup),
+                                                        .meta = {.index = backup->index},
+                                                        .offset = backup->writer.offset,
+                                                        .max_bytes = PIECE_BYTES});
+}
+
+static void open_history(struct backup *backup, struct slice meta)
+{
+    struct raft_snapshot_meta base = {0};
+    struct host_applied applied = host_applied(backup->node->host);
+    struct buffer body = {0};
+    if (meta.size > 0) raft_snapshot_meta_decode(meta, &base, NULL);
+    if (applied.index == 0 || applied.index < base.index) {
+        give(backup, FAILED, ERROR_UNAVAILABLE, "this node has not loaded its state yet: try again later");
+        return;
+    }
+    backup->index = base.index;
+    backup->writer.size = base.size;
+    backup->entry = base.index + 1;
+    backup->last = applied.index;
+    struct mp_map map = mp_map_begin(&body);
+    mp_put_u64(&map, "index", base.index);
+    mp_put_u64(&map, "last", applied.index);
+    mp_write_string(mp_put(&map, "meta"), meta);
+    mp_put_u64(&map, "size", base.size);
+    mp_put_hex(&map, "state_hash", applied.state_hash);
+    enter(backup, READY);
+    backup->answer(backup->context, &(struct reply){ERROR_OK, buffer_slice(&body)});
+    buffer_deinit(&body);
+}
+
+static void history_read(struct backup *backup, const struct host_snapshot_report *report)
+{
+    struct backup_writer *base = &backup->writer;
+    if (report->code != ERROR_OK) {
+        give(backup, FAILED, ERROR_NOT_FOUND, "the node has dropped this history while it was read: try again");
+    } else if (backup->entry == 0) {
+        open_history(backup, report->bytes.bytes);
+    } else {
+        buffer_append_slice(&backup->bytes, report->bytes.bytes);
+        if (base->offset < base->size)
+            base->offset += backup->bytes.size;
+        else
+            backup->entry = report->offset;
+        give(backup, base->offset == base->size && backup->entry > backup->last ? DONE : READY, ERROR_OK, NULL);
+    }
+}
+
+bool backups_own(uint64_t token)
+{
+    return token >> 62 == 1;
+}
+
+/* Reads of a backup that was ended meanwhile are ignored. */
+void backups_read(struct node *node, const struct host_snapshot_report *report)
+{
+    struct backup *backup = node->backups;
+    while (backup != NULL && (backup->stage != READING || backup->token != report->token)) backup = backup->next;
+    if (backup == NULL) return;
+    if (backup->history) {
+        history_read(backup, report);
+        return;
+    }
+    if (report->code != ERROR_OK) {
+        give(backup, FAILED, report->code, report->error->text);
+        return;
+    }
+    backup_write(&backup->writer, report->bytes.bytes, &backup->bytes);
+    give(backup, backup->writer.offset == backup->writer.size ? DONE : READY, ERROR_OK, NULL);
+}

@@ -1,0 +1,130 @@
+/*
+ * What a node keeps in its data folder about a state that differed (host/replica/divergence.h):
+ *
+ *   disputed, drifted         empty: the standing, for the next process
+ *   drift-first.backup        the wrong state, as a backup; stays until an operator deletes it
+ *   drift-first.json          the last commands in the log when the difference was found
+ *   drift-last.backup, .json  the same for the newest of the later differences
+ *
+ * A thread writes the evidence, because it may be large. The repair does not depend on it.
+ */
+#include "node/internal.h"
+
+#include "base/memory.h"
+#include "protocol/http/json.h"
+#include "store/snapshot/backup.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+struct evidence {
+    uv_thread_t thread;
+    const char *folder, *name;
+    struct backup_writer writer;
+    struct buffer out, state, commands;
+};
+
+static const char *path_in(char path[PATH_MAX], const char *folder, const char *name, const char *ending)
+{
+    snprintf(path, PATH_MAX, "%s/%s%s", folder, name, ending);
+    return path;
+}
+
+enum host_standing evidence_marked(const struct node *node)
+{
+    char path[PATH_MAX];
+    if (access(path_in(path, node->options->data, "drifted", ""), F_OK) == 0) return HOST_DRIFTED;
+    return access(path_in(path, node->options->data, "disputed", ""), F_OK) == 0 ? HOST_DISPUTED : HOST_SOUND;
+}
+
+static bool sync_path(const char *path, int flags)
+{
+    int file = open(path, flags | O_CLOEXEC, 0600);
+    bool synced = file >= 0 && fsync(file) == 0;
+    if (file >= 0) close(file);
+    return synced;
+}
+
+/* A mark that outlives its deletion only costs another comparison or repair. */
+void evidence_mark(void *context, enum host_standing standing)
+{
+    const char *folder = ((struct node *)context)->options->data;
+    char path[PATH_MAX];
+    path_in(path, folder, host_standing_name(standing), "");
+    if (standing != HOST_SOUND && !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY))) {
+        struct error error;
+        error_set(&error, ERROR_IO, "its state differs from another node's, and the file `%s` cannot be written (%s): "
+                  "repair the disk, and create that file in the data folder before the next start",
+                  host_standing_name(standing), strerror(errno));
+        node_fatal(context, &error);
+    }
+    if (standing != HOST_DRIFTED) unlink(path_in(path, folder, "drifted", ""));
+    if (standing != HOST_DISPUTED) unlink(path_in(path, folder, "disputed", ""));
+}
+
+/* Writes `out`, then `state` as the blocks of a backup. */
+static void write_file(struct evidence *evidence, const char *ending, struct buffer *out, struct slice state)
+{
+    char path[PATH_MAX];
+    path_in(path, evidence->folder, evidence->name, ending);
+    int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    bool written = file >= 0;
+    for (size_t at = 0; written && out->size > 0; at += BACKUP_BLOCK) {
+        written = write(file, out->data, out->size) == (ssize_t)out->size;
+        buffer_clear(out);
+        if (at >= state.size) break;
+        size_t size = state.size - at < BACKUP_BLOCK ? state.size - at : BACKUP_BLOCK;
+        backup_write(&evidence->writer, slice_of(state.data + at, size), out);
+    }
+    if (written && fsync(file) == 0) {
+        log_write(LOG_LEVEL_INFO, "node", "evidence of the drift is in %s", path);
+    } else {
+        log_write(LOG_LEVEL_WARN, "node", "%s cannot be written: is the disk full?", path);
+        unlink(path);
+    }
+    if (file >= 0) close(file);
+    buffer_deinit(out);
+}
+
+static void write_files(void *context)
+{
+    struct evidence *evidence = context;
+    if (evidence->commands.size == 0) buffer_append_slice(&evidence->commands, slice_text("[]"));
+    write_file(evidence, ".json", &evidence->commands, (struct slice){0});
+    write_file(evidence, ".backup", &evidence->out, buffer_slice(&evidence->state));
+    buffer_deinit(&evidence->state);
+}
+
+void evidence_wait(struct node *node)
+{
+    if (node->evidence != NULL) uv_thread_join(&node->evidence->thread);
+    memory_free(node->evidence);
+    node->evidence = NULL;
+}
+
+void evidence_keep(void *context, const struct host_evidence *given)
+{
+    struct node *node = context;
+    char path[PATH_MAX];
+    struct error error;
+    struct backup_head head = {given->cluster, given->time_ms, given->app_hash, 0, given->meta};
+    evidence_wait(node);
+    struct evidence *evidence = memory_zero(1, sizeof *evidence);
+    evidence->folder = node->options->data;
+    bool first = access(path_in(path, evidence->folder, "drift-first", ".backup"), F_OK) != 0;
+    evidence->name = first ? "drift-first" : "drift-last";
+    evidence->state = *given->state;
+    *given->state = (struct buffer){0};
+    backup_write_begin(&evidence->writer, &head, &evidence->out);
+    json_from_value(given->commands, &evidence->commands, &error);
+    if (uv_thread_create(&evidence->thread, write_files, evidence) == 0) {
+        node->evidence = evidence;
+        return;
+    }
+    write_files(evidence);
+    memory_free(evidence);
+}

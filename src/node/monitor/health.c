@@ -1,0 +1,310 @@
+/*
+ * What this node knows about the health of its cluster: GET /v1/health and the RPC method `health`. `moonclave
+ * health` asks all nodes and puts their answers together.
+ *
+ * The node's own problems are rows of a table over the status map: what the host adds to its status can become a
+ * problem by one more row.
+ */
+#include "worker/pool.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "host/requests/health_report.h"
+#include "script/library.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define SILENT_TIMEOUTS    2       /* election timeouts */
+#define PENDING_ENTRIES    10000   /* waiting to be applied: more are worth a note */
+#define ROOM_WARNING       80      /* percent of state_bytes_max */
+#define MIB                1048576.0
+
+/* Flags of the status map (guide/http.md). `in`: the map within it; null: the status itself. */
+static const struct {
+    const char *in, *key, *code, *text;
+    bool disables;
+} own_rows[] = {
+    {NULL, "wiped", "wiped", "has lost its data: remove it and let it join again", true},
+    {NULL, "disk_full", "disk_full", "has a full disk: free some space, and it resumes by itself", true},
+    {NULL, "halted_at", "apply_stopped", "has stopped applying: it crashed twice on one entry (`moonclave help skip`)",
+     true},
+    {NULL, "deploying_at", "deploying", "is upgrading the app: requests wait until it is done", false},
+    {NULL, "stopping", "stopping", "is stopping", true},
+    {"snapshot", "restoring", "restoring", "is restoring its state from a snapshot", true},
+};
+
+static void add_servers(struct verdict *verdict, const struct raft_configuration *configuration)
+{
+    for (size_t i = 0; i < configuration->server_count && i < VERDICT_SERVERS_MAX; i++) {
+        const struct raft_server *server = &configuration->servers[i];
+        struct verdict_server *to = &verdict->servers[verdict->server_count++];
+        memcpy(to->id, server->id.text, sizeof to->id);
+        raft_server_address(server, "node", to->address);
+        to->votes = raft_configuration_is_voter(configuration, &server->id);
+        to->good = true;
+    }
+    if (raft_configuration_joint(configuration))
+        verdict_add_problem(verdict, "joint", "", false, true, "a change of several voters is under way");
+}
+
+/* The text under `key` in the map `in` of the status, if there is one: a problem of the cluster, with the code `in`. */
+static void add_text(struct verdict *verdict, struct slice status, const char *in, const char *key, const char *what)
+{
+    struct slice inner, value, text = {0};
+    if (!mp_map_get(status, in, &inner) || !mp_map_get(inner, key, &value)) return;
+    struct mp_reader reader = mp_reader_of(value);
+    if (!mp_read_string(&reader, &text) || text.size == 0) return;
+    verdict_add_problem(verdict, in, "", false, false, "%s: %.*s", what, (int)(text.size < 120 ? text.size : 120),
+                        (const char *)text.data);
+}
+
+/* True, or a number that is not 0. */
+static bool is_so(struct slice value)
+{
+    struct mp_reader reader = mp_reader_of(value);
+    bool is = false;
+    uint64_t number = 0;
+    if (mp_read_boolean(&reader, &is)) return is;
+    reader = mp_reader_of(value);
+    return mp_read_u64(&reader, &number) && number != 0;
+}
+
+static void add_own_problems(struct node *node, struct verdict *verdict)
+{
+    struct buffer status = {0};
+    struct slice inner, value;
+    host_status(node->host, &status);
+    for (size_t i = 0; i < sizeof own_rows / sizeof *own_rows; i++) {
+        inner = buffer_slice(&status);
+        if (own_rows[i].in != NULL && !mp_map_get(buffer_slice(&status), own_rows[i].in, &inner)) continue;
+        if (!mp_map_get(inner, own_rows[i].key, &value) || !is_so(value)) continue;
+        verdict_add_problem(verdict, own_rows[i].code, verdict->id, own_rows[i].disables, false, "%s",
+                            own_rows[i].text);
+    }
+    if (node->options->insecure)
+        verdict_add_problem(verdict, "insecure", verdict->id, false, false,
+                            "was started with --insecure: any client has full control");
+    if (node->exposed && (node->exposed = store_is_exposed(node->options->data)))
+        verdict_add_problem(verdict, "exposed", verdict->id, false, false,
+                            "has a data folder that other users can read: chmod 700 %.80s", node->options->data);
+    add_text(verdict, buffer_slice(&status), "app", "error", "the app does not load");
+    add_text(verdict, buffer_slice(&status), "policy", "problem", "the membership policy fails");
+    buffer_deinit(&status);
+}
+
+static void add_loss(struct node *node, struct verdict *verdict)
+{
+    const char *by;
+    raft_index index = host_lost(node->host, &by);
+    if (index == 0) return;
+    verdict_add_problem(verdict, "lost", verdict->id, false, false,
+                        "%s acknowledged entries that %s holds, up to %" PRIu64
+                        ": `moonclave doctor` on the data folder of %s says how to bring them back",
+                        verdict->leads ? "leads without" : "has led without", by, index, by);
+}
+
+static void add_dropped(struct node *node, struct verdict *verdict)
+{
+    struct raft_status status;
+    if (!host_raft(node->host)) return;
+    raft_status(host_raft(node->host), &status);
+    if (status.dropped.index == 0) return;
+    verdict_add_problem(verdict, "dropped", verdict->id, false, false,
+                        "may have lost the end of its log: if no leader is elected, start all voters");
+}
+
+/* A repaired difference stays as a note until the node restarts, because its cause may still be there. */
+static void add_drift(struct node *node, struct verdict *verdict)
+{
+    const struct host_drift *drift = host_drift(node->host);
+    const struct host_difference *found = &drift->difference;
+    if (drift->standing == HOST_DISPUTED)
+        verdict_add_problem(verdict, "disputed", verdict->id, true, false,
+                            "refuses requests: states differ at entry %" PRIu64 " and no majority agrees "
+                            "(`moonclave help choose`)", drift->index);
+    else if (drift->standing == HOST_DRIFTED && verdict->leads)
+        verdict_add_problem(verdict, "drifted", verdict->id, true, false,
+                            "drifted %s, and no sound voter has taken over (`moonclave help choose`)", drift->cause);
+    else if (drift->standing != HOST_SOUND)
+        verdict_add_problem(verdict, "drifted", verdict->id, true, false,
+                            "drifted %s: it does not serve until it is repaired", drift->cause);
+    else if (found->key[0] != 0)
+        verdict_add_problem(verdict, "repaired", verdict->id, false, true,
+                            "drifted %s, now repaired: %s was %s, not %s", drift->cause, found->key, found->ours,
+                            found->theirs);
+    else if (drift->repairs > 0)
+        verdict_add_problem(verdict, "repaired", verdict->id, false, true, "drifted %s, now repaired: see its log",
+                            drift->cause);
+}
+
+/* A client has a wrong answer, so this is more than a note. It stays until the node restarts. */
+static void add_undone(struct node *node, struct verdict *verdict)
+{
+    const struct host_undone *undone = &host_drift(node->host)->undone;
+    char text[HOST_UNDONE_TEXT_MAX];
+    if (undone->count == 0) return;
+    host_undone_text(undone, text);
+    verdict_add_problem(verdict, "undone", verdict->id, false, false, "%s", text);
+}
+
+/* Slow disk, slow scripts, and what this node is catching up with. */
+static void add_waits(struct node *node, const struct host_load *load, uint64_t installing_index,
+                      struct verdict *verdict)
+{
+    uint64_t timeout_us = node->options->settings.election_timeout_ms * 1000;
+    if (load->disk_waits_us >= timeout_us) {
+        verdict_add_problem(verdict, "disk_stalled", verdict->id, true, false,
+                            "has a disk that has not answered for %.1f s", (double)load->disk_waits_us / 1e6);
+    } else if (load->disk_slow) {
+        verdict_add_problem(verdict, "slow_disk", verdict->id, false, false,
+                            "has a slow disk: writes take %" PRIu64 " ms or longer",
+                            node->options->settings.slow_disk_ms);
+    }
+    if (load->apply_slow)
+        verdict_add_problem(verdict, "slow_apply", verdict->id, false, false,
+                            "applies slowly: entries take %" PRIu64 " ms or longer",
+                            node->options->settings.slow_apply_ms);
+    if (load->apply_pending > PENDING_ENTRIES)
+        verdict_add_problem(verdict, "apply_pending", verdict->id, false, true,
+                            "has %" PRIu64 " entries to apply", load->apply_pending);
+    if (installing_index != 0)
+        verdict_add_problem(verdict, "installing", verdict->id, true, false,
+                            "is receiving the leader's snapshot at index %" PRIu64, installing_index);
+}
+
+/* Servers whose address is not the configured one, and those that run twice. */
+static void add_places(struct node *node, struct verdict *verdict)
+{
+    for (size_t i = 0; i < verdict->server_count; i++) {
+        struct verdict_server *server = &verdict->servers[i];
+        const char *place = host_place(node->host, server->id), *rival = host_rival(node->host, server->id);
+        if (strcmp(place, server->address) != 0)
+            verdict_add_problem(verdict, "moved", server->id, false, true, "is at %.60s, the configuration says %.60s",
+                                place, server->address);
+        if (rival != NULL)
+            verdict_add_problem(verdict, "copied", server->id, false, false,
+                                "runs twice: another process with this id, at %.60s, was refused", rival);
+        snprintf(server->address, sizeof server->address, "%s", place);
+    }
+}
+
+/* The size of the state: its limit is the cluster's, the memory this node's. */
+static void add_room(const struct host_load *load, struct verdict *verdict)
+{
+    uint64_t kept = load->state_bytes + load->session_bytes + load->key_bytes, memory = load->memory_bytes;
+    double taken = (double)load->state_bytes / MIB, most = (double)load->state_bytes_max / MIB;
+    if (load->state_bytes_max > 0 && taken * 100 >= most * ROOM_WARNING)
+        verdict_add_problem(verdict, "state_bytes", "", false, false,
+                            "the state takes %.1f of %.1f MiB (state_bytes_max, %.0f%%)%s", taken, most,
+                            taken * 100 / most, taken < most ? "" : ": commands that add to it are refused");
+    if (memory > 0 && kept >= memory / 2)
+        verdict_add_problem(verdict, "memory", verdict->id, false, false,
+                            "has %.0f MiB of memory, and the state and kept replies take %.0f%s", (double)memory / MIB,
+                            (double)kept / MIB, load->state_bytes_max > 0 ? "" : ": set state_bytes_max");
+}
+
+/* The worst problem of one server, as the leader sees it. */
+static void add_peer(struct node *node, const struct raft_status *status, const struct raft_peer_status *peer,
+                     struct verdict *verdict)
+{
+    const char *id = peer->id.text;
+    if (peer->standing == RAFT_STANDING_DEPARTED) return;
+    uint64_t now_us = net_now_us(), timeout_us = node->options->settings.election_timeout_ms * 1000;
+    uint64_t silent_us = now_us > peer->contact_us ? now_us - peer->contact_us : 0;
+    uint64_t lag = status->last_index - peer->match;
+    if (peer->forgot) {
+        verdict_add_problem(verdict, "forgot", id, true, false,
+                            "has lost entries that it acknowledged: remove it and let it join again");
+    } else if (peer->contact_us == 0) {
+        verdict_add_problem(verdict, "silent", id, true, false, "has not answered in this term");
+    } else if (silent_us >= SILENT_TIMEOUTS * timeout_us) {
+        verdict_add_problem(verdict, "silent", id, true, false, "silent for %.1f s", (double)silent_us / 1e6);
+    } else if (host_member_drifted(node->host, id)) {
+        verdict_add_problem(verdict, "drifted", id, true, false, "has a wrong state and waits for its repair");
+    } else if (peer->snapshot_index != 0) {
+        verdict_add_problem(verdict, "snapshot", id, true, false,
+                            "gets a snapshot: %" PRIu64 " of %" PRIu64 " bytes", peer->snapshot_offset,
+                            peer->snapshot_size);
+    } else if (peer->stuck) {
+        verdict_add_problem(verdict, "stuck", id, true, false,
+                            "takes no entries: it is %" PRIu64 " behind (a full or slow disk?)", lag);
+    } else if (!peer->caught_up && lag > 0) {
+        verdict_add_problem(verdict, "lag", id, true, false, "is %" PRIu64 " entries behind", lag);
+    } else if (peer->standing == RAFT_STANDING_LEARNER) {
+        verdict_add_problem(verdict, "learner", id, false, true, "is a learner: it does not vote");
+    }
+}
+
+/* The wall clocks that the leader knows, and the replicated time. */
+static void add_clocks(struct node *node, struct verdict *verdict)
+{
+    char text[48];
+    int64_t off_ms;
+    for (size_t i = 0; i < verdict->server_count; i++) {
+        const char *id = verdict->servers[i].id;
+        if (!host_clock_off(node->host, id, &off_ms) || llabs(off_ms) <= HOST_CLOCK_OFF_MS) continue;
+        host_clock_text(off_ms, text, sizeof text);
+        verdict_add_problem(verdict, "clock", id, false, false,
+                            "has a clock that is %s: check its time synchronisation (NTP)", text);
+    }
+    if (!host_clock_off(node->host, NULL, &off_ms) || llabs(off_ms) <= HOST_CLOCK_OFF_MS) return;
+    host_clock_text(off_ms, text, sizeof text);
+    verdict_add_problem(verdict, "time", "", false, true, "the replicated time is %s: %s", text,
+                        off_ms > 0 ? "a majority's clocks were once ahead, and the replicated time never goes back"
+                                   : "it follows a majority's clocks once they have stayed there for a while");
+}
+
+/* Only a note once the worker is replaced. */
+static void add_workers(const struct node *node, struct verdict *verdict)
+{
+    struct workers_report workers = workers_report(node);
+    if (workers.fault != NULL)
+        verdict_add_problem(verdict, "worker", verdict->id, false,
+                            workers.serving >= workers.wanted && !node->api_failed, "had a worker that %s",
+                            workers.fault);
+    else if (node->api_failed && node->options->settings.api_workers > 0)
+        verdict_add_problem(verdict, "worker", verdict->id, false, false, "cannot load api.lua: see its log");
+}
+
+bool tell_health(struct node *node, struct buffer *out)
+{
+    struct verdict *verdict = memory_zero(1, sizeof *verdict);
+    struct raft_status status = {0};
+    const struct raft *raft = host_raft(node->host);
+    if (raft != NULL) raft_status(raft, &status);
+    verdict->wall_ms = net_wall_ms();
+    verdict->leaderless_ms = host_load(node->host).leaderless_us / 1000;
+    verdict->leads = host_is_leader(node->host);
+    snprintf(verdict->id, sizeof verdict->id, "%s", node->options->id);
+    snprintf(verdict->leader, sizeof verdict->leader, "%s", status.leader.text);
+    snprintf(verdict->lua, sizeof verdict->lua, "%s", library_lua_release());
+    snprintf(verdict->version, sizeof verdict->version, "%s", MOONCLAVE_VERSION);
+    if (status.configuration != NULL) add_servers(verdict, status.configuration);
+    add_places(node, verdict);
+    const struct verdict_server *leader = verdict_server(verdict, verdict->leader);
+    if (leader != NULL) snprintf(verdict->leader_address, sizeof verdict->leader_address, "%s", leader->address);
+    if (raft == NULL)
+        verdict_add_problem(verdict, "blank", verdict->id, true, false,
+                            "is not a member yet: it waits for the other nodes of --peers, or to be let in");
+    add_own_problems(node, verdict);
+    add_workers(node, verdict);
+    tasks_health(node, verdict);
+    add_loss(node, verdict);
+    add_dropped(node, verdict);
+    add_drift(node, verdict);
+    add_undone(node, verdict);
+    const struct host_load load = host_load(node->host);
+    add_waits(node, &load, status.installing_index, verdict);
+    add_room(&load, verdict);
+    for (size_t i = 0; verdict->leads && i < status.peer_count; i++) add_peer(node, &status, &status.peers[i], verdict);
+    if (verdict->leads) add_clocks(node, verdict);
+    if (verdict->leads) platform_compare(node, verdict);
+    verdict_judge(verdict);
+    verdict_write(verdict, out);
+    bool serves = verdict->health != HEALTH_UNAVAILABLE;
+    memory_free(verdict);
+    return serves;
+}

@@ -1,0 +1,376 @@
+/* One function for each subject, one row for each metric. See metrics.h. */
+#include "node/monitor/metrics.h"
+
+#include "base/msgpack/mp.h"
+#include "node/monitor/events.h"
+#include "worker/pool.h"
+#include "script/library.h"
+
+#include <dirent.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/resource.h>
+
+struct row {
+    const char *name, *help;
+    uint64_t value;
+};
+
+static const char *const route_names[METRICS_ROUTES] = {
+    [METRICS_APP] = "app",         [METRICS_COMMAND] = "command", [METRICS_QUERY] = "query",
+    [METRICS_SESSION] = "session", [METRICS_ADMIN] = "admin",     [METRICS_NODE] = "node",
+};
+
+/* ---- counting ---- */
+
+enum metrics_route metrics_route_of(enum request_kind kind)
+{
+    static const enum metrics_route routes[] = {
+        [REQUEST_COMMAND] = METRICS_COMMAND, [REQUEST_QUERY] = METRICS_QUERY, [REQUEST_SESSION] = METRICS_SESSION,
+        [REQUEST_KEYED] = METRICS_COMMAND,   [REQUEST_ADMIN] = METRICS_ADMIN, [REQUEST_LIVE] = METRICS_QUERY,
+    };
+    return routes[kind];
+}
+
+void metrics_http(struct node *node, enum metrics_route route, uint64_t began_us, int status)
+{
+    int class = status / 100;
+    node->metrics.responses[class >= 1 && class <= 5 ? class : 0]++;
+    histogram_observe(&node->metrics.http[route], net_now_us() - began_us);
+}
+
+void metrics_rpc(struct node *node, const struct ticket *ticket)
+{
+    histogram_observe(&node->metrics.rpc[ticket->route], net_now_us() - ticket->began_us);
+}
+
+/* ---- the format ---- */
+
+/* A name says what its family is: counters end in _total. All begin with moonclave_. */
+static void family(struct buffer *out, const char *name, const char *help)
+{
+    const char *end = strrchr(name, '_');
+    const char *type = strcmp(end != NULL ? end : "", "_total") == 0   ? "counter"
+                       : strstr(name, "_duration_seconds") != NULL ? "histogram" : "gauge";
+    buffer_append_format(out, "# HELP moonclave_%s %s\n# TYPE moonclave_%s %s\n", name, help, name, type);
+}
+
+/* `labels`: like `peer="n2"`, or "". A value in seconds is given in microseconds. */
+static void sample(struct buffer *out, const char *name, const char *end, const char *labels, uint64_t value)
+{
+    buffer_append_format(out, *labels != 0 ? "moonclave_%s%s{%s} " : "moonclave_%s%s%s ", name, end, labels);
+    bool is_time = strstr(name, "_seconds") != NULL && strcmp(end, "_bucket") != 0 && strcmp(end, "_count") != 0;
+    if (is_time)
+        buffer_append_format(out, "%" PRIu64 ".%06" PRIu64 "\n", value / 1000000, value % 1000000);
+    else
+        buffer_append_format(out, "%" PRIu64 "\n", value);
+}
+
+static void write_rows(struct buffer *out, const struct row *rows, size_t count)
+{
+    for (const struct row *row = rows; row < rows + count; row++) {
+        family(out, row->name, row->help);
+        sample(out, row->name, "", "", row->value);
+    }
+}
+
+/* The buckets of the format are cumulative. */
+static void write_histogram(struct buffer *out, const char *name, const char *label, const struct histogram *histogram)
+{
+    const char *comma = *label != 0 ? "," : "";
+    char labels[96];
+    uint64_t count = 0;
+    for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++) {
+        uint64_t bound_us = histogram_bound_us(i);
+        count += histogram->counts[i];
+        if (bound_us == UINT64_MAX)
+            snprintf(labels, sizeof labels, "%s%sle=\"+Inf\"", label, comma);
+        else
+            snprintf(labels, sizeof labels, "%s%sle=\"%" PRIu64 ".%06" PRIu64 "\"", label, comma, bound_us / 1000000,
+                     bound_us % 1000000);
+        sample(out, name, "_bucket", labels, count);
+    }
+    sample(out, name, "_sum", label, histogram->sum_us);
+    sample(out, name, "_count", label, count);
+}
+
+/* ---- telling ---- */
+
+/* What a leader knows about the other servers. */
+static void write_peers(const struct raft_status *status, struct buffer *out)
+{
+    static const struct {
+        const char *name, *help;
+    } rows[] = {
+        {"peer_lag_entries", "entries of this leader's log that the server does not hold"},
+        {"peer_match_index", "the last entry that it is known to hold"},
+        {"peer_in_flight_messages", "appends not answered yet"},
+        {"peer_contact_seconds", "since its last answer; none before its first"},
+    };
+    uint64_t now_us = net_now_us();
+    for (size_t row = 0; row < sizeof rows / sizeof *rows; row++) {
+        family(out, rows[row].name, rows[row].help);
+        for (size_t i = 0; i < status->peer_count; i++) {
+            const struct raft_peer_status *peer = &status->peers[i];
+            uint64_t silent_us = now_us > peer->contact_us ? now_us - peer->contact_us : 0;
+            const uint64_t values[] = {status->last_index - peer->match, peer->match, peer->in_flight, silent_us};
+            char label[96];
+            bool known = row < 3 || peer->contact_us != 0;
+            if (peer->standing == RAFT_STANDING_DEPARTED || !known) continue;
+            snprintf(label, sizeof label, "peer=\"%s\"", peer->id.text);
+            sample(out, rows[row].name, "", label, values[row]);
+        }
+    }
+}
+
+/* The clocks of all servers, as the leader knows them. */
+static void write_clocks(const struct node *node, const struct raft_status *status, struct buffer *out)
+{
+    static const char name[] = "peer_clock_off_seconds";
+    const struct raft_configuration *configuration = status->configuration;
+    family(out, name, "how far its wall clock is ahead of a majority's; also of the leader itself");
+    for (size_t i = 0; configuration != NULL && i < configuration->server_count; i++) {
+        int64_t off_ms;
+        const char *id = configuration->servers[i].id.text;
+        if (host_clock_off(node->host, id, &off_ms))
+            buffer_append_format(out, "moonclave_%s{peer=\"%s\"} %.3f\n", name, id, (double)off_ms / 1000);
+    }
+}
+
+static void write_raft(struct node *node, struct buffer *out)
+{
+    static const enum raft_role roles[] = {RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER};
+    const struct raft *raft = host_raft(node->host);
+    struct raft_status status = {0};
+    if (raft != NULL) raft_status(raft, &status);
+    /* One series per role, of which one is 1: graphs and alerts need no numbers. */
+    family(out, "role", "1 for the role that this node has; none while it is blank");
+    for (size_t i = 0; i < sizeof roles / sizeof *roles; i++) {
+        buffer_append_format(out, "moonclave_role{role=\"%s\"} %d\n", raft_role_name(roles[i]),
+                             raft != NULL && status.role == roles[i]);
+    }
+    const struct raft_configuration *configuration = status.configuration;
+    uint64_t voters = 0, members = configuration != NULL ? configuration->server_count : 0;
+    for (uint64_t i = 0; i < members; i++) voters += configuration->servers[i].role == RAFT_VOTER;
+    const struct row rows[] = {
+        {"term", "the newest term it knows", status.term},
+        {"leader_known", "1: it knows who leads", !raft_id_none(&status.leader)},
+        {"log_first_index", "the first entry in its log", status.first_index},
+        {"log_last_index", "the last entry in its log", status.last_index},
+        {"log_last_term", "of that entry", status.last_term},
+        {"commit_index", "the last entry known to be committed", status.commit_index},
+        {"durable_index", "the last entry that is on its disk", status.durable_index},
+        {"applied_index", "the last entry its state machine has applied", host_applied(node->host).index},
+        {"snapshot_index", "the last entry in its newest snapshot; 0: none", status.snapshot_index},
+        {"snapshot_installing", "1: it is receiving the leader's snapshot", status.installing_index != 0},
+        {"configuration_index", "log index of the configuration in effect", status.configuration_index},
+        {"voters", "servers that vote", voters},
+        {"learners", "servers that do not vote", members - voters},
+        {"uncommitted_bytes", "proposed by this leader, not yet committed", status.uncommitted_bytes},
+        {"log_tail_bytes", "entries kept in memory", status.tail_bytes},
+        {"disk_full", "1: its disk refuses writes", status.disk_full},
+    };
+    write_rows(out, rows, sizeof rows / sizeof *rows);
+    write_peers(&status, out);
+    write_clocks(node, &status, out);
+}
+
+static void write_host(struct node *node, struct buffer *out)
+{
+    struct host_load load = host_load(node->host);
+    struct host_counters host = host_counters(node->host);
+    struct workers_report workers = workers_report(node);
+    const struct host_drift *drift = host_drift(node->host);
+    const struct row rows[] = {
+        {"ready", "1: it can serve requests", node->api_tried && !node->stopping && host_ready(node->host)},
+        {"api_workers", "processes that serve api.lua", workers.serving},
+        {"api_requests", "that wait for a handler's answer", workers.requests},
+        {"api_worker_faults_total", "workers that stalled, crashed or did not start", workers.faults},
+        {"waiting_requests", "not answered yet", load.waiting},
+        {"live_queries", "different ones that clients follow", load.live_views},
+        {"waiting_bytes", "of their bodies", load.waiting_bytes},
+        {"apply_pending_entries", "committed and durable here, not yet applied", load.apply_pending},
+        {"state_bytes", "memory that the app's state takes, as state_bytes_max counts it", load.state_bytes},
+        {"state_bytes_max", "the most it may take; 0: no limit", load.state_bytes_max},
+        {"timers_pending", "timers that the app has set", load.pending.timers},
+        {"expiries_pending", "keys of the state that will expire", load.pending.expiries},
+        {"sessions", "open", load.sessions},
+        {"session_bytes", "replies kept in sessions", load.session_bytes},
+        {"idempotency_keys", "kept", load.keys},
+        {"idempotency_bytes", "keys and replies kept for them", load.key_bytes},
+        {"snapshot_bytes", "of its newest snapshot", load.snapshot_bytes},
+        {"snapshot_log_bytes", "applied since that snapshot", load.log_bytes},
+        {"snapshot_taking", "1: one is being taken", load.snapshot_taking},
+        {"proposals_total", "entries proposed here", host.proposals},
+        {"proposal_batches_total", "batches of them", host.propose_steps},
+        {"reads_total", "queries confirmed by a round", host.reads},
+        {"read_rounds_total", "of those rounds", host.read_rounds},
+        {"live_runs_total", "runs of live queries", host.live_runs},
+        {"entries_applied_total", "by the state machine", host.applied},
+        {"append_messages_total", "sent to followers", host.append_messages},
+        {"append_entries_total", "in those", host.append_entries},
+        {"forwards_total", "requests passed on to the leader", host.forwards},
+        {"steps_total", "of the core", host.steps},
+        {"handovers_total", "of leadership, because the disk did not answer", host.handovers},
+        {"slow_writes_total", "that took slow_disk_ms or longer", host.slow_writes},
+        {"timers_run_total", "commands that timers have run here", host.timers_run},
+        {"timers_failed_total", "those that failed or refused", host.timers_failed},
+        {"keys_expired_total", "keys of the state that have expired here", host.keys_expired},
+        {"clock_entries_total", "entries proposed here only for their time", host.clock_entries},
+        {"slow_applies_total", "entries that took slow_apply_ms or longer", host.slow_applies},
+        {"state_trusted", "1 while this node answers from its state", drift->standing == HOST_SOUND},
+        {"state_agreed_index", "where a majority last had this node's state", drift->agreed},
+        {"state_audits_total", "checks of the state's contents against its hash", drift->audits},
+        {"state_drifts_total", "times that this node's state was found wrong", drift->found},
+        {"state_repairs_total", "times that it was replaced by the leader's", drift->repairs},
+        {"disk_waits_seconds", "how long the disk has completed nothing while a write waits", load.disk_waits_us},
+        {"leaderless_seconds", "how long it has known no leader", load.leaderless_us},
+        {"replicated_clock_seconds", "the clock that state machines see", load.clock_ms * 1000},
+    };
+    write_rows(out, rows, sizeof rows / sizeof *rows);
+}
+
+void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *out)
+{
+    struct net_counters net = net_counters(node->net);
+    struct disk_counters disk = disk_counters(node->disk);
+    struct files_counters files = files_counters(node->files);
+    const struct {
+        const char *key; /* in the status */
+        struct row row;  /* without a name: only there */
+    } rows[] = {
+        {"accepts_failed", {"net_accept_failures_total", "connections that could not be accepted", net.accepts_failed}},
+        {"clients", {"clients", "connections of clients", node->places.count}},
+        {"disk_batches", {.value = disk.batches}},
+        {"disk_bytes", {"disk_written_bytes_total", "of log entries", disk.store.bytes}},
+        {"disk_checkpoints", {"disk_checkpoints_total", "of the write-ahead log", disk.store.checkpoints}},
+        {"disk_commits", {"disk_commits_total", "transactions and batches of the journal", disk.store.commits}},
+        {"disk_entries", {"disk_entries_total", "log entries written", disk.store.entries}},
+        {"disk_entries_per_commit_max", {.value = disk.entries_max}},
+        {"disk_refusals", {"disk_refusals_total", "writes refused by a full disk", disk.store.refusals}},
+        {"disk_rows_inserted", {"disk_rows_inserted_total", "entries written to SQLite", disk.store.inserted}},
+        {"disk_rows_trimmed", {"disk_rows_trimmed_total", "entries deleted after a snapshot", disk.store.trimmed}},
+        {"disk_writes", {.value = disk.store.writes}},
+        {"net_read_bytes", {"net_read_bytes_total", "from nodes and clients", net.read_bytes}},
+        {"net_reads", {"net_reads_total", "that brought bytes", net.reads}},
+        {"net_streams", {"streams", "connections of any kind", net.streams}},
+        {"net_turns", {"turns_total", "of the event loop", net.turns}},
+        {"net_write_bytes", {"net_written_bytes_total", "to them", net.write_bytes}},
+        {"net_writes", {"net_writes_total", "write calls", net.writes}},
+        {"redis_commands", {"redis_commands_total", "read on the Redis port", node->metrics.redis_commands}},
+        {"snapshot_jobs", {"snapshot_jobs", "that wait", files.waiting}},
+        {"snapshot_read_bytes", {"snapshot_read_bytes_total", "for others, or to restore", files.read_bytes}},
+        {"snapshot_refusals", {"snapshot_refusals_total", "by a full disk", files.refusals}},
+        {"snapshot_written_bytes", {"snapshot_written_bytes_total", "its own and received", files.written_bytes}},
+        {"snapshots_installed", {"snapshots_installed_total", "that came from a leader", files.installed}},
+        {"snapshots_taken", {"snapshots_taken_total", "by this node", files.taken}},
+        {"tickets", {.value = tickets_count(node->tickets)}},
+        {"turn_us_max",
+         {"turn_longest_seconds", "the longest turn of the last ten to twenty seconds", net.turn_us_max}},
+        {"writes_per_turn_max", {.value = net.writes_per_turn_max}},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        if (status != NULL) mp_put_u64(status, rows[i].key, rows[i].row.value);
+        if (out != NULL && rows[i].row.name != NULL) write_rows(out, &rows[i].row, 1);
+    }
+}
+
+uint64_t metrics_cpu_us(void)
+{
+    uv_rusage_t usage;
+    uv_getrusage(&usage);
+    return (uint64_t)(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) * 1000000 +
+           (uint64_t)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec);
+}
+
+static uint64_t open_descriptors(void)
+{
+    uint64_t count = 0;
+    DIR *folder = opendir("/proc/self/fd");
+    if (folder == NULL) folder = opendir("/dev/fd");
+    if (folder == NULL) return 0;
+    for (struct dirent *entry; (entry = readdir(folder)) != NULL;) count += entry->d_name[0] != '.';
+    closedir(folder);
+    return count > 0 ? count - 1 : 0; /* the folder's own */
+}
+
+static void write_process(struct buffer *out)
+{
+    struct rlimit limit = {0};
+    size_t resident = 0;
+    uv_resident_set_memory(&resident);
+    getrlimit(RLIMIT_NOFILE, &limit);
+    const struct row rows[] = {
+        {"process_resident_memory_bytes", "memory", resident},
+        {"process_open_fds", "file descriptors", open_descriptors()},
+        {"process_max_fds", "the limit of open files", (uint64_t)limit.rlim_cur},
+        {"process_cpu_seconds_total", "processor time of all threads", metrics_cpu_us()},
+        {"blobs", "payloads in memory", blob_count()},
+    };
+    write_rows(out, rows, sizeof rows / sizeof *rows);
+}
+
+/* Families with a series for each event type, class of status and route. */
+static void write_series(struct node *node, struct buffer *out)
+{
+    const struct metrics *metrics = &node->metrics;
+    char label[64];
+    family(out, "events_total", "events by type");
+    for (int i = 0; i < EVENT_TYPES; i++) {
+        snprintf(label, sizeof label, "type=\"%s\"", event_name((enum event_type)i));
+        sample(out, "events_total", "", label, events_count(node, (enum event_type)i));
+    }
+    family(out, "http_responses_total", "by the class of their status");
+    for (int i = 1; i <= 5; i++) {
+        snprintf(label, sizeof label, "code=\"%dxx\"", i);
+        sample(out, "http_responses_total", "", label, metrics->responses[i]);
+    }
+    for (int rpc = 0; rpc <= 1; rpc++) {
+        const char *name = rpc ? "rpc_request_duration_seconds" : "http_request_duration_seconds";
+        family(out, name, rpc ? "from a request to its answer" : "from a whole request to its answer");
+        for (int route = 0; route < METRICS_ROUTES; route++) {
+            if (rpc && (route == METRICS_APP || route == METRICS_NODE)) continue; /* these are answered at once */
+            snprintf(label, sizeof label, "route=\"%s\"", route_names[route]);
+            write_histogram(out, name, label, rpc ? &metrics->rpc[route] : &metrics->http[route]);
+        }
+    }
+}
+
+static void write_timings(struct node *node, struct buffer *out)
+{
+    const struct host_timings *timings = host_timings(node->host);
+    struct disk_counters disk = disk_counters(node->disk);
+    const struct {
+        const char *name, *help;
+        const struct histogram *histogram;
+    } rows[] = {
+        {"proposal_duration_seconds", "a command done for a client of this node, from arrival to answer",
+         &timings->proposal},
+        {"commit_duration_seconds", "a batch proposed here, until it is committed and durable here", &timings->commit},
+        {"apply_duration_seconds", "one entry in the state machine", &timings->apply},
+        {"read_round_duration_seconds", "until a majority has confirmed a read", &timings->read_round},
+        {"disk_persist_duration_seconds", "one transaction, its sync included", &disk.persist},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        family(out, rows[i].name, rows[i].help);
+        write_histogram(out, rows[i].name, "", rows[i].histogram);
+    }
+}
+
+bool tell_metrics(struct node *node, struct buffer *out)
+{
+    family(out, "info", "the node and its versions");
+    buffer_append_format(out, "moonclave_info{id=\"%s\",lua=\"%s\",version=\"%s\"} 1\n", node->options->id,
+                         library_lua_release(), MOONCLAVE_VERSION);
+    const struct row uptime = {"uptime_seconds", "since the process was started",
+                               (uv_now(&node->loop) - node->started_ms) * 1000};
+    write_rows(out, &uptime, 1);
+    write_raft(node, out);
+    write_host(node, out);
+    metrics_write_io(node, NULL, out);
+    write_process(out);
+    write_series(node, out);
+    write_timings(node, out);
+    return true;
+}

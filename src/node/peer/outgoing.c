@@ -1,0 +1,425 @@
+/*
+ * The other nodes. Each pair of nodes has two connections: each node sends its messages on the one it opened;
+ * only hellos go both ways. So every connection has one writer, and losing it means one thing: messages to that
+ * node may be lost.
+ *
+ * A connection begins with WIRE_MAGIC and a HELLO from the node that opened it, answered with the same or with
+ * HELLO_REFUSED. Nothing else is sent before the answer is accepted: Raft sends again. incoming.c has the other
+ * direction.
+ */
+#include "node/peer/outgoing.h"
+
+#include "base/memory.h"
+
+#include <assert.h>
+#include <stdio.h>
+#include <string.h>
+
+/* ---- what the host has to say ---- */
+
+static struct outgoing *peers_find(struct peers *peers, const struct raft_id *id)
+{
+    for (size_t i = 0; i < peers->count; i++) {
+        if (raft_id_equal(&peers->outgoing[i]->id, id)) return peers->outgoing[i];
+    }
+    return NULL;
+}
+
+/* Messages to a node that does not read them are dropped instead of using up memory: Raft sends them again. */
+static bool room_for(struct outgoing *peer)
+{
+    struct node *node = peer->node;
+    if (net_stream_queued(peer->stream) <= node->options->settings.peer_queue_bytes_max)
+        return true;
+    if (node_may_log(node, &peer->gate, NULL))
+        log_write(LOG_LEVEL_WARN, "net", "%s at %s does not read: messages to it are dropped",
+                  peer->id.text, peer->address);
+    node_later(node, &peer->later);
+    return false;
+}
+
+bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame)
+{
+    struct outgoing *peer = peers_find(node->peers, to);
+    if (peer == NULL || !peer->ready || !room_for(peer)) return false;
+    wire_encode(frame, net_stream_output(peer->stream));
+    return true;
+}
+
+bool peers_connected(struct node *node, const struct raft_id *id)
+{
+    const struct outgoing *peer = peers_find(node->peers, id);
+    return peer != NULL && peer->ready;
+}
+
+void peers_send(void *node, const struct raft_message *message)
+{
+    const struct wire_frame frame = {(enum wire_type)message->type, .message = *message};
+    (void)peers_send_frame(node, &message->to, &frame);
+}
+
+/* The request was certainly not done: the host learns this after it has returned. */
+static void return_forward(void *context)
+{
+    struct later_bytes *unsent = context;
+    struct node *node = unsent->node;
+    struct identity to = {0};
+    struct buffer body = {0};
+    memcpy(to.id, unsent->bytes.data, unsent->bytes.size);
+    reply_write_error(&body, ERROR_UNAVAILABLE, "the leader cannot be reached from this node: try again");
+    const struct reply reply = {ERROR_UNAVAILABLE, buffer_slice(&body)};
+    if (node->peers != NULL) host_forward_reply(node->host, &to, unsent->number, &reply);
+    buffer_deinit(&body);
+    memory_free(unsent);
+}
+
+void peers_forward(void *node, const struct raft_id *to, uint64_t ticket, const struct request *request)
+{
+    const struct wire_frame frame = {.type = WIRE_FORWARD, .forward = {ticket, *request}};
+    if (!peers_send_frame(node, to, &frame))
+        node_later_bytes(node, return_forward, ticket, ERROR_UNAVAILABLE, slice_text(to->text));
+}
+
+/* If the reply is not sent, the client will be told that the outcome is unknown. */
+void peers_forward_reply(void *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply)
+{
+    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_FORWARD_REPLY, .forward_reply = {ticket, *reply}});
+}
+
+void peers_send_state_note(void *node, const struct raft_id *to, struct slice note)
+{
+    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_STATE_NOTE, .state_note = {note}});
+}
+
+void peers_hello_again(struct node *node)
+{
+    struct peers *peers = node->peers;
+    for (size_t i = 0; i < peers->count; i++) {
+        /* Also if the first hello is not answered yet: it is no longer true. */
+        struct outgoing *peer = peers->outgoing[i];
+        if (peer->stream != NULL) peers_write_hello(node, net_stream_output(peer->stream));
+    }
+    incoming_hello_again(node);
+}
+
+void peers_write_hello(struct node *node, struct buffer *out)
+{
+    struct wire_frame frame = {.type = WIRE_HELLO};
+    host_hello(node->host, &frame.hello);
+    wire_encode(&frame, out);
+}
+
+void peers_hurry(struct node *node, const struct hello *hello)
+{
+    struct peers *peers = node->peers;
+    for (size_t i = 0; i < peers->count; i++) {
+        struct outgoing *peer = peers->outgoing[i];
+        bool is = strcmp(peer->id.text, hello->identity.id) == 0 || strcmp(peer->address, hello->address) == 0;
+        if (is && peer->connection != NULL) net_peer_hurry(peer->connection);
+    }
+}
+
+static void tell_lost(void *context)
+{
+    struct outgoing *peer = context;
+    host_peer_lost(peer->node->host, &peer->id);
+}
+
+/* ---- one outgoing connection ---- */
+
+static void disconnect(struct outgoing *peer)
+{
+    net_stream_close(peer->stream);
+    peer->stream = NULL;
+    peer->ready = false;
+}
+
+/* A hint has led to a node that is already connected: a second connection would replace the first one there. */
+static bool retire(struct outgoing *peer)
+{
+    if (!peer->hint || peer->connection == NULL || raft_id_none(&peer->id) ||
+        peers_find(peer->node->peers, &peer->id) == peer)
+        return false;
+    disconnect(peer);
+    net_peer_close(peer->connection);
+    peer->connection = NULL;
+    return true;
+}
+
+static void attempt_failed(void *context, const char *why)
+{
+    struct outgoing *peer = context;
+    if (peer->failed_before) return; /* logged once, until it has worked again */
+    peer->failed_before = true;
+    log_write(LOG_LEVEL_INFO, "net", "cannot reach %s%s%s: %s; still trying", peer->id.text,
+              raft_id_none(&peer->id) ? "" : " at ", peer->address, why);
+}
+
+/* The connection is useless: closes it, to try again later, and logs the reason from time to time. */
+static void give_up(struct outgoing *peer, enum log_level level, const char *why)
+{
+    bool was_ready = peer->ready;
+    if (level == LOG_LEVEL_DEBUG || node_may_log(peer->node, &peer->gate, why))
+        log_write(level, "net", "no connection to %s%s%s: %s", peer->id.text,
+                  raft_id_none(&peer->id) ? "" : " at ", peer->address, why);
+    disconnect(peer);
+    net_peer_lost(peer->connection);
+    if (was_ready) host_peer_lost(peer->node->host, &peer->id);
+}
+
+static void silent(void *context)
+{
+    give_up(context, LOG_LEVEL_WARN, "a program accepts connections there, but does not answer as a node");
+}
+
+/* A node that still has its own connection to this one is alive: it may have another address, or be stopping. */
+static void vacant(void *context)
+{
+    struct outgoing *peer = context;
+    if (!incoming_from(peer->node, &peer->id)) host_peer_gone(peer->node->host, &peer->id);
+}
+
+static void outgoing_free(struct outgoing *peer)
+{
+    if (peer == NULL) return;
+    outgoing_free(peer->next);
+    node_forget_later(peer->node, &peer->later);
+    net_stream_close(peer->stream);
+    net_peer_close(peer->connection);
+    memory_free(peer);
+}
+
+/* What the former one has been given is still sent. */
+static void take_place(struct outgoing *peer)
+{
+    struct outgoing *former = peer->former, **at = peer->node->peers->outgoing;
+    peer->former = former->next = NULL;
+    peer->hint = former->hint;
+    while (*at != former) at++;
+    *at = peer;
+    if (former->stream != NULL) net_stream_finish(former->stream);
+    former->stream = NULL;
+    outgoing_free(former);
+}
+
+static void greeted(struct outgoing *peer, const struct hello *hello)
+{
+    struct node *node = peer->node;
+    struct error error = {.text = ""};
+    if (strcmp(hello->identity.id, node->options->id) == 0) {
+        give_up(peer, LOG_LEVEL_WARN,
+                "it has this node's id: either the address leads back here, or two nodes have the same id");
+        return;
+    }
+    enum error_code code = host_receive_hello(node->host, hello, &error);
+    if (code != ERROR_OK) {
+        give_up(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, error.text);
+        return;
+    }
+    if (!raft_id_none(&peer->id) && strcmp(hello->identity.id, peer->id.text) != 0) {
+        error_set(&error, ERROR_FOREIGN, "another node answers at this address: %s", hello->identity.id);
+        give_up(peer, LOG_LEVEL_WARN, error.text); /* the host has noted where that node is */
+        return;
+    }
+    if (raft_id_none(&peer->id)) peer->id = raft_id_of(hello->identity.id);
+    if (retire(peer)) return;
+    bool first = !peer->ready;
+    if (first) log_write(LOG_LEVEL_INFO, "net", "connected to %s at %s", peer->id.text, peer->address);
+    peer->ready = true;
+    peer->failed_before = false;
+    net_peer_good(peer->connection);
+    if (peer->former != NULL) take_place(peer);
+    if (!first) return;
+    redis_peer_reached(node, &peer->id);
+    host_peer_reached(node->host, &peer->id);
+}
+
+static void refused(struct outgoing *peer, const struct wire_frame *frame)
+{
+    struct error why, told;
+    enum error_code code = frame->refused.code;
+    int size = (int)(frame->refused.text.size < ERROR_TEXT_MAX ? frame->refused.text.size : ERROR_TEXT_MAX);
+    error_set(&told, code, "%.*s", size, (const char *)frame->refused.text.data);
+    error_set(&why, code, "it refuses this node: %s", told.text);
+    give_up(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, why.text);
+    host_refused(peer->node->host, &peer->id, code, told.text);
+}
+
+static bool frame_received(void *context, const struct wire_frame *frame, struct error *error)
+{
+    (void)error;
+    if (frame->type == WIRE_HELLO)
+        greeted(context, &frame->hello);
+    else if (frame->type == WIRE_HELLO_REFUSED)
+        refused(context, frame);
+    else
+        give_up(context, LOG_LEVEL_WARN, "it sent a message on a connection that only this node may use");
+    return true;
+}
+
+static void received(void *context)
+{
+    struct outgoing *peer = context;
+    struct error error;
+    if (!frames_read(peer->node, &peer->stream, &peer->magic_seen, frame_received, peer, &error))
+        give_up(peer, LOG_LEVEL_WARN, error.text);
+}
+
+static void closed(void *context, const char *why)
+{
+    struct outgoing *peer = context;
+    bool was_ready = peer->ready;
+    disconnect(peer);
+    net_peer_lost(peer->connection);
+    if (!was_ready) {
+        attempt_failed(peer, why);
+        return;
+    }
+    log_write(LOG_LEVEL_INFO, "net", "lost %s at %s: %s", peer->id.text, peer->address, why);
+    host_peer_lost(peer->node->host, &peer->id);
+}
+
+static const struct net_stream_events stream_events = {.received = received, .closed = closed};
+
+static void connected(void *context, struct net_stream *stream)
+{
+    struct outgoing *peer = context;
+    struct node *node = peer->node;
+    uint64_t patience_ms = node->options->settings.election_timeout_ms * 2;
+    peer->stream = stream;
+    peer->ready = peer->magic_seen = false;
+    net_stream_bind(stream, &stream_events, peer);
+    struct tls *tls = guard_connect(node);
+    if (tls != NULL) net_stream_secure(stream, tls);
+    net_stream_give_up_after(stream, patience_ms < GIVE_UP_MS_MIN ? GIVE_UP_MS_MIN : (unsigned)patience_ms);
+    buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
+    peers_write_hello(node, net_stream_output(stream));
+}
+
+static const struct net_peer_events peer_events = {connected, attempt_failed, silent, vacant};
+
+static struct outgoing *outgoing_new(struct node *node, const struct host_peer *wanted)
+{
+    struct outgoing *peer = memory_zero(1, sizeof *peer);
+    char host[ADDRESS_MAX + 1];
+    uint16_t port = 0;
+    bool valid = raft_address_split(wanted->address, host, &port);
+    assert(valid); /* the host has checked it */
+    (void)valid;
+    peer->node = node;
+    peer->id = wanted->id;
+    peer->later = (struct later){.run = tell_lost, .context = peer};
+    snprintf(peer->address, sizeof peer->address, "%s", wanted->address);
+    uint64_t seed = hash_seeded(wanted->address, strlen(wanted->address), net_now_us());
+    peer->connection = net_peer_new(node->net, host, port, seed, &peer_events, peer);
+    return peer;
+}
+
+/* ---- the nodes that the host wants ---- */
+
+/* Removes it from the old list. */
+static struct outgoing *find_kept(struct peers *peers, const struct host_peer *wanted)
+{
+    for (size_t i = 0; i < peers->count; i++) {
+        struct outgoing *peer = peers->outgoing[i];
+        if (peer == NULL || strcmp(peer->address, wanted->address) != 0) continue;
+        if (peer->connection == NULL && !raft_id_none(&wanted->id)) continue;
+        if (!raft_id_none(&wanted->id)) {
+            if (!raft_id_none(&peer->id) && !raft_id_equal(&peer->id, &wanted->id)) continue;
+            peer->id = wanted->id;
+        }
+        peers->outgoing[i] = NULL;
+        return peer;
+    }
+    return NULL;
+}
+
+static bool is_this_node(struct node *node, const struct host_peer *peer)
+{
+    if (raft_id_none(&peer->id)) return strcmp(peer->address, node->options->advertise) == 0;
+    return strcmp(peer->id.text, node->options->id) == 0;
+}
+
+static void set_peers(struct node *node, const struct host_peer *list, size_t count)
+{
+    struct peers *peers = node->peers;
+    struct outgoing **kept = memory_zero(count + 1, sizeof *kept);
+    size_t kept_count = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (is_this_node(node, &list[i])) continue;
+        struct outgoing *peer = find_kept(peers, &list[i]);
+        if (peer == NULL) peer = outgoing_new(node, &list[i]);
+        peer->hint = raft_id_none(&list[i].id);
+        kept[kept_count++] = peer;
+    }
+    for (size_t i = 0; i < peers->count; i++) {
+        if (peers->outgoing[i] != NULL) outgoing_free(peers->outgoing[i]);
+    }
+    memory_free(peers->outgoing);
+    peers->outgoing = kept;
+    peers->count = kept_count;
+    for (size_t i = 0; i < kept_count; i++) retire(kept[i]);
+}
+
+/* ---- a new secret ---- */
+
+void peers_renew(struct node *node)
+{
+    struct peers *peers = node->peers;
+    for (size_t i = 0; i < peers->count; i++) {
+        struct outgoing *peer = peers->outgoing[i];
+        if (!peer->ready || peer->next != NULL || guard_prefers(node, net_stream_credential(peer->stream))) continue;
+        struct host_peer same = {.id = peer->id};
+        snprintf(same.address, sizeof same.address, "%s", peer->address);
+        peer->next = outgoing_new(node, &same);
+        peer->next->former = peer;
+    }
+}
+
+void peers_dismiss(struct node *node)
+{
+    struct peers *peers = node->peers;
+    for (size_t i = 0; i < peers->count; i++) {
+        struct outgoing *peer = peers->outgoing[i];
+        if (peer->stream != NULL && !guard_accepts(node, net_stream_credential(peer->stream)))
+            give_up(peer, LOG_LEVEL_WARN, "its secret is no longer accepted here");
+    }
+    incoming_dismiss(node);
+}
+
+static void set_wanted(void *context)
+{
+    struct peers *peers = context;
+    set_peers(peers->node, peers->wanted, peers->wanted_count);
+    peers_hello_again(peers->node); /* the hello has changed, too */
+}
+
+void peers_open(struct node *node)
+{
+    node->peers = memory_zero(1, sizeof *node->peers);
+    node->peers->node = node;
+    node->peers->set_later = (struct later){.run = set_wanted, .context = node->peers};
+}
+
+void peers_close(struct node *node)
+{
+    struct peers *peers = node->peers;
+    set_peers(node, NULL, 0);
+    incoming_close_all(node);
+    node_forget_later(node, &peers->set_later);
+    memory_free(peers->outgoing);
+    memory_free(peers->wanted);
+    wire_entries_deinit(&peers->entries);
+    memory_free(peers);
+    node->peers = NULL;
+}
+
+void peers_want(void *context, const struct host_peer *list, size_t count)
+{
+    struct node *node = context;
+    struct peers *peers = node->peers;
+    peers->wanted = memory_resize(peers->wanted, count + 1, sizeof *peers->wanted);
+    memcpy(peers->wanted, list, count * sizeof *list);
+    peers->wanted_count = count;
+    node_later(node, &peers->set_later);
+}

@@ -1,0 +1,61 @@
+/* What peers.c (connections we opened), incoming.c (theirs) and frames.c (bytes to frames) share. */
+#ifndef MOONCLAVE_NODE_PEER_OUTGOING_H
+#define MOONCLAVE_NODE_PEER_OUTGOING_H
+
+#include "base/hash.h"
+#include "node/internal.h"
+#include "protocol/wire/wire.h"
+
+/* Messages that a node does not acknowledge for this long are sent on a new connection. */
+#define GIVE_UP_MS_MIN 1000
+
+struct outgoing {
+    struct node *node;
+    struct raft_id id; /* "" until its hello has come */
+    char address[ADDRESS_MAX + 1];
+    bool hint; /* only an address is known, not which node is there */
+    struct net_peer *connection; /* null: the hint has led to a node that is already connected */
+    struct net_stream *stream; /* null: not connected */
+    bool magic_seen;
+    bool ready; /* its hello was accepted: messages may be sent */
+    bool failed_before;
+    struct outgoing *next, *former; /* next: takes the place of this one when it is ready, and has it as `former` */
+    struct later later; /* messages were dropped: tells the host */
+    struct log_gate gate;
+};
+
+struct incoming;
+
+struct peers {
+    struct node *node;
+    struct outgoing **outgoing;
+    size_t count;
+    struct incoming *incoming;
+    struct host_peer *wanted; /* by the host; connected once it has returned */
+    size_t wanted_count;
+    struct later set_later;
+    struct wire_entries entries; /* reused for every frame decoded */
+    struct log_gate gate;
+    struct log_gate refusals[8]; /* by the text */
+};
+
+void peers_write_hello(struct node *node, struct buffer *out);
+void peers_hurry(struct node *node, const struct hello *hello); /* this node is there: connect now */
+
+bool incoming_from(const struct node *node, const struct raft_id *id); /* has that node a connection to this one? */
+void incoming_close_all(struct node *node);
+void incoming_hello_again(struct node *node);
+void incoming_dismiss(struct node *node);
+
+/* ---- frames.c: a stream as a sequence of frames ---- */
+
+/* Handles one frame. False: close the connection, *error says why. */
+typedef bool frames_take(void *context, const struct wire_frame *frame, struct error *error);
+
+/* Passes all complete frames to `take`, which may close the stream: then *stream is null, and no frame follows.
+ * *magic_seen belongs to the connection, which begins with WIRE_MAGIC. False: close the connection, *error is for
+ * the log. */
+bool frames_read(struct node *node, struct net_stream **stream, bool *magic_seen, frames_take *take, void *context,
+                 struct error *error);
+
+#endif

@@ -1,0 +1,376 @@
+/*
+ * JSON to msgpack and back. Reading walks the tree of jansson once; writing goes straight from msgpack to text.
+ * Before jansson reads a text, its depth and its number of containers are checked, while they are still cheap.
+ */
+#include "protocol/http/json.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "secure/base64.h"
+
+#include <jansson.h>
+#include <inttypes.h>
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define FEW_KEYS 32
+static const char bytes_name[] = "$bytes", float_name[] = "$float";
+
+static enum error_code write_json(const json_t *json, bool nulls, struct buffer *out, struct error *error);
+static bool read_value(struct mp_reader *reader, struct buffer *out, int depth);
+
+/* ---- text to jansson's tree ---- */
+
+/* Makes 10000000000000000000 "10000000000000000e3 ": 17 digits are enough for any float, and with the exponent never
+ * longer than the integer, so that everything else keeps its line and column. Numbers that begin with 0 are left for
+ * jansson to refuse. */
+static void shorten_integers(uint8_t *json, size_t size)
+{
+    bool in_string = false;
+    for (size_t i = 0; i < size; i++) {
+        if (in_string && json[i] == '\\') i++;
+        else if (json[i] == '"') in_string = !in_string;
+        if (in_string || json[i] < '0' || json[i] > '9') continue;
+        char *number = (char *)json + i, text[40];
+        size_t digits = strspn(number, "0123456789"), all = strspn(number, "0123456789+-.eE");
+        bool negative = i > 0 && json[i - 1] == '-';
+        const char *most = negative ? "9223372036854775808" : "9223372036854775807";
+        double value = strtod(number, NULL);
+        i += all - 1;
+        bool fits = digits < 19 || *number == '0' || (digits == 19 && memcmp(number, most, 19) <= 0);
+        if (digits != all || fits || !isfinite(value)) continue;
+        snprintf(text, sizeof text, "%.16e", value); /* d.dddddddddddddddde+dd */
+        memset(number, ' ', digits);
+        number[0] = text[0];
+        memcpy(number + 1, text + 2, 16);
+        int exponent = snprintf(text, sizeof text, "e%d", atoi(text + 19) - 16);
+        memcpy(number + 17, text, (size_t)exponent);
+    }
+}
+
+/* An integer of more than 64 bits is a float: JavaScript writes 1e19 with all its digits. jansson refuses such an
+ * integer, so it is written as a float and read again; other integers stay exact. */
+static json_t *load(struct slice json, json_error_t *failure)
+{
+    const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES;
+    json_t *tree = json_loadb(json.size ? (const char *)json.data : "", json.size, flags, failure);
+    if (tree || json_error_code(failure) != json_error_numeric_overflow) return tree;
+    struct buffer copy = {0};
+    buffer_append_slice(&copy, json);
+    buffer_append_byte(&copy, 0); /* where strtod ends */
+    shorten_integers(copy.data, json.size);
+    tree = json_loadb((const char *)copy.data, json.size, flags, failure);
+    buffer_deinit(&copy);
+    return tree;
+}
+
+/* Counts brackets outside of strings. Other mistakes are left to jansson. */
+static enum error_code check_shape(struct slice json, struct error *error)
+{
+    unsigned line = 1, containers = 0;
+    size_t line_at = 0;
+    int depth = 0;
+    bool in_string = false;
+    for (size_t i = 0; i < json.size; i++) {
+        uint8_t byte = json.data[i];
+        if (in_string) {
+            if (byte == '\\') i++;
+            if (byte == '"') in_string = false;
+        } else if (byte == '"') {
+            in_string = true;
+        } else if (byte == '\n') {
+            line++;
+            line_at = i + 1;
+        } else if (byte == '[' || byte == '{') {
+            if (++depth > VALUE_DEPTH_MAX || ++containers > JSON_CONTAINERS_MAX) {
+                bool deep = depth > VALUE_DEPTH_MAX;
+                return error_set(error, ERROR_BAD_REQUEST, "line %u column %zu: %s: %d at most", line, i + 1 - line_at,
+                                 deep ? "nested too deep" : "too many arrays and objects",
+                                 deep ? VALUE_DEPTH_MAX : JSON_CONTAINERS_MAX);
+            }
+        } else if (byte == ']' || byte == '}') {
+            depth--;
+        }
+    }
+    return ERROR_OK;
+}
+
+/* jansson quotes the text at the error (" near 'abc'"), which may be any bytes: line and column are enough. */
+static enum error_code parse_error(const json_error_t *failure, struct error *error)
+{
+    const char *quote = strstr(failure->text, " near ");
+    int size = quote ? (int)(quote - failure->text) : (int)strlen(failure->text);
+    return error_set(error, ERROR_BAD_REQUEST, "line %d column %d: %.*s", failure->line,
+                     failure->column, size, failure->text);
+}
+
+/* nulls: a map keeps them. */
+static enum error_code read_json(struct slice json, bool nulls, struct buffer *out, struct error *error)
+{
+    static const char byte_order_mark[] = "\xef\xbb\xbf"; /* a byte order mark may be ignored (RFC 8259) */
+    if (json.size >= 3 && memcmp(json.data, byte_order_mark, 3) == 0) json = slice_of(json.data + 3, json.size - 3);
+    enum error_code code = check_shape(json, error);
+    if (code) return code;
+    json_set_alloc_funcs(memory_alloc, memory_free);
+    json_error_t failure;
+    json_t *tree = load(json, &failure);
+    if (!tree) return parse_error(&failure, error);
+    size_t size_before = out->size;
+    code = write_json(tree, nulls, out, error);
+    if (code) out->size = size_before;
+    json_decref(tree);
+    return code;
+}
+
+enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error)
+{
+    return read_json(json, false, out, error);
+}
+
+enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error)
+{
+    return read_json(json, true, out, error);
+}
+
+/* ---- jansson's tree to msgpack ---- */
+
+struct member {
+    struct slice key;
+    const json_t *value;
+};
+
+static enum error_code write_array(const json_t *json, bool nulls, struct buffer *out, struct error *error)
+{
+    size_t count = json_array_size(json);
+    mp_write_array(out, (uint32_t)count);
+    for (size_t i = 0; i < count; i++) {
+        enum error_code code = write_json(json_array_get(json, i), nulls, out, error);
+        if (code) return code;
+    }
+    return ERROR_OK;
+}
+
+/* The iterator takes a pointer that is not const, but changes nothing. */
+static size_t gather_members(json_t *json, bool nulls, struct member *members)
+{
+    size_t count = 0;
+    const char *key;
+    json_t *value;
+    json_object_foreach(json, key, value)
+    {
+        if (nulls || !json_is_null(value)) members[count++] = (struct member){slice_text(key), value};
+    }
+    return count;
+}
+
+static int compare_members(const void *a, const void *b)
+{
+    return slice_compare(((const struct member *)a)->key, ((const struct member *)b)->key);
+}
+
+static enum error_code write_object(const json_t *json, bool nulls, struct buffer *out, struct error *error)
+{
+    struct member few[FEW_KEYS], *members = few;
+    size_t size = json_object_size(json);
+    if (size > FEW_KEYS) members = memory_zero(size, sizeof *members);
+    size_t count = gather_members((json_t *)(uintptr_t)json, nulls, members);
+    if (count > 1) qsort(members, count, sizeof *members, compare_members);
+    mp_write_map(out, (uint32_t)count);
+    enum error_code code = ERROR_OK;
+    for (size_t i = 0; i < count && code == ERROR_OK; i++) {
+        mp_write_string(out, members[i].key);
+        code = write_json(members[i].value, nulls, out, error);
+    }
+    if (members != few) memory_free(members);
+    return code;
+}
+
+/* Returns the string in an object of the form {name: string}, or null for any other object. */
+static const json_t *tagged_text(const json_t *json, const char *name)
+{
+    const json_t *text = json_object_size(json) == 1 ? json_object_get(json, name) : NULL;
+    return json_is_string(text) ? text : NULL;
+}
+
+static enum error_code write_float(const json_t *text, struct buffer *out, struct error *error)
+{
+    struct slice name = slice_of(json_string_value(text), json_string_length(text));
+    if (!slice_is_listed(name, "inf, -inf, nan"))
+        return error_set(error, ERROR_BAD_REQUEST, "the string of \"%s\" must be inf, -inf or nan", float_name);
+    mp_write_float(out, strtod(json_string_value(text), NULL));
+    return ERROR_OK;
+}
+
+static enum error_code write_bytes(const json_t *text, struct buffer *out, struct error *error)
+{
+    struct buffer bytes = {0};
+    enum error_code code = ERROR_OK;
+    if (base64_decode(slice_of(json_string_value(text), json_string_length(text)), &bytes))
+        mp_write_string(out, buffer_slice(&bytes));
+    else
+        code = error_set(error, ERROR_BAD_REQUEST, "the string of \"%s\" is not base64", bytes_name);
+    buffer_deinit(&bytes);
+    return code;
+}
+
+static enum error_code write_json(const json_t *json, bool nulls, struct buffer *out, struct error *error)
+{
+    const json_t *text;
+    switch (json_typeof(json)) {
+    case JSON_OBJECT:
+        if ((text = tagged_text(json, bytes_name))) return write_bytes(text, out, error);
+        if ((text = tagged_text(json, float_name))) return write_float(text, out, error);
+        return write_object(json, nulls, out, error);
+    case JSON_ARRAY:
+        return write_array(json, nulls, out, error);
+    case JSON_STRING:
+        mp_write_string(out, slice_of(json_string_value(json), json_string_length(json)));
+        break;
+    case JSON_INTEGER:
+        mp_write_integer(out, json_integer_value(json));
+        break;
+    case JSON_REAL:
+        mp_write_float(out, json_real_value(json));
+        break;
+    case JSON_TRUE:
+    case JSON_FALSE:
+        mp_write_boolean(out, json_is_true(json));
+        break;
+    case JSON_NULL:
+        mp_write_nil(out);
+        break;
+    }
+    return ERROR_OK;
+}
+
+/* ---- msgpack to text ---- */
+
+static bool read_array(struct mp_reader *reader, uint32_t count, struct buffer *out, int depth)
+{
+    buffer_append_byte(out, '[');
+    for (uint32_t i = 0; i < count; i++) {
+        if (i > 0) buffer_append_byte(out, ',');
+        if (!read_value(reader, out, depth)) return false;
+    }
+    buffer_append_byte(out, ']');
+    return true;
+}
+
+/* Runs of plain characters go in one piece. */
+static void append_string(struct buffer *out, struct slice text)
+{
+    static const char short_escapes[] = "btn\0fr"; /* for 8 ... 13; 11 has none */
+    size_t plain = 0;
+    buffer_append_byte(out, '"');
+    for (size_t i = 0; i < text.size; i++) {
+        uint8_t byte = text.data[i];
+        if (byte >= 0x20 && byte != '"' && byte != '\\') continue;
+        buffer_append(out, text.data + plain, i - plain);
+        plain = i + 1;
+        char letter = byte >= 0x20 ? (char)byte : byte >= 8 && byte <= 13 ? short_escapes[byte - 8] : '\0';
+        if (letter) {
+            buffer_append_byte(out, '\\');
+            buffer_append_byte(out, (uint8_t)letter);
+        } else {
+            buffer_append_format(out, "\\u%04x", byte);
+        }
+    }
+    buffer_append(out, text.data + plain, text.size - plain);
+    buffer_append_byte(out, '"');
+}
+
+static void append_bytes(struct buffer *out, const char *before, struct slice bytes, const char *after)
+{
+    buffer_append_text(out, before);
+    base64_encode(bytes, out);
+    buffer_append_text(out, after);
+}
+
+static bool read_key(struct mp_reader *reader, struct buffer *out)
+{
+    struct mp_item item;
+    if (!mp_read(reader, &item)) return false;
+    if (item.type == MP_INTEGER)
+        buffer_append_format(out, "\"%" PRId64 "\"", item.integer);
+    else if (item.type != MP_STRING)
+        return false;
+    else if (utf8_valid(item.string))
+        append_string(out, item.string);
+    else
+        append_bytes(out, "\"$bytes:", item.string, "\"");
+    return true;
+}
+
+static bool read_map(struct mp_reader *reader, uint32_t count, struct buffer *out, int depth)
+{
+    buffer_append_byte(out, '{');
+    for (uint32_t i = 0; i < count; i++) {
+        if (i > 0) buffer_append_byte(out, ',');
+        if (!read_key(reader, out)) return false;
+        buffer_append_byte(out, ':');
+        if (!read_value(reader, out, depth)) return false;
+    }
+    buffer_append_byte(out, '}');
+    return true;
+}
+
+/* The fewest digits that give the same number when read, always recognisable as a float: 1.0, not 1. */
+static void append_number(struct buffer *out, double number)
+{
+    char text[32];
+    if (!isfinite(number)) {
+        buffer_append_format(out, "{\"%s\":\"%s\"}", float_name, isnan(number) ? "nan" : number > 0 ? "inf" : "-inf");
+        return;
+    }
+    for (int digits = 15; digits <= 17; digits++) {
+        snprintf(text, sizeof text, "%.*g", digits, number);
+        if (digits == 17 || strtod(text, NULL) == number) break;
+    }
+    buffer_append_text(out, text);
+    if (!strpbrk(text, ".e")) buffer_append_text(out, ".0");
+}
+
+static bool read_value(struct mp_reader *reader, struct buffer *out, int depth)
+{
+    struct mp_item item;
+    if (!mp_read(reader, &item)) return false;
+    switch (item.type) {
+    case MP_NIL:
+        buffer_append_text(out, "null");
+        return true;
+    case MP_BOOLEAN:
+        buffer_append_text(out, item.boolean ? "true" : "false");
+        return true;
+    case MP_INTEGER:
+        buffer_append_format(out, "%" PRId64, item.integer);
+        return true;
+    case MP_UNSIGNED:
+        buffer_append_format(out, "%" PRIu64, item.unsigned_integer);
+        return true;
+    case MP_FLOAT:
+        append_number(out, item.number);
+        return true;
+    case MP_STRING:
+        if (utf8_valid(item.string))
+            append_string(out, item.string);
+        else
+            append_bytes(out, "{\"$bytes\":\"", item.string, "\"}");
+        return true;
+    case MP_ARRAY:
+        return depth < VALUE_DEPTH_MAX && read_array(reader, item.count, out, depth + 1);
+    case MP_MAP:
+        return depth < VALUE_DEPTH_MAX && read_map(reader, item.count, out, depth + 1);
+    }
+    return false;
+}
+
+enum error_code json_from_value(struct slice value, struct buffer *out, struct error *error)
+{
+    struct mp_reader reader = mp_reader_of(value);
+    size_t size_before = out->size;
+    if (read_value(&reader, out, 0) && mp_at_end(&reader)) return ERROR_OK;
+    out->size = size_before;
+    return error_set(error, ERROR_BAD_REQUEST, "these bytes are not one msgpack value");
+}

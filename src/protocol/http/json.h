@@ -1,0 +1,25 @@
+/*
+ * JSON text to msgpack values and back, on jansson. Integers of up to 64 bits stay exact, larger ones become
+ * floats. Depth is limited; errors have line and column. Bytes that are not UTF-8 are {"$bytes": base64} both
+ * ways; as the key of a map "$bytes:base64" (out only). The floats that JSON lacks are {"$float": "inf"}, "-inf" and
+ * "nan", both ways. null is nil, but in a map its key is left out.
+ */
+#ifndef MOONCLAVE_PROTOCOL_HTTP_JSON_H
+#define MOONCLAVE_PROTOCOL_HTTP_JSON_H
+
+#include "base/buffer.h"
+#include "base/error.h"
+
+/* Arrays and objects in one text: a byte of text can cost a hundred bytes of memory. */
+#define JSON_CONTAINERS_MAX 262144
+
+/* Appends one canonical msgpack value. BAD_REQUEST "line 3 column 7: ..." (also numbers beyond a
+ * float, NUL in keys, a key given twice, base64 that is none); `out` is then as before. */
+enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error);
+/* The same for apps: a null in a map stays, as nil. */
+enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
+/* Appends compact JSON. Map keys that are integers become strings. BAD_REQUEST: the bytes are not a
+ * value; `out` is then as before. */
+enum error_code json_from_value(struct slice value, struct buffer *out, struct error *error);
+
+#endif

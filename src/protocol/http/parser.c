@@ -1,0 +1,408 @@
+/*
+ * HTTP/1.1 requests out of bytes. http-parser finds where things begin and end; this file decides what is
+ * acceptable, and holds one request at a time.
+ *
+ * The texts of the head are in one buffer, the body in another; both are reused for the next request of the
+ * connection. The parser is paused after each complete message, so pipelined bytes stay with the caller until the
+ * answer is sent.
+ *
+ * A request is refused if two readers could disagree about its end (RFC 9112, sections 6.1 and 6.3): both lengths
+ * given, two lengths, an encoding that is not exactly "chunked", a chunked HTTP/1.0 request. Limits do not depend
+ * on how the bytes were split.
+ *
+ * A body packed with gzip is unpacked here; the limit applies to both sizes. Other encodings are refused at the
+ * head.
+ */
+#include "protocol/http/http.h"
+
+#include "base/memory.h"
+#include "protocol/http/gzip.h"
+
+#include <assert.h>
+#include <http_parser.h>
+#include <string.h>
+
+#define HEADERS_MAX        100
+#define HEADER_COST        4                 /* ": " and the line end */
+#define BODY_RESERVE_MAX   (256 * 1024)      /* memory reserved on the word of a Content-Length */
+#define KEEP_BYTES_MAX     (64 * 1024)       /* larger buffers are not kept for the next request */
+#define RAW_HEAD_BYTES_MAX (4 * 1024 * 1024) /* http-parser's own limit, which counts white space too */
+
+/* Offsets into the head, which still moves while it grows. */
+struct span {
+    size_t name_at, value_at, end;
+};
+
+enum progress { PROGRESS_NONE, PROGRESS_HEAD, PROGRESS_BODY, PROGRESS_DONE };
+
+struct http_connection {
+    http_parser parser;
+    struct http_parser_limits limits;
+    enum progress progress;
+    bool in_value; /* the header being read: its name is complete */
+    bool keep_alive, head_only, expects_continue;
+    bool packed;          /* the body is gzip */
+    int status;           /* of the failure, where it is not that of its code; else 0 */
+    struct error failure; /* code OK while the connection is sound; it stays once set */
+
+    struct buffer head; /* target, then name and value of each header */
+    size_t target_size;
+    struct span spans[HEADERS_MAX];
+    size_t span_count;
+    struct http_header headers[HEADERS_MAX];
+    struct buffer body;
+    struct http_request request;
+};
+
+/* ---- the head, complete: the buffer moves no more ---- */
+
+/* "/path?query", "http://host/path?query" or "*". A fragment is cut off. */
+static bool fill_target(struct http_connection *connection)
+{
+    struct slice target = slice_of(connection->head.data, connection->target_size);
+    if (target.size == 0) return false;
+    if (target.data[0] != '/' && !(target.size == 1 && target.data[0] == '*')) {
+        const uint8_t *scheme = memmem(target.data, target.size, "://", 3);
+        if (!scheme) return false;
+        const uint8_t *end = target.data + target.size;
+        const uint8_t *path = scheme + 3;
+        while (path < end && *path != '/' && *path != '?' && *path != '#') path++;
+        target = slice_of(path, (size_t)(end - path));
+    }
+    const uint8_t *fragment = target.size ? memchr(target.data, '#', target.size) : NULL;
+    if (fragment) target.size = (size_t)(fragment - target.data);
+    const uint8_t *mark = target.size ? memchr(target.data, '?', target.size) : NULL;
+    size_t path_size = mark ? (size_t)(mark - target.data) : target.size;
+    struct http_request *request = &connection->request;
+    request->path = path_size ? slice_of(target.data, path_size) : slice_text("/");
+    request->query = mark ? slice_of(mark + 1, target.size - path_size - 1) : (struct slice){0};
+    return true;
+}
+
+/* Null: all is well; else what is wrong. */
+static const char *fill_headers(struct http_connection *connection)
+{
+    uint8_t *head = connection->head.data;
+    for (size_t i = 0; i < connection->span_count; i++) {
+        const struct span *span = &connection->spans[i];
+        struct http_header *header = &connection->headers[i];
+        header->name = slice_of(head + span->name_at, span->value_at - span->name_at);
+        header->value = slice_of(head + span->value_at, span->end - span->value_at);
+        /* http-parser skips blanks before a value, not after it. */
+        while (header->value.size > 0 && strchr(" \t", header->value.data[header->value.size - 1]) != NULL)
+            header->value.size--;
+        if (!http_header_is_sound(header)) return "a header's name or value has characters that are not allowed";
+        for (size_t at = span->name_at; at < span->value_at; at++) {
+            if (head[at] >= 'A' && head[at] <= 'Z') head[at] |= 0x20;
+        }
+    }
+    connection->request.headers = connection->headers;
+    connection->request.header_count = connection->span_count;
+    return fill_target(connection) ? NULL : "the request's target is malformed";
+}
+
+/* 415 for an encoding that is not supported; "identity" means none. */
+static const char *check_packing(struct http_connection *connection, struct slice encoding)
+{
+    if (http_is(encoding, "identity")) return NULL;
+    if (!connection->packed && (http_is(encoding, "gzip") || http_is(encoding, "x-gzip"))) {
+        connection->packed = true;
+        return NULL;
+    }
+    connection->status = 415;
+    return "a body may be compressed with gzip, once, or not at all (content-encoding)";
+}
+
+/* Checks again everything that decides where the request ends. */
+static const char *check_head(struct http_connection *connection)
+{
+    const http_parser *parser = &connection->parser;
+    if (parser->http_major != 1) return "the HTTP version is not 1.0 or 1.1";
+    if (parser->method == HTTP_CONNECT) return "CONNECT: this is not a proxy";
+    unsigned hosts = 0, lengths = 0, encodings = 0;
+    for (size_t i = 0; i < connection->span_count; i++) {
+        const struct http_header *header = &connection->headers[i];
+        if (http_is(header->name, "host")) {
+            hosts++;
+        } else if (http_is(header->name, "content-length")) {
+            lengths++;
+        } else if (http_is(header->name, "transfer-encoding")) {
+            if (!http_is(header->value, "chunked"))
+                return "only the transfer encoding \"chunked\" is understood";
+            encodings++;
+        } else if (http_is(header->name, "content-encoding")) {
+            const char *wrong = check_packing(connection, header->value);
+            if (wrong) return wrong;
+        } else if (http_is(header->name, "expect") && http_is(header->value, "100-continue")) {
+            connection->expects_continue = parser->http_minor >= 1;
+        }
+    }
+    if (hosts > 1) return "more than one Host header";
+    if (lengths > 1) return "more than one Content-Length header";
+    if (encodings > 1 || (encodings && lengths))
+        return "more than one header says where the body ends";
+    if (encodings && parser->http_minor == 0) return "HTTP/1.0 has no transfer encodings";
+    if ((encodings == 1) != ((parser->flags & F_CHUNKED) != 0))
+        return "the transfer encoding is malformed";
+    return NULL;
+}
+
+/* ---- what http-parser reports ---- */
+
+#define STOP (-1) /* not 1: after a head that means "this one has no body" */
+
+static struct http_connection *connection_of(http_parser *parser)
+{
+    return parser->data;
+}
+
+static int refuse(struct http_connection *connection, const char *why)
+{
+    error_set(&connection->failure, ERROR_BAD_REQUEST, "%s", why);
+    return STOP;
+}
+
+static int head_too_large(struct http_connection *connection)
+{
+    connection->status = 431;
+    error_set(&connection->failure, ERROR_TOO_LARGE,
+              "the request's head has more than %zu bytes (http_head_bytes_max) or %d headers",
+              connection->limits.head_bytes_max, HEADERS_MAX);
+    return STOP;
+}
+
+static int append_to_head(struct http_connection *connection, const char *at, size_t size)
+{
+    size_t cost = connection->head.size + connection->span_count * HEADER_COST;
+    if (cost + size > connection->limits.head_bytes_max) return head_too_large(connection);
+    buffer_append(&connection->head, at, size);
+    return 0;
+}
+
+static int on_begin(http_parser *parser)
+{
+    connection_of(parser)->progress = PROGRESS_HEAD;
+    return 0;
+}
+
+static int on_target(http_parser *parser, const char *at, size_t size)
+{
+    struct http_connection *connection = connection_of(parser);
+    if (append_to_head(connection, at, size)) return STOP;
+    connection->target_size = connection->head.size;
+    return 0;
+}
+
+/* After the body these are trailers: http-parser checks their form, and they are dropped. */
+static int on_name(http_parser *parser, const char *at, size_t size)
+{
+    struct http_connection *connection = connection_of(parser);
+    if (connection->progress == PROGRESS_BODY) return 0;
+    if (connection->span_count == 0 || connection->in_value) {
+        if (connection->span_count == HEADERS_MAX) return head_too_large(connection);
+        connection->spans[connection->span_count++].name_at = connection->head.size;
+    }
+    connection->in_value = false;
+    return append_to_head(connection, at, size);
+}
+
+static int on_value(http_parser *parser, const char *at, size_t size)
+{
+    struct http_connection *connection = connection_of(parser);
+    if (connection->progress == PROGRESS_BODY) return 0;
+    struct span *span = &connection->spans[connection->span_count - 1];
+    if (!connection->in_value) span->value_at = connection->head.size;
+    connection->in_value = true;
+    if (append_to_head(connection, at, size)) return STOP;
+    span->end = connection->head.size;
+    return 0;
+}
+
+static int body_too_large(struct http_connection *connection)
+{
+    error_set(&connection->failure, ERROR_TOO_LARGE,
+              "the request's body has more than %zu bytes (http_body_bytes_max)",
+              connection->limits.body_bytes_max);
+    return STOP;
+}
+
+static int on_head(http_parser *parser)
+{
+    struct http_connection *connection = connection_of(parser);
+    const char *wrong = fill_headers(connection);
+    if (!wrong) wrong = check_head(connection);
+    if (wrong) return refuse(connection, wrong);
+    parser->upgrade = 0; /* an offer to switch protocols is declined by answering as usual */
+    const char *method = http_method_str((enum http_method)parser->method);
+    connection->request.method = slice_text(method);
+    connection->head_only = parser->method == HTTP_HEAD;
+    connection->progress = PROGRESS_BODY;
+    bool has_length = parser->flags & F_CONTENTLENGTH;
+    if (has_length && parser->content_length > connection->limits.body_bytes_max)
+        return body_too_large(connection);
+    size_t length = has_length ? (size_t)parser->content_length : 0;
+    buffer_reserve(&connection->body, length < BODY_RESERVE_MAX ? length : BODY_RESERVE_MAX);
+    return 0;
+}
+
+static int on_chunk(http_parser *parser)
+{
+    struct http_connection *connection = connection_of(parser);
+    size_t room = connection->limits.body_bytes_max - connection->body.size;
+    return parser->content_length > room ? body_too_large(connection) : 0;
+}
+
+static int on_body(http_parser *parser, const char *at, size_t size)
+{
+    struct http_connection *connection = connection_of(parser);
+    connection->expects_continue = false;
+    if (size > connection->limits.body_bytes_max - connection->body.size)
+        return body_too_large(connection);
+    buffer_append(&connection->body, at, size);
+    return 0;
+}
+
+/* Removes the headers that describe the packed bytes. */
+static bool unpack_body(struct http_connection *connection)
+{
+    struct buffer plain = {0};
+    enum error_code code =
+        gzip_unpack(buffer_slice(&connection->body), connection->limits.body_bytes_max, &plain);
+    if (code != ERROR_OK) {
+        buffer_deinit(&plain);
+        if (code == ERROR_TOO_LARGE) body_too_large(connection);
+        else refuse(connection, "the body is not gzip, or is incomplete, though content-encoding says so");
+        return false;
+    }
+    buffer_deinit(&connection->body);
+    connection->body = plain;
+    size_t kept = 0;
+    for (size_t i = 0; i < connection->request.header_count; i++) {
+        struct slice name = connection->headers[i].name;
+        if (!http_is(name, "content-encoding") && !http_is(name, "content-length"))
+            connection->headers[kept++] = connection->headers[i];
+    }
+    connection->request.header_count = kept;
+    return true;
+}
+
+static int on_complete(http_parser *parser)
+{
+    struct http_connection *connection = connection_of(parser);
+    connection->expects_continue = false;
+    if (connection->packed && connection->body.size > 0 && !unpack_body(connection)) return STOP;
+    connection->request.body = buffer_slice(&connection->body);
+    connection->keep_alive = http_should_keep_alive(parser);
+    connection->progress = PROGRESS_DONE;
+    http_parser_pause(parser, 1);
+    return 0;
+}
+
+/* ---- requests of a connection ---- */
+
+struct http_connection *http_connection_new(const struct http_parser_limits *limits)
+{
+    struct http_connection *connection = memory_zero(1, sizeof *connection);
+    connection->limits = *limits;
+    http_parser_set_max_header_size(RAW_HEAD_BYTES_MAX);
+    http_parser_init(&connection->parser, HTTP_REQUEST);
+    connection->parser.data = connection;
+    return connection;
+}
+
+void http_connection_free(struct http_connection *connection)
+{
+    if (!connection) return;
+    buffer_deinit(&connection->head);
+    buffer_deinit(&connection->body);
+    memory_free(connection);
+}
+
+static void drop_large(struct buffer *buffer)
+{
+    if (buffer->capacity > KEEP_BYTES_MAX) buffer_deinit(buffer);
+    buffer_clear(buffer);
+}
+
+static void begin_request(struct http_connection *connection)
+{
+    http_parser_pause(&connection->parser, 0);
+    connection->progress = PROGRESS_NONE;
+    connection->in_value = false;
+    connection->packed = false;
+    connection->target_size = 0;
+    connection->span_count = 0;
+    drop_large(&connection->head);
+    drop_large(&connection->body);
+}
+
+/* The reason of the callback that stopped the parser, or the parser's own. */
+static enum error_code parse_failure(struct http_connection *connection)
+{
+    if (connection->failure.code) return connection->failure.code;
+    enum http_errno number = HTTP_PARSER_ERRNO(&connection->parser);
+    if (number == HPE_HEADER_OVERFLOW) {
+        connection->status = connection->progress == PROGRESS_BODY ? 0 : 431;
+        return error_set(&connection->failure, ERROR_TOO_LARGE,
+                         "the request's head, or one line of a chunk, has more than %d bytes",
+                         RAW_HEAD_BYTES_MAX);
+    }
+    return error_set(&connection->failure, ERROR_BAD_REQUEST, "not a valid HTTP request: %s",
+                     http_errno_description(number));
+}
+
+static const http_parser_settings callbacks = {
+    .on_message_begin = on_begin,
+    .on_url = on_target,
+    .on_header_field = on_name,
+    .on_header_value = on_value,
+    .on_headers_complete = on_head,
+    .on_chunk_header = on_chunk,
+    .on_body = on_body,
+    .on_message_complete = on_complete,
+};
+
+enum error_code http_feed(struct http_connection *connection, struct slice bytes, size_t *consumed,
+                          const struct http_request **request, struct error *error)
+{
+    *consumed = 0;
+    *request = NULL;
+    connection->expects_continue = false;
+    if (connection->progress == PROGRESS_DONE) begin_request(connection);
+    if (connection->failure.code == ERROR_OK && bytes.size > 0) {
+        *consumed = http_parser_execute(&connection->parser, &callbacks, (const char *)bytes.data, bytes.size);
+        if (connection->progress == PROGRESS_DONE) {
+            *request = &connection->request;
+            return ERROR_OK;
+        }
+        if (HTTP_PARSER_ERRNO(&connection->parser) != HPE_OK) parse_failure(connection);
+    }
+    if (connection->failure.code) connection->expects_continue = false;
+    if (connection->failure.code && error) *error = connection->failure;
+    return connection->failure.code;
+}
+
+bool http_keep_alive(const struct http_connection *connection)
+{
+    return connection->keep_alive;
+}
+
+const struct http_request *http_head(const struct http_connection *connection)
+{
+    return connection->progress == PROGRESS_BODY ? &connection->request : NULL;
+}
+
+bool http_expects_continue(const struct http_connection *connection)
+{
+    return connection->expects_continue;
+}
+
+bool http_head_only(const struct http_connection *connection)
+{
+    return connection->head_only;
+}
+
+int http_error_status(const struct http_connection *connection, enum error_code code)
+{
+    return connection->status ? connection->status : error_http_status(code);
+}

@@ -1,0 +1,133 @@
+/*
+ * Responses as bytes. Scripts may set any header except those that say where the body ends: so no script can
+ * confuse a client about where the next response begins.
+ */
+#include "protocol/http/http.h"
+
+#include "base/msgpack/mp.h"
+#include "protocol/http/json.h"
+
+#include <string.h>
+
+/* The ones that scripts and this program are likely to send; any other is sent with an empty reason. */
+static const char *const reasons[] = {
+    [200] = "OK", [201] = "Created", [202] = "Accepted", [204] = "No Content",
+    [206] = "Partial Content", [301] = "Moved Permanently", [302] = "Found", [303] = "See Other",
+    [304] = "Not Modified", [307] = "Temporary Redirect", [308] = "Permanent Redirect",
+    [400] = "Bad Request", [401] = "Unauthorized", [403] = "Forbidden", [404] = "Not Found",
+    [405] = "Method Not Allowed", [406] = "Not Acceptable", [408] = "Request Timeout",
+    [409] = "Conflict", [410] = "Gone", [411] = "Length Required", [412] = "Precondition Failed",
+    [413] = "Content Too Large", [415] = "Unsupported Media Type", [417] = "Expectation Failed",
+    [421] = "Misdirected Request", [422] = "Unprocessable Content", [428] = "Precondition Required",
+    [429] = "Too Many Requests", [431] = "Request Header Fields Too Large",
+    [500] = "Internal Server Error", [501] = "Not Implemented", [503] = "Service Unavailable",
+    [504] = "Gateway Timeout", [507] = "Insufficient Storage",
+};
+
+void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, bool keep_alive,
+                      bool head_only)
+{
+    struct buffer value = {0};
+    struct mp_map map = mp_map_begin(&value);
+    reply_write_error(mp_put(&map, "error"), code, message);
+    /* what is accepted instead (RFC 9110, section 12.5.3) */
+    const struct http_header accepted = {slice_text("accept-encoding"), slice_text("gzip")};
+    const struct http_response response = {
+        .status = status,
+        .headers = &accepted,
+        .header_count = status == 415,
+        .kind = HTTP_BODY_VALUE,
+        .body = buffer_slice(&value),
+    };
+    http_write_response(out, &response, keep_alive, head_only);
+    buffer_deinit(&value);
+}
+
+static void write_status(struct buffer *out, int status)
+{
+    bool known = status >= 0 && (size_t)status < sizeof reasons / sizeof *reasons && reasons[status] != NULL;
+    buffer_append_format(out, "HTTP/1.1 %d %s\r\n", status, known ? reasons[status] : "");
+}
+
+/* The content type of bytes without one: a page, text, or just bytes. */
+static const char *type_of(struct slice body)
+{
+    static const char *const pages[] = {"<!doctype html", "<html"};
+    const char *text = body.size > 0 ? (const char *)body.data : "";
+    size_t begin = 0;
+    for (size_t i = 0; i < body.size; i++) {
+        uint8_t byte = body.data[i];
+        if ((byte < ' ' && !(byte >= '\t' && byte <= '\r')) || byte == 0x7f) return "application/octet-stream";
+    }
+    if (!utf8_valid(body)) return "application/octet-stream";
+    while (begin < body.size && strchr(" \t\r\n", text[begin])) begin++;
+    for (size_t i = 0; i < sizeof pages / sizeof pages[0]; i++) {
+        size_t size = strlen(pages[i]);
+        if (body.size - begin >= size && strncasecmp(text + begin, pages[i], size) == 0)
+            return "text/html; charset=utf-8";
+    }
+    return "text/plain; charset=utf-8";
+}
+
+bool http_is(struct slice name, const char *text)
+{
+    return name.size == strlen(text) && strncasecmp((const char *)name.data, text, name.size) == 0;
+}
+
+static bool is_ours(struct slice name)
+{
+    return http_is(name, "content-length") || http_is(name, "transfer-encoding") || http_is(name, "connection");
+}
+
+void http_write_origin(struct buffer *out, const char *origin)
+{
+    if (origin != NULL) buffer_append_format(out, "access-control-allow-origin: %s\r\nvary: origin\r\n", origin);
+}
+
+static void write_headers(struct buffer *out, const struct http_response *response)
+{
+    bool has_type = response->kind == HTTP_BODY_NONE;
+    for (size_t i = 0; i < response->header_count; i++) {
+        const struct http_header *header = &response->headers[i];
+        if (!http_header_is_sound(header) || is_ours(header->name)) continue;
+        has_type = has_type || http_is(header->name, "content-type");
+        buffer_append_slice(out, header->name);
+        buffer_append_text(out, ": ");
+        buffer_append_slice(out, header->value);
+        buffer_append_text(out, "\r\n");
+    }
+    http_write_origin(out, response->origin);
+    if (has_type) return;
+    const char *type = response->kind == HTTP_BODY_VALUE ? "application/json" : type_of(response->body);
+    buffer_append_format(out, "content-type: %s\r\n", type);
+}
+
+/* RFC 9110, section 6.4.1. */
+static bool may_have_body(int status)
+{
+    return status >= 200 && status != 204 && status != 304;
+}
+
+void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive,
+                         bool head_only)
+{
+    struct buffer json = {0};
+    struct slice body = response->kind == HTTP_BODY_BYTES ? response->body : (struct slice){0};
+    struct error error;
+    if (response->kind == HTTP_BODY_VALUE) {
+        if (json_from_value(response->body, &json, &error)) {
+            buffer_deinit(&json);
+            http_write_error(out, ERROR_INTERNAL, 500, error.text, keep_alive, head_only);
+            return;
+        }
+        body = buffer_slice(&json);
+    }
+    write_status(out, response->status);
+    write_headers(out, response);
+    if (!keep_alive) buffer_append_text(out, "connection: close\r\n");
+    if (may_have_body(response->status))
+        buffer_append_format(out, "content-length: %zu\r\n", body.size);
+    buffer_append_text(out, "\r\n");
+    if (!head_only && may_have_body(response->status)) buffer_append_slice(out, body);
+    buffer_deinit(&json);
+}

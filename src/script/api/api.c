@@ -1,0 +1,368 @@
+/*
+ * Serves requests: a request that matches a route becomes a coroutine, which runs until it returns, fails, or waits for
+ * a ticket. The reply to the ticket resumes it. Each exchange is answered once, or cancelled.
+ */
+#include "script/api/internal.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "script/bundle.h"
+#include "script/values.h"
+
+#include <assert.h>
+#include <lauxlib.h>
+#include <string.h>
+
+/* ---- apps come and go ---- */
+
+static void leave(struct vm *vm)
+{
+    vm->exchanges--;
+    if (vm->retired && vm->exchanges == 0) vm_free(vm);
+}
+
+static void retire(struct vm *vm)
+{
+    vm->retired = true;
+    vm_stop(vm);
+    vm->exchanges++; /* leave subtracts one */
+    leave(vm);
+}
+
+/* ---- exchanges ---- */
+
+/*
+ * Finds exchanges by two numbers: the caller's id (in a hash table), and the ticket that the exchange waits for. A
+ * ticket consists of the exchange's slot and a count that is never used again, so a late reply finds no exchange.
+ */
+
+#define SLOT_BITS 24
+
+static struct exchange **bucket_of(struct exchanges *exchanges, uint64_t id)
+{
+    return &exchanges->buckets[id % EXCHANGE_BUCKETS];
+}
+
+static struct exchange *exchange_by_id(struct exchanges *exchanges, uint64_t id)
+{
+    struct exchange *exchange = *bucket_of(exchanges, id);
+    while (exchange && exchange->id != id) exchange = exchange->next;
+    return exchange;
+}
+
+static struct exchange *exchange_add(struct exchanges *exchanges, uint64_t id)
+{
+    assert(!exchange_by_id(exchanges, id));
+    struct exchange *exchange = exchanges->free;
+    if (exchange) {
+        exchanges->free = exchange->next;
+    } else {
+        assert(exchanges->count < (uint32_t)1 << SLOT_BITS);
+        exchanges->slots = memory_room(exchanges->slots, exchanges->count, &exchanges->capacity,
+                                       sizeof *exchanges->slots);
+        exchange = memory_zero(1, sizeof *exchange);
+        exchange->slot = exchanges->count;
+        exchanges->slots[exchanges->count++] = exchange;
+    }
+    struct exchange **bucket = bucket_of(exchanges, id);
+    exchange->id = id;
+    exchange->next = *bucket;
+    *bucket = exchange;
+    return exchange;
+}
+
+/* Returns a copy of it. */
+static struct exchange exchange_remove(struct exchanges *exchanges, struct exchange *exchange)
+{
+    const struct exchange removed = *exchange;
+    struct exchange **link = bucket_of(exchanges, exchange->id);
+    while (*link != exchange) link = &(*link)->next;
+    *link = exchange->next;
+    *exchange = (struct exchange){.slot = exchange->slot, .next = exchanges->free};
+    exchanges->free = exchange;
+    return removed;
+}
+
+uint64_t exchange_wait(struct exchanges *exchanges, struct exchange *exchange)
+{
+    exchange->ticket = ++exchanges->waits << SLOT_BITS | exchange->slot;
+    return exchange->ticket;
+}
+
+static struct exchange *exchange_by_ticket(const struct exchanges *exchanges, uint64_t ticket)
+{
+    uint64_t slot = ticket & (((uint64_t)1 << SLOT_BITS) - 1);
+    if (slot >= exchanges->count) return NULL;
+    struct exchange *exchange = exchanges->slots[slot];
+    return exchange->ticket == ticket ? exchange : NULL;
+}
+
+/* ---- an exchange's life ---- */
+
+/* The exchange ends before its answer is given, because the answer may lead to the next request. */
+static void finish(struct control *control, struct exchange *exchange)
+{
+    struct buffer body = control->scratch;
+    struct response_headers headers;
+    struct http_response response;
+    control->scratch = (struct buffer){0};
+    const struct exchange ended = exchange_remove(&control->exchanges, exchange);
+    response_read(ended.thread.L, &body, &headers, &response);
+    if (!ended.relayed) control->ports.respond(control->ports.context, ended.id, &response);
+    vm_give_thread(ended.vm, ended.thread);
+    leave(ended.vm);
+    buffer_deinit(&control->scratch);
+    control->scratch = body;
+}
+
+/* Logs one line: "GET /kv/:key: api.lua:12: ... | stack traceback: | api.lua:12: in ...". The error is on top of the
+ * exchange's thread. */
+static void log_failure(struct exchange *exchange, bool interrupted)
+{
+    struct vm *vm = exchange->vm;
+    lua_State *L = vm->L;
+    const char *text = interrupted ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->control->ports.budget_ms)
+                                   : vm_error_text(vm, exchange->thread.L);
+    luaL_traceback(L, exchange->thread.L, text, 0);
+    control_log_failure(L, exchange->route->pattern);
+    lua_settop(L, 0);
+}
+
+static void respond_error(struct control *control, uint64_t id, enum error_code code, const char *message)
+{
+    struct buffer body = {0};
+    struct mp_map map = mp_map_begin(&body);
+    reply_write_error(mp_put(&map, "error"), code, message);
+    const struct http_response response = {
+        .status = error_http_status(code),
+        .kind = HTTP_BODY_VALUE,
+        .body = buffer_slice(&body),
+    };
+    control->ports.respond(control->ports.context, id, &response);
+    buffer_deinit(&body);
+}
+
+/* Ends an exchange without an answer; returns its id. */
+static uint64_t abandon(struct control *control, struct exchange *exchange, bool interrupted)
+{
+    const struct exchange ended = exchange_remove(&control->exchanges, exchange);
+    if (ended.ticket && control->ports.forget) control->ports.forget(control->ports.context, ended.ticket);
+    vm_close_thread(ended.vm, ended.thread, interrupted);
+    leave(ended.vm);
+    return ended.id;
+}
+
+/* The client gets error{ code = ..., status = ..., message = ... }, also from assert(cluster.query ...). After any
+ * other error the client learns only that the handler failed: paths and code are for the log. */
+static void fail(struct control *control, struct exchange *exchange)
+{
+    bool interrupted = exchange->vm->exhausted;
+    struct buffer body = {0};
+    struct http_response refusal;
+    bool refused = !interrupted && refusal_read(exchange->vm, exchange->thread.L, &body, &refusal);
+    if (!refused) log_failure(exchange, interrupted);
+    uint64_t id = abandon(control, exchange, interrupted);
+    if (refused)
+        control->ports.respond(control->ports.context, id, &refusal);
+    else
+        respond_error(control, id, ERROR_INTERNAL, "the handler failed: the node's log says where and why");
+    buffer_deinit(&body);
+}
+
+/* Resumes the exchange's thread with the values on top of its stack. */
+static void run(struct control *control, struct exchange *exchange, int values)
+{
+    struct vm *vm = exchange->vm;
+    lua_State *L = exchange->thread.L;
+    int results;
+    control->running = exchange;
+    if (control->ports.runs) control->ports.runs(control->ports.context, exchange->id, exchange->route->pattern);
+    vm_enter(vm, control->ports.budget_ms);
+    int status = lua_resume(L, vm->L, values, &results);
+    vm_leave(vm);
+    if (status == LUA_ERRMEM && control->ports.fault) vm_fault(L, "ran out of memory (api_memory_max)");
+    if (control->ports.runs) control->ports.runs(control->ports.context, 0, "");
+    control->running = NULL;
+    if (vm->exhausted) {
+        fail(control, exchange);
+        return;
+    }
+    if (status == LUA_YIELD && results == 1 && vm_is_wait(L, -1) && exchange->ticket) {
+        lua_pop(L, 1);
+        return;
+    }
+    if (status == LUA_OK) {
+        if (exchange->term != 0)
+            abandon(control, exchange, false);
+        else
+            finish(control, exchange);
+        return;
+    }
+    if (status == LUA_YIELD && results == 0 && vm->has_luv) {
+        exchange->parked = true;
+        lua_getfield(L, LUA_REGISTRYINDEX, PARKED);
+        lua_pushthread(L);
+        lua_pushlightuserdata(L, exchange);
+        lua_rawset(L, -3);
+        lua_pop(L, 1);
+        return;
+    }
+    if (status == LUA_YIELD && exchange->term != 0) { /* any other yield of a task is sleep(0) */
+        lua_pop(L, results);
+        control->ports.sleep(control->ports.context, exchange_wait(&control->exchanges, exchange), 0);
+        return;
+    }
+    if (status == LUA_YIELD) {
+        lua_pop(L, results);
+        lua_pushliteral(L, "a handler waits in cluster.propose and cluster.query, not by yielding");
+    }
+    fail(control, exchange);
+}
+
+int exchange_unpark(lua_State *L)
+{
+    struct vm *vm = vm_of(L);
+    lua_State *thread = lua_tothread(L, 1);
+    int values = lua_gettop(L) - 1;
+    lua_getfield(L, LUA_REGISTRYINDEX, PARKED);
+    lua_pushvalue(L, 1);
+    lua_rawget(L, -2);
+    struct exchange *exchange = lua_touserdata(L, -1);
+    lua_pop(L, 2);
+    if (L != vm->L || vm->control->running) return luaL_error(L, "only a callback of luv can resume a handler");
+    if (vm->retired || exchange->thread.L != thread || !exchange->parked || !lua_checkstack(thread, values)) {
+        lua_pushboolean(L, false);
+        lua_pushliteral(L, "the handler does not wait in coroutine.yield");
+        return 2;
+    }
+    exchange->parked = false;
+    lua_xmove(L, thread, values);
+    run(vm->control, exchange, values);
+    vm_enter(vm, vm->control->ports.budget_ms); /* the callback goes on */
+    lua_pushboolean(L, true);
+    return 1;
+}
+
+/* ---- what the node calls ---- */
+
+struct control *control_new(const struct control_ports *ports)
+{
+    struct control *control = memory_zero(1, sizeof *control);
+    control->ports = *ports;
+    return control;
+}
+
+void control_free(struct control *control)
+{
+    if (!control) return;
+    struct exchange **slots = control->exchanges.slots;
+    for (uint32_t i = 0; i < control->exchanges.count; i++) {
+        if (slots[i]->vm) abandon(control, slots[i], false);
+        memory_free(slots[i]);
+    }
+    memory_free(slots);
+    if (control->vm) retire(control->vm);
+    buffer_deinit(&control->scratch);
+    memory_free(control);
+}
+
+enum error_code control_load(struct control *control, struct slice bundle, struct slice config, struct slice names,
+                             struct error *error)
+{
+    assert(!control->running);
+    struct vm *vm = NULL, *before = control->vm;
+    struct slice unused;
+    if (bundle_file(bundle, "api.lua", &unused)) {
+        vm = vm_new(control, bundle, config, names, error);
+        if (!vm) return ERROR_SCRIPT;
+    }
+    control->vm = vm;
+    if (before) retire(before);
+    return ERROR_OK;
+}
+
+bool control_serve(struct control *control, uint64_t id, const struct http_request *request,
+                   size_t literals, bool *path_known)
+{
+    assert(!control->running);
+    struct vm *vm = control->vm;
+    struct slice params[ROUTE_SEGMENTS_MAX];
+    *path_known = false;
+    if (!vm) return false;
+    const struct route *route = routes_match(&vm->routes, request->method, request->path, literals, params, path_known);
+    if (!route) return false;
+    struct thread thread = vm_take_thread(vm);
+    struct exchange *exchange = exchange_add(&control->exchanges, id);
+    struct error error = {.text = "the path or the query has a broken escape (%XX)"};
+    if (request_push(vm, thread.L, route, request, params) || retries_init(&exchange->retries, request, &error)) {
+        exchange_remove(&control->exchanges, exchange);
+        vm_give_thread(vm, thread);
+        respond_error(control, id, ERROR_BAD_REQUEST, error.text);
+        return true;
+    }
+    exchange->vm = vm;
+    exchange->thread = thread;
+    exchange->route = route;
+    vm->exchanges++;
+    run(control, exchange, 2);
+    return true;
+}
+
+void control_reply(struct control *control, uint64_t ticket, const struct reply *reply)
+{
+    assert(!control->running);
+    struct exchange *exchange = exchange_by_ticket(&control->exchanges, ticket);
+    if (!exchange) return; /* it was cancelled */
+    exchange->ticket = 0;
+    retries_reply(&exchange->retries, reply);
+    run(control, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->relays));
+}
+
+void control_cancel(struct control *control, uint64_t id)
+{
+    assert(!control->running);
+    struct exchange *exchange = exchange_by_id(&control->exchanges, id);
+    if (exchange) abandon(control, exchange, false);
+}
+
+void control_lead(struct control *control, uint64_t term)
+{
+    struct vm *vm = control->vm;
+    size_t count = vm != NULL ? vm->tasks.count : 0;
+    for (size_t i = 0; i < count; i++) control_cancel(control, UINT64_MAX - i);
+    for (size_t i = 0; i < count && term != 0; i++) {
+        struct exchange *exchange = exchange_add(&control->exchanges, UINT64_MAX - i);
+        exchange->vm = vm;
+        exchange->thread = vm_take_thread(vm);
+        exchange->route = &vm->tasks.list[i];
+        exchange->term = term;
+        exchange->retries.owner = OWNER_APP;
+        vm->exchanges++;
+        lua_rawgeti(exchange->thread.L, LUA_REGISTRYINDEX, exchange->route->handler);
+        lua_pushinteger(exchange->thread.L, (lua_Integer)term);
+        run(control, exchange, 1);
+    }
+}
+
+void control_event(struct control *control, struct slice event)
+{
+    assert(!control->running);
+    if (control->vm != NULL && control->vm->on_event != LUA_REFNIL) vm_event(control->vm, event);
+}
+
+void control_log(struct control *control, enum log_level level, const char *text)
+{
+    control->ports.log(control->ports.context, level, text);
+}
+
+void control_log_values(lua_State *L, enum log_level level)
+{
+    control_log(vm_of(L)->control, level, value_join(L, NULL));
+}
+
+void control_log_failure(lua_State *L, const char *what)
+{
+    lua_pushfstring(L, "%s failed: %s", what, lua_tostring(L, -1));
+    luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | ");
+    control_log(vm_of(L)->control, LOG_LEVEL_ERROR, luaL_gsub(L, lua_tostring(L, -1), "\n", " | "));
+}

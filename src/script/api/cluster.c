@@ -1,0 +1,434 @@
+/*
+ * moonclave.cluster: the cluster for api.lua. propose and query pass a request to the host and yield; the reply resumes
+ * them (cluster_push_reply). Misuse raises an error. Failures at run time return nil and an error value: a table with
+ * code and message. lua/moonclave/meta/cluster.lua documents every function for scripts.
+ */
+#include "script/api/internal.h"
+
+#include "base/msgpack/mp.h"
+#include "script/library.h"
+#include "script/values.h"
+
+#include <lauxlib.h>
+#include <math.h>
+#include <string.h>
+
+/* Errors of the cluster, and the app's own (REJECTED): an app's "timeout" does not mean that the command's outcome is
+ * unknown. */
+#define ERROR_METATABLE     "moonclave.error"
+#define REJECTION_METATABLE "moonclave.rejection"
+
+/* ---- asking ---- */
+
+static const struct question {
+    const char *name;
+    enum request_kind kind;
+    const char *options;
+    bool relays; /* returns an HTTP response */
+} questions[] = {
+    {"propose", REQUEST_COMMAND, "timeout, key, session, sequence, term", false},
+    {"relay", REQUEST_COMMAND, "timeout, key, session, sequence, term", true},
+    {"query", REQUEST_QUERY, "consistency, timeout", false},
+    {"admin", REQUEST_ADMIN, "timeout", false},
+};
+
+/* For the sessions of cluster.session(), which belong to the app. */
+static const struct question propose_in_session = {"propose", REQUEST_COMMAND, "timeout, session, sequence", false};
+
+static void check_waiting(lua_State *L, const char *name)
+{
+    if (vm_of(L)->control->running && lua_isyieldable(L)) return;
+    luaL_error(L, "cluster.%s waits: it can only be called while a request is handled or a task runs", name);
+}
+
+/* A mistyped option would have no effect. */
+static void check_names(lua_State *L, const struct question *question)
+{
+    luaL_checktype(L, 3, LUA_TTABLE);
+    lua_pushnil(L);
+    while (lua_next(L, 3)) {
+        lua_pop(L, 1);
+        const char *option = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
+        if (!slice_is_listed(slice_text(option), question->options))
+            luaL_error(L, "cluster.%s has no option %s: it has %s", question->name, luaL_tolstring(L, -1, NULL),
+                       question->options);
+    }
+}
+
+static bool consistency_option(lua_State *L, struct request *request)
+{
+    static const char *const levels[] = {"linearizable", "lease", "stale"}; /* as in enum consistency */
+    if (lua_getfield(L, 3, "consistency") == LUA_TNIL) return true;
+    if (lua_type(L, -1) != LUA_TSTRING) luaL_error(L, "consistency is a string");
+    struct slice name = value_text(L, -1);
+    for (size_t i = 0; i < sizeof levels / sizeof levels[0]; i++) {
+        if (!slice_equal(name, slice_text(levels[i]))) continue;
+        request->consistency = (enum consistency)i;
+        return true;
+    }
+    lua_pushnil(L);
+    cluster_push_error(L, ERROR_BAD_REQUEST, "consistency is \"linearizable\", \"lease\" or \"stale\"");
+    return false;
+}
+
+/* false: a client may have given a wrong value, and nil and an error are pushed. */
+static bool read_options(lua_State *L, struct request *request)
+{
+    if (lua_isnil(L, 3)) return true;
+    luaL_checktype(L, 3, LUA_TTABLE);
+    if (lua_getfield(L, 3, "timeout") != LUA_TNIL) {
+        lua_Number seconds = lua_isnumber(L, -1) ? lua_tonumber(L, -1) : 0;
+        luaL_argcheck(L, seconds > 0 && isfinite(seconds), 3, "timeout is a number of seconds");
+        double milliseconds = ceil(seconds * 1000);
+        request->timeout_ms = milliseconds < UINT32_MAX ? (uint32_t)milliseconds : UINT32_MAX;
+    }
+    return consistency_option(L, request);
+}
+
+static uint64_t integer_option(lua_State *L, const char *name)
+{
+    if (lua_getfield(L, 3, name) == LUA_TNIL) return 0;
+    if (!lua_isinteger(L, -1)) luaL_error(L, "%s is an integer", name);
+    return (uint64_t)lua_tointeger(L, -1);
+}
+
+/*
+ * Lets the cluster apply the command once: in a session, under a key that the app has chosen, or under the key of the
+ * HTTP request. `key = false` applies it every time. The request's body is set.
+ *
+ * A key that the app chooses is the app's, so that it is the same in all handlers and tasks. A session that a handler
+ * names by its number is its client's: a handler that passes on what it is sent gives nobody access to other sessions.
+ */
+static bool read_once(lua_State *L, const struct question *question, struct request *request)
+{
+    struct retries *retries = &vm_of(L)->control->running->retries;
+    int type = LUA_TNIL;
+    if (!lua_isnil(L, 3)) {
+        request->session = integer_option(L, "session");
+        request->sequence = integer_option(L, "sequence");
+        request->term = integer_option(L, "term");
+        if (request->term == 0 && !lua_isnil(L, -1)) luaL_error(L, "term is an integer from 1");
+        type = lua_getfield(L, 3, "key");
+    }
+    bool never = type == LUA_TBOOLEAN && !lua_toboolean(L, -1);
+    if (type != LUA_TNIL && type != LUA_TSTRING && !never) luaL_error(L, "key is a string, or false");
+    bool in_session = request->session != 0 || request->sequence != 0;
+    if (in_session && type == LUA_TSTRING) luaL_error(L, "a command is in a session or under a key, not both");
+    if (in_session && question != &propose_in_session) request->provenance.owner = retries->owner;
+    if (!in_session && type == LUA_TNIL && retries->key_size > 0) retries_number(retries, value_text(L, 1), request);
+    struct error error;
+    if (type != LUA_TSTRING || request_key(request, value_text(L, -1), 0, &error) == ERROR_OK) return true;
+    lua_pushnil(L);
+    cluster_push_error(L, ERROR_BAD_REQUEST, error.text);
+    return false;
+}
+
+/* cluster.relay is a Lua function, so that a tail call removes the caller's frame. A C function would keep it. */
+#define RELAY "local relay = ... return function(a, b, c) a, b = relay(a, b, c) return a, b end"
+
+/* After `return cluster.relay(...)` three frames are left: this function, RELAY, and the caller of the handler. */
+static bool ends_handler(lua_State *L)
+{
+    lua_Debug frame;
+    return L == vm_of(L)->control->running->thread.L && !lua_getstack(L, 3, &frame);
+}
+
+/* Passes the request to the host and yields. The values of the reply become the results of the function. */
+static int submit(lua_State *L, struct request *request, const char *name, bool relays)
+{
+    struct control *control = vm_of(L)->control;
+    check_waiting(L, name);
+    bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
+    if (request->term == 0 && !reads) request->term = control->running->term;
+    if (relays && control->ports.relay != NULL && ends_handler(L)) {
+        control->running->relayed = true;
+        control->ports.relay(control->ports.context, request);
+        lua_pushinteger(L, 200);
+        return 1;
+    }
+    control->running->relays = relays;
+    retries_await(&control->running->retries, request);
+    uint64_t ticket = exchange_wait(&control->exchanges, control->running);
+    control->ports.submit(control->ports.context, ticket, request);
+    return vm_wait(L);
+}
+
+/* Returns nil and the error on top; or, for relay, its status and {error = it}. */
+static int failed(lua_State *L, bool relays)
+{
+    if (!relays) return 2;
+    lua_pushinteger(L, cluster_error_status(L, lua_gettop(L)));
+    lua_replace(L, -3);
+    lua_createtable(L, 0, 1);
+    lua_insert(L, -2);
+    lua_setfield(L, -2, "error");
+    return 2;
+}
+
+/* propose(name, arguments [, {timeout=, key=, session=, sequence=}]), query(name, arguments [, {consistency=,
+ * timeout=}]) and admin(action, arguments [, {timeout=}]) -> result; or nil, err. relay, like propose -> status, body.
+ * The upvalue is the question. */
+static int ask(lua_State *L)
+{
+    const struct question *question = lua_touserdata(L, lua_upvalueindex(1));
+    struct request request = {.kind = question->kind, .provenance.owner = OWNER_APP};
+    luaL_checkstring(L, 1);
+    lua_settop(L, 3);
+    check_waiting(L, question->name);
+    if (!lua_isnil(L, 3)) check_names(L, question);
+    if (!read_options(L, &request)) return failed(L, question->relays);
+    struct buffer *body = &vm_of(L)->control->scratch;
+    buffer_clear(body);
+    mp_write_array(body, 2);
+    mp_write_string(body, value_text(L, 1));
+    if (lua_isnil(L, 2)) {
+        mp_write_array(body, 0); /* an empty table: commands index their arguments */
+    } else {
+        value_encode(L, 2, body);
+    }
+    request.body = buffer_slice(body);
+    if (request.kind == REQUEST_COMMAND && !read_once(L, question, &request)) return failed(L, question->relays);
+    return submit(L, &request, question->name, question->relays);
+}
+
+/* ---- answers ---- */
+
+int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays)
+{
+    if (relays && reply->code == ERROR_OK) {
+        lua_pushinteger(L, 200);
+        memcpy(lua_newuserdatauv(L, reply->body.size, 0), reply->body.data, reply->body.size);
+        luaL_setmetatable(L, RESULT_METATABLE);
+        return 2;
+    }
+    int top = lua_gettop(L);
+    struct mp_reader reader = mp_reader_of(reply->body);
+    if (reply->code == ERROR_OK && value_push_data(L, &reader)) return 1;
+    enum error_code code = reply->code ? reply->code : ERROR_INTERNAL;
+    lua_pushnil(L);
+    if (reply->code && value_push(L, &reader) && lua_istable(L, -1)) {
+        luaL_setmetatable(L, code == ERROR_REJECTED ? REJECTION_METATABLE : ERROR_METATABLE);
+    } else {
+        lua_settop(L, top + 1);
+        cluster_push_error(L, code, NULL);
+    }
+    return failed(L, relays);
+}
+
+static bool has_metatable(lua_State *L, int index, const char *name)
+{
+    if (!lua_istable(L, index) || !lua_getmetatable(L, index)) return false;
+    luaL_getmetatable(L, name);
+    bool same = lua_rawequal(L, -1, -2);
+    lua_pop(L, 2);
+    return same;
+}
+
+void cluster_push_error(lua_State *L, enum error_code code, const char *message)
+{
+    lua_createtable(L, 0, 2);
+    lua_pushstring(L, error_name(code));
+    lua_setfield(L, -2, "code");
+    lua_pushstring(L, message ? message : error_help(code));
+    lua_setfield(L, -2, "message");
+    luaL_setmetatable(L, ERROR_METATABLE);
+}
+
+/* "conflict: the key has changed" */
+int cluster_error_text(lua_State *L)
+{
+    lua_settop(L, 1);
+    lua_getfield(L, 1, "code");
+    luaL_tolstring(L, 2, NULL);
+    lua_getfield(L, 1, "message");
+    if (lua_isstring(L, 4))
+        lua_pushfstring(L, "%s: %s", lua_tostring(L, 3), lua_tostring(L, 4));
+    else
+        lua_settop(L, 3);
+    return 1;
+}
+
+/* An app's own error has the status that it names. Otherwise its code means 409, unless it is the name of one of the
+ * cluster's errors that blame the request: "not_found" is 404. */
+int cluster_error_status(lua_State *L, int index)
+{
+    int top = lua_gettop(L);
+    lua_Integer status = 0;
+    if (lua_istable(L, index)) {
+        bool own = has_metatable(L, index, ERROR_METATABLE);
+        if (!own && lua_getfield(L, index, "status") == LUA_TNUMBER) status = lua_tointeger(L, -1);
+        lua_getfield(L, index, "code");
+    }
+    size_t size = 0;
+    const char *name = lua_type(L, -1) == LUA_TSTRING ? lua_tolstring(L, -1, &size) : "";
+    enum error_code code;
+    bool ours = !has_metatable(L, index, REJECTION_METATABLE) && error_from_name(name, size, &code) && code != ERROR_OK;
+    int answer = ours ? error_http_status(code) : request_rejection_status(slice_of(name, size));
+    lua_settop(L, top);
+    return request_is_error_status(status) ? (int)status : answer;
+}
+
+/* http_status(err) -> the HTTP status for this error */
+static int http_status(lua_State *L)
+{
+    lua_settop(L, 1);
+    lua_pushinteger(L, cluster_error_status(L, 1));
+    return 1;
+}
+
+/* ---- the rest ---- */
+
+int cluster_sleep(lua_State *L)
+{
+    struct control *control = vm_of(L)->control;
+    lua_Number ms = luaL_checknumber(L, 1);
+    luaL_argcheck(L, ms >= 0 && ms < 1e15, 1, "milliseconds, from 0");
+    if (!control->running || !lua_isyieldable(L) || !control->ports.sleep)
+        return luaL_error(L, "sleep waits: it can only be called in a handler or a task");
+    control->running->relays = false;
+    uint64_t ticket = exchange_wait(&control->exchanges, control->running);
+    control->ports.sleep(control->ports.context, ticket, (uint64_t)ceil(ms));
+    return vm_wait(L);
+}
+
+/* status(), members(), config() -> the same as GET /v1/status ... The upvalue is the name. */
+static int tell(lua_State *L)
+{
+    struct control *control = vm_of(L)->control;
+    buffer_clear(&control->scratch);
+    control->ports.tell(control->ports.context, lua_tostring(L, lua_upvalueindex(1)), &control->scratch);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&control->scratch));
+    if (!value_push(L, &reader)) return luaL_error(L, "the node gave no answer");
+    return 1;
+}
+
+/* log(level, ...): writes one line to the node's log, with spaces between the values */
+static int write_log(lua_State *L)
+{
+    static const char *const names[] = {"debug", "info", "warn", "error", NULL};
+    enum log_level level = (enum log_level)luaL_checkoption(L, 1, NULL, names);
+    lua_remove(L, 1);
+    control_log_values(L, level);
+    return 0;
+}
+
+/* ---- what cluster.session() needs of the host (lua/moonclave/api/session.lua) ---- */
+
+/* manage(action, session, acknowledged) -> the host's reply; or nil, err */
+static int manage(lua_State *L)
+{
+    static const char *const names[] = {"open", "renew", "close", NULL};
+    struct buffer *body = &vm_of(L)->control->scratch;
+    enum session_action action = (enum session_action)luaL_checkoption(L, 1, NULL, names);
+    struct request request = {
+        .kind = REQUEST_SESSION,
+        .session = (uint64_t)luaL_checkinteger(L, 2),
+        .provenance.owner = OWNER_APP,
+    };
+    buffer_clear(body);
+    session_body_write(body, action, (uint64_t)luaL_checkinteger(L, 3));
+    request.body = buffer_slice(body);
+    return submit(L, &request, "session", false);
+}
+
+/* code_of(err) -> the code of one of the cluster's errors, else false: an app's own "timeout" is a known outcome */
+static int code_of(lua_State *L)
+{
+    if (has_metatable(L, 1, ERROR_METATABLE))
+        lua_getfield(L, 1, "code");
+    else
+        lua_pushboolean(L, false);
+    return 1;
+}
+
+/* means_retry(err) -> does this refusal by the app mean "try again"? */
+static int means_retry(lua_State *L)
+{
+    lua_pushboolean(L, request_is_retry_status(cluster_error_status(L, 1)));
+    return 1;
+}
+
+static int failure(lua_State *L)
+{
+    size_t size;
+    const char *name = luaL_checklstring(L, 1, &size);
+    enum error_code code;
+    if (!error_from_name(name, size, &code)) code = ERROR_INTERNAL;
+    cluster_push_error(L, code, luaL_checkstring(L, 2));
+    return 1;
+}
+
+/* Adds cluster.session to the module on top. */
+static void session_open(lua_State *L)
+{
+    library_push(L, "moonclave/api/session.lua");
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&propose_in_session);
+    lua_pushcclosure(L, ask, 1);
+    lua_pushcfunction(L, manage);
+    lua_pushcfunction(L, code_of);
+    lua_pushcfunction(L, means_retry);
+    lua_pushcfunction(L, failure);
+    lua_call(L, 5, 1);
+    lua_setfield(L, -2, "session");
+}
+
+/* ---- what cluster.live needs of the host (lua/moonclave/api/live.lua) ---- */
+
+/* poll(name, arguments, tag, wait_ms) -> the host's reply; or nil, err */
+static int poll_live(lua_State *L)
+{
+    struct buffer *body = &vm_of(L)->control->scratch;
+    buffer_clear(body);
+    mp_write_array(body, 2);
+    mp_write_string(body, value_text(L, 1));
+    value_encode(L, 2, body);
+    live_body_end(body, value_text(L, 3), (uint64_t)lua_tointeger(L, 4));
+    struct request request = {.kind = REQUEST_LIVE, .body = buffer_slice(body), .provenance.owner = OWNER_APP};
+    return submit(L, &request, "live", false);
+}
+
+/* Adds cluster.live to the module on top. */
+static void live_open(lua_State *L)
+{
+    library_push(L, "moonclave/api/live.lua");
+    lua_pushvalue(L, -2);
+    library_push(L, "moonclave/live.lua");
+    lua_call(L, 0, 1);
+    lua_pushcfunction(L, poll_live);
+    luaL_getmetatable(L, ERROR_METATABLE);
+    luaL_getmetatable(L, REJECTION_METATABLE);
+    lua_call(L, 5, 0);
+}
+
+/* ---- the module ---- */
+
+int cluster_open(lua_State *L)
+{
+    static const luaL_Reg functions[] = {{"http_status", http_status}, {"log", write_log}, {NULL, NULL}};
+    static const char *const told[] = {"status", "members", "config"};
+    static const char *const errors[] = {ERROR_METATABLE, REJECTION_METATABLE};
+    for (size_t i = 0; i < sizeof errors / sizeof *errors; i++) {
+        luaL_newmetatable(L, errors[i]);
+        lua_pushcfunction(L, cluster_error_text);
+        lua_setfield(L, -2, "__tostring");
+    }
+    luaL_newmetatable(L, RESULT_METATABLE);
+    luaL_newlib(L, functions);
+    for (size_t i = 0; i < sizeof questions / sizeof *questions; i++) {
+        lua_pushlightuserdata(L, (void *)(uintptr_t)&questions[i]);
+        lua_pushcclosure(L, ask, 1);
+        lua_setfield(L, -2, questions[i].name);
+    }
+    for (size_t i = 0; i < sizeof told / sizeof *told; i++) {
+        lua_pushstring(L, told[i]);
+        lua_pushcclosure(L, tell, 1);
+        lua_setfield(L, -2, told[i]);
+    }
+    luaL_loadbuffer(L, RELAY, sizeof RELAY - 1, "=cluster.relay");
+    lua_getfield(L, -2, "relay");
+    lua_call(L, 1, 1);
+    lua_setfield(L, -2, "relay");
+    session_open(L);
+    live_open(L);
+    return 1;
+}

@@ -1,0 +1,264 @@
+/*
+ * The request that a handler gets, and the response that it returns.
+ *
+ * A thread runs `handle`, which calls the script's handler and checks the results while errors still count as the
+ * handler's own. So a body that is not plain data, or an invalid header, is reported like any other mistake, with a
+ * traceback.
+ */
+#include "script/api/internal.h"
+
+#include "base/msgpack/mp.h"
+#include "base/uri.h"
+#include "script/values.h"
+
+#include <lauxlib.h>
+#include <string.h>
+
+#define REQUEST_METATABLE "moonclave.request"
+
+/* ---- what a handler returns ---- */
+
+static void add_header(lua_State *L, int flat, int name, int value)
+{
+    static const char *const own[] = {"connection", "transfer-encoding"};
+    if (!lua_isstring(L, value))
+        luaL_error(L, "the header %s must be a string, not a %s", lua_tostring(L, name), luaL_typename(L, value));
+    lua_Integer count = (lua_Integer)lua_rawlen(L, flat);
+    if (count >= CONTROL_HEADERS_MAX * 2) luaL_error(L, "more than %d headers", CONTROL_HEADERS_MAX);
+    lua_pushvalue(L, name);
+    lua_rawseti(L, flat, count + 1);
+    lua_pushvalue(L, value);
+    struct http_header header = {.name = value_text(L, name), .value = value_text(L, -1)};
+    if (!http_header_is_sound(&header))
+        luaL_error(L, "the header %s cannot be sent: its name is invalid, or its value has a line end or another "
+                   "control character", lua_tostring(L, name));
+    for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
+        if (header.name.size == strlen(own[i]) && strncasecmp(lua_tostring(L, name), own[i], header.name.size) == 0)
+            luaL_error(L, "the header %s is set by the node: leave it out", own[i]);
+    }
+    lua_rawseti(L, flat, count + 2);
+}
+
+/* Turns {name = value or {value, ...}} at 3 into {name, value, name, value ...}. */
+static void flatten_headers(lua_State *L)
+{
+    if (lua_isnil(L, 3)) return;
+    if (!lua_istable(L, 3)) luaL_error(L, "a handler's headers must be a table, not a %s", luaL_typename(L, 3));
+    lua_newtable(L);
+    lua_pushnil(L);
+    while (lua_next(L, 3)) {
+        if (lua_type(L, 5) != LUA_TSTRING)
+            luaL_error(L, "a header's name must be a string, not a %s", luaL_typename(L, 5));
+        if (lua_istable(L, 6)) {
+            for (lua_Integer i = 1; lua_geti(L, 6, i) != LUA_TNIL; i++) {
+                add_header(L, 4, 5, 7);
+                lua_settop(L, 6);
+            }
+        } else {
+            add_header(L, 4, 5, 6);
+        }
+        lua_settop(L, 5);
+    }
+    lua_settop(L, 4);
+    lua_replace(L, 3);
+}
+
+/* Checks the results: status, body, headers. A body that is not a string is encoded to the scratch buffer. */
+static int handled(lua_State *L, int status, lua_KContext context)
+{
+    (void)status;
+    (void)context;
+    struct buffer *scratch = &vm_of(L)->control->scratch;
+    for (int i = lua_gettop(L); i > 3; i--) {
+        if (!lua_isnil(L, i)) return luaL_error(L, "a handler returns status, body, headers, and not %d values", i);
+    }
+    lua_settop(L, 3);
+    lua_Integer answer = lua_isinteger(L, 1) ? lua_tointeger(L, 1) : 0;
+    if (answer < 200 || answer > 599) {
+        return luaL_error(L, "a handler returns status, body, headers: its status is a number from 200 to 599, not %s",
+                          lua_istable(L, 1) ? "a table" : luaL_tolstring(L, 1, NULL));
+    }
+    /* A failed call in `return 200, cluster.query(...)` puts its error where the headers belong. */
+    if (lua_isnil(L, 2) && value_is_refusal(L, 3)) return lua_error(L);
+    buffer_clear(scratch);
+    if (luaL_testudata(L, 2, RESULT_METATABLE) != NULL)
+        buffer_append(scratch, lua_touserdata(L, 2), lua_rawlen(L, 2));
+    else if (!lua_isnil(L, 2) && lua_type(L, 2) != LUA_TSTRING)
+        value_encode(L, 2, scratch);
+    flatten_headers(L);
+    return 3;
+}
+
+static int handle(lua_State *L)
+{
+    lua_callk(L, 1, LUA_MULTRET, 0, handled);
+    return handled(L, LUA_OK, 0);
+}
+
+/* In protected mode: (error, buffer) -> status. Writes {"error": the table, with a message} to the buffer. */
+static int encode_refusal(lua_State *L)
+{
+    struct buffer *body = lua_touserdata(L, 2);
+    bool coded = lua_getfield(L, 1, "code") == LUA_TSTRING;
+    value_push_refusal(L, 1, coded ? lua_tostring(L, 3) : error_name(ERROR_REJECTED));
+    struct mp_map map = mp_map_begin(body);
+    value_encode(L, -1, mp_put(&map, "error"));
+    lua_pushinteger(L, cluster_error_status(L, 1));
+    return 1;
+}
+
+bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body, struct http_response *response)
+{
+    lua_State *L = vm->L;
+    if (!value_is_refusal(from, -1)) return false;
+    lua_pushcfunction(L, encode_refusal);
+    lua_pushvalue(from, -1);
+    lua_xmove(from, L, 1);
+    lua_pushlightuserdata(L, body);
+    bool refusal = lua_pcall(L, 2, 1, 0) == LUA_OK;
+    *response = (struct http_response){
+        .status = (int)lua_tointeger(L, -1), .kind = HTTP_BODY_VALUE, .body = buffer_slice(body)};
+    lua_pop(L, 1);
+    return refusal;
+}
+
+static struct slice string_at(lua_State *L, int table, lua_Integer i)
+{
+    lua_rawgeti(L, table, i);
+    struct slice text = value_text(L, -1);
+    lua_pop(L, 1); /* the table keeps it alive */
+    return text;
+}
+
+void response_read(lua_State *L, const struct buffer *body, struct response_headers *headers,
+                   struct http_response *response)
+{
+    *response = (struct http_response){.status = (int)lua_tointeger(L, 1), .headers = headers->list};
+    if (lua_type(L, 2) == LUA_TSTRING) {
+        response->kind = HTTP_BODY_BYTES;
+        response->body = value_text(L, 2);
+    } else if (!lua_isnil(L, 2)) {
+        response->kind = HTTP_BODY_VALUE;
+        response->body = buffer_slice(body);
+    }
+    size_t count = lua_istable(L, 3) ? (size_t)lua_rawlen(L, 3) / 2 : 0;
+    for (size_t i = 0; i < count; i++) {
+        headers->list[i].name = string_at(L, 3, (lua_Integer)(2 * i + 1));
+        headers->list[i].value = string_at(L, 3, (lua_Integer)(2 * i + 2));
+    }
+    response->header_count = count;
+}
+
+/* ---- the request as a handler sees it ---- */
+
+/* request:json() -> value; or nil, err */
+int request_json(lua_State *L)
+{
+    struct control *control = vm_of(L)->control;
+    luaL_checktype(L, 1, LUA_TTABLE);
+    if (lua_getfield(L, 1, "body") != LUA_TSTRING) return luaL_error(L, "request.body is not a string");
+    struct slice body = value_text(L, -1);
+    struct error error = {.text = "null"};
+    struct slice type = {0};
+    if (lua_getfield(L, 1, "headers") == LUA_TTABLE && lua_getfield(L, -1, "content-type") == LUA_TSTRING)
+        type = value_text(L, -1);
+    buffer_clear(&control->scratch);
+    enum error_code code = http_check_charset(type, &error);
+    if (code == ERROR_OK) code = control->ports.json_decode(body, &control->scratch, &error);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&control->scratch));
+    if (code == ERROR_OK && value_push_arguments(L, &reader) && !lua_isnil(L, -1)) return 1;
+    const char *text = lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
+    lua_pushnil(L);
+    cluster_push_error(L, ERROR_BAD_REQUEST, text);
+    return 2;
+}
+
+void request_open(lua_State *L)
+{
+    luaL_newmetatable(L, REQUEST_METATABLE);
+    lua_newtable(L);
+    lua_pushcfunction(L, request_json);
+    lua_setfield(L, -2, "json");
+    lua_setfield(L, -2, "__index");
+    lua_pop(L, 1);
+}
+
+static void set_string(lua_State *L, const char *name, struct slice value)
+{
+    value_push_text(L, value);
+    lua_setfield(L, -2, name);
+}
+
+static enum error_code push_params(struct vm *vm, lua_State *L, const struct route *route, const struct slice *params)
+{
+    struct buffer *decoded = &vm->control->scratch;
+    lua_newtable(L);
+    for (size_t i = 0; i < route->segment_count; i++) {
+        const struct segment *segment = &route->segments[i];
+        if (segment->kind == SEGMENT_LITERAL) continue;
+        buffer_clear(decoded);
+        if (uri_percent_decode(*params++, false, decoded)) return ERROR_BAD_REQUEST;
+        value_push_text(L, segment->text);
+        value_push_text(L, buffer_slice(decoded));
+        lua_rawset(L, -3);
+    }
+    return ERROR_OK;
+}
+
+static enum error_code push_query(struct vm *vm, lua_State *L, struct slice query)
+{
+    if (query.size == 0) {
+        lua_newtable(L);
+        return ERROR_OK;
+    }
+    struct buffer *decoded = &vm->control->scratch;
+    buffer_clear(decoded);
+    if (uri_query_to_value(query, decoded)) return ERROR_BAD_REQUEST;
+    struct mp_reader reader = mp_reader_of(buffer_slice(decoded));
+    return value_push(L, &reader) ? ERROR_OK : ERROR_INTERNAL;
+}
+
+/* Joins the values of equal names: RFC 9110, section 5.3. */
+static void push_headers(lua_State *L, const struct http_request *request)
+{
+    lua_createtable(L, 0, (int)request->header_count);
+    for (size_t i = 0; i < request->header_count; i++) {
+        const struct http_header *header = &request->headers[i];
+        value_push_text(L, header->name);
+        lua_pushvalue(L, -1);
+        int before = lua_rawget(L, -3) == LUA_TNIL ? 0 : 2;
+        if (before)
+            lua_pushliteral(L, ", ");
+        else
+            lua_pop(L, 1);
+        value_push_text(L, header->value);
+        lua_concat(L, before + 1);
+        lua_rawset(L, -3);
+    }
+}
+
+enum error_code request_push(struct vm *vm, lua_State *L, const struct route *route,
+                             const struct http_request *request, const struct slice *params)
+{
+    lua_pushcfunction(L, handle);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, route->handler);
+    lua_createtable(L, 0, 8);
+    set_string(L, "method", request->method);
+    set_string(L, "path", request->path);
+    set_string(L, "body", request->body);
+    set_string(L, "address", request->address);
+    lua_createtable(L, 0, 2);
+    set_string(L, "name", slice_text(request->access != NULL ? request->access->name : ""));
+    set_string(L, "role", slice_text(role_name(request->access != NULL ? request->access->role : ROLE_ANYBODY)));
+    lua_setfield(L, -2, "identity");
+    enum error_code code = push_params(vm, L, route, params);
+    if (code) return code;
+    lua_setfield(L, -2, "params");
+    code = push_query(vm, L, request->query);
+    if (code) return code;
+    lua_setfield(L, -2, "query");
+    push_headers(L, request);
+    lua_setfield(L, -2, "headers");
+    luaL_setmetatable(L, REQUEST_METATABLE);
+    return ERROR_OK;
+}

@@ -1,0 +1,71 @@
+/* What api.tasks and moonclave.http need of the ports. Both are written in Lua (lua/moonclave/api). */
+#include "script/api/internal.h"
+
+#include "base/memory.h"
+#include "script/library.h"
+#include "script/values.h"
+
+#include <lauxlib.h>
+
+static struct slice encode_argument(lua_State *L)
+{
+    struct buffer *scratch = &vm_of(L)->control->scratch;
+    buffer_clear(scratch);
+    value_encode(L, 1, scratch);
+    return buffer_slice(scratch);
+}
+
+/* add(title, run) */
+static int add(lua_State *L)
+{
+    struct routes *tasks = &vm_of(L)->tasks;
+    int run = luaL_ref(L, LUA_REGISTRYINDEX);
+    tasks->list = memory_room(tasks->list, tasks->count, &tasks->capacity, sizeof *tasks->list);
+    tasks->list[tasks->count++] = (struct route){.pattern = memory_copy_text(lua_tostring(L, 1)), .handler = run};
+    return 0;
+}
+
+static int report(lua_State *L)
+{
+    const struct control_ports *ports = &vm_of(L)->control->ports;
+    ports->tasks(ports->context, encode_argument(L));
+    return 0;
+}
+
+void tasks_open(lua_State *L)
+{
+    library_push(L, "moonclave/api/tasks.lua");
+    lua_pushcfunction(L, add);
+    lua_pushcfunction(L, report);
+    lua_call(L, 2, 1);
+}
+
+/* fetch(options) -> the reply; or nil, text */
+static int fetch(lua_State *L)
+{
+    struct control *control = vm_of(L)->control;
+    struct error error;
+    if (!control->running || !lua_isyieldable(L) || !control->ports.fetch) {
+        luaL_where(L, 2);
+        lua_pushfstring(L, "%shttp.request waits: it can only be called in a handler or a task", lua_tostring(L, -1));
+        return lua_error(L);
+    }
+    struct slice options = encode_argument(L);
+    control->running->relays = false;
+    uint64_t ticket = exchange_wait(&control->exchanges, control->running);
+    if (control->ports.fetch(control->ports.context, ticket, options, &error) == ERROR_OK) return vm_wait(L);
+    control->running->ticket = 0;
+    lua_pushnil(L);
+    lua_pushstring(L, error.text);
+    return 2;
+}
+
+int http_client_open(lua_State *L)
+{
+    library_push(L, "moonclave/api/http.lua");
+    lua_pushcfunction(L, fetch);
+    lua_pushcfunction(L, request_json);
+    lua_pushcfunction(L, cluster_error_text);
+    lua_call(L, 3, 1);
+    return 1;
+}

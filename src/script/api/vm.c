@@ -1,0 +1,364 @@
+/*
+ * One loaded app: a Lua state with the standard libraries, within budgets.
+ *
+ * Time: a hook reads the thread's processor time every HOOK_STEPS instructions. When the budget is spent, it yields and
+ * the thread is given up, so that a pcall cannot catch it. Where a thread cannot yield (in the comparison of a sort, or
+ * while the app loads) it raises an error instead, again at every instruction until it can. Processor time is used
+ * because a node that was suspended must not blame the script.
+ *
+ * Memory: above ports.memory_max the allocations of scripts fail, and Lua raises an error. Allocations of the host
+ * itself succeed or stop the node.
+ */
+#include "script/api/internal.h"
+
+#include "base/guess.h"
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "script/bundle.h"
+#include "script/library.h"
+#include "script/ranges.h"
+#include "script/values.h"
+
+#include <lauxlib.h>
+#include <lualib.h>
+#include <stdlib.h>
+
+#define HOOK_STEPS 10000
+
+static const char wait_mark; /* its address is what vm_wait yields */
+
+/* ---- budgets ---- */
+
+/* The collector frees thousands of small blocks at once, which overflows malloc's own cache. So they are kept here. */
+static void *allocate(void *context, void *block, size_t old_size, size_t size)
+{
+    struct vm *vm = context;
+    size_t from = (old_size + 7) / 16, to = (size + 7) / 16;
+    if (block == NULL && size == 0) return NULL;
+    if (block == NULL && to < SPARE_SIZES && (block = vm->spare[to]) != NULL) {
+        vm->spare[to] = *(void **)block;
+        vm->spare_bytes -= to * 16 + 8;
+        vm->heap.used += to * 16 + 8;
+        return block;
+    }
+    if (size == 0 && from < SPARE_SIZES && vm->spare_bytes < vm->heap.max / 64) {
+        *(void **)block = vm->spare[from];
+        vm->spare[from] = block;
+        vm->spare_bytes += from * 16 + 8;
+        vm->heap.used -= from * 16 + 8;
+        return NULL;
+    }
+    return heap_allocate(&vm->heap, block, from * 16 + 8, size > 0 ? to * 16 + 8 : 0);
+}
+
+void vm_enter(struct vm *vm, unsigned budget_ms)
+{
+    vm->heap.limited = true;
+    vm->exhausted = false;
+    vm->fault = NULL;
+    vm->control->entered = vm;
+    vm->started_ns = 0;
+    vm->budget_ns = (uint64_t)budget_ms * 1000000;
+}
+
+void vm_leave(struct vm *vm)
+{
+    vm->heap.limited = false;
+    vm->control->entered = NULL;
+}
+
+void vm_fault(lua_State *L, const char *what)
+{
+    struct vm *vm = vm_of(L);
+    vm->heap.limited = false;
+    lua_checkstack(L, LUA_MINSTACK);
+    luaL_traceback(L, L, what, 0);
+    const char *line = luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | "), "\n", " | ");
+    vm->control->ports.fault(vm->control->ports.context, line);
+    abort();
+}
+
+/* The first call only notes the time: most handlers end before it, and never read a clock. */
+static void look_at_clock(lua_State *L, lua_Debug *where)
+{
+    (void)where;
+    struct vm *vm = vm_of(L);
+    if (!vm->heap.limited || (vm->budget_ns == 0 && vm->fault == NULL)) return;
+    if (vm->fault != NULL) vm_fault(L, vm->fault);
+    uint64_t now_ns = budget_cpu_ns();
+    if (vm->started_ns == 0) vm->started_ns = now_ns;
+    if (!vm->exhausted && now_ns - vm->started_ns <= vm->budget_ns) return;
+    vm->exhausted = true;
+    lua_sethook(L, look_at_clock, LUA_MASKCOUNT, 1);
+    if (lua_isyieldable(L))
+        lua_yield(L, 0);
+    else
+        luaL_error(L, VM_INTERRUPTED, (int)(vm->budget_ns / 1000000));
+}
+
+void control_interrupt(struct control *control, const char *what)
+{
+    struct vm *vm = control->entered;
+    if (vm == NULL) return;
+    vm->fault = what;
+    lua_sethook(control->running != NULL ? control->running->thread.L : vm->L, look_at_clock, LUA_MASKCOUNT, 1);
+}
+
+/* ---- threads ---- */
+
+struct thread vm_take_thread(struct vm *vm)
+{
+    if (vm->idle_count > 0) return vm->idle[--vm->idle_count];
+    struct thread thread = {.L = lua_newthread(vm->L)};
+    if (vm->control->ports.budget_ms == 0) lua_sethook(thread.L, NULL, 0, 0); /* a hook slows every instruction */
+    thread.reference = luaL_ref(vm->L, LUA_REGISTRYINDEX);
+    return thread;
+}
+
+void vm_give_thread(struct vm *vm, struct thread thread)
+{
+    lua_settop(thread.L, 0);
+    if (vm->idle_count == IDLE_THREADS_MAX || vm->has_luv) /* a late callback must not resume another request */
+        luaL_unref(vm->L, LUA_REGISTRYINDEX, thread.reference);
+    else
+        vm->idle[vm->idle_count++] = thread;
+}
+
+/* Closes the thread's to-be-closed variables, which runs functions of the script; except after an interruption, because
+ * an error in a hook leaves the thread without hooks and so without a budget. */
+void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted)
+{
+    if (!interrupted) {
+        vm_enter(vm, vm->control->ports.budget_ms);
+        bool cancelled = lua_status(thread.L) == LUA_YIELD;
+        int status = lua_resetthread(thread.L);
+        vm_leave(vm);
+        if (cancelled && status != LUA_OK) {
+            vm_error_text(vm, thread.L);
+            control_log_failure(vm->L, "a __close of a cancelled handler or task");
+            lua_settop(vm->L, 0);
+        }
+    }
+    luaL_unref(vm->L, LUA_REGISTRYINDEX, thread.reference);
+}
+
+bool vm_is_wait(lua_State *L, int index)
+{
+    return lua_touserdata(L, index) == (const void *)&wait_mark;
+}
+
+int vm_wait(lua_State *L)
+{
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_mark);
+    return lua_yield(L, 1);
+}
+
+/* ---- errors as text ---- */
+
+/* Also a message handler: scripts may raise any value. */
+static int to_text(lua_State *L)
+{
+    if (lua_istable(L, 1) && !luaL_getmetafield(L, 1, "__tostring")) return cluster_error_text(L);
+    luaL_tolstring(L, 1, NULL);
+    return 1;
+}
+
+const char *vm_error_text(struct vm *vm, lua_State *from)
+{
+    return library_error_text(vm->L, from, to_text);
+}
+
+/* ---- loading ---- */
+
+static int distance(lua_State *L)
+{
+    lua_pushinteger(L, (lua_Integer)guess_distance(luaL_checkstring(L, 1), luaL_checkstring(L, 2)));
+    return 1;
+}
+
+static int add_route(lua_State *L)
+{
+    lua_settop(L, 2);
+    routes_add(&vm_of(L)->routes, luaL_checkstring(L, 1), luaL_ref(L, LUA_REGISTRYINDEX));
+    return 0;
+}
+
+/* In protected mode, with the config and the names. */
+static int load_app(lua_State *L)
+{
+    struct vm *vm = vm_of(L);
+    struct slice text = {0};
+    struct mp_reader config = mp_reader_of(*(const struct slice *)lua_touserdata(L, 1));
+    struct mp_reader names = mp_reader_of(*(const struct slice *)lua_touserdata(L, 2));
+    library_push(L, "moonclave/api/load.lua");
+    lua_pushcfunction(L, distance);
+    lua_pushcfunction(L, add_route);
+    tasks_open(L);
+    lua_call(L, 3, 1);
+    bundle_file(buffer_slice(&vm->bundle), "api.lua", &text);
+    library_load(L, "api.lua", text);
+    if (mp_at_end(&names) || !value_push(L, &names)) lua_pushnil(L);
+    lua_call(L, 2, 4);
+    value_encode(L, -1, &vm->access);
+    lua_pop(L, 1);
+    routes_sort(&vm->routes);
+    vm->on_event = luaL_ref(L, LUA_REGISTRYINDEX);
+    vm->stop = luaL_ref(L, LUA_REGISTRYINDEX);
+    if (!value_push(L, &config)) lua_pushnil(L);
+    lua_call(L, 1, 0);
+    return 0;
+}
+
+/* ---- libraries ---- */
+
+static int is_wait(lua_State *L)
+{
+    lua_pushboolean(L, vm_is_wait(L, 1));
+    return 1;
+}
+
+/* control_interrupt does not know the script's own coroutines, so they always have the hook. */
+static int watch(lua_State *L)
+{
+    lua_sethook(lua_tothread(L, 1), look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+    return 1;
+}
+
+/* print writes to the node's log. */
+static int print(lua_State *L)
+{
+    control_log_values(L, LOG_LEVEL_INFO);
+    return 0;
+}
+
+/* require finds modules of the app. */
+static int search_bundle(lua_State *L)
+{
+    const char *name = luaL_checkstring(L, 1);
+    struct slice text;
+    if (library_find(L, buffer_slice(&vm_of(L)->bundle), name, &text)) {
+        library_load(L, lua_tostring(L, -1), text);
+        lua_insert(L, -2);
+        return 2;
+    }
+    lua_pushfstring(L, "no file '%s.lua' in the app", luaL_gsub(L, name, ".", "/"));
+    return 1;
+}
+
+static void open_libraries(lua_State *L)
+{
+    static const struct ranges_host no_budget;
+    luaL_openlibs(L);
+    lua_pushcfunction(L, print);
+    lua_setglobal(L, "print");
+    lua_register(L, "sleep", cluster_sleep);
+    lua_createtable(L, 0, 1);
+    value_push_object_function(L);
+    lua_setfield(L, -2, "object");
+    value_push_array_function(L);
+    lua_setfield(L, -2, "array");
+    value_push_null(L);
+    lua_setfield(L, -2, "null");
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&no_budget);
+    luaL_setfuncs(L, (const luaL_Reg[]){{"key", ranges_key}, {"unkey", ranges_unkey}, {NULL, NULL}}, 1);
+    lua_setglobal(L, "moonclave");
+    value_push_null(L);
+    lua_setglobal(L, "null");
+    value_name_null(L);
+    library_push(L, "moonclave/api/prelude.lua");
+    lua_pushcfunction(L, is_wait);
+    lua_pushcfunction(L, exchange_unpark);
+    luaL_getsubtable(L, LUA_REGISTRYINDEX, PARKED);
+    lua_pushcfunction(L, watch);
+    lua_call(L, 4, 0);
+    request_open(L);
+    luaL_requiref(L, "moonclave.cluster", cluster_open, 0);
+    luaL_requiref(L, "moonclave.http", http_client_open, 0);
+    library_open(L);
+
+    library_search_with(L, search_bundle);
+    modules_open(L, -1);
+    lua_settop(L, 0);
+}
+
+/* ---- an app's life ---- */
+
+struct vm *vm_new(struct control *control, struct slice bundle, struct slice config, struct slice names,
+                  struct error *error)
+{
+    struct vm *vm = memory_zero(1, sizeof *vm);
+    vm->control = control;
+    vm->heap.max = control->ports.memory_max;
+    buffer_append_slice(&vm->bundle, bundle);
+    vm->L = lua_newstate(allocate, vm);
+    *(struct vm **)lua_getextraspace(vm->L) = vm;
+    open_libraries(vm->L);
+    lua_sethook(vm->L, look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+
+    lua_State *L = vm->L;
+    lua_pushcfunction(L, to_text);
+    lua_pushcfunction(L, load_app);
+    lua_pushlightuserdata(L, &config);
+    lua_pushlightuserdata(L, &names);
+    vm_enter(vm, CONTROL_LOAD_BUDGET_MS);
+    int status = lua_pcall(L, 2, 0, 1);
+    vm_leave(vm);
+    if (status != LUA_OK) {
+        error_set(error, ERROR_SCRIPT, "%s", lua_tostring(L, -1));
+        vm_free(vm);
+        return NULL;
+    }
+    lua_settop(L, 0);
+    return vm;
+}
+
+/* With to_text, the function and its arguments on the stack. */
+static void run_hook(struct vm *vm, int arguments, unsigned budget_ms, const char *name)
+{
+    lua_State *L = vm->L;
+    vm_enter(vm, budget_ms);
+    int status = lua_pcall(L, arguments, 0, -2 - arguments);
+    vm_leave(vm);
+    if (status != LUA_OK)
+        control_log(vm->control, LOG_LEVEL_ERROR, lua_pushfstring(L, "api.%s() failed: %s", name, lua_tostring(L, -1)));
+    lua_settop(L, 0);
+}
+
+void vm_stop(struct vm *vm)
+{
+    if (vm->stop == LUA_REFNIL) return;
+    lua_pushcfunction(vm->L, to_text);
+    lua_rawgeti(vm->L, LUA_REGISTRYINDEX, vm->stop);
+    run_hook(vm, 0, CONTROL_LOAD_BUDGET_MS, "stop");
+}
+
+/* In protected mode, with the bytes. */
+static int give_event(lua_State *L)
+{
+    struct mp_reader reader = mp_reader_of(*(const struct slice *)lua_touserdata(L, 1));
+    lua_rawgeti(L, LUA_REGISTRYINDEX, vm_of(L)->on_event);
+    if (!value_push(L, &reader)) lua_pushnil(L);
+    lua_call(L, 1, 0);
+    return 0;
+}
+
+void vm_event(struct vm *vm, struct slice event)
+{
+    lua_pushcfunction(vm->L, to_text);
+    lua_pushcfunction(vm->L, give_event);
+    lua_pushlightuserdata(vm->L, &event);
+    run_hook(vm, 1, vm->control->ports.budget_ms, "on_event");
+}
+
+void vm_free(struct vm *vm)
+{
+    lua_close(vm->L);
+    for (size_t i = 0; i < SPARE_SIZES; i++) {
+        for (void **block; (block = vm->spare[i]) != NULL; memory_free(block)) vm->spare[i] = *block;
+    }
+    routes_deinit(&vm->routes);
+    routes_deinit(&vm->tasks);
+    buffer_deinit(&vm->bundle);
+    buffer_deinit(&vm->access);
+    memory_free(vm);
+}

@@ -1,0 +1,372 @@
+/* See console.h: one evaluation, from text to bytes. */
+#include "script/console/internal.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "script/library.h"
+#include "script/tree.h"
+#include "script/values.h"
+
+#include <lauxlib.h>
+#include <lualib.h>
+
+#define HOOK_STEPS     1000
+#define STUCK_NS       UINT64_C(20000000) /* the most that it may run where it cannot yield */
+#define OUTPUT_MAX     (64 * 1024)
+#define NANOSECONDS_MS UINT64_C(1000000)
+#define CALLS_MAX      2000
+
+/* ---- budgets ---- */
+
+/*
+ * At the end of a slice the evaluation yields. Only its own thread can yield, and only outside of C functions;
+ * elsewhere it continues for up to STUCK_NS. When the budget is spent, the evaluation yields for the last time. Where
+ * it cannot yield it raises an error, again at every instruction until it can, so that a pcall cannot catch it.
+ *
+ * Nested calls are limited here, because Lua's own limit starts again with each slice: the stack could grow until every
+ * error moved megabytes of it, and a slice would not end.
+ */
+static void look_at_clock(lua_State *L, lua_Debug *where)
+{
+    struct console *console = console_of(L);
+    uint64_t in_slice = budget_cpu_ns() - console->slice_began_ns;
+    bool can_yield = L == console->thread && lua_isyieldable(L);
+    if (lua_getstack(L, CALLS_MAX, where)) console->exhausted = true;
+    if (console->spent_ns + in_slice > CONSOLE_BUDGET_MS * NANOSECONDS_MS) console->exhausted = true;
+    if (!can_yield && in_slice > console->slice_ns + STUCK_NS) console->exhausted = true;
+    if (!console->exhausted && !console->cancelled && (in_slice < console->slice_ns || !can_yield)) return;
+    if (can_yield) {
+        console->paused = true;
+        lua_yield(L, 0);
+    } else {
+        lua_sethook(L, look_at_clock, LUA_MASKCOUNT, 1);
+        luaL_error(L, console->cancelled ? "cancelled" : "it ran for too long where it cannot be interrupted");
+    }
+}
+
+/* ---- what is there ---- */
+
+static int print(lua_State *L)
+{
+    struct console *console = console_of(L);
+    int count = lua_gettop(L);
+    for (int at = 1; at <= count; at++) {
+        size_t size;
+        const char *text = luaL_tolstring(L, at, &size);
+        if (console->output.size + size > OUTPUT_MAX) {
+            console->output_cut = true;
+            return 0;
+        }
+        if (at > 1) buffer_append(&console->output, "\t", 1);
+        buffer_append(&console->output, text, size);
+        lua_pop(L, 1);
+    }
+    buffer_append(&console->output, "\n", 1);
+    return 0;
+}
+
+/* status() and members(); the upvalue is the name. */
+static int tell(lua_State *L)
+{
+    struct console *console = console_of(L);
+    struct buffer bytes = {0};
+    console->ports.tell(console->ports.context, lua_tostring(L, lua_upvalueindex(1)), &bytes);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&bytes));
+    bool limited = console->heap.limited;
+    console->heap.limited = false; /* an error would leak the bytes */
+    if (!value_push(L, &reader)) lua_pushnil(L);
+    console->heap.limited = limited;
+    buffer_deinit(&bytes);
+    return 1;
+}
+
+/* load accepts only text: invented bytecode could crash the node. */
+static const char prelude[] =
+    "dofile, loadfile, collectgarbage, warn = nil "
+    "os = { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime } "
+    "local load = load "
+    "function _G.load(text, name, _, ...) return load(text, name or '=load', 't', ...) end";
+
+static int open_libraries(lua_State *L)
+{
+    static const luaL_Reg own[] = {{"print", print}, {NULL, NULL}};
+    static const char *const told[] = {"status", "members"};
+    library_open_pure(L, true);
+    luaL_requiref(L, LUA_COLIBNAME, luaopen_coroutine, 1);
+    luaL_requiref(L, LUA_OSLIBNAME, luaopen_os, 1);
+    if (luaL_dostring(L, prelude) != LUA_OK) return lua_error(L);
+    lua_pushglobaltable(L);
+    for (size_t i = 0; i < sizeof told / sizeof *told; i++) {
+        lua_pushstring(L, told[i]);
+        lua_pushcclosure(L, tell, 1);
+        lua_setfield(L, -2, told[i]);
+    }
+    luaL_setfuncs(L, own, 0);
+    value_push_null(L);
+    lua_setglobal(L, "null");
+    value_name_null(L);
+    console_state_open(L);
+    lua_settop(L, 0);
+    return 0;
+}
+
+/* ---- a console's life ---- */
+
+struct console *console_new(const struct console_ports *ports)
+{
+    struct console *console = memory_zero(1, sizeof *console);
+    console->ports = *ports;
+    console->heap.max = CONSOLE_MEMORY_MAX;
+    console->L = lua_newstate(heap_allocate, &console->heap);
+    *(struct console **)lua_getextraspace(console->L) = console;
+    lua_pushcfunction(console->L, open_libraries);
+    lua_call(console->L, 0, 0); /* no limit yet: nothing raises */
+    lua_sethook(console->L, look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+    return console;
+}
+
+void console_free(struct console *console)
+{
+    if (console == NULL) return;
+    console->cancelled = console->exhausted = true; /* ends __gc functions of scripts */
+    lua_close(console->L);
+    buffer_deinit(&console->output);
+    memory_free(console);
+}
+
+/* ---- values as bytes, within limits ---- */
+
+/*
+ * The result of an evaluation as bytes. A table of the state is copied up to the limits below; the result says whether
+ * something was left out. A value that is not plain data, such as a function or a table that contains itself, is
+ * replaced by its text.
+ */
+
+#define DEPTH_MAX  8
+#define ITEMS_MAX  10000            /* keys of state tables in a result */
+#define BYTES_MAX  ((size_t)4 << 20) /* of a result */
+
+/* A result while it is written. */
+struct result {
+    struct buffer *out;
+    size_t items;
+    bool cut;
+};
+
+static struct result *current; /* a value_foreign has no context; results are written one at a time */
+
+/* How many of the table's keys fit into the result. */
+static uint32_t admit(struct result *result, const struct state_table *table, int depth)
+{
+    uint64_t count = state_count(table);
+    size_t room = depth >= DEPTH_MAX || result->out->size > BYTES_MAX ? 0 : ITEMS_MAX - result->items;
+    if (count > room) {
+        result->cut = true;
+        count = room;
+    }
+    result->items += count;
+    return (uint32_t)count;
+}
+
+static void write_value(struct result *result, struct state_value value, int depth);
+
+static void write_table(struct result *result, const struct state_table *table, int depth)
+{
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    uint32_t count = admit(result, table, depth);
+    bool object = state_is_object(table);
+    if (object)
+        mp_write_map(result->out, count);
+    else
+        mp_write_array(result->out, count);
+    state_scan(&cursor, table, NULL);
+    for (uint32_t i = 0; i < count && state_scan_next(&cursor, &key, &value); i++) {
+        if (object) tree_write_key(key, result->out);
+        write_value(result, value, depth + 1);
+    }
+}
+
+static void write_value(struct result *result, struct state_value value, int depth)
+{
+    if (value.type == STATE_TABLE) {
+        write_table(result, value.table, depth);
+    } else if (value.type == STATE_STRING && result->out->size + value.string.size > BYTES_MAX) {
+        result->cut = true;
+        mp_write_text(result->out, "...");
+    } else {
+        state_encode_value(value, result->out);
+    }
+}
+
+/* A value_foreign for handles. */
+static bool write_foreign(lua_State *L, int at, struct buffer *out, int depth)
+{
+    (void)out;
+    if (!console_is_handle(L, at)) return false;
+    write_table(current, console_table(L, at), depth);
+    return true;
+}
+
+/* In protected mode, with the value at 1. */
+static int write_one(lua_State *L)
+{
+    struct value_rules rules = {.foreign = write_foreign, .bytes_max = BYTES_MAX};
+    value_encode_with(L, 1, current->out, &rules);
+    return 0;
+}
+
+/* If the text stands for the contents of a table, or for a string that is too long, the result counts as cut. */
+static int write_as_text(lua_State *L)
+{
+    bool shows_itself = lua_istable(L, 1) && luaL_getmetafield(L, 1, "__tostring") != LUA_TNIL;
+    if (lua_type(L, 1) == LUA_TSTRING) {
+        current->cut = true;
+        mp_write_text(current->out, "...");
+        return 0;
+    }
+    if (!shows_itself && (lua_istable(L, 1) || console_is_handle(L, 1))) current->cut = true;
+    bool has_address = lua_isfunction(L, 1) || lua_isthread(L, 1); /* which is of no use to people */
+    if (has_address)
+        lua_pushstring(L, luaL_typename(L, 1));
+    else
+        luaL_tolstring(L, 1, NULL);
+    mp_write_text(current->out, lua_tostring(L, -1));
+    return 0;
+}
+
+static bool attempt(lua_State *L, lua_CFunction how)
+{
+    size_t before = current->out->size;
+    lua_pushcfunction(L, how);
+    lua_pushvalue(L, -2);
+    if (lua_pcall(L, 1, 0, 0) == LUA_OK) return true;
+    lua_pop(L, 1);
+    current->out->size = before;
+    return false;
+}
+
+/* Writes the values from `first` to the top, and the printed output. Runs no code of a script except __tostring. */
+static void write_result(struct console *console, lua_State *from, int first, struct buffer *out)
+{
+    struct buffer values = {0};
+    struct result result = {.out = &values};
+    lua_State *L = console->L;
+    int count = lua_gettop(from) - first + 1;
+    current = &result;
+    luaL_checkstack(L, 8, NULL);
+    mp_write_array(&values, (uint32_t)count);
+    for (int i = 0; i < count; i++) {
+        lua_pushvalue(from, first + i);
+        lua_xmove(from, L, 1);
+        if (!attempt(L, write_one) && !attempt(L, write_as_text)) {
+            result.cut = true;
+            mp_write_nil(&values);
+        }
+        lua_pop(L, 1);
+    }
+    current = NULL;
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, "count", (uint64_t)count);
+    mp_put_boolean(&map, "cut", result.cut || console->output_cut);
+    mp_write_string(mp_put(&map, "output"), buffer_slice(&console->output));
+    mp_write_raw(mp_put(&map, "values"), buffer_slice(&values));
+    buffer_deinit(&values);
+}
+
+/* ---- an evaluation ---- */
+
+/* Compiles an expression, or else statements. Pushes the function or the error. */
+static int compile(lua_State *L, struct slice source)
+{
+    size_t size;
+    lua_pushliteral(L, "return ");
+    value_push_text(L, source);
+    lua_concat(L, 2);
+    const char *expression = lua_tolstring(L, -1, &size);
+    if (luaL_loadbufferx(L, expression, size, "=input", "t") == LUA_OK) {
+        lua_remove(L, -2);
+        return LUA_OK;
+    }
+    lua_pop(L, 2);
+    return luaL_loadbufferx(L, (const char *)source.data, source.size, "=input", "t");
+}
+
+static void give_up(struct console *console)
+{
+    if (console->thread == NULL) return;
+    luaL_unref(console->L, LUA_REGISTRYINDEX, console->reference);
+    console->thread = NULL;
+    lua_settop(console->L, 0);
+}
+
+enum error_code console_begin(struct console *console, struct slice source, struct error *error)
+{
+    lua_State *L = console->L;
+    give_up(console);
+    if (compile(L, source) != LUA_OK) {
+        enum error_code code = error_set(error, ERROR_SCRIPT, "%s", lua_tostring(L, -1));
+        lua_settop(L, 0);
+        return code;
+    }
+    console->thread = lua_newthread(L);
+    lua_sethook(console->thread, look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
+    lua_insert(L, -2);
+    lua_xmove(L, console->thread, 1);
+    console->reference = luaL_ref(L, LUA_REGISTRYINDEX);
+    console->cancelled = console->exhausted = console->output_cut = false;
+    console->spent_ns = 0;
+    buffer_clear(&console->output);
+    return ERROR_OK;
+}
+
+void console_cancel(struct console *console)
+{
+    console->cancelled = true;
+}
+
+static int to_text(lua_State *L)
+{
+    luaL_tolstring(L, 1, NULL);
+    return 1;
+}
+
+static enum error_code finish(struct console *console, int status, int count, struct buffer *out, struct error *error)
+{
+    lua_State *thread = console->thread;
+    if (console->cancelled) return error_set(error, ERROR_SCRIPT, "cancelled");
+    if (console->exhausted && status == LUA_YIELD)
+        return error_set(error, ERROR_SCRIPT, "ended: it ran for more than %d ms, or nested more than %d calls",
+                         CONSOLE_BUDGET_MS, CALLS_MAX);
+    if (status == LUA_YIELD) return error_set(error, ERROR_SCRIPT, "attempt to yield from outside a coroutine");
+    if (status == LUA_OK) {
+        write_result(console, thread, lua_gettop(thread) - count + 1, out);
+        return ERROR_OK;
+    }
+    error_set(error, ERROR_SCRIPT, "%s", library_error_text(console->L, thread, to_text));
+    lua_pop(console->L, 1);
+    return ERROR_SCRIPT;
+}
+
+bool console_step(struct console *console, unsigned slice_us, struct buffer *out, enum error_code *code,
+                  struct error *error)
+{
+    int count = 0, status = LUA_YIELD;
+    const struct state *state = console->ports.state(console->ports.context);
+    if (state != NULL && state_is_open(state) && !console->cancelled) return true;
+    console->slice++;
+    console->paused = false;
+    console->slice_ns = (uint64_t)slice_us * 1000;
+    console->slice_began_ns = budget_cpu_ns();
+    console->heap.limited = true;
+    if (!console->cancelled) status = lua_resume(console->thread, console->L, 0, &count);
+    console->heap.limited = false;
+    console->spent_ns += budget_cpu_ns() - console->slice_began_ns;
+    if (status == LUA_YIELD && console->paused && !console->exhausted && !console->cancelled) return true;
+    console->slice_began_ns = budget_cpu_ns();
+    *code = finish(console, status, count, out, error);
+    give_up(console);
+    lua_gc(console->L, LUA_GCSTEP, 100);
+    return false;
+}

@@ -1,0 +1,44 @@
+/*
+ * The console: runs Lua that a person types, to inspect a node. It has a Lua state separate from the app's, never runs
+ * code of the state machine, and sees the state through read-only handles. It runs in slices, between which the
+ * node works and the state may change: handles are looked up again in each slice.
+ *
+ * Scripts have Lua without access to files or processes (of os only the clocks); `state`, with pairs, #, count(t) and
+ * the other functions of ranges.h; status() and members(). Globals last until the console is freed.
+ *
+ * Limits: CONSOLE_BUDGET_MS of processor time for each evaluation, CONSOLE_MEMORY_MAX, and the size of a result.
+ */
+#ifndef MOONCLAVE_SCRIPT_CONSOLE_CONSOLE_H
+#define MOONCLAVE_SCRIPT_CONSOLE_CONSOLE_H
+
+#include "base/buffer.h"
+#include "base/error.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define CONSOLE_BUDGET_MS  5000
+#define CONSOLE_MEMORY_MAX ((size_t)64 << 20)
+
+struct console;
+struct state;
+
+struct console_ports {
+    void *context;
+    const struct state *(*state)(void *context); /* null: there is no state yet */
+    void (*tell)(void *context, const char *what, struct buffer *out); /* "status", "members": a value */
+};
+
+struct console *console_new(const struct console_ports *ports); /* copies */
+void console_free(struct console *console);                     /* null is allowed; ends what runs */
+
+/* Compiles an expression or statements for console_step to run; ends what ran before. SCRIPT with line and reason: it
+ * does not compile. */
+enum error_code console_begin(struct console *console, struct slice source, struct error *error);
+/* Runs for about slice_us. true: there is more to run. false: it has ended. OK: `out` gets {"count": how many values,
+ * "cut": is something left out, "output": the text it printed, "values": [...]}. SCRIPT with line and reason. */
+bool console_step(struct console *console, unsigned slice_us, struct buffer *out, enum error_code *code,
+                  struct error *error);
+void console_cancel(struct console *console); /* the next step ends it */
+
+#endif

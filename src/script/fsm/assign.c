@@ -1,0 +1,207 @@
+/*
+ * Assigns Lua values to the state tree. A table is first built outside the tree and then put into it as a whole, so
+ * that a refused table changes nothing. Building walks a Lua table in no particular order. If it fails,
+ * value_encode_with walks the table again in the order of its keys to find the reason, so that the error is the same on
+ * every node.
+ *
+ * Afterwards the Lua table becomes the handle of what was built (fsm_adopt).
+ *
+ * The kind of a table decides whether clients get a JSON array or an object. A table that is stored with the keys 1..n
+ * is an array, and any other is an object. A mark (values.h) overrides that. Lua writes an empty list as {} too, so an
+ * empty table without a mark is undecided: it is an object, but becomes an array if its first key is appended.
+ */
+#include "script/fsm/internal.h"
+
+#include "script/tree.h"
+#include "script/values.h"
+
+#include <lauxlib.h>
+#include <stdlib.h>
+
+#define STACK_SLOTS 8 /* for each level of tables; fsm_adopt relies on them too */
+
+struct builder {
+    lua_State *L;
+    uint64_t steps, steps_max;
+    uint64_t bytes, bytes_max; /* the size of the tables, as state_bytes counts it */
+};
+
+/* ---- building, without ever raising ---- */
+
+/* Counts the work: a table that contains the same table many times is small in Lua and large in the tree. */
+static bool spend(struct builder *builder, size_t bytes)
+{
+    builder->steps += FSM_ITEM_STEPS + bytes / BYTES_PER_STEP;
+    return builder->steps <= builder->steps_max;
+}
+
+static struct state_table *build(struct builder *builder, int at, unsigned room);
+
+static bool build_value(struct builder *builder, int at, unsigned room, struct state_value *value)
+{
+    *value = tree_value(builder->L, at);
+    if (value->type == STATE_STRING) return spend(builder, value->string.size);
+    if (value->type == STATE_TABLE) value->table = build(builder, at, room);
+    return value->type != STATE_TABLE || value->table != NULL;
+}
+
+static bool takes(struct builder *builder, uint64_t bytes)
+{
+    builder->bytes += bytes;
+    return builder->bytes <= builder->bytes_max;
+}
+
+/* Null, and nothing is spent: not a record, or too many steps. Costs the same steps as build_keys. */
+static struct state_table *build_record(struct builder *builder, int at, enum value_mark mark)
+{
+    lua_State *L = builder->L;
+    struct state_field fields[STATE_FIELDS_MAX];
+    struct builder trial = *builder;
+    unsigned count = 0;
+    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
+        struct state_field *field = &fields[count];
+        bool good = count++ < STATE_FIELDS_MAX && tree_to_key(L, -2, &field->key) &&
+                    spend(&trial, field->key.is_string ? field->key.string.size : 0);
+        if (good) field->value = tree_value(L, -1);
+        if (good && field->value.type == STATE_STRING) good = spend(&trial, field->value.string.size);
+        if (good && field->value.type != STATE_TABLE) continue;
+        lua_pop(L, 2);
+        return NULL;
+    }
+    if (count == 0 && mark != VALUE_OBJECT && mark != VALUE_ARRAY) return state_build_undecided();
+    struct state_table *record = state_build_record(fields, count, mark == VALUE_OBJECT);
+    if (record) builder->steps = trial.steps;
+    return record;
+}
+
+static struct state_table *build_keys(struct builder *builder, int at, enum value_mark mark, unsigned room)
+{
+    lua_State *L = builder->L;
+    struct state_table *table = state_build(mark == VALUE_OBJECT);
+    int top = lua_gettop(L);
+    lua_pushnil(L);
+    while (lua_next(L, at)) {
+        struct state_key key;
+        struct state_value value;
+        bool good = tree_to_key(L, -2, &key) && !state_has_twin(table, key) &&
+                    spend(builder, key.is_string ? key.string.size : 0) &&
+                    build_value(builder, lua_gettop(L), room - 1, &value);
+        if (!good) {
+            lua_settop(L, top);
+            state_discard(table);
+            return NULL;
+        }
+        state_put(NULL, table, key, value);
+        lua_pop(L, 1);
+    }
+    return table;
+}
+
+/* Null: the table is refused. `room` is how many levels of tables it may have. */
+static struct state_table *build(struct builder *builder, int at, unsigned room)
+{
+    lua_State *L = builder->L;
+    if (room == 0 || !lua_checkstack(L, STACK_SLOTS)) return NULL;
+    if (fsm_is_handle(L, at)) return state_build(true);
+    if (!lua_istable(L, at) || !value_is_storable(L, at)) return NULL;
+    enum value_mark mark = value_mark_of(L, at);
+    struct state_table *table = build_record(builder, at, mark);
+    if (!table) table = build_keys(builder, at, mark, room);
+    if (!table || takes(builder, state_weight(table))) return table;
+    state_discard(table);
+    return NULL;
+}
+
+/* The builder has stopped at the first problem that it met, and another node may have met another one first. So this
+ * function looks for each kind in turn: a mistake in the value, too many bytes, too many steps. */
+static _Noreturn void explain(lua_State *L, int at, unsigned depth)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct value_rules rules = {
+        .foreign = fsm_encode_handle,
+        .depth = (int)depth - 1,
+        .bytes_max = fsm->budget.block_max,
+        .accepts = value_is_storable,
+    };
+    fsm_charge_refused(L, at);
+    buffer_clear(&fsm->scratch);
+    value_encode_with(L, at, &fsm->scratch, &rules);
+    struct builder builder = {.L = L, .steps_max = UINT64_MAX, .bytes_max = fsm_growth_max(fsm)};
+    struct state_table *built = builder.bytes_max < UINT64_MAX ? build(&builder, at, VALUE_DEPTH_MAX) : NULL;
+    if (built) state_discard(built);
+    fsm_check_growth(L, builder.bytes);
+    budget_end(L, BUDGET_STEPS);
+    abort(); /* budget_end raises */
+}
+
+struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
+{
+    struct budget *budget = budget_of(L);
+    struct builder builder = {
+        .L = L,
+        .steps_max = budget->steps_left > 0 ? (uint64_t)budget->steps_left : 0,
+        .bytes_max = fsm_growth_max(fsm_of(L)),
+    };
+    if (depth > VALUE_DEPTH_MAX) explain(L, at, depth);
+    struct state_table *built = build(&builder, at, VALUE_DEPTH_MAX - depth + 1);
+    if (!built) explain(L, at, depth);
+    budget_take(budget, builder.steps);
+    return built;
+}
+
+/* ---- assigning ---- */
+
+void fsm_charge_written(lua_State *L, uint64_t before)
+{
+    const struct fsm *fsm = fsm_of(L);
+    uint64_t written = state_written(fsm->state);
+    budget_charge_bytes(L, written - before);
+    if (written > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    fsm_check_growth(L, state_grown(fsm->state));
+}
+
+/* Returns true for the first table.insert(t, x) or t[#t + 1] = x on an undecided table. */
+static bool starts_list(const struct fsm *fsm, const struct state_table *table, struct state_key key)
+{
+    return state_is_undecided(table) && !key.is_string && key.integer == 1 && fsm_handle_of(fsm, table)->was_measured;
+}
+
+/* A table is never too deep here, because fsm_build has checked. */
+static void put(lua_State *L, struct state_table *table, struct state_key key, struct state_value value)
+{
+    struct fsm *fsm = fsm_of(L);
+    uint64_t before = state_written(fsm->state);
+    if (value.type != STATE_NIL && starts_list(fsm, table, key)) state_make_array(fsm->state, table);
+    expiry_leave(fsm, table, key);
+    state_put(fsm->state, table, key, value);
+    fsm_charge_written(L, before);
+}
+
+/* Refuses 1 beside "1". */
+static void refuse_twin(lua_State *L, const struct state_table *table, struct state_key key)
+{
+    if (!state_has_twin(table, key)) return;
+    tree_push_key(L, key);
+    luaL_error(L, VALUE_TWIN, lua_tostring(L, -1));
+}
+
+void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, int at)
+{
+    struct state_value value = tree_value(L, at);
+    if (value.type != STATE_TABLE) {
+        if (value.type != STATE_NIL) refuse_twin(L, table, key);
+        put(L, table, key, value);
+        return;
+    }
+    state_expect(table, key);
+    struct state_table *there = fsm_is_handle(L, at) ? state_get_table(table, key) : NULL;
+    if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
+    refuse_twin(L, table, key);
+    put(L, table, key, state_of_table(fsm_build(L, at, state_depth(table) + 1)));
+    fsm_adopt(L, at, state_get_table(table, key));
+}
+
+void fsm_delete(lua_State *L, struct state_table *table, struct state_key key)
+{
+    put(L, table, key, state_nil());
+}

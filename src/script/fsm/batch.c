@@ -1,0 +1,204 @@
+/*
+ * What the Redis door needs of the state machine: batches (base/types/batch.h), the table fsm.redis, and ctx.publish.
+ */
+#include "script/fsm/internal.h"
+
+#include "base/types/batch.h"
+#include "script/values.h"
+
+#include <lauxlib.h>
+#include <stdlib.h>
+
+/* A batch ends after a call that reaches one of these, or BATCH_REPLY_BYTES. All are frozen, as outcomes are. Releases
+ * of Lua may count other steps, so an ordinary batch must reach its reads first. */
+#define BATCH_READS 50000
+#define BATCH_STEPS 10000000
+#define BATCH_CALLS 8192
+
+#define STRING_HEAD 5 /* bytes of msgpack's longest head of a binary string */
+
+/* ---- batches ---- */
+
+static bool read_call(struct mp_reader *reader, struct fsm_call *call, bool *query)
+{
+    uint32_t count;
+    return mp_read_array(reader, &count) && (count == 4 || count == 5) && mp_read_string(reader, &call->name) &&
+           mp_read_boolean(reader, query) && mp_read_integer(reader, &call->database) &&
+           mp_skip(reader, &call->arguments) && (count == 4 || mp_skip(reader, &call->denied));
+}
+
+/* Redis has a code of its own for a script that does not end. */
+static enum error_code tell_busy(struct fsm *fsm, struct buffer *reply, size_t told)
+{
+    char text[FSM_MESSAGE_MAX];
+    reply->size = told;
+    struct mp_map map = mp_map_begin(reply);
+    mp_put_text(&map, "code", "BUSY");
+    mp_put_text(&map, "message", fsm_failure_text(fsm, text));
+    return ERROR_REJECTED;
+}
+
+enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply)
+{
+    struct mp_reader reader = mp_reader_of(body);
+    const size_t begin = reply->size;
+    uint64_t seed, steps = 0;
+    uint32_t count;
+    bool query, valid = mp_read_array(&reader, &count) && mp_skip(&reader, NULL) && mp_read_array(&reader, &count) &&
+                        count > 0 && mp_read_u64(&reader, &seed);
+    if (!valid) {
+        reply_write_error(reply, ERROR_BAD_REQUEST, "a batch is the array [seed, call, call ...]");
+        return ERROR_BAD_REQUEST;
+    }
+    fsm->reads = 0;
+    random_init(&fsm->random, fsm->entry.seed ^ seed);
+    buffer_append(reply, (uint8_t[STRING_HEAD]){0xc6}, STRING_HEAD);
+    for (uint32_t i = 1; i < count && i <= BATCH_CALLS; i++) {
+        struct fsm_call call = {.fsm = fsm, .reply = reply, .has_database = true};
+        if (!read_call(&reader, &call, &query) || !(query || writes)) break;
+        buffer_append_byte(reply, 0);
+        size_t told = reply->size;
+        enum error_code code = query ? fsm_call_query(&call) : fsm_call_command(&call, state_bytes(fsm->state));
+        if (code == ERROR_INTERNAL) return code;
+        if (code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STEPS) code = tell_busy(fsm, reply, told);
+        reply->data[told - 1] = (uint8_t)code;
+        steps += fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
+        if (fsm->budget.stop != BUDGET_RUNS || fsm->reads >= BATCH_READS || steps >= BATCH_STEPS ||
+            reply->size - begin >= BATCH_REPLY_BYTES)
+            break;
+    }
+    put_u32(reply->data + begin + 1, __builtin_bswap32((uint32_t)(reply->size - begin - STRING_HEAD)));
+    return ERROR_OK;
+}
+
+/* ---- fsm.redis ---- */
+
+static int compare_rows(const void *a, const void *b)
+{
+    return strcmp(((const struct fsm_redis *)a)->name, ((const struct fsm_redis *)b)->name);
+}
+
+/* A mistyped key would have no effect. */
+static bool has_known_keys(lua_State *L, int row)
+{
+    bool known = true;
+    for (lua_pushnil(L); lua_next(L, row); lua_pop(L, 1)) {
+        known &= lua_type(L, -2) == LUA_TSTRING ? slice_is_listed(value_text(L, -2), "arity, blocks, dispatches")
+                                                : lua_isinteger(L, -2) && lua_tointeger(L, -2) == 1;
+    }
+    return known;
+}
+
+/* Pops the row's value. Runs no code of the app. */
+static bool read_row(lua_State *L, struct slice name, struct fsm_redis *row)
+{
+    int value = lua_gettop(L);
+    bool valid = name.size > 0 && name.size < sizeof row->name;
+    for (size_t i = 0; valid && i < name.size; i++) {
+        valid = name.data[i] > ' ' && (name.data[i] < 'a' || name.data[i] > 'z');
+        row->name[i] = (char)name.data[i];
+    }
+    if (lua_istable(L, value)) {
+        lua_pushliteral(L, "arity");
+        if (lua_rawget(L, value) != LUA_TNIL) row->arity = lua_isinteger(L, -1) ? lua_tointeger(L, -1) : 0;
+        lua_pushliteral(L, "blocks");
+        lua_rawget(L, value);
+        row->blocks = lua_toboolean(L, -1);
+        lua_pushliteral(L, "dispatches");
+        lua_rawget(L, value);
+        row->dispatches = lua_toboolean(L, -1);
+        valid = valid && has_known_keys(L, value);
+        lua_rawgeti(L, value, 1);
+    }
+    const char *kind = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
+    row->query = strcmp(kind, "query") == 0;
+    row->dispatches |= strcmp(row->name, "EXEC") == 0;
+    valid = valid && row->arity != 0 && !(row->blocks && row->dispatches) &&
+            (row->query ? fsm_has_query(fsm_of(L), name)
+                        : strcmp(kind, "command") == 0 && fsm_has_command(fsm_of(L), name));
+    lua_settop(L, value - 1);
+    return valid;
+}
+
+/* Of several wrong rows, names the same one on every node. */
+void fsm_take_redis(lua_State *L, int module)
+{
+    struct buffer *rows = &fsm_of(L)->redis;
+    const char *wrong = NULL;
+    int type = lua_getfield(L, module, "redis");
+    if (type != LUA_TNIL && type != LUA_TTABLE)
+        luaL_error(L, "fsm.lua: `redis` must be a table, it is a %s", luaL_typename(L, -1));
+    for (lua_pushnil(L); type == LUA_TTABLE && lua_next(L, module + 1);) {
+        struct fsm_redis row = {.arity = -1};
+        struct slice name = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : slice_text("");
+        if (read_row(L, name, &row))
+            buffer_append(rows, &row, sizeof row);
+        else if (!wrong || strcmp((const char *)name.data, wrong) < 0)
+            wrong = (const char *)name.data;
+    }
+    if (wrong) {
+        luaL_error(L, "fsm.lua: redis['%s'] is not valid: the key is the name of a command or query, in upper case, "
+                      "and the value is \"command\", \"query\", or a table such as { \"query\", arity = 2 }, "
+                      "which may also have either `blocks` or `dispatches`", wrong);
+    }
+    size_t size = sizeof(struct fsm_redis);
+    if (rows->size > 0) qsort(rows->data, rows->size / size, size, compare_rows);
+    lua_settop(L, module);
+}
+
+const struct fsm_redis *fsm_redis_rows(const struct fsm *fsm, size_t *count)
+{
+    *count = fsm->redis.size / sizeof(struct fsm_redis);
+    return (const void *)fsm->redis.data;
+}
+
+bool fsm_dispatches(const struct fsm *fsm, struct slice name)
+{
+    size_t count;
+    const struct fsm_redis *rows = fsm_redis_rows(fsm, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (rows[i].dispatches && slice_equal(name, slice_text(rows[i].name))) return true;
+    }
+    return false;
+}
+
+/* ---- ctx.denied ---- */
+
+int fsm_push_denied(lua_State *L)
+{
+    struct slice denied = fsm_of(L)->denied;
+    struct mp_reader reader = mp_reader_of(denied);
+    if (denied.size == 0) return 0;
+    budget_charge(L, denied.size);
+    return value_push(L, &reader) ? 1 : fsm_raise(L, "the denied names of this call are not valid");
+}
+
+/* ---- ctx.publish ---- */
+
+int fsm_publish(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    luaL_checkstring(L, 1);
+    luaL_checkstring(L, 2);
+    if (fsm->mode != FSM_COMMAND || fsm->budget.sliced) return fsm_raise(L, "only a command can publish");
+    struct slice channel = value_text(L, 1), message = value_text(L, 2);
+    budget_charge_bytes(L, channel.size + message.size);
+    if (fsm->published.size + channel.size + message.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    mp_write_string(&fsm->published, channel);
+    mp_write_string(&fsm->published, message);
+    return 0;
+}
+
+void fsm_subscribe(struct fsm *fsm, const struct fsm_subscriber *subscriber)
+{
+    fsm->subscriber = subscriber;
+}
+
+void fsm_end_published(struct fsm *fsm, bool committed)
+{
+    struct mp_reader reader = mp_reader_of(buffer_slice(&fsm->published));
+    struct slice channel, message;
+    while (committed && fsm->subscriber && mp_read_string(&reader, &channel) && mp_read_string(&reader, &message))
+        fsm->subscriber->message(fsm->subscriber->context, channel, message);
+    buffer_deinit(&fsm->published);
+}

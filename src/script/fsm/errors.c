@@ -1,0 +1,179 @@
+/*
+ * The reply of a failed command: code, message, traceback. It must be the same on every node, so it has no addresses
+ * and nothing in the order of a Lua table. When memory runs out it names no line, because the line at which the census
+ * falls due may have nothing to do with the cause.
+ */
+#include "script/fsm/internal.h"
+
+#include "base/error.h"
+#include "base/msgpack/mp.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define TRACE_LEVELS_MAX 20
+
+/* As luaL_error with a constant text, but with the position of the innermost Lua function, which may have called this
+ * one through other C functions. */
+int fsm_raise(lua_State *L, const char *text)
+{
+    lua_Debug frame;
+    for (int level = 1; lua_getstack(L, level, &frame); level++) {
+        lua_getinfo(L, "Sl", &frame);
+        if (frame.currentline < 0) continue;
+        lua_pushfstring(L, "%s:%d: %s", frame.short_src, frame.currentline, text);
+        return lua_error(L);
+    }
+    lua_pushfstring(L, "%s", text); /* lua_pushstring has a cache, which would change the steps */
+    return lua_error(L);
+}
+
+/* Writes a frame as luaL_traceback does, but does not search the loaded modules for function names: their order differs
+ * between nodes. */
+static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
+{
+    lua_getinfo(L, "Snlf", frame);
+    bool is_event = lua_tocfunction(L, -1) == budget_event || lua_tocfunction(L, -1) == sandbox_length_event;
+    lua_pop(L, 1);
+    bool is_guard = slice_equal(slice_text(frame->namewhat), slice_text("metamethod")) &&
+                    slice_equal(slice_text(frame->name), slice_text("mode")); /* see bytecode.c */
+    if (is_guard || is_event) return;
+    if (frame->currentline > 0)
+        buffer_append_format(out, "\n%s:%d: in ", frame->short_src, frame->currentline);
+    else
+        buffer_append_format(out, "\n%s: in ", frame->short_src);
+    if (frame->name) {
+        buffer_append_format(out, "function '%s'", frame->name);
+    } else if (*frame->what == 'm') {
+        buffer_append_text(out, "main chunk");
+    } else if (*frame->what == 'C') {
+        buffer_append_text(out, "?");
+    } else {
+        buffer_append_format(out, "function <%s:%d>", frame->short_src, frame->linedefined);
+    }
+}
+
+/* The message handler: writes the innermost frames and returns the error unchanged. Frame 0 is this function, and the
+ * last two are C functions of the VM. */
+int fsm_trace(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    lua_Debug frame;
+    buffer_clear(&fsm->traceback);
+    for (int level = 1; level <= TRACE_LEVELS_MAX && lua_getstack(L, level, &frame); level++) {
+        lua_Debug outer;
+        if (!lua_getstack(L, level + 1, &outer)) break; /* the VM's */
+        trace_frame(&fsm->traceback, L, &frame);
+    }
+    return 1;
+}
+
+static const char *error_field(lua_State *L, int at, const char *name)
+{
+    lua_pushstring(L, name);
+    if (lua_rawget(L, at) == LUA_TSTRING) return lua_tostring(L, -1);
+    lua_pop(L, 1);
+    return NULL;
+}
+
+/* Calls no Lua function: the VM may be at its limits. */
+const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
+{
+    const struct budget *budget = &fsm->budget;
+    lua_State *L = fsm->L;
+    const char *message = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : NULL;
+    switch (budget->stop) {
+    case BUDGET_RUNS:
+    case BUDGET_STEPS:
+    case BUDGET_STACK:
+        if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "message");
+        if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "code");
+        if (!message)
+            message = lua_istable(L, -1) ? "(error object is a table)" : "(error object is not a string)";
+        snprintf(text, FSM_MESSAGE_MAX, "%s", message);
+        break;
+    case BUDGET_MEMORY:
+        snprintf(text, FSM_MESSAGE_MAX,
+                 "more than %" PRIu64 " bytes of memory (%s_memory_max)", budget->memory_max, budget->whose);
+        break;
+    case BUDGET_BLOCK:
+        snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)",
+                 budget->block_max);
+        break;
+    case BUDGET_STATE:
+        fsm_full_text(fsm, text);
+        break;
+    case BUDGET_EXHAUSTED:
+        snprintf(text, FSM_MESSAGE_MAX,
+                 "the system has no memory for the state machine, which is within its own limits");
+        break;
+    }
+    return text;
+}
+
+struct slice fsm_traceback(const struct fsm *fsm)
+{
+    if (fsm->traceback.size == 0) return (struct slice){0};
+    return slice_of(fsm->traceback.data + 1, fsm->traceback.size - 1); /* after the first line end */
+}
+
+/* {"code", "message", "traceback"} */
+void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
+{
+    char text[FSM_MESSAGE_MAX];
+    fsm_failure_text(fsm, text);
+    bool traced = fsm->budget.stop <= BUDGET_STACK && fsm->traceback.size > 0;
+    struct mp_map map = mp_map_begin(reply);
+    mp_put_text(&map, "code", error_name(ERROR_COMMAND_FAILED));
+    mp_write_string(mp_put(&map, "message"), slice_of(text, utf8_cut(slice_text(text), FSM_MESSAGE_MAX - 8)));
+    if (!traced) return;
+    mp_write_string(mp_put(&map, "traceback"), fsm_traceback(fsm));
+}
+
+/* ---- the size of the state ---- */
+
+/*
+ * The limit of the state's size, state_bytes_max.
+ *
+ * It is checked after a command, a migrate or an init, because only then the size is final. If the state is above the
+ * limit and larger than before, the transaction is rolled back. So commands that delete, or replace a value by one of
+ * the same size, still work, also after the limit was lowered below the size of the state.
+ *
+ * Until it ends, a transaction keeps everything that it has put or replaced in memory. So it may add at most
+ * state_bytes_max, and at most its own memory limit, whatever it deletes. This rule applies only if there is a limit.
+ */
+
+bool fsm_is_full(const struct fsm *fsm, uint64_t before)
+{
+    uint64_t bytes = state_bytes(fsm->state);
+    return fsm->settings.state_bytes_max > 0 && bytes > fsm->settings.state_bytes_max && bytes > before;
+}
+
+const char *fsm_full_text(const struct fsm *fsm, char text[FSM_MESSAGE_MAX])
+{
+    static const char advice[] = "nothing was changed. Delete what is not needed, or raise the limit with `moonclave "
+                                 "config set state_bytes_max=...`";
+    uint64_t most = fsm->settings.state_bytes_max;
+    if (fsm->budget.stop == BUDGET_STATE)
+        snprintf(text, FSM_MESSAGE_MAX, "more than state_bytes_max, %" PRIu64 " bytes, would be added at once: %s",
+                 most, advice);
+    else
+        snprintf(text, FSM_MESSAGE_MAX,
+                 "the state would take %" PRIu64 " bytes, and state_bytes_max is %" PRIu64 ": %s",
+                 state_bytes(fsm->state), most, advice);
+    return text;
+}
+
+uint64_t fsm_growth_max(const struct fsm *fsm)
+{
+    if (fsm->settings.state_bytes_max == 0) return UINT64_MAX;
+    uint64_t most = fsm->settings.state_bytes_max;
+    return most < fsm->budget.memory_max ? most : fsm->budget.memory_max;
+}
+
+void fsm_check_growth(lua_State *L, uint64_t grown)
+{
+    const struct fsm *fsm = fsm_of(L);
+    if (grown <= fsm_growth_max(fsm)) return;
+    budget_end(L, fsm->settings.state_bytes_max < fsm->budget.memory_max ? BUDGET_STATE : BUDGET_MEMORY);
+}

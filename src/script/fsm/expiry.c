@@ -1,0 +1,270 @@
+/*
+ * Keys that expire: expire(t, key, time) and expires(t, key).
+ *
+ * The annex (fsm_timers.c) has each expiry under the path of its key: all keys from the root on, as msgpack. So the
+ * expiries within a table are those whose paths begin with the table's path. When a table moves or is copied, they
+ * are gathered, and then planted under the new path.
+ *
+ * A table that a command has taken out of the state may come back. Meanwhile its expiries are in fsm->aside, under a
+ * path that begins with the table's address.
+ */
+#include "script/fsm/internal.h"
+
+#include "script/tree.h"
+#include "state/readers.h"
+
+#include <assert.h>
+#include <lauxlib.h>
+
+#define ASIDE        0xc1 /* the first byte of such a path; msgpack never uses it */
+#define EXPIRY_BYTES 64   /* charged for each expiry that moves, besides its path */
+
+/* ---- paths ---- */
+
+static void write_aside(const struct state_table *table, struct buffer *out)
+{
+    buffer_append_byte(out, ASIDE);
+    buffer_append(out, &(uint64_t){(uintptr_t)table}, sizeof(uint64_t));
+}
+
+static void write_path(const struct state_table *table, struct buffer *out)
+{
+    struct state_key key;
+    const struct state_table *parent = state_parent(table, &key);
+    if (parent) {
+        write_path(parent, out);
+        tree_write_key(key, out);
+    } else if (!state_table_alive(table)) {
+        write_aside(table, out);
+    }
+}
+
+/* Sets fsm->path. A null key: the path of the table itself. */
+static struct slice find_path(struct fsm *fsm, const struct state_table *table, const struct state_key *key)
+{
+    buffer_clear(&fsm->path);
+    write_path(table, &fsm->path);
+    if (key) tree_write_key(*key, &fsm->path);
+    return buffer_slice(&fsm->path);
+}
+
+static struct state_key read_key(struct mp_reader *path)
+{
+    struct mp_item item;
+    mp_read(path, &item);
+    return item.type == MP_STRING ? state_key_string(item.string) : state_key_integer(item.integer);
+}
+
+/* ---- expiries by path ---- */
+
+static bool is_aside(struct slice path)
+{
+    return path.size > 0 && *path.data == ASIDE;
+}
+
+static struct state_table *home_of(const struct fsm *fsm, struct slice path) /* null: it has no expiries yet */
+{
+    return is_aside(path) ? fsm->aside : timers_part(fsm, PART_EXPIRIES);
+}
+
+static void enqueue(struct fsm *fsm, struct slice path, struct state_value time, struct state_value value)
+{
+    uint8_t head[9] = {[8] = 'K'};
+    if (time.type == STATE_NIL || is_aside(path)) return;
+    put_sorted(head, (uint64_t)time.integer);
+    buffer_clear(&fsm->scratch);
+    buffer_append(&fsm->scratch, head, sizeof head);
+    buffer_append_slice(&fsm->scratch, path);
+    state_put(fsm->state, timers_part(fsm, PART_QUEUE), state_key_string(buffer_slice(&fsm->scratch)), value);
+}
+
+/* A nil time removes the expiry. */
+static void set(struct fsm *fsm, struct slice path, struct state_value time)
+{
+    const struct state_table *home = home_of(fsm, path);
+    struct state_value old = home ? state_get(home, state_key_string(path)) : state_nil();
+    if (time.type == STATE_NIL && old.type == STATE_NIL) return;
+    timers_prepare(fsm);
+    if (is_aside(path) && !fsm->aside) fsm->aside = state_build(true);
+    enqueue(fsm, path, old, state_nil());
+    enqueue(fsm, path, time, state_boolean(true));
+    state_put(fsm->state, home_of(fsm, path), state_key_string(path), time);
+}
+
+/* Adds the expiries below fsm->path to fsm->carried, each as its time and the rest of its path. */
+static void gather(struct fsm *fsm)
+{
+    const struct slice path = buffer_slice(&fsm->path);
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value time;
+    if (!home_of(fsm, path)) return;
+    state_scan(&cursor, home_of(fsm, path), &(struct state_range){.prefix = path});
+    while (state_scan_next(&cursor, &key, &time)) {
+        if (key.string.size == path.size) continue;
+        mp_write_integer(&fsm->carried, time.integer);
+        mp_write_string(&fsm->carried, slice_of(key.string.data + path.size, key.string.size - path.size));
+    }
+}
+
+/* Sets or removes the carried expiries from byte `from` on, below fsm->path. `places`: the new positions of the first
+ * `count` elements of a list. Returns the bytes to charge, and stops when they exceed `most`. */
+static uint64_t plant(struct fsm *fsm, size_t from, bool removes, const uint32_t *places, uint32_t count, uint64_t most)
+{
+    if (fsm->carried.size == from) return 0;
+    struct mp_reader reader = mp_reader_of(slice_of(fsm->carried.data + from, fsm->carried.size - from));
+    const size_t size = fsm->path.size;
+    struct slice rest;
+    struct mp_item time;
+    uint64_t planted = 0;
+    while (mp_read(&reader, &time) && mp_read_string(&reader, &rest)) {
+        struct mp_reader keys = mp_reader_of(rest);
+        struct state_key first = read_key(&keys);
+        if (!first.is_string && first.integer >= 1 && first.integer <= count) first.integer = places[first.integer - 1];
+        tree_write_key(first, &fsm->path);
+        buffer_append(&fsm->path, keys.at, (size_t)(keys.end - keys.at));
+        set(fsm, buffer_slice(&fsm->path), removes ? state_nil() : state_integer(time.integer));
+        planted += EXPIRY_BYTES + fsm->path.size;
+        fsm->path.size = size;
+        if (planted > most) break;
+    }
+    return planted;
+}
+
+/* Removes the expiries below fsm->path, and adds them to fsm->carried. Returns where they begin there. */
+static size_t uproot(struct fsm *fsm)
+{
+    size_t from = fsm->carried.size;
+    gather(fsm);
+    plant(fsm, from, true, NULL, 0, UINT64_MAX);
+    return from;
+}
+
+/* ---- when the state changes ---- */
+
+static bool expiry_exists(const struct fsm *fsm)
+{
+    return state_annex(fsm->state) && (fsm->aside || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
+}
+
+/* Moves the expiries below fsm->path, which is the path of `table`, to the path that the table has outside the tree. */
+static void set_aside(struct fsm *fsm, const struct state_table *table)
+{
+    size_t from = uproot(fsm);
+    if (fsm->mode != FSM_IDLE) {
+        buffer_clear(&fsm->path);
+        write_aside(table, &fsm->path);
+        plant(fsm, from, false, NULL, 0, UINT64_MAX);
+    }
+    fsm->carried.size = from;
+}
+
+void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state_key key)
+{
+    if (!expiry_exists(fsm)) return;
+    struct state_value gone = state_get(table, key);
+    if (gone.type == STATE_NIL) return;
+    set(fsm, find_path(fsm, table, &key), state_nil());
+    if (gone.type == STATE_TABLE) set_aside(fsm, gone.table);
+}
+
+void expiry_leave_root(struct fsm *fsm)
+{
+    buffer_clear(&fsm->path);
+    if (expiry_exists(fsm)) set_aside(fsm, state_root(fsm->state));
+}
+
+void expiry_depart(struct fsm *fsm, const struct state_table *table)
+{
+    buffer_clear(&fsm->carried);
+    if (!expiry_exists(fsm)) return;
+    find_path(fsm, table, NULL);
+    gather(fsm);
+}
+
+static void plant_charged(lua_State *L, const uint32_t *places, uint32_t count)
+{
+    struct fsm *fsm = fsm_of(L);
+    if (fsm->carried.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    uint64_t before = state_written(fsm->state), planted = plant(fsm, 0, false, places, count, fsm->budget.memory_max);
+    if (planted > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);
+    buffer_clear(&fsm->carried);
+    budget_charge_bytes(L, planted);
+    fsm_charge_written(L, before);
+}
+
+void expiry_arrive(lua_State *L, const struct state_table *table)
+{
+    if (fsm_of(L)->carried.size == 0) return;
+    find_path(fsm_of(L), table, NULL);
+    plant_charged(L, NULL, 0);
+}
+
+void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count)
+{
+    struct fsm *fsm = fsm_of(L);
+    if (!expiry_exists(fsm)) return;
+    uint32_t *places = lua_newuserdatauv(L, count * sizeof *places, 0);
+    for (uint32_t i = 0; i < count; i++) places[from[i]] = i + 1;
+    find_path(fsm, table, NULL);
+    buffer_clear(&fsm->carried);
+    uproot(fsm);
+    plant_charged(L, places, count);
+    lua_pop(L, 1);
+}
+
+/* An expiry ends with its key, so the key exists. */
+void expiry_happen(struct fsm *fsm, struct slice path)
+{
+    struct mp_reader keys = mp_reader_of(path);
+    struct state_table *table = state_root(fsm->state);
+    struct state_key key = read_key(&keys);
+    for (; !mp_at_end(&keys); key = read_key(&keys)) table = state_get_table(table, key);
+    assert(state_get(table, key).type != STATE_NIL);
+    expiry_leave(fsm, table, key);
+    state_put(fsm->state, table, key, state_nil());
+}
+
+/* ---- for scripts ---- */
+
+static struct state_key check_key(lua_State *L)
+{
+    struct state_key key;
+    luaL_argexpected(L, tree_to_key(L, 2, &key), 2, "a string or an integer");
+    return key;
+}
+
+int fsm_expire(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    bool is_plain = lua_istable(L, 1) && !fsm_is_handle(L, 1);
+    luaL_argcheck(L, !is_plain, 1, "store this table, or a copy(t), in the state first");
+    struct state_table *table = fsm_check_writable(L, 1);
+    struct state_key key = check_key(L);
+    luaL_argexpected(L, !lua_isnone(L, 3), 3, "a time in milliseconds since 1970, or nil,");
+    struct state_value time = lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)timers_check_ms(L, 3));
+    bool there = state_get(table, key).type != STATE_NIL;
+    uint64_t before = state_written(fsm->state);
+    if (there && time.type != STATE_NIL && (uint64_t)time.integer <= fsm->entry.time_ms) {
+        fsm_delete(L, table, key);
+    } else if (there) {
+        state_readers_touch(fsm->state, table, key);
+        set(fsm, find_path(fsm, table, &key), time);
+        budget_charge_bytes(L, fsm->path.size);
+        fsm_charge_written(L, before);
+    }
+    lua_pushboolean(L, there);
+    return 1;
+}
+
+int fsm_expires(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    const struct state_table *table = fsm_table_of(L, 1);
+    struct state_key key = check_key(L);
+    if (state_reading) state_read_key(table, key);
+    struct slice path = find_path(fsm, table, &key);
+    budget_charge_bytes(L, path.size);
+    tree_push_plain(L, home_of(fsm, path) ? state_get(home_of(fsm, path), state_key_string(path)) : state_nil());
+    return 1;
+}

@@ -1,0 +1,549 @@
+/*
+ * The fsm VM as a machine (base/types/machine.h): loads an app, applies commands, answers queries.
+ *
+ * A command runs in one protected call, from its bytes to the bytes of its result. Its transaction on the state tree is
+ * committed only if all of that succeeds. A command that raises an error, exceeds its budget, returns something that is
+ * not plain data, or refuses (nil or false and an error, or error{ code = ... }) changes nothing.
+ */
+#include "script/fsm/internal.h"
+
+#include "base/types/batch.h"
+#include "base/log.h"
+#include "base/memory.h"
+#include "base/types/request.h"
+#include "script/bundle.h"
+#include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/census.h"
+#include "script/sandbox/math.h"
+#include "script/values.h"
+#include "state/readers.h"
+
+#include <assert.h>
+#include <lauxlib.h>
+#include <locale.h>
+#include <string.h>
+
+#define BALLAST_BYTES 98304
+
+/* ---- ctx: one object for all commands, which reads the entry being applied ---- */
+
+static int context_index(lua_State *L)
+{
+    static const struct {
+        const char *name;
+        size_t offset;
+        bool is_fence;
+    } fields[] = {
+        {"index", offsetof(struct machine_entry, index), true},
+        {"term", offsetof(struct machine_entry, term), true},
+        {"time", offsetof(struct machine_entry, time_ms), false},
+        {"session", offsetof(struct machine_entry, session), false},
+    };
+    const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : "";
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
+        if (fields[i].name[0] != name[0] || strcmp(fields[i].name, name) != 0) continue;
+        if (fields[i].offset == offsetof(struct machine_entry, time_ms)) fsm_of(L)->saw_time = true;
+        if (state_reading) state_read_anything();
+        uint64_t value;
+        memcpy(&value, (const char *)&fsm_of(L)->entry + fields[i].offset, sizeof value);
+        if (fields[i].is_fence) value += fsm_of(L)->entry.fence_offset;
+        lua_pushinteger(L, (lua_Integer)value);
+        return 1;
+    }
+    if (strcmp(name, "denied") == 0) return fsm_push_denied(L);
+    if (strcmp(name, "publish") == 0) {
+        lua_pushcfunction(L, fsm_publish);
+        return 1;
+    }
+    if (strcmp(name, "random") != 0) return timers_context_field(L, name);
+    lua_pushvalue(L, lua_upvalueindex(1));
+    return 1;
+}
+
+static int context_newindex(lua_State *L)
+{
+    return luaL_error(L, "ctx cannot be changed");
+}
+
+void fsm_push_context(lua_State *L)
+{
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm_of(L)->context);
+}
+
+/* ---- life ---- */
+
+/* Lua collects whenever its memory has grown by a tenth, which in a small VM is every few commands. A block that is
+ * never touched makes that rarer. The budget does not count it. */
+static void add_ballast(struct fsm *fsm)
+{
+    lua_newuserdatauv(fsm->L, BALLAST_BYTES, 0);
+    luaL_ref(fsm->L, LUA_REGISTRYINDEX);
+    fsm->budget.memory_used -= BALLAST_BYTES;
+}
+
+static int open_vm(lua_State *L)
+{
+    static const luaL_Reg events[] = {{"__index", context_index}, {"__newindex", context_newindex}, {NULL, NULL}};
+    struct fsm *fsm = fsm_of(L);
+    sandbox_open(fsm);
+    fsm_handles_open(fsm);
+    lua_newtable(L);
+    lua_createtable(L, 0, 3);
+    lua_pushcfunction(L, sandbox_random);
+    luaL_setfuncs(L, events, 1);
+    sandbox_seal(L);
+    lua_setmetatable(L, -2);
+    fsm->context = luaL_ref(L, LUA_REGISTRYINDEX);
+    add_ballast(fsm);
+    return 0;
+}
+
+/* A handle stays until its command ends, even if no variable holds it any more. */
+static uint64_t handle_bytes(lua_State *L)
+{
+    return (uint64_t)fsm_of(L)->handle_count * CENSUS_HANDLE;
+}
+
+/* The VM's first blocks have no limits: no script runs yet. */
+static void open_fsm(struct fsm *fsm)
+{
+    fsm_clear_names(fsm);
+    fsm->state = state_new();
+    fsm->constant.table = NULL;
+    fsm->budget = (struct budget){
+        .whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX, .kept_bytes = handle_bytes};
+    fsm->L = fsm->budget.L = lua_newstate(budget_allocate, &fsm->budget);
+    assert(fsm->L);
+    *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
+    lua_pushcfunction(fsm->L, open_vm);
+    int status = lua_pcall(fsm->L, 0, 0, 0);
+    assert(status == LUA_OK);
+    (void)status;
+}
+
+struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text), void *log_context)
+{
+    static const int categories[] = {LC_COLLATE, LC_CTYPE,
+                                     LC_NUMERIC}; /* Lua's strings and numbers depend on these */
+    for (size_t i = 0; i < 3; i++) assert(strcmp(setlocale(categories[i], NULL), "C") == 0);
+    struct fsm *fsm = memory_zero(1, sizeof *fsm);
+    fsm->log = log;
+    fsm->log_context = log_context;
+    open_fsm(fsm);
+    fsm_limit(fsm, settings);
+    return fsm;
+}
+
+struct fsm *fsm_new_beside(const struct fsm *fsm)
+{
+    struct fsm *beside = fsm_new(&fsm->settings, fsm->log, fsm->log_context);
+    beside->budget.fail_in = fsm->budget.fail_in;
+    return beside;
+}
+
+static void close_fsm(struct fsm *fsm)
+{
+    fsm_restore_abandon(fsm);
+    if (fsm->snapshot) state_snapshot_end(fsm->snapshot);
+    fsm->snapshot = NULL;
+    fsm->budget.memory_used += BALLAST_BYTES;
+    lua_close(fsm->L);
+    state_free(fsm->state);
+}
+
+void fsm_free(struct fsm *fsm)
+{
+    if (!fsm) return;
+    fsm_upgrade_abandon(fsm);
+    state_restore_free(fsm->stage);
+    state_free(fsm->replaced);
+    close_fsm(fsm);
+    buffer_deinit(&fsm->scratch);
+    buffer_deinit(&fsm->traceback);
+    buffer_deinit(&fsm->names);
+    buffer_deinit(&fsm->types);
+    buffer_deinit(&fsm->redis);
+    buffer_deinit(&fsm->published);
+    buffer_deinit(&fsm->fired);
+    buffer_deinit(&fsm->path);
+    buffer_deinit(&fsm->carried);
+    memory_free(fsm->handles);
+    memory_free(fsm);
+}
+
+void fsm_reset(struct fsm *fsm)
+{
+    const struct fsm before = *fsm;
+    close_fsm(fsm);
+    open_fsm(fsm);
+    fsm_limit(fsm, &before.settings);
+    fsm->budget.exhausted = before.budget.exhausted;
+    fsm->budget.fail_in = before.budget.fail_in;
+    fsm->handle_count = 0;
+    fsm->loaded = false;
+}
+
+void fsm_fail_allocation(struct fsm *fsm, uint64_t nth)
+{
+    fsm->budget.fail_in = nth;
+}
+
+bool fsm_exhausted(const struct fsm *fsm)
+{
+    return fsm->budget.exhausted;
+}
+
+void fsm_limit(struct fsm *fsm, const struct settings *settings)
+{
+    fsm->settings = *settings;
+    fsm->budget.steps_max = settings->command_steps_max;
+    fsm->budget.memory_max = settings->command_memory_max;
+    fsm->budget.block_max = settings->block_bytes_max;
+}
+
+/* ---- one protected call ---- */
+
+void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
+{
+    struct fsm *fsm = fsm_of(L);
+    size_t before = out->size;
+    struct value_rules rules = {
+        .foreign = fsm_encode_handle,
+        .bytes_max = before + fsm->budget.block_max,
+        .accepts = value_is_plain,
+    };
+    value_encode_with(L, at, out, &rules);
+    budget_charge_bytes(L, out->size - before);
+}
+
+static void encode_refusal(lua_State *L, int at, struct buffer *out)
+{
+    fsm_make_plain(L, at);
+    if (lua_type(L, at) != LUA_TSTRING && !lua_istable(L, at))
+        luaL_error(L, "the error of a refused command is a string or a plain table, not a %s", luaL_typename(L, at));
+    value_push_refusal(L, at, error_help(ERROR_REJECTED));
+    fsm_encode_plain(L, lua_gettop(L), out);
+}
+
+/* (error, call): turns a raised table with a code or an HTTP status into a refusal, as `return nil, err` is. */
+static int refuse_raised(lua_State *L)
+{
+    struct fsm_call *call = lua_touserdata(L, 2);
+    lua_settop(L, 1);
+    fsm_make_plain(L, 1);
+    if (!value_is_refusal(L, 1)) return lua_error(L);
+    call->code = ERROR_REJECTED;
+    encode_refusal(L, 1, call->reply);
+    return 0;
+}
+
+enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call, enum fsm_mode mode)
+{
+    lua_State *L = fsm->L;
+    lua_settop(L, 0);
+    buffer_clear(&fsm->traceback);
+    budget_begin(&fsm->budget);
+    fsm->mode = mode;
+    lua_pushcfunction(L, fsm_trace);
+    lua_pushcfunction(L, function);
+    lua_pushlightuserdata(L, call);
+    struct budget *outer = numbers_use(&fsm->budget);
+    int status = lua_pcall(L, 1, 0, 1);
+    if (status == LUA_ERRRUN && call->reply && fsm->budget.stop == BUDGET_RUNS &&
+        (lua_istable(L, -1) || fsm_is_handle(L, -1))) {
+        lua_pushcfunction(L, refuse_raised);
+        lua_insert(L, -2);
+        lua_pushlightuserdata(L, call);
+        status = lua_pcall(L, 2, 0, 0); /* without the handler, which would replace the script's traceback */
+    }
+    numbers_use(outer);
+    enum error_code code = fsm_run_ended(fsm, status);
+    return code == ERROR_OK ? call->code : code;
+}
+
+enum error_code fsm_run_ended(struct fsm *fsm, int status)
+{
+    if (status == LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS)
+        fsm->budget.stop = budget_memory_stop(&fsm->budget);
+    if (fsm->budget.exhausted) fsm->budget.stop = BUDGET_EXHAUSTED; /* even if the script caught the error */
+    fsm->mode = FSM_IDLE;
+    fsm->denied = (struct slice){0};
+    budget_pause(&fsm->budget);
+    fsm_end_handles(fsm);
+    if (fsm->budget.exhausted) return ERROR_INTERNAL;
+    return status != LUA_OK || fsm->budget.stop != BUDGET_RUNS ? ERROR_COMMAND_FAILED : ERROR_OK;
+}
+
+/* Missing and nil arguments become an empty table. false: Lua cannot hold one of the values. */
+bool fsm_push_arguments(lua_State *L, struct slice bytes)
+{
+    struct mp_reader reader = mp_reader_of(bytes);
+    if (bytes.size > 0) {
+        if (!value_push_arguments(L, &reader)) return false;
+        if (!lua_isnil(L, -1)) return true;
+        lua_pop(L, 1);
+    }
+    lua_newtable(L);
+    return true;
+}
+
+/* Ends a call without running the command or query. */
+static int refuse(struct fsm_call *call, enum error_code code, const char *message)
+{
+    call->code = code;
+    reply_write_error(call->reply, code, message);
+    return 0;
+}
+
+/* Many calls return the same small table that the app made while it loaded, such as { ok = "OK" }. */
+static void encode_result(lua_State *L, int at, struct buffer *out)
+{
+    struct fsm_constant *last = &fsm_of(L)->constant;
+    const void *table = lua_istable(L, at) ? lua_topointer(L, at) : NULL;
+    if (table && table == last->table) {
+        buffer_append(out, last->bytes, last->size);
+        budget_charge_bytes(L, last->size);
+        return;
+    }
+    size_t before = out->size;
+    fsm_encode_plain(L, at, out);
+    if (!table || out->size - before > sizeof last->bytes || !frozen_has(L, table)) return;
+    *last = (struct fsm_constant){table, out->size - before, {0}};
+    memcpy(last->bytes, out->data + before, last->size);
+}
+
+static int run_named(lua_State *L)
+{
+    struct fsm_call *call = lua_touserdata(L, 1);
+    struct fsm *fsm = call->fsm;
+    bool query = fsm->mode == FSM_QUERY;
+    fsm->denied = call->denied;
+    value_push_text(L, call->name);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, query ? fsm->queries : fsm->commands);
+    bool found = false;
+    if (fsm->loaded) {
+        lua_pushvalue(L, 2);
+        found = lua_rawget(L, 3) == LUA_TFUNCTION;
+    }
+    if (!found) {
+        lua_pushfstring(L, "the app has no %s '%s'", query ? "query" : "command", lua_tostring(L, 2));
+        return refuse(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
+    }
+    fsm_push_table(fsm, state_root(fsm->state));
+    fsm_check_unpacked(L, call->arguments);
+    const char *objection = fsm_push_declared_arguments(L, 2, call->arguments);
+    if (objection) return refuse(call, ERROR_BAD_REQUEST, objection);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->context);
+    if (call->has_database) lua_pushinteger(L, call->database);
+    lua_call(L, 3 + call->has_database, 2);
+    if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
+        call->code = ERROR_REJECTED;
+        encode_refusal(L, lua_gettop(L), call->reply);
+    } else {
+        fsm_resolve_links(L);
+        encode_result(L, lua_gettop(L) - 1, call->reply);
+    }
+    return 0;
+}
+
+/* ---- the machine ---- */
+
+static void begin_entry(struct fsm *fsm, const struct machine_entry *entry)
+{
+    fsm->entry = *entry;
+    random_init(&fsm->random, entry->seed);
+}
+
+static void machine_configure(void *context, const struct settings *settings)
+{
+    fsm_limit(context, settings);
+}
+
+static enum error_code machine_load(void *context, const struct machine_entry *entry,
+                                    struct slice bundle, struct slice config, struct error *error)
+{
+    struct fsm *fsm = context;
+    assert(!fsm->loaded);
+    enum error_code code = fsm_load(fsm, entry, bundle, &config, error);
+    if (code != ERROR_OK) fsm_reset(fsm); /* load may be called again */
+    return code;
+}
+
+enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
+                         const struct slice *config, struct error *error)
+{
+    enum error_code code = bundle_verify(bundle, error);
+    if (code) return code;
+    begin_entry(fsm, entry);
+    fsm->bundle = bundle;
+    struct fsm_call call = {.fsm = fsm, .config = config};
+    state_begin(fsm->state);
+    code = fsm_run(fsm, fsm_load_app, &call, FSM_LOADING);
+    fsm->bundle = (struct slice){0};
+    if (code) {
+        state_rollback(fsm->state);
+        char text[FSM_MESSAGE_MAX];
+        return error_set(error, code == ERROR_INTERNAL ? code : ERROR_SCRIPT, "%s", fsm_failure_text(fsm, text));
+    }
+    state_commit(fsm->state);
+    fsm->loaded = true;
+    return ERROR_OK;
+}
+
+/* [name, arguments] */
+static bool read_body(struct slice body, struct fsm_call *call)
+{
+    const struct mp_limits limits = {
+        .depth = VALUE_DEPTH_MAX + 1, .elements = UINT64_MAX, .bytes = SIZE_MAX};
+    if (mp_check(body, &limits, NULL)) return false;
+    struct mp_reader reader = mp_reader_of(body);
+    uint32_t count;
+    if (!mp_read_array(&reader, &count) || count < 1 || count > 2 || !mp_read_string(&reader, &call->name))
+        return false;
+    call->arguments = slice_of(reader.at, (size_t)(reader.end - reader.at));
+    return true;
+}
+
+/* One line, in the form of a handler's failure: `moonclave dev` reads both. */
+static void log_failure(struct fsm *fsm, struct slice name)
+{
+    char text[FSM_MESSAGE_MAX];
+    struct buffer line = {0};
+    buffer_append_slice(&line, name);
+    buffer_append_format(&line, " failed: %s", fsm_failure_text(fsm, text));
+    for (size_t i = 0; i < fsm->traceback.size; i++) {
+        if (fsm->traceback.data[i] == '\n')
+            buffer_append_text(&line, " | ");
+        else
+            buffer_append_byte(&line, fsm->traceback.data[i]);
+    }
+    log_write(LOG_LEVEL_DEBUG, "fsm", "%.*s", (int)line.size, (const char *)line.data);
+    buffer_deinit(&line);
+}
+
+static enum error_code answer(struct fsm_call *call, enum fsm_mode mode)
+{
+    struct fsm *fsm = call->fsm;
+    size_t before = call->reply->size;
+    state_expect_among(fsm->state, call->arguments);
+    enum error_code code = fsm_run(fsm, run_named, call, mode);
+    if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
+        call->reply->size = before;
+        fsm_write_failure(fsm, call->reply);
+        if (log_threshold == LOG_LEVEL_DEBUG) log_failure(fsm, call->name);
+    }
+    return code;
+}
+
+enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
+{
+    struct fsm *fsm = call->fsm;
+    size_t told = call->reply->size;
+    state_begin(fsm->state);
+    enum error_code code = answer(call, FSM_COMMAND);
+    bool stopped = code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STATE;
+    if (stopped || (code == ERROR_OK && fsm_is_full(fsm, before))) {
+        char text[FSM_MESSAGE_MAX];
+        code = ERROR_STATE_FULL;
+        call->reply->size = told;
+        reply_write_error(call->reply, code, fsm_full_text(fsm, text));
+    }
+    if (code)
+        state_rollback(fsm->state);
+    else
+        state_commit(fsm->state);
+    if (fsm->published.size > 0) fsm_end_published(fsm, code == ERROR_OK);
+    state_pack(fsm->state, RECORDS_SPARED);
+    return code;
+}
+
+enum error_code fsm_call_query(struct fsm_call *call)
+{
+    enum error_code code = answer(call, FSM_QUERY);
+    state_pack(call->fsm->state, RECORDS_SPARED);
+    return code;
+}
+
+/* `before`: null for a query. */
+static enum error_code call_body(struct fsm *fsm, struct slice body, const uint64_t *before, struct buffer *reply)
+{
+    struct fsm_call call = {.fsm = fsm, .reply = reply};
+    if (batch_is(body)) return fsm_batch(fsm, body, before != NULL, reply);
+    if (!read_body(body, &call)) {
+        reply_write_error(reply, ERROR_BAD_REQUEST, "a request is the msgpack array [name, arguments]");
+        return ERROR_BAD_REQUEST;
+    }
+    return before ? fsm_call_command(&call, *before) : fsm_call_query(&call);
+}
+
+enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
+                          struct buffer *reply)
+{
+    begin_entry(fsm, entry);
+    return call_body(fsm, body, &before, reply);
+}
+
+static enum error_code machine_apply(void *context, const struct machine_entry *entry,
+                                     struct slice body, struct buffer *reply)
+{
+    struct fsm *fsm = context;
+    return fsm_apply(fsm, entry, body, state_bytes(fsm->state), reply);
+}
+
+/* Random numbers in a query have the seed of the last applied entry: the same query gives the same answer. */
+static enum error_code machine_query(void *context, struct slice body, struct buffer *reply)
+{
+    struct fsm *fsm = context;
+    random_init(&fsm->random, fsm->entry.seed);
+    fsm->saw_time = false;
+    return call_body(fsm, body, NULL, reply);
+}
+
+static uint64_t machine_hash(void *context)
+{
+    const struct fsm *fsm = context;
+    return fsm->upgrade ? fsm_upgrade_hash(fsm) : state_hash(fsm->state);
+}
+
+static uint64_t machine_bytes(void *context)
+{
+    return state_bytes(((const struct fsm *)context)->state);
+}
+
+static const struct state *machine_state(void *context)
+{
+    return fsm_state(context);
+}
+
+static void machine_encode(void *context, struct buffer *out)
+{
+    state_encode(state_root(((struct fsm *)context)->state), out);
+}
+
+void fsm_machine(struct fsm *fsm, struct machine *machine)
+{
+    *machine = (struct machine){
+        .context = fsm,
+        .configure = machine_configure,
+        .load = machine_load,
+        .apply = machine_apply,
+        .query = machine_query,
+        .hash = machine_hash,
+        .encode = machine_encode,
+        .bytes = machine_bytes,
+        .state = machine_state,
+    };
+    fsm_machine_snapshots(machine);
+    fsm_machine_upgrade(machine);
+    fsm_machine_timers(machine);
+}
+
+enum error_code fsm_check(struct slice bundle, struct slice config, const struct settings *settings,
+                          struct error *error)
+{
+    struct fsm *fsm = fsm_new(settings, NULL, NULL);
+    const struct machine_entry entry = {.index = 1, .term = 1};
+    enum error_code code = fsm_load(fsm, &entry, bundle, &config, error);
+    fsm_free(fsm);
+    return code;
+}

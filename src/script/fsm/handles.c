@@ -1,0 +1,190 @@
+/*
+ * Handles: the Lua values that stand for tables of the state while a command or query runs. Each table has one such
+ * value, so `==` works. All handles end with the command.
+ *
+ * A table that the script reads from the state gets a userdata. A Lua table that the script assigns into the state is
+ * adopted: it is emptied and gets the metatable of handles, so that every variable that refers to it now refers to the
+ * table of the state.
+ *
+ * Handles are numbered from 1. The number is stored in the Lua value, and as the tag of the table. The anchors, a Lua
+ * table, map the number back to the Lua value.
+ */
+#include "script/fsm/internal.h"
+
+#include "base/memory.h"
+#include "script/sandbox/write_guards/bytecode.h"
+#include "script/tree.h"
+
+#include <lauxlib.h>
+
+#define ANCHORS_KEPT 64 /* A command with more handles leaves no userdata for the next one. */
+
+static const char number_key; /* An adopted table has its number under the address of this variable. */
+
+void fsm_handles_open(struct fsm *fsm)
+{
+    static const luaL_Reg events[] = {
+        {"__index", fsm_handle_index},
+        {"__newindex", fsm_handle_newindex},
+        {"__len", fsm_handle_length},
+        {NULL, NULL},
+    };
+    lua_State *L = fsm->L;
+    lua_newtable(L);
+    luaL_setfuncs(L, events, 0);
+    lua_pushliteral(L, "table");
+    lua_setfield(L, -2, "__name");
+    lua_pushboolean(L, false);
+    lua_setfield(L, -2, "__metatable");
+    fsm->handle_metatable = luaL_ref(L, LUA_REGISTRYINDEX);
+    lua_newtable(L);
+    fsm->handle_anchors = luaL_ref(L, LUA_REGISTRYINDEX);
+}
+
+/* ---- finding handles ---- */
+
+/* Returns 0 if the value is not a handle. */
+static uint32_t number_at(lua_State *L, int at)
+{
+    int type = lua_type(L, at);
+    if (type == LUA_TUSERDATA) return *(const uint32_t *)lua_touserdata(L, at);
+    if (type != LUA_TTABLE) return 0;
+    lua_Integer number = lua_rawgetp(L, at, &number_key) == LUA_TNIL ? 0 : lua_tointeger(L, -1);
+    lua_pop(L, 1);
+    return (uint32_t)number;
+}
+
+bool fsm_is_handle(lua_State *L, int at)
+{
+    return number_at(L, at) != 0;
+}
+
+struct fsm_handle *fsm_check_handle(lua_State *L, int at)
+{
+    const struct fsm *fsm = fsm_of(L);
+    uint32_t number = number_at(L, at);
+    if (number == 0) luaL_typeerror(L, at, "a table of the state");
+    if (number > fsm->handle_count) fsm_raise(L, "a table of the state was kept after its command had ended");
+    return &fsm->handles[number - 1];
+}
+
+struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table)
+{
+    uint32_t tag = state_table_tag(table);
+    return tag > 0 && tag <= fsm->handle_count && fsm->handles[tag - 1].table == table ? &fsm->handles[tag - 1] : NULL;
+}
+
+struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *table)
+{
+    const struct fsm_handle *handle = fsm_handle_of(fsm, table);
+    return handle && handle->target ? handle->target : table;
+}
+
+/* ---- making handles ---- */
+
+struct fsm_handle *fsm_add_handle(struct fsm *fsm, struct state_table *table)
+{
+    fsm->handles = memory_room(fsm->handles, fsm->handle_count, &fsm->handle_capacity, sizeof *fsm->handles);
+    struct fsm_handle *handle = &fsm->handles[fsm->handle_count++];
+    *handle = (struct fsm_handle){.table = state_table_take(table)};
+    state_table_set_tag(table, fsm->handle_count);
+    return handle;
+}
+
+/* The userdata of an earlier command is used again, because no script can have kept it (frozen.c). */
+void fsm_push_table(struct fsm *fsm, struct state_table *table)
+{
+    lua_State *L = fsm->L;
+    const struct fsm_handle *handle = fsm_handle_of(fsm, table);
+    if (!handle) handle = fsm_add_handle(fsm, table);
+    uint32_t number = state_table_tag(handle->target ? handle->target : table);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    if (lua_rawgeti(L, -1, number) == LUA_TNIL) {
+        lua_pop(L, 1);
+        *(uint32_t *)lua_newuserdatauv(L, sizeof number, 0) = number;
+        lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
+        lua_setmetatable(L, -2);
+        lua_pushvalue(L, -1);
+        lua_rawseti(L, -3, number);
+    }
+    lua_replace(L, -2);
+}
+
+/* ---- adopting Lua tables ---- */
+
+/* Adopts the tables within the Lua table at `at`. It goes by the order of the copy's keys: where a table occurs twice,
+ * all nodes must agree which of the two becomes the link. */
+static void adopt_nested(lua_State *L, int at, const struct state_table *copy)
+{
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    for (state_scan(&cursor, copy, NULL); state_scan_next(&cursor, &key, &value);) {
+        if (value.type != STATE_TABLE) continue;
+        tree_push_key(L, key);
+        lua_rawget(L, at);
+        fsm_adopt(L, lua_gettop(L), value.table);
+        lua_pop(L, 1);
+    }
+}
+
+/* A frozen table must keep its contents. It stands for its copy all the same, and a write to it raises. */
+void fsm_adopt(lua_State *L, int at, struct state_table *copy)
+{
+    struct fsm *fsm = fsm_of(L);
+    if (fsm_is_handle(L, at)) {
+        fsm_add_link(fsm, copy, fsm_check_handle(L, at)->table);
+        return;
+    }
+    fsm_add_handle(fsm, copy);
+    const uint32_t number = fsm->handle_count;
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    lua_pushvalue(L, at);
+    lua_rawseti(L, -2, number);
+    lua_pop(L, 1);
+    fsm->handles[number - 1].is_adopted = true;
+    if (frozen_has(L, lua_topointer(L, at))) return;
+    if (state_height(copy) > 1) adopt_nested(L, at, copy);
+    for (lua_pushnil(L); lua_next(L, at); lua_rawset(L, at)) {
+        lua_copy(L, -2, -1);
+        lua_pushnil(L);
+    }
+    lua_pushinteger(L, number);
+    lua_rawsetp(L, at, &number_key);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
+    lua_setmetatable(L, at);
+}
+
+/* ---- the end of a command ---- */
+
+/* This function runs outside of protected calls. Storing nil at an existing key allocates nothing. */
+static void drop_anchor(const struct fsm *fsm, uint32_t number)
+{
+    lua_State *L = fsm->L;
+    lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_anchors);
+    lua_pushnil(L);
+    lua_rawseti(L, -2, number);
+    lua_pop(L, 1);
+}
+
+static int drop_anchors(lua_State *L)
+{
+    lua_newtable(L);
+    lua_rawseti(L, LUA_REGISTRYINDEX, fsm_of(L)->handle_anchors);
+    return 0;
+}
+
+void fsm_end_handles(struct fsm *fsm)
+{
+    for (uint32_t i = 0; i < fsm->handle_count; i++) {
+        if (fsm->handles[i].is_adopted) drop_anchor(fsm, i + 1);
+        state_table_drop(fsm->handles[i].table);
+    }
+    if (fsm->handle_count > ANCHORS_KEPT) {
+        lua_pushcfunction(fsm->L, drop_anchors);
+        if (lua_pcall(fsm->L, 0, 0, 0) != LUA_OK) lua_pop(fsm->L, 1);
+    }
+    fsm->handle_count = 0;
+    if (fsm->aside) state_discard(fsm->aside);
+    fsm->aside = NULL;
+}

@@ -1,0 +1,124 @@
+/*
+ * Links: one table in several places of the state, while a command runs.
+ *
+ * The state is a tree, so a table has one place in it. When a script assigns a table of the state to another place,
+ * that place gets a link: a placeholder table that scripts never see, because reading it gives the target. So a write
+ * reaches all places, as in Lua, and a swap copies nothing.
+ *
+ * When the command has succeeded, each link that is still in the tree is resolved. If the target has been taken out of
+ * the tree, it moves to the link's place. Otherwise that place gets a copy.
+ */
+#include "script/fsm/internal.h"
+
+#include "script/values.h"
+
+#include <assert.h>
+#include <lauxlib.h>
+
+static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned depth);
+
+/* All tables around the placeholder have handles, because the script has reached it through them. */
+void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state_table *target)
+{
+    struct state_key key;
+    fsm_add_handle(fsm, placeholder)->target = target;
+    for (const struct state_table *table = placeholder; (table = state_parent(table, &key));) {
+        struct fsm_handle *handle = fsm_handle_of(fsm, table);
+        assert(handle);
+        if (handle->has_links) break;
+        handle->has_links = true;
+    }
+}
+
+static struct state_table *copy_within_limits(lua_State *L, const struct state_table *table)
+{
+    fsm_check_growth(L, state_weight_deep(table));
+    return state_copy(table);
+}
+
+/* Returns false if the tables would be nested too deep. Every cycle ends that way. */
+static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct state_table *table = link->target;
+    if (!resolve_within(L, fsm_handle_of(fsm, table), depth)) return false;
+    struct state_key key;
+    struct state_table *parent = fsm_handle_of(fsm, state_parent(link->table, &key))->table;
+    if (state_depth(parent) + state_height(table) > VALUE_DEPTH_MAX) return false;
+    uint64_t before = state_written(fsm->state);
+    expiry_depart(fsm, table);
+    if (!state_table_alive(parent) || !state_table_returns(table)) table = copy_within_limits(L, table);
+    state_put(fsm->state, parent, key, state_of_table(table));
+    fsm_charge_written(L, before);
+    expiry_arrive(L, table);
+    return true;
+}
+
+/* Resolves the links at any depth within a table, so that it can be copied or moved. */
+static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned depth)
+{
+    if (!handle->has_links) return true;
+    if (depth > VALUE_DEPTH_MAX) return false;
+    budget_charge(L, state_count(handle->table));
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    for (state_scan(&cursor, handle->table, NULL); state_scan_next(&cursor, &key, &value);) {
+        struct fsm_handle *inner = value.type == STATE_TABLE ? fsm_handle_of(fsm_of(L), value.table) : NULL;
+        if (!inner) continue;
+        if (!(inner->target ? resolve(L, inner, depth + 1) : resolve_within(L, inner, depth + 1))) return false;
+    }
+    handle->has_links = false;
+    return true;
+}
+
+/* Pushes the path of a table in the tree, such as "state.lists[3]". */
+static void push_path(lua_State *L, const struct state_table *table)
+{
+    struct state_key key;
+    const struct state_table *parent = state_parent(table, &key);
+    if (!parent) {
+        lua_pushliteral(L, "state");
+        return;
+    }
+    push_path(L, parent);
+    value_push_step(L, key);
+    lua_concat(L, 2);
+}
+
+void fsm_resolve_links(lua_State *L)
+{
+    struct fsm *fsm = fsm_of(L);
+    if (!fsm_handle_of(fsm, state_root(fsm->state))->has_links) return;
+    for (uint32_t i = 0; i < fsm->handle_count; i++) {
+        const struct fsm_handle *link = &fsm->handles[i];
+        if (!link->target || !state_table_alive(link->table) || resolve(L, link, 1)) continue;
+        push_path(L, link->table);
+        luaL_error(L, "%s: the table is nested too deep, or within itself: assign copy(t) instead",
+                   lua_tostring(L, -1));
+    }
+    for (uint32_t i = 0; i < fsm->handle_count; i++) {
+        if (state_table_alive(fsm->handles[i].table)) fsm->handles[i].has_links = false;
+    }
+}
+
+void fsm_replace_root(lua_State *L, int at)
+{
+    struct fsm *fsm = fsm_of(L);
+    struct state_table *source = fsm_is_handle(L, at) ? fsm_check_handle(L, at)->table : NULL;
+    if (source == state_root(fsm->state)) return;
+    if (source && !resolve_within(L, fsm_handle_of(fsm, source), 1))
+        luaL_error(L, "the new state is nested too deep, or within itself");
+    uint64_t before = state_written(fsm->state);
+    struct state_table *root = source ? copy_within_limits(L, source) : fsm_build(L, at, 1);
+    expiry_leave_root(fsm);
+    state_put_root(fsm->state, root);
+    fsm_charge_written(L, before);
+    if (source) {
+        fsm_add_handle(fsm, root);
+        expiry_depart(fsm, source);
+        expiry_arrive(L, root);
+    } else {
+        fsm_adopt(L, at, root);
+    }
+}

@@ -1,0 +1,201 @@
+/*
+ * Snapshots: the state as bytes, written while commands continue. Restoring one takes a new VM, loads the app's code
+ * without its init, and builds the tree from the bytes without running Lua.
+ *
+ * Data that a script keeps outside of `state` (a local of its module that a command changes) is neither in snapshots
+ * nor in hashes.
+ */
+#include "script/fsm/internal.h"
+
+#include "state/observer.h"
+
+#include <assert.h>
+#include <inttypes.h>
+
+static uint64_t snapshot_begin(void *context)
+{
+    struct fsm *fsm = context;
+    assert(fsm->snapshot == NULL);
+    fsm->snapshot = state_snapshot_begin(fsm->state);
+    return state_snapshot_hash(fsm->snapshot);
+}
+
+static bool snapshot_step(void *context, size_t work_max, struct buffer *out)
+{
+    return state_snapshot_step(((struct fsm *)context)->snapshot, work_max, out);
+}
+
+static uint64_t snapshot_sum(void *context)
+{
+    return state_snapshot_sum(((struct fsm *)context)->snapshot);
+}
+
+static void snapshot_end(void *context)
+{
+    struct fsm *fsm = context;
+    state_snapshot_end(fsm->snapshot);
+    fsm->snapshot = NULL;
+}
+
+/* Loads without limits: the app did load once, and if the limits have become smaller since, the restored node would
+ * stop while the others continue. */
+enum error_code fsm_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
+                                  struct error *error)
+{
+    struct fsm *fsm = context;
+    fsm_upgrade_abandon(fsm);
+    fsm_reset(fsm);
+    const struct settings limits = fsm->settings;
+    struct settings none = limits;
+    none.command_steps_max = INT64_MAX;
+    none.command_memory_max = none.block_bytes_max = SIZE_MAX;
+    fsm_limit(fsm, &none);
+    enum error_code code = fsm_load(fsm, entry, bundle, NULL, error);
+    fsm_limit(fsm, &limits);
+    if (code == ERROR_OK) fsm->restore = state_restore_begin();
+    return code;
+}
+
+static enum error_code restore_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+{
+    return state_restore_feed(((struct fsm *)context)->restore, bytes, used, error);
+}
+
+static enum error_code restore_finish(void *context, const struct machine_entry *entry,
+                                      uint64_t hash, struct error *error)
+{
+    struct fsm *fsm = context;
+    enum error_code code = state_restore_finish(fsm->restore, hash, fsm->state, error);
+    fsm_restore_abandon(fsm);
+    fsm->entry = *entry;
+    if (fsm->subscriber) fsm->subscriber->skipped(fsm->subscriber->context);
+    return code;
+}
+
+void fsm_restore_abandon(struct fsm *fsm)
+{
+    state_restore_free(fsm->restore);
+    fsm->restore = NULL;
+}
+
+/* ---- another app and state in place of these ---- */
+
+/*
+ * Restoring another app and state in the background. The new state is built beside the current one, which stays in use.
+ * The code is first loaded in a temporary VM, so that stage_take cannot fail halfway: it loads the same code again.
+ */
+
+#define SWEEP_KEYS 1024 /* per call: under a millisecond */
+
+static enum error_code stage_begin(void *context, const struct settings *settings,
+                                   const struct machine_entry *entry, struct slice bundle, struct error *error)
+{
+    struct fsm *fsm = context;
+    struct fsm *trial = fsm_new(settings, NULL, NULL);
+    assert(fsm->stage == NULL);
+    enum error_code code = fsm_load(trial, entry, bundle, NULL, error);
+    if (trial->budget.exhausted) fsm->budget.exhausted = true;
+    fsm_free(trial);
+    if (code == ERROR_OK) fsm->stage = state_restore_begin();
+    fsm->stage_bytes_max = settings->state_bytes_max;
+    return code;
+}
+
+static enum error_code check_size(const struct state_restore *restore, uint64_t bytes_max, struct error *error)
+{
+    if (bytes_max == 0 || state_restore_bytes(restore) <= bytes_max) return ERROR_OK;
+    return error_set(error, ERROR_STATE_FULL, "its state takes more than state_bytes_max allows (%" PRIu64
+                     " bytes): raise the limit first, with `moonclave config set state_bytes_max=...`", bytes_max);
+}
+
+/* Refuses a state that is too large while it arrives, before it takes the memory. */
+static enum error_code stage_feed(void *context, struct slice bytes, size_t *used, struct error *error)
+{
+    struct fsm *fsm = context;
+    enum error_code code = state_restore_feed(fsm->stage, bytes, used, error);
+    return code == ERROR_OK ? check_size(fsm->stage, fsm->stage_bytes_max, error) : code;
+}
+
+static void stage_end(void *context)
+{
+    struct fsm *fsm = context;
+    state_restore_free(fsm->stage);
+    fsm->stage = NULL;
+}
+
+static enum error_code stage_take(void *context, const struct settings *settings,
+                                  const struct machine_entry *entry, struct slice bundle,
+                                  const struct machine_entry *last, uint64_t hash, struct error *error)
+{
+    struct fsm *fsm = context;
+    struct state *next = state_new();
+    enum error_code code = check_size(fsm->stage, settings->state_bytes_max, error); /* the limit may have changed */
+    if (code == ERROR_OK) code = state_restore_finish(fsm->stage, hash, next, error);
+    if (code != ERROR_OK) {
+        state_free(next);
+        return code;
+    }
+    stage_end(fsm);
+    state_free(fsm->replaced);
+    fsm->replaced = fsm->state;
+    state_observe(fsm->replaced, NULL);
+    fsm->state = state_new();
+    fsm_reset(fsm);
+    fsm_limit(fsm, settings);
+    code = fsm_load(fsm, entry, bundle, NULL, error);
+    assert(code == ERROR_OK || code == ERROR_INTERNAL); /* it did load in stage_begin */
+    state_free(fsm->state);
+    fsm->state = next;
+    fsm->entry = *last;
+    return code;
+}
+
+/* Deletes the last key of the last table that has any. false: the tree is empty. */
+static bool sweep_key(struct state *state)
+{
+    struct state_table *table = state_root(state);
+    if (state_count(table) == 0 && state_annex(state)) table = state_annex(state);
+    for (;;) {
+        struct state_cursor cursor;
+        struct state_key key;
+        struct state_value value;
+        state_scan(&cursor, table, &(struct state_range){.reverse = true});
+        if (!state_scan_next(&cursor, &key, &value)) return false; /* only the root can be empty here */
+        if (value.type != STATE_TABLE || state_count(value.table) == 0) {
+            state_put(state, table, key, state_nil());
+            return true;
+        }
+        table = value.table;
+    }
+}
+
+/* Deletes from the end, which is cheapest. */
+static bool stage_sweep(void *context)
+{
+    struct fsm *fsm = context;
+    if (fsm->replaced == NULL) return false;
+    unsigned left = SWEEP_KEYS;
+    state_begin(fsm->replaced);
+    while (left > 0 && sweep_key(fsm->replaced)) left--;
+    state_commit(fsm->replaced);
+    if (left == 0) return true;
+    state_free(fsm->replaced);
+    fsm->replaced = NULL;
+    return false;
+}
+
+void fsm_machine_snapshots(struct machine *machine)
+{
+    machine->snapshot_begin = snapshot_begin;
+    machine->snapshot_step = snapshot_step;
+    machine->snapshot_sum = snapshot_sum;
+    machine->snapshot_end = snapshot_end;
+    machine->restore_begin = fsm_restore_begin;
+    machine->restore_feed = restore_feed;
+    machine->restore_finish = restore_finish;
+    machine->stage_begin = stage_begin;
+    machine->stage_feed = stage_feed;
+    machine->stage_take = stage_take;
+    machine->stage_end = stage_end;
+    machine->stage_sweep = stage_sweep;
+}

@@ -1,0 +1,281 @@
+/*
+ * `state` as a script sees it: each table of the tree is a handle (fsm_handles.c), which behaves like a Lua table.
+ * Until the command ends, a deleted or replaced table keeps its contents and belongs to the script: it can be read,
+ * changed, returned and put back.
+ */
+#include "script/fsm/internal.h"
+
+#include "script/ranges.h"
+#include "script/tree.h"
+#include "script/values.h"
+#include "state/readers.h"
+
+#include <lauxlib.h>
+
+struct state_table *fsm_table_of(lua_State *L, int at)
+{
+    return fsm_check_handle(L, at)->table;
+}
+
+/* For a live query, this counts as reading all keys of the table. */
+struct state_table *fsm_check_table(lua_State *L, int at)
+{
+    struct state_table *table = fsm_table_of(L, at);
+    if (state_reading) state_read_range(table, NULL);
+    return table;
+}
+
+struct state_table *fsm_check_writable(lua_State *L, int at)
+{
+    struct state_table *table = fsm_table_of(L, at);
+    if (fsm_of(L)->mode == FSM_QUERY) fsm_raise(L, "a query cannot change the state");
+    return table;
+}
+
+/* ---- values out ---- */
+
+void fsm_push_value(struct fsm *fsm, struct state_value value)
+{
+    fsm->reads++;
+    if (!tree_push_plain(fsm->L, value)) fsm_push_table(fsm, value.table);
+}
+
+static void check_depth(lua_State *L, int depth)
+{
+    if (depth >= VALUE_DEPTH_MAX) luaL_error(L, "copy: the table is nested too deep, or within itself");
+    luaL_checkstack(L, 6, "in a nested table");
+}
+
+/* Pushes the contents of a table of the state as a plain Lua table of the same kind. */
+static void copy_out(lua_State *L, struct state_table *table, int depth)
+{
+    check_depth(L, depth);
+    if (state_reading) state_read_range(table, NULL);
+    int64_t length = state_length(table);
+    uint64_t count = state_count(table);
+    bool object = state_is_object(table);
+    int hint = count < 65536 ? (int)count : 65536;
+    lua_createtable(L, count == (uint64_t)length ? hint : 0, count == (uint64_t)length ? 0 : hint);
+    if (state_is_undecided(table))
+        value_set_mark(L, -1, VALUE_UNDECIDED);
+    else if (object || count == 0)
+        value_set_mark(L, -1, object ? VALUE_OBJECT : VALUE_ARRAY);
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    state_scan(&cursor, table, NULL);
+    while (state_scan_next(&cursor, &key, &value)) {
+        budget_charge(L, 4);
+        tree_push_key(L, key);
+        if (value.type == STATE_TABLE)
+            copy_out(L, fsm_follow_link(fsm_of(L), value.table), depth + 1);
+        else
+            fsm_push_value(fsm_of(L), value);
+        lua_rawset(L, -3);
+    }
+}
+
+/* Pushes an empty table with room for all keys of the Lua table at `at`. */
+static void push_table_like(lua_State *L, int at)
+{
+    int length = 0, count = 0;
+    for (; lua_rawgeti(L, at, length + 1) != LUA_TNIL; lua_pop(L, 1)) length++;
+    for (; lua_next(L, at); lua_pop(L, 1)) count++;
+    lua_createtable(L, length, count - length);
+}
+
+static void copy_value(lua_State *L, int at, int depth)
+{
+    if (fsm_is_handle(L, at)) {
+        copy_out(L, fsm_check_table(L, at), depth);
+        return;
+    }
+    if (!lua_istable(L, at)) {
+        lua_pushvalue(L, at);
+        return;
+    }
+    check_depth(L, depth);
+    push_table_like(L, at);
+    enum value_mark mark = value_mark_of(L, at);
+    if (mark != VALUE_UNMARKED && mark != VALUE_METATABLE) value_set_mark(L, -1, mark);
+    int copy = lua_gettop(L);
+    for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
+        budget_charge(L, 4);
+        lua_pushvalue(L, -2);
+        copy_value(L, copy + 2, depth + 1);
+        lua_rawset(L, copy);
+    }
+}
+
+/* copy(value): pushes the value; a table as a plain Lua table with the same contents. */
+int fsm_copy(lua_State *L)
+{
+    luaL_checkany(L, 1);
+    fsm_check_copy(L, 1);
+    copy_value(L, 1, 0);
+    return 1;
+}
+
+void fsm_make_plain(lua_State *L, int at)
+{
+    if (!fsm_is_handle(L, at)) return;
+    at = lua_absindex(L, at);
+    fsm_check_copy(L, at);
+    copy_out(L, fsm_check_table(L, at), 0);
+    lua_replace(L, at);
+}
+
+bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
+{
+    if (!fsm_is_handle(L, at)) return false;
+    const struct fsm *fsm = fsm_of(L);
+    struct state_table *table = fsm_check_table(L, at);
+    if (fsm_check_handle(L, at)->has_links) {
+        fsm_check_copy(L, at);
+        copy_out(L, table, depth);
+        value_encode_with(L, -1, out, &(struct value_rules){.depth = depth, .bytes_max = fsm->budget.block_max});
+        lua_pop(L, 1);
+        return true;
+    }
+    if (state_reading) state_read_deep(table);
+    if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX) luaL_error(L, "nested too deep, or within itself");
+    if (!state_encode_within(table, out, fsm->budget.block_max))
+        luaL_error(L, "the value is too large: block_bytes_max is %I", (LUAI_UACINT)fsm->budget.block_max);
+    return true;
+}
+
+/* ---- a table's manners ---- */
+
+/* These three are also rawget, rawset and rawlen. */
+INLINE_CALLS int fsm_handle_index(lua_State *L)
+{
+    struct state_table *table = fsm_table_of(L, 1);
+    struct state_key key;
+    if (!tree_to_key(L, 2, &key)) return 0;
+    if (state_reading) state_read_key(table, key);
+    fsm_push_value(fsm_of(L), state_get(table, key));
+    return 1;
+}
+
+int fsm_handle_newindex(lua_State *L)
+{
+    struct state_table *table = fsm_check_writable(L, 1);
+    struct state_key key;
+    if (!tree_to_key(L, 2, &key)) {
+        const char *kind = lua_isnumber(L, 2) ? "float" : value_is_null(L, 2) ? "null" : luaL_typename(L, 2);
+        return luaL_error(L, "a key of the state is a string or an integer, not a %s", kind);
+    }
+    fsm_assign(L, table, key, 3);
+    return 0;
+}
+
+lua_Integer fsm_length(lua_State *L, int at)
+{
+    struct fsm_handle *handle = fsm_check_handle(L, at);
+    if (state_reading) state_read_range(handle->table, NULL);
+    handle->was_measured = true;
+    return state_length(handle->table);
+}
+
+int fsm_handle_length(lua_State *L)
+{
+    lua_pushinteger(L, fsm_length(L, 1));
+    return 1;
+}
+
+/* ---- walks ---- */
+
+/* The iterator's upvalues are a walk, the handle, and the options, whose strings the walk borrows. */
+struct walk {
+    struct state_cursor cursor;
+    struct tree_range options; /* its limit counts down */
+};
+
+static int walk_next(lua_State *L)
+{
+    struct walk *walk = lua_touserdata(L, lua_upvalueindex(1));
+    fsm_table_of(L, lua_upvalueindex(2));
+    struct state_key key;
+    struct state_value value;
+    if (walk->options.limit <= 0 || !state_scan_next(&walk->cursor, &key, &value)) {
+        lua_pushnil(L);
+        return 1;
+    }
+    if (walk->options.after && state_key_compare(key, *walk->options.after) == 0) return walk_next(L);
+    walk->options.limit--;
+    tree_push_key(L, key);
+    fsm_push_value(fsm_of(L), value);
+    return 2;
+}
+
+/* The iterator of pairs has its last key in place of the options. Other arguments are passed on to next. */
+static int pairs_next(lua_State *L)
+{
+    lua_settop(L, 2);
+    bool goes_on = lua_rawequal(L, 1, lua_upvalueindex(2)) && lua_rawequal(L, 2, lua_upvalueindex(3));
+    if (!goes_on && !lua_isnil(L, 1)) return sandbox_next(L);
+    if (walk_next(L) == 1) return 1;
+    lua_copy(L, -2, lua_upvalueindex(3));
+    return 2;
+}
+
+/* Stack: 1 the handle, 2 nil or the options, 3 the walk. */
+static void push_walk(lua_State *L, struct walk *walk, const struct state_range *range, lua_CFunction step)
+{
+    state_scan(&walk->cursor, fsm_table_of(L, 1), range);
+    if (state_reading) state_read_range(walk->cursor.table, range);
+    lua_pushvalue(L, 3);
+    lua_pushvalue(L, 1);
+    lua_pushvalue(L, 2);
+    lua_pushcclosure(L, step, 3);
+}
+
+static struct walk *new_walk(lua_State *L)
+{
+    struct walk *walk = lua_newuserdatauv(L, sizeof *walk, 0);
+    *walk = (struct walk){.options.limit = LUA_MAXINTEGER};
+    return walk;
+}
+
+int fsm_state_pairs(lua_State *L)
+{
+    lua_settop(L, 1);
+    lua_pushnil(L);
+    push_walk(L, new_walk(L), NULL, pairs_next);
+    lua_pushvalue(L, 1);
+    return 2;
+}
+
+/* next(handle, key or nil) */
+int fsm_state_next(lua_State *L)
+{
+    struct state_table *table = fsm_check_table(L, 1);
+    struct state_key last, key;
+    struct state_value value;
+    bool has_last = !lua_isnil(L, 2);
+    if (has_last && !tree_to_key(L, 2, &last))
+        return luaL_error(L, "next: no key of the state is a %s", luaL_typename(L, 2));
+    if (!tree_next(table, (struct state_range){0}, has_last ? &last : NULL, &key, &value)) {
+        lua_pushnil(L);
+        return 1;
+    }
+    tree_push_key(L, key);
+    fsm_push_value(fsm_of(L), value);
+    return 2;
+}
+
+static int walk_range(lua_State *L)
+{
+    struct walk *walk = new_walk(L);
+    tree_read_range(L, 2, "range", &walk->options);
+    push_walk(L, walk, &walk->options.range, walk_next);
+    return 1;
+}
+
+static const struct state_table *ranked_table(lua_State *L, int at)
+{
+    return fsm_is_handle(L, at) ? fsm_table_of(L, at) : NULL;
+}
+
+const struct ranges_host fsm_ranges = {
+    .table = ranked_table, .range = walk_range, .make_plain = fsm_make_plain, .charge = budget_charge};

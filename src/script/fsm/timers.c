@@ -1,0 +1,286 @@
+/*
+ * Timers: ctx.at, ctx.after, ctx.every and ctx.cancel. They share one queue with the expiries (fsm_expiry.c), in the
+ * annex of the state. The annex is a list, and its form is frozen:
+ *
+ *   1  queue      time, 'K', path -> true;  time, 'T', id -> due, period, [command, argument]
+ *   2  timers     -id -> time. Negative, because deleting the first of the keys 1..n moves all the others
+ *   3  expiries   path -> time
+ *   4  the last id
+ *
+ * Numbers in strings have 8 bytes, big-endian. So the queue is sorted by time. Within a millisecond keys expire first,
+ * and then timers run in the order in which they were set.
+ */
+#include "script/fsm/internal.h"
+
+#include "base/hash.h"
+#include "base/types/request.h"
+#include "script/values.h"
+#include "state/ranks.h"
+
+#include <lauxlib.h>
+#include <math.h>
+
+#define TIME_MAX   ((UINT64_C(1) << 53) - 1) /* JSON keeps these numbers exact */
+#define TIMER_KEY  17
+#define TIMER_HEAD 16 /* due and period */
+
+#define PAUSE_MIN_MS 1000 /* of a timer that waits for room */
+#define PAUSE_MAX_MS 60000
+
+/* ---- the annex ---- */
+
+struct state_table *timers_part(const struct fsm *fsm, enum timers_part part)
+{
+    const struct state_table *annex = state_annex(fsm->state);
+    return annex ? state_get_table(annex, state_key_integer(part)) : NULL;
+}
+
+void timers_prepare(struct fsm *fsm)
+{
+    if (state_annex(fsm->state)) return;
+    struct state_table *annex = state_build(false);
+    for (int part = PART_QUEUE; part < PART_LAST_ID; part++)
+        state_put(NULL, annex, state_key_integer(part), state_of_table(state_build(true)));
+    state_put(NULL, annex, state_key_integer(PART_LAST_ID), state_integer(0));
+    state_put_annex(fsm->state, annex);
+}
+
+static uint64_t get_sorted(const uint8_t *at)
+{
+    return __builtin_bswap64(get_u64(at));
+}
+
+/* A nil value removes the timer. */
+static void store(struct fsm *fsm, uint64_t id, uint64_t time_ms, struct state_value value)
+{
+    uint8_t key[TIMER_KEY] = {[8] = 'T'};
+    put_sorted(key, time_ms);
+    put_sorted(key + 9, id);
+    state_put(fsm->state, timers_part(fsm, PART_QUEUE), state_key_string(slice_of(key, sizeof key)), value);
+    state_put(fsm->state, timers_part(fsm, PART_TIMERS), state_key_integer(-(int64_t)id),
+              value.type == STATE_NIL ? value : state_integer((int64_t)time_ms));
+}
+
+/* The time of the queue's first element. */
+static uint64_t peek(const struct fsm *fsm, struct state_key *key, struct state_value *value)
+{
+    const struct state_table *queue = timers_part(fsm, PART_QUEUE);
+    struct state_cursor cursor;
+    if (!queue) return MACHINE_NEVER;
+    state_scan(&cursor, queue, NULL);
+    return state_scan_next(&cursor, key, value) ? get_sorted(key->string.data) : MACHINE_NEVER;
+}
+
+/* ---- for scripts ---- */
+
+uint64_t timers_check_ms(lua_State *L, int at)
+{
+    luaL_argexpected(L, lua_type(L, at) == LUA_TNUMBER, at, "milliseconds");
+    double ms = ceil(lua_tonumber(L, at));
+    luaL_argcheck(L, ms <= (double)TIME_MAX, at, "milliseconds below 2^53 expected");
+    return ms > 0 ? (uint64_t)ms : 0;
+}
+
+static struct fsm *check_changing(lua_State *L)
+{
+    if (fsm_of(L)->mode == FSM_QUERY) fsm_raise(L, "a query cannot set or cancel a timer: use a command");
+    return fsm_of(L);
+}
+
+/* (value, buffer) */
+static int encode_protected(lua_State *L)
+{
+    fsm_encode_plain(L, 1, lua_touserdata(L, 2));
+    return 0;
+}
+
+/* As fsm_encode_plain, but a failure is charged, because the script can catch it. */
+static void encode_arguments(lua_State *L, int at, struct buffer *out)
+{
+    lua_pushcfunction(L, encode_protected);
+    lua_pushvalue(L, at);
+    lua_pushlightuserdata(L, out);
+    int status = lua_pcall(L, 2, 0, 0);
+    budget_rethrow(L, status);
+    if (status == LUA_OK) return;
+    fsm_charge_refused(L, at);
+    fsm_raise(L, lua_tostring(L, -1));
+}
+
+/* Stack: 2 the command's name, 3 its argument. A timer that is set by a timer waits for a later millisecond, so that
+ * every entry comes to an end. */
+static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
+{
+    struct fsm *fsm = check_changing(L);
+    struct buffer *timer = &fsm->scratch;
+    uint8_t head[TIMER_HEAD];
+    luaL_argexpected(L, lua_type(L, 2) == LUA_TSTRING, 2, "the name of a command");
+    luaL_argcheck(L, lua_gettop(L) <= 3, 4, "a command has one argument: use a table");
+    lua_settop(L, 3);
+    if (!fsm_has_command(fsm, value_text(L, 2)))
+        return luaL_error(L, "the app has no command '%s' for this timer", lua_tostring(L, 2));
+    put_sorted(head, due_ms);
+    put_sorted(head + 8, period_ms);
+    buffer_clear(timer);
+    buffer_append(timer, head, sizeof head);
+    mp_write_array(timer, 2);
+    mp_write_string(timer, value_text(L, 2));
+    encode_arguments(L, 3, timer);
+
+    uint64_t before = state_written(fsm->state), earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
+    timers_prepare(fsm);
+    int64_t id = state_get(state_annex(fsm->state), state_key_integer(PART_LAST_ID)).integer + 1;
+    /* Clients may still hold the ids of timers that were set after a restored backup was made. */
+    if (id <= (int64_t)fsm->entry.fence_offset) id = (int64_t)fsm->entry.fence_offset + 1;
+    state_put(fsm->state, state_annex(fsm->state), state_key_integer(PART_LAST_ID), state_integer(id));
+    store(fsm, (uint64_t)id, due_ms > earliest_ms ? due_ms : earliest_ms, state_string(buffer_slice(timer)));
+    fsm_charge_written(L, before);
+    lua_pushinteger(L, id);
+    return 1;
+}
+
+static int context_at(lua_State *L)
+{
+    return set_timer(L, timers_check_ms(L, 1), 0);
+}
+
+static int context_after(lua_State *L)
+{
+    return set_timer(L, fsm_of(L)->entry.time_ms + timers_check_ms(L, 1), 0);
+}
+
+static int context_every(lua_State *L)
+{
+    uint64_t period_ms = timers_check_ms(L, 1);
+    luaL_argcheck(L, period_ms > 0, 1, "a period is at least 1 ms");
+    return set_timer(L, fsm_of(L)->entry.time_ms + period_ms, period_ms);
+}
+
+static int context_cancel(lua_State *L)
+{
+    struct fsm *fsm = check_changing(L);
+    const struct state_table *timers = timers_part(fsm, PART_TIMERS);
+    lua_Integer id = luaL_optinteger(L, 1, 0);
+    struct state_value time = timers && id > 0 ? state_get(timers, state_key_integer(-id)) : state_nil();
+    if (time.type != STATE_NIL) store(fsm, (uint64_t)id, (uint64_t)time.integer, state_nil());
+    lua_pushboolean(L, time.type != STATE_NIL);
+    return 1;
+}
+
+int timers_context_field(lua_State *L, const char *name)
+{
+    static const luaL_Reg functions[] = {
+        {"after", context_after}, {"cancel", context_cancel}, {"at", context_at}, {"every", context_every}};
+    const struct fsm *fsm = fsm_of(L);
+    for (size_t i = 0; i < sizeof functions / sizeof *functions; i++) {
+        if (strcmp(name, functions[i].name) != 0) continue;
+        lua_pushcfunction(L, functions[i].func);
+        return 1;
+    }
+    bool due = strcmp(name, "due") == 0;
+    if (fsm->timer == 0 || (!due && strcmp(name, "timer") != 0)) return 0;
+    lua_pushinteger(L, (lua_Integer)(due ? fsm->due_ms : fsm->timer));
+    return 1;
+}
+
+/* ---- for the host ---- */
+
+/* Moves a timer from the queue to fsm->fired. A periodic timer is set again for its first time after now_ms, unless
+ * that is MACHINE_NEVER. */
+static void spend(struct fsm *fsm, struct slice key, struct slice value, uint64_t now_ms, struct machine_timer *timer)
+{
+    uint64_t period_ms = get_sorted(value.data + 8);
+    uint32_t count;
+    buffer_clear(&fsm->fired);
+    buffer_append_slice(&fsm->fired, value);
+    *timer = (struct machine_timer){.id = get_sorted(key.data + 9), .due_ms = get_sorted(value.data),
+                                    .body = slice_of(fsm->fired.data + TIMER_HEAD, value.size - TIMER_HEAD)};
+    struct mp_reader reader = mp_reader_of(timer->body);
+    mp_read_array(&reader, &count);
+    mp_read_string(&reader, &timer->command);
+    store(fsm, timer->id, get_sorted(key.data), state_nil());
+    if (period_ms == 0 || now_ms == MACHINE_NEVER || !fsm_has_command(fsm, timer->command)) return;
+    uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
+    put_sorted(fsm->fired.data, next_ms);
+    store(fsm, timer->id, next_ms, state_string(buffer_slice(&fsm->fired)));
+}
+
+/* A full state is not the timer's fault, and no client would repeat its command. So the timer in fsm->fired is set
+ * again, unless it is periodic. It waits as long as it is late, which doubles the pauses. */
+static void await_room(struct fsm *fsm, const struct machine_timer *timer, uint64_t now_ms)
+{
+    if (get_sorted(fsm->fired.data + 8) != 0) return;
+    uint64_t pause_ms = now_ms - timer->due_ms;
+    if (pause_ms < PAUSE_MIN_MS) pause_ms = PAUSE_MIN_MS;
+    if (pause_ms > PAUSE_MAX_MS) pause_ms = PAUSE_MAX_MS;
+    state_begin(fsm->state);
+    store(fsm, timer->id, now_ms + pause_ms, state_string(buffer_slice(&fsm->fired)));
+    state_commit(fsm->state);
+}
+
+/* Two transactions: the timer is spent even if its command fails. */
+static enum error_code machine_fire(void *context, const struct machine_entry *entry, bool skip,
+                                    struct machine_timer *timer, struct buffer *reply)
+{
+    struct fsm *fsm = context;
+    struct state_key key;
+    struct state_value value;
+    uint64_t bytes = state_bytes(fsm->state);
+    *timer = (struct machine_timer){.due_ms = peek(fsm, &key, &value)};
+    if (timer->due_ms == MACHINE_NEVER) return ERROR_OK;
+    state_begin(fsm->state);
+    if (value.type == STATE_STRING)
+        spend(fsm, key.string, value.string, skip ? MACHINE_NEVER : entry->time_ms, timer);
+    else
+        expiry_happen(fsm, slice_of(key.string.data + 9, key.string.size - 9));
+    state_commit(fsm->state);
+    if (timer->id == 0) {
+        state_pack(fsm->state, RECORDS_SPARED);
+        return ERROR_OK;
+    }
+    if (skip) {
+        reply_write_error(reply, ERROR_COMMAND_FAILED, "an operator skipped the entry, which ends this timer");
+        return ERROR_COMMAND_FAILED;
+    }
+    const struct machine_entry last = fsm->entry; /* queries see the entry that snapshots keep */
+    const struct machine_entry own = {.index = entry->index, .term = entry->term, .time_ms = entry->time_ms,
+                                      .fence_offset = entry->fence_offset,
+                                      .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
+    fsm->timer = timer->id;
+    fsm->due_ms = timer->due_ms;
+    enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
+    fsm->timer = 0;
+    fsm->entry = last;
+    if (code == ERROR_STATE_FULL) await_room(fsm, timer, entry->time_ms);
+    return code;
+}
+
+static uint64_t machine_advance(void *context, uint64_t time_ms)
+{
+    struct fsm *fsm = context;
+    const struct state_table *queue = timers_part(fsm, PART_QUEUE);
+    fsm->entry.time_ms = time_ms;
+    return queue && state_count(queue) > 0 ? get_sorted(state_key_at(queue, 0).string.data) : MACHINE_NEVER;
+}
+
+static bool machine_saw_time(void *context)
+{
+    const struct fsm *fsm = context;
+    return fsm->saw_time;
+}
+
+static struct machine_pending machine_pending(void *context)
+{
+    const struct fsm *fsm = context;
+    if (!state_annex(fsm->state)) return (struct machine_pending){0};
+    return (struct machine_pending){state_count(timers_part(fsm, PART_TIMERS)),
+                                    state_count(timers_part(fsm, PART_EXPIRIES))};
+}
+
+void fsm_machine_timers(struct machine *machine)
+{
+    machine->advance = machine_advance;
+    machine->fire = machine_fire;
+    machine->saw_time = machine_saw_time;
+    machine->pending = machine_pending;
+}

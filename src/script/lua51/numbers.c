@@ -1,0 +1,275 @@
+/* The numbers of Lua 5.1, which are all doubles: conversions, arithmetic, and the libraries `math` and `bit`. */
+#include "script/lua51/lua51.h"
+
+#include "script/sandbox/math.h"
+#include "state/readers.h"
+
+#include <ctype.h>
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define RANDOM_MAX 0x7fffffff
+
+/* ---- conversions ---- */
+
+double lua51_one_nan(double number)
+{
+    return isnan(number) ? copysign(NAN, -1) : number;
+}
+
+bool lua51_to_number(lua_State *L, int at, double *number)
+{
+    int type = lua_type(L, at);
+    if (type == LUA_TNUMBER) *number = lua_tonumber(L, at);
+    if (type != LUA_TSTRING) return type == LUA_TNUMBER;
+    struct slice text = value_text(L, at);
+    int64_t integer;
+    char *end;
+    budget_charge(L, text.size);
+    if (text.size < 16 && slice_integer(text, &integer)) {
+        *number = (double)integer;
+        return true;
+    }
+    *number = lua51_one_nan(strtod((const char *)text.data, &end));
+    if (end == (const char *)text.data) return false;
+    while (isspace((uint8_t)*end)) end++;
+    return *end == 0;
+}
+
+double lua51_check_number(lua_State *L, int at)
+{
+    double number = 0;
+    if (!lua51_to_number(L, at, &number)) luaL_typeerror(L, at, "number");
+    return number;
+}
+
+int64_t lua51_whole(double number)
+{
+    return fabs(number) < 0x1p63 ? (int64_t)number : INT64_MIN;
+}
+
+int64_t lua51_check_whole(lua_State *L, int at)
+{
+    return lua51_whole(lua51_check_number(L, at));
+}
+
+int64_t lua51_optional_whole(lua_State *L, int at, int64_t otherwise)
+{
+    return lua_isnoneornil(L, at) ? otherwise : lua51_check_whole(L, at);
+}
+
+static int push(lua_State *L, double number)
+{
+    lua_pushnumber(L, number);
+    return 1;
+}
+
+/* ---- arithmetic on strings and tables, and every `%` ---- */
+
+static int operate(lua_State *L, int operation, const char *event)
+{
+    double x, y;
+    bool has_first = lua51_to_number(L, 1, &x);
+    if (has_first && lua51_to_number(L, 2, &y)) {
+        if (operation == LUA_OPMOD) return push(L, x - floor(x / y) * y);
+        push(L, x);
+        push(L, y);
+        lua_arith(L, operation);
+        return 1;
+    }
+    lua_settop(L, 2);
+    if (!lua51_push_handler(L, 1, event) && !lua51_push_handler(L, 2, event))
+        return luaL_error(L, "attempt to perform arithmetic on a %s value", luaL_typename(L, 1 + has_first));
+    lua_insert(L, 1);
+    lua_call(L, 2, 1);
+    return 1;
+}
+
+static int on_add(lua_State *L) { return operate(L, LUA_OPADD, "__add"); }
+static int on_subtract(lua_State *L) { return operate(L, LUA_OPSUB, "__sub"); }
+static int on_multiply(lua_State *L) { return operate(L, LUA_OPMUL, "__mul"); }
+static int on_divide(lua_State *L) { return operate(L, LUA_OPDIV, "__div"); }
+static int on_modulo(lua_State *L) { return operate(L, LUA_OPMOD, "__mod"); }
+static int on_power(lua_State *L) { return operate(L, LUA_OPPOW, "__pow"); }
+static int on_negate(lua_State *L) { return operate(L, LUA_OPUNM, "__unm"); }
+
+void lua51_arithmetic(lua_State *L)
+{
+    static const luaL_Reg events[] = {
+        {"__add", on_add},   {"__sub", on_subtract}, {"__mul", on_multiply}, {"__div", on_divide},
+        {"__pow", on_power}, {"__unm", on_negate},   {NULL, NULL},
+    };
+    lua_pushcfunction(L, on_modulo);
+    lua_setfield(L, -2, "__mod");
+    if (lua_type(L, -2) != LUA_TNUMBER) luaL_setfuncs(L, events, 0); /* else Lua's own error names the variable */
+}
+
+/* ---- math ---- */
+
+static int math_abs(lua_State *L) { return push(L, fabs(lua51_check_number(L, 1))); }
+static int math_ceil(lua_State *L) { return push(L, ceil(lua51_check_number(L, 1))); }
+static int math_floor(lua_State *L) { return push(L, floor(lua51_check_number(L, 1))); }
+static int math_sqrt(lua_State *L) { return push(L, sqrt(lua51_check_number(L, 1))); }
+static int math_deg(lua_State *L) { return push(L, lua51_check_number(L, 1) / (M_PI / 180)); }
+static int math_rad(lua_State *L) { return push(L, lua51_check_number(L, 1) * (M_PI / 180)); }
+
+static int math_fmod(lua_State *L)
+{
+    double y = lua51_check_number(L, 2), x = lua51_check_number(L, 1);
+    budget_charge(L, fabs(x / y) < 0x1p64 ? 8 : 512);
+    return push(L, fmod(x, y));
+}
+
+static int math_pow(lua_State *L)
+{
+    double y = lua51_check_number(L, 2), x = lua51_check_number(L, 1);
+    return push(L, numbers_power(budget_of(L), x, y));
+}
+
+static int math_ldexp(lua_State *L)
+{
+    int exponent = (int32_t)lua51_check_whole(L, 2);
+    return push(L, ldexp(lua51_check_number(L, 1), exponent));
+}
+
+static int math_frexp(lua_State *L)
+{
+    int exponent = 0;
+    double x = lua51_check_number(L, 1);
+    push(L, isfinite(x) ? frexp(x, &exponent) : x);
+    return 1 + push(L, exponent);
+}
+
+static int math_modf(lua_State *L)
+{
+    double whole, fraction = modf(lua51_check_number(L, 1), &whole);
+    push(L, whole);
+    return 1 + push(L, fraction);
+}
+
+static int extreme(lua_State *L, bool highest)
+{
+    double best = lua51_check_number(L, 1);
+    budget_charge(L, (uint64_t)lua_gettop(L));
+    for (int i = 2; i <= lua_gettop(L); i++) {
+        double x = lua51_check_number(L, i);
+        if (highest ? x > best : x < best) best = x;
+    }
+    return push(L, best);
+}
+
+static int math_max(lua_State *L) { return extreme(L, true); }
+static int math_min(lua_State *L) { return extreme(L, false); }
+
+/* After math.randomseed, the sequence of POSIX's lrand48, as in Redis. Before, the entry's random numbers. */
+static uint64_t draw(lua_State *L)
+{
+    if (state_reading) state_read_anything();
+    if (lua51_get(L, SLOT_SEED) != LUA_TNUMBER) return random_below(&fsm_of(L)->random, RANDOM_MAX);
+    uint64_t seed = ((uint64_t)lua_tointeger(L, -1) * 0x5deece66d + 11) & 0xffffffffffff;
+    lua_pushinteger(L, (lua_Integer)seed);
+    lua51_set(L, SLOT_SEED);
+    return (seed >> 17) % RANDOM_MAX;
+}
+
+static int math_random(lua_State *L)
+{
+    int count = lua_gettop(L);
+    double unit = (double)draw(L) / RANDOM_MAX;
+    if (count == 0) return push(L, unit);
+    if (count > 2) return luaL_error(L, "wrong number of arguments");
+    double low = count == 2 ? (int32_t)lua51_check_whole(L, 1) : 1, high = (int32_t)lua51_check_whole(L, count);
+    luaL_argcheck(L, low <= high, count, "interval is empty");
+    return push(L, floor(unit * (high - low + 1)) + low);
+}
+
+static int math_randomseed(lua_State *L)
+{
+    lua_pushinteger(L, (lua_Integer)(uint32_t)lua51_check_whole(L, 1) << 16 | 0x330e);
+    if (budget_of(L)->lua51) lua51_set(L, SLOT_SEED);
+    return 0;
+}
+
+void lua51_math(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"abs", math_abs},     {"ceil", math_ceil},   {"deg", math_deg},       {"floor", math_floor},
+        {"fmod", math_fmod},   {"frexp", math_frexp}, {"ldexp", math_ldexp},   {"max", math_max},
+        {"min", math_min},     {"mod", math_fmod},    {"modf", math_modf},     {"pow", math_pow},
+        {"rad", math_rad},     {"sqrt", math_sqrt},   {"random", math_random}, {"randomseed", math_randomseed},
+        {NULL, NULL},
+    };
+    numbers_functions_51(L);
+    luaL_setfuncs(L, functions, 0);
+    push(L, HUGE_VAL);
+    lua_setfield(L, -2, "huge");
+    push(L, M_PI);
+    lua_setfield(L, -2, "pi");
+}
+
+/* ---- bit ---- */
+
+/* The sum has the number's integer, rounded to even, in its lowest bits. */
+static uint32_t check_bits(lua_State *L, int at)
+{
+    uint64_t bits;
+    memcpy(&bits, &(double){lua51_one_nan(lua51_check_number(L, at) + 0x1.8p52)}, sizeof bits);
+    return (uint32_t)bits;
+}
+
+static int push_bits(lua_State *L, uint32_t bits)
+{
+    return push(L, (int32_t)bits);
+}
+
+static int combine(lua_State *L, int operation)
+{
+    uint32_t bits = check_bits(L, 1);
+    budget_charge(L, (uint64_t)lua_gettop(L));
+    for (int i = lua_gettop(L); i > 1; i--) {
+        uint32_t other = check_bits(L, i);
+        bits = operation == '&' ? bits & other : operation == '|' ? bits | other : bits ^ other;
+    }
+    return push_bits(L, bits);
+}
+
+/* Shifts the number to the right, with `above` before it. `turn`: by 32 minus the count. */
+static int shift(lua_State *L, uint32_t above, uint32_t below, bool turn)
+{
+    uint32_t count = check_bits(L, 2) & 31;
+    return push_bits(L, (uint32_t)(((uint64_t)above << 32 | below) >> (turn ? 32 - count : count)));
+}
+
+static int bit_tobit(lua_State *L) { return push_bits(L, check_bits(L, 1)); }
+static int bit_bnot(lua_State *L) { return push_bits(L, ~check_bits(L, 1)); }
+static int bit_bswap(lua_State *L) { return push_bits(L, __builtin_bswap32(check_bits(L, 1))); }
+static int bit_band(lua_State *L) { return combine(L, '&'); }
+static int bit_bor(lua_State *L) { return combine(L, '|'); }
+static int bit_bxor(lua_State *L) { return combine(L, '^'); }
+static int bit_lshift(lua_State *L) { return shift(L, check_bits(L, 1), 0, true); }
+static int bit_rshift(lua_State *L) { return shift(L, 0, check_bits(L, 1), false); }
+static int bit_arshift(lua_State *L) { return shift(L, -(check_bits(L, 1) >> 31), check_bits(L, 1), false); }
+static int bit_rol(lua_State *L) { return shift(L, check_bits(L, 1), check_bits(L, 1), true); }
+static int bit_ror(lua_State *L) { return shift(L, check_bits(L, 1), check_bits(L, 1), false); }
+
+static int bit_tohex(lua_State *L)
+{
+    char text[9];
+    uint32_t bits = check_bits(L, 1);
+    int64_t digits = lua_isnone(L, 2) ? 8 : (int32_t)check_bits(L, 2);
+    snprintf(text, sizeof text, digits < 0 ? "%08X" : "%08x", bits);
+    lua_pushstring(L, llabs(digits) < 8 ? text + 8 - llabs(digits) : text);
+    return 1;
+}
+
+void lua51_bit(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"arshift", bit_arshift}, {"band", bit_band},   {"bnot", bit_bnot},     {"bor", bit_bor},
+        {"bswap", bit_bswap},     {"bxor", bit_bxor},   {"lshift", bit_lshift}, {"rol", bit_rol},
+        {"rshift", bit_rshift},   {"ror", bit_ror},     {"tobit", bit_tobit},   {"tohex", bit_tohex},
+        {NULL, NULL},
+    };
+    luaL_setfuncs(L, functions, 0);
+}

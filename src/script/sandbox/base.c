@@ -1,0 +1,531 @@
+/*
+ * The base functions of a state machine that differ from Lua's own, which would reveal differences between nodes
+ * (order, addresses, when memory is collected) or catch a spent budget. See sandbox.c.
+ */
+#include "script/fsm/internal.h"
+
+#include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/census.h"
+#include "script/library.h"
+#include "script/lua51/lua51.h"
+#include "script/sandbox/metatables.h"
+#include "script/values.h"
+#include "state/readers.h"
+
+#include <lauxlib.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* ---- order: pairs and next ---- */
+
+/* A key of a Lua table, for sorting. The table owns the string. `at` is the key's place in the list of keys. */
+struct sort_key {
+    enum { SORT_NUMBER, SORT_STRING, SORT_BOOLEAN } kind;
+    uint32_t at;
+    union {
+        struct {
+            lua_Number number;
+            lua_Integer integer;
+            bool is_integer;
+        };
+        struct slice string;
+        bool boolean;
+    };
+};
+
+/* The walk of the table at `table` has stopped at a place that differs between nodes, so all keys are charged. */
+static void refuse_key(lua_State *L, int table)
+{
+    uint64_t count = 0;
+    for (lua_pushnil(L); lua_next(L, table); lua_pop(L, 1)) count++;
+    budget_charge(L, 4 * count);
+    luaL_error(L, "the keys of this table have no order that is the same on every node: "
+                  "only numbers, strings and booleans have one");
+}
+
+/* false: the value has no order. */
+static bool to_sort_key(lua_State *L, int at, struct sort_key *key)
+{
+    switch (lua_type(L, at)) {
+    case LUA_TNUMBER:
+        key->kind = SORT_NUMBER;
+        key->is_integer = lua_isinteger(L, at);
+        key->number = lua_tonumber(L, at);
+        key->integer = key->is_integer ? lua_tointeger(L, at) : 0;
+        break;
+    case LUA_TSTRING:
+        key->kind = SORT_STRING;
+        key->string = value_text(L, at);
+        break;
+    case LUA_TBOOLEAN:
+        key->kind = SORT_BOOLEAN;
+        key->boolean = lua_toboolean(L, at);
+        break;
+    default:
+        return false;
+    }
+    return true;
+}
+
+/* Compares numbers as floats first: a float key is never equal to an integer key, but an integer may round to it. */
+static int compare_numbers(const struct sort_key *a, const struct sort_key *b)
+{
+    if (a->is_integer && b->is_integer) return (a->integer > b->integer) - (a->integer < b->integer);
+    if (a->number != b->number) return a->number < b->number ? -1 : 1;
+    return a->is_integer ? -1 : 1;
+}
+
+static int compare_keys(const void *left, const void *right)
+{
+    const struct sort_key *a = left, *b = right;
+    if (a->kind != b->kind) return a->kind < b->kind ? -1 : 1;
+    if (a->kind == SORT_NUMBER) return compare_numbers(a, b);
+    if (a->kind == SORT_STRING) return slice_compare(a->string, b->string);
+    return a->boolean - b->boolean;
+}
+
+/* Pushes a list of the keys of the table at `at`. true: it is already in order. That differs between processes, so
+ * every table whose keys are not 1..n pays for sorting. */
+static bool list_keys(lua_State *L, int at, lua_Integer *count)
+{
+    struct sort_key last = {.kind = SORT_NUMBER}, key = last;
+    bool sorted = true;
+    uint64_t highest = 0;
+    lua_newtable(L);
+    int list = lua_gettop(L);
+    *count = 0;
+    lua_pushnil(L);
+    while (lua_next(L, at)) {
+        lua_pop(L, 1);
+        if (!to_sort_key(L, -1, &key)) refuse_key(L, at);
+        if (*count > 0 && compare_keys(&last, &key) > 0) sorted = false;
+        last = key;
+        uint64_t place = key.kind == SORT_NUMBER && key.integer > 0 ? (uint64_t)key.integer : UINT64_MAX;
+        if (place > highest) highest = place;
+        lua_pushvalue(L, -1);
+        lua_rawseti(L, list, ++*count);
+    }
+    budget_charge(L, (uint64_t)*count * (highest > (uint64_t)*count ? 12 : 4));
+    return sorted;
+}
+
+/* Sorts the list on top. */
+static void sort_list(lua_State *L, lua_Integer count)
+{
+    int list = lua_gettop(L);
+    struct sort_key *keys = lua_newuserdatauv(L, (size_t)count * sizeof *keys, 0);
+    for (lua_Integer i = 0; i < count; i++) {
+        lua_rawgeti(L, list, i + 1);
+        to_sort_key(L, -1, &keys[i]);
+        keys[i].at = (uint32_t)i + 1;
+        lua_pop(L, 1);
+    }
+    qsort(keys, (size_t)count, sizeof *keys, compare_keys);
+    lua_createtable(L, count < INT32_MAX ? (int)count : 0, 0);
+    for (lua_Integer i = 0; i < count; i++) {
+        lua_rawgeti(L, list, keys[i].at);
+        lua_rawseti(L, -2, i + 1);
+    }
+    lua_replace(L, list);
+    lua_settop(L, list);
+}
+
+lua_Integer sandbox_push_keys(lua_State *L, int at)
+{
+    lua_Integer count;
+    if (!list_keys(L, at, &count)) sort_list(L, count);
+    return count;
+}
+
+/* Upvalues: the table, its keys, the place of the last one. Skips keys that have been deleted since.
+ * Lua's own iterator is `next`. So a call with another table or key than the last is passed on to next. */
+static int pairs_step(lua_State *L)
+{
+    lua_settop(L, 2);
+    bool has_table = !lua_isnil(L, 1);
+    if (has_table && !lua_rawequal(L, 1, lua_upvalueindex(1))) return sandbox_next(L);
+    lua_Integer at = frozen_position(L);
+    lua_rawgeti(L, lua_upvalueindex(2), at);
+    if (has_table && !lua_rawequal(L, 2, 3)) return sandbox_next(L);
+    for (;;) {
+        if (lua_rawgeti(L, lua_upvalueindex(2), ++at) == LUA_TNIL) return 1;
+        lua_pushvalue(L, -1);
+        if (lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL) break;
+        lua_copy(L, -2, -1); /* The loop may have stored the table in the state. */
+        if (fsm_is_handle(L, lua_upvalueindex(1)) && lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) break;
+        lua_pop(L, 2);
+        budget_charge(L, 1);
+    }
+    lua_pushinteger(L, at);
+    lua_replace(L, lua_upvalueindex(3));
+    return 2;
+}
+
+static int base_pairs(lua_State *L)
+{
+    if (fsm_is_handle(L, 1)) return fsm_state_pairs(L);
+    if (luaL_getmetafield(L, 1, "__pairs") != LUA_TNIL) {
+        lua_pushvalue(L, 1);
+        lua_call(L, 1, 3);
+        return 3;
+    }
+    luaL_checktype(L, 1, LUA_TTABLE);
+    lua_settop(L, 1);
+    sandbox_push_keys(L, 1);
+    lua_pushinteger(L, 0);
+    lua_pushvalue(L, 1);
+    lua_insert(L, 1);
+    lua_pushcclosure(L, pairs_step, 3);
+    lua_insert(L, 1);
+    return 2;
+}
+
+/* Returns the first pair in order, or the pair after a key. Each call looks at every key of a Lua table; pairs sorts
+ * them once. */
+int sandbox_next(lua_State *L)
+{
+    lua_settop(L, 2);
+    if (fsm_is_handle(L, 1)) return fsm_state_next(L);
+    luaL_checktype(L, 1, LUA_TTABLE);
+    struct sort_key least = {.kind = SORT_NUMBER}, key = least, last = least;
+    bool has_last = !lua_isnil(L, 2), found = false;
+    uint64_t count = 0;
+    if (has_last && !to_sort_key(L, 2, &last)) refuse_key(L, 1);
+    lua_pushnil(L); /* at 3: the least key so far */
+    lua_pushnil(L);
+    for (; lua_next(L, 1); count++) {
+        lua_pop(L, 1);
+        if (!to_sort_key(L, -1, &key)) refuse_key(L, 1);
+        if (has_last && compare_keys(&key, &last) <= 0) continue;
+        if (found && compare_keys(&key, &least) > 0) continue;
+        found = true;
+        least = key;
+        lua_pushvalue(L, -1);
+        lua_replace(L, 3);
+    }
+    budget_charge(L, count);
+    if (!found) return 1;
+    lua_pushvalue(L, 3);
+    lua_rawget(L, 1);
+    return 2;
+}
+
+/* ---- kinds and texts ---- */
+
+static const char *type_name(lua_State *L, int at)
+{
+    int type = lua_type(L, at);
+    if (type == LUA_TNONE) luaL_checkany(L, at);
+    if (type == LUA_TLIGHTUSERDATA && value_is_null(L, at)) return "null";
+    return type == LUA_TUSERDATA ? "table" : lua_typename(L, type);
+}
+
+static int base_type(lua_State *L)
+{
+    lua_pushstring(L, type_name(L, 1));
+    return 1;
+}
+
+/* tostring without addresses, and with one NaN. */
+int sandbox_tostring(lua_State *L)
+{
+    luaL_checkany(L, 1);
+    int type = lua_type(L, 1);
+    if (type == LUA_TTABLE && luaL_callmeta(L, 1, "__tostring")) {
+        if (!lua_isstring(L, -1)) return luaL_error(L, "'__tostring' must return a string");
+        return 1;
+    }
+    if (type == LUA_TNUMBER && lua_tonumber(L, 1) != lua_tonumber(L, 1)) {
+        lua_pushliteral(L, "nan");
+    } else if (type == LUA_TNIL || type == LUA_TBOOLEAN || type == LUA_TNUMBER || type == LUA_TSTRING) {
+        luaL_tolstring(L, 1, NULL);
+    } else {
+        lua_pushstring(L, type_name(L, 1));
+    }
+    return 1;
+}
+
+int sandbox_log_text(lua_State *L)
+{
+    sandbox_tostring(L);
+    budget_charge_bytes(L, lua_rawlen(L, -1));
+    return 1;
+}
+
+static int base_log(lua_State *L)
+{
+    const struct fsm *fsm = fsm_of(L);
+    const char *text = value_join(L, sandbox_log_text);
+    if (fsm->log) fsm->log(fsm->log_context, text);
+    return 0;
+}
+
+/* ---- without metamethods ---- */
+
+/* The environment, the libraries and ctx are empty tables that show another table, so raw access to them goes through.
+ * What a library lacks is nil to rawget: so modules can test for it. */
+static int base_rawget(lua_State *L)
+{
+    if (fsm_is_handle(L, 1)) return fsm_handle_index(L);
+    luaL_checktype(L, 1, LUA_TTABLE);
+    luaL_checkany(L, 2);
+    lua_settop(L, 2);
+    if (sandbox_sealed(L, 1)) {
+        luaL_getmetafield(L, 1, "__index");
+        if (!lua_istable(L, -1)) {
+            lua_settop(L, 2);
+            lua_gettable(L, 1);
+            return 1;
+        }
+        lua_replace(L, 1);
+    }
+    lua_rawget(L, 1);
+    return 1;
+}
+
+static int base_rawset(lua_State *L)
+{
+    bool is_handle = fsm_is_handle(L, 1);
+    if (!is_handle) luaL_checktype(L, 1, LUA_TTABLE);
+    luaL_checkany(L, 2);
+    luaL_checkany(L, 3);
+    lua_settop(L, 3);
+    if (is_handle) {
+        fsm_handle_newindex(L);
+    } else if (sandbox_sealed(L, 1)) {
+        lua_settable(L, 1);
+    } else {
+        frozen_check_raw(L, 1);
+        metatables_rawset(L, 1);
+    }
+    lua_settop(L, 1);
+    return 1;
+}
+
+static int base_rawlen(lua_State *L)
+{
+    if (fsm_is_handle(L, 1)) return fsm_handle_length(L);
+    luaL_argexpected(L, lua_istable(L, 1) || lua_type(L, 1) == LUA_TSTRING, 1, "table or string");
+    lua_pushinteger(L, lua_istable(L, 1) ? sandbox_border(L, 1) : (lua_Integer)lua_rawlen(L, 1));
+    return 1;
+}
+
+/* Gives nil for tables of the state and for marked tables: `setmetatable(copy, getmetatable(t))` must work, and all
+ * commands share the metatables of marks. */
+static int base_getmetatable(lua_State *L)
+{
+    luaL_checkany(L, 1);
+    bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* frozen.c gives numbers a metatable */
+    if (hidden || fsm_is_handle(L, 1) || value_has_own_mark(L, 1) || !lua_getmetatable(L, 1))
+        lua_pushnil(L);
+    else
+        luaL_getmetafield(L, 1, "__metatable");
+    return 1;
+}
+
+/* ---- protected calls ---- */
+
+static int base_pcall(lua_State *L)
+{
+    luaL_checkany(L, 1);
+    lua_pushboolean(L, true);
+    lua_insert(L, 1);
+    int status = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 0);
+    budget_rethrow(L, status);
+    if (status == LUA_OK) return lua_gettop(L);
+    lua_pushboolean(L, false);
+    lua_insert(L, -2);
+    return 2;
+}
+
+/* Calls the script's handler (the upvalue), but not after the budget is spent: errors of the count hook are handled
+ * while hooks are off, and nothing could end an endless handler. */
+static int handle(lua_State *L)
+{
+    if (budget_of(L)->stop != BUDGET_RUNS) return 1;
+    lua_pushvalue(L, lua_upvalueindex(1));
+    lua_insert(L, 1);
+    lua_call(L, lua_gettop(L) - 1, 1);
+    return 1;
+}
+
+static int base_xpcall(lua_State *L)
+{
+    luaL_checktype(L, 2, LUA_TFUNCTION);
+    lua_pushvalue(L, 2);
+    lua_pushcclosure(L, handle, 1);
+    lua_replace(L, 2);
+    lua_pushboolean(L, true);
+    lua_pushvalue(L, 1);
+    lua_rotate(L, 3, 2);
+    /* 1 function, 2 handler, 3 true, 4 function, arguments */
+    int status = lua_pcall(L, lua_gettop(L) - 4, LUA_MULTRET, 2);
+    budget_rethrow(L, status);
+    if (status == LUA_OK) return lua_gettop(L) - 2;
+    lua_pushboolean(L, false);
+    lua_insert(L, -2);
+    return 2;
+}
+
+/* ---- code ---- */
+
+/* Replaces the function at 1 by one string, made of all pieces that it returns. */
+static void gather_pieces(lua_State *L)
+{
+    luaL_Buffer text;
+    luaL_buffinit(L, &text);
+    for (;;) {
+        lua_pushvalue(L, 1);
+        lua_call(L, 0, 1);
+        if (lua_isnil(L, -1)) break;
+        if (!lua_isstring(L, -1)) luaL_error(L, "reader function must return a string");
+        if (lua_rawlen(L, -1) == 0) break;
+        budget_charge_text(L, &text, lua_rawlen(L, -1));
+        luaL_addvalue(&text);
+    }
+    lua_pop(L, 1);
+    luaL_pushresult(&text);
+    lua_replace(L, 1);
+}
+
+static int base_load(lua_State *L)
+{
+    bool has_environment = !lua_isnone(L, 4);
+    bool is_string = lua_type(L, 1) == LUA_TSTRING;
+    if (!is_string) luaL_checktype(L, 1, LUA_TFUNCTION);
+    lua_settop(L, 4);
+    if (!is_string) gather_pieces(L);
+    size_t size;
+    const char *text = lua_tolstring(L, 1, &size);
+    const char *name = luaL_optstring(L, 2, is_string ? text : "=(load)");
+    budget_charge(L, size + strlen(name) / BYTES_PER_STEP);
+    if (CENSUS_STRING + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK); /* even if Lua has it */
+    int status = bytecode_load(L, slice_of(text, size), name);
+    budget_rethrow(L, status);
+    if (status != LUA_OK) {
+        lua_pushnil(L);
+        lua_insert(L, -2);
+        return 2;
+    }
+    if (has_environment) {
+        lua_pushvalue(L, 4);
+        if (!lua_setupvalue(L, -2, 1)) lua_pop(L, 1);
+    }
+    return 1;
+}
+
+int sandbox_run_file(lua_State *L, const char *path, struct slice source)
+{
+    budget_charge(L, source.size);
+    if (source.size > 0 && source.data[0] == LUA_SIGNATURE[0])
+        return luaL_error(L, "%s is compiled code: an app's files are text", path);
+    if (bytecode_load(L, source, lua_pushfstring(L, "@%s", path)) != LUA_OK) return lua_error(L);
+    lua_remove(L, -2);
+    lua_call(L, 0, 1);
+    return 1;
+}
+
+int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *why_not)
+{
+    const char *name = luaL_checkstring(L, 1);
+    struct slice source;
+    lua_settop(L, 1);
+    lua_rawgeti(L, LUA_REGISTRYINDEX, modules);
+    lua_pushvalue(L, 1);
+    int known = lua_rawget(L, 2);
+    if (known == LUA_TLIGHTUSERDATA && lua_touserdata(L, -1) == L)
+        return luaL_error(L, "module '%s' requires itself", name);
+    if (known != LUA_TNIL) return 1;
+    if (why_not) return luaL_error(L, "require '%s' %s", name, why_not);
+    if (!library_find(L, bundle, name, &source)) return luaL_error(L, "the app has no module '%s'", name);
+    lua_pushvalue(L, 1);
+    lua_pushlightuserdata(L, L);
+    lua_rawset(L, 2);
+    sandbox_run_file(L, lua_tostring(L, -1), source);
+    if (lua_isnil(L, -1)) {
+        lua_pushboolean(L, true);
+        lua_replace(L, -2);
+    }
+    lua_pushvalue(L, 1);
+    lua_pushvalue(L, -2);
+    lua_rawset(L, 2);
+    return 1;
+}
+
+/* Modules run once, while the app loads: later they would run at different times on different nodes. */
+static int base_require(lua_State *L)
+{
+    static const char libraries[] = "moonclave, string, table, math, utf8, os, io, package, debug, coroutine";
+    const struct fsm *fsm = fsm_of(L);
+    bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
+    struct slice source;
+    const char *name = luaL_checkstring(L, 1);
+    bool named = slice_is_listed(slice_text(name), libraries); /* as in `local string = require "string"` */
+    bool library = named && !library_find(L, fsm->bundle, name, &source);
+    if (library || strcmp(name, "moonclave") == 0) {
+        lua_getglobal(L, name);
+        return 1;
+    }
+    if (loads && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
+    lua_settop(L, 1);
+    return sandbox_require(L, fsm->bundle, fsm->modules,
+                           loads ? NULL : "while a command runs: require modules at the top of the file");
+}
+
+/* Searches the stack: a counter would be wrong after an error in pcall(require, ...). */
+bool sandbox_in_module(lua_State *L)
+{
+    lua_Debug frame;
+    bool found = false;
+    int level = 0;
+    if (fsm_of(L)->mode != FSM_LOADING) return false;
+    for (; !found && lua_getstack(L, level, &frame); level++) {
+        lua_getinfo(L, "f", &frame);
+        found = lua_tocfunction(L, -1) == base_require;
+        lua_pop(L, 1);
+    }
+    budget_charge(L, (uint64_t)level);
+    return found;
+}
+
+/* ---- by their names ---- */
+
+void sandbox_base_functions(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"pairs", base_pairs}, {"next", sandbox_next}, {"type", base_type}, {"pcall", base_pcall},
+        {"xpcall", base_xpcall}, {"tostring", sandbox_tostring}, {"load", base_load}, {"log", base_log},
+        {"getmetatable", base_getmetatable}, {"setmetatable", metatables_set}, {"require", base_require},
+        {NULL, NULL},
+    };
+    luaL_setfuncs(L, functions, 0);
+}
+
+void sandbox_raw_functions(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"rawget", base_rawget}, {"rawset", base_rawset}, {"rawlen", base_rawlen}, {NULL, NULL}};
+    luaL_setfuncs(L, functions, 0);
+}
+
+/* ---- chance ---- */
+
+/* math.random and ctx.random: (), (n), (m, n), (0), as in Lua. */
+int sandbox_random(lua_State *L)
+{
+    struct random *random = &fsm_of(L)->random;
+    if (state_reading) state_read_anything(); /* each entry has another seed */
+    int count = lua_gettop(L);
+    if (count == 0) {
+        lua_pushnumber(L, random_unit(random));
+        return 1;
+    }
+    if (count > 2) return luaL_error(L, "wrong number of arguments");
+    lua_Integer low = count == 2 ? luaL_checkinteger(L, 1) : 1, high = luaL_checkinteger(L, count);
+    bool any = count == 1 && high == 0;
+    luaL_argcheck(L, any || low <= high, count, "interval is empty");
+    uint64_t span = (uint64_t)high - (uint64_t)low + 1; /* 0: all integers */
+    uint64_t drawn = span ? random_below(random, span) : random_next(random);
+    lua_pushinteger(L, (lua_Integer)(any ? drawn : (uint64_t)low + drawn));
+    return 1;
+}

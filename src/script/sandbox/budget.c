@@ -1,0 +1,397 @@
+/* Steps and memory of one command. See budget.h. */
+#include "script/sandbox/budget.h"
+
+#include "base/memory.h"
+#include "script/sandbox/census.h"
+
+#include <lauxlib.h>
+#include <math.h>
+#include <time.h>
+
+#define SCRIPT_PARTS  5
+#define YOUNG_PERCENT 10     /* of growth between two collections */
+#define TIDY_BYTES    262144 /* less is not worth a full collection */
+#define CHARGED_MAX   16384  /* so many charged steps bring the next tick forward */
+#define CENSUS_BYTES  64     /* memory is judged every memory_max / CENSUS_BYTES steps ... */
+#define CENSUS_CALLS  64     /* ... but not before depth * depth / CENSUS_CALLS steps */
+#define CALLS_MAX     10000  /* nested; a walk over all of them takes a fraction of a second */
+#define SLOTS_MAX     200000 /* on the stack at a tick; before the next tick it cannot grow to Lua's own limit */
+#define SHALLOW_CALLS 64
+#define SLOTS_SLACK   256    /* more than the slots that Lua keeps for itself, also after an overflow */
+#define LARGE_BYTES   (SLOTS_MAX * sizeof(lua_Number)) /* a stack in a smaller block has fewer than SLOTS_MAX slots */
+#define SHORT_STRING_BYTES \
+    96 /* the block of a string that Lua may share: whether it is allocated depends on the past */
+
+/* AddressSanitizer must see every block with its own size, and every free. */
+#if defined(__has_feature)
+#define SANITIZED __has_feature(address_sanitizer)
+#elif defined(__SANITIZE_ADDRESS__)
+#define SANITIZED 1
+#else
+#define SANITIZED 0
+#endif
+#define SPARE_BYTES_MAX 4194304 /* a collection frees about as much as the loaded app takes */
+
+_Static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
+
+void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
+{
+    struct heap *heap = context;
+    size_t before = block ? old_size : 0; /* without a block, old_size is a type */
+    if (size == 0) {
+        memory_free(block);
+        heap->used -= before;
+        return NULL;
+    }
+    if (heap->limited && size > before && heap->used + (size - before) > heap->max) return NULL;
+    heap->used += size - before;
+    return memory_resize(block, 1, size);
+}
+
+uint64_t budget_cpu_ns(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    return (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
+}
+
+/* false: the system has no memory, or a test says so. */
+static bool has_memory(struct budget *budget, size_t before, size_t size)
+{
+    if (size <= before) return true;
+    if (budget->fail_in > 0 && --budget->fail_in == 0) budget->exhausted = true;
+    return !budget->exhausted;
+}
+
+/* Returns the bytes that it has freed. Leaves the generational mode until the next command. */
+static uint64_t collect(struct budget *budget)
+{
+    uint64_t before = budget->memory_used;
+    budget->tidy_from = 0;
+    lua_gc(budget->L, LUA_GCINC, 0, 0, 0);
+    lua_gc(budget->L, LUA_GCCOLLECT);
+    return budget->memory_used < before ? before - budget->memory_used : 0;
+}
+
+/* Frees what a large command has left. */
+static void tidy(struct budget *budget)
+{
+    while (budget->memory_used > TIDY_BYTES && collect(budget) > TIDY_BYTES) continue;
+    lua_gc(budget->L, LUA_GCGEN, YOUNG_PERCENT, 0);
+    budget->had_large_block = false;
+    budget->tidy_from = 2 * budget->memory_used + TIDY_BYTES;
+}
+
+/* ---- ticks ---- */
+
+/* Only the census decides. A small memory_used proves that the census would find too little, and so saves its time. A
+ * node whose past makes memory_used large takes longer, and gives the same answer. */
+static bool holds_too_much(lua_State *L, struct budget *budget)
+{
+    uint64_t kept = budget->kept_bytes ? budget->kept_bytes(L) : 0;
+    if (kept > budget->memory_max) return true;
+    uint64_t room = budget->memory_max - kept;
+    if (census_bytes_bound(budget->memory_used) > room) collect(budget);
+    return census_bytes_bound(budget->memory_used) > room && census_exceeds(L, room);
+}
+
+/* The census takes a time that grows with the square of the depth, so in a deep recursion it is made less often. */
+static bool is_census_due(lua_State *L, const struct budget *budget)
+{
+    lua_Debug frame;
+    if (budget->unjudged < budget->memory_max / CENSUS_BYTES) return false;
+    return !lua_getstack(L, (int)fmin(sqrt((double)budget->unjudged * CENSUS_CALLS), CALLS_MAX), &frame);
+}
+
+/* true proves that the stack has fewer than SLOTS_MAX slots. */
+static bool is_shallow(lua_State *L)
+{
+    lua_Debug frame;
+    for (int level = 0; lua_getstack(L, level, &frame); level++) {
+        if (level == SHALLOW_CALLS) return false;
+        if (!lua_getlocal(L, &frame, SLOTS_MAX / SHALLOW_CALLS)) continue;
+        lua_pop(L, 1);
+        return false;
+    }
+    return true;
+}
+
+/* Only the count of slots decides. The room on Lua's stack depends on the past, but by less than SLOTS_SLACK. So it
+ * saves the count wherever the answer is clear. */
+static bool is_too_deep(lua_State *L, const struct budget *budget)
+{
+    lua_Debug frame;
+    if (lua_getstack(L, CALLS_MAX, &frame)) return true;
+    if (!budget->had_large_block || is_shallow(L)) return false;
+    if (lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX + SLOTS_SLACK)) return false;
+    return !lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX - SLOTS_SLACK) || census_slots(L) > SLOTS_MAX;
+}
+
+/* Takes the steps of one tick, and returns why the command must end. */
+static enum budget_stop judge(lua_State *L, struct budget *budget)
+{
+    budget->steps_left -= STEPS_PER_TICK;
+    budget->slice_left -= STEPS_PER_TICK;
+    budget->unjudged += STEPS_PER_TICK + budget->charged;
+    budget->charged = 0;
+    if (budget->steps_left < 0) return BUDGET_STEPS;
+    budget->ticked_in_script = budget->lua51;
+    if (is_too_deep(L, budget)) return BUDGET_STACK;
+    if (!is_census_due(L, budget)) return BUDGET_RUNS;
+    budget->unjudged = 0;
+    return holds_too_much(L, budget) ? BUDGET_MEMORY : BUDGET_RUNS;
+}
+
+/* The error's position is on top. Other reasons than these two get their text from fsm_failure_text. */
+static int raise_spent(lua_State *L, const struct budget *budget)
+{
+    if (budget->stop == BUDGET_STACK && budget->ticked_in_script)
+        lua_pushliteral(L, "stack overflow"); /* as in Redis */
+    else if (budget->stop == BUDGET_STACK)
+        lua_pushfstring(L, "stack overflow: more than %d nested calls, or %d values in their variables: is there an "
+                           "endless recursion?", CALLS_MAX, SLOTS_MAX);
+    else
+        lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
+                        (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),
+                        budget->in_script ? "a fifth of " : "", budget->whose);
+    lua_concat(L, 2);
+    return lua_error(L);
+}
+
+static void tick(lua_State *L, lua_Debug *where)
+{
+    struct budget *budget = budget_of(L);
+    if (budget->stop == BUDGET_RUNS) budget->stop = judge(L, budget);
+    if (budget->stop == BUDGET_RUNS) {
+        if (lua_gethookcount(L) != STEPS_PER_TICK) lua_sethook(L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
+        if (budget->sliced && budget->slice_left <= 0 && lua_isyieldable(L)) lua_yield(L, 0);
+        return;
+    }
+    lua_sethook(L, tick, LUA_MASKCOUNT, 1);
+    lua_getinfo(L, "Sl", where);
+    lua_pushfstring(L, "%s:%d: ", where->short_src, where->currentline);
+    raise_spent(L, budget);
+}
+
+void budget_interrupt(struct budget *budget)
+{
+    lua_sethook(budget->L, tick, LUA_MASKCOUNT, 1);
+}
+
+/* Much charged work may have taken much memory or stack, so the next instruction ticks. */
+static void spend(struct budget *budget, uint64_t steps)
+{
+    bool was_little = budget->charged < CHARGED_MAX;
+    budget->steps_left -= (int64_t)steps;
+    budget->charged += steps;
+    if ((was_little && budget->charged >= CHARGED_MAX) || budget->steps_left < 0) budget_interrupt(budget);
+}
+
+/* ---- blocks: a command needs about the same ones as the command before it ---- */
+
+static size_t list_of(size_t size)
+{
+    return SANITIZED ? SPARE_LISTS : (size + 7) / 16;
+}
+
+/* These are the sizes that glibc's malloc rounds up to. */
+static size_t room_of(size_t list)
+{
+    return list * 16 + 8;
+}
+
+static void *take_spare(struct budget *budget, size_t list)
+{
+    void **block = budget->spare[list];
+    budget->spare[list] = *block;
+    budget->spare_bytes -= room_of(list);
+    return block;
+}
+
+/* Frees all spare blocks, too, when they reach their limit (they may have sizes that no command needs any more), and
+ * with the last block of the VM. */
+__attribute__((noinline)) static void *free_block(struct budget *budget, void *block)
+{
+    memory_free(block);
+    if (budget->memory_used > 0 && budget->spare_bytes < SPARE_BYTES_MAX) return NULL;
+    for (size_t list = 0; list < SPARE_LISTS; list++) {
+        while (budget->spare[list]) memory_free(take_spare(budget, list));
+    }
+    return NULL;
+}
+
+static void *release(struct budget *budget, void **block, size_t size)
+{
+    size_t list = list_of(size);
+    budget->memory_used -= size;
+    if (list >= SPARE_LISTS || budget->spare_bytes >= SPARE_BYTES_MAX || budget->memory_used == 0)
+        return free_block(budget, block);
+    *block = budget->spare[list];
+    budget->spare[list] = block;
+    budget->spare_bytes += room_of(list);
+    return NULL;
+}
+
+static void *resize(struct budget *budget, void *block, size_t size)
+{
+    size_t list = list_of(size);
+    if (list >= SPARE_LISTS) return memory_try_resize(block, size);
+    return !block && budget->spare[list] ? take_spare(budget, list) : memory_try_resize(block, room_of(list));
+}
+
+__attribute__((noinline)) static void *allocate(struct budget *budget, void *block, size_t old_size, size_t size)
+{
+    size_t before = block ? old_size : 0;
+    bool is_string = !block && old_size == LUA_TSTRING;
+    if (is_string && size > budget->block_max) {
+        budget->block_refused = true;
+        return NULL;
+    }
+    void *grown = has_memory(budget, before, size) ? resize(budget, block, size) : NULL;
+    if (!grown) {
+        budget->exhausted = true;
+        if (size > before) return NULL;
+        grown = block; /* Lua relies on shrinking to succeed */
+    }
+    budget->memory_used = budget->memory_used - before + size;
+    if (!is_string && size >= LARGE_BYTES) budget->had_large_block = true;
+    if (is_string && size > SHORT_STRING_BYTES && budget->L && !budget->compiling) spend(budget, size / BYTES_PER_STEP);
+    return grown;
+}
+
+/* Most blocks are new, and too small to be charged. They need no further call. */
+void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
+{
+    struct budget *budget = context;
+    if (size == 0) return block ? release(budget, block, old_size) : NULL;
+    size_t list = list_of(size);
+    bool spare = !block && size <= SHORT_STRING_BYTES && list < SPARE_LISTS && budget->spare[list];
+    if (!spare || budget->fail_in > 0 || budget->exhausted) return allocate(budget, block, old_size, size);
+    budget->memory_used += size;
+    return take_spare(budget, list);
+}
+
+/* ---- a command ---- */
+
+enum budget_stop budget_memory_stop(const struct budget *budget)
+{
+    if (budget->exhausted) return BUDGET_EXHAUSTED;
+    return budget->block_refused ? BUDGET_BLOCK : BUDGET_MEMORY;
+}
+
+/* Returns between a half and all of the number of the caller's varargs; 0 for fewer than 16. */
+static uint64_t weigh_varargs(lua_State *L)
+{
+    lua_Debug caller;
+    int count = 16;
+    lua_getstack(L, 1, &caller);
+    for (; lua_getlocal(L, &caller, -count); count *= 2) lua_pop(L, 1);
+    return count > 16 ? (uint64_t)count / 2 : 0;
+}
+
+int budget_event(lua_State *L)
+{
+    lua_Integer steps = lua_tointeger(L, 2);
+    budget_charge(L, steps == CHARGE_VARARGS ? weigh_varargs(L) : (uint64_t)steps);
+    return 0;
+}
+
+void budget_set_event(lua_State *L)
+{
+    lua_pushcfunction(L, budget_event);
+    lua_setfield(L, -2, "__eq");
+}
+
+void budget_open(lua_State *L)
+{
+    lua_pushinteger(L, 0);
+    lua_createtable(L, 0, 2);
+    budget_set_event(L);
+    lua_setmetatable(L, -2);
+    lua_pop(L, 1);
+}
+
+/* Setting the hook also restarts Lua's count, so the ticks do not depend on the command before. */
+void budget_begin(struct budget *budget)
+{
+    if (budget->memory_used >= budget->tidy_from) tidy(budget);
+    budget->commands++;
+    budget->steps_left = (int64_t)budget->steps_max;
+    budget->charged = budget->unjudged = 0;
+    budget->stop = BUDGET_RUNS;
+    budget->block_refused = budget->compiling = false;
+    lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
+}
+
+void budget_slice(struct budget *budget, uint64_t steps)
+{
+    budget->sliced = true;
+    budget->slice_left = steps < INT64_MAX ? (int64_t)steps : INT64_MAX;
+}
+
+int64_t budget_begin_script(struct budget *budget)
+{
+    int64_t withheld = budget->steps_left - (int64_t)(budget->steps_max / SCRIPT_PARTS);
+    budget->in_script = withheld > 0;
+    if (withheld <= 0) return 0;
+    budget->steps_left -= withheld;
+    return withheld;
+}
+
+void budget_end_script(struct budget *budget, int64_t withheld)
+{
+    budget->steps_left += withheld;
+    budget->in_script = false;
+}
+
+void budget_pause(struct budget *budget)
+{
+    lua_sethook(budget->L, NULL, 0, 0);
+}
+
+void budget_charge(lua_State *L, uint64_t steps)
+{
+    if (!budget_take(budget_of(L), steps)) budget_end(L, BUDGET_STEPS);
+}
+
+void budget_charge_bytes(lua_State *L, uint64_t bytes)
+{
+    budget_charge(L, bytes / BYTES_PER_STEP);
+}
+
+void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size)
+{
+    if (luaL_bufflen(text) + size > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
+    budget_charge_bytes(L, size);
+}
+
+bool budget_take(struct budget *budget, uint64_t steps)
+{
+    if (budget->steps_left < 0 || steps > (uint64_t)budget->steps_left) return false;
+    spend(budget, steps);
+    return true;
+}
+
+int budget_end(lua_State *L, enum budget_stop why)
+{
+    struct budget *budget = budget_of(L);
+    if (budget->stop == BUDGET_RUNS) budget->stop = why;
+    lua_sethook(L, tick, LUA_MASKCOUNT, 1);
+    luaL_where(L, 1);
+    return raise_spent(L, budget);
+}
+
+void budget_forgive_overflow(struct budget *budget)
+{
+    if (budget->stop == BUDGET_STACK && budget->ticked_in_script) budget->stop = BUDGET_RUNS;
+}
+
+void budget_rethrow(lua_State *L, int status)
+{
+    struct budget *budget = budget_of(L);
+    if (status == LUA_ERRMEM && budget->stop == BUDGET_RUNS) {
+        budget->stop = budget_memory_stop(budget);
+        lua_sethook(L, tick, LUA_MASKCOUNT, 1);
+    }
+    if (budget->stop != BUDGET_RUNS) lua_error(L);
+}

@@ -1,0 +1,115 @@
+/*
+ * The budget of one command or query: steps, memory and stack, counted so that every node stops the command at the same
+ * instruction. "One verdict on every node" in the README of this folder explains why each count is the same everywhere.
+ *
+ * Steps: Lua's count hook ticks every STEPS_PER_TICK instructions. C functions that work for long charge by the byte or
+ * the element. Every string longer than a name is charged when its block is allocated, because no tick sees the bytes
+ * that `..` copies. A spent budget raises in every further instruction until the outermost call has ended: a pcall
+ * cannot catch it.
+ *
+ * Memory and stack: ticks judge them by a census of the command's values (census.h), never by what Lua has allocated.
+ * The allocator refuses only one thing: a string above block_max.
+ *
+ * The collector is generational, so it frees what the last commands have left while that is still in the processor's
+ * cache. But in that mode Lua never shrinks a stack. So full collections are made in the other mode.
+ *
+ * If the system has no memory for a block, there is no verdict. The VM never gets memory again, and its caller must
+ * stop the node (`exhausted`), whatever the script did.
+ */
+#ifndef MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
+#define MOONCLAVE_SCRIPT_SANDBOX_BUDGET_H
+
+#include <lauxlib.h>
+#include <lua.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#define STEPS_PER_TICK 1000
+#define BYTES_PER_STEP 8
+#define RESULTS_MAX    100000 /* values that a C function may return */
+#define SPARE_LISTS    64     /* for blocks of up to about 1 KiB, in steps of 16 bytes */
+
+/* STATE: the command adds more to the state than fits (fsm_failure.c) */
+enum budget_stop {
+    BUDGET_RUNS, BUDGET_STEPS, BUDGET_STACK, BUDGET_MEMORY, BUDGET_BLOCK, BUDGET_STATE, BUDGET_EXHAUSTED
+};
+
+struct budget {
+    lua_State *L;
+    bool lua51;            /* a script in Lua 5.1 runs (lua51.h) */
+    int frozen;            /* the set of frozen.c, in the registry; 0: there is none yet */
+    uint64_t steps_max, memory_max, block_max;
+    const char *whose; /* the first word of their settings' names: "command" */
+    /* Bytes that the VM's owner keeps for the command until it ends; null: none. */
+    uint64_t (*kept_bytes)(lua_State *L);
+    uint64_t commands; /* that have begun in this VM */
+    uint64_t metatables_of; /* the last of them that has added to the set of metatables.c */
+    int64_t steps_left;
+    uint64_t charged;   /* steps that were charged since the last tick */
+    uint64_t unjudged;  /* steps since memory was judged */
+    int64_t slice_left; /* steps until a sliced coroutine yields */
+    bool sliced;
+    bool in_script;        /* budget_begin_script */
+    bool ticked_in_script; /* the last tick fell in Lua 5.1 code, not in a function of the app */
+    bool compiling;        /* strings are not charged (bytecode.c) */
+    uint64_t memory_used;  /* by all blocks of the VM; it differs between nodes */
+    bool had_large_block;  /* since the last cleanup: Lua's stack may be large */
+    uint64_t tidy_from;    /* of memory_used: the next command begins with a full collection */
+    enum budget_stop stop; /* why the command was ended */
+    bool block_refused;    /* a string was above block_max */
+    bool exhausted;        /* the system had no memory; stays true */
+    uint64_t fail_in;      /* for tests: the system refuses this allocation, counted from now; 0: none */
+    void *spare[SPARE_LISTS]; /* freed blocks by size, kept for the next commands; each begins with the next one */
+    size_t spare_bytes;
+};
+
+/* The VM's extra space has a pointer to its owner, whose first field is the budget. */
+static inline struct budget *budget_of(lua_State *L)
+{
+    return *(struct budget **)lua_getextraspace(L);
+}
+
+/* Memory for a Lua state that is not replicated. Scripts get no more than `max`. While `limited` is false the host
+ * itself allocates, which succeeds or stops the node. */
+struct heap {
+    size_t used, max;
+    bool limited;
+};
+void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a lua_Alloc */
+uint64_t budget_cpu_ns(void); /* processor time of this thread */
+
+void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
+/* Gives numbers a metatable with the event that compiled code calls (bytecode.c). Call it before code is loaded. */
+void budget_open(lua_State *L);
+int budget_event(lua_State *L);      /* that event: (0, steps or CHARGE_VARARGS) */
+#define CHARGE_VARARGS 0             /* charges for the caller's `...` */
+void budget_set_event(lua_State *L); /* puts it into the metatable on top */
+void budget_begin(struct budget *budget); /* a new command, with the full budget */
+/* For a coroutine: a tick yields after about `steps`, as soon as Lua can. */
+void budget_slice(struct budget *budget, uint64_t steps);
+/* Any client can send a script that loops, and a whole budget may last longer than an election timeout. So a script
+ * gets a fifth. Returns the steps that are withheld until its end. */
+int64_t budget_begin_script(struct budget *budget);
+void budget_end_script(struct budget *budget, int64_t withheld);
+void budget_pause(struct budget *budget);     /* between commands: removes the hook */
+void budget_interrupt(struct budget *budget); /* the next instruction ticks */
+
+/* Takes steps; raises when too few are left. */
+void budget_charge(lua_State *L, uint64_t steps);
+void budget_charge_bytes(lua_State *L, uint64_t bytes);
+/* Call it before `size` bytes are added to a text: charges them, and raises if the text would exceed block_max. */
+void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
+/* Takes steps without raising. false: too few are left, and nothing was taken. */
+bool budget_take(struct budget *budget, uint64_t steps);
+/* Why a call ended with LUA_ERRMEM. */
+enum budget_stop budget_memory_stop(const struct budget *budget);
+/* Ends the command: raises now and in every further instruction. */
+int budget_end(lua_State *L, enum budget_stop why);
+/* Redis lets a script survive its own stack overflow. Call this before budget_rethrow to allow that. The next
+ * instruction ticks, so the command ends after all if its stack is still too deep. */
+void budget_forgive_overflow(struct budget *budget);
+/* Call it after every protected call: raises errors again that a script must not catch. */
+void budget_rethrow(lua_State *L, int status);
+
+#endif

@@ -1,0 +1,164 @@
+/* How much a running command holds. See census.h. */
+#include "script/sandbox/census.h"
+
+#include "base/hash.h"
+#include "script/sandbox/write_guards/bytecode.h"
+
+#include <string.h>
+
+#define SEEN_AT_FIRST 1024
+#define NEIGHBOURHOOD 1024 /* bytes */
+
+struct census {
+    lua_State *L;
+    uint64_t bytes, bytes_max;
+    int seen_at, pending_at; /* on the stack: the userdata of `seen`, and a list of tables and functions to look into */
+    lua_Integer pending;
+    const void **seen; /* a set of addresses, with open addressing; at most half of it is used */
+    size_t seen_count, seen_capacity;
+    const void *function; /* of the frame before, and its registers: a recursion has the same one again */
+    int registers;
+};
+
+/* ---- each value counts once ---- */
+
+/* Values that were made together are usually met together. So neighbours in memory stay neighbours in the set, which
+ * saves most misses of the processor's cache. */
+static const void **find(const struct census *census, const void *address)
+{
+    size_t mask = census->seen_capacity - 1, page = (uintptr_t)address / NEIGHBOURHOOD;
+    size_t at = ((size_t)hash_pair(page, 0) + (uintptr_t)address % NEIGHBOURHOOD / 16) & mask;
+    while (census->seen[at] && census->seen[at] != address) at = (at + 1) & mask;
+    return &census->seen[at];
+}
+
+static void grow(struct census *census)
+{
+    const void **old = census->seen;
+    size_t old_capacity = census->seen_capacity;
+    census->seen_capacity = old ? 2 * old_capacity : SEEN_AT_FIRST;
+    census->seen = lua_newuserdatauv(census->L, census->seen_capacity * sizeof *old, 0);
+    memset(census->seen, 0, census->seen_capacity * sizeof *old);
+    for (size_t i = 0; i < old_capacity; i++) {
+        if (old[i]) *find(census, old[i]) = old[i];
+    }
+    lua_replace(census->L, census->seen_at);
+}
+
+static bool is_new(struct census *census, const void *address)
+{
+    if (2 * census->seen_count >= census->seen_capacity) grow(census);
+    const void **place = find(census, address);
+    if (*place) return false;
+    *place = address;
+    census->seen_count++;
+    return true;
+}
+
+/* Pops a value. A userdata is a handle, which the budget counts, or the position of an iterator. */
+static void reach(struct census *census)
+{
+    lua_State *L = census->L;
+    int type = lua_type(L, -1);
+    bool counts = type == LUA_TSTRING || type == LUA_TTABLE || type == LUA_TFUNCTION;
+    if (counts && is_new(census, lua_topointer(L, -1))) {
+        if (type == LUA_TSTRING) {
+            census->bytes += CENSUS_STRING + lua_rawlen(L, -1);
+        } else if (!frozen_has(L, lua_topointer(L, -1))) {
+            lua_rawseti(L, census->pending_at, ++census->pending);
+            return;
+        }
+    }
+    lua_pop(L, 1);
+}
+
+/* ---- tables and functions, at `at` ---- */
+
+static void count_table(struct census *census, int at)
+{
+    lua_State *L = census->L;
+    census->bytes += CENSUS_TABLE;
+    if (lua_getmetatable(L, at)) reach(census);
+    for (lua_pushnil(L); census->bytes <= census->bytes_max && lua_next(L, at);) {
+        census->bytes += lua_isinteger(L, -2) ? CENSUS_SLOT : CENSUS_FIELD;
+        reach(census);
+        lua_pushvalue(L, -1);
+        reach(census);
+    }
+}
+
+static void count_function(struct census *census, int at)
+{
+    lua_State *L = census->L;
+    bool is_lua = !lua_iscfunction(L, at);
+    for (int i = 1; lua_getupvalue(L, at, i); i++) {
+        if (i == 1) census->bytes += CENSUS_FUNCTION;
+        census->bytes += is_lua ? CENSUS_CAPTURE : CENSUS_SLOT;
+        if (is_lua && is_new(census, lua_upvalueid(L, at, i))) census->bytes += CENSUS_VARIABLE;
+        reach(census);
+    }
+}
+
+/* ---- frames ---- */
+
+/* From the frame's function up to the function that it calls. */
+static int slots_of(lua_State *L, const lua_Debug *frame)
+{
+    int count = 0;
+    for (; lua_getlocal(L, frame, count + 1); count++) lua_pop(L, 1);
+    return count;
+}
+
+/* Registers that hold neither a variable nor an operand have leftovers of earlier calls, unless the collector has
+ * cleared them. The census must not read those. A function that waits in a call shows only the registers below the
+ * callee, and has written all of them. A function that a hook or a metamethod has interrupted shows all its registers,
+ * and only its named variables are safe. The slots of a C function are never read: those of a pcall that closes
+ * variables are the remains of the functions that the error has ended. */
+static void count_frame(struct census *census, lua_Debug *frame)
+{
+    lua_State *L = census->L;
+    int slots = slots_of(L, frame);
+    census->bytes += CENSUS_CALL + (uint64_t)slots * CENSUS_SLOT;
+    lua_getinfo(L, "f", frame);
+    bool is_lua = !lua_iscfunction(L, -1);
+    if (is_lua && lua_topointer(L, -1) != census->function) {
+        census->function = lua_topointer(L, -1);
+        census->registers = bytecode_registers(L);
+    }
+    reach(census);
+    if (!is_lua) return;
+    for (int i = -1; lua_getlocal(L, frame, i); i--) reach(census); /* `...` */
+    for (int i = 1; i <= slots; i++) {
+        const char *name = lua_getlocal(L, frame, i);
+        if (slots < census->registers || *name != '(' || strcmp(name, "(for state)") == 0)
+            reach(census);
+        else
+            lua_pop(L, 1);
+    }
+}
+
+bool census_exceeds(lua_State *L, uint64_t bytes_max)
+{
+    int top = lua_gettop(L);
+    struct census census = {.L = L, .bytes_max = bytes_max, .seen_at = top + 1, .pending_at = top + 2};
+    lua_Debug frame;
+    lua_pushnil(L);
+    lua_newtable(L);
+    for (int level = 0; census.bytes <= bytes_max && lua_getstack(L, level, &frame); level++)
+        count_frame(&census, &frame);
+    while (census.bytes <= bytes_max && census.pending > 0) {
+        bool is_table = lua_rawgeti(L, census.pending_at, census.pending--) == LUA_TTABLE;
+        (is_table ? count_table : count_function)(&census, top + 3);
+        lua_settop(L, top + 2);
+    }
+    lua_settop(L, top);
+    return census.bytes > bytes_max;
+}
+
+uint64_t census_slots(lua_State *L)
+{
+    uint64_t slots = 0;
+    lua_Debug frame;
+    for (int level = 0; lua_getstack(L, level, &frame); level++) slots += 1 + (uint64_t)slots_of(L, &frame);
+    return slots;
+}

@@ -1,0 +1,45 @@
+/*
+ * The census: how much a running command holds, counted by its values.
+ *
+ * What Lua has allocated cannot decide whether a command fits. It depends on the garbage of earlier commands, on when
+ * the collector ran, and on the seed of the string hashes, which decides when a table with deleted keys shrinks. The
+ * census sees only what the language defines: the running functions, their variables, and the values that these reach.
+ * Each of them has a fixed weight. The sum does not depend on the order of the walk.
+ *
+ * No weight is more than Lua allocates for that thing. So a VM that uses little memory needs no census.
+ */
+#ifndef MOONCLAVE_SCRIPT_SANDBOX_CENSUS_H
+#define MOONCLAVE_SCRIPT_SANDBOX_CENSUS_H
+
+#include <lua.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+/* The weights, in bytes. A change to one of them changes the outcome of commands. */
+enum {
+    CENSUS_TABLE = 56,
+    CENSUS_SLOT = 16,     /* an integer key with its value, a slot of the stack, or an upvalue of a C function */
+    CENSUS_FIELD = 24,    /* any other key with its value */
+    CENSUS_STRING = 25,   /* plus its length */
+    CENSUS_FUNCTION = 32, /* if it has upvalues */
+    CENSUS_CAPTURE = 8,   /* each upvalue of a Lua function ... */
+    CENSUS_VARIABLE = 40, /* ... and the variable itself, which functions may share */
+    CENSUS_CALL = 64,
+    CENSUS_HANDLE = 56, /* of a table of the state */
+};
+
+/* The most that a census can find in a VM whose blocks have `allocated` bytes. With 32 bits, Lua needs at least half of
+ * the weights. */
+static inline uint64_t census_bytes_bound(uint64_t allocated)
+{
+    return allocated * (8 / sizeof(void *));
+}
+
+/* Call these in a hook. Both take a time that grows with the square of the number of nested calls. */
+
+/* Does the running thread hold more than `bytes_max`? What the app made while it loaded (frozen.c) does not count. Runs
+ * no Lua code and makes no string. Raises only if the system has no memory. */
+bool census_exceeds(lua_State *L, uint64_t bytes_max);
+uint64_t census_slots(lua_State *L); /* of the stack that all running functions use */
+
+#endif

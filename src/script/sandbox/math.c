@@ -1,0 +1,170 @@
+/* Correctly rounded mathematics, by MPFR: each result is the double nearest to the true value, ties to even. */
+#include "script/sandbox/math.h"
+
+#include <float.h>
+#include <lauxlib.h>
+#include <math.h>
+#include <mpfr.h>
+#include <stdio.h>
+
+_Static_assert(FLT_EVAL_METHOD == 0 && sizeof(lua_Number) == 8 && sizeof(lua_Integer) == 8,
+               "replicas need 64-bit numbers without excess precision");
+
+#define STEPS_PER_CALL 400 /* of MPFR, which takes some microseconds */
+
+typedef int unary(mpfr_ptr, mpfr_srcptr, mpfr_rnd_t);
+typedef int binary(mpfr_ptr, mpfr_srcptr, mpfr_srcptr, mpfr_rnd_t);
+
+/* one(x), or two(x, y). MPFR gets the exponents of a double, or it would round a subnormal result twice. */
+static double rounded(unary *one, binary *two, double x, double y)
+{
+    MPFR_DECL_INIT(a, DBL_MANT_DIG);
+    MPFR_DECL_INIT(b, DBL_MANT_DIG);
+    MPFR_DECL_INIT(result, DBL_MANT_DIG);
+    mpfr_set_d(a, x, MPFR_RNDN);
+    mpfr_set_d(b, y, MPFR_RNDN);
+    int side = one ? one(result, a, MPFR_RNDN) : two(result, a, b, MPFR_RNDN);
+    mpfr_exp_t least = mpfr_get_emin();
+    mpfr_set_emin(DBL_MIN_EXP - DBL_MANT_DIG + 1);
+    mpfr_subnormalize(result, mpfr_check_range(result, side, MPFR_RNDN), MPFR_RNDN);
+    mpfr_set_emin(least);
+    return mpfr_get_d(result, MPFR_RNDN);
+}
+
+/* ---- powers ---- */
+
+/* Writes x as odd * 2^shift. While odd^n has at most 53 bits, it is exact, and its reciprocal is rounded once.
+ * false: this power needs MPFR. */
+static bool whole_power(double x, double y, double *result)
+{
+    if (!isnormal(x) || !(fabs(y) < DBL_MAX_EXP) || y != (int)y) return false;
+    int n = (int)y, shift;
+    uint64_t odd = (uint64_t)(frexp(fabs(x), &shift) * 0x1p53);
+    int zeros = __builtin_ctzll(odd);
+    odd >>= zeros;
+    shift += zeros - DBL_MANT_DIG;
+    double power = 1;
+    for (int left = n < 0 ? -n : n; left > 0 && odd > 1; left--) {
+        power *= (double)odd;
+        if (power >= 0x1p53) return false;
+    }
+    if (x < 0 && n % 2 != 0) power = -power;
+    *result = ldexp(n < 0 ? 1 / power : power, shift * n);
+    return fabs(*result) > DBL_MIN;
+}
+
+/* Cannot raise, because Lua does not expect that of pow. When the budget is spent, the hook raises before the next
+ * instruction, so no script sees that NaN; and the compiler does not fold a NaN. */
+double numbers_power(struct budget *budget, double x, double y)
+{
+    double result;
+    if (y == 2) return x * x; /* must be free: only some releases of Lua call pow for it */
+    if (y == 0.5 && x > 0) return sqrt(x);
+    if (whole_power(x, y, &result)) return result;
+    if (budget_take(budget, STEPS_PER_CALL)) return rounded(NULL, mpfr_pow, x, y);
+    budget->steps_left = -1;
+    budget_interrupt(budget);
+    return NAN;
+}
+
+/* ---- the library ---- */
+
+/* log(x) / log(base), with more bits until both ends of its error bound round to the same double. That ends unless the
+ * value is halfway between two doubles. It never is: a rational logarithm p/q of doubles has p and q below 2^11. */
+static double logarithm(double x, double base)
+{
+    for (mpfr_prec_t bits = 64;; bits *= 2) {
+        mpfr_t low, high;
+        mpfr_inits2(bits, low, high, (mpfr_ptr)NULL);
+        mpfr_set_d(low, x, MPFR_RNDN);
+        mpfr_set_d(high, base, MPFR_RNDN);
+        mpfr_log(low, low, MPFR_RNDN);
+        mpfr_log(high, high, MPFR_RNDN);
+        mpfr_div(low, low, high, MPFR_RNDN);
+        mpfr_set(high, low, MPFR_RNDN);
+        /* Three roundings err by less than 4 units of the last place; below a power of two the units are halved. */
+        for (int i = 0; i < 8 && mpfr_regular_p(low); i++) {
+            mpfr_nextbelow(low);
+            mpfr_nextabove(high);
+        }
+        double below = mpfr_get_d(low, MPFR_RNDN), above = mpfr_get_d(high, MPFR_RNDN);
+        mpfr_clears(low, high, (mpfr_ptr)NULL);
+        if (below == above || isnan(below)) return below;
+    }
+}
+
+/* The second argument of `two` is 1 by default, as in math.atan. */
+static int call(lua_State *L, unary *one, binary *two)
+{
+    double x = luaL_checknumber(L, 1), y = two ? luaL_optnumber(L, 2, 1) : 0;
+    budget_charge(L, STEPS_PER_CALL);
+    if (budget_of(L)->lua51) budget_charge(L, lua_rawlen(L, 1) + (two ? lua_rawlen(L, 2) : 0)); /* of strings */
+    lua_pushnumber(L, rounded(one, two, x, y));
+    return 1;
+}
+
+static int math_sin(lua_State *L) { return call(L, mpfr_sin, NULL); }
+static int math_cos(lua_State *L) { return call(L, mpfr_cos, NULL); }
+static int math_tan(lua_State *L) { return call(L, mpfr_tan, NULL); }
+static int math_asin(lua_State *L) { return call(L, mpfr_asin, NULL); }
+static int math_acos(lua_State *L) { return call(L, mpfr_acos, NULL); }
+static int math_atan(lua_State *L) { return call(L, NULL, mpfr_atan2); }
+static int math_exp(lua_State *L) { return call(L, mpfr_exp, NULL); }
+
+static int math_log(lua_State *L)
+{
+    if (lua_isnoneornil(L, 2)) return call(L, mpfr_log, NULL);
+    double x = luaL_checknumber(L, 1), base = luaL_checknumber(L, 2);
+    budget_charge(L, 2 * STEPS_PER_CALL);
+    lua_pushnumber(L, logarithm(x, base));
+    return 1;
+}
+
+void numbers_functions(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"sin", math_sin},   {"cos", math_cos}, {"tan", math_tan}, {"asin", math_asin}, {"acos", math_acos},
+        {"atan", math_atan}, {"exp", math_exp}, {"log", math_log}, {NULL, NULL},
+    };
+    numbers_verify();
+    luaL_setfuncs(L, functions, 0);
+}
+
+/* ---- Lua 5.1 ---- */
+
+static int math_atan1(lua_State *L) { return call(L, mpfr_atan, NULL); }
+static int math_cosh(lua_State *L) { return call(L, mpfr_cosh, NULL); }
+static int math_ln(lua_State *L) { return call(L, mpfr_log, NULL); }
+static int math_log10(lua_State *L) { return call(L, mpfr_log10, NULL); }
+static int math_sinh(lua_State *L) { return call(L, mpfr_sinh, NULL); }
+static int math_tanh(lua_State *L) { return call(L, mpfr_tanh, NULL); }
+
+void numbers_functions_51(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"atan", math_atan1},  {"atan2", math_atan}, {"cosh", math_cosh}, {"log", math_ln},
+        {"log10", math_log10}, {"sinh", math_sinh},  {"tanh", math_tanh}, {NULL, NULL},
+    };
+    numbers_functions(L);
+    luaL_setfuncs(L, functions, 0);
+}
+
+/* Most numbers of scripts are whole, and printf takes ten times as long for them. */
+size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole)
+{
+    size_t length = negative ? 2 : 1;
+    for (uint64_t rest = whole; rest > 9; rest /= 10) length++;
+    char *at = text + length;
+    *at = 0;
+    *text = '-';
+    do *--at = (char)('0' + whole % 10);
+    while (whole /= 10);
+    return length;
+}
+
+size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits)
+{
+    if (!(fabs(number) < (digits < 17 ? 1e14 : 1e17)) || number != (double)(int64_t)number)
+        return (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.*g", digits, isnan(number) ? copysign(NAN, -1) : number);
+    return numbers_text_whole(text, signbit(number), (uint64_t)fabs(number));
+}

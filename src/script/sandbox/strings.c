@@ -1,0 +1,387 @@
+/*
+ * The string functions of a state machine that differ from Lua's own: those with patterns (pattern.c charges their
+ * work), rep, format and pack. Strings are charged when their blocks are allocated (budget.h).
+ *
+ * For a script in Lua 5.1 a search may begin after the end, an empty match may follow another match, and any character
+ * may follow a percent sign in a replacement.
+ */
+#include "script/fsm/internal.h"
+#include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/pattern.h"
+
+#include <ctype.h>
+#include <lauxlib.h>
+#include <lualib.h>
+#include <stdlib.h>
+#include <string.h>
+
+static struct slice check_slice(lua_State *L, int at)
+{
+    size_t size;
+    const char *text = luaL_checklstring(L, at, &size);
+    return slice_of(text, size);
+}
+
+/* Converts a position (from 1, or negative from the end) to an offset. Past the end: size + 1. */
+static size_t start_offset(lua_State *L, int at, size_t size)
+{
+    lua_Integer start = luaL_optinteger(L, at, 1);
+    if (start > 0) return (lua_Unsigned)start - 1 > size ? size + 1 : (size_t)start - 1;
+    if (start == 0 || start < -(lua_Integer)size) return 0;
+    return size - (size_t)-start;
+}
+
+/* ---- find and match ---- */
+
+static bool has_specials(struct slice pattern)
+{
+    for (size_t i = 0; i < pattern.size; i++) {
+        if (pattern.data[i] && strchr("^$*+?.([%-", pattern.data[i])) return true;
+    }
+    return false;
+}
+
+static int find_plain(lua_State *L, struct slice subject, struct slice text, size_t start)
+{
+    budget_charge_bytes(L, subject.size - start + text.size);
+    const uint8_t *found = text.size == 0 ? subject.data + start
+                       : memmem(subject.data + start, subject.size - start, text.data, text.size);
+    if (!found) {
+        lua_pushnil(L);
+        return 1;
+    }
+    lua_pushinteger(L, found - subject.data + 1);
+    lua_pushinteger(L, found - subject.data + (lua_Integer)text.size);
+    return 2;
+}
+
+static int find_or_match(lua_State *L, bool find)
+{
+    struct slice subject = check_slice(L, 1), text = check_slice(L, 2);
+    size_t start = start_offset(L, 3, subject.size);
+    if (start > subject.size && budget_of(L)->lua51) start = subject.size;
+    if (start > subject.size) {
+        lua_pushnil(L);
+        return 1;
+    }
+    if (find && (lua_toboolean(L, 4) || !has_specials(text))) return find_plain(L, subject, text, start);
+    struct pattern pattern;
+    pattern_init(&pattern, L, subject, text);
+    bool anchored = text.size > 0 && text.data[0] == '^';
+    const uint8_t *at = subject.data + start, *end = NULL;
+    for (;; at++) {
+        end = pattern_match(&pattern, at, text.data + anchored);
+        if (end || anchored || at == pattern.subject_end) break;
+    }
+    pattern_finish(&pattern);
+    if (!end) {
+        lua_pushnil(L);
+        return 1;
+    }
+    if (!find) return pattern_push_captures(&pattern, at, end, true);
+    lua_pushinteger(L, at - subject.data + 1);
+    lua_pushinteger(L, end - subject.data);
+    return 2 + pattern_push_captures(&pattern, at, end, false);
+}
+
+static int string_find(lua_State *L)
+{
+    return find_or_match(L, true);
+}
+
+static int string_match(lua_State *L)
+{
+    return find_or_match(L, false);
+}
+
+/* ---- gmatch: upvalues are subject, pattern, where to look next, the end of the last match (or -1) ---- */
+
+static int gmatch_next(lua_State *L)
+{
+    struct slice subject = check_slice(L, lua_upvalueindex(1)), text = check_slice(L, lua_upvalueindex(2));
+    const uint8_t *at = subject.data + frozen_position(L);
+    lua_Integer last_end = lua_tointeger(L, lua_upvalueindex(4));
+    const uint8_t *last = last_end < 0 ? NULL : subject.data + last_end;
+    struct pattern pattern;
+    pattern_init(&pattern, L, subject, text);
+    for (; at <= pattern.subject_end; at++) {
+        const uint8_t *end = pattern_match(&pattern, at, text.data);
+        if (!end || end == last) continue;
+        pattern_finish(&pattern);
+        lua_pushinteger(L, end - subject.data);
+        lua_copy(L, -1, lua_upvalueindex(3));
+        if (end == at || !budget_of(L)->lua51) lua_copy(L, -1, lua_upvalueindex(4));
+        return pattern_push_captures(&pattern, at, end, true);
+    }
+    pattern_finish(&pattern);
+    lua_pushinteger(L, (lua_Integer)subject.size + 1);
+    lua_copy(L, -1, lua_upvalueindex(3));
+    return 0;
+}
+
+static int string_gmatch(lua_State *L)
+{
+    struct slice subject = check_slice(L, 1);
+    check_slice(L, 2);
+    size_t start = start_offset(L, 3, subject.size);
+    lua_settop(L, 2);
+    lua_pushinteger(L, (lua_Integer)start);
+    lua_pushinteger(L, -1);
+    lua_pushcclosure(L, gmatch_next, 4);
+    return 1;
+}
+
+/* ---- gsub: stack is subject, pattern, replacement ---- */
+
+static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_t *start, const uint8_t *end)
+{
+    lua_State *L = pattern->L;
+    struct slice text = check_slice(L, 3);
+    budget_charge_bytes(L, text.size);
+    for (size_t i = 0; i < text.size; i++) {
+        uint8_t c = text.data[i];
+        if (c != '%') {
+            luaL_addchar(out, (char)c);
+            continue;
+        }
+        c = ++i < text.size ? text.data[i] : 0;
+        if (c == '%') {
+            luaL_addchar(out, '%');
+        } else if (c == '0') {
+            budget_charge_text(L, out, (size_t)(end - start));
+            luaL_addlstring(out, (const char *)start, (size_t)(end - start));
+        } else if (c >= '1' && c <= '9') {
+            pattern_push_capture(pattern, c - '1', start, end);
+            luaL_tolstring(L, -1, NULL);
+            lua_remove(L, -2);
+            budget_charge_text(L, out, lua_rawlen(L, -1));
+            luaL_addvalue(out);
+        } else if (budget_of(L)->lua51) {
+            luaL_addchar(out, (char)c);
+        } else {
+            luaL_error(L, "invalid use of '%%' in replacement string");
+        }
+    }
+}
+
+/* Adds the value that a function or a table has for a match; nil and false keep the match. */
+static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_t *start, const uint8_t *end)
+{
+    lua_State *L = pattern->L;
+    if (lua_type(L, 3) == LUA_TFUNCTION) {
+        lua_pushvalue(L, 3);
+        int count = pattern_push_captures(pattern, start, end, true);
+        lua_call(L, count, 1);
+    } else {
+        pattern_push_capture(pattern, 0, start, end);
+        lua_gettable(L, 3);
+    }
+    if (!lua_toboolean(L, -1)) {
+        lua_pop(L, 1);
+        luaL_addlstring(out, (const char *)start, (size_t)(end - start));
+        return;
+    }
+    if (!lua_isstring(L, -1))
+        luaL_error(L, "invalid replacement value (a %s)", fsm_is_handle(L, -1) ? "table" : luaL_typename(L, -1));
+    budget_charge_text(L, out, lua_rawlen(L, -1));
+    luaL_addvalue(out);
+}
+
+static int string_gsub(lua_State *L)
+{
+    struct slice subject = check_slice(L, 1), text = check_slice(L, 2);
+    int type = lua_type(L, 3);
+    bool expanded = type == LUA_TSTRING || type == LUA_TNUMBER;
+    if (!expanded && type != LUA_TFUNCTION && type != LUA_TTABLE && !fsm_is_handle(L, 3))
+        return luaL_typeerror(L, 3, "string/function/table");
+    lua_Integer most = luaL_optinteger(L, 4, LUA_MAXINTEGER), done = 0;
+    bool anchored = text.size > 0 && text.data[0] == '^';
+    lua_settop(L, 3);
+    if (type == LUA_TNUMBER) lua_tolstring(L, 3, NULL);
+    struct pattern pattern;
+    luaL_Buffer out;
+    pattern_init(&pattern, L, subject, text);
+    luaL_buffinit(L, &out);
+    const uint8_t *at = subject.data, *last = NULL;
+    while (done < most) {
+        const uint8_t *end = pattern_match(&pattern, at, text.data + anchored);
+        if (end && end != last) {
+            done++;
+            (expanded ? add_expanded : add_computed)(&pattern, &out, at, end);
+            if (end == at || !budget_of(L)->lua51) last = end;
+            at = end;
+        } else if (at < pattern.subject_end) {
+            luaL_addchar(&out, (char)*at++);
+        } else {
+            break;
+        }
+        if (anchored) break;
+    }
+    pattern_finish(&pattern);
+    luaL_addlstring(&out, (const char *)at, (size_t)(pattern.subject_end - at));
+    luaL_pushresult(&out);
+    lua_pushinteger(L, done);
+    return 2;
+}
+
+/* ---- rep, format, pack ---- */
+
+static int string_rep(lua_State *L)
+{
+    struct slice text = check_slice(L, 1), separator = {0};
+    lua_Integer count = luaL_checkinteger(L, 2);
+    if (!lua_isnoneornil(L, 3)) separator = check_slice(L, 3);
+    if (count <= 0 || text.size + separator.size == 0) {
+        lua_pushliteral(L, "");
+        return 1;
+    }
+    uint64_t most = budget_of(L)->block_max / (text.size + separator.size);
+    if ((lua_Unsigned)count > most)
+        return luaL_error(L, "resulting string too large: block_bytes_max is %I", (LUAI_UACINT)budget_of(L)->block_max);
+    luaL_Buffer out;
+    luaL_buffinitsize(L, &out, (size_t)count * (text.size + separator.size));
+    for (lua_Integer i = 0; i < count; i++) {
+        if (i > 0) luaL_addlstring(&out, (const char *)separator.data, separator.size);
+        luaL_addlstring(&out, (const char *)text.data, text.size);
+    }
+    luaL_pushresult(&out);
+    return 1;
+}
+
+/* Replaces the argument at `at` by one without an address, and with one NaN. */
+static void make_printable(lua_State *L, int at, int conversion)
+{
+    if (conversion == 's') {
+        lua_pushcfunction(L, sandbox_tostring);
+        lua_pushvalue(L, at);
+        lua_call(L, 1, 1);
+        lua_replace(L, at);
+    } else if (lua_type(L, at) == LUA_TNUMBER && lua_tonumber(L, at) != lua_tonumber(L, at)) {
+        static const uint64_t one_nan = 0x7ff8000000000000;
+        double nan;
+        memcpy(&nan, &one_nan, sizeof nan);
+        lua_pushnumber(L, nan);
+        lua_replace(L, at);
+    }
+}
+
+/* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl prints. `from` is
+ * behind the percent sign, `letter` at the conversion. */
+static void check_conversion(lua_State *L, const char *from, const char *letter)
+{
+    const char *flags = strchr("cs", *letter)    ? "-"
+                      : strchr("digG", *letter)  ? "-+ 0"
+                      : strchr("oxX", *letter)   ? "-#0"
+                      : *letter == 'u'           ? "-0" : "-+ #0";
+    const char *at = from + strspn(from, flags);
+    bool valid = at - from <= 5 && *at != '0';
+    for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++) at++;
+    if (*at == '.' && *letter != 'c') {
+        at++;
+        for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++) at++;
+    }
+    if (valid && at == letter) return;
+    luaL_error(L, "invalid conversion specification: '%%%s'", lua_pushlstring(L, from, (size_t)(letter - from) + 1));
+}
+
+/* Checks the conversions, then calls the stock function: the upvalue, in this frame, so that its errors name the
+ * script's line. */
+static int string_format(lua_State *L)
+{
+    struct slice format = check_slice(L, 1);
+    int arguments = lua_gettop(L), at = 1;
+    uint64_t bytes = 0; /* of the strings that are printed whole */
+    for (size_t i = 0; i < format.size; i++) {
+        if (format.data[i] != '%') continue;
+        if (++i < format.size && format.data[i] == '%') continue;
+        const char *from = (const char *)format.data + i;
+        while (i < format.size && format.data[i] && strchr("-+ #0123456789.", format.data[i])) i++;
+        int conversion = i < format.size ? format.data[i] : 0;
+        if (conversion == 'p' || conversion == 'a' || conversion == 'A') {
+            return luaL_error(L, "string.format: %%%c is not available in a state machine: "
+                                 "it differs between nodes", conversion);
+        }
+        check_conversion(L, from, (const char *)format.data + i);
+        if (++at > arguments) continue;
+        make_printable(L, at, conversion);
+        bool is_cut = memchr(from, '.', (size_t)((const char *)format.data + i - from)) != NULL;
+        if (lua_type(L, at) == LUA_TSTRING && !is_cut) bytes += lua_rawlen(L, at);
+    }
+    if (bytes > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
+    return lua_tocfunction(L, lua_upvalueindex(1))(L);
+}
+
+/* Gives "native" options of the format at 1 their meaning on x86-64, and the values one NaN. */
+static void make_portable(lua_State *L)
+{
+    for (int at = lua_gettop(L); at > 1; at--) make_printable(L, at, 'g');
+    luaL_Buffer out;
+    luaL_buffinit(L, &out);
+    for (const char *at = lua_tostring(L, 1); *at; at++) {
+        luaL_addchar(&out, *at == '=' ? '<' : *at == 'l' ? 'j' : *at == 'L' || *at == 'T' ? 'J' : *at);
+        if ((*at == '!' || *at == 's') && !isdigit((uint8_t)at[1])) luaL_addchar(&out, '8');
+    }
+    luaL_pushresult(&out);
+    lua_replace(L, 1);
+}
+
+/* Whether the format names its byte order, and has only integers of a given size. */
+static bool is_portable(lua_State *L)
+{
+    const char *format = lua_tostring(L, 1);
+    return *format == '>' && !format[strspn(format, ">iI12345678")];
+}
+
+/* pack, packsize, unpack: little-endian on every machine, unless the format says otherwise. */
+static int string_packed(lua_State *L)
+{
+    check_slice(L, 1);
+    if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
+    if (is_portable(L)) return lua_tocfunction(L, lua_upvalueindex(1))(L);
+    make_portable(L);
+    lua_pushliteral(L, "<");
+    lua_pushvalue(L, 1);
+    lua_concat(L, 2);
+    lua_replace(L, 1);
+    return lua_tocfunction(L, lua_upvalueindex(1))(L);
+}
+
+/* The stock function would make a text of any size before the allocator could refuse the string. */
+static int string_pack(lua_State *L)
+{
+    uint64_t bytes = 0, sized = 0;
+    for (int at = lua_gettop(L); at > 1; at--) bytes += lua_type(L, at) == LUA_TSTRING ? lua_rawlen(L, at) : 0;
+    for (const char *at = luaL_checkstring(L, 1); (at = strchr(at, 'c')) != NULL;) {
+        unsigned long long size = isdigit((uint8_t)*++at) ? strtoull(at, NULL, 10) : 0;
+        sized += size < UINT32_MAX ? size : UINT32_MAX;
+    }
+    if (bytes > budget_of(L)->block_max || sized > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
+    budget_charge_bytes(L, bytes + sized);
+    return string_packed(L);
+}
+
+/* Each character of the format gives at most one result. */
+static int string_unpack(lua_State *L)
+{
+    luaL_argcheck(L, check_slice(L, 1).size < RESULTS_MAX, 1, "the format is too long");
+    int results = string_packed(L);
+    budget_charge(L, (uint64_t)results);
+    return results;
+}
+
+/* ---- by their names ---- */
+
+void sandbox_string_functions(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"find", string_find}, {"match", string_match}, {"gmatch", string_gmatch},
+        {"gsub", string_gsub}, {"rep", string_rep},     {NULL, NULL},
+    };
+    static const luaL_Reg wrappers[] = {
+        {"format", string_format}, {"pack", string_pack}, {"packsize", string_packed}, {"unpack", string_unpack},
+        {NULL, NULL},
+    };
+    luaL_setfuncs(L, functions, 0);
+    for (const luaL_Reg *row = wrappers; row->name; row++)
+        sandbox_keep(L, LUA_STRLIBNAME, (const char *const[]){row->name, NULL}, row->func);
+}

@@ -1,0 +1,332 @@
+/*
+ * The table library, for Lua tables and tables of the state. Work on many elements is charged. sort is a stable merge
+ * sort, because the pivot of Lua's own quicksort depends on the clock. On tables of the state, insert, remove and sort
+ * move the elements (state_permute), so that nested tables stay the same tables.
+ */
+#include "script/fsm/internal.h"
+
+#include "script/sandbox/write_guards/bytecode.h"
+
+#include <lauxlib.h>
+#include <string.h>
+
+#define HOLES_MAX  4  /* in a row, that `#` looks past */
+#define PROBES_MAX 64 /* more than one round of sandbox_border makes */
+
+/* ---- length ---- */
+
+/* Leaves the value on the stack: one pop for a whole round takes less time. */
+static bool holds(lua_State *L, int at, lua_Integer place)
+{
+    return lua_rawgeti(L, at, place) != LUA_TNIL;
+}
+
+/* Any border is a valid length. Lua's own choice depends on the table's layout, which differs between nodes. This one
+ * lies after small holes, as the length of `{ 1, nil, 3 }` does in Lua. */
+lua_Integer sandbox_border(lua_State *L, int at)
+{
+    int top = lua_gettop(L);
+    luaL_checkstack(L, PROBES_MAX, NULL);
+    for (lua_Integer low = 0, stride = 1;; stride = 1) {
+        while (stride <= HOLES_MAX + 1 && !holds(L, at, low + stride)) stride++;
+        if (stride > HOLES_MAX + 1) {
+            lua_settop(L, top);
+            return low;
+        }
+        uint64_t steps = 4;
+        for (low += stride, stride = 1; low < INT32_MAX && holds(L, at, low + stride); steps++) {
+            low += stride;
+            stride *= stride < 16 ? 2 : 8;
+        }
+        while ((stride /= 2) > 0) low += holds(L, at, low + stride) ? stride : 0;
+        lua_settop(L, top);
+        budget_charge(L, steps);
+    }
+}
+
+static bool has_own_length(lua_State *L, int at)
+{
+    if (luaL_getmetafield(L, at, "__len") == LUA_TNIL) return false;
+    lua_pop(L, 1);
+    return true;
+}
+
+/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or raise. */
+int sandbox_length_event(lua_State *L)
+{
+    int type = lua_type(L, 2);
+    if (type == LUA_TSTRING)
+        lua_pushinteger(L, (lua_Integer)lua_rawlen(L, 2));
+    else if (type == LUA_TUSERDATA)
+        lua_pushinteger(L, fsm_length(L, 2));
+    else if (type == LUA_TTABLE && !has_own_length(L, 2))
+        lua_pushinteger(L, sandbox_border(L, 2));
+    else
+        return 0;
+    return 1;
+}
+
+void sandbox_open_length(lua_State *L)
+{
+    lua_pushinteger(L, 0);
+    lua_getmetatable(L, -1);
+    lua_pushcfunction(L, sandbox_length_event);
+    lua_setfield(L, -2, BYTECODE_EVENT_NAME);
+    lua_pop(L, 2);
+}
+
+/* Returns the length of the table or handle at `at`. Respects metamethods of Lua tables. */
+static lua_Integer check_list(lua_State *L, int at)
+{
+    if (fsm_is_handle(L, at)) return fsm_length(L, at);
+    luaL_checktype(L, at, LUA_TTABLE);
+    return has_own_length(L, at) ? luaL_len(L, at) : sandbox_border(L, at);
+}
+
+/* ---- insert and remove ---- */
+
+/* Checks every element: a metamethod may have changed where the assignment goes. */
+static void set(lua_State *L, int list, lua_Integer index)
+{
+    frozen_check(L, list);
+    lua_seti(L, list, index);
+}
+
+/* Moves the element `from` of a list of the state to `to`; both count from 1. */
+static void rotate(lua_State *L, struct state_table *table, lua_Integer from, lua_Integer to)
+{
+    if (from == to) return;
+    uint32_t count = (uint32_t)(from > to ? from : to);
+    budget_charge(L, count);
+    uint32_t *order = lua_newuserdatauv(L, count * sizeof *order, 0);
+    for (uint32_t i = 0; i < count; i++) order[i] = i;
+    if (from > to) {
+        for (uint32_t i = count - 1; i >= (uint32_t)to; i--) order[i] = i - 1;
+    } else {
+        for (uint32_t i = (uint32_t)from - 1; i + 1 < count; i++) order[i] = i + 1;
+    }
+    order[to - 1] = (uint32_t)from - 1;
+    uint64_t before = state_written(fsm_of(L)->state);
+    state_permute(fsm_of(L)->state, table, order, count);
+    budget_charge_bytes(L, state_written(fsm_of(L)->state) - before);
+    expiry_permute(L, table, order, count);
+    lua_pop(L, 1);
+}
+
+static int table_insert(lua_State *L)
+{
+    lua_Integer length = check_list(L, 1), at = length + 1;
+    int arguments = lua_gettop(L);
+    if (arguments != 2 && arguments != 3) return luaL_error(L, "wrong number of arguments to 'insert'");
+    if (arguments == 3) {
+        at = luaL_checkinteger(L, 2);
+        luaL_argcheck(L, (lua_Unsigned)at - 1u < (lua_Unsigned)length + 1u, 2, "position out of bounds");
+    }
+    if (fsm_is_handle(L, 1)) {
+        struct state_table *table = fsm_check_writable(L, 1);
+        bool hole = lua_isnil(L, arguments); /* A stand-in moves to the position, and is deleted there. */
+        if (hole) lua_pushboolean(L, false);
+        fsm_assign(L, table, state_key_integer(length + 1), lua_gettop(L));
+        rotate(L, table, length + 1, at);
+        if (hole) fsm_delete(L, table, state_key_integer(at));
+        return 0;
+    }
+    budget_charge(L, (uint64_t)(length + 1 - at));
+    for (lua_Integer i = length + 1; i > at; i--) {
+        lua_geti(L, 1, i - 1);
+        set(L, 1, i);
+    }
+    set(L, 1, at);
+    return 0;
+}
+
+static int remove_from_state(lua_State *L, lua_Integer length, lua_Integer at)
+{
+    struct state_table *table = fsm_check_writable(L, 1);
+    struct state_value value = state_get(table, state_key_integer(at));
+    fsm_push_value(fsm_of(L), value);
+    if (value.type == STATE_NIL) return 1;
+    if (at <= length) {
+        rotate(L, table, at, length);
+        at = length;
+    }
+    fsm_delete(L, table, state_key_integer(at));
+    return 1;
+}
+
+static int table_remove(lua_State *L)
+{
+    lua_Integer length = check_list(L, 1);
+    lua_Integer at = luaL_optinteger(L, 2, length);
+    luaL_argcheck(L, at == length || (lua_Unsigned)at - 1u <= (lua_Unsigned)length, 2, "position out of bounds");
+    if (fsm_is_handle(L, 1)) return remove_from_state(L, length, at);
+    lua_geti(L, 1, at);
+    if (at < length) budget_charge(L, (uint64_t)(length - at));
+    for (; at < length; at++) {
+        lua_geti(L, 1, at + 1);
+        set(L, 1, at);
+    }
+    lua_pushnil(L);
+    set(L, 1, at);
+    return 1;
+}
+
+/* ---- many at once ---- */
+
+static int table_concat(lua_State *L)
+{
+    lua_Integer last = check_list(L, 1);
+    size_t separator_size;
+    const char *separator = luaL_optlstring(L, 2, "", &separator_size);
+    lua_Integer first = luaL_optinteger(L, 3, 1);
+    last = luaL_optinteger(L, 4, last);
+    luaL_Buffer text;
+    luaL_buffinit(L, &text);
+    for (lua_Integer i = first; i <= last; i++) {
+        budget_charge(L, 1 + separator_size / BYTES_PER_STEP);
+        lua_geti(L, 1, i);
+        if (!lua_isstring(L, -1))
+            return luaL_error(L, "invalid value (at index %I) in table for 'concat'", (LUAI_UACINT)i);
+        budget_charge_text(L, &text, lua_rawlen(L, -1));
+        luaL_addvalue(&text);
+        if (i == last) break; /* i + 1 could overflow */
+        luaL_addlstring(&text, separator, separator_size);
+    }
+    luaL_pushresult(&text);
+    return 1;
+}
+
+static int table_unpack(lua_State *L)
+{
+    lua_Integer first = luaL_optinteger(L, 2, 1);
+    lua_Integer last = lua_isnoneornil(L, 3) ? check_list(L, 1) : luaL_checkinteger(L, 3);
+    if (first > last) return 0;
+    lua_Unsigned count = (lua_Unsigned)last - (lua_Unsigned)first;
+    if (count >= RESULTS_MAX || !lua_checkstack(L, (int)count + 1))
+        return luaL_error(L, "too many results to unpack");
+    budget_charge(L, count);
+    for (; first < last; first++) lua_geti(L, 1, first);
+    lua_geti(L, 1, last);
+    return (int)count + 1;
+}
+
+static int table_pack(lua_State *L)
+{
+    int count = lua_gettop(L);
+    budget_charge(L, (uint64_t)count);
+    lua_createtable(L, count, 1);
+    lua_insert(L, 1);
+    for (int i = count; i >= 1; i--) lua_rawseti(L, 1, i);
+    lua_pushinteger(L, count);
+    lua_setfield(L, 1, "n");
+    return 1;
+}
+
+static int table_move(lua_State *L)
+{
+    lua_Integer first = luaL_checkinteger(L, 2), last = luaL_checkinteger(L, 3), to = luaL_checkinteger(L, 4);
+    int target = lua_isnoneornil(L, 5) ? 1 : 5;
+    check_list(L, 1);
+    check_list(L, target);
+    if (last >= first) {
+        luaL_argcheck(L, first > 0 || last < LUA_MAXINTEGER + first, 3, "too many elements to move");
+        lua_Integer count = last - first + 1;
+        luaL_argcheck(L, to <= LUA_MAXINTEGER - count + 1, 4, "destination wrap around");
+        bool backward = to > first && to <= last && lua_compare(L, 1, target, LUA_OPEQ);
+        bool plain = !lua_getmetatable(L, 1) && !lua_getmetatable(L, target); /* then one check holds for all */
+        for (lua_Integer i = 0; i < count; i++) {
+            lua_Integer at = backward ? count - 1 - i : i;
+            budget_charge(L, 2);
+            lua_geti(L, 1, first + at);
+            if (i == 0 || !plain) frozen_check(L, target);
+            lua_seti(L, target, to + at);
+        }
+    }
+    lua_pushvalue(L, target);
+    return 1;
+}
+
+/* ---- sort ---- */
+
+/* Stack: 1 the list, 2 the comparison or nil, 3 a Lua table with the elements in their old order. */
+static bool comes_before(lua_State *L, uint32_t a, uint32_t b)
+{
+    if (lua_isnil(L, 2)) {
+        lua_rawgeti(L, 3, (lua_Integer)a + 1);
+        lua_rawgeti(L, 3, (lua_Integer)b + 1);
+        bool before = lua_compare(L, -2, -1, LUA_OPLT);
+        lua_pop(L, 2);
+        return before;
+    }
+    lua_pushvalue(L, 2);
+    lua_rawgeti(L, 3, (lua_Integer)a + 1);
+    lua_rawgeti(L, 3, (lua_Integer)b + 1);
+    lua_call(L, 2, 1);
+    bool before = lua_toboolean(L, -1);
+    lua_pop(L, 1);
+    return before;
+}
+
+/* Merges order[0..middle) and order[middle..count), using `spare`. Equal elements keep their order. */
+static void merge(lua_State *L, uint32_t *order, uint32_t middle, uint32_t count, uint32_t *spare)
+{
+    budget_charge(L, count * 2);
+    memcpy(spare, order, middle * sizeof *order);
+    uint32_t left = 0, right = middle, to = 0;
+    while (left < middle && right < count)
+        order[to++] = comes_before(L, order[right], spare[left]) ? order[right++] : spare[left++];
+    while (left < middle) order[to++] = spare[left++];
+}
+
+static void merge_sort(lua_State *L, uint32_t *order, uint32_t count, uint32_t *spare)
+{
+    if (count < 2) return;
+    uint32_t middle = count / 2;
+    merge_sort(L, order, middle, spare);
+    merge_sort(L, order + middle, count - middle, spare);
+    merge(L, order, middle, count, spare);
+}
+
+static int table_sort(lua_State *L)
+{
+    lua_Integer length = check_list(L, 1);
+    luaL_argcheck(L, length < INT32_MAX, 1, "array too big");
+    if (!lua_isnoneornil(L, 2)) luaL_checktype(L, 2, LUA_TFUNCTION);
+    if (fsm_is_handle(L, 1)) fsm_check_writable(L, 1);
+    lua_settop(L, 2);
+    uint32_t count = (uint32_t)length;
+    budget_charge(L, (uint64_t)count * 4);
+    lua_createtable(L, (int)count, 0);
+    for (uint32_t i = 1; i <= count; i++) {
+        lua_geti(L, 1, i);
+        lua_rawseti(L, 3, i);
+    }
+    uint32_t *order = lua_newuserdatauv(L, (count + 1u) * 2 * sizeof *order, 0);
+    for (uint32_t i = 0; i < count; i++) order[i] = i;
+    merge_sort(L, order, count, order + count + 1);
+    if (fsm_is_handle(L, 1)) {
+        struct state_table *table = fsm_check_writable(L, 1);
+        if (state_length(table) != length) return luaL_error(L, "the list changed while it was sorted");
+        state_permute(fsm_of(L)->state, table, order, count);
+        expiry_permute(L, table, order, count);
+        return 0;
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        lua_rawgeti(L, 3, (lua_Integer)order[i] + 1);
+        set(L, 1, (lua_Integer)i + 1);
+    }
+    return 0;
+}
+
+/* ---- by their names ---- */
+
+void sandbox_table_functions(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"insert", table_insert}, {"remove", table_remove},
+        {"concat", table_concat}, {"unpack", table_unpack},
+        {"pack", table_pack},     {"move", table_move},
+        {"sort", table_sort},     {NULL, NULL},
+    };
+    luaL_setfuncs(L, functions, 0);
+}

@@ -1,0 +1,619 @@
+/*
+ * Compiles scripts. A chunk is dumped, changed, and loaded again. The format of a dump and the
+ * instructions are the same in all releases of Lua 5.4. Only dumps that Lua has just written are read here.
+ *
+ * Repairs: where older releases generate wrong code, it is put in the order that newer ones generate.
+ *
+ * Guards: two instructions go before every assignment to an upvalue or into a table. The first loads the table, or the
+ * number of the upvalue, into an extra register. The second, MMBINI, calls the metamethod __mode of numbers with it
+ * (frozen.c). No source text can cause that call, and it needs no constant or upvalue, of which a function has few.
+ * An assignment into a table then goes to the value that the call has returned (metatables.h).
+ *
+ * Length: a call of the same kind goes before every `#`, because Lua's length of a table with holes differs between
+ * nodes. If the call returns a length, the instruction is skipped.
+ *
+ * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
+ *
+ * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount of memory: `...`,
+ * a large constructor, and a closure with many upvalues. A call of the same kind charges for them first (budget.h).
+ *
+ * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's compiler leaves some
+ * active where their registers hold leftovers. Here their scopes are made exact.
+ */
+#include "script/sandbox/write_guards/bytecode.h"
+
+#include "base/buffer.h"
+#include "base/memory.h"
+#include "script/sandbox/budget.h"
+
+#include <lauxlib.h>
+#include <stdlib.h>
+#include <string.h>
+
+_Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
+
+enum {
+    MOVE = 0, LOADI = 1, LOADF = 2, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, GETTABLE = 12,
+    SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, MODK = 25, MOD = 37, BAND = 41, BXOR = 43,
+    MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, TBC = 55, JMP = 56, EQ = 57, EQK = 60, TEST = 66,
+    FORLOOP = 73, FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, CLOSURE = 79, VARARG = 80, EXTRAARG = 82,
+};
+
+#define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
+#define HEAD_BYTES_MAX 14      /* of a function without debug information, up to its number of registers */
+#define JUMP_ZERO     0xffffff /* signed operands are stored with these added */
+#define LOADI_ZERO    0xffff
+#define SMALL_ZERO    0x7f
+#define FREE_SLOTS    8 /* of a constructor or a closure: so few are not charged */
+#define LOOP_MAX      0x1ffff
+#define METHOD_GC     2u
+#define METHOD_MODE   3u
+#define METHOD_EQ     5u
+#define LINE_ABSOLUTE 0x80
+#define LINES_BETWEEN 100 /* Lua expects an absolute line at least every 120 instructions */
+
+struct instruction {
+    uint32_t word;
+    int line;
+    int locals;  /* the registers from this one on are temporary */
+    int reached; /* 1 + the first instruction that jumps here; 0: none does */
+    int place;   /* in the new code: of what is put before it, if anything is */
+    bool guarded;
+};
+
+struct function {
+    struct slice head, constants, upvalues; /* copied as they are; an upvalue has three bytes */
+    struct buffer inner;                    /* the functions within, already changed, and their number */
+    struct buffer captures;                 /* for each function within, a byte: the number of its upvalues */
+    const uint8_t *locals, *end;            /* the names of its variables */
+    struct instruction *code;               /* one more than count */
+    int count, line, registers;
+    int last;             /* the RETURN that ends its source; only detours follow */
+    bool has_long_string; /* among its constants; a short one is compared by its address */
+};
+
+struct pass {
+    const uint8_t *at;
+    bool lua51;
+    int too_long; /* the line of a loop that has no room for guards; 0: none */
+};
+
+static int op_of(struct instruction i) { return i.word & 0x7f; }
+static int a_of(struct instruction i) { return i.word >> 7 & 0xff; }
+static int b_of(struct instruction i) { return i.word >> 16 & 0xff; }
+static int c_of(struct instruction i) { return (int)(i.word >> 24); }
+
+/* Where the instruction at pc jumps to; -1: it is not a jump. */
+static int target_of(const struct instruction *code, int pc)
+{
+    int op = op_of(code[pc]), far = (int)(code[pc].word >> 15);
+    if (op == JMP) return pc + 1 + (int)(code[pc].word >> 7) - JUMP_ZERO;
+    if (op == FORPREP || op == TFORPREP) return pc + 1 + far;
+    return op == FORLOOP || op == TFORLOOP ? pc + 1 - far : -1;
+}
+
+/* ---- reading a dump ---- */
+
+static int read_number(const uint8_t **at)
+{
+    int number = 0;
+    do number = number << 7 | (**at & 0x7f);
+    while (*(*at)++ < 0x80);
+    return number;
+}
+
+static struct slice since(const uint8_t *start, const uint8_t *at)
+{
+    return slice_of(start, (size_t)(at - start));
+}
+
+/* Returns the string with its size in front. */
+static struct slice read_string(const uint8_t **at)
+{
+    const uint8_t *start = *at;
+    int size = read_number(at);
+    if (size > 0) *at += size - 1;
+    return since(start, *at);
+}
+
+/* true: one is a long string. */
+static bool skip_constants(const uint8_t **at)
+{
+    bool has_long = false;
+    for (int left = read_number(at); left > 0; left--) {
+        int tag = *(*at)++;
+        has_long = has_long || tag == LUA_TSTRING + 16;
+        if (tag % 16 == LUA_TSTRING) read_string(at);
+        if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
+    }
+    return has_long;
+}
+
+static void read_debug(const uint8_t **at, struct function *f)
+{
+    read_number(at);
+    const uint8_t *steps = *at;
+    *at += f->count;
+    read_number(at);
+    for (int pc = 0, line = f->line; pc < f->count; pc++) {
+        if (steps[pc] == LINE_ABSOLUTE) read_number(at);
+        f->code[pc].line = line = steps[pc] == LINE_ABSOLUTE ? read_number(at) : line + (int8_t)steps[pc];
+    }
+    f->locals = *at;
+    for (int left = read_number(at); left > 0; left--) {
+        read_string(at);
+        f->code[read_number(at)].locals++;
+        f->code[read_number(at)].locals--;
+    }
+    for (int pc = 1; pc < f->count; pc++) f->code[pc].locals += f->code[pc - 1].locals;
+    for (int left = read_number(at); left > 0; left--) read_string(at);
+    f->end = *at;
+}
+
+/* Reads the head of a function, and its first line. Returns the number of its registers, which ends the head. */
+static int read_head(const uint8_t **at, int *line)
+{
+    read_string(at);
+    *line = read_number(at);
+    read_number(at);
+    *at += 2;
+    return *(*at)++;
+}
+
+static void write_number(struct buffer *out, int number);
+static uint8_t change_function(struct pass *pass, struct buffer *out);
+
+static struct function read_function(struct pass *pass)
+{
+    struct function f = {0};
+    const uint8_t **at = &pass->at, *start = *at;
+    f.registers = read_head(at, &f.line);
+    f.head = since(start, *at - 1);
+    f.count = read_number(at);
+    f.last = f.count - 1;
+    f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
+    for (int pc = 0; pc < f.count; pc++, *at += 4) memcpy(&f.code[pc].word, *at, 4);
+    start = *at;
+    f.has_long_string = skip_constants(at);
+    f.constants = since(start, *at);
+    size_t upvalues = (size_t)read_number(at);
+    f.upvalues = slice_of(*at, 3 * upvalues);
+    *at += f.upvalues.size;
+    int inner = read_number(at);
+    write_number(&f.inner, inner);
+    for (; inner > 0; inner--) buffer_append_byte(&f.captures, change_function(pass, &f.inner));
+    read_debug(at, &f);
+    return f;
+}
+
+static void function_deinit(struct function *f)
+{
+    memory_free(f->code);
+    buffer_deinit(&f->inner);
+    buffer_deinit(&f->captures);
+}
+
+/* ---- repairs ---- */
+
+static void find_targets(struct function *f)
+{
+    for (int pc = 0; pc < f->count; pc++) f->code[pc].reached = 0;
+    for (int pc = f->count - 1; pc >= 0; pc--) {
+        int target = target_of(f->code, pc);
+        if (target >= 0) f->code[target].reached = pc + 1;
+    }
+}
+
+/* If jumps skip the instruction at `load` and land from `first` to `use`, moves it to just before `use`. */
+static void sink(struct instruction *code, int load, int first, int use)
+{
+    int from = load;
+    for (int pc = first; pc <= use; pc++) {
+        if (code[pc].reached && code[pc].reached <= from) from = code[pc].reached - 1;
+    }
+    if (from == load) return;
+    for (; from < load; from++) {
+        int target = target_of(code, from);
+        if (target > load && target <= use) code[from].word -= 1 << 7;
+    }
+    uint32_t word = code[load].word;
+    for (int pc = load; pc < use - 1; pc++) code[pc].word = code[pc + 1].word;
+    code[use - 1].word = word;
+}
+
+/* Up to 5.4.4, with over 255 constants, `1 | (a or b)` loads the 1 only on the path of b. At most four instructions
+ * finish the right operand after that. */
+static void repair_bitwise(struct instruction *code, int pc)
+{
+    int left = b_of(code[pc]);
+    if (pc < 2 || left < code[pc].locals || c_of(code[pc]) < code[pc].locals) return;
+    for (int load = pc - 1; load >= 0 && load >= pc - 5; load--) {
+        int op = op_of(code[load]);
+        if (op == JMP || a_of(code[load]) != left) continue;
+        if (op == LOADI || op == LOADK) sink(code, load, op_of(code[pc - 2]) == LFALSESKIP ? pc - 2 : pc, pc);
+        return;
+    }
+}
+
+static void repair(struct function *f)
+{
+    struct instruction *code = f->code;
+    find_targets(f);
+    for (int pc = 0; pc < f->count; pc++) {
+        int op = op_of(code[pc]), next = op_of(code[pc + 1]);
+        if (op >= BAND && op <= BXOR) repair_bitwise(code, pc);
+        /* Up to 5.4.7, `upvalue[a > b]` loads the upvalue only if the comparison is false. */
+        if (op == GETUPVAL && next == LFALSESKIP) sink(code, pc, pc + 2, pc + 3);
+        /* Up to 5.4.4, a `for` with a `break` may leave its closing value open. */
+        if (op == TFORLOOP && next == CLOSE) code[pc + 1].word = (uint32_t)(CLOSE | a_of(code[pc]) << 7);
+    }
+}
+
+/* ---- scopes ---- */
+
+static uint32_t jump(int from, int to)
+{
+    return JMP | (uint32_t)(JUMP_ZERO + to - from - 1) << 7;
+}
+
+/* A `goto` that leads back closes variables while they are still active, and the frame of a __close overwrites them.
+ * So its CLOSE and JMP move to the end of the function, where no variable is active. */
+static void add_detours(struct function *f)
+{
+    bool calls_close = false;
+    for (int pc = 0; pc < f->last; pc++) {
+        struct instruction close = f->code[pc];
+        calls_close = calls_close || op_of(close) == TBC || op_of(close) == TFORPREP;
+        if (!calls_close || op_of(close) != CLOSE || op_of(f->code[pc + 1]) != JMP) continue;
+        int target = target_of(f->code, pc + 1);
+        if (target > pc || a_of(close) >= f->code[pc + 1].locals) continue;
+        f->code = memory_resize(f->code, (size_t)f->count + 3, sizeof *f->code);
+        f->code[pc].word = jump(pc, f->count);
+        f->code[f->count] = (struct instruction){.word = close.word, .line = close.line};
+        f->code[f->count + 1] = (struct instruction){.word = jump(f->count + 1, target), .line = close.line};
+        f->code[f->count += 2] = (struct instruction){0};
+    }
+}
+
+/* A `goto` may skip the declaration of a variable, and land on the CLOSE or the last RETURN at the end of its scope. */
+static int scope_end(const struct function *f, int first, int end)
+{
+    while (first > 0 && end > first && (op_of(f->code[end - 1]) == CLOSE || end - 1 == f->last)) end--;
+    return end;
+}
+
+/* ---- guards ---- */
+
+/* A table needs no guard while its constructor runs: it cannot have a metatable yet. */
+static void find_guarded(struct function *f)
+{
+    uint64_t fresh = 0;
+    for (int pc = 0; pc < f->count; pc++) {
+        int op = op_of(f->code[pc]), a = a_of(f->code[pc]);
+        uint64_t bit = a < 64 ? (uint64_t)1 << a : 0;
+        if (f->code[pc].reached) fresh = 0;
+        bool guarded = op == SETUPVAL || op == SETTABUP;
+        if (op > SETTABUP && op <= SETFIELD)
+            guarded = !(fresh & bit) || a < f->code[pc].locals;
+        else if (op != EXTRAARG && (op < MMBIN || op > MMBINK))
+            fresh &= bit - 1; /* an instruction writes no register below its A */
+        if (op == NEWTABLE) fresh |= bit;
+        f->code[pc].guarded = guarded;
+    }
+}
+
+/* Loads a value into a register, and calls a metamethod of numbers with `number` and the value. MMBINI puts the result
+ * into the register A of the instruction before it. */
+static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_t method, uint32_t number)
+{
+    const uint32_t flipped = 1 << 15, call = MMBINI | flipped | (SMALL_ZERO + number) << 16 | method << 24;
+    const uint32_t words[] = {load | into << 7, call | into << 7};
+    buffer_append(out, words, sizeof words);
+}
+
+/* Returns the instruction that stands for `write` after its guard. */
+static uint32_t write_guard(struct buffer *out, struct instruction write, uint32_t spare)
+{
+    uint32_t is_upvalue = op_of(write) == SETUPVAL;
+    uint32_t load = is_upvalue ? LOADI | (uint32_t)(LOADI_ZERO + b_of(write) + 1) << 15
+                               : (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
+    write_call(out, load, spare, METHOD_MODE, is_upvalue);
+    if (is_upvalue) return write.word;
+    return (write.word & ~0x7fffu) | spare << 7 | (uint32_t)(op_of(write) == SETTABUP ? SETFIELD : op_of(write));
+}
+
+/* ---- charges ---- */
+
+/* The slots that the instruction at pc allocates, if it makes a table or a closure. */
+static int slots_of(const struct function *f, int pc)
+{
+    struct instruction now = f->code[pc];
+    if (op_of(now) == CLOSURE) return f->captures.data[now.word >> 15];
+    if (op_of(now) != NEWTABLE) return 0;
+    int high = now.word >> 15 & 1 ? (int)(f->code[pc + 1].word >> 7) : 0; /* in units of 256 */
+    return (b_of(now) > 0 ? 1 << (b_of(now) - 1) : 0) + c_of(now) + high * 256;
+}
+
+static void write_charge_of(const struct function *f, int steps, struct buffer *out)
+{
+    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + steps) << 15, (uint32_t)f->registers, METHOD_EQ, 0);
+}
+
+static void write_charge(const struct function *f, int pc, struct buffer *out)
+{
+    if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0) write_charge_of(f, CHARGE_VARARGS, out);
+    for (int slots = slots_of(f, pc); slots > FREE_SLOTS; slots -= LOADI_ZERO)
+        write_charge_of(f, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
+}
+
+/* ---- length, and Lua 5.1 ---- */
+
+static void write_event(struct buffer *out, int event, int from, int into)
+{
+    write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_GC, (uint32_t)event);
+}
+
+/* Appends what stands for a LEN. A LEN is still there for __len and for errors, which name the variable. */
+static void write_length(struct buffer *out, struct instruction length, int spare)
+{
+    const int if_true = 1 << 15;
+    const uint32_t words[] = {
+        (uint32_t)(TEST | spare << 7 | if_true),
+        jump(0, 2),
+        (uint32_t)(LEN | spare << 7 | b_of(length) << 16),
+        (uint32_t)(MOVE | a_of(length) << 7 | spare << 16),
+    };
+    write_event(out, EVENT_LENGTH, b_of(length), spare);
+    buffer_append(out, words, sizeof words);
+}
+
+/* Appends what stands for the instruction at pc. `word` is that instruction with its new target. */
+static void write_51(const struct function *f, int pc, uint32_t word, struct buffer *out)
+{
+    struct instruction now = f->code[pc], before = f->code[pc > 0 ? pc - 1 : pc];
+    int op = op_of(now), a = a_of(now), key = op == SETTABLE ? b_of(now) : c_of(now);
+    bool has_key = op == GETTABLE || op == SETTABLE || (op == SELF && !(word >> 15 & 1));
+    bool is_number = op_of(before) == LOADF && a_of(before) == key && !now.reached;
+    if (has_key && !is_number) write_event(out, EVENT_WEIGH, key, f->registers);
+    bool compares = op == EQK ? f->has_long_string : op >= EQ && op < EQK;
+    for (int i = op == FORPREP ? 3 : compares; i > 0; i--)
+        write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
+    if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */
+    if (op == LEN)
+        write_event(out, EVENT_LENGTH, b_of(now), a);
+    else
+        buffer_append(out, &word, sizeof word);
+    if (op == EXTRAARG && op_of(before) == NEWTABLE)
+        write_event(out, EVENT_TABLE, a_of(before), f->registers);
+}
+
+/* ---- writing a dump ---- */
+
+static void write_byte(struct buffer *out, int byte)
+{
+    buffer_append(out, &(uint8_t){(uint8_t)byte}, 1);
+}
+
+static void write_number(struct buffer *out, int number)
+{
+    for (int shift = 28; shift > 0; shift -= 7) {
+        if (number >> shift) write_byte(out, number >> shift & 0x7f);
+    }
+    write_byte(out, number | 0x80);
+}
+
+/* Appends the instruction at pc with all that goes before it. `word` is that instruction with its new target. */
+static void write_instruction(const struct pass *pass, const struct function *f, int pc, uint32_t word,
+                              struct buffer *out)
+{
+    write_charge(f, pc, out);
+    if (f->code[pc].guarded) word = write_guard(out, f->code[pc], (uint32_t)f->registers);
+    if (pass->lua51)
+        write_51(f, pc, word, out);
+    else if (op_of(f->code[pc]) == LEN)
+        write_length(out, f->code[pc], f->registers);
+    else
+        buffer_append(out, &word, sizeof word);
+}
+
+static void place_code(const struct pass *pass, struct function *f)
+{
+    struct buffer words = {0};
+    for (int pc = 0; pc < f->count; pc++) {
+        write_instruction(pass, f, pc, f->code[pc].word, &words);
+        f->code[pc + 1].place = (int)(words.size / 4);
+    }
+    buffer_deinit(&words);
+}
+
+static void write_code(struct pass *pass, const struct function *f, struct buffer *out)
+{
+    const struct instruction *code = f->code;
+    write_number(out, code[f->count].place);
+    for (int pc = 0; pc < f->count; pc++) {
+        uint32_t word = code[pc].word;
+        int target = target_of(code, pc), next = code[pc + 1].place;
+        if (op_of(code[pc]) == JMP) {
+            word = JMP | (uint32_t)(JUMP_ZERO + code[target].place - next) << 7;
+        } else if (target >= 0) {
+            uint32_t far = (uint32_t)abs(code[target].place - next);
+            if (far > LOOP_MAX) pass->too_long = code[pc].line;
+            word = (word & 0x7fff) | far << 15;
+        }
+        write_instruction(pass, f, pc, word, out);
+    }
+}
+
+/* Gives the names that lua51_source.c has changed their old form. */
+static void write_constants_51(struct slice constants, struct buffer *out)
+{
+    const uint8_t *at = constants.data, *written = at;
+    const struct slice suffix = slice_text(BYTECODE_NAME_SUFFIX);
+    for (int left = read_number(&at); left > 0; left--) {
+        int tag = *at++;
+        if (tag % 16 == LUA_TNUMBER) at += sizeof(lua_Number);
+        if (tag % 16 != LUA_TSTRING) continue;
+        struct slice string = read_string(&at);
+        if (string.size <= suffix.size || !slice_equal(since(at - suffix.size, at), suffix)) continue;
+        struct slice name = since(string.data + 1, at - suffix.size);
+        if (!slice_is_listed(name, BYTECODE_NAMES)) continue;
+        buffer_append_slice(out, since(written, string.data));
+        write_number(out, (int)name.size + 1);
+        buffer_append_slice(out, name);
+        written = at;
+    }
+    buffer_append_slice(out, since(written, constants.data + constants.size));
+}
+
+static void write_debug(const struct function *f, struct buffer *out)
+{
+    struct buffer absolute = {0};
+    int count = 0, line = f->line;
+    write_number(out, f->code[f->count].place);
+    for (int pc = 0, place = 0; place < f->code[f->count].place; place++) {
+        if (place == f->code[pc + 1].place) pc++;
+        int step = f->code[pc].line - line;
+        bool near = abs(step) < LINE_ABSOLUTE && (place + 1) % LINES_BETWEEN != 0;
+        line += step;
+        write_byte(out, near ? step : LINE_ABSOLUTE);
+        if (near) continue;
+        write_number(&absolute, place);
+        write_number(&absolute, line);
+        count++;
+    }
+    write_number(out, count);
+    buffer_append_slice(out, buffer_slice(&absolute));
+    buffer_deinit(&absolute);
+    const uint8_t *at = f->locals;
+    for (write_number(out, count = read_number(&at)); count > 0; count--) {
+        buffer_append_slice(out, read_string(&at));
+        int first = read_number(&at), end = read_number(&at);
+        write_number(out, f->code[first].place);
+        write_number(out, f->code[scope_end(f, first, end)].place);
+    }
+    buffer_append_slice(out, since(at, f->end));
+}
+
+/* Returns the number of its upvalues. */
+static uint8_t change_function(struct pass *pass, struct buffer *out)
+{
+    struct function f = read_function(pass);
+    uint8_t upvalues = (uint8_t)(f.upvalues.size / 3);
+    repair(&f);
+    add_detours(&f);
+    find_targets(&f);
+    if (!pass->lua51) find_guarded(&f);
+    place_code(pass, &f);
+    if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
+    buffer_append_slice(out, f.head);
+    write_byte(out, f.registers + 1); /* the compiler uses at most 254 */
+    write_code(pass, &f, out);
+    if (pass->lua51)
+        write_constants_51(f.constants, out);
+    else
+        buffer_append_slice(out, f.constants);
+    write_number(out, upvalues);
+    buffer_append_slice(out, f.upvalues);
+    buffer_append_slice(out, buffer_slice(&f.inner));
+    write_debug(&f, out);
+    function_deinit(&f);
+    return upvalues;
+}
+
+/* ---- chunks: nothing raises while a buffer is held ---- */
+
+static int collect(lua_State *L, const void *bytes, size_t size, void *dump)
+{
+    (void)L;
+    buffer_append(dump, bytes, size);
+    return 0;
+}
+
+/* Replaces the function on top by its changed dump in `out`; false: by an error. */
+static bool change(lua_State *L, struct pass pass, const char *name, struct buffer *out)
+{
+    struct buffer dump = {0};
+    lua_dump(L, collect, &dump, false);
+    lua_pop(L, 1);
+    pass.at = dump.data + HEADER_BYTES;
+    buffer_append(out, dump.data, HEADER_BYTES);
+    change_function(&pass, out);
+    buffer_deinit(&dump);
+    if (!pass.too_long) return true;
+    buffer_deinit(out);
+    lua_pushfstring(L, "%s:%d: this block is too long: move parts of it into functions",
+                    *name == '@' ? name + 1 : "load", pass.too_long);
+    return false;
+}
+
+/* The caller has charged for the text. Its strings are not charged again: Lua may find the name in a cache, and a
+ * script in Lua 5.1 is not loaded at all if it is in the cache of lua51_source.c. */
+static int load(lua_State *L, struct slice chunk, const char *name, const char *mode)
+{
+    budget_of(L)->compiling = true;
+    int status = luaL_loadbufferx(L, (const char *)chunk.data, chunk.size, name, mode);
+    budget_of(L)->compiling = false;
+    return status;
+}
+
+int bytecode_undump(lua_State *L, struct slice dump, const char *name)
+{
+    return load(L, dump, name, "b");
+}
+
+int bytecode_load(lua_State *L, struct slice text, const char *name)
+{
+    int status = load(L, text, name, "t");
+    if (status != LUA_OK) return status;
+    struct buffer changed = {0};
+    if (!change(L, (struct pass){0}, name, &changed)) return LUA_ERRSYNTAX;
+    status = bytecode_undump(L, buffer_slice(&changed), name);
+    buffer_deinit(&changed);
+    return status;
+}
+
+bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out)
+{
+    int status = luaL_loadbufferx(L, (const char *)text.data, text.size, name, "t");
+    if (status == LUA_OK && change(L, (struct pass){.lua51 = true}, name, out)) return true;
+    buffer_append_text(out, luaL_gsub(L, lua_tostring(L, -1), " <eof>", " '<eof>'"));
+    return false;
+}
+
+/* Stops the dump after the head of its first function. */
+static int collect_head(lua_State *L, const void *bytes, size_t size, void *dump)
+{
+    collect(L, bytes, size, dump);
+    return ((const struct buffer *)dump)->size >= HEADER_BYTES + HEAD_BYTES_MAX;
+}
+
+int bytecode_registers(lua_State *L)
+{
+    struct buffer dump = {0};
+    lua_dump(L, collect_head, &dump, true);
+    const uint8_t *at = dump.data + HEADER_BYTES;
+    int registers = read_head(&at, &(int){0});
+    buffer_deinit(&dump);
+    return registers;
+}
+
+int bytecode_find_write(lua_State *L, int *upvalue)
+{
+    struct buffer dump = {0};
+    if (lua_iscfunction(L, -1)) return 0;
+    lua_dump(L, collect, &dump, false);
+    struct function f = read_function(&(struct pass){.at = dump.data + HEADER_BYTES});
+    int line = 0;
+    for (int pc = 0; pc < f.count && line == 0; pc++) {
+        int op = op_of(f.code[pc]), top = lua_gettop(L);
+        bool is_guard = op_of(f.code[pc + 1]) == MMBINI && c_of(f.code[pc + 1]) == (int)METHOD_MODE;
+        if (op != SETUPVAL && !(op == GETUPVAL && is_guard)) continue;
+        *upvalue = 1 + b_of(f.code[pc]);
+        lua_getupvalue(L, top, *upvalue);
+        if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1))) line = f.code[pc].line;
+        lua_settop(L, top);
+    }
+    function_deinit(&f);
+    buffer_deinit(&dump);
+    return line;
+}

@@ -1,0 +1,42 @@
+/* Repairs of compiled code (bytecode.c), and no state outside the state (frozen.c). */
+#ifndef MOONCLAVE_SCRIPT_SANDBOX_WRITE_GUARDS_BYTECODE_H
+#define MOONCLAVE_SCRIPT_SANDBOX_WRITE_GUARDS_BYTECODE_H
+
+#include "base/buffer.h"
+
+#include <lua.h>
+
+/* As luaL_loadbufferx for text, in a VM that has a budget. The code needs frozen_open for its guards. */
+int bytecode_load(lua_State *L, struct slice text, const char *name);
+int bytecode_undump(lua_State *L, struct slice dump, const char *name); /* the same for a dump that was changed here */
+/* The first line where the function on top assigns to an upvalue, or to a field of a plain table in one; 0: none. */
+int bytecode_find_write(lua_State *L, int *upvalue);
+int bytecode_registers(lua_State *L); /* the size of a frame of the Lua function on top, in slots */
+
+/* Code in Lua 5.1 calls a metamethod of numbers with one of these and a value (lua51_event). Other code uses only
+ * EVENT_LENGTH (sandbox_length_event). */
+#define BYTECODE_EVENT_NAME "__gc"
+enum bytecode_event {
+    EVENT_LENGTH, /* in place of `#value` */
+    EVENT_WEIGH,  /* before an instruction whose time grows with the value, if that is a string */
+    EVENT_TABLE,  /* after a table was made */
+};
+/* These names mean something in Lua 5.4. They have a suffix in the text, which is taken off in the dump. */
+#define BYTECODE_NAMES       "goto, _ENV, close, const"
+#define BYTECODE_NAME_SUFFIX "_in_Lua_5_1"
+/* Appends the dump of a text from lua51_source.c; false: its syntax error. L needs no budget, and must not fail. */
+bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out);
+
+void frozen_open(lua_State *L); /* before the app or the policy loads */
+/* Freezes all that the app can reach. `module` is what fsm.lua returned. Raises if a command or query writes to it. */
+void frozen_close(lua_State *L, int module);
+bool frozen_is_closed(lua_State *L);
+bool frozen_has(lua_State *L, const void *address); /* of a table or an upvalue */
+void frozen_check_raw(lua_State *L, int at); /* raises if the value is a frozen table */
+/* The same for an assignment, which follows __newindex. true: the assignment may change a metatable. */
+bool frozen_check(lua_State *L, int at);
+#define NEWINDEX_CHAIN_MAX 2000 /* Lua follows no more __newindex */
+/* The position of the running iterator, which must be its third upvalue. Raises if the iterator is frozen. */
+lua_Integer frozen_position(lua_State *L);
+
+#endif

@@ -1,0 +1,112 @@
+/* POST /v1/state: one page of one table of this node's state. The work does not depend on the size of the table. */
+#include "node/monitor/overview.h"
+
+#include "base/msgpack/mp.h"
+#include "state/state.h"
+
+#define LIMIT        50
+#define LIMIT_MAX    500
+#define STRING_BYTES 4096   /* longer values are cut */
+#define TABLE_BYTES  256    /* larger tables are only counted */
+#define PAGE_BYTES   262144 /* a page ends early after so much work */
+
+struct page {
+    const struct state_table *table;
+    struct state_range range;
+    struct state_key after;
+    uint64_t limit;
+};
+
+static bool read_key(struct mp_reader *reader, struct state_key *key)
+{
+    struct mp_item item;
+    if (!mp_read(reader, &item) || (item.type != MP_STRING && item.type != MP_INTEGER)) return false;
+    *key = item.type == MP_STRING ? state_key_string(item.string) : state_key_integer(item.integer);
+    return true;
+}
+
+static bool read_option(struct mp_reader *reader, struct page *page)
+{
+    struct slice name;
+    uint32_t depth;
+    if (!mp_read_string(reader, &name)) return false;
+    if (slice_equal(name, slice_text("prefix"))) return mp_read_string(reader, &page->range.prefix);
+    if (slice_equal(name, slice_text("limit")))
+        return mp_read_u64(reader, &page->limit) && page->limit > 0 && page->limit <= LIMIT_MAX;
+    if (slice_equal(name, slice_text("after"))) {
+        page->range.from = &page->after;
+        return read_key(reader, &page->after);
+    }
+    if (!slice_equal(name, slice_text("path")) || !mp_read_array(reader, &depth)) return false;
+    for (struct state_key key; depth > 0; depth--) {
+        if (!read_key(reader, &key)) return false;
+        if (page->table != NULL) page->table = state_get_table(page->table, key);
+    }
+    return true;
+}
+
+/* Returns the bytes of work. */
+static size_t write_item(struct state_key key, struct state_value value, struct buffer *out)
+{
+    size_t work = 0, before = out->size;
+    struct mp_map map = mp_map_begin(out);
+    if (value.type == STATE_STRING && value.string.size > STRING_BYTES) {
+        mp_put_u64(&map, "bytes", value.string.size);
+        value.string.size = utf8_cut(value.string, STRING_BYTES);
+    }
+    if (value.type == STATE_TABLE) mp_put_u64(&map, "count", state_count(value.table));
+    state_encode_value(key.is_string ? state_string(key.string) : state_integer(key.integer), mp_put(&map, "key"));
+    if (value.type != STATE_TABLE) {
+        state_encode_value(value, mp_put(&map, "value"));
+    } else if (state_weight(value.table) <= STRING_BYTES) {
+        struct buffer small = {0};
+        if (state_encode_within(value.table, &small, TABLE_BYTES))
+            mp_write_raw(mp_put(&map, "value"), buffer_slice(&small));
+        work = small.size;
+        buffer_deinit(&small);
+    }
+    return work + out->size - before;
+}
+
+static void write_page(const struct page *page, raft_index index, struct buffer *out)
+{
+    struct buffer items = {0};
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_value value;
+    uint32_t count = 0;
+    size_t work = 0;
+    bool more;
+    state_scan(&cursor, page->table, &page->range);
+    while ((more = state_scan_next(&cursor, &key, &value)) && count < page->limit && work < PAGE_BYTES) {
+        if (page->range.from != NULL && state_key_compare(key, page->after) == 0) continue;
+        work += write_item(key, value, &items);
+        count++;
+    }
+    struct mp_map map = mp_map_begin(out);
+    mp_put_u64(&map, "count", state_count(page->table));
+    mp_put_u64(&map, "index", index);
+    mp_write_array(mp_put(&map, "items"), count);
+    if (count > 0) buffer_append(out, items.data, items.size);
+    mp_put_boolean(&map, "more", more);
+    buffer_deinit(&items);
+}
+
+enum error_code browse_state(struct node *node, struct slice asked, struct buffer *out, struct error *error)
+{
+    const struct state *state = fsm_state(node->fsm);
+    if (!node->loaded || state_is_open(state) || host_load(node->host).restoring ||
+        host_drift(node->host)->standing != HOST_SOUND)
+        return error_set(error, ERROR_UNAVAILABLE, "this node is loading, migrating or repairing its state: try again");
+    struct page page = {.table = state_root(state), .limit = LIMIT};
+    struct mp_reader reader = mp_reader_of(asked);
+    uint32_t count = 0;
+    bool valid = asked.size == 0 || mp_read_map(&reader, &count);
+    for (; valid && count > 0; count--) valid = read_option(&reader, &page);
+    if (valid && page.table != NULL) write_page(&page, host_applied(node->host).index, out);
+    state_pack((struct state *)state, 0); /* reading has unpacked records; the content stays as it is */
+    if (!valid)
+        return error_set(error, ERROR_BAD_REQUEST, "the body may have path (a list of keys), after (a key), prefix "
+                                                   "(a string) and limit (1 to %d)", LIMIT_MAX);
+    return page.table != NULL ? ERROR_OK : error_set(error, ERROR_NOT_FOUND, "the state has no table at this path");
+}

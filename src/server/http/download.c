@@ -1,0 +1,87 @@
+/* GET /v1/backup: a backup as the body of an answer, sent as fast as the client takes it. */
+#include "server/http/connection.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+struct download {
+    struct node *node;
+    struct web_connection *connection;
+    struct backup *backup;
+    uint64_t left; /* bytes of the body still to come; 0: the answer has not begun */
+};
+
+static void end(void *context)
+{
+    struct download *download = context;
+    backup_end(download->backup);
+    memory_free(download);
+}
+
+static void wanted(void *context)
+{
+    struct download *download = context;
+    if (!backup_is_busy(download->backup)) backup_next(download->backup);
+}
+
+static void begin_body(struct download *download, struct slice head)
+{
+    char headers[512];
+    struct slice checksum = {0};
+    uint64_t index = 0;
+    (void)(mp_get_u64(head, "bytes", &download->left) && mp_get_u64(head, "index", &index) &&
+           mp_get_string(head, "checksum", &checksum));
+    snprintf(headers, sizeof headers,
+             "content-type: application/octet-stream\r\n"
+             "content-disposition: attachment; filename=\"backup-%" PRIu64 ".moonclave\"\r\n"
+             "moonclave-index: %" PRIu64 "\r\n"
+             "moonclave-checksum: %.*s\r\n",
+             index, index, (int)checksum.size, (const char *)checksum.data);
+    web_begin_body(download->connection, headers, download->left);
+}
+
+/* After the head, only an early end of the connection can tell the client about a failure. */
+static void answered(void *context, const struct reply *reply)
+{
+    struct download *download = context;
+    struct web_connection *connection = download->connection;
+    struct mp_reader reader = mp_reader_of(reply->body);
+    struct slice bytes;
+    bool begun = download->left > 0;
+    if (!guard_review(download->node, web_place(connection))) {
+        web_break(connection); /* ends the download, too */
+    } else if (reply->code != ERROR_OK) {
+        web_feed(connection, NULL, NULL);
+        end(download);
+        if (begun)
+            web_break(connection);
+        else
+            web_reply(connection, reply);
+    } else if (!begun) {
+        begin_body(download, reply->body);
+    } else if (mp_read_string(&reader, &bytes)) {
+        download->left -= bytes.size;
+        bool last = download->left == 0;
+        if (last) end(download);
+        web_give(connection, bytes, last);
+    }
+}
+
+enum error_code download_begin(struct node *node, struct web_connection *connection, const struct request *options,
+                               struct error *error)
+{
+    static const struct web_source source = {wanted, end};
+    struct download *download = memory_zero(1, sizeof *download);
+    download->node = node;
+    download->connection = connection;
+    download->backup = backup_begin(node, options, answered, download, error);
+    if (download->backup == NULL) {
+        memory_free(download);
+        return error->code;
+    }
+    web_feed(connection, &source, download);
+    return ERROR_OK;
+}

@@ -1,0 +1,262 @@
+/* HTTP requests: a route of the app's api.lua, or one of the operations that every app has. */
+#include "base/msgpack/mp.h"
+#include "base/uri.h"
+#include "protocol/http/http.h"
+#include "protocol/http/json.h"
+#include "server/options.h"
+#include "server/live.h"
+#include "node/monitor/overview.h"
+#include "worker/pool.h"
+#include "script/openapi.h"
+
+#include <stdio.h>
+#include <string.h>
+
+struct call {
+    struct node *node;
+    struct web_connection *connection;
+    const struct http_request *http;
+    const struct operation *operation;
+    struct slice rest; /* of the path: a name, an id or a number */
+};
+
+/* ---- requests for the host ---- */
+
+static enum error_code read_json(const struct http_request *http, bool for_app, struct buffer *out, struct error *error)
+{
+    struct slice type;
+    enum error_code code = http_single_header(http, "content-type", &type, error);
+    if (code == ERROR_OK) code = http_check_charset(type, error);
+    struct error why;
+    if (code != ERROR_OK) return code;
+    code = for_app ? json_to_data(http->body, out, &why) : json_to_value(http->body, out, &why);
+    return code == ERROR_OK ? code : error_set(error, code, "the body, read as JSON: %.400s", why.text);
+}
+
+/* [name, arguments]: the arguments are the body's JSON, or the remaining parameters of the query string. */
+static enum error_code write_call(const struct call *call, struct slice arguments, struct buffer *out,
+                                  struct error *error)
+{
+    const char *name = strchr(call->operation->method, '/') + 1;
+    enum request_kind kind = call->operation->asks;
+    struct slice body = call->http->body;
+    struct buffer decoded = {0};
+    enum error_code code = uri_percent_decode(call->rest, false, &decoded);
+    if (code == ERROR_OK && decoded.size > NAME_MAX_BYTES && *name == 0) code = ERROR_BAD_REQUEST;
+    /* The role that an action needs was looked up by its name as it stands in the path. */
+    if (kind == REQUEST_ADMIN && *name == 0 && !slice_equal(call->rest, buffer_slice(&decoded)))
+        code = ERROR_BAD_REQUEST;
+    mp_write_array(out, 2);
+    mp_write_string(out, *name == 0 ? buffer_slice(&decoded) : slice_text(name));
+    if (code != ERROR_OK && *name != 0) {
+        error_set(error, code, "the id is not valid");
+    } else if (code != ERROR_OK) {
+        error_set(error, code, "the name of the %s is not valid",
+                  kind == REQUEST_ADMIN ? "action" : kind == REQUEST_QUERY ? "query" : "command");
+    } else if (*name != 0 && call->rest.size > 0) { /* /v1/members/ID */
+        struct mp_map map = mp_map_begin(out);
+        mp_write_string(mp_put(&map, "id"), buffer_slice(&decoded));
+    } else if (body.size > 0 && arguments.size > 0) {
+        code = error_set(error, ERROR_BAD_REQUEST, "arguments are in the body or in the query string, not in both");
+    } else if (body.size > 0) {
+        code = read_json(call->http, kind != REQUEST_ADMIN, out, error);
+    } else if (arguments.size > 0) {
+        mp_write_raw(out, arguments);
+    } else {
+        mp_write_array(out, 0); /* an empty table */
+    }
+    buffer_deinit(&decoded);
+    return code;
+}
+
+static enum error_code write_session(const struct call *call, struct request *request, struct buffer *out,
+                                     struct error *error)
+{
+    enum session_action action = call->operation->session;
+    struct slice json = call->http->body;
+    struct buffer value = {0};
+    uint64_t acknowledged = 0;
+    if (action != SESSION_OPEN && (!call_number(call->rest, &request->session) || request->session == 0))
+        return error_set(error, ERROR_BAD_REQUEST, "a session is named by its number");
+    bool valid = action != SESSION_RENEW || json.size == 0 ||
+                 (json_to_value(json, &value, NULL) == ERROR_OK &&
+                  mp_get_u64(buffer_slice(&value), "acknowledged", &acknowledged));
+    session_body_write(out, action, acknowledged);
+    buffer_deinit(&value);
+    if (valid) return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST, "the body is {\"acknowledged\": the newest sequence whose reply, and "
+                     "all before it, the client has}, or empty");
+}
+
+/* A `wait` that call_take_live has left is a mistake, unless the query declares it. `body`: from write_call. */
+static enum error_code check_wait(const struct fsm *fsm, struct slice arguments, struct slice body, struct error *error)
+{
+    struct mp_reader reader = mp_reader_of(body);
+    struct slice name, declared, value;
+    char text[NAME_MAX_BYTES + 1];
+    if (!mp_map_get(arguments, "wait", &value) || !mp_read_array(&reader, &(uint32_t){0}) ||
+        !mp_read_string(&reader, &name) || !fsm_has_query(fsm, name))
+        return ERROR_OK;
+    snprintf(text, sizeof text, "%.*s", (int)name.size, (const char *)name.data);
+    if (mp_map_get(fsm_types(fsm), text, &declared) && mp_map_get(declared, "wait", &value)) return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST, "wait is a time with a unit, as in 500ms, 30s or 5m, and is not used "
+                     "with live. If the query has an argument named wait, declare it in fsm.arguments");
+}
+
+static enum error_code ask(const struct call *call, struct error *error)
+{
+    const struct http_request *http = call->http;
+    struct request request = {.kind = call->operation->asks, .provenance.owner = access_owner(http->access)};
+    struct buffer arguments = {0}, body = {0};
+    struct call_live live = {0};
+    bool is_query = request.kind == REQUEST_QUERY, is_session = request.kind == REQUEST_SESSION;
+    enum error_code code = call_read_query(http->query, &request, is_query ? &arguments : NULL, error);
+    if (code == ERROR_OK && arguments.size > 0) code = call_take_live(http, &arguments, &live, error);
+    if (code == ERROR_OK && request.kind == REQUEST_COMMAND) code = call_read_headers(http, &request, error);
+    if (code == ERROR_OK)
+        code = is_session ? write_session(call, &request, &body, error)
+                          : write_call(call, buffer_slice(&arguments), &body, error);
+    request.body = buffer_slice(&body);
+    if (code == ERROR_OK) code = place_may_call(call->node, http->access, &request, http->address, error);
+    if (code == ERROR_OK && arguments.size > 0)
+        code = check_wait(call->node->fsm, buffer_slice(&arguments), request.body, error);
+    if (code == ERROR_OK && live.asked)
+        live_begin(call->node, web_asker(call->connection), &request, &live);
+    else if (code == ERROR_OK)
+        host_submit(call->node->host, web_wait(call->connection, TICKET_HTTP), &request);
+    buffer_deinit(&arguments);
+    buffer_deinit(&body);
+    return code;
+}
+
+/* ---- requests for this node ---- */
+
+/* Probes and metrics (no RPC method) accept any query string. */
+static enum error_code tell(const struct call *call, struct error *error)
+{
+    static const char format[] = "text/plain; version=0.0.4; charset=utf-8";
+    const struct http_header type = {slice_text("content-type"), slice_text(format)};
+    bool is_text = call->operation->does == OPERATION_METRICS;
+    struct request unused = {0};
+    struct buffer out = {0};
+    enum error_code code = ERROR_OK;
+    if (call->operation->method != NULL) code = call_read_query(call->http->query, &unused, NULL, error);
+    if (code != ERROR_OK) return code;
+    int status = call->operation->tell(call->node, &out) ? 200 : 503;
+    const struct http_response response = {
+        status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out), NULL};
+    web_send(call->connection, &response);
+    buffer_deinit(&out);
+    return ERROR_OK;
+}
+
+static enum error_code describe_app(const struct call *call, struct error *error)
+{
+    struct node *node = call->node;
+    if (!node->loaded || node->load_due)
+        return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+    if (node->api_failed)
+        return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so its routes are not known: see "
+                                              "the node's log");
+    enum error_code code = ERROR_OK;
+    if (node->openapi.size == 0)
+        code = openapi_write(node->fsm, buffer_slice(&node->bundle), node->outline, &node->openapi, error);
+    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){.body = buffer_slice(&node->openapi)});
+    return code;
+}
+
+static enum error_code begin_backup(const struct call *call, struct error *error)
+{
+    struct request options = {0};
+    enum error_code code = call_read_query(call->http->query, &options, NULL, error);
+    return code == ERROR_OK ? download_begin(call->node, call->connection, &options, error) : code;
+}
+
+static enum error_code begin_events(const struct call *call, struct error *error)
+{
+    struct events_ask ask;
+    struct slice last_id;
+    enum error_code code = http_single_header(call->http, "last-event-id", &last_id, error);
+    if (code == ERROR_OK) code = events_read_query(call->http->query, last_id, &ask, error);
+    return code == ERROR_OK ? events_stream(call->node, call->connection, &ask, error) : code;
+}
+
+static enum error_code begin_overview(const struct call *call, struct error *error)
+{
+    enum error_code code = call_read_query(call->http->query, &(struct request){0}, NULL, error);
+    if (code == ERROR_OK) overview_begin(call->node, call->connection);
+    return code;
+}
+
+static enum error_code browse(const struct call *call, struct error *error)
+{
+    struct buffer asked = {0}, out = {0};
+    if (call->http->query.size > 0)
+        return error_set(error, ERROR_BAD_REQUEST, "this path has no parameters: send the options as a JSON body");
+    enum error_code code = call->http->body.size > 0 ? read_json(call->http, false, &asked, error) : ERROR_OK;
+    if (code == ERROR_OK) code = browse_state(call->node, buffer_slice(&asked), &out, error);
+    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){ERROR_OK, buffer_slice(&out)});
+    buffer_deinit(&asked);
+    buffer_deinit(&out);
+    return code;
+}
+
+static enum error_code serve(const struct call *call, struct error *error)
+{
+    switch (call->operation->does) {
+    case OPERATION_ASKS: return ask(call, error);
+    case OPERATION_OVERVIEW: return begin_overview(call, error);
+    case OPERATION_STATE: return browse(call, error);
+    case OPERATION_OPENAPI: return describe_app(call, error);
+    case OPERATION_BACKUP: return begin_backup(call, error);
+    case OPERATION_EVENTS: return begin_events(call, error);
+    default: return tell(call, error);
+    }
+}
+
+/* ---- which one ---- */
+
+/* Segments of the path that are written in the table. */
+static size_t segments_of(const struct operation *operation)
+{
+    size_t count = 0;
+    for (const char *at = operation != NULL ? operation->path : ""; *at != 0; at++) count += *at == '/' && at[1] != 0;
+    return count;
+}
+
+/* The path exists, but not with this verb: names the verbs that it has. */
+static void refuse_verb(struct web_connection *connection, const struct operation *operation)
+{
+    char verbs[64] = "", message[128];
+    for (; operation != NULL; operation = operation_beside(operation)) {
+        size_t size = strlen(verbs);
+        snprintf(verbs + size, sizeof verbs - size, "%s%s", size > 0 ? ", " : "", operation->verbs);
+    }
+    snprintf(message, sizeof message, "this path allows only %s", verbs);
+    web_fail(connection, 405, verbs, ERROR_BAD_REQUEST, message);
+}
+
+void route_request(struct node *node, struct web_connection *connection, const struct http_request *http,
+                   const struct operation *operation, struct slice rest)
+{
+    const struct operation *asked = operation_with_verb(operation, http->method);
+    struct error error;
+    bool path_known = false;
+    bool needs_roles = node->api_loading && asked != NULL &&
+                       (asked->does == OPERATION_OPENAPI ||
+                        (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
+    if (needs_roles || outline_serves(node->outline, http, segments_of(operation), &path_known)) {
+        workers_serve(node, connection, http, segments_of(operation));
+    } else if (asked != NULL) {
+        const struct call call = {node, connection, http, asked, rest};
+        if (serve(&call, &error) != ERROR_OK) live_refuse(connection, live_is_stream(http), 0, error.code, error.text);
+    } else if (operation != NULL) {
+        refuse_verb(connection, operation);
+    } else if (!node->loaded) {
+        web_fail(connection, 0, NULL, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+    } else if (path_known) {
+        web_fail(connection, 405, NULL, ERROR_BAD_REQUEST, "this path does not allow this method");
+    } else {
+        web_fail(connection, 0, NULL, ERROR_NOT_FOUND, "no such path");
+    }
+}

@@ -1,0 +1,264 @@
+/* See call.h. */
+#include "server/options.h"
+
+#include "base/msgpack/mp.h"
+#include "base/uri.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define SECONDS_MAX 86400.0
+#define WAIT_S      30.0 /* of a live query over msgpack-RPC, by default */
+#define EMPTY_ARRAY 0x90
+
+bool call_number(struct slice digits, uint64_t *number)
+{
+    *number = 0;
+    if (digits.size == 0 || digits.size > 19) return false;
+    for (size_t i = 0; i < digits.size; i++) {
+        if (digits.data[i] < '0' || digits.data[i] > '9') return false;
+        *number = *number * 10 + (uint64_t)(digits.data[i] - '0');
+    }
+    return *number <= INT64_MAX;
+}
+
+/* ---- in either protocol ---- */
+
+static enum error_code set_consistency(struct request *request, struct slice name, struct error *error)
+{
+    static const char *const names[] = {
+        [CONSISTENCY_LINEARIZABLE] = "linearizable",
+        [CONSISTENCY_LEASE] = "lease",
+        [CONSISTENCY_STALE] = "stale",
+    };
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        if (!slice_equal(name, slice_text(names[i]))) continue;
+        request->consistency = (enum consistency)i;
+        return ERROR_OK;
+    }
+    return error_set(error, ERROR_BAD_REQUEST, "consistency is linearizable, lease or stale");
+}
+
+static enum error_code set_timeout(struct request *request, double seconds, struct error *error)
+{
+    if (!(seconds > 0 && seconds <= SECONDS_MAX))
+        return error_set(error, ERROR_BAD_REQUEST, "timeout is a number of seconds, more than 0 and at most a day");
+    request->timeout_ms = seconds < 0.001 ? 1 : (uint32_t)(seconds * 1000);
+    return ERROR_OK;
+}
+
+/* Session and sequence are set, or 0 if not given. */
+static enum error_code set_once(struct request *request, bool keyed, struct slice key, struct error *error)
+{
+    if ((request->session != 0) != (request->sequence != 0))
+        return error_set(error, ERROR_BAD_REQUEST, "session and sequence must be given together");
+    if (request->session != 0 && keyed)
+        return error_set(error, ERROR_BAD_REQUEST, "a command is in a session or under a key, not both");
+    return keyed ? request_key(request, key, 0, error) : ERROR_OK;
+}
+
+/* ---- HTTP ---- */
+
+static double seconds_of(struct slice value)
+{
+    char text[32], *end;
+    snprintf(text, sizeof text, "%.*s", (int)(value.size < 31 ? value.size : 31), (const char *)value.data);
+    double seconds = strtod(text, &end);
+    return *text == 0 || *end != 0 ? -1 : seconds;
+}
+
+enum error_code call_read_query(struct slice query, struct request *request, struct buffer *arguments,
+                                struct error *error)
+{
+    struct buffer all = {0};
+    struct mp_map kept = {0};
+    struct slice key, value;
+    uint32_t count = 0;
+    enum error_code code = uri_query_to_value(query, &all);
+    if (code != ERROR_OK) error_set(error, code, "%s", URI_QUERY_MALFORMED);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&all));
+    if (code == ERROR_OK) (void)mp_read_map(&reader, &count);
+    for (; code == ERROR_OK && count > 0 && mp_read_string(&reader, &key) && mp_read_string(&reader, &value); count--) {
+        if (slice_equal(key, slice_text("consistency"))) {
+            code = set_consistency(request, value, error);
+        } else if (slice_equal(key, slice_text("timeout"))) {
+            code = set_timeout(request, seconds_of(value), error);
+        } else if (arguments != NULL) {
+            if (kept.count == 0) kept = mp_map_begin(arguments);
+            mp_write_string(mp_put_pair(&kept), key);
+            mp_write_string(arguments, value);
+        } else {
+            struct slice shown = utf8_shown(key, 64);
+            code = error_set(error, ERROR_BAD_REQUEST,
+                             "there is no parameter \"%.*s\" here: there are consistency and timeout",
+                             (int)shown.size, (const char *)shown.data);
+        }
+    }
+    buffer_deinit(&all);
+    return code;
+}
+
+static enum error_code read_header(const struct http_request *http, const char *name,
+                                   uint64_t *number, struct error *error)
+{
+    struct slice value;
+    enum error_code code = http_single_header(http, name, &value, error);
+    *number = 0;
+    if (code != ERROR_OK || value.size == 0 || (call_number(value, number) && *number > 0)) return code;
+    return error_set(error, ERROR_BAD_REQUEST, "%s is a whole number from 1 to 2^63 - 1", name);
+}
+
+enum error_code call_read_headers(const struct http_request *http, struct request *request, struct error *error)
+{
+    struct slice key = {0};
+    enum error_code code = read_header(http, "moonclave-session", &request->session, error);
+    if (code == ERROR_OK) code = read_header(http, "moonclave-sequence", &request->sequence, error);
+    if (code == ERROR_OK) code = http_idempotency_key(http, &key, error);
+    return code == ERROR_OK ? set_once(request, key.size > 0, key, error) : code;
+}
+
+/* ---- msgpack-RPC ---- */
+
+static enum error_code check_options(struct slice options, bool live, struct error *error)
+{
+    const char *known = live ? "consistency, timeout, after, wait" : "consistency, timeout, session, sequence, key";
+    struct mp_reader reader = mp_reader_of(options);
+    struct slice name, value;
+    uint32_t count;
+    if (!mp_read_map(&reader, &count)) return error_set(error, ERROR_BAD_REQUEST, "options are a map");
+    for (; count > 0 && mp_read_string(&reader, &name) && mp_skip(&reader, &value); count--) {
+        if (slice_is_listed(name, known)) continue;
+        struct slice shown = utf8_shown(name, 64);
+        return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s", (int)shown.size,
+                         (const char *)shown.data, known);
+    }
+    return ERROR_OK;
+}
+
+/* False: the option is given, but is not such a number. */
+static bool read_number(struct slice options, const char *name, uint64_t *number)
+{
+    struct slice value;
+    if (!mp_map_get(options, name, &value)) return true;
+    return mp_get_u64(options, name, number) && *number > 0 && *number <= INT64_MAX;
+}
+
+static enum error_code read_once(struct slice options, struct request *request, struct error *error)
+{
+    struct slice value, key = {0};
+    if (!read_number(options, "session", &request->session) || !read_number(options, "sequence", &request->sequence))
+        return error_set(error, ERROR_BAD_REQUEST, "session and sequence are whole numbers from 1 to 2^63 - 1");
+    bool keyed = mp_map_get(options, "key", &value);
+    if (keyed && !mp_get_string(options, "key", &key))
+        return error_set(error, ERROR_BAD_REQUEST, "key is a string");
+    return set_once(request, keyed, key, error);
+}
+
+static double number_of(struct slice value) /* -1: it is not a number */
+{
+    struct mp_reader reader = mp_reader_of(value);
+    struct mp_item item;
+    if (!mp_read(&reader, &item)) return -1;
+    return item.type == MP_INTEGER ? (double)item.integer : item.type == MP_FLOAT ? item.number : -1;
+}
+
+static enum error_code read_options(struct slice options, struct request *request, struct error *error)
+{
+    struct slice value, name = {0};
+    if (options.data[0] == EMPTY_ARRAY || options.data[0] == 0xc0) return ERROR_OK; /* none, in any form */
+    enum error_code code = check_options(options, request->kind == REQUEST_LIVE, error);
+    if (code == ERROR_OK && mp_map_get(options, "consistency", &value)) {
+        (void)mp_get_string(options, "consistency", &name);
+        code = set_consistency(request, name, error);
+    }
+    if (code == ERROR_OK && mp_map_get(options, "timeout", &value))
+        code = set_timeout(request, number_of(value), error);
+    return code == ERROR_OK && request->kind == REQUEST_COMMAND ? read_once(options, request, error) : code;
+}
+
+enum error_code call_read_params(struct slice params, struct slice *arguments, struct request *request,
+                                 struct error *error)
+{
+    static const uint8_t empty_array = EMPTY_ARRAY;
+    struct mp_reader reader = mp_reader_of(params);
+    uint32_t count;
+    struct slice options;
+    *arguments = slice_of(&empty_array, 1);
+    if (!mp_read_array(&reader, &count) || count > 2 || (count > 0 && !mp_skip(&reader, arguments)) ||
+        (count > 1 && !mp_skip(&reader, &options)))
+        return error_set(error, ERROR_BAD_REQUEST, "params are [arguments] or [arguments, options]");
+    return count > 1 ? read_options(options, request, error) : ERROR_OK;
+}
+
+/* ---- live queries ---- */
+
+static enum error_code set_live(struct call_live *live, struct slice after, double seconds, struct error *error)
+{
+    const char *wrong = live_tag_read(after, &(struct live_tag){0});
+    if (!(seconds >= 0 && seconds * 1000 <= LIVE_WAIT_MS_MAX))
+        wrong = "wait is from 0 to 600 seconds; in a URL it has a unit, as in 500ms, 30s or 5m";
+    if (wrong != NULL) return error_set(error, ERROR_BAD_REQUEST, "%s", wrong);
+    live->asked = true;
+    live->wait_ms = (uint32_t)(seconds * 1000);
+    if (after.size > 0) memcpy(live->after, after.data, after.size);
+    return ERROR_OK;
+}
+
+static double duration_of(struct slice text) /* in seconds; negative: not a number with a unit */
+{
+    size_t size = text.size;
+    while (size > 0 && text.data[size - 1] > '9') size--;
+    struct slice unit = slice_of(text.data + size, text.size - size);
+    if (unit.size == 0 || !slice_is_listed(unit, "ms, s, m")) return -1;
+    return seconds_of(slice_of(text.data, size)) * (unit.size == 2 ? 0.001 : unit.data[0] == 'm' ? 60 : 1);
+}
+
+static void remove_arguments(struct buffer *arguments, const char *names)
+{
+    struct buffer all = *arguments;
+    struct mp_reader reader = mp_reader_of(buffer_slice(&all));
+    struct mp_map kept = {0};
+    struct slice key, value;
+    *arguments = (struct buffer){0};
+    (void)mp_read_map(&reader, &(uint32_t){0});
+    while (mp_read_string(&reader, &key) && mp_skip(&reader, &value)) {
+        if (slice_is_listed(key, names)) continue;
+        if (kept.count == 0) kept = mp_map_begin(arguments);
+        mp_write_string(mp_put_pair(&kept), key);
+        mp_write_raw(arguments, value);
+    }
+    buffer_deinit(&all);
+}
+
+enum error_code call_take_live(const struct http_request *http, struct buffer *arguments, struct call_live *live,
+                               struct error *error)
+{
+    struct slice all = buffer_slice(arguments), value, after = {0};
+    enum error_code code = ERROR_OK;
+    if (all.size == 0) return code;
+    if (mp_get_string(all, "live", &value) && value.size == 0) {
+        live->streams = !slice_equal(http->method, slice_text("HEAD"));
+        code = http_single_header(http, "last-event-id", &after, error);
+        if (code == ERROR_OK) code = set_live(live, after, 0, error);
+        remove_arguments(arguments, "live");
+    } else if (mp_get_string(all, "wait", &value)) {
+        bool tagged = mp_get_string(all, "after", &after) && after.size > 0 &&
+                      live_tag_read(after, &(struct live_tag){0}) == NULL;
+        if (!tagged && duration_of(value) < 0) return code;
+        code = set_live(live, after, duration_of(value), error);
+        remove_arguments(arguments, "wait, after");
+    }
+    return code;
+}
+
+enum error_code call_read_live(struct slice params, struct call_live *live, struct error *error)
+{
+    struct mp_reader reader = mp_reader_of(params);
+    struct slice options, value, after = {0};
+    if (!mp_read_array(&reader, &(uint32_t){0}) || !mp_skip(&reader, NULL) || !mp_skip(&reader, &options))
+        return set_live(live, after, 0, error);
+    if (mp_map_get(options, "after", &value) && value.data[0] != 0xc0 && !mp_get_string(options, "after", &after))
+        return error_set(error, ERROR_BAD_REQUEST, "after is the tag of the last answer, a string");
+    return set_live(live, after, mp_map_get(options, "wait", &value) ? number_of(value) : WAIT_S, error);
+}

@@ -1,0 +1,254 @@
+/*
+ * The calls of all Redis clients of this node, as few requests. Connections wait in one of three lanes, and each lane
+ * becomes a batch (base/types/batch.h) at the end of the turn.
+ *
+ * Batches with commands are numbered in one session of this node. So the host sends them to the next leader if the
+ * leader is lost, and each is done once: a client sees an election as a pause. No client can use or close that session.
+ */
+#include "server/redis/redis.h"
+
+#include "base/types/batch.h"
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+
+#define CALLS_MAX          4096    /* of a batch */
+#define BATCH_BYTES        262144  /* no further call is added */
+#define IN_FLIGHT_MAX      4       /* batches of a lane */
+#define UNACKNOWLEDGED_MAX 262144  /* bytes of replies that the session keeps, also after this node has died */
+#define SESSION_SHARES     16      /* ... and at most one of so many parts of session_bytes_max */
+
+struct queue {
+    struct redis_client *first, *last;
+};
+
+/* A request of the door. One without clients opens or renews the session. */
+struct batch {
+    struct redis *door;
+    struct batch *next; /* the next newer one */
+    enum redis_lane lane;
+    struct queue clients;
+    uint64_t session, sequence;
+};
+
+struct redis_batches {
+    struct queue lanes[LANES];
+    struct batch *flying;
+    struct ticket_list tickets;
+    struct later later;
+    struct buffer calls, body;
+    uint64_t session; /* 0: none is open */
+    uint64_t sequence, unacknowledged, seed;
+};
+
+static void append(struct queue *queue, struct redis_client *client)
+{
+    *(queue->first != NULL ? &queue->last->next : &queue->first) = client;
+    queue->last = client;
+    client->next = NULL;
+}
+
+static struct redis_client *take_first(struct queue *queue)
+{
+    struct redis_client *client = queue->first;
+    if (client != NULL) queue->first = client->next;
+    return client;
+}
+
+/* ---- sending ---- */
+
+static struct batch *batch_new(struct redis *door, enum redis_lane lane)
+{
+    struct batch **end = &door->batches->flying, *batch = memory_zero(1, sizeof *batch);
+    while (*end != NULL) end = &(*end)->next;
+    *batch = (struct batch){.door = door, .lane = lane};
+    buffer_clear(&door->batches->body);
+    return *end = batch;
+}
+
+static void submit(struct batch *batch, struct request request)
+{
+    struct node *node = batch->door->node;
+    const struct ticket ticket = {.kind = TICKET_REDIS_BATCH, .owner = batch};
+    request.body = buffer_slice(&batch->door->batches->body);
+    request.provenance.owner = OWNER_NODE;
+    host_submit(node->host, tickets_add(node->tickets, ticket, &batch->door->batches->tickets), &request);
+}
+
+static void send_session(struct redis *door, enum session_action action, uint64_t acknowledged)
+{
+    struct batch *batch = batch_new(door, action == SESSION_OPEN ? LANE_WRITE : LANES);
+    session_body_write(&door->batches->body, action, acknowledged);
+    submit(batch, (struct request){.kind = REQUEST_SESSION, .session = door->batches->session});
+}
+
+static void send_batch(struct redis *door, enum redis_lane lane)
+{
+    struct redis_batches *batches = door->batches;
+    struct batch *batch = batch_new(door, lane);
+    size_t most = door->node->options->settings.entry_bytes_max / 2;
+    uint32_t count = 0;
+    bool full = false;
+    if (most > BATCH_BYTES) most = BATCH_BYTES;
+    buffer_clear(&batches->calls);
+    for (struct redis_client *client; !full && (client = take_first(&batches->lanes[lane])) != NULL;) {
+        struct slice call;
+        client->taken = 0;
+        bool wanted = client->stream != NULL || client->detached;
+        for (size_t at = client->steps_done; wanted && redis_next_call(client, &at, &call);) {
+            full = count == CALLS_MAX || (count > 0 && batches->calls.size + call.size > most);
+            if (full) break;
+            buffer_append_slice(&batches->calls, call);
+            client->taken++;
+            count++;
+        }
+        append(&batch->clients, client);
+    }
+    batch_begin(&batches->body, ++batches->seed, count);
+    buffer_append_slice(&batches->body, buffer_slice(&batches->calls));
+    if (lane == LANE_WRITE) {
+        batch->session = batches->session;
+        batch->sequence = ++batches->sequence;
+    }
+    submit(batch, (struct request){.kind = lane == LANE_WRITE ? REQUEST_COMMAND : REQUEST_QUERY,
+                                   .consistency = lane == LANE_STALE ? CONSISTENCY_STALE : CONSISTENCY_LINEARIZABLE,
+                                   .session = batch->session, .sequence = batch->sequence});
+}
+
+/* The sequence up to which all batches are answered. */
+static uint64_t answered_up_to(const struct redis_batches *batches)
+{
+    const struct batch *oldest = batches->flying;
+    while (oldest != NULL && (oldest->sequence == 0 || oldest->session != batches->session)) oldest = oldest->next;
+    return oldest != NULL ? oldest->sequence - 1 : batches->sequence;
+}
+
+/* While a lane waits, its next batch grows. */
+static bool may_send(const struct redis *door, enum redis_lane lane)
+{
+    const struct redis_batches *batches = door->batches;
+    unsigned flying = 0;
+    for (const struct batch *batch = batches->flying; batch != NULL; batch = batch->next) flying += batch->lane == lane;
+    if (lane != LANE_WRITE) return flying < IN_FLIGHT_MAX;
+    if (batches->session == 0) return flying == 0;
+    return flying < IN_FLIGHT_MAX &&
+           batches->sequence - answered_up_to(batches) < host_settings(door->node->host)->session_window;
+}
+
+static void acknowledge(struct redis *door)
+{
+    struct redis_batches *batches = door->batches;
+    uint64_t share = host_settings(door->node->host)->session_bytes_max / SESSION_SHARES;
+    if (batches->session == 0 || (batches->unacknowledged < UNACKNOWLEDGED_MAX && batches->unacknowledged < share))
+        return;
+    batches->unacknowledged = 0;
+    send_session(door, SESSION_RENEW, answered_up_to(batches));
+}
+
+static void send_lanes(void *context)
+{
+    struct redis *door = context;
+    struct redis_batches *batches = door->batches;
+    acknowledge(door); /* first, because it makes room for the batches */
+    for (enum redis_lane lane = 0; lane < LANES; lane++) {
+        while (batches->lanes[lane].first != NULL && may_send(door, lane)) {
+            if (lane == LANE_WRITE && batches->session == 0)
+                send_session(door, SESSION_OPEN, 0);
+            else
+                send_batch(door, lane);
+        }
+    }
+}
+
+void batches_add(struct redis_client *client)
+{
+    struct redis_batches *batches = client->door->batches;
+    client->stage = REDIS_QUEUED;
+    append(&batches->lanes[client->writes ? LANE_WRITE : client->stale ? LANE_STALE : LANE_READ], client);
+    node_later(client->door->node, &batches->later);
+}
+
+/* ---- answers ---- */
+
+/* A client that has made the batch end early goes on last, so that it cannot hold up the others again. */
+static void share_out(struct queue *clients, struct slice result)
+{
+    struct mp_reader replies = batch_replies(result);
+    struct queue served = {0};
+    struct reply reply;
+    for (struct redis_client *client; !mp_at_end(&replies) && (client = take_first(clients)) != NULL;) {
+        for (; client->taken > 0 && batch_next_reply(&replies, &reply); client->taken--) redis_answer(client, &reply);
+        append(&served, client);
+    }
+    for (struct redis_client *client; (client = take_first(clients)) != NULL;) redis_resume(client);
+    for (struct redis_client *client; (client = take_first(&served)) != NULL;) redis_resume(client);
+}
+
+/* `all`: also the calls that were not sent. */
+static void fail(struct queue *clients, const struct reply *reply, bool all)
+{
+    for (struct redis_client *client; (client = take_first(clients)) != NULL; redis_resume(client)) {
+        for (; all ? client->steps_done < client->steps.size : client->taken > 0; client->taken--)
+            redis_answer(client, reply);
+    }
+}
+
+/* Nothing was done if the session could not be opened, whatever became of that request. */
+static void opened(struct redis_batches *batches, const struct reply *reply)
+{
+    if (reply->code == ERROR_OK && mp_get_u64(reply->body, "session", &batches->session)) return;
+    const struct reply unavailable = {.code = ERROR_UNAVAILABLE};
+    fail(&batches->lanes[LANE_WRITE], error_is_definite(reply->code) ? reply : &unavailable, true);
+}
+
+/* The session has ended, or session_window was lowered while batches were under way. */
+static bool session_is_lost(enum error_code code)
+{
+    return code == ERROR_SESSION_EXPIRED || code == ERROR_FORGOTTEN;
+}
+
+void redis_batch_reply(void *context, const struct reply *reply)
+{
+    struct batch *batch = context;
+    struct redis_batches *batches = batch->door->batches;
+    struct batch **at = &batches->flying;
+    while (*at != batch) at = &(*at)->next;
+    *at = batch->next;
+    if (batch->lane == LANE_WRITE && batch->sequence == 0) {
+        opened(batches, reply);
+    } else if (session_is_lost(reply->code)) { /* not done: the calls go into the next session */
+        if (batch->session == batches->session) batches->session = batches->sequence = 0;
+        share_out(&batch->clients, (struct slice){0});
+    } else if (reply->code == ERROR_OK) {
+        share_out(&batch->clients, reply->body);
+    } else {
+        fail(&batch->clients, reply, false);
+    }
+    if (batch->sequence != 0) batches->unacknowledged += reply->body.size;
+    node_later(batch->door->node, &batches->later);
+    memory_free(batch);
+}
+
+/* ---- life ---- */
+
+void batches_open(struct redis *door)
+{
+    door->batches = memory_zero(1, sizeof *door->batches);
+    door->batches->later = (struct later){.run = send_lanes, .context = door};
+    door->batches->seed = net_now_us();
+}
+
+/* All connections are closed. */
+void batches_close(struct redis *door)
+{
+    struct redis_batches *batches = door->batches;
+    cancel_all(door->node, &batches->tickets);
+    node_forget_later(door->node, &batches->later);
+    for (struct batch *batch; (batch = batches->flying) != NULL; memory_free(batch)) {
+        batches->flying = batch->next;
+        share_out(&batch->clients, (struct slice){0});
+    }
+    for (enum redis_lane lane = 0; lane < LANES; lane++) share_out(&batches->lanes[lane], (struct slice){0});
+    buffer_deinit(&batches->calls);
+    buffer_deinit(&batches->body);
+    memory_free(batches);
+}

@@ -1,0 +1,587 @@
+/*
+ * What becomes of a Redis command: the door answers it, queues it in a transaction, or calls the app. The door's own
+ * commands are about the connection and the server. Texts of errors are those of Redis 7.0, because clients match them.
+ */
+#include "server/redis/redis.h"
+
+#include "base/types/batch.h"
+#include "base/memory.h"
+#include "base/msgpack/inline.h"
+
+#include <assert.h>
+#include <ctype.h>
+#include <stdlib.h>
+#include <strings.h>
+
+#define SHOWN_MAX   128
+#define SHOWN(word) (int)((word).size < SHOWN_MAX ? (word).size : SHOWN_MAX), (const char *)(word).data
+
+bool redis_is(struct slice word, const char *name)
+{
+    return word.size == strlen(name) && strncasecmp((const char *)word.data, name, word.size) == 0;
+}
+
+static void ok(struct redis_call *call)
+{
+    resp_status(&call->out, "OK");
+}
+
+const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX])
+{
+    memset(name, 0, FSM_REDIS_NAME_MAX);
+    for (size_t i = 0; word.size < FSM_REDIS_NAME_MAX && i < word.size; i++) {
+        uint8_t byte = word.data[i] != 0 ? word.data[i] : ' ';
+        name[i] = (char)(upper ? toupper(byte) : tolower(byte));
+    }
+    return name;
+}
+
+/* Both kinds of rows begin with such a name. Most differ within eight bytes. */
+static inline int compare_names(const void *a, const void *b)
+{
+    uint64_t first = __builtin_bswap64(get_u64(a)), second = __builtin_bswap64(get_u64(b));
+    return first != second ? (first < second ? -1 : 1) : memcmp(a, b, FSM_REDIS_NAME_MAX);
+}
+
+const struct fsm_redis *redis_app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX])
+{
+    size_t count;
+    const struct fsm_redis *rows = fsm_redis_rows(call->client->door->node->fsm, &count);
+    return count > 0 ? bsearch(name, rows, count, sizeof *rows, compare_names) : NULL;
+}
+
+/* ---- errors ---- */
+
+static void wrong_arity(struct redis_call *call)
+{
+    char name[FSM_REDIS_NAME_MAX];
+    resp_error(&call->out, "ERR wrong number of arguments for '%s' command", redis_name(call->words[0], false, name));
+}
+
+static bool fits(struct redis_call *call, int64_t arity)
+{
+    bool right = arity > 0 ? call->count == (uint64_t)arity : call->count >= -(uint64_t)arity;
+    if (!right) wrong_arity(call);
+    return right;
+}
+
+static void unknown(struct redis_call *call)
+{
+    char shown[2 * SHOWN_MAX] = "";
+    int size = 0;
+    for (size_t i = 1; i < call->count && size < SHOWN_MAX; i++) {
+        int most = call->words[i].size < (size_t)(SHOWN_MAX - size) ? (int)call->words[i].size : SHOWN_MAX - size;
+        size += snprintf(shown + size, sizeof shown - (size_t)size, "'%.*s' ", most, (const char *)call->words[i].data);
+    }
+    resp_error(&call->out, "ERR unknown command '%.*s', with args beginning with: %s", SHOWN(call->words[0]), shown);
+}
+
+void redis_other_subcommand(struct redis_call *call, const char *command, const char *known)
+{
+    if (redis_is(call->words[1], "HELP"))
+        resp_status(&call->out, known);
+    else
+        resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]), command);
+}
+
+bool redis_integer(struct redis_call *call, size_t at, int64_t *value)
+{
+    bool read = slice_integer(call->words[at], value);
+    if (!read) resp_error(&call->out, "ERR value is not an integer or out of range");
+    return read;
+}
+
+/* May the client use the app, and this command or query of it if `name` is not empty? */
+static bool admits(struct redis_call *call, enum role needed, struct slice name)
+{
+    struct redis_client *client = call->client;
+    struct node *node = client->door->node;
+    const struct access *access = &client->place.access;
+    struct error error;
+    if (access->role >= ROLE_ADMIN && access->until_s == 0 && !client->place.reserved) return true;
+    struct slice from = slice_text(net_stream_name(client->stream));
+    enum error_code code = place_admits(node, &client->place, NULL, needed, call->words[0], from, &error);
+    if (code == ERROR_OK && name.size > 0) code = place_may_name(node, access, name, from, &error);
+    if (code == ERROR_UNAVAILABLE)
+        redis_await(call);
+    else if (code == ERROR_UNAUTHORIZED)
+        resp_error(&call->out, "NOAUTH Authentication required.");
+    else if (code == ERROR_OVERLOADED)
+        resp_error(&call->out, "ERR max number of clients reached");
+    else if (code != ERROR_OK)
+        resp_failure(&call->out, code, slice_text(error.text));
+    return code == ERROR_OK;
+}
+
+/* ---- the app ---- */
+
+static void write_words(struct buffer *out, const struct slice *words, size_t count)
+{
+    for (size_t i = 0; i < count; i++) mp_write_string_inline(out, words[i]);
+}
+
+static void call_listed(struct redis_call *call, const struct fsm_redis *row, enum step_kind kind)
+{
+    size_t begun = redis_begin_step(call->client, slice_text(row->name), row->query);
+    mp_write_array(&call->client->steps, (uint32_t)call->count - 1);
+    write_words(&call->client->steps, call->words + 1, call->count - 1);
+    if (row->dispatches) redis_add_denied(call->client, begun);
+    redis_end_step(call, begun, kind, row->query);
+}
+
+/* false: the transaction is full, and the client has got an error. */
+static bool may_queue(struct redis_call *call)
+{
+    const struct redis_queue *queued = &call->client->queued;
+    size_t most = redis_bytes_max(call->client);
+    bool room = queued->requests.bytes.size + queued->own.bytes.size <= most;
+    if (!room) resp_error(&call->out, "ERR the transaction has more than %zu bytes (entry_bytes_max)", most);
+    return room;
+}
+
+static void enqueue(struct redis_call *call, struct redis_list *list, const char *name)
+{
+    mp_write_array(&list->bytes, (uint32_t)call->count);
+    mp_write_text(&list->bytes, name);
+    write_words(&list->bytes, call->words + 1, call->count - 1);
+    list->count++;
+    resp_status(&call->out, "QUEUED");
+}
+
+static void queue(struct redis_call *call, const struct fsm_redis *row)
+{
+    struct redis_queue *queued = &call->client->queued;
+    if (!may_queue(call)) return;
+    mp_write_integer(&queued->databases.bytes, queued->database);
+    queued->databases.count++;
+    enqueue(call, &queued->requests, row->name);
+}
+
+/* In an app without fsm.redis, the words are names and values. false: the app has no such command or query. */
+static bool call_named(struct redis_call *call, struct slice name)
+{
+    const struct fsm *fsm = call->client->door->node->fsm;
+    bool query = !fsm_has_command(fsm, name);
+    if (query && !fsm_has_query(fsm, name)) return false;
+    if (!admits(call, query ? ROLE_READ : ROLE_WRITE, name)) return true;
+    if (call->count % 2 == 0) {
+        resp_error(&call->out, "ERR give the arguments as pairs: %.*s NAME VALUE NAME VALUE ...", SHOWN(name));
+        return true;
+    }
+    size_t begun = redis_begin_step(call->client, name, query);
+    mp_write_map(&call->client->steps, (uint32_t)call->count / 2);
+    write_words(&call->client->steps, call->words + 1, call->count - 1);
+    redis_end_step(call, begun, STEP_CALL, query);
+    return true;
+}
+
+static void call_unlisted(struct redis_call *call)
+{
+    const struct node *node = call->client->door->node;
+    char name[FSM_REDIS_NAME_MAX];
+    const struct slice lower = slice_text(redis_name(call->words[0], false, name));
+    size_t listed;
+    fsm_redis_rows(node->fsm, &listed);
+    if (!admits(call, ROLE_READ, (struct slice){0})) return; /* a stranger must not learn which names exist */
+    if (!node->caught_up) /* the app may be an older version, or missing */
+        redis_await(call);
+    else if (listed > 0 || call->client->multi || !(call_named(call, call->words[0]) || call_named(call, lower)))
+        unknown(call);
+}
+
+static void call_app(struct redis_call *call, const char *name)
+{
+    const struct fsm_redis *row = redis_app_row(call, name);
+    if (row == NULL) {
+        call_unlisted(call);
+    } else if (admits(call, row->query ? ROLE_READ : ROLE_WRITE, slice_text(name)) && fits(call, row->arity)) {
+        if (call->client->multi) queue(call, row);
+        else call_listed(call, row, row->blocks ? STEP_BLOCKS : STEP_CALL);
+    }
+}
+
+/* ---- transactions: the app's WATCH gives tokens, and its EXEC gets them with the queued commands ---- */
+
+static const char EXEC[FSM_REDIS_NAME_MAX] = "EXEC", WATCH[FSM_REDIS_NAME_MAX] = "WATCH";
+
+static void empty(struct redis_list *list)
+{
+    buffer_deinit(&list->bytes);
+    list->count = 0;
+}
+
+static void empty_queue(struct redis_queue *queue)
+{
+    empty(&queue->requests);
+    empty(&queue->databases);
+    empty(&queue->own);
+}
+
+static void end_transaction(struct redis_client *client)
+{
+    client->multi = client->aborted = false;
+    client->unwatched = 0;
+    empty_queue(&client->queued);
+    empty(&client->watched);
+}
+
+/* The row of the app, if the client may call it. */
+static const struct fsm_redis *needs(struct redis_call *call, const char *name)
+{
+    const struct fsm_redis *row = redis_app_row(call, name);
+    if (row == NULL) call_unlisted(call);
+    return row != NULL && admits(call, ROLE_WRITE, slice_text(name)) ? row : NULL;
+}
+
+static void multi(struct redis_call *call)
+{
+    if (call->client->multi) {
+        resp_error(&call->out, "ERR MULTI calls can not be nested");
+    } else if (redis_app_row(call, EXEC) == NULL && call->client->door->node->caught_up) {
+        call_unlisted(call);
+    } else {
+        call->client->multi = true;
+        call->client->queued.database = call->client->database;
+        ok(call);
+    }
+}
+
+static void write_list(struct buffer *out, const struct redis_list *list)
+{
+    mp_write_array(out, list->count);
+    buffer_append_slice(out, buffer_slice(&list->bytes));
+}
+
+static void exec(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    if (call->count > 1) {
+        resp_error(&call->out, "EXECABORT Transaction discarded because of: "
+                               "wrong number of arguments for 'exec' command");
+        end_transaction(client);
+        return;
+    }
+    if (!client->multi) {
+        resp_error(&call->out, "ERR EXEC without MULTI");
+        return;
+    }
+    if (client->aborted) {
+        resp_error(&call->out, "EXECABORT Transaction discarded because of previous errors.");
+    } else if (client->unwatched) {
+        resp_error(&call->out, "EXECABORT Transaction discarded because its WATCH has failed.");
+    } else if (needs(call, EXEC) != NULL) {
+        size_t begun = redis_begin_step(client, slice_text(EXEC), false);
+        struct mp_map map = mp_map_begin(&client->steps);
+        write_list(mp_put(&map, "databases"), &client->queued.databases);
+        write_list(mp_put(&map, "requests"), &client->queued.requests);
+        write_list(mp_put(&map, "tokens"), &client->watched);
+        redis_add_denied(client, begun);
+        redis_end_step(call, begun, client->queued.own.count > 0 ? STEP_EXEC : STEP_CALL, false);
+        if (client->sealed) {
+            client->executing = client->queued;
+            client->queued = (struct redis_queue){0};
+        }
+    }
+    if (!call->again) end_transaction(client);
+}
+
+/* The node's commands run after the app's, and only if those were done. But SELECT must already count for the requests
+ * that follow it. */
+static void queue_own(struct redis_call *call, const struct redis_command *own)
+{
+    struct redis_queue *queued = &call->client->queued;
+    int64_t number;
+    if (!may_queue(call)) return;
+    if (redis_is(call->words[0], "SELECT") && slice_integer(call->words[1], &number) && number >= 0 &&
+        number < REDIS_DATABASES)
+        queued->database = (unsigned)number;
+    mp_write_u64(&queued->own.bytes, queued->requests.count);
+    enqueue(call, &queued->own, own->name);
+}
+
+static const struct redis_command *own_row(const char name[FSM_REDIS_NAME_MAX])
+{
+    size_t count;
+    const struct redis_command *rows = redis_own_rows(&count);
+    return bsearch(name, rows, count, sizeof *rows, compare_names);
+}
+
+/* Runs the command that queue_own has written at the reader's position. */
+static void run_queued(struct redis_client *client, struct mp_reader *reader)
+{
+    char name[FSM_REDIS_NAME_MAX];
+    uint32_t count = 0;
+    mp_read_array(reader, &count);
+    assert(count > 0);
+    struct slice *words = memory_zero(count, sizeof *words);
+    for (uint32_t i = 0; i < count; i++) mp_read_string(reader, &words[i]);
+    struct redis_call call = {client, words, count, .out = redis_writer(client)};
+    own_row(redis_name(words[0], true, name))->run(&call);
+    if (call.again) resp_error(&call.out, "TRYAGAIN this node is not ready for %s: send it again", name);
+    memory_free(words);
+}
+
+void redis_executed(struct redis_client *client, const struct reply *reply)
+{
+    const struct redis_queue *queue = &client->executing;
+    struct mp_reader replies = mp_reader_of(reply->body), own = mp_reader_of(buffer_slice(&queue->own.bytes));
+    struct resp_writer out = redis_writer(client);
+    struct slice one;
+    uint32_t count;
+    if (reply->code != ERROR_OK || !mp_read_array(&replies, &count) || count != queue->requests.count) {
+        resp_reply(&out, reply->code, reply->body);
+    } else {
+        resp_head(&out, RESP_ARRAY, count + queue->own.count);
+        for (uint64_t written = 0, before; mp_read_u64(&own, &before); out = redis_writer(client)) {
+            for (; written < before && mp_skip(&replies, &one); written++) resp_reply(&out, ERROR_OK, one);
+            run_queued(client, &own);
+        }
+        while (mp_skip(&replies, &one)) resp_reply(&out, ERROR_OK, one);
+    }
+    empty_queue(&client->executing);
+}
+
+static void discard(struct redis_call *call)
+{
+    if (!call->client->multi) {
+        resp_error(&call->out, "ERR DISCARD without MULTI");
+        return;
+    }
+    end_transaction(call->client);
+    ok(call);
+}
+
+/* A client may send WATCH, MULTI and EXEC at once. So a transaction is refused unless all its tokens have come. */
+static void watch(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    const struct fsm_redis *row;
+    if (client->multi) {
+        resp_error(&call->out, "ERR WATCH inside MULTI is not allowed");
+        return;
+    }
+    if (client->watched.bytes.size > redis_bytes_max(client))
+        resp_error(&call->out, "ERR this connection watches too many keys: send UNWATCH");
+    else if ((row = needs(call, WATCH)) != NULL)
+        call_listed(call, row, STEP_WATCH);
+    if (!call->again) client->unwatched++;
+}
+
+void redis_watch(struct redis_client *client, struct slice tokens)
+{
+    struct mp_reader reader = mp_reader_of(tokens);
+    uint32_t count;
+    if (!mp_read_array(&reader, &count)) return;
+    buffer_append(&client->watched.bytes, reader.at, (size_t)(reader.end - reader.at));
+    client->watched.count += count;
+    client->unwatched--;
+}
+
+static void unwatch(struct redis_call *call)
+{
+    end_transaction(call->client);
+    ok(call);
+}
+
+/* ---- the connection ---- */
+
+void redis_forget(struct redis_client *client)
+{
+    end_transaction(client);
+    empty_queue(&client->executing);
+    channels_leave(client);
+    memory_free(client->name);
+    client->name = NULL;
+}
+
+/* The password is a token; the name of the user does not count. */
+static bool authenticate(struct redis_call *call, struct slice token)
+{
+    struct redis_client *client = call->client;
+    struct error error;
+    const struct access before = client->place.access;
+    if (guard_token(client->door->node, &client->place, token, &error) == ERROR_OK) return true;
+    client->place.access = before;
+    guard_note(client->door->node, EVENT_DENIED, "", slice_text("AUTH"), slice_text(net_stream_name(client->stream)));
+    resp_error(&call->out, "WRONGPASS invalid username-password pair: %s", error.text);
+    return false;
+}
+
+static void auth(struct redis_call *call)
+{
+    if (call->count > 3)
+        resp_error(&call->out, "ERR syntax error");
+    else if (call->count == 2 && !guard_asks(call->client->door->node))
+        resp_error(&call->out, "ERR AUTH <password> called without any password configured for the default user. "
+                               "Are you sure your configuration is correct?");
+    else if (authenticate(call, call->words[call->count - 1]))
+        ok(call);
+}
+
+bool redis_set_name(struct redis_call *call, struct slice name)
+{
+    for (size_t i = 0; i < name.size; i++) {
+        if (isgraph(name.data[i]) && i < NAME_MAX_BYTES) continue;
+        resp_error(&call->out, "ERR Client names cannot contain spaces, newlines or special characters.");
+        return false;
+    }
+    memory_free(call->client->name);
+    call->client->name = name.size > 0 ? memcpy(memory_zero(1, name.size + 1), name.data, name.size) : NULL;
+    return true;
+}
+
+static bool hello_options(struct redis_call *call)
+{
+    for (size_t i = 2; i < call->count; i += 2) {
+        if (redis_is(call->words[i], "AUTH") && i + 2 < call->count) {
+            if (!authenticate(call, call->words[++i + 1])) return false;
+        } else if (!redis_is(call->words[i], "SETNAME") || i + 1 == call->count) {
+            resp_error(&call->out, "ERR Syntax error in HELLO option '%.*s'", SHOWN(call->words[i]));
+            return false;
+        } else if (!redis_set_name(call, call->words[i + 1])) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void hello(struct redis_call *call)
+{
+    static const char *const texts[] = {"server", "redis", "version", REDIS_VERSION, "proto", NULL, "id", NULL,
+                                        "mode", "standalone", "role", "master", "modules"};
+    struct redis_client *client = call->client;
+    int64_t version = client->three ? 3 : 2;
+    if (call->count > 1 && !slice_integer(call->words[1], &version)) {
+        resp_error(&call->out, "ERR Protocol version is not an integer or out of range");
+    } else if (version != 2 && version != 3) {
+        resp_error(&call->out, "NOPROTO unsupported protocol version");
+    } else if (hello_options(call) && admits(call, ROLE_READ, (struct slice){0})) {
+        call->out.three = client->three = version == 3;
+        resp_head(&call->out, RESP_MAP, 7);
+        for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
+            if (texts[i] != NULL) resp_text(&call->out, texts[i]);
+            else resp_integer(&call->out, i == 5 ? version : (int64_t)client->id);
+        }
+        resp_head(&call->out, RESP_ARRAY, 0);
+    }
+}
+
+static void echo(struct redis_call *call)
+{
+    resp_string(&call->out, call->words[1]);
+}
+
+static void ping(struct redis_call *call)
+{
+    if (call->count > 2) {
+        wrong_arity(call);
+    } else if (call->client->subscriptions > 0 && !call->client->three) {
+        resp_head(&call->out, RESP_ARRAY, 2);
+        resp_text(&call->out, "pong");
+        resp_string(&call->out, call->count == 2 ? call->words[1] : slice_text(""));
+    } else if (call->count == 2) {
+        echo(call);
+    } else {
+        resp_status(&call->out, "PONG");
+    }
+}
+
+static void quit(struct redis_call *call)
+{
+    call->client->quits = true;
+    ok(call);
+}
+
+static void readonly(struct redis_call *call)
+{
+    call->client->stale = redis_is(call->words[0], "READONLY");
+    ok(call);
+}
+
+static void reset(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    redis_forget(client);
+    client->three = client->stale = false;
+    client->database = 0;
+    client->place.credential = (struct credential){0};
+    guard_greet(client->door->node, &client->place, client->stream);
+    resp_status(&call->out, "RESET");
+}
+
+static void select_database(struct redis_call *call)
+{
+    int64_t number;
+    if (!redis_integer(call, 1, &number)) return;
+    if (number < INT32_MIN || number > INT32_MAX) {
+        resp_error(&call->out, "ERR value is out of range, value must between %d and %d", INT32_MIN, INT32_MAX);
+    } else if (number < 0 || number >= REDIS_DATABASES) {
+        resp_error(&call->out, "ERR DB index is out of range");
+    } else {
+        call->client->database = (unsigned)number;
+        ok(call);
+    }
+}
+
+/* ---- which one ---- */
+
+#define ALWAYS     (REDIS_ANYBODY | REDIS_IN_MULTI | REDIS_SUBSCRIBED)
+#define SUBSCRIBES (REDIS_ALONE | REDIS_SUBSCRIBED | REDIS_NO_MULTI)
+
+const struct redis_command *redis_own_rows(size_t *count)
+{
+    static const struct redis_command rows[] = { /* by name */
+        {"AUTH", -2, REDIS_ANYBODY, auth},
+        {"CLIENT", -2, 0, server_client},
+        {"COMMAND", -1, REDIS_ALONE, server_command},
+        {"CONFIG", -2, 0, server_config},
+        {"DISCARD", 1, REDIS_ANYBODY | REDIS_IN_MULTI, discard},
+        {"ECHO", 2, 0, echo},
+        {"EXEC", -1, REDIS_ANYBODY | REDIS_IN_MULTI, exec},
+        {"HELLO", -1, REDIS_ANYBODY | REDIS_ALONE, hello},
+        {"INFO", -1, 0, server_info},
+        {"MULTI", 1, REDIS_RELIED_ON | REDIS_IN_MULTI, multi},
+        {"PING", -1, REDIS_SUBSCRIBED, ping},
+        {"PSUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, channels_subscribe},
+        {"PUBSUB", -2, REDIS_CHANNELS | REDIS_ALONE, channels_describe},
+        {"PUNSUBSCRIBE", -1, SUBSCRIBES, channels_unsubscribe},
+        {"QUIT", -1, ALWAYS, quit},
+        {"READONLY", 1, REDIS_ALONE, readonly},
+        {"READWRITE", 1, REDIS_RELIED_ON | REDIS_ALONE, readonly},
+        {"RESET", 1, ALWAYS | REDIS_ALONE, reset},
+        {"SELECT", 2, REDIS_RELIED_ON, select_database},
+        {"SUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, channels_subscribe},
+        {"UNSUBSCRIBE", -1, SUBSCRIBES, channels_unsubscribe},
+        {"UNWATCH", 1, 0, unwatch},
+        {"WAIT", 3, 0, server_wait},
+        {"WATCH", -2, REDIS_RELIED_ON | REDIS_IN_MULTI, watch},
+    };
+    *count = sizeof rows / sizeof *rows;
+    return rows;
+}
+
+void redis_serve(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    char name[FSM_REDIS_NAME_MAX];
+    const struct redis_command *own = own_row(redis_name(call->words[0], true, name));
+    unsigned flags = own != NULL ? own->flags : 0;
+    const struct slice protected = slice_text(flags & REDIS_CHANNELS ? REDIS_CHANNELS_NAME : "");
+    bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
+    bool admitted = (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->place.access.role >= ROLE_READ);
+    if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {
+        resp_error(&call->out, "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
+                   "are allowed in this context", redis_name(call->words[0], false, name));
+    } else if (own == NULL || (queues && redis_app_row(call, name) != NULL)) {
+        call_app(call, name);
+    } else if (queues && (flags & REDIS_NO_MULTI)) {
+        resp_error(&call->out, "ERR Command not allowed inside a transaction");
+    } else if (!queues && (flags & REDIS_ALONE) && client->steps.size > 0) {
+        call->again = true;
+    } else if ((admitted || admits(call, ROLE_READ, protected)) && fits(call, own->arity)) {
+        checked = queues;
+        if (queues) queue_own(call, own);
+        else own->run(call);
+    }
+    if (checked && client->multi && call->out.out->size > 0 && call->out.out->data[0] == '-') client->aborted = true;
+}

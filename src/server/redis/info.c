@@ -1,0 +1,168 @@
+/* What Redis clients ask about the server. Each answer is about this node. */
+#include "server/redis/redis.h"
+
+#include "base/msgpack/mp.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+
+static void describe_client(const struct redis_client *client, struct buffer *out)
+{
+    uint64_t now_ms = net_turn_ms(client->door->node->net);
+    buffer_append_format(out, "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
+                         "resp=%d\n", client->id, net_stream_name(client->stream), client->name ? client->name : "",
+                         (now_ms - client->began_ms) / 1000, (now_ms - net_stream_moved_ms(client->stream)) / 1000,
+                         client->database, client->subscriptions,
+                         client->place.access.name[0] ? client->place.access.name : "default", client->three ? 3 : 2);
+}
+
+/* Below the role operate, a client sees only the connections that have a token of its own name. */
+static bool may_see(const struct redis_client *client, const struct place *other)
+{
+    const struct access *access = &client->place.access;
+    return access->role >= ROLE_OPERATE || strcmp(access->name, other->access.name) == 0;
+}
+
+void server_client(struct redis_call *call)
+{
+    const struct redis_client *client = call->client;
+    struct slice what = call->words[1];
+    bool all = redis_is(what, "LIST"), bare = call->count == 2;
+    if (redis_is(what, "ID") && bare) {
+        resp_integer(&call->out, (int64_t)client->id);
+    } else if (redis_is(what, "GETNAME") && bare) {
+        if (client->name != NULL) resp_text(&call->out, client->name);
+        else resp_null(&call->out);
+    } else if (redis_is(what, "SETNAME") && call->count == 3) {
+        if (redis_set_name(call, call->words[2])) resp_status(&call->out, "OK");
+    } else if (redis_is(what, "SETINFO") && call->count == 4) {
+        resp_status(&call->out, "OK");
+    } else if ((all || redis_is(what, "INFO")) && bare) {
+        struct buffer text = {0};
+        for (const struct place *at = client->door->node->places.newest; at != NULL; at = at->next) {
+            if (at->vacate == redis_close && (all ? may_see(client, at) : at->context == client))
+                describe_client(at->context, &text);
+        }
+        resp_verbatim(&call->out, buffer_slice(&text));
+        buffer_deinit(&text);
+    } else {
+        redis_other_subcommand(call, "CLIENT", "GETNAME, ID, INFO, LIST, SETINFO or SETNAME");
+    }
+}
+
+static void describe_command(const struct resp_writer *out, const char *name, int64_t arity, const char *flag)
+{
+    char lower[FSM_REDIS_NAME_MAX];
+    resp_head(out, RESP_ARRAY, 10);
+    resp_text(out, redis_name(slice_text(name), false, lower));
+    resp_integer(out, arity);
+    resp_head(out, RESP_SET, 1);
+    resp_status(out, flag);
+    for (int i = 0; i < 3; i++) resp_integer(out, 0); /* which words are keys: only clusters of Redis need that */
+    for (int i = 0; i < 4; i++) resp_head(out, RESP_SET, 0);
+}
+
+/* After the error for COMMAND DOCS, redis-cli uses the help that it has itself. */
+void server_command(struct redis_call *call)
+{
+    struct buffer described = {0};
+    const struct resp_writer out = {.out = &described, .three = call->out.three};
+    size_t owns, apps, count = 0;
+    const struct redis_command *own = redis_own_rows(&owns);
+    const struct fsm_redis *app = fsm_redis_rows(call->client->door->node->fsm, &apps);
+    for (size_t i = 0; i < owns; i++) {
+        if (redis_app_row(call, own[i].name) != NULL) continue;
+        describe_command(&out, own[i].name, own[i].arity, "fast");
+        count++;
+    }
+    for (size_t i = 0; i < apps; i++)
+        describe_command(&out, app[i].name, app[i].arity, app[i].query ? "readonly" : "write");
+    if (call->count == 1) {
+        resp_head(&call->out, RESP_ARRAY, count + apps);
+        buffer_append_slice(call->out.out, buffer_slice(&described));
+    } else if (call->count == 2 && redis_is(call->words[1], "COUNT")) {
+        resp_integer(&call->out, (int64_t)(count + apps));
+    } else {
+        redis_other_subcommand(call, "COMMAND", "COUNT");
+    }
+    buffer_deinit(&described);
+}
+
+void server_config(struct redis_call *call)
+{
+    static const char *const rows[][2] = {
+        {"appendfsync", "always"}, {"appendonly", "yes"}, {"databases", "16"}, {"maxmemory-policy", "noeviction"},
+        {"notify-keyspace-events", ""}, {"save", ""}, {"timeout", "0"},
+    };
+    const size_t count = sizeof rows / sizeof *rows;
+    bool asked[sizeof rows / sizeof *rows] = {0};
+    size_t found = 0;
+    if (!redis_is(call->words[1], "GET") || call->count < 3) {
+        resp_error(&call->out, "ERR only CONFIG GET is supported: `moonclave config` changes settings");
+        return;
+    }
+    for (size_t i = 0; i < count; found += asked[i++]) {
+        for (size_t word = 2; word < call->count; word++)
+            asked[i] = asked[i] || channels_match(call->words[word], slice_text(rows[i][0]));
+    }
+    resp_head(&call->out, RESP_MAP, found);
+    for (size_t i = 0; i < 2 * count; i++) {
+        if (asked[i / 2]) resp_text(&call->out, rows[i / 2][i % 2]);
+    }
+}
+
+__attribute__((format(printf, 4, 5)))
+static void info_section(const struct redis_call *call, struct buffer *out, const char *name, const char *format, ...)
+{
+    char text[512];
+    bool asked = call->count == 1;
+    for (size_t i = 1; i < call->count; i++) {
+        struct slice word = call->words[i];
+        asked |= redis_is(word, name) || redis_is(word, "all") || redis_is(word, "default") ||
+                 redis_is(word, "everything");
+    }
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    if (asked) buffer_append_format(out, "%s# %s\r\n%s\r\n", out->size > 0 ? "\r\n" : "", name, text);
+}
+
+/* Every node takes writes, so each says that it is a master. */
+void server_info(struct redis_call *call)
+{
+    const struct redis *door = call->client->door;
+    const struct node *node = door->node;
+    const struct host_load load = host_load(node->host);
+    struct buffer text = {0};
+    info_section(call, &text, "Server", "redis_version:" REDIS_VERSION "\r\nredis_mode:standalone\r\nmoonclave_version:"
+                 MOONCLAVE_VERSION "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
+                 node->options->id, (int)uv_os_getpid(), (net_turn_ms(node->net) - node->started_ms) / 1000);
+    info_section(call, &text, "Clients", "connected_clients:%" PRIu64 "\r\nmaxclients:%zu\r\nblocked_clients:%" PRIu64,
+                 door->clients, node->clients_max, door->blocked);
+    info_section(call, &text, "Memory", "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64
+                 "\r\nmaxmemory_policy:noeviction", load.state_bytes, load.state_bytes_max);
+    info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
+    info_section(call, &text, "Stats", "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
+                 door->last_id, node->metrics.redis_commands);
+    info_section(call, &text, "Replication", "role:master\r\nmoonclave_is_leader:%d", host_is_leader(node->host));
+    info_section(call, &text, "Cluster", "cluster_enabled:0");
+    resp_verbatim(&call->out, buffer_slice(&text));
+    buffer_deinit(&text);
+}
+
+/* Each write that was answered is on the disks of a majority: on one node, and on so many others. */
+void server_wait(struct redis_call *call)
+{
+    struct node *node = call->client->door->node;
+    struct slice member, role;
+    int64_t number, voters = 0;
+    uint32_t count = 0;
+    if (!redis_integer(call, 1, &number) || !redis_integer(call, 2, &number)) return;
+    buffer_clear(&node->scratch);
+    host_members(node->host, &node->scratch);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&node->scratch));
+    for (mp_read_array(&reader, &count); count > 0 && mp_skip(&reader, &member); count--)
+        voters += mp_get_string(member, "role", &role) && redis_is(role, "voter");
+    resp_integer(&call->out, voters / 2);
+}

@@ -1,0 +1,367 @@
+/*
+ * Subscriptions of Redis clients. Every node applies the command that publishes, and hands the message to its own
+ * subscribers. So a subscriber gets each message once and in order, also through elections. One that would miss a
+ * message is disconnected.
+ *
+ * The list also has the subscriptions of the other nodes (redis_remote.c), which PUBSUB and PUBLISH only count.
+ */
+#include "server/redis/redis.h"
+
+#include "base/memory.h"
+
+#define NAME_BYTES_MAX     1024 /* of a pattern, and of a channel that it can match */
+#define SUBSCRIPTION_BYTES 64   /* counted besides its name */
+
+struct subscription {
+    bool pattern;
+    struct slice name; /* after the struct */
+    struct redis_client *client; /* null: it belongs to another node */
+    uint64_t peer;               /* the number of that node; 0: this one */
+};
+
+/* Does the part of the pattern at *at, which is not a star, stand for this byte? Moves *at past the part. */
+static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte)
+{
+    const uint8_t *p = *at;
+    if (*p != '[') {
+        bool escaped = *p == '\\' && p + 1 < end;
+        *at = p + 1 + escaped;
+        return *p == '?' || p[escaped] == byte;
+    }
+    bool negated = ++p < end && *p == '^', listed = false;
+    for (p += negated; p < end && *p != ']'; p++) {
+        uint8_t from = *p, to = *p;
+        if (*p == '\\' && p + 1 < end) from = to = *++p;
+        else if (end - p > 2 && p[1] == '-') to = *(p += 2);
+        listed |= (from <= byte && byte <= to) || (to <= byte && byte <= from);
+    }
+    *at = p < end ? p + 1 : end;
+    return listed != negated;
+}
+
+/* Redis' patterns differ from those of fnmatch: in [!a], [c-a] and [^], and they match zero bytes. */
+bool channels_match(struct slice pattern, struct slice text)
+{
+    if (pattern.size > NAME_BYTES_MAX || text.size > NAME_BYTES_MAX) return false;
+    if (pattern.size == 0 || text.size == 0) return pattern.size == text.size;
+    const uint8_t *at = pattern.data, *end = at + pattern.size, *after_star = NULL;
+    for (size_t i = 0, retry = 0; i < text.size;) {
+        if (at < end && *at == '*') {
+            after_star = ++at;
+            retry = i;
+        } else if (at < end && part_matches(&at, end, text.data[i])) {
+            i++;
+        } else if (after_star != NULL) {
+            at = after_star;
+            i = ++retry;
+        } else {
+            return false;
+        }
+    }
+    while (at < end && *at == '*') at++;
+    return at == end;
+}
+
+/* ---- the list: channels, then patterns; by name; by node; by client ---- */
+
+static int compare_names(const struct subscription *a, const struct subscription *b)
+{
+    return a->pattern != b->pattern ? a->pattern - b->pattern : slice_compare(a->name, b->name);
+}
+
+static int compare(const struct subscription *a, const struct subscription *b)
+{
+    int order = compare_names(a, b);
+    if (order != 0) return order;
+    if (a->peer != b->peer) return a->peer < b->peer ? -1 : 1;
+    uint64_t first = a->client != NULL ? a->client->id : 0, second = b->client != NULL ? b->client->id : 0;
+    return (first > second) - (first < second);
+}
+
+/* Where it is, or belongs. Without a client and a peer: the first of that name. */
+static size_t place_of(const struct redis *door, const struct subscription *wanted)
+{
+    size_t low = 0, high = door->subscription_count;
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        if (compare(door->subscriptions[middle], wanted) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+static bool is_at(const struct redis *door, size_t at, const struct subscription *wanted)
+{
+    return at < door->subscription_count && compare(door->subscriptions[at], wanted) == 0;
+}
+
+static bool is_name_at(const struct redis *door, size_t at, const struct subscription *wanted)
+{
+    return at < door->subscription_count && compare_names(door->subscriptions[at], wanted) == 0;
+}
+
+static size_t first_pattern(const struct redis *door)
+{
+    return place_of(door, &(struct subscription){.pattern = true});
+}
+
+static void add(struct redis *door, size_t at, struct subscription wanted)
+{
+    struct subscription *copy = memory_alloc(sizeof *copy + wanted.name.size);
+    *copy = wanted;
+    copy->name.data = memcpy(copy + 1, wanted.name.data, wanted.name.size);
+    door->subscriptions = memory_room(door->subscriptions, door->subscription_count, &door->subscription_capacity,
+                                      sizeof(struct subscription *));
+    memmove(door->subscriptions + at + 1, door->subscriptions + at,
+            (door->subscription_count++ - at) * sizeof(struct subscription *));
+    door->subscriptions[at] = copy;
+    if (wanted.client == NULL) return;
+    wanted.client->announced = remote_announce(door, true, wanted.pattern, wanted.name);
+    wanted.client->subscriptions++;
+    wanted.client->subscribed_bytes += SUBSCRIPTION_BYTES + wanted.name.size;
+}
+
+static void release(struct subscription *subscription)
+{
+    struct redis_client *client = subscription->client;
+    if (client != NULL) {
+        client->announced = remote_announce(client->door, false, subscription->pattern, subscription->name);
+        client->subscriptions--;
+        client->subscribed_bytes -= SUBSCRIPTION_BYTES + subscription->name.size;
+    }
+    memory_free(subscription);
+}
+
+static void remove_at(struct redis *door, size_t at)
+{
+    release(door->subscriptions[at]);
+    memmove(door->subscriptions + at, door->subscriptions + at + 1,
+            (--door->subscription_count - at) * sizeof(struct subscription *));
+}
+
+/* ---- other nodes ---- */
+
+void channels_announce_all(struct redis *door)
+{
+    for (size_t i = 0; i < door->subscription_count; i++) {
+        const struct subscription *one = door->subscriptions[i];
+        if (one->client != NULL) remote_announce(door, true, one->pattern, one->name);
+    }
+}
+
+void channels_change_remote(struct redis *door, uint64_t peer, bool added, bool pattern, struct slice name)
+{
+    const struct subscription wanted = {pattern, name, .peer = peer};
+    size_t at = place_of(door, &wanted);
+    if (added)
+        add(door, at, wanted);
+    else if (is_at(door, at, &wanted))
+        remove_at(door, at);
+}
+
+void channels_forget_remote(struct redis *door, uint64_t peer)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < door->subscription_count; i++) {
+        struct subscription *one = door->subscriptions[i];
+        if (one->peer == peer)
+            release(one);
+        else
+            door->subscriptions[kept++] = one;
+    }
+    door->subscription_count = kept;
+}
+
+/* ---- commands ---- */
+
+static void confirm(struct redis_call *call, const char *what, const struct slice *name, size_t count)
+{
+    resp_head(&call->out, RESP_PUSH, 3);
+    resp_text(&call->out, what);
+    if (name != NULL) resp_string(&call->out, *name);
+    else resp_null(&call->out);
+    resp_integer(&call->out, (int64_t)count);
+}
+
+/* This node first applies what is committed, so that older messages do not arrive. */
+void channels_subscribe(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    struct subscription wanted = {.pattern = redis_is(call->words[0], "PSUBSCRIBE"), .client = client};
+    if (client->awaited != AWAIT_DONE) {
+        redis_await(call);
+        return;
+    }
+    for (size_t i = 1; i < call->count; i++) {
+        wanted.name = call->words[i];
+        size_t at = place_of(client->door, &wanted);
+        if (client->subscribed_bytes > redis_bytes_max(client)) {
+            resp_error(&call->out, "ERR this connection has too many subscriptions: open another");
+        } else if (wanted.pattern && wanted.name.size > NAME_BYTES_MAX) {
+            resp_error(&call->out, "ERR a pattern has at most %d bytes", NAME_BYTES_MAX);
+        } else {
+            if (!is_at(client->door, at, &wanted)) add(client->door, at, wanted);
+            confirm(call, wanted.pattern ? "psubscribe" : "subscribe", &wanted.name, client->subscriptions);
+        }
+    }
+}
+
+/* With a call: those of one kind, and confirms each. */
+static void leave(struct redis_client *client, struct redis_call *call, bool pattern, const char *what)
+{
+    struct redis *door = client->door;
+    size_t kept = 0;
+    for (size_t i = 0; i < door->subscription_count; i++) {
+        struct subscription *one = door->subscriptions[i];
+        if (one->client != client || (call != NULL && one->pattern != pattern)) {
+            door->subscriptions[kept++] = one;
+            continue;
+        }
+        if (call != NULL) confirm(call, what, &one->name, client->subscriptions - 1);
+        release(one);
+    }
+    door->subscription_count = kept;
+}
+
+void channels_leave(struct redis_client *client)
+{
+    if (client->subscriptions > 0) leave(client, NULL, false, NULL);
+}
+
+void channels_unsubscribe(struct redis_call *call)
+{
+    struct redis_client *client = call->client;
+    struct redis *door = client->door;
+    struct subscription wanted = {.pattern = redis_is(call->words[0], "PUNSUBSCRIBE"), .client = client};
+    const char *what = wanted.pattern ? "punsubscribe" : "unsubscribe";
+    if (call->count == 1) leave(client, call, wanted.pattern, what);
+    if (call->count == 1 && call->out.out->size == 0) confirm(call, what, NULL, client->subscriptions);
+    for (size_t i = 1; i < call->count; i++) {
+        wanted.name = call->words[i];
+        size_t at = place_of(door, &wanted);
+        if (is_at(door, at, &wanted)) remove_at(door, at);
+        confirm(call, what, &wanted.name, client->subscriptions);
+    }
+}
+
+/* The different names from `at` to `end` that match the pattern, if there is one. Writes them if `out` is given. */
+static size_t list_names(const struct redis *door, size_t at, size_t end, const struct slice *pattern,
+                         const struct resp_writer *out)
+{
+    size_t count = 0;
+    for (; at < end; at++) {
+        const struct subscription *one = door->subscriptions[at];
+        if (at > 0 && compare_names(door->subscriptions[at - 1], one) == 0) continue;
+        if (pattern != NULL && !channels_match(*pattern, one->name)) continue;
+        if (out != NULL) resp_string(out, one->name);
+        count++;
+    }
+    return count;
+}
+
+void channels_describe(struct redis_call *call)
+{
+    const struct redis *door = call->client->door;
+    size_t patterns = first_pattern(door);
+    if (!door->node->caught_up) { /* it has just started, and may not have heard from the other nodes */
+        redis_await(call);
+    } else if (redis_is(call->words[1], "CHANNELS") && call->count <= 3) {
+        const struct slice *pattern = call->count == 3 ? &call->words[2] : NULL;
+        resp_head(&call->out, RESP_ARRAY, list_names(door, 0, patterns, pattern, NULL));
+        list_names(door, 0, patterns, pattern, &call->out);
+    } else if (redis_is(call->words[1], "NUMPAT") && call->count == 2) {
+        resp_integer(&call->out, (int64_t)list_names(door, patterns, door->subscription_count, NULL, NULL));
+    } else if (redis_is(call->words[1], "NUMSUB")) {
+        resp_head(&call->out, RESP_ARRAY, 2 * (call->count - 2));
+        for (size_t i = 2; i < call->count; i++) {
+            const struct subscription wanted = {.name = call->words[i]};
+            size_t first = place_of(door, &wanted), at = first;
+            while (is_name_at(door, at, &wanted)) at++;
+            resp_string(&call->out, wanted.name);
+            resp_integer(&call->out, (int64_t)(at - first));
+        }
+    } else {
+        redis_other_subcommand(call, "PUBSUB", "CHANNELS, NUMPAT or NUMSUB");
+    }
+}
+
+/* ---- messages; these run within the host ---- */
+
+static void drop(struct redis_client *client, const char *why)
+{
+    struct node *node = client->door->node;
+    if (!client->dropped && node_may_log(node, &node->bad_client, NULL))
+        log_write(LOG_LEVEL_WARN, "redis", "closed a subscriber, %s: %s", net_stream_name(client->stream), why);
+    client->dropped = true;
+    node_later(node, &client->later);
+}
+
+/* While a new api.lua loads, the roles of the last one apply. */
+static bool may_listen(struct redis_client *client)
+{
+    const struct node *node = client->door->node;
+    guard_review(node, &client->place);
+    enum role needed = node->api_failed ? ROLE_ADMIN : outline_access(node->outline, slice_text(REDIS_CHANNELS_NAME));
+    return client->place.access.role >= ROLE_READ && client->place.access.role >= needed;
+}
+
+static void deliver(const struct subscription *to, struct slice channel, struct slice message)
+{
+    struct redis_client *client = to->client;
+    if (client == NULL) return;
+    if (!may_listen(client)) drop(client, "its token is no longer valid, or lacks the role that the app asks for");
+    size_t unread = net_stream_queued(client->stream) + client->held.size;
+    if (unread > client->door->node->options->settings.client_queue_bytes_max)
+        drop(client, "it does not read its messages (client_queue_bytes_max)");
+    if (client->dropped) return;
+    const struct resp_writer out = redis_writer(client);
+    resp_head(&out, RESP_PUSH, to->pattern ? 4 : 3);
+    resp_text(&out, to->pattern ? "pmessage" : "message");
+    if (to->pattern) resp_string(&out, to->name);
+    resp_string(&out, channel);
+    resp_string(&out, message);
+}
+
+/* Delivers the message to this node's subscribers. Without a message it counts those of all nodes. */
+static uint64_t reach(const struct redis *door, struct slice channel, const struct slice *message)
+{
+    const struct subscription wanted = {.name = channel};
+    uint64_t count = 0;
+    for (size_t at = place_of(door, &wanted); is_name_at(door, at, &wanted); at++, count++) {
+        if (message != NULL) deliver(door->subscriptions[at], channel, *message);
+    }
+    for (size_t at = first_pattern(door); at < door->subscription_count; at++) {
+        if (message != NULL && door->subscriptions[at]->client == NULL) continue;
+        if (!channels_match(door->subscriptions[at]->name, channel)) continue;
+        if (message != NULL) deliver(door->subscriptions[at], channel, *message);
+        count++;
+    }
+    return count;
+}
+
+uint64_t channels_receivers(void *door, struct slice channel)
+{
+    return reach(door, channel, NULL);
+}
+
+static void published(void *door, struct slice channel, struct slice message)
+{
+    reach(door, channel, &message);
+}
+
+static void skipped(void *context)
+{
+    const struct redis *door = context;
+    for (size_t i = 0; i < door->subscription_count; i++) {
+        struct redis_client *client = door->subscriptions[i]->client;
+        if (client != NULL) drop(client, "this node has restored a snapshot, which holds no messages");
+    }
+}
+
+void channels_open(struct redis *door)
+{
+    door->subscriber = (struct fsm_subscriber){door, published, skipped};
+    fsm_subscribe(door->node->fsm, &door->subscriber);
+}

@@ -1,0 +1,270 @@
+/*
+ * Each node has a copy of the subscriptions of all others, so that PUBSUB and PUBLISH count over the whole cluster.
+ * Socket.IO, for example, takes that count as the number of servers whose answers it must wait for.
+ *
+ * Subscriptions are not in the log, because they end with their connection or their node. A node sends its whole list
+ * on each new connection to a peer, and then the changes. Each frame names the one before it, and a peer that finds a
+ * gap asks for the whole list again.
+ *
+ * The reply to SUBSCRIBE or UNSUBSCRIBE is held until the peers have acknowledged the change. So whatever the client
+ * does next, every node already counts correctly. A peer that does not answer delays the reply by about a second, and
+ * is not waited for again until it has answered.
+ *
+ * A peer's subscriptions are dropped when its connection ends, or when it has been silent for five seconds. These times
+ * are counted in ticks, so that a node which was stalled itself does not take its peers for dead.
+ */
+#include "server/redis/redis.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "protocol/wire/wire.h"
+
+#include <assert.h>
+
+#define TICK_MS      500
+#define LATE_TICKS   3
+#define SILENT_TICKS 10
+
+struct peer {
+    struct peer *next;
+    struct raft_id id;
+    uint64_t number;             /* in the list of subscriptions */
+    uint64_t sent, acknowledged; /* sequences of this node; sent 0: the next frame begins the list again */
+    unsigned unanswered_ticks;
+    uint64_t received; /* the peer's last sequence; 0: this node does not have its list */
+    unsigned silent_ticks;
+};
+
+struct redis_remote {
+    struct redis *door;
+    struct peer *peers;
+    struct peer *only; /* `changes` is a part of the whole list, for this peer; null: it is for all */
+    struct buffer changes;
+    uint64_t sequence, last_number;
+    struct redis_client *held; /* linked by next_held */
+    struct later later;
+    uv_timer_t timer;
+};
+
+static struct peer *peer_of(struct redis_remote *remote, const struct raft_id *id)
+{
+    struct peer **at = &remote->peers;
+    while (*at != NULL && !raft_id_equal(&(*at)->id, id)) at = &(*at)->next;
+    if (*at == NULL) {
+        *at = memory_zero(1, sizeof **at);
+        **at = (struct peer){.id = *id, .number = ++remote->last_number};
+    }
+    return *at;
+}
+
+/* ---- clients that wait for acknowledgements ---- */
+
+/* The sequence up to which all peers that answer have acknowledged. */
+static uint64_t acknowledged_up_to(const struct redis_remote *remote)
+{
+    uint64_t sequence = remote->sequence;
+    for (const struct peer *peer = remote->peers; peer != NULL; peer = peer->next) {
+        bool awaited = peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS &&
+                       peers_connected(remote->door->node, &peer->id);
+        if (awaited && peer->acknowledged < sequence) sequence = peer->acknowledged;
+    }
+    return sequence;
+}
+
+static void release_clients(struct redis_remote *remote)
+{
+    uint64_t sequence = acknowledged_up_to(remote);
+    for (struct redis_client **at = &remote->held, *client; (client = *at) != NULL;) {
+        if (client->announced > sequence) {
+            at = &client->next_held;
+            continue;
+        }
+        *at = client->next_held;
+        client->announced = 0;
+        buffer_append_slice(net_stream_output(client->stream), buffer_slice(&client->held));
+        buffer_deinit(&client->held);
+        node_later(remote->door->node, &client->later);
+    }
+}
+
+void remote_hold(struct redis_client *client)
+{
+    client->next_held = client->door->remote->held;
+    client->door->remote->held = client;
+}
+
+void remote_forget(struct redis_client *client)
+{
+    if (client->announced == 0) return;
+    struct redis_client **at = &client->door->remote->held;
+    while (*at != client) at = &(*at)->next_held;
+    *at = client->next_held;
+    buffer_deinit(&client->held);
+}
+
+/* ---- sending ---- */
+
+/* A frame that cannot be sent leaves a gap, which the peer finds with the next one. */
+static void send_changes(struct redis_remote *remote)
+{
+    struct wire_frame frame = {WIRE_SUBSCRIPTIONS, .subscriptions.changes = buffer_slice(&remote->changes)};
+    remote->sequence++;
+    for (struct peer *peer = remote->peers; peer != NULL; peer = peer->next) {
+        if (remote->only != NULL && peer != remote->only) continue;
+        frame.subscriptions.previous = peer->sent;
+        frame.subscriptions.sequence = peer->sent = remote->sequence;
+        (void)peers_send_frame(remote->door->node, &peer->id, &frame);
+    }
+    buffer_deinit(&remote->changes);
+}
+
+static void send_list(struct redis_remote *remote, struct peer *peer)
+{
+    if (remote->changes.size > 0) send_changes(remote);
+    remote->only = peer;
+    peer->sent = 0;
+    channels_announce_all(remote->door);
+    send_changes(remote);
+    remote->only = NULL;
+}
+
+static void send_ack(struct node *node, const struct raft_id *to, uint64_t sequence)
+{
+    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_SUBSCRIPTIONS_ACK, .subscriptions_ack = {sequence}});
+}
+
+static void end_turn(void *context)
+{
+    struct redis_remote *remote = context;
+    if (remote->changes.size > 0) send_changes(remote);
+    release_clients(remote);
+}
+
+/* A name is shorter than entry_bytes_max, and a frame has room for that. */
+uint64_t remote_announce(struct redis *door, bool added, bool pattern, struct slice name)
+{
+    struct redis_remote *remote = door->remote;
+    if (remote->peers == NULL) return 0;
+    size_t most = door->node->options->settings.entry_bytes_max / 2;
+    if (remote->changes.size > 0 && remote->changes.size + name.size > most) send_changes(remote);
+    mp_write_boolean(&remote->changes, added);
+    mp_write_boolean(&remote->changes, pattern);
+    mp_write_string(&remote->changes, name);
+    node_later(door->node, &remote->later);
+    return remote->sequence + 1;
+}
+
+void redis_peer_reached(struct node *node, const struct raft_id *id)
+{
+    if (node->redis == NULL) return;
+    struct peer *peer = peer_of(node->redis->remote, id);
+    peer->unanswered_ticks = 0;
+    send_list(node->redis->remote, peer);
+    if (peer->received != 0) send_ack(node, id, peer->received); /* it could not be sent before */
+}
+
+/* ---- receiving ---- */
+
+static void forget_list(struct redis_remote *remote, struct peer *peer)
+{
+    if (peer->received != 0) channels_forget_remote(remote->door, peer->number);
+    peer->received = 0;
+}
+
+static void take_changes(struct redis_remote *remote, struct peer *peer, const struct wire_subscriptions *frame)
+{
+    struct mp_reader reader = mp_reader_of(frame->changes);
+    struct slice name;
+    bool added, pattern;
+    if (frame->previous == 0) forget_list(remote, peer);
+    if (frame->previous != peer->received || frame->sequence == 0) {
+        send_ack(remote->door->node, &peer->id, 0);
+        return;
+    }
+    while (mp_read_boolean(&reader, &added) && mp_read_boolean(&reader, &pattern) && mp_read_string(&reader, &name))
+        channels_change_remote(remote->door, peer->number, added, pattern, name);
+    peer->received = frame->sequence;
+    send_ack(remote->door->node, &peer->id, peer->received);
+}
+
+static void take_ack(struct redis_remote *remote, struct peer *peer, uint64_t sequence)
+{
+    peer->unanswered_ticks = 0;
+    if (sequence == 0)
+        send_list(remote, peer);
+    else if (sequence <= peer->sent) /* a later one was meant for an earlier process of this node */
+        peer->acknowledged = sequence;
+    node_later(remote->door->node, &remote->later);
+}
+
+void redis_peer_frame(struct node *node, const struct raft_id *from, const struct wire_frame *frame)
+{
+    if (node->redis == NULL) {
+        if (frame->type == WIRE_SUBSCRIPTIONS) send_ack(node, from, frame->subscriptions.sequence);
+        return;
+    }
+    struct redis_remote *remote = node->redis->remote;
+    struct peer *peer = peer_of(remote, from);
+    peer->silent_ticks = 0;
+    if (frame->type == WIRE_SUBSCRIPTIONS)
+        take_changes(remote, peer, &frame->subscriptions);
+    else
+        take_ack(remote, peer, frame->subscriptions_ack.sequence);
+}
+
+void redis_peer_closed(struct node *node, const struct raft_id *id)
+{
+    if (node->redis == NULL) return;
+    struct peer *peer = peer_of(node->redis->remote, id);
+    forget_list(node->redis->remote, peer);
+    peer->unanswered_ticks = LATE_TICKS;
+    node_later(node, &node->redis->remote->later);
+}
+
+/* ---- time ---- */
+
+/* The frame of each tick shows that this node is alive, and lets a peer find a gap. */
+static void tick(uv_timer_t *timer)
+{
+    struct redis_remote *remote = timer->data;
+    for (struct peer **at = &remote->peers, *peer; (peer = *at) != NULL;) {
+        if (peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS) peer->unanswered_ticks++;
+        if (++peer->silent_ticks >= SILENT_TICKS) forget_list(remote, peer);
+        if (peer->received != 0 || peers_connected(remote->door->node, &peer->id)) {
+            at = &peer->next;
+        } else {
+            *at = peer->next;
+            memory_free(peer);
+        }
+    }
+    send_changes(remote);
+    node_later(remote->door->node, &remote->later);
+}
+
+void remote_open(struct redis *door)
+{
+    struct redis_remote *remote = door->remote = memory_zero(1, sizeof *remote);
+    remote->door = door;
+    remote->later = (struct later){.run = end_turn, .context = remote};
+    uv_timer_init(&door->node->loop, &remote->timer);
+    remote->timer.data = remote;
+    uv_timer_start(&remote->timer, tick, TICK_MS, TICK_MS);
+}
+
+static void closed(uv_handle_t *timer)
+{
+    memory_free(timer->data);
+}
+
+void remote_close(struct redis *door)
+{
+    struct redis_remote *remote = door->remote;
+    assert(remote->held == NULL);
+    for (struct peer *peer; (peer = remote->peers) != NULL; memory_free(peer)) {
+        remote->peers = peer->next;
+        forget_list(remote, peer);
+    }
+    node_forget_later(door->node, &remote->later);
+    buffer_deinit(&remote->changes);
+    uv_close((uv_handle_t *)&remote->timer, closed);
+}

@@ -1,0 +1,158 @@
+/*
+ * Is what a client was told true?
+ *
+ * The applied commands, in the order of their indexes, are the one history that a linearizable service may show.
+ * invariants.c checks that all nodes apply the same commands with the same replies and states, so no search is needed
+ * here. An answered command must be in that history with that reply. A query's answer must be what the machine
+ * returned on some node for that operation. Neither may lie before anything that an earlier finished request has shown
+ * (the `floor`). A command that was definitely refused must never be in the history.
+ *
+ * An operation that is retried is one command: every attempt gets the same reply, and the operation has definitely
+ * failed once each of its attempts has.
+ */
+#include "sim/internal.h"
+
+#include "base/msgpack/mp.h"
+
+#include <inttypes.h>
+
+/* The machine gives that code, not the host. */
+static bool is_by_machine(enum error_code code)
+{
+    switch (code) {
+    case ERROR_OK:
+    case ERROR_REJECTED:
+    case ERROR_COMMAND_FAILED:
+    case ERROR_NO_SUCH_COMMAND:
+    case ERROR_BAD_REQUEST:
+        return true;
+    default:
+        return false;
+    }
+}
+
+/* These codes may answer sound requests; any other means that something is broken. */
+static void judge_error(struct sim_node *node, const struct sim_op *op, const struct reply *reply)
+{
+    struct sim *sim = node->sim;
+    struct slice code;
+    if (!mp_map_get(reply->body, "code", &code))
+        violate(sim, node, "reply_true", "the body of error %s has no code", error_name(reply->code));
+    bool told_once = reply->code == ERROR_SESSION_EXPIRED || reply->code == ERROR_FORGOTTEN ||
+                     reply->code == ERROR_REUSED;
+    if (told_once && sim->own)
+        sim->own->judge_refusal(node, op, reply);
+    else if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
+        violate(sim, node, "reply_sound", "a sound request is answered %s", error_name(reply->code));
+    const struct sim_op *root = &sim->clients.ops[op->first - 1];
+    if (error_is_definite(reply->code) && root->applied && root->hopeful == 1) { /* this attempt */
+        violate(sim, node, "definite_means_never", "a command applied at %" PRIu64 " is answered %s", root->applied,
+                error_name(reply->code));
+    }
+}
+
+static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t number, bool behind)
+{
+    struct sim_clients *clients = &node->sim->clients;
+    if (behind || clients->shown_ms < op->floor_ms) {
+        violate(node->sim, node, behind ? "time_fresh" : "stale_read",
+                "query %" PRIu64 " shows the state at %" PRIu64 " ms; it was asked after %" PRIu64 " ms", number,
+                clients->shown_ms, behind ? op->least_ms : op->floor_ms);
+    }
+    if (clients->shown_ms > clients->floor_ms) clients->floor_ms = clients->shown_ms;
+}
+
+static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number,
+                        uint64_t hash, raft_index *shown)
+{
+    struct sim *sim = node->sim;
+    const struct sim_showing *newest = NULL;
+    bool behind = true;
+    for (unsigned i = 0; i < SIM_SHOWINGS; i++) {
+        const struct sim_showing *showing = &op->showings[i];
+        if (i >= op->showing || showing->reply_hash != hash) continue;
+        if (!newest || showing->version > newest->version || showing->time_ms > newest->time_ms) newest = showing;
+        behind = behind && showing->behind;
+    }
+    if (!newest) {
+        violate(sim, node, "reply_true", "query %" PRIu64 " is answered with what no machine gave", number);
+        return false;
+    }
+    sim->clients.shown_at = newest->version;
+    sim->clients.shown_ms = newest->time_ms;
+    if (op->consistency != CONSISTENCY_STALE) judge_time(node, op, number, behind);
+    *shown = op->consistency == CONSISTENCY_STALE ? 0 : newest->version;
+    bool by_lease = op->consistency == CONSISTENCY_LEASE && sim->plan.settings.leases != 0;
+    if (op->consistency != CONSISTENCY_STALE && !by_lease) check_read(node, op->invoked_us);
+    if (op->consistency != CONSISTENCY_STALE && newest->version < op->floor) {
+        violate(sim, node, "stale_read",
+                "query %" PRIu64 " shows version %" PRIu64 "; %" PRIu64 " was shown before it was asked", number,
+                newest->version, op->floor);
+    }
+    return true;
+}
+
+static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64_t number,
+                          uint64_t hash, raft_index *shown)
+{
+    struct sim *sim = node->sim;
+    if (op->applied == 0 || sim->ledger.records[op->applied].reply_hash != hash) {
+        violate(sim, node, "acknowledged_applied",
+                "command %" PRIu64 " is answered; it was applied at %" PRIu64 " (0: nowhere), with another reply",
+                number, op->applied);
+        return false;
+    }
+    if (op->applied <= op->floor) {
+        violate(sim, node, "real_time",
+                "command %" PRIu64 " takes effect at %" PRIu64 "; %" PRIu64 " was shown before it was asked", number,
+                op->applied, op->floor);
+    }
+    *shown = op->applied;
+    return true;
+}
+
+enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number,
+                             const struct reply *reply, raft_index *shown)
+{
+    const struct sim_own *own = node->sim->own;
+    if (own && own->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
+    if (!is_by_machine(reply->code) || judge_is_busy(node->sim, reply)) {
+        judge_error(node, op, reply);
+        return error_is_definite(reply->code) ? OUTCOME_DEFINITE : OUTCOME_UNKNOWN;
+    }
+    if (op->kind == REQUEST_SESSION) {
+        own->judge_session(node, op, number, reply);
+        return OUTCOME_ANSWERED;
+    }
+    uint64_t hash = machine_reply_hash(reply->code, reply->body);
+    const struct sim_op *root = &node->sim->clients.ops[op->first - 1];
+    bool sound = op->kind == REQUEST_QUERY ? judge_query(node, op, number, hash, shown)
+                                           : judge_command(node, root, op->first, hash, shown);
+    if (sound && own) own->judge(node, root, op->first, reply, *shown);
+    return OUTCOME_ANSWERED;
+}
+
+bool judge_is_busy(const struct sim *sim, const struct reply *reply)
+{
+    if (reply->code == ERROR_REJECTED) return sim->own != NULL && reply_http_status(reply) == 429;
+    return reply->code == ERROR_STATE_FULL;
+}
+
+bool judge_is_passing(enum error_code code)
+{
+    switch (code) {
+    case ERROR_NOT_LEADER:
+    case ERROR_TIMEOUT:
+    case ERROR_UNAVAILABLE:
+    case ERROR_OVERLOADED:
+    case ERROR_SHUTTING_DOWN:
+    case ERROR_DISK_FULL:
+    case ERROR_UNSTORED:
+    case ERROR_STATE_FULL:
+    case ERROR_WIPED:
+    case ERROR_IO:
+        return true;
+    default:
+        return false;
+    }
+}

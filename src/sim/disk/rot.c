@@ -1,0 +1,265 @@
+/*
+ * Bit rot: durable data changes, and nobody is told.
+ *
+ * In the model an entry or the hard state is damaged; a read or the next start notices. With the real store bytes of
+ * one of its files change. The store may notice at once, at a read or at the next open, or the bytes may not matter;
+ * but it must not go on without data that it has reported as durable. The exceptions that cannot be detected are
+ * listed in src/store/README.md, and only those are accepted here. A node with such an undetected loss must not go on
+ * either, because only the leader of its term could know of it, and counts as lost. A node whose store reports that it
+ * has dropped its last batch does go on.
+ */
+#include "sim/disk/disk.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#define DATABASE "/data/moonclave.db"
+#define WAL      "/data/moonclave.db-wal"
+#define MARK     "/data/acknowledged"
+#define JOURNAL  "/data/journal-"
+
+/* Any snapshot's file: the node's own, an incoming one, or an obsolete one. Null: there is none. */
+static const char *any_snapshot(struct sim_node *node)
+{
+    static const char *const files[SIM_FILES] = {
+        "/data/snapshot-0", "/data/snapshot-1", "/data/snapshot-2", "/data/snapshot-3",
+        "/data/snapshot-4", "/data/snapshot-5", "/data/snapshot-6", "/data/snapshot-7",
+    };
+    const char *there[SIM_FILES];
+    size_t count = 0;
+    struct slice content;
+    for (size_t i = 0; i < SIM_FILES; i++) {
+        bool is = vfs_lossy_file_read(node->disk.real->vfs, files[i], &content) && content.size > 0;
+        if (is) there[count++] = files[i];
+    }
+    return count > 0 ? there[draw(node->sim, STREAM_SNAPSHOTS, count)] : NULL;
+}
+
+/* Any file of the journal, in use or not. Null: there is none. */
+static const char *any_segment(struct sim_node *node)
+{
+    struct sim_real *real = node->disk.real;
+    const char *name;
+    uint64_t count = 0;
+    for (size_t i = 0; (name = vfs_lossy_file_name(real->vfs, i)); i++) {
+        if (strncmp(name, JOURNAL, strlen(JOURNAL)) == 0 && draw(node->sim, STREAM_FAULTS, ++count) == 0)
+            snprintf(real->segment, sizeof real->segment, "%s", name);
+    }
+    return count > 0 ? real->segment : NULL;
+}
+
+/* Damage from `from` on. false: the content is empty, or the damage would change nothing. */
+static bool draw_damage(struct sim_node *node, struct slice content, uint64_t from, struct sim_damage *damage)
+{
+    struct sim *sim = node->sim;
+    static const enum sim_damage_kind kinds[] = {DAMAGE_BIT, DAMAGE_BIT, DAMAGE_BYTE, DAMAGE_ZEROS, DAMAGE_COPY};
+    damage->kind = kinds[draw(sim, STREAM_FAULTS, sizeof kinds / sizeof *kinds)];
+    if (content.size == 0) return false;
+    damage->at = from + draw(sim, STREAM_FAULTS, content.size - from);
+    if (damage->wal.frames > 1) { /* most often near the end, where it matters most */
+        uint64_t least = chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&damage->wal, damage->wal.frames - 1);
+        damage->at = draw_between(sim, STREAM_FAULTS, least, wal_frame_at(&damage->wal, damage->wal.frames + 1) - 1);
+    }
+    uint64_t first_pages = 3 * (uint64_t)sim->plan.page_size; /* the schema, the log's root page, and term and vote */
+    if (strcmp(damage->file, DATABASE) == 0 && chance(sim, STREAM_FAULTS, 500))
+        damage->at = draw(sim, STREAM_FAULTS, first_pages < content.size ? first_pages : content.size);
+    damage->size = 1;
+    if (damage->kind == DAMAGE_ZEROS || damage->kind == DAMAGE_COPY) {
+        damage->at -= damage->at % SIM_SECTOR;
+        uint64_t left = content.size - damage->at;
+        damage->size = left < SIM_SECTOR ? (size_t)left : SIM_SECTOR;
+    }
+    memcpy(damage->before, content.data + damage->at, damage->size);
+    memcpy(damage->after, damage->before, damage->size);
+    switch (damage->kind) {
+    case DAMAGE_BIT:
+        damage->after[0] = (uint8_t)(damage->after[0] ^ 1U << draw(sim, STREAM_FAULTS, 8));
+        break;
+    case DAMAGE_BYTE:
+        damage->after[0] = (uint8_t)draw(sim, STREAM_FAULTS, 256);
+        break;
+    case DAMAGE_ZEROS:
+        memset(damage->after, 0, damage->size);
+        break;
+    case DAMAGE_COPY: { /* a misdirected write */
+        uint64_t other = draw(sim, STREAM_FAULTS, content.size / SIM_SECTOR + 1) * SIM_SECTOR;
+        if (other + damage->size > content.size) return false;
+        memcpy(damage->after, content.data + other, damage->size);
+        break;
+    }
+    case DAMAGE_NONE:
+    case DAMAGE_TAIL:
+        break;
+    }
+    return memcmp(damage->before, damage->after, damage->size) != 0;
+}
+
+static void strike(struct sim_node *node, const struct sim_damage *damage)
+{
+    struct sim_real *real = node->disk.real;
+    vfs_lossy_damage(real->vfs, damage->file, damage->at, slice_of(damage->after, damage->size));
+    real->damage = *damage;
+    trace_event(node->sim, TRACE_ROT, node->number, (uint64_t)damage->kind, damage->at);
+    TRACE(node->sim, node, "its disk rots: %s, %zu bytes at %" PRIu64 " (kind %d)", damage->file, damage->size,
+          damage->at, (int)damage->kind);
+}
+
+static bool damage_file(struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    struct sim_real *real = node->disk.real;
+    struct sim_damage damage = {.kind = DAMAGE_NONE};
+    static const char *const files[] = {DATABASE, DATABASE, WAL, WAL, WAL, MARK};
+    damage.file = files[draw(sim, STREAM_FAULTS, sizeof files / sizeof *files)];
+    struct slice content;
+    const char *snapshot = any_snapshot(node), *segment = any_segment(node);
+    if (segment && chance(sim, STREAM_FAULTS, 400)) damage.file = segment;
+    if (snapshot && chance(sim, STREAM_SNAPSHOTS, 300)) damage.file = snapshot;
+    if (!vfs_lossy_file_read(real->vfs, damage.file, &content)) return false;
+    if (strcmp(damage.file, WAL) == 0) wal_read(content, &damage.wal);
+    if (!draw_damage(node, content, 0, &damage)) return false;
+    strike(node, &damage);
+    return true;
+}
+
+bool disk_rot(struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    struct sim_disk *disk = &node->disk;
+    if (disk->real) {
+        if (!damage_file(node)) return false;
+    } else if (disk->snapshots.meta.index > 0 && chance(sim, STREAM_SNAPSHOTS, 400) && snapshots_rot(node)) {
+        disk->rot_index = 0;
+    } else {
+        size_t base = disk->snapshots.base;
+        bool hard_state = disk->log.count == base || chance(sim, STREAM_FAULTS, 200);
+        disk->rot_index = hard_state ? 0 : base + 1 + draw(sim, STREAM_FAULTS, disk->log.count - base);
+        TRACE(sim, node, "its disk rots: entry %" PRIu64 " (0: the hard state)", disk->rot_index);
+    }
+    disk->rotten = true;
+    trace_event(sim, TRACE_ROT, node->number, 0, disk->rot_index);
+    return true;
+}
+
+/* The offset of the batch that ends with this entry, and in *content the file up to the batch's end. The bytes are
+ * those of store/journal/format.c. */
+static bool find_batch(struct slice *content, raft_index last, uint64_t *at)
+{
+    for (*at = 0; *at + SIM_SECTOR <= content->size; *at += SIM_SECTOR) {
+        const uint8_t *head = content->data + *at;
+        if (memcmp(head, "mcJ1", 4) != 0 || get_u64(head + 24) + get_u32(head + 12) != last + 1) continue;
+        if (get_u32(head + 8) == 0 || *at + get_u32(head + 8) > content->size) continue;
+        content->size = *at + get_u32(head + 8);
+        return true;
+    }
+    return false;
+}
+
+bool disk_rot_last_batch(struct sim_node *node)
+{
+    struct sim_real *real = node->disk.real;
+    struct sim_damage damage = {.file = real->segment};
+    struct slice content;
+    const char *name;
+    uint64_t at;
+    for (size_t i = 0; (name = vfs_lossy_file_name(real->vfs, i)); i++) {
+        if (strncmp(name, JOURNAL, strlen(JOURNAL)) != 0 || !vfs_lossy_file_read(real->vfs, name, &content)) continue;
+        if (!find_batch(&content, node->disk.log.count, &at)) continue;
+        snprintf(real->segment, sizeof real->segment, "%s", name);
+        if (!draw_damage(node, content, at, &damage)) return false;
+        strike(node, &damage);
+        node->disk.rotten = true;
+        return true;
+    }
+    return false;
+}
+
+void disk_lose_power(struct sim_node *node)
+{
+    node->disk.real->powerless = true;
+    node_crash(node);
+    node->disk.real->powerless = false;
+}
+
+/* The mark reveals the loss: a store whose mark vouches for more than is there does not open. */
+bool disk_lose_tail(struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    struct sim_disk *disk = &node->disk;
+    struct sim_real *real = disk->real;
+    if (real) {
+        struct slice wal;
+        struct sim_damage damage = {.kind = DAMAGE_TAIL, .file = WAL};
+        if (!vfs_lossy_file_read(real->vfs, WAL, &wal) || !wal_read(wal, &damage.wal)) return false;
+        if (damage.wal.frames == 0) return false;
+        uint32_t lost = 1 + (uint32_t)draw(sim, STREAM_FAULTS, damage.wal.frames < 8 ? damage.wal.frames : 8);
+        damage.at = wal_frame_at(&damage.wal, damage.wal.frames + 1 - lost);
+        struct buffer left = {0};
+        buffer_append(&left, wal.data, damage.at);
+        vfs_lossy_file_write(real->vfs, WAL, buffer_slice(&left)); /* the node is down, so nothing is under way */
+        buffer_deinit(&left);
+        real->damage = damage;
+        TRACE(sim, node, "its disk loses the last %u frames of the WAL", lost);
+    } else if (disk->log.count == disk->snapshots.base) {
+        return false;
+    }
+    disk->rotten = true;
+    disk->rot_index = disk->log.count;
+    trace_event(sim, TRACE_ROT, node->number, DAMAGE_TAIL, disk->rot_index);
+    return true;
+}
+
+void disk_settle(struct sim_node *node)
+{
+    struct sim_disk *disk = &node->disk;
+    if (!disk->rotten) return;
+    if (node->host) node_crash(node);
+    disk_heal(node);
+    if (!disk->real) {
+        disk_wreck(node);
+    } else if (real_begin(node, false)) {
+        real_crash(node, 0);
+        if (disk->snapshots.lost) disk_wreck(node);
+    }
+}
+
+/* ---- the real store ---- */
+
+bool disk_lacks_lost(const struct sim_disk *disk)
+{
+    const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
+    return !raft_position_reaches(end, disk->lost);
+}
+
+bool rot_took_last_batch(const struct sim_real *real, const struct sim_print *found)
+{
+    if (real->damage.file != real->segment || real->synced || real->damage.at < real->sealed) return false;
+    return real->print_count >= 2 && print_equal(found, &real->prints[real->print_count - 2]);
+}
+
+/* An old but intact page in place of the one that was written. Entries are chained, so only the hard state can be
+ * old. */
+static bool untold_in_database(const struct sim_real *real, const struct sim_print *found)
+{
+    if (real->damage.kind != DAMAGE_COPY || real->print_count == 0) return false;
+    struct sim_print now = real->prints[real->print_count - 1];
+    for (size_t i = 0; i < real->print_count; i++) {
+        now.hard_state = real->prints[i].hard_state;
+        if (print_equal(found, &now)) return true;
+    }
+    return false;
+}
+
+/* A batch leaves no trace only if its head and the copy of it were in the one sector that was replaced. */
+bool rot_untold(const struct sim_real *real, const struct sim_print *found)
+{
+    if (strcmp(real->damage.file, DATABASE) == 0) return untold_in_database(real, found);
+    return real->damage.size == SIM_SECTOR && rot_took_last_batch(real, found);
+}
+
+uint32_t rot_sealed(const struct sim_real *real)
+{
+    struct slice mark;
+    return vfs_lossy_file_read(real->vfs, MARK, &mark) && mark.size >= 80 ? get_u32(mark.data + 72) : 0;
+}

@@ -1,0 +1,474 @@
+/*
+ * Other versions of the app, deployed during the run: by an operator of the own workload (spec/native/own), or with
+ * options.next an app's next version, once, at a drawn moment, repeated until it runs. If the cluster refuses that
+ * one, it is a violation.
+ *
+ * Which version must run is computed a second time here, along the one history of applied entries: INIT's bundle; a
+ * DEPLOY's bundle, unless that version already runs, another one was to be replaced, or its code fails; a backup's
+ * version. Every machine gets exactly that version, with the same result on every node, and runs it from that index
+ * on. A snapshot brings the version of its index, with the time stamps it was loaded by. A deploy that an operator is
+ * told has succeeded happened once, after it was asked for; one that was refused did not happen.
+ */
+#include "sim/internal.h"
+
+#include "base/hash.h"
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "script/bundle.h"
+
+#include <assert.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+/* ---- the versions that there are ---- */
+
+unsigned versions_add(struct sim *sim, struct slice bytes)
+{
+    struct sim_deploys *deploys = &sim->deploys;
+    unsigned found = versions_find(sim, bytes);
+    if (found > 0) return found;
+    deploys->bundles = memory_resize(deploys->bundles, deploys->bundle_count + 1, sizeof *deploys->bundles);
+    struct sim_bundle *bundle = &deploys->bundles[deploys->bundle_count++];
+    *bundle = (struct sim_bundle){.hash = bundle_hash(bytes), .kind = VERSION_FOREIGN};
+    buffer_append_slice(&bundle->bytes, bytes);
+    return (unsigned)deploys->bundle_count;
+}
+
+unsigned versions_find(const struct sim *sim, struct slice bytes)
+{
+    for (size_t i = 0; i < sim->deploys.bundle_count; i++) {
+        if (slice_equal(buffer_slice(&sim->deploys.bundles[i].bytes), bytes)) return (unsigned)i + 1;
+    }
+    return 0;
+}
+
+const struct sim_bundle *versions_at(const struct sim *sim, unsigned version)
+{
+    assert(version > 0 && version <= sim->deploys.bundle_count);
+    return &sim->deploys.bundles[version - 1];
+}
+
+/* ---- who deploys ---- */
+
+void deploys_begin(struct sim *sim)
+{
+    sim->deploys.pending = sim->plan.deploys_us > 0 && sim->options.next.size > 0;
+    if (sim->deploys.pending) world_push(&sim->world, sim->plan.deploys_us, EVENT_DEPLOY, 0);
+}
+
+void deploys_end(struct sim *sim)
+{
+    struct sim_deploys *deploys = &sim->deploys;
+    for (size_t i = 0; i < deploys->bundle_count; i++) buffer_deinit(&deploys->bundles[i].bytes);
+    memory_free(deploys->bundles);
+    memory_free(deploys->seen);
+    memory_free(deploys->switches);
+    memory_free(deploys->running);
+    buffer_deinit(&deploys->reply);
+    *deploys = (struct sim_deploys){0};
+}
+
+bool deploys_wanting(const struct sim *sim)
+{
+    return sim->deploys.pending && !sim->deploys.done;
+}
+
+void deploys_ask(struct sim *sim, const struct sim_deploy *what)
+{
+    uint64_t election_ms = sim->plan.election_us / 1000;
+    struct sim_order order = {.action = ACTION_DEPLOY, .subject = NOBODY, .deploy = *what};
+    order.timeout_ms = (uint32_t)draw_between(sim, STREAM_DEPLOYS, election_ms, election_ms * 8);
+    const struct sim_node *asked = node_draw(sim, STREAM_DEPLOYS, node_up);
+    if (!asked && sim->deploys.pending) world_push(&sim->world, sim->plan.election_us, EVENT_DEPLOY, 0);
+    if (!asked) return;
+    order.node = asked->number;
+    sim->deploys.last = *what;
+    sim->deploys.unsure = false;
+    COVER(sim, deploys_asked);
+    order_give(sim, &order);
+}
+
+/* The hash of the version that runs after that index; 0: none. */
+static uint64_t hash_behind(const struct sim *sim, raft_index index)
+{
+    const struct sim_running *now = deploys_behind(sim, index);
+    return now ? versions_at(sim, now->version)->hash : 0;
+}
+
+void deploys_on_event(struct sim *sim, struct sim_event *event)
+{
+    (void)event;
+    if (!sim->deploys.done) deploys_ask(sim, &(struct sim_deploy){.version = 2, .any = true});
+}
+
+void deploys_write(const struct sim *sim, const struct sim_order *order, struct buffer *out)
+{
+    const struct sim_deploy *what = &order->deploy;
+    struct mp_map map = mp_map_begin(out);
+    mp_write_string(mp_put(&map, "bundle"), buffer_slice(&versions_at(sim, what->version)->bytes));
+    if (!what->any) mp_put_hex(&map, "replaces", what->replaces);
+}
+
+/* An app's next version is deployed again until it runs. */
+void deploys_settled(struct sim *sim, const struct sim_order *order)
+{
+    struct sim_deploys *deploys = &sim->deploys;
+    if (order->outcome == OUTCOME_UNKNOWN) deploys->unsure = true;
+    if (!deploys->pending || deploys->done || sim->over) return;
+    deploys->done = order->outcome == OUTCOME_ANSWERED;
+    if (!deploys->done) world_push(&sim->world, 1 + sim->plan.election_us / 4, EVENT_DEPLOY, 0);
+}
+
+/* ---- what is to run ---- */
+
+static bool same_deploy(const struct sim_deploy *a, const struct sim_deploy *b)
+{
+    return a->version == b->version && a->any == b->any && (a->any || a->replaces == b->replaces);
+}
+
+void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
+{
+    struct sim_deploys *deploys = &sim->deploys;
+    struct sim_deploy what = {0};
+    struct slice found, bundle = {0};
+    int64_t replaces;
+    mp_get_string(entry->payload.bytes, "bundle", &bundle);
+    what.any = !mp_map_get(entry->payload.bytes, "replaces", &found) ||
+               !mp_read_integer(&(struct mp_reader){found.data, found.data + found.size}, &replaces);
+    what.version = versions_find(sim, bundle);
+    if (!what.any) what.replaces = (uint64_t)replaces;
+    bool asked = false;
+    for (size_t i = 0; i < sim->operators.count && !asked; i++) {
+        const struct sim_order *order = &sim->operators.orders[i];
+        asked = order->action == ACTION_DEPLOY && order->submitted && same_deploy(&order->deploy, &what);
+    }
+    if (!asked) violate(sim, NULL, "deploy_asked", "index %" PRIu64 " deploys what nobody asked for", entry->index);
+    deploys->seen = memory_room(deploys->seen, deploys->seen_count, &deploys->seen_capacity, sizeof *deploys->seen);
+    deploys->seen[deploys->seen_count++] = (struct sim_deploy_seen){entry->index, entry->term, what};
+}
+
+struct sim_switch *deploys_switch_at(struct sim *sim, raft_index index)
+{
+    for (size_t i = sim->deploys.switch_count; i > 0; i--) {
+        if (sim->deploys.switches[i - 1].index == index) return &sim->deploys.switches[i - 1];
+    }
+    return NULL;
+}
+
+static void run_from(struct sim *sim, raft_index index, unsigned version, const struct machine_entry *stamps)
+{
+    struct sim_deploys *deploys = &sim->deploys;
+    deploys->running =
+        memory_room(deploys->running, deploys->running_count, &deploys->running_capacity, sizeof *deploys->running);
+    deploys->running[deploys->running_count++] = (struct sim_running){index, version, *stamps};
+}
+
+static const struct sim_deploy_seen *seen_at(const struct sim *sim, raft_index index, raft_term term)
+{
+    for (size_t i = sim->deploys.seen_count; i > 0; i--) {
+        const struct sim_deploy_seen *seen = &sim->deploys.seen[i - 1];
+        if (seen->index == index && seen->term == term) return seen;
+    }
+    return NULL;
+}
+
+/* During a restore a DEPLOY is refused. Only the machines know whether a restore is under way, so they are asked. */
+static void follow_deploy(struct sim_node *node, raft_index index, raft_term term)
+{
+    struct sim *sim = node->sim;
+    const struct sim_deploy_seen *seen = seen_at(sim, index, term);
+    const struct sim_switch *made = deploys_switch_at(sim, index);
+    const struct sim_running *before = deploys_behind(sim, index - 1);
+    assert(seen != NULL); /* promises_see_entry has seen it */
+    bool same = before && before->version == seen->what.version;
+    bool stale = !seen->what.any && seen->what.replaces != hash_behind(sim, index - 1);
+    bool wanted = before && !same && !stale && !ledger_record(&sim->ledger, index)->skipped;
+    bool may_wait = sim->deploys.begun != 0;
+    const char *rule = !before ? "has none to follow" : same ? "runs already" : stale ? "follows another" : "is tried";
+    TRACE(sim, node, "index %" PRIu64 " deploys version %u: it %s%s", index, seen->what.version, rule,
+          made ? made->code == ERROR_OK ? ", and runs" : ", and refused" : ", and not tried");
+    if (same) COVER(sim, deploys_same);
+    if (stale && !same) COVER(sim, deploys_stale);
+    if ((made != NULL) != wanted && !(may_wait && wanted)) {
+        breach(sim, node, "deploy_by_rule", "version %u is %s at index %" PRIu64 "; by the rules it %s",
+               seen->what.version, made ? "given to the machine" : "not tried", index, rule);
+    } /* from here on, what the machines did counts */
+    if (!made) return;
+    if (made->version != seen->what.version) {
+        violate(sim, node, "deploy_by_rule", "index %" PRIu64 " deploys version %u; the machine was given version %u",
+                index, seen->what.version, made->version);
+    }
+    if (made->code != ERROR_OK) COVER(sim, deploys_failed);
+    if (made->code != ERROR_OK) return;
+    COVER(sim, deploys_done);
+    run_from(sim, index, made->version, &made->stamps);
+}
+
+void deploys_follow(struct sim_node *node, raft_index index, raft_term term, unsigned type)
+{
+    struct sim *sim = node->sim;
+    const struct sim_switch *made;
+    switch (type) {
+    case RAFT_INIT:
+        made = deploys_switch_at(sim, index);
+        if (made && made->code == ERROR_OK) run_from(sim, index, made->version, &made->stamps);
+        break;
+    case RAFT_DEPLOY:
+        follow_deploy(node, index, term);
+        break;
+    case RAFT_RESTORE:
+        if (sim->deploys.begun == 0) sim->deploys.begun = index;
+        if (!ledger_record(&sim->ledger, index)->restored) break;
+        made = deploys_switch_at(sim, index);
+        assert(made != NULL);
+        sim->deploys.begun = 0;
+        if (made->version != deploys_behind(sim, index)->version) COVER(sim, restores_versions);
+        run_from(sim, index, made->version, &made->stamps);
+        break;
+    default:
+        break;
+    }
+}
+
+const struct sim_running *deploys_behind(const struct sim *sim, raft_index index)
+{
+    for (size_t i = sim->deploys.running_count; i > 0; i--) {
+        if (sim->deploys.running[i - 1].index <= index) return &sim->deploys.running[i - 1];
+    }
+    return NULL;
+}
+
+/* ---- what machines are given ---- */
+
+void deploys_add_switch(struct sim *sim, const struct sim_switch *made)
+{
+    struct sim_deploys *deploys = &sim->deploys;
+    deploys->switches =
+        memory_room(deploys->switches, deploys->switch_count, &deploys->switch_capacity, sizeof *deploys->switches);
+    deploys->switches[deploys->switch_count++] = *made;
+}
+
+/* All but the proposer's session. */
+static bool same_stamps(const struct machine_entry *a, const struct machine_entry *b)
+{
+    return a->index == b->index && a->term == b->term && a->time_ms == b->time_ms && a->seed == b->seed;
+}
+
+void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsigned version, enum error_code code,
+                  const struct machine_versions *numbers, uint64_t state_hash)
+{
+    struct sim *sim = node->sim;
+    const struct sim_switch *made = deploys_switch_at(sim, entry->index);
+    if (version == 0)
+        violate(sim, node, "deploy_asked", "is given code at %" PRIu64 " that nobody has made", entry->index);
+    if (!made) {
+        deploys_add_switch(sim, &(struct sim_switch){.index = entry->index,
+                                             .term = entry->term,
+                                             .version = version,
+                                             .code = code,
+                                             .numbers = *numbers,
+                                             .stamps = *entry,
+                                             .state_hash = state_hash});
+        return;
+    }
+    if (made->term == entry->term && made->version == version && made->code == code &&
+        made->numbers.from == numbers->from && made->numbers.to == numbers->to &&
+        same_stamps(&made->stamps, entry) && made->state_hash == state_hash)
+        return;
+    violate(sim, node, "state_agrees",
+            "index %" PRIu64 " switches version %u from %" PRId64 " to %" PRId64 " (%s), with state %016" PRIx64
+            "; elsewhere version %u from %" PRId64 " to %" PRId64 " (%s), with state %016" PRIx64,
+            entry->index, version, numbers->from, numbers->to, error_name(code), state_hash, made->version,
+            made->numbers.from, made->numbers.to, error_name(made->code), made->state_hash);
+}
+
+/* The deploy counts as the last entry that the machine has applied. */
+void check_deployed(struct sim_node *node, const struct machine_entry *entry, uint64_t state_hash)
+{
+    struct sim *sim = node->sim;
+    struct sim_record *record = ledger_record(&sim->ledger, entry->index);
+    if (record->applied_term != 0) return; /* check_loaded has compared it */
+    record->applied_term = entry->term;
+    record->state_hash = state_hash;
+    record->time_ms = entry->time_ms;
+    if (entry->index > sim->ledger.applied) sim->ledger.applied = entry->index;
+    if (!sim->options.workload) return;
+    char what[64];
+    snprintf(what, sizeof what, "at index %" PRIu64, entry->index);
+    if (sim->options.deployed) sim->options.deployed(sim->options.deployed_context, sim->world.now_us, what);
+    clients_look(node, entry->index);
+}
+
+/* What ran after that index, with the stamps it was loaded by. */
+bool check_backup(const struct sim *sim, raft_index index, unsigned version, const struct machine_entry *stamps)
+{
+    const struct sim_running *then = deploys_behind(sim, index);
+    return then && then->version == version && same_stamps(&then->stamps, stamps);
+}
+
+void check_snapshot_code(struct sim_node *node, const struct machine_entry *stamps, unsigned version)
+{
+    struct sim *sim = node->sim;
+    raft_index index = node->disk.snapshots.meta.index;
+    const struct sim_running *then = deploys_behind(sim, index);
+    if (check_backup(sim, index, version, stamps)) {
+        if (then->index > 0 && version != 1) COVER(sim, deploys_restored);
+        return;
+    }
+    bool other = !then || then->version != version;
+    if (other) {
+        violate(sim, node, "snapshot_code",
+                "the snapshot at %" PRIu64 " brings version %u of the app; version %u ran there", index, version,
+                then ? then->version : 0);
+    }
+    breach(sim, node, "snapshot_code",
+           "the snapshot at %" PRIu64 " loads its app by the stamps of %" PRIu64 "; it was loaded by those of %" PRIu64,
+           index, stamps->index, then ? then->stamps.index : 0);
+}
+
+static unsigned version_behind(const struct sim *sim, raft_index index)
+{
+    const struct sim_running *now = deploys_behind(sim, index);
+    return now ? now->version : 0;
+}
+
+void check_code(const struct sim_node *node, raft_index index)
+{
+    unsigned version = version_behind(node->sim, index - 1);
+    if (node->machine.code == version) return;
+    violate(node->sim, node, "code_agrees",
+            "applies index %" PRIu64 " by version %u of the app; the entries up to there say version %u", index,
+            node->machine.code, version);
+}
+
+void check_running(const struct sim_node *node, raft_index applied)
+{
+    unsigned version = version_behind(node->sim, applied);
+    bool agrees = node->machine.code == version && node->app == version;
+    if (agrees || node->sim->over) return;
+    violate(node->sim, node, "code_agrees",
+            "at index %" PRIu64 " its machine runs version %u of the app, and its host version %u; the entries up to "
+            "there say version %u",
+            applied, node->machine.code, node->app, version);
+}
+
+/* ---- what is said ---- */
+
+/* The hash is given as 16 hexadecimal digits. */
+static bool told_hash(const struct reply *reply, uint64_t hash)
+{
+    struct slice text;
+    char wanted[17];
+    snprintf(wanted, sizeof wanted, "%016" PRIx64, hash);
+    return mp_get_string(reply->body, "hash", &text) && slice_equal(text, slice_text(wanted));
+}
+
+/* A reply with versions: this order deployed it, once, after it was asked for, in place of the version to be replaced.
+ * Without: that version already ran. */
+static void judge_done(struct sim_node *node, struct sim_order *order, const struct reply *reply)
+{
+    struct sim *sim = node->sim;
+    uint64_t index = 0;
+    struct slice from;
+    ledger_follow(node);
+    bool fresh = mp_map_get(reply->body, "from", &from), told = mp_get_u64(reply->body, "index", &index);
+    const struct sim_running *now = deploys_behind(sim, index);
+    struct sim_switch *made = deploys_switch_at(sim, index);
+    told = told && told_hash(reply, versions_at(sim, order->deploy.version)->hash);
+    order->taken_index = index;
+    if (!told || !now || now->index != index || now->version != order->deploy.version) {
+        violate(sim, node, "order_true", "version %u is said to run from %" PRIu64 " on, and does not",
+                order->deploy.version, index);
+        return;
+    }
+    if (!fresh) return;
+    const struct sim_deploy *what = &order->deploy;
+    bool follows = what->any || what->replaces == hash_behind(sim, index - 1);
+    if (!follows) {
+        violate(sim, node, "order_true",
+                "version %u is said to run from %" PRIu64 " on in the place of another than it was to follow",
+                what->version, index);
+    }
+    const struct sim_running *before = deploys_behind(sim, index - 1);
+    bool again = before && before->version == what->version;
+    if (!made || made->told || again || made->backup != 0 || index <= order->floor) {
+        violate(sim, node, "deploy_once",
+                "version %u is said to be deployed at %" PRIu64 ", which was told before, older than the order, or ran",
+                what->version, index);
+        return;
+    }
+    made->told = true;
+}
+
+/* The same deploy stands before INIT, or (`skipped`) an operator had it skipped. */
+static bool may_be_refused(struct sim *sim, const struct sim_deploy *what, bool skipped)
+{
+    for (size_t i = 0; i < sim->deploys.seen_count; i++) {
+        const struct sim_deploy_seen *seen = &sim->deploys.seen[i];
+        if (!same_deploy(&seen->what, what)) continue;
+        if (skipped ? ledger_record(&sim->ledger, seen->index)->skipped : !deploys_behind(sim, seen->index - 1))
+            return true;
+    }
+    return false;
+}
+
+void deploys_judge(struct sim_node *node, struct sim_order *order, const struct reply *reply)
+{
+    struct sim *sim = node->sim;
+    const struct sim_bundle *bundle = versions_at(sim, order->deploy.version);
+    bool sound = true;
+    if (sim->options.manual) {
+        buffer_clear(&sim->deploys.reply);
+        buffer_append_slice(&sim->deploys.reply, reply->body);
+    }
+    if (judge_is_passing(reply->code)) return;
+    switch (reply->code) {
+    case ERROR_OK:
+        judge_done(node, order, reply);
+        return;
+    case ERROR_CONFLICT:
+        sound = !order->deploy.any || sim->options.restores || may_be_refused(sim, &order->deploy, false);
+        break;
+    case ERROR_SCRIPT:
+        sound = bundle->kind != VERSION_SOUND;
+        break;
+    case ERROR_COMMAND_FAILED:
+        sound = may_be_refused(sim, &order->deploy, true);
+        break;
+    default:
+        sound = false;
+    }
+    if (sound) return;
+    violate(sim, node, "reply_sound", "version %u, deployed, is answered %s", order->deploy.version,
+            error_name(reply->code));
+}
+
+/* Every deploy that was reported was committed, and no deploy happened more often than it was asked for. */
+void deploys_judge_end(struct sim *sim)
+{
+    const struct sim_deploys *deploys = &sim->deploys;
+    for (size_t i = 0; i < deploys->switch_count; i++) {
+        const struct sim_switch *made = &deploys->switches[i];
+        const struct sim_deploy_seen *seen = seen_at(sim, made->index, made->term);
+        if (!seen || made->code != ERROR_OK) continue;
+        if (made->told && ledger_record(&sim->ledger, made->index)->committed_term != made->term) {
+            violate(sim, NULL, "order_true", "version %u was said to run from %" PRIu64 " on, and never did",
+                    made->version, made->index);
+        }
+        size_t done = 0, asked = 0;
+        for (size_t j = 0; j < deploys->switch_count; j++) {
+            const struct sim_switch *other = &deploys->switches[j];
+            const struct sim_deploy_seen *it = seen_at(sim, other->index, other->term);
+            if (it && other->code == ERROR_OK && same_deploy(&it->what, &seen->what)) done++;
+        }
+        for (size_t j = 0; j < sim->operators.count; j++) {
+            const struct sim_order *order = &sim->operators.orders[j];
+            bool may = order->action == ACTION_DEPLOY && order->submitted && order->outcome != OUTCOME_DEFINITE;
+            if (may && same_deploy(&order->deploy, &seen->what)) asked++;
+        }
+        if (done <= asked) continue;
+        violate(sim, NULL, "deploy_once",
+                "version %u was deployed %zu times; %zu orders may have done that, the others were told that it was "
+                "refused", made->version, done, asked);
+    }
+}

@@ -1,0 +1,555 @@
+/*
+ * The faults of the safety phase. One strikes, then after a drawn time the next, until the phase is over. Most effects
+ * end by themselves after a while (nodes restart, partitions heal, disks have room again); the last two phases end all
+ * of them.
+ */
+#include "sim/internal.h"
+
+#include "base/hash.h"
+#include "script/fsm/fsm.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+
+#define SETTLE      1             /* the number of the last FAULT event */
+#define BLACKOUT    (1ULL << 32) /* a FAULT event with this number plus an index waits for a later commit */
+#define CLOCK_HEALS (1ULL << 32) /* a HEAL event with a number from here on restores a node's clock rate */
+
+/* The node is killed if stopping takes too long. */
+void faults_stop(struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    node->stopping = true;
+    node->stop_began_us = node_clock_us(node);
+    world_push_to(node, sim->plan.election_us * 12, EVENT_KILL, 0);
+    node_enter(node);
+    host_stop(node->host);
+    node_leave(node);
+}
+
+/* A pause ends by itself: the events that wait for the node have been rescheduled after it. */
+void faults_heal_node(struct sim_node *node)
+{
+    disk_heal(node);
+    node_clock_rate(node, 0);
+    if (node->machine.fsm) fsm_fail_allocation(node->machine.fsm, 0);
+    node->crash_after = 0;
+    node->held = false;
+    if (!node->host) node_start_after(node, draw_between(node->sim, STREAM_FAULTS, 100, 5000));
+}
+
+/* ---- nodes ---- */
+
+static bool is_started(const struct sim_node *node)
+{
+    return !node->idle;
+}
+
+/* Any node that was started. */
+static struct sim_node *any_node(struct sim *sim)
+{
+    struct sim_node *node = node_draw(sim, STREAM_FAULTS, is_started);
+    return node ? node : &sim->nodes[0];
+}
+
+/* Describes a strike for people. */
+__attribute__((format(printf, 2, 3))) static void says(struct sim *sim, const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(sim->struck, sizeof sim->struck, format, arguments);
+    va_end(arguments);
+}
+
+void strike_crash(struct sim *sim)
+{
+    struct sim_node *node = any_node(sim);
+    says(sim, "%s", node->id.text);
+    node_crash(node);
+}
+
+/* Crashes the node between two of its next `most` effects. */
+static void crash_within(struct sim_node *node, uint64_t most)
+{
+    uint64_t calls = 1 + draw(node->sim, STREAM_FAULTS, most);
+    says(node->sim, "%s, %" PRIu64 " effects from now", node->id.text, calls);
+    if (node->host) node->crash_after = calls;
+}
+
+void strike_crash_midway(struct sim *sim)
+{
+    crash_within(any_node(sim), 40);
+}
+
+static struct sim_node *leader_or_any(struct sim *sim)
+{
+    struct sim_node *any = any_node(sim), *leader = node_leading(sim);
+    return leader && chance(sim, STREAM_FAULTS, 600) ? leader : any;
+}
+
+void strike_crash_leader(struct sim *sim)
+{
+    crash_within(leader_or_any(sim), 8);
+}
+
+void strike_crash_all(struct sim *sim)
+{
+    COVER(sim, crashes_all);
+    bool midway = chance(sim, STREAM_FAULTS, 500);
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        struct sim_node *node = &sim->nodes[n];
+        uint64_t calls = 1 + draw(sim, STREAM_FAULTS, 12);
+        if (midway && node->host) node->crash_after = calls;
+        if (!midway) node_crash(node);
+    }
+}
+
+void strike_stop(struct sim *sim)
+{
+    struct sim_node *node = leader_or_any(sim);
+    if (!node_up(node) || node->stopping || node_paused(node)) return;
+    COVER(sim, stops);
+    says(sim, "%s", node->id.text);
+    faults_stop(node);
+}
+
+/* A duration, up to so many election timeouts. */
+static uint64_t elections(struct sim *sim, uint64_t most)
+{
+    return 1 + draw(sim, STREAM_FAULTS, sim->plan.election_us * most);
+}
+
+void strike_pause(struct sim *sim)
+{
+    struct sim_node *node = leader_or_any(sim);
+    uint64_t length = elections(sim, 4);
+    if (!node->host || node_paused(node)) return;
+    COVER(sim, pauses);
+    says(sim, "%s for %.3f s", node->id.text, (double)length / 1e6);
+    node->paused_until_us = sim->world.now_us + length;
+}
+
+/* Wall clocks are set by people and time servers, forward and backward. */
+void strike_clock_jump(struct sim *sim)
+{
+    COVER(sim, clock_jumps);
+    struct sim_node *node = any_node(sim); /* drawn first: C does not define in which order arguments are evaluated */
+    clocks_set(node, (int64_t)draw(sim, STREAM_FAULTS, 7200000) - 3600000);
+    says(sim, "%s by %.3f s", node->id.text, (double)node->wall_offset_ms / 1e3);
+}
+
+/* A monotonic clock never goes backward, but it may run at a quarter to four times its rate; with leases, only within
+ * the bound that they are computed by. */
+void strike_clock_rate(struct sim *sim)
+{
+    struct sim_node *node = any_node(sim);
+    uint64_t rate = draw_between(sim, STREAM_FAULTS, 250000, 1000000);
+    if (chance(sim, STREAM_FAULTS, 500)) rate = 1000000000000 / rate;
+    if (sim->plan.settings.leases) {
+        uint64_t drift = sim->plan.settings.clock_drift_ppm;
+        rate = 1000000 - drift + draw(sim, STREAM_FAULTS, 2 * drift + 1);
+    }
+    uint64_t length = elections(sim, 10);
+    COVER(sim, clock_rates);
+    says(sim, "%s goes %.2f times as fast for %.3f s", node->id.text, (double)rate / 1e6, (double)length / 1e6);
+    node_clock_rate(node, rate);
+    world_push(&sim->world, length, EVENT_HEAL, node->number)->number = CLOCK_HEALS + node->rate_change;
+}
+
+/*
+ * The state machine's VM gets no more memory from some allocation on. Without memory the rest of the program aborts
+ * (base/memory.c), which is a crash between two effects: strike_crash_midway.
+ */
+void strike_no_memory(struct sim *sim)
+{
+    struct sim_node *node = leader_or_any(sim);
+    uint64_t allocations = 1 + draw(sim, STREAM_FAULTS, 300);
+    if (!node->host || !node->machine.fsm) return;
+    says(sim, "%s, %" PRIu64 " allocations from now", node->id.text, allocations);
+    fsm_fail_allocation(node->machine.fsm, allocations);
+}
+
+/* Blank nodes that are all started with the same --peers found another cluster, by design. After all first members
+ * have lost their data, an operator must use --join instead. */
+static bool founder_left(const struct sim *sim)
+{
+    for (unsigned n = 0; n < sim->plan.founders; n++) {
+        const struct sim_node *node = &sim->nodes[n];
+        if (node->spare || node->disk.configuration) return true;
+    }
+    return false;
+}
+
+/* Only while the remaining nodes suffice: otherwise nothing is promised. */
+static bool may_lose(struct sim *sim, const struct sim_node *node)
+{
+    return !node->disk.rotten && operators_spare(sim, node);
+}
+
+/* A node loses its disk and starts again under its old id. */
+void strike_wipe(struct sim *sim)
+{
+    struct sim_node *node = any_node(sim);
+    if (!may_lose(sim, node)) return;
+    COVER(sim, wipes);
+    says(sim, "%s", node->id.text);
+    if (node->host) node_crash(node);
+    life_begin(node, random_next(&sim->world.random[STREAM_FAULTS]) | 1);
+    node->wiped = true;
+    if (!founder_left(sim)) node->spare = true;
+}
+
+/* ---- network ---- */
+
+static void begin_partition(struct sim *sim)
+{
+    memset(sim->network.blocked, 0, sizeof sim->network.blocked);
+    sim->network.stranded = NOBODY;
+    world_push(&sim->world, elections(sim, 6), EVENT_HEAL, 0)->number = ++sim->network.partition;
+}
+
+/* The connection may survive, as with TCP when the partition is short. */
+static void cut(struct sim *sim, unsigned from, unsigned to)
+{
+    sim->network.blocked[from][to] = true;
+    if (chance(sim, STREAM_FAULTS, 300)) network_break(sim, from, to);
+}
+
+/* Cuts between the nodes of `side` and the others, except for a node that both sides see (NOBODY: none). */
+static void split(struct sim *sim, uint64_t side, unsigned bridge)
+{
+    for (unsigned a = 0; a < sim->plan.nodes; a++) {
+        for (unsigned b = 0; b < sim->plan.nodes; b++) {
+            if (a != bridge && b != bridge && (side >> a & 1) != (side >> b & 1)) cut(sim, a, b);
+        }
+    }
+}
+
+void strike_partition(struct sim *sim)
+{
+    if (sim->plan.nodes < 2) return;
+    COVER(sim, partitions);
+    begin_partition(sim);
+    split(sim, draw_between(sim, STREAM_FAULTS, 1, (1u << sim->plan.nodes) - 2), NOBODY);
+}
+
+/* One node does not hear some of the others, or they do not hear it. */
+void strike_one_way(struct sim *sim)
+{
+    COVER(sim, one_way_partitions);
+    begin_partition(sim);
+    unsigned node = leader_or_any(sim)->number;
+    bool deaf = chance(sim, STREAM_FAULTS, 500);
+    bool all = chance(sim, STREAM_FAULTS, 500);
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        bool hit = all || chance(sim, STREAM_FAULTS, 500);
+        if (other == node || !hit) continue;
+        if (deaf)
+            cut(sim, other, node);
+        else
+            cut(sim, node, other);
+    }
+}
+
+/* Two groups, and one node that sees both. */
+void strike_bridge(struct sim *sim)
+{
+    COVER(sim, bridges);
+    begin_partition(sim);
+    unsigned bridge = any_node(sim)->number;
+    split(sim, draw(sim, STREAM_FAULTS, 1u << sim->plan.nodes), bridge);
+}
+
+void strike_isolate_leader(struct sim *sim)
+{
+    COVER(sim, partitions);
+    begin_partition(sim);
+    unsigned leader = leader_or_any(sim)->number;
+    unsigned friend = any_node(sim)->number; /* if this is the leader itself, it is isolated from all */
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        if (other == leader || (other == friend && sim->plan.nodes > 3)) continue;
+        cut(sim, leader, other);
+        cut(sim, other, leader);
+    }
+}
+
+/* The leader is cut off, but receives delayed packets: old acknowledgements, while others elect another leader and
+ * clients still ask this one. */
+void strike_strand_leader(struct sim *sim)
+{
+    COVER(sim, stranded);
+    begin_partition(sim);
+    unsigned leader = leader_or_any(sim)->number;
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        if (other != leader) sim->network.blocked[leader][other] = sim->network.blocked[other][leader] = true;
+    }
+    sim->network.stranded = leader;
+    clients_prefer(sim, leader);
+}
+
+void faults_deafen(struct sim_node *node)
+{
+    struct sim *sim = node->sim;
+    COVER(sim, one_way_partitions);
+    begin_partition(sim);
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        if (other != node->number) sim->network.blocked[other][node->number] = true;
+    }
+}
+
+/* Cuts two nodes off from each other, in addition to present cuts. */
+void faults_part(struct sim *sim, unsigned a, unsigned b)
+{
+    if (a == b) return;
+    sim->network.blocked[a][b] = sim->network.blocked[b][a] = true;
+    world_push(&sim->world, elections(sim, 6), EVENT_HEAL, 0)->number = ++sim->network.partition;
+}
+
+void strike_reset(struct sim *sim)
+{
+    unsigned a = any_node(sim)->number;
+    unsigned b = any_node(sim)->number;
+    if (a == b) return;
+    says(sim, "between %s and %s", sim->nodes[a].id.text, sim->nodes[b].id.text);
+    network_break(sim, a, b);
+}
+
+/* To some of the others, or to all, a node seems to have ended, as behind a firewall that rejects. Clients reach it. */
+void strike_refuse(struct sim *sim)
+{
+    struct sim_node *node = leader_or_any(sim);
+    uint64_t length_us = elections(sim, 3);
+    bool all = chance(sim, STREAM_FAULTS, 500);
+    says(sim, "%s to %s for %.3f s", node->id.text, all ? "all" : "some", (double)length_us / 1e6);
+    for (unsigned other = 0; other < sim->plan.nodes; other++) {
+        if (other != node->number && (all || chance(sim, STREAM_FAULTS, 500)))
+            network_refuse(sim, node->number, other, length_us);
+    }
+}
+
+/*
+ * One node gets another address, or all of them do. Not before there is a cluster, because operators would have to
+ * give all first members a new list. Nodes that are joining or leaving are started again with the present addresses,
+ * because no member calls them.
+ */
+void strike_move(struct sim *sim)
+{
+    struct sim_node *one = leader_or_any(sim);
+    bool all = chance(sim, STREAM_FAULTS, 400);
+    bool founded = false;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) founded |= sim->nodes[n].disk.configuration != NULL;
+    if (!founded) return;
+    COVER(sim, moves);
+    if (all) COVER(sim, moves_all);
+    says(sim, "%s", all ? "all" : one->id.text);
+    uint32_t unknown = 0;
+    for (unsigned n = 0; n < sim->plan.nodes && node_up(one) && host_raft(one->host); n++)
+        unknown |= configuration_names(node_status(one).configuration, &sim->nodes[n]) ? 0 : 1u << n;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) {
+        struct sim_node *node = &sim->nodes[n];
+        bool moves = all || node == one;
+        if (moves || !node->disk.configuration || unknown >> n & 1) node_crash(node);
+        if (moves) network_move(node);
+    }
+}
+
+/* ---- disks ---- */
+
+static uint64_t lasts(struct sim_node *node, uint64_t most)
+{
+    uint64_t length_us = elections(node->sim, most);
+    says(node->sim, "%s for %.3f s", node->id.text, (double)length_us / 1e6);
+    return length_us;
+}
+
+void strike_disk_full(struct sim *sim)
+{
+    COVER(sim, full_disks);
+    struct sim_node *node = leader_or_any(sim);
+    node->disk.full_until_us = sim->world.now_us + lasts(node, 3);
+}
+
+void strike_disk_slow(struct sim *sim)
+{
+    COVER(sim, slow_disks);
+    struct sim_node *node = leader_or_any(sim);
+    node->disk.slow_until_us = sim->world.now_us + lasts(node, 4);
+}
+
+void strike_disk_error(struct sim *sim)
+{
+    struct sim_node *node = any_node(sim);
+    says(sim, "%s", node->id.text);
+    if (node->host) node->disk.fail_next = true;
+}
+
+/* As with a wipe: a node with a rotten disk counts as lost until the damage turns out to be harmless. */
+void strike_bit_rot(struct sim *sim)
+{
+    struct sim_node *node = any_node(sim);
+    if (!may_lose(sim, node)) return;
+    if (node->host && chance(sim, STREAM_FAULTS, 500)) node_crash(node); /* damage and crash often come together */
+    if (!disk_rot(node)) return;
+    COVER(sim, rots);
+    says(sim, "%s", node->id.text);
+}
+
+/* After a crash the disk lacks data that it reported as synced. */
+void strike_lost_tail(struct sim *sim)
+{
+    struct sim_node *node = any_node(sim);
+    if (!may_lose(sim, node)) return;
+    if (node->host) node_crash(node);
+    if (!disk_lose_tail(node)) return;
+    COVER(sim, lost_tails);
+    says(sim, "%s", node->id.text);
+}
+
+static bool ends_with_last_commit(const struct sim_node *node)
+{
+    return node->disk.log.count == node->sim->ledger.committed;
+}
+
+/* All nodes lose power, and the last batch on one disk rots. The other nodes that have this batch are cut off for a
+ * while, so that the rest may elect a leader without it. */
+static void black_out(struct sim *sim)
+{
+    TRACE(sim, NULL, "--- all nodes lose power");
+    for (unsigned n = 0; n < sim->plan.nodes; n++) disk_lose_power(&sim->nodes[n]);
+    struct sim_node *node = node_draw(sim, STREAM_FAULTS, ends_with_last_commit);
+    if (!node) node = any_node(sim);
+    if (!may_lose(sim, node) || !disk_rot_last_batch(node)) return;
+    COVER(sim, rots);
+    uint64_t holders = 0;
+    for (unsigned n = 0; n < sim->plan.nodes; n++)
+        holders |= (uint64_t)(n != node->number && sim->nodes[n].disk.log.count >= node->disk.log.count) << n;
+    begin_partition(sim);
+    split(sim, holders, NOBODY);
+}
+
+static void black_out_after(struct sim *sim, raft_index committed)
+{
+    if (sim->ledger.committed > committed)
+        black_out(sim);
+    else
+        world_push(&sim->world, sim->plan.election_us / 64, EVENT_FAULT, 0)->number = BLACKOUT + committed;
+}
+
+/* One node is cut off, and the power fails just after the next commit, which that node lacks. */
+void strike_blackout(struct sim *sim)
+{
+    struct sim_node *node = any_node(sim);
+    says(sim, "after a commit without %s", node->id.text);
+    begin_partition(sim);
+    split(sim, 1u << node->number, NOBODY);
+    black_out_after(sim, sim->ledger.committed);
+}
+
+static void (*const strikes[FAULTS])(struct sim *sim) = {
+#define X(name, in_seed, weight_most) [FAULT_##name] = strike_##name,
+    SIM_FAULT_TABLE(X)
+#undef X
+};
+
+/* ---- when they strike ---- */
+
+static void schedule(struct sim *sim)
+{
+    uint64_t delay = draw_between(sim, STREAM_FAULTS, sim->plan.fault_least_us, sim->plan.fault_most_us);
+    world_push(&sim->world, delay, EVENT_FAULT, 0);
+}
+
+/* The last event comes just before the phase ends, and settles which disks are lost. */
+void faults_begin(struct sim *sim)
+{
+    world_push(&sim->world, sim->plan.safety_us, EVENT_FAULT, 0)->number = SETTLE;
+    if (sim->plan.weights > 0) schedule(sim);
+}
+
+/* The next phase chooses a majority, and must know which disks are lost. */
+static void settle(struct sim *sim)
+{
+    for (unsigned n = 0; n < sim->plan.nodes; n++) disk_settle(&sim->nodes[n]);
+}
+
+/* Each strike has its own random stream, so that leaving one out does not change the next. */
+static void begin_strike(struct sim *sim)
+{
+    sim->strikes++;
+    random_init(&sim->world.random[STREAM_FAULTS],
+                hash_pair(hash_pair(sim->options.seed, STREAM_FAULTS), sim->strikes));
+}
+
+static bool cuts(unsigned fault)
+{
+    return fault == FAULT_partition || fault == FAULT_one_way || fault == FAULT_bridge ||
+           fault == FAULT_isolate_leader || fault == FAULT_strand_leader;
+}
+
+/* Who cannot be heard by whom: "n1 by n2 n3; n2 by n1". */
+static void say_cuts(struct sim *sim)
+{
+    size_t size = 0, most = sizeof sim->struck;
+    for (unsigned from = 0; from < sim->plan.nodes && size < most; from++) {
+        bool any = false;
+        for (unsigned to = 0; to < sim->plan.nodes && size < most; to++) {
+            if (!sim->network.blocked[from][to]) continue;
+            const char *before = any ? "" : size > 0 ? "; " : "";
+            size += (size_t)snprintf(sim->struck + size, most - size, "%s%s%s %s", before,
+                                     any ? "" : sim->nodes[from].id.text,
+                                     any ? "" : " not heard by", sim->nodes[to].id.text);
+            any = true;
+        }
+    }
+}
+
+void faults_on_fault(struct sim *sim, struct sim_event *event)
+{
+    if (sim->phase != PHASE_SAFETY || sim->lawless) return;
+    if (event->number == SETTLE) {
+        settle(sim);
+        return;
+    }
+    if (event->number >= BLACKOUT) {
+        black_out_after(sim, event->number - BLACKOUT);
+        return;
+    }
+    begin_strike(sim);
+    uint64_t at = draw(sim, STREAM_FAULTS, sim->plan.weights);
+    unsigned fault = 0;
+    while (at >= sim->plan.weight[fault]) at -= sim->plan.weight[fault++];
+    const struct sim_trim *trim = &sim->options.trim;
+    bool left_out = (trim->kinds >> fault & 1) != 0 ||
+                    trim_leaves_out(trim->faults, trim->fault_count, trim->only_faults, sim->strikes);
+    trace_event(sim, TRACE_FAULT, 0, fault, left_out);
+    if (!left_out) {
+        TRACE(sim, NULL, "--- fault %" PRIu64 ": %s", sim->strikes, sim_fault_name(fault));
+        cover_fault(sim, fault);
+        record_fault(sim, sim_fault_name(fault));
+        sim->struck[0] = '\0';
+        strikes[fault](sim);
+        if (sim->options.struck && cuts(fault)) say_cuts(sim);
+        if (sim->options.struck) {
+            sim->options.struck(sim->options.struck_context, sim->strikes, sim_fault_name(fault),
+                                sim->world.now_us, sim->struck);
+        }
+    }
+    schedule(sim);
+}
+
+/* Ends only the partition of that number, not a later one; likewise a clock's rate. */
+void faults_on_heal(struct sim *sim, struct sim_event *event)
+{
+    if (event->number >= CLOCK_HEALS) {
+        struct sim_node *node = &sim->nodes[event->node];
+        if (event->number - CLOCK_HEALS == node->rate_change) node_clock_rate(node, 0);
+        return;
+    }
+    if (sim->phase != PHASE_SAFETY || event->number != sim->network.partition) return;
+    trace_event(sim, TRACE_HEAL, 0, event->number, 0);
+    TRACE(sim, NULL, "--- the partition heals");
+    sim->network.stranded = NOBODY;
+    memset(sim->network.blocked, 0, sizeof sim->network.blocked);
+}

@@ -1,0 +1,295 @@
+/*
+ * What a seed draws before the run: cluster size, limits, latencies, and how often each fault strikes. This is swarm
+ * testing: every seed leaves out most faults and exaggerates some, so that no fault hides another. Limits are small,
+ * so that windows fill, tails overflow and queues refuse all the time.
+ */
+#include "sim/internal.h"
+
+#include <assert.h>
+
+#define APP_ELECTION_FACTOR 5
+#define NEVER               (UINT64_C(1) << 40) /* bytes of log before a snapshot is taken */
+
+#define ONE_OF(sim, ...) DRAW_ONE(sim, STREAM_PLAN, __VA_ARGS__)
+
+#define OPERATED 600 /* permille of the seeds: operators are at work */
+#define CHANGING 250 /* permille of the seeds: somebody changes settings */
+#define SLUGGISH 150  /* permille of the seeds: one disk is much slower than the others */
+#define DEPLOYING 250 /* permille of the seeds: somebody deploys other versions of the app */
+#define SETTING_CLOCKS 250 /* permille of the seeds: somebody sets wall clocks to another day or year */
+#define MIXED 300 /* permille of the seeds: nodes' own settings differ, and change with each restart */
+
+static const struct {
+    const char *name;
+    unsigned in_seed;
+    unsigned weight_most;
+} faults[FAULTS] = {
+#define X(name, in_seed, weight_most) [FAULT_##name] = {#name, in_seed, weight_most},
+    SIM_FAULT_TABLE(X)
+#undef X
+};
+
+const char *sim_fault_name(unsigned fault)
+{
+    return fault < FAULTS ? faults[fault].name : NULL;
+}
+
+const char *sim_calm_name(unsigned calm)
+{
+    static const char *const names[] = {
+#define X(name) #name,
+        SIM_CALM_TABLE(X)
+#undef X
+    };
+    return calm < SIM_CALMS ? names[calm] : NULL;
+}
+
+/* ---- parts of the plan as in a calm world ---- */
+
+/* The timeouts stay, because they set the pace of the run. */
+static void calm_limits(struct sim_plan *plan)
+{
+    struct settings shrunken = plan->settings;
+    settings_init(&plan->settings);
+    plan->settings.election_timeout_ms = shrunken.election_timeout_ms;
+    plan->settings.heartbeat_ms = shrunken.heartbeat_ms;
+    plan->settings.disk_retry_ms = shrunken.disk_retry_ms;
+    plan->settings.request_timeout_ms = shrunken.request_timeout_ms;
+    plan->settings.stop_timeout_ms = shrunken.stop_timeout_ms;
+    plan->settings.leases = shrunken.leases;
+    plan->settings.follower_reads = shrunken.follower_reads;
+    plan->settings.clock_drift_ppm = shrunken.clock_drift_ppm;
+    plan->settings.policy_interval_ms = shrunken.policy_interval_ms;
+    plan->settings.policy_stable_ms = shrunken.policy_stable_ms;
+    plan->settings.policy_dead_ms = shrunken.policy_dead_ms;
+    plan->settings.policy_voters_min = shrunken.policy_voters_min;
+    plan->apply_slice_us = 0;
+}
+
+static void calm_down(struct sim_plan *plan, uint32_t calm)
+{
+#define CALM(part) (calm >> SIM_CALM_##part & 1)
+    if (CALM(drops)) plan->drop = 0;
+    if (CALM(duplicates)) plan->duplicate = 0;
+    if (CALM(late)) plan->late = 0;
+    if (CALM(resets)) plan->reset_in_hello = 0;
+    if (CALM(jitter)) plan->latency_most_us = plan->latency_least_us;
+    if (CALM(slow_writes)) {
+        plan->write_most_us = plan->write_least_us;
+        plan->slow_write = 0;
+        plan->sluggish_us = 0;
+    }
+    if (CALM(slow_reports)) plan->report_most_us = 0;
+    if (CALM(slow_turns)) plan->turn_most_us = plan->reading_clock_us = 0;
+    if (CALM(drift)) plan->clock_drift_ppm = 0;
+    if (CALM(cancels)) plan->cancels = 0;
+    if (CALM(settings)) {
+        plan->settings_us = 0;
+        plan->mixed = false;
+    }
+    if (CALM(deploys)) plan->deploys_us = 0;
+    if (CALM(limits)) calm_limits(plan);
+    if (CALM(clocks)) plan->clocks_us = 0;
+#undef CALM
+}
+
+/* ---- the draw ---- */
+
+/* Limits below what settings_check allows reach the same code sooner. */
+static void draw_settings(struct sim *sim)
+{
+    struct settings *settings = &sim->plan.settings;
+    settings_init(settings);
+    uint64_t election_ms = ONE_OF(sim, 20, 50, 100, 300);
+    /* Apps use time (leases, expiry), so theirs passes at a realistic pace. Nearly all else is drawn in election
+     * timeouts. */
+    if (sim->options.workload) election_ms *= APP_ELECTION_FACTOR;
+    sim->plan.election_us = election_ms * 1000;
+    settings->election_timeout_ms = election_ms;
+    settings->heartbeat_ms = election_ms / ONE_OF(sim, 3, 4, 5, 10);
+    settings->append_bytes_max = ONE_OF(sim, 1, 300, 1024, 1048576);
+    settings->append_window = ONE_OF(sim, 1, 2, 4, 128);
+    settings->uncommitted_bytes_max = ONE_OF(sim, 4096, 8192, 67108864);
+    settings->tail_bytes_max = ONE_OF(sim, 0, 400, 67108864);
+    settings->disk_retry_ms = 1 + draw(sim, STREAM_PLAN, election_ms);
+    settings->request_timeout_ms = election_ms * 5;
+    settings->stop_timeout_ms = election_ms * 5;
+    settings->waiting_max = ONE_OF(sim, 2, 100000, 100000);
+}
+
+/* From a snapshot every few entries to none at all. An app's state is larger than the C machine's, so it is sent in
+ * larger chunks, or a transfer would outlast the run. */
+static void draw_snapshots(struct sim *sim)
+{
+    struct settings *settings = &sim->plan.settings;
+    bool app = sim->options.bundle.size > 0;
+    settings->snapshot_log_bytes = DRAW_ONE(sim, STREAM_SNAPSHOTS, 1, 500, 2000, 2000, 10000, 50000, NEVER, NEVER);
+    settings->trailing_entries = DRAW_ONE(sim, STREAM_SNAPSHOTS, 0, 0, 1, 5, 20, 1000);
+    settings->trailing_bytes = DRAW_ONE(sim, STREAM_SNAPSHOTS, 0, 300, 2000, 67108864, 67108864);
+    settings->snapshot_chunk_bytes = DRAW_ONE(sim, STREAM_SNAPSHOTS, 16, 100, 400, 262144) * (app ? 20 : 1);
+    sim->plan.snapshot_block = (uint32_t)DRAW_ONE(sim, STREAM_SNAPSHOTS, 50, 300, 65536);
+    sim->plan.snapshot_step = (size_t)DRAW_ONE(sim, STREAM_SNAPSHOTS, 8, 64, 64, 64, 1000);
+    settings->snapshot_window = DRAW_ONE(sim, STREAM_SNAPSHOTS, 1, 2, 8);
+    settings->snapshot_idle_entries = DRAW_ONE(sim, STREAM_SNAPSHOTS, 5, 10000, 10000);
+}
+
+static void draw_network(struct sim *sim)
+{
+    struct sim_plan *plan = &sim->plan;
+    plan->latency_least_us = draw_between(sim, STREAM_PLAN, 20, 200);
+    plan->latency_most_us = plan->latency_least_us + draw(sim, STREAM_PLAN, plan->election_us / 8);
+    plan->drop = (unsigned)ONE_OF(sim, 0, 0, 10, 50, 200);
+    plan->duplicate = (unsigned)ONE_OF(sim, 0, 0, 20, 200);
+    plan->late = (unsigned)ONE_OF(sim, 0, 10, 50, 150);
+    if (sim->options.late) plan->late = 500;
+    plan->late_most_us = plan->election_us * ONE_OF(sim, 1, 3, 8);
+    plan->reset_in_hello = (unsigned)ONE_OF(sim, 0, 0, 50);
+    plan->cut_in_flight = chance(sim, STREAM_PLAN, 500);
+}
+
+/* A lease is as good as the bound on the clocks' rates. So with leases, reading a clock takes no time, and no clock
+ * runs faster or slower than the bound, which is the clocks' drift or twice that. */
+static void draw_leases(struct sim *sim)
+{
+    struct sim_plan *plan = &sim->plan;
+    plan->settings.leases = ONE_OF(sim, 0, 1, 1);
+    plan->settings.follower_reads = ONE_OF(sim, 0, 0, 1);
+    plan->settings.clock_drift_ppm = plan->clock_drift_ppm * ONE_OF(sim, 1, 2);
+    if (sim->options.manual) plan->settings.leases = plan->settings.follower_reads = 0;
+    if (plan->settings.leases) plan->reading_clock_us = 0;
+}
+
+static void draw_disk_and_nodes(struct sim *sim)
+{
+    struct sim_plan *plan = &sim->plan;
+    plan->write_least_us = draw_between(sim, STREAM_PLAN, 20, 200);
+    plan->write_most_us = plan->write_least_us + draw(sim, STREAM_PLAN, plan->election_us / ONE_OF(sim, 3, 8, 8, 50));
+    plan->report_most_us = ONE_OF(sim, 0, 20, plan->election_us / 20);
+    plan->slow_write = (unsigned)ONE_OF(sim, 0, 0, 10, 100);
+    plan->store_dies = (unsigned)ONE_OF(sim, 0, 1, 5);
+    plan->open_fails = (unsigned)ONE_OF(sim, 0, 0, 50, 200);
+    plan->page_size = (uint32_t)ONE_OF(sim, 512, 1024, 4096);
+    plan->checkpoint_pages = (uint32_t)ONE_OF(sim, 4, 16, 60);
+    plan->turn_most_us = ONE_OF(sim, 0, 0, 50, plan->election_us / 40);
+    plan->reading_clock_us = ONE_OF(sim, 0, 0, 3);
+    plan->apply_slice_us = ONE_OF(sim, 0, 1, 500);
+    plan->clock_drift_ppm = (unsigned)ONE_OF(sim, 0, 200, 30000);
+    plan->restart_most_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5) + 1000;
+    if (chance(sim, STREAM_PLAN, 300)) plan->restart_most_us = plan->election_us / 8 + 1000;
+    draw_leases(sim);
+}
+
+static void draw_clients(struct sim *sim)
+{
+    struct sim_plan *plan = &sim->plan;
+    plan->clients = (unsigned)ONE_OF(sim, 1, 3, 6, 8, 20);
+    plan->think_most_us = plan->election_us / ONE_OF(sim, 1, 2, 4, 16);
+    plan->queries = (unsigned)ONE_OF(sim, 200, 400, 700);
+    plan->stale = 50;
+    plan->lease = (unsigned)ONE_OF(sim, 300, 700);
+    plan->cancels = (unsigned)ONE_OF(sim, 0, 0, 20);
+    plan->padding_most = (size_t)ONE_OF(sim, 0, 40, 200);
+    plan->large = (unsigned)ONE_OF(sim, 0, 0, 30);
+}
+
+static void draw_faults(struct sim *sim, bool operated)
+{
+    struct sim_plan *plan = &sim->plan;
+    plan->fault_least_us = plan->election_us / 8;
+    plan->fault_most_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
+    for (unsigned i = 0; i < FAULTS; i++) {
+        enum sim_stream stream = i == FAULT_snapshot ? STREAM_SNAPSHOTS : i >= FAULT_move ? STREAM_MOVES : STREAM_PLAN;
+        if (i == FAULT_blackout) stream = STREAM_BLACKOUTS;
+        bool in = chance(sim, stream, faults[i].in_seed);
+        uint64_t weight = draw_between(sim, stream, 1, faults[i].weight_most);
+        if (i == FAULT_blackout && sim->options.disk != SIM_DISK_SQLITE) in = false;
+        bool by_operators = i >= FAULT_join && i <= FAULT_priority;
+        plan->weight[i] = in && (operated || !by_operators) ? (unsigned)weight : 0;
+        plan->weights += plan->weight[i];
+    }
+}
+
+/* An app's next version is deployed after a drawn share of the run. */
+static void draw_deploys(struct sim *sim)
+{
+    struct sim_plan *plan = &sim->plan;
+    const struct sim_options *options = &sim->options;
+    bool some = chance(sim, STREAM_DEPLOYS, DEPLOYING);
+    uint64_t pause_us = plan->election_us * DRAW_ONE(sim, STREAM_DEPLOYS, 2, 10, 40);
+    uint64_t part = draw(sim, STREAM_DEPLOYS, 900);
+    if (options->deploys != SIM_DEPLOYS_DRAWN) some = options->deploys == SIM_DEPLOYS_ALWAYS;
+    if (options->manual) return;
+    if (options->next.size > 0)
+        plan->deploys_us = plan->safety_us * part / 1000 + 1;
+    else if (some && !options->workload)
+        plan->deploys_us = pause_us;
+}
+
+/* A leader with such a disk transfers leadership (host/core/monitor.c). */
+static void draw_sluggish(struct sim *sim)
+{
+    struct sim_plan *plan = &sim->plan;
+    bool some = chance(sim, STREAM_SLUGGISH, SLUGGISH) && !sim->options.manual;
+    uint64_t longer_us = plan->election_us / DRAW_ONE(sim, STREAM_SLUGGISH, 2, 3, 5);
+    plan->sluggish = (unsigned)draw(sim, STREAM_SLUGGISH, plan->founders);
+    if (!some) return;
+    plan->sluggish_us = longer_us;
+    plan->settings.slow_disk_ms = longer_us / 1000;
+}
+
+/* In half of these seeds only the clocks of a minority of the first members are wrong. */
+static void draw_clocks(struct sim *sim)
+{
+    struct sim_plan *plan = &sim->plan;
+    bool some = chance(sim, STREAM_CLOCKS, SETTING_CLOCKS) && !sim->options.manual;
+    if (some) plan->clocks_us = plan->election_us * DRAW_ONE(sim, STREAM_CLOCKS, 10, 50, 200);
+    plan->clocks_of_few = chance(sim, STREAM_CLOCKS, 500) && plan->founders > 2;
+}
+
+void plan_draw(struct sim *sim)
+{
+    struct sim_plan *plan = &sim->plan;
+    plan->founders = (unsigned)ONE_OF(sim, 3, 3, 3, 5, 5);
+    if (sim->options.nodes) plan->founders = sim->options.nodes; /* the rest is drawn as without it */
+    assert(plan->founders <= SIM_NODES_MAX);
+    unsigned spares = (unsigned)ONE_OF(sim, 1, 2, 3);
+    bool operated = chance(sim, STREAM_PLAN, OPERATED) && !sim->options.manual;
+    plan->nodes = plan->founders + (operated ? spares : 0);
+    if (plan->nodes > SIM_NODES_MAX) plan->nodes = SIM_NODES_MAX;
+    draw_settings(sim);
+    draw_snapshots(sim);
+    draw_network(sim);
+    draw_disk_and_nodes(sim);
+    draw_clients(sim);
+    if (sim->options.clients) plan->clients = sim->options.clients;
+    assert(plan->clients <= SIM_CLIENTS_MAX);
+    draw_faults(sim, operated);
+    plan->safety_us = plan->election_us * draw_between(sim, STREAM_PLAN, 20, ONE_OF(sim, 60, 150, 500));
+    if (sim->options.safety_us) plan->safety_us = sim->options.safety_us;
+    bool changing = chance(sim, STREAM_SETTINGS, CHANGING) && !sim->options.manual;
+    uint64_t pause_us = plan->election_us * DRAW_ONE(sim, STREAM_SETTINGS, 2, 10, 40);
+    if (changing) plan->settings_us = pause_us;
+    plan->mixed = chance(sim, STREAM_LIVES, MIXED) && !sim->options.manual;
+    plan->slowest_us = plan->election_us * (plan->mixed ? 2 : 1);
+    policy_draw(sim, operated);
+    draw_deploys(sim);
+    draw_sluggish(sim);
+    draw_clocks(sim);
+    calm_down(plan, sim->options.trim.calm);
+    drift_draw(sim);
+    plan->settings.state_bytes_max = sim->options.state_bytes_max;
+}
+
+bool trim_leaves_out(const uint32_t *numbers, size_t count, bool only, uint64_t number)
+{
+    size_t low = 0, high = count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (numbers[middle] < number)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    bool listed = low < count && numbers[low] == number;
+    return listed != only;
+}

@@ -1,0 +1,182 @@
+/*
+ * The journal: preallocated files that take plain appends, one synced write a batch. Private to src/store.
+ *
+ * Each entry of the log is either a row of the database or in one segment. The database's map says which segment holds
+ * which entries, and it changes in the same transaction as the rows. Only the last segment may be open: then the log
+ * goes on in it, beyond what the map says. Whatever is not a plain append is a transaction, and closes the open segment
+ * if it changes the log's end. A closed segment is never written again; its file is reused under a new salt.
+ */
+#ifndef MOONCLAVE_STORE_JOURNAL_JOURNAL_H
+#define MOONCLAVE_STORE_JOURNAL_JOURNAL_H
+
+#include "store/file.h"
+#include "store/inspect/inspect.h"
+#include "store/store.h"
+
+#define JOURNAL_SLOTS         64          /* files: journal-0 ... */
+#define JOURNAL_SEGMENT_BYTES (16u << 20) /* the largest segment */
+#define JOURNAL_AFTER_BYTES   (128u << 10)
+#define JOURNAL_ALIGNMENT     4096u /* of memory, offsets and sizes under O_DIRECT */
+#define JOURNAL_SECTOR        512u  /* every batch begins at a multiple of this */
+#define JOURNAL_STOPS         256
+#define JOURNAL_HEAD_SIZE     56
+#define JOURNAL_MAP_KEY       6 /* of its row in `meta` */
+
+struct journal_segment {
+    uint64_t salt;          /* random; seeds the checksums, so that the file's earlier content is invalid */
+    raft_index first, last; /* the entries that count. Only the open segment may have none */
+    uint32_t slot, size;    /* its file */
+    uint32_t start, end;    /* offsets: of a batch at or before `first`, and after the last batch */
+    uint32_t entries, bytes; /* ever written to it; bytes: without heads and padding */
+    uint32_t stop_count;     /* not stored */
+};
+
+struct journal_map {
+    struct journal_segment segments[JOURNAL_SLOTS]; /* by ascending index */
+    size_t count;
+    bool open; /* the last one */
+};
+
+/* A batch's head. */
+struct journal_batch {
+    uint32_t offset, size; /* in its file, with head and padding */
+    uint32_t entries, bytes;
+    raft_index first, committed;
+    raft_term last_term; /* of its last entry */
+};
+
+/* A batch at which a search may begin. */
+struct journal_stop {
+    raft_index first;
+    uint32_t offset;
+};
+
+struct journal_slot {
+    const char *name; /* made on first use, like `stops` */
+    struct journal_stop *stops;
+    uint32_t size; /* written and synced; 0: there is no file */
+    struct store_file_number number;
+};
+
+/* On the system's own file system a descriptor, otherwise a file of the VFS. `file.name` null: not open. */
+struct journal_file {
+    struct store_file file;
+    int descriptor;
+};
+
+/* What appending to the open segment needs. */
+struct journal_writer {
+    struct journal_file file; /* not open: no batch can be written */
+    raft_index first;         /* the segment's first index when it was opened */
+    raft_index committed;     /* as recorded in the last batch */
+    struct buffer memory;     /* for the bytes of a batch */
+};
+
+struct journal {
+    bool system;   /* the system's own file system */
+    bool buffered; /* which has refused O_DIRECT */
+    uint32_t block, segment_bytes, after_bytes;
+    struct journal_map map, before; /* before: when the transaction began */
+    struct journal_slot slots[JOURNAL_SLOTS];
+    struct journal_writer writer;
+    uint64_t demand; /* bytes of batches since the open, or since the disk was full */
+    uint32_t wanted; /* the next segment's size; 0: none is prepared */
+    uint32_t step;   /* bytes to prepare at a time */
+    struct journal_batch dropped;  /* found at open, torn or damaged; size 0: none */
+    struct journal_batch unsealed; /* found at open, and perhaps not synced; size 0: none */
+    struct {
+        struct buffer memory;
+        const uint8_t *data;
+        uint64_t salt;
+        uint32_t from, to;
+    } window; /* the bytes last read */
+};
+
+/* ---- bytes (journal_format.c) ---- */
+
+uint64_t journal_batch_size(uint64_t entry_bytes, uint32_t block);
+/* Fills in everything around the entries, which are at `bytes` + JOURNAL_HEAD_SIZE. */
+void journal_batch_encode(const struct journal_batch *batch, uint64_t salt, uint8_t *bytes);
+/* Reads a head, or its copy, from the sector at this offset. false: no batch of this segment begins or ends there. */
+bool journal_head_decode(const uint8_t *sector, const struct journal_segment *segment, uint32_t offset,
+                         struct journal_batch *batch);
+bool journal_batch_is_whole(const struct journal_batch *batch, uint64_t salt, const uint8_t *bytes);
+void journal_map_encode(const struct journal_map *map, struct buffer *out);
+bool journal_map_decode(struct slice bytes, struct journal_map *map);
+uint64_t journal_seal_encode(const struct journal_segment *segment); /* its bytes, in the order of the file */
+uint32_t journal_seal_decode(const uint8_t *bytes, uint64_t salt);   /* 0: damaged, or another segment's */
+
+/* ---- files (journal_file.c). Errors name the file, and do not break the store ---- */
+
+struct journal_slot *journal_slot(struct store *store, uint32_t slot);
+uint8_t *journal_aligned(struct buffer *memory, size_t size); /* empties it; the room begins at memory->size */
+/* For writing the file is created if it is new. CORRUPT: a file for reading is missing. */
+enum error_code journal_file_open(struct store *store, uint32_t slot, bool writing, struct journal_file *file,
+                                  struct error *error);
+void journal_file_close(struct journal_file *file); /* allowed when not open */
+/* Bytes past the end read as zeros. */
+enum error_code journal_file_read(struct store *store, struct journal_file *file, uint32_t at, uint8_t *data,
+                                  size_t size, struct error *error);
+/* Writes and syncs. Returns 0 or an errno; a short write is ENOSPC. */
+int journal_file_write(struct store *store, struct journal_file *file, uint32_t at, struct slice bytes);
+enum error_code journal_file_error(const char *name, const char *doing, int reason, struct error *error); /* 0: OK */
+/* Makes bytes durable that were read from this file. */
+enum error_code journal_file_adopt(struct store *store, uint32_t slot, uint32_t at, struct slice bytes,
+                                   struct error *error);
+enum error_code journal_file_grow(struct store *store, uint32_t slot, uint32_t size, struct error *error);
+enum error_code journal_file_delete(struct store *store, uint32_t slot, struct error *error);
+/* Records the open segment's end in the mark, without a sync. A failure breaks the store. */
+void journal_seal(struct store *store);
+void journal_deinit(struct journal *journal);
+
+/* ---- reading (journal_read.c) ---- */
+
+/* A run of indexes that are all in one segment, or (null) all rows. */
+struct journal_span {
+    struct journal_segment *segment;
+    raft_index first, last;
+    const char *file;
+};
+struct journal_span journal_span(struct store *store, raft_index index); /* the longest around this index */
+void journal_note_stop(struct journal_segment *segment, struct journal_stop *stops, const struct journal_batch *batch);
+uint32_t journal_stop_before(struct store *store, const struct journal_segment *segment, raft_index index);
+/* As store_inspect_rows, ascending, within one segment. An unreadable file is damage too. false: `row` said so. */
+bool journal_walk(struct store *store, struct journal_segment *segment, raft_index first, raft_index last,
+                  store_inspect_row *row, void *context);
+/* Reads the map. The text of an error names the row, not the file. */
+enum error_code journal_load_map(struct store *store, struct error *error);
+/* Finds where the open segment ends, if there is one, and notes a dropped batch in the mark's fields. The text of an
+ * error does not name the file. */
+enum error_code journal_find_end(struct store *store, struct error *error);
+/* Makes what journal_find_end has found durable. */
+enum error_code journal_adopt(struct store *store, struct error *error);
+/* Can this batch of the open segment be read, although its write has failed? True, too, if that cannot be told. */
+bool journal_has_failed_batch(struct store *store, const struct journal_batch *batch);
+
+/* ---- appending (journal_append.c) ---- */
+
+/* OK without *done: these writes need a transaction. */
+enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes, size_t count,
+                                bool *done, struct error *error);
+
+/* ---- the map, and work in the background (journal.c) ---- */
+
+void journal_init(struct journal *journal, const struct store_options *options);
+struct journal_segment *journal_open_segment(struct journal *journal); /* null: none */
+/* These three within a transaction. */
+void journal_end_at(struct journal *journal, raft_index last);         /* closes the open segment */
+uint64_t journal_begin_at(struct journal *journal, raft_index first); /* returns how many entries it has dropped */
+/* Both write the map's row, and return SQLite's result. The first does nothing while the map stays empty. */
+int journal_save_map(struct store *store);
+int journal_write_map(struct store *store);
+/* Opens the next segment for a batch of this size, if a file is ready for it. */
+enum error_code journal_advance(struct store *store, uint64_t size, struct error *error);
+bool journal_is_tidy(const struct journal *journal);
+enum error_code journal_tidy(struct store *store, struct error *error);
+enum error_code journal_delete_unused(struct store *store, struct error *error);
+/* On a full disk the database needs the room more: deletes unused files. The journal starts small again, later. */
+enum error_code journal_make_room(struct store *store, struct error *error);
+void journal_check_room(struct store *store); /* on a nearly full disk, has journal_tidy do the same */
+void journal_stop(struct store *store); /* at a clean stop */
+
+#endif

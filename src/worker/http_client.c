@@ -1,0 +1,276 @@
+/* libcurl's multi interface on libuv: see fetch.h. */
+#include "worker/http_client.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "protocol/http/json.h"
+
+#ifdef MOONCLAVE_WITHOUT_CURL /* `make static`: see the Makefile */
+
+#include <stdlib.h>
+
+struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, struct error *error)
+{
+    (void)loop, (void)done, (void)context;
+    error_set(error, ERROR_USAGE, "the static program has no HTTP client: use the dynamically linked program");
+    return NULL;
+}
+
+/* These two need a fetcher, so they are never called. */
+enum error_code fetch_start(struct fetcher *fetcher, uint64_t ticket, struct slice options, struct error *error)
+{
+    (void)fetcher, (void)ticket, (void)options, (void)error;
+    abort();
+}
+
+void fetch_cancel(struct fetcher *fetcher, uint64_t ticket)
+{
+    (void)fetcher, (void)ticket;
+    abort();
+}
+
+#else
+
+#if !__has_include(<curl/curl.h>) /* LuaRocks cannot check this: see the rockspec */
+#error "curl/curl.h is missing: install libcurl4-openssl-dev (Debian) or libcurl-devel (Fedora)"
+#endif
+#include <curl/curl.h>
+
+#define HEAD_BYTES_MAX 262144
+
+struct received {
+    struct buffer bytes;
+    uint64_t bytes_max;
+};
+
+struct transfer {
+    struct transfer *next, **link;
+    uint64_t ticket;
+    CURL *easy;
+    struct curl_slist *headers;
+    struct buffer sent;
+    struct received head, body;
+    char problem[CURL_ERROR_SIZE];
+};
+
+struct fetcher {
+    uv_timer_t timer;
+    CURLM *multi;
+    struct transfer *transfers;
+    struct buffer text;
+    fetch_done *done;
+    void *context;
+};
+
+/* ---- the end of a transfer ---- */
+
+static void transfer_free(struct fetcher *fetcher, struct transfer *transfer)
+{
+    *transfer->link = transfer->next;
+    if (transfer->next != NULL) transfer->next->link = transfer->link;
+    curl_multi_remove_handle(fetcher->multi, transfer->easy);
+    curl_easy_cleanup(transfer->easy);
+    curl_slist_free_all(transfer->headers);
+    buffer_deinit(&transfer->sent);
+    buffer_deinit(&transfer->head.bytes);
+    buffer_deinit(&transfer->body.bytes);
+    memory_free(transfer);
+}
+
+void fetch_cancel(struct fetcher *fetcher, uint64_t ticket)
+{
+    struct transfer *transfer = fetcher->transfers;
+    while (transfer != NULL && transfer->ticket != ticket) transfer = transfer->next;
+    if (transfer != NULL) transfer_free(fetcher, transfer);
+}
+
+static void finish(struct fetcher *fetcher, struct transfer *transfer, CURLcode result)
+{
+    struct buffer out = {0};
+    struct mp_map map = mp_map_begin(&out);
+    uint64_t ticket = transfer->ticket;
+    if (result == CURLE_OK) {
+        long status = 0;
+        curl_easy_getinfo(transfer->easy, CURLINFO_RESPONSE_CODE, &status);
+        mp_write_string(mp_put(&map, "body"), buffer_slice(&transfer->body.bytes));
+        mp_write_string(mp_put(&map, "head"), buffer_slice(&transfer->head.bytes));
+        mp_put_u64(&map, "status", (uint64_t)status);
+    } else {
+        mp_put_text(&map, "code", result == CURLE_OPERATION_TIMEDOUT ? "http_timeout"
+                                  : result == CURLE_WRITE_ERROR      ? "http_too_large"
+                                                                     : "http_failed");
+        mp_put_text(&map, "message", transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
+    }
+    transfer_free(fetcher, transfer);
+    fetcher->done(fetcher->context, ticket, &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
+    buffer_deinit(&out);
+}
+
+/* ---- the loop ---- */
+
+static void act(struct fetcher *fetcher, curl_socket_t fd, int events)
+{
+    int count;
+    const CURLMsg *message;
+    curl_multi_socket_action(fetcher->multi, fd, events, &count);
+    while ((message = curl_multi_info_read(fetcher->multi, &count)) != NULL) {
+        char *transfer;
+        curl_easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, &transfer);
+        finish(fetcher, (void *)transfer, message->data.result);
+    }
+}
+
+/* After an error on the socket, libcurl reads what has arrived and finds the reason itself. */
+static void on_socket(uv_poll_t *poll, int status, int events)
+{
+    uv_os_fd_t fd = -1;
+    uv_fileno((uv_handle_t *)poll, &fd);
+    if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket); /* libuv has stopped it */
+    act(poll->data, fd, (events & UV_READABLE ? CURL_CSELECT_IN : 0) | (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
+}
+
+static void on_timer(uv_timer_t *timer)
+{
+    act(timer->data, CURL_SOCKET_TIMEOUT, 0);
+}
+
+static void on_closed(uv_handle_t *poll)
+{
+    memory_free(poll);
+}
+
+static int watch_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)
+{
+    (void)easy;
+    struct fetcher *fetcher = context;
+    uv_poll_t *poll = assigned;
+    if (what == CURL_POLL_REMOVE) {
+        if (poll != NULL) uv_close((uv_handle_t *)poll, on_closed);
+        return 0;
+    }
+    if (poll == NULL) {
+        poll = memory_zero(1, sizeof *poll);
+        if (uv_poll_init_socket(fetcher->timer.loop, poll, fd) != 0) {
+            memory_free(poll);
+            return 0; /* this transfer times out; an error would end all of them */
+        }
+        poll->data = fetcher;
+        curl_multi_assign(fetcher->multi, fd, poll);
+    }
+    uv_poll_start(poll, (what & CURL_POLL_IN ? UV_READABLE : 0) | (what & CURL_POLL_OUT ? UV_WRITABLE : 0), on_socket);
+    return 0;
+}
+
+/* The timer repeats, because libcurl does not set a timer again that has fired early by its own clock. */
+static int set_timer(CURLM *multi, long timeout_ms, void *timer)
+{
+    (void)multi;
+    if (timeout_ms < 0) return uv_timer_stop(timer);
+    uv_update_time(((uv_timer_t *)timer)->loop);
+    return uv_timer_start(timer, on_timer, (uint64_t)timeout_ms + 1, 10);
+}
+
+/* ---- the start of a transfer ---- */
+
+static size_t receive(char *data, size_t one, size_t size, void *context)
+{
+    (void)one;
+    struct received *received = context;
+    if (received->bytes.size + size > received->bytes_max) return 0;
+    buffer_append(&received->bytes, data, size);
+    return size;
+}
+
+/* Valid until the next call. */
+static const char *terminated(struct fetcher *fetcher, struct slice text)
+{
+    buffer_clear(&fetcher->text);
+    buffer_append_slice(&fetcher->text, text);
+    buffer_append_byte(&fetcher->text, 0);
+    return (const char *)fetcher->text.data;
+}
+
+static void set_request(struct fetcher *fetcher, struct transfer *transfer, struct slice options)
+{
+    CURL *easy = transfer->easy;
+    struct slice value = {0};
+    uint32_t count = 0;
+    mp_map_get(options, "headers", &value);
+    struct mp_reader lines = mp_reader_of(value);
+    for (mp_read_array(&lines, &count); count > 0 && mp_read_string(&lines, &value); count--)
+        transfer->headers = curl_slist_append(transfer->headers, terminated(fetcher, value));
+    curl_easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
+    if (mp_get_string(options, "url", &value)) curl_easy_setopt(easy, CURLOPT_URL, terminated(fetcher, value));
+    if (mp_get_string(options, "ca_file", &value)) {
+        curl_easy_setopt(easy, CURLOPT_CAINFO, terminated(fetcher, value));
+        curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
+    }
+    bool has_body = mp_get_string(options, "body", &value);
+    if (has_body) buffer_append_slice(&transfer->sent, value);
+    if (has_body || transfer->sent.size > 0) {
+        curl_easy_setopt(easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)transfer->sent.size);
+        curl_easy_setopt(easy, CURLOPT_POSTFIELDS, transfer->sent.size > 0 ? (const char *)transfer->sent.data : "");
+    }
+    mp_get_string(options, "method", &value);
+    curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(fetcher, value));
+    if (slice_equal(value, slice_text("HEAD"))) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
+}
+
+static void set_response(struct transfer *transfer, struct slice options)
+{
+    CURL *easy = transfer->easy;
+    uint64_t timeout_ms = 0;
+    mp_get_u64(options, "timeout_ms", &timeout_ms);
+    mp_get_u64(options, "bytes_max", &transfer->body.bytes_max);
+    transfer->head.bytes_max = HEAD_BYTES_MAX;
+    curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)timeout_ms);
+    curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
+#if LIBCURL_VERSION_NUM >= 0x075700
+    curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L); /* a timeout does not wait for the thread that resolves a name */
+#endif
+    curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
+    curl_easy_setopt(easy, CURLOPT_WRITEDATA, &transfer->body);
+    curl_easy_setopt(easy, CURLOPT_HEADERFUNCTION, receive);
+    curl_easy_setopt(easy, CURLOPT_HEADERDATA, &transfer->head);
+    curl_easy_setopt(easy, CURLOPT_ERRORBUFFER, transfer->problem);
+    curl_easy_setopt(easy, CURLOPT_PRIVATE, transfer);
+}
+
+enum error_code fetch_start(struct fetcher *fetcher, uint64_t ticket, struct slice options, struct error *error)
+{
+    struct transfer *transfer = memory_alloc(sizeof *transfer);
+    struct slice json;
+    *transfer = (struct transfer){.next = fetcher->transfers, .link = &fetcher->transfers, .ticket = ticket};
+    if (transfer->next != NULL) transfer->next->link = &transfer->next;
+    fetcher->transfers = transfer;
+    transfer->easy = curl_easy_init();
+    if (!mp_map_get(options, "json", &json) || json_from_value(json, &transfer->sent, error) == ERROR_OK) {
+        set_request(fetcher, transfer, options);
+        set_response(transfer, options);
+        if (curl_multi_add_handle(fetcher->multi, transfer->easy) == CURLM_OK) return ERROR_OK;
+        error_set(error, ERROR_OVERLOADED, "libcurl cannot start another request: try again later");
+    }
+    transfer_free(fetcher, transfer);
+    return error->code;
+}
+
+/* ---- the fetcher ---- */
+
+struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, struct error *error)
+{
+    CURLM *multi = curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK ? curl_multi_init() : NULL;
+    if (multi == NULL) {
+        error_set(error, ERROR_INTERNAL, "libcurl failed to start");
+        return NULL;
+    }
+    struct fetcher *fetcher = memory_alloc(sizeof *fetcher);
+    *fetcher = (struct fetcher){.timer.data = fetcher, .multi = multi, .done = done, .context = context};
+    uv_timer_init(loop, &fetcher->timer);
+    curl_multi_setopt(multi, CURLMOPT_SOCKETFUNCTION, watch_socket);
+    curl_multi_setopt(multi, CURLMOPT_SOCKETDATA, fetcher);
+    curl_multi_setopt(multi, CURLMOPT_TIMERFUNCTION, set_timer);
+    curl_multi_setopt(multi, CURLMOPT_TIMERDATA, &fetcher->timer);
+    return fetcher;
+}
+
+#endif

@@ -1,0 +1,415 @@
+/*
+ * `moonclave worker`: the process that runs one version of api.lua. The control VM's ports are messages to the node
+ * (link.h), which are sent together at the end of a turn. Writes may block, because the node always reads.
+ *
+ * A stall, a crash or a lack of memory ends the worker. Each of them stops a script at an arbitrary point, so the data
+ * that its handlers share may be half changed, and no other handler may go on.
+ */
+#include "base/memory.h"
+#include "protocol/http/json.h"
+#include "net/net.h"
+#include "worker/http_client.h"
+#include "worker/protocol.h"
+#include "node/node.h"
+#include "script/api/api.h"
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <grp.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#define READ_BYTES (256 * 1024)
+#define GATHER_US  1000 /* in a longer turn, the node gets the first messages meanwhile */
+#define BUCKETS    4093 /* of sleepers */
+#define NOTHING    ((struct slice){0})
+#define NOTE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
+
+void __lsan_do_leak_check(void) __attribute__((weak)); /* null without AddressSanitizer */
+
+static struct {
+    uv_loop_t loop;
+    uv_poll_t socket, luv;
+    uv_timer_t alarm; /* ends the loop's sleep */
+    uv_prepare_t turn;
+    struct link_page *page;
+    struct control *control;
+    struct fetcher *fetcher; /* null until the first HTTP request */
+    struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
+    struct sleeper *sleepers[BUCKETS];     /* by ticket */
+    uint64_t beats, taken;
+} self;
+
+/* Also ends the programs that handlers have started: they are in the worker's process group. */
+static void end(int unused)
+{
+    (void)unused;
+    kill(-getpid(), SIGKILL);
+    _exit(EXIT_FAILED);
+}
+
+static void beat(void)
+{
+    NOTE(beat, ++self.beats);
+}
+
+/* ---- the socket ---- */
+
+static void flush(void)
+{
+    for (size_t done = 0; done < self.out.size;) {
+        ssize_t size = send(LINK_SOCKET, self.out.data + done, self.out.size - done, MSG_NOSIGNAL);
+        if (size < 0 && errno != EINTR) end(0);
+        if (size > 0) done += (size_t)size;
+    }
+    buffer_clear(&self.out);
+}
+
+static void receive(int flags)
+{
+    buffer_reserve(&self.in, READ_BYTES);
+    ssize_t size = recv(LINK_SOCKET, self.in.data + self.in.size, READ_BYTES, flags);
+    if (size == 0 || (size < 0 && errno != EINTR && errno != EAGAIN)) end(0);
+    if (size > 0) self.in.size += (size_t)size;
+}
+
+static void say(enum link_type type, uint64_t number, struct slice first, struct slice second)
+{
+    link_write(&self.out, (struct link_head){type, 0, self.page->running, number}, first, second);
+}
+
+/* ---- the control VM's ports ---- */
+
+static void submit(void *context, uint64_t ticket, const struct request *request)
+{
+    (void)context;
+    say(LINK_SUBMIT, ticket, slice_of(request, sizeof *request), request->body);
+}
+
+static void relay(void *context, const struct request *request)
+{
+    (void)context;
+    say(LINK_RELAY, 0, slice_of(request, sizeof *request), request->body);
+}
+
+static void respond(void *context, uint64_t exchange, const struct http_response *response)
+{
+    (void)context;
+    buffer_clear(&self.scratch);
+    link_write_response(&self.scratch, response);
+    link_write(&self.out, (struct link_head){LINK_RESPOND, 0, exchange, 0}, buffer_slice(&self.scratch),
+               response->body);
+}
+
+/* Blocks, so that cluster.status() also works where a script cannot wait. Other messages keep their order. */
+static void tell(void *context, const char *what, struct buffer *out)
+{
+    (void)context;
+    struct link_head head;
+    struct slice body;
+    say(LINK_TELL, 0, slice_text(what), NOTHING);
+    flush();
+    for (;; receive(0)) {
+        for (struct slice rest = buffer_slice(&self.in); link_next(&rest, &head, &body);) {
+            if (head.type != LINK_TOLD) continue;
+            buffer_append_slice(out, body);
+            self.in.size -= sizeof head + body.size;
+            memmove(self.in.data + self.in.size - rest.size, rest.data, rest.size);
+            NOTE(taken, ++self.taken);
+            return;
+        }
+    }
+}
+
+static void log_line(void *context, enum log_level level, const char *text)
+{
+    (void)context;
+    say(LINK_LOG, level, slice_of(text, strnlen(text, LOG_TEXT_MAX)), NOTHING);
+    flush(); /* the line may be the last before a crash */
+}
+
+struct sleeper {
+    uv_timer_t timer;
+    uint64_t ticket;
+    struct sleeper *next;
+};
+
+/* false: the ticket is not that of a sleep. */
+static bool end_sleep(uint64_t ticket)
+{
+    for (struct sleeper **at = &self.sleepers[ticket % BUCKETS]; *at != NULL; at = &(*at)->next) {
+        if ((*at)->ticket != ticket) continue;
+        uv_close((uv_handle_t *)&(*at)->timer, net_free_data);
+        *at = (*at)->next;
+        return true;
+    }
+    return false;
+}
+
+static void wake(uv_timer_t *timer)
+{
+    const struct sleeper *sleeper = timer->data;
+    beat();
+    control_reply(self.control, sleeper->ticket, &(struct reply){.body = slice_text("\xc0")});
+    end_sleep(sleeper->ticket);
+}
+
+/* The loop's clock is rounded down, so a timer could fire up to a millisecond early. */
+static void sleep_for(void *context, uint64_t ticket, uint64_t ms)
+{
+    (void)context;
+    struct sleeper *sleeper = memory_alloc(sizeof *sleeper);
+    uv_timer_init(&self.loop, &sleeper->timer);
+    sleeper->timer.data = sleeper;
+    sleeper->ticket = ticket;
+    sleeper->next = self.sleepers[ticket % BUCKETS];
+    self.sleepers[ticket % BUCKETS] = sleeper;
+    uint64_t behind_ms = net_now_us() / 1000 - uv_now(&self.loop);
+    uv_timer_start(&sleeper->timer, wake, behind_ms + ms + 1, 0);
+}
+
+static void fetched(void *context, uint64_t ticket, const struct reply *reply)
+{
+    (void)context;
+    beat();
+    control_reply(self.control, ticket, reply);
+}
+
+static enum error_code fetch(void *context, uint64_t ticket, struct slice options, struct error *error)
+{
+    if (self.fetcher == NULL) self.fetcher = fetcher_new(&self.loop, fetched, context, error);
+    return self.fetcher != NULL ? fetch_start(self.fetcher, ticket, options, error) : error->code;
+}
+
+static void forget(void *context, uint64_t ticket)
+{
+    (void)context;
+    if (!end_sleep(ticket) && self.fetcher != NULL) fetch_cancel(self.fetcher, ticket);
+}
+
+static void report_tasks(void *context, struct slice state)
+{
+    (void)context;
+    say(LINK_TASKS, 0, state, NOTHING);
+    flush(); /* the task may block */
+}
+
+static void runs(void *context, uint64_t exchange, const char *name)
+{
+    (void)context;
+    NOTE(running, exchange);
+    *stpncpy(self.page->script, name, sizeof self.page->script - 1) = 0;
+}
+
+/* Waits to be killed: if the worker ended first, the node might close the socket before it has read the text. */
+static void fault(void *context, const char *text)
+{
+    (void)context;
+    say(LINK_FAULT, 0, slice_text(text), NOTHING);
+    flush();
+    for (;;) pause();
+}
+
+/* ---- signals ---- */
+
+/* The first signal stops Lua code, which reports where it is. If the third signal finds the same work, the script is
+ * stuck in a C function. */
+static void interrupted(int number)
+{
+    static uint64_t asked, times;
+    if (gettid() != getpid()) return;
+    if (self.control == NULL || self.page->beat == 0 || self.page->stalled != self.page->beat) return;
+    times = asked == self.page->beat ? times + 1 : 1;
+    asked = self.page->beat;
+    if (times == 3) end(number);
+    control_interrupt(self.control, "stalled");
+}
+
+static void catch_signals(void)
+{
+    sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted}, NULL);
+    signal(SIGHUP, end);
+}
+
+/* ---- the node's messages ---- */
+
+static void lower(int resource, uint64_t most)
+{
+    struct rlimit limit;
+    if (getrlimit((unsigned)resource, &limit) != 0) return;
+    limit.rlim_cur = limit.rlim_max = most < limit.rlim_max ? most : limit.rlim_max;
+    setrlimit((unsigned)resource, &limit);
+}
+
+static enum error_code confine(const struct link_setup *setup, struct error *error)
+{
+    int score = open("/proc/self/oom_score_adj", O_WRONLY); /* without memory, the kernel spares the node */
+    if (score >= 0) dprintf(score, "1000"), close(score);
+    if (__lsan_do_leak_check == NULL) lower(RLIMIT_DATA, setup->memory_max); /* the sanitizer maps terabytes */
+    lower(RLIMIT_NOFILE, setup->files_max);
+    if (setup->user != 0 && (setgroups(0, NULL) || setgid((gid_t)setup->group) || setuid((uid_t)setup->user)))
+        return error_set(error, ERROR_USAGE, "a worker cannot run as --api-user (%s)", strerror(errno));
+    prctl(PR_SET_PDEATHSIG, SIGHUP); /* after setuid, which clears it */
+    receive(MSG_DONTWAIT);           /* the node may have ended before that */
+    return ERROR_OK;
+}
+
+static void load(struct slice body)
+{
+    struct link_setup setup = {0};
+    struct error error;
+    link_take(&body, &setup, sizeof setup);
+    const struct control_ports ports = {
+        .submit = submit,
+        .relay = relay,
+        .respond = respond,
+        .tell = tell,
+        .sleep = sleep_for,
+        .fetch = fetch,
+        .forget = forget,
+        .tasks = report_tasks,
+        .runs = runs,
+        .fault = fault,
+        .json_decode = json_to_data,
+        .log = log_line,
+        .memory_max = setup.memory_max / 2, /* Lua runs out first, and can say where */
+    };
+    struct slice bundle = slice_of(body.data, setup.bundle_size);
+    struct slice names = slice_of(bundle.data + bundle.size, setup.names_size);
+    struct slice config = slice_of(names.data + names.size, body.size - bundle.size - names.size);
+    self.control = control_new(&ports);
+    enum error_code code = confine(&setup, &error);
+    if (code == ERROR_OK) code = control_load(self.control, bundle, config, names, &error);
+    if (code == ERROR_OK) control_outline(self.control, &self.scratch);
+    say(LINK_LOADED, code, code == ERROR_OK ? buffer_slice(&self.scratch) : slice_text(error.text), NOTHING);
+}
+
+static void serve(const struct link_head *head, struct slice body)
+{
+    struct link_request request;
+    uint64_t begun = self.page->begun & ~LINK_CLOSED;
+    if (!atomic_compare_exchange_strong(&self.page->begun, &begun, begun + 1)) return; /* another worker gets it */
+    link_read_request(body, &request);
+    if (!control_serve(self.control, head->exchange, &request.http, head->number, &(bool){false}))
+        respond(NULL, head->exchange, &(struct http_response){.status = 404}); /* its routes differ by process */
+}
+
+static void stop(void)
+{
+    struct control *control = self.control;
+    flush();
+    self.control = NULL;
+    control_free(control);
+    fflush(NULL);
+    end(0);
+}
+
+static void obey(const struct link_head *head, struct slice body)
+{
+    struct reply reply;
+    switch (head->type) {
+    case LINK_LOAD: load(body); break;
+    case LINK_SERVE: serve(head, body); break;
+    case LINK_CANCEL: control_cancel(self.control, head->exchange); break;
+    case LINK_EVENT: control_event(self.control, body); break;
+    case LINK_STOP: stop(); break;
+    case LINK_LEAD:
+        control_lead(self.control, head->number);
+        if (head->number == 0) say(LINK_LEAD, 0, NOTHING, NOTHING);
+        break;
+    case LINK_REPLY:
+        link_take(&body, &reply, sizeof reply);
+        reply.body = body;
+        control_reply(self.control, head->number, &reply);
+        break;
+    }
+}
+
+/* false: no whole message has come. */
+static bool obey_all(void)
+{
+    struct link_head head;
+    struct slice rest = buffer_slice(&self.in), body;
+    while (link_next(&rest, &head, &body)) continue;
+    if (rest.size == self.in.size) return false;
+    const struct buffer batch = self.in;
+    self.in = self.batch;
+    self.batch = batch;
+    buffer_clear(&self.in);
+    buffer_append_slice(&self.in, rest);
+    uint64_t flushed_us = net_now_us();
+    for (rest = buffer_slice(&batch); link_next(&rest, &head, &body);) {
+        beat();
+        NOTE(taken, ++self.taken);
+        obey(&head, body);
+        if (net_now_us() - flushed_us < GATHER_US) continue;
+        flush();
+        flushed_us = net_now_us();
+    }
+    return true;
+}
+
+/* ---- the loop ---- */
+
+static void readable(uv_poll_t *poll, int status, int events)
+{
+    (void)status, (void)events;
+    if (poll == &self.socket) receive(MSG_DONTWAIT);
+}
+
+static void ring(uv_timer_t *timer)
+{
+    (void)timer;
+}
+
+/* luv has a loop of its own, so that a script may also call uv.run(). This loop sleeps for both. */
+static void turn(uv_prepare_t *prepare)
+{
+    (void)prepare;
+    int wait_ms = -1, descriptor = -1;
+    do {
+        beat();
+        if (self.control != NULL) wait_ms = control_turn(self.control, &descriptor);
+    } while (obey_all());
+    if (descriptor >= 0 && self.luv.loop == NULL) uv_poll_init(&self.loop, &self.luv, descriptor);
+    if (self.luv.loop != NULL && (descriptor >= 0) != uv_is_active((uv_handle_t *)&self.luv))
+        uv_poll_start(&self.luv, descriptor >= 0 ? UV_READABLE : 0, readable);
+    flush();
+    if (wait_ms >= 0) uv_timer_start(&self.alarm, ring, (uint64_t)wait_ms, 0);
+    uv_update_time(&self.loop);
+    NOTE(beat, 0);
+}
+
+/* Those that the node has inherited, or that a library has opened without O_CLOEXEC. */
+static void close_other_files(void)
+{
+    DIR *folder = opendir("/proc/self/fd");
+    if (folder == NULL) end(0);
+    for (const struct dirent *entry; (entry = readdir(folder)) != NULL;) {
+        int descriptor = atoi(entry->d_name);
+        if (descriptor > LINK_SOCKET && descriptor != dirfd(folder)) close(descriptor);
+    }
+    closedir(folder);
+}
+
+enum exit_status worker_run(void)
+{
+    self.page = mmap(NULL, sizeof *self.page, PROT_READ | PROT_WRITE, MAP_SHARED, LINK_PAGE, 0);
+    if (self.page == MAP_FAILED || fcntl(LINK_SOCKET, F_SETFD, FD_CLOEXEC) != 0) {
+        fputs("moonclave: a node starts its workers by itself: see --api-workers in `moonclave help start`\n", stderr);
+        return EXIT_USAGE;
+    }
+    prctl(PR_SET_NAME, "moonclave-api");
+    close_other_files();
+    catch_signals();
+    if (uv_loop_init(&self.loop) != 0 || uv_poll_init(&self.loop, &self.socket, LINK_SOCKET) != 0) return EXIT_FAILED;
+    fcntl(LINK_SOCKET, F_SETFL, 0); /* libuv has made it non-blocking */
+    uv_poll_start(&self.socket, UV_READABLE, readable);
+    uv_timer_init(&self.loop, &self.alarm);
+    uv_prepare_init(&self.loop, &self.turn);
+    uv_prepare_start(&self.turn, turn);
+    for (;;) uv_run(&self.loop, UV_RUN_DEFAULT);
+}

@@ -1,0 +1,74 @@
+/*
+ * Starts a worker process. posix_spawn does not copy the node's page tables as fork does, which would stop a node with
+ * a large state for a long time. The program comes from /proc/self/exe: its file may have been replaced by now.
+ */
+#include "base/memory.h"
+#include "worker/protocol.h"
+#include "worker/pool.h"
+
+#include <fcntl.h>
+#include <spawn.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+/* The node's environment, without the variables that lead to the secret. The caller frees the array. */
+static char **environment(void)
+{
+    static const char hidden[] = "MOONCLAVE_SECRET_FILE, MOONCLAVE_TOKEN, CREDENTIALS_DIRECTORY";
+    size_t count = 0;
+    while (environ[count] != NULL) count++;
+    char **kept = memory_zero(count + 1, sizeof *kept), **next = kept;
+    for (char **at = environ; *at != NULL; at++) {
+        if (!slice_is_listed(slice_of(*at, strcspn(*at, "=")), hidden)) *next++ = *at;
+    }
+    return kept;
+}
+
+/* The descriptors are above LINK_PROGRAM: the node's store and loop hold the lower ones. Returns an errno. */
+static int execute(int socket, int page, int program, pid_t *pid)
+{
+    char path[32], name[] = "moonclave", command[] = "worker", **variables = environment();
+    posix_spawn_file_actions_t files;
+    posix_spawnattr_t attributes;
+    snprintf(path, sizeof path, "/proc/self/fd/%d", LINK_PROGRAM); /* valgrind redirects open, but not exec */
+    posix_spawn_file_actions_init(&files);
+    posix_spawn_file_actions_adddup2(&files, socket, LINK_SOCKET);
+    posix_spawn_file_actions_adddup2(&files, page, LINK_PAGE);
+    posix_spawn_file_actions_adddup2(&files, program, LINK_PROGRAM);
+    posix_spawn_file_actions_addopen(&files, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
+    posix_spawnattr_init(&attributes);
+    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
+    int failure = posix_spawn(pid, path, &files, &attributes, (char *[]){name, command, NULL}, variables);
+    posix_spawnattr_destroy(&attributes);
+    posix_spawn_file_actions_destroy(&files);
+    memory_free(variables);
+    return failure;
+}
+
+int worker_spawn(pid_t *pid, int *socket, struct link_page **page)
+{
+    int pair[2] = {-1, -1}, program = open("/proc/self/exe", O_RDONLY | O_CLOEXEC);
+    int memory = memfd_create("moonclave", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+    bool made = program >= 0 && memory >= 0 && ftruncate(memory, sizeof **page) == 0 &&
+                fcntl(memory, F_ADD_SEALS, F_SEAL_SHRINK) == 0 && /* or a worker could crash the node */
+                socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) == 0 &&
+                (*page = mmap(NULL, sizeof **page, PROT_READ | PROT_WRITE, MAP_SHARED, memory, 0)) != MAP_FAILED;
+    int failure = made ? execute(pair[1], memory, program, pid) : errno;
+    const int spent[] = {program, memory, pair[1], failure != 0 ? pair[0] : -1};
+    for (size_t i = 0; i < sizeof spent / sizeof *spent; i++) {
+        if (spent[i] >= 0) close(spent[i]);
+    }
+    if (made && failure != 0) munmap(*page, sizeof **page);
+    *socket = pair[0];
+    return failure;
+}
+
+bool worker_reap(pid_t pid, const char *fault)
+{
+    int status = 0;
+    if (waitpid(pid, &status, WNOHANG) == 0) return false;
+    if (fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL) /* the node itself sends SIGKILL */
+        log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", fault, strsignal(WTERMSIG(status)));
+    return true;
+}
