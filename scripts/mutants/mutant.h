@@ -10,11 +10,11 @@
 #include <string.h>
 
 /* The environment is looked at once for each place. */
-#define MUTANT(name)                          \
-    __extension__({                           \
-        static int on = -1;                   \
-        if (on < 0) on = mutant_is_on(name);  \
-        on != 0;                              \
+#define MUTANT(name) \
+    __extension__({ \
+        static int on = -1; \
+        if (on < 0) on = mutant_is_on(name); \
+        on != 0; \
     })
 
 static inline bool mutant_is_on(const char *name)

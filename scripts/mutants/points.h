@@ -9,10 +9,10 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-extern unsigned mutant_point;      /* the mutant that is on; 0: none. From MOONCLAVE_MUTANT */
-extern unsigned mutant_met[];      /* by number: how often it would have answered something else */
+extern unsigned mutant_point;                    /* the mutant that is on; 0: none. From MOONCLAVE_MUTANT */
+extern unsigned mutant_met[];                    /* by number: how often it would have answered something else */
 extern uint64_t mutant_ticks, mutant_ticks_most; /* conditions met, and to be met at most */
-void mutant_ends(void); /* too many: it goes round in circles */
+void mutant_ends(void);                          /* too many: it goes round in circles */
 
 static inline bool mutant_negate(unsigned number, bool value)
 {
@@ -45,11 +45,11 @@ static inline bool mutant_or(unsigned number, bool value)
     return mutant_point == number ? false : mutant_negate(number + 1, value);
 }
 
-#define MUTANT_BOUND(number, left, right, operator, other)   \
-    __extension__({                                          \
-        __auto_type left_ = (left);                          \
-        __auto_type right_ = (right);                        \
-        if (left_ == right_) mutant_met[number]++;           \
+#define MUTANT_BOUND(number, left, right, operator, other) \
+    __extension__({ \
+        __auto_type left_ = (left); \
+        __auto_type right_ = (right); \
+        if (left_ == right_) mutant_met[number]++; \
         mutant_point == (number) ? left_ other right_ : left_ operator right_; \
     })
 #define MUTANT_BELOW(number, left, right) MUTANT_BOUND(number, left, right, <, <=)

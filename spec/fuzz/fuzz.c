@@ -41,11 +41,23 @@ uint64_t __wrap_hash_header(void), __wrap_raft_chunk_checksum(void);
 int __wrap_uv_tcp_connect(void), __wrap_uv_getaddrinfo(void);
 
 /* An attacker can compute checksums, and a fuzzer cannot: here they are all 0. */
-uint64_t __wrap_hash_header(void) { return 0; }
-uint64_t __wrap_raft_chunk_checksum(void) { return 0; }
+uint64_t __wrap_hash_header(void)
+{
+    return 0;
+}
+uint64_t __wrap_raft_chunk_checksum(void)
+{
+    return 0;
+}
 /* The node must not connect to the addresses that the fuzzer invents. */
-int __wrap_uv_tcp_connect(void) { return UV_ENETUNREACH; }
-int __wrap_uv_getaddrinfo(void) { return UV_EAI_NONAME; }
+int __wrap_uv_tcp_connect(void)
+{
+    return UV_ENETUNREACH;
+}
+int __wrap_uv_getaddrinfo(void)
+{
+    return UV_EAI_NONAME;
+}
 
 /* ---- one connection ---- */
 
@@ -291,8 +303,8 @@ int main(int count, char **words)
     static const struct {
         const char *name;
         void (*run)(uint8_t how, struct slice bytes);
-    } targets[] = {{"http", fuzz_http}, {"rpc", fuzz_rpc}, {"redis", fuzz_redis}, {"frames", fuzz_frames},
-                   {"hello", fuzz_hello}};
+    } targets[] = {
+        {"http", fuzz_http}, {"rpc", fuzz_rpc}, {"redis", fuzz_redis}, {"frames", fuzz_frames}, {"hello", fuzz_hello}};
     if (count == 2 && strcmp(words[1], "worker") == 0) return (int)worker_run();
     for (size_t i = 0; count > 2 && i < sizeof targets / sizeof *targets; i++) {
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
@@ -312,10 +324,17 @@ int main(int count, char **words)
     secrets_credential(&secrets, "write.fuzzer.9999999999", &writer);
     token_write(&writer, token);
 
-    struct node_options options = {
-        .id = "n1", .address = address_of(15001, &node_port, address), .advertise = address, .peers = {{address}, 1},
-        .http = address_of(19091, &http_port, http), .data = data, .secret_file = secret_file, .app = "examples/kv",
-        .config = slice_text("\x80"), .origins = {{"https://shop.example"}, 1}, .log_level = "error"};
+    struct node_options options = {.id = "n1",
+                                   .address = address_of(15001, &node_port, address),
+                                   .advertise = address,
+                                   .peers = {{address}, 1},
+                                   .http = address_of(19091, &http_port, http),
+                                   .data = data,
+                                   .secret_file = secret_file,
+                                   .app = "examples/kv",
+                                   .config = slice_text("\x80"),
+                                   .origins = {{"https://shop.example"}, 1},
+                                   .log_level = "error"};
     settings_init(&options.settings);
     options.settings.snapshot_log_bytes = options.settings.tail_bytes_max = 1 << 20;
     options.settings.state_bytes_max = 1 << 16;

@@ -304,10 +304,9 @@ static int settings_with(lua_State *L)
     settings_init(&settings);
     for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) {
         const char *name = luaL_checkstring(L, -2);
-        enum error_code code =
-            lua_type(L, -1) == LUA_TSTRING
-                ? settings_set_text(&settings, name, lua_tostring(L, -1), &error)
-                : settings_set(&settings, name, (uint64_t)luaL_checkinteger(L, -1), &error);
+        enum error_code code = lua_type(L, -1) == LUA_TSTRING
+                                   ? settings_set_text(&settings, name, lua_tostring(L, -1), &error)
+                                   : settings_set(&settings, name, (uint64_t)luaL_checkinteger(L, -1), &error);
         if (code) return push_failure(L, &error);
     }
     if (settings_check(&settings, &error)) return push_failure(L, &error);
@@ -363,17 +362,15 @@ static int is_id(lua_State *L)
 static int hash(lua_State *L)
 {
     struct slice bytes = check_slice(L, 1);
-    uint64_t value = lua_isnoneornil(L, 2)
-                         ? hash_bytes(bytes.data, bytes.size)
-                         : hash_seeded(bytes.data, bytes.size, (uint64_t)luaL_checkinteger(L, 2));
+    uint64_t value = lua_isnoneornil(L, 2) ? hash_bytes(bytes.data, bytes.size)
+                                           : hash_seeded(bytes.data, bytes.size, (uint64_t)luaL_checkinteger(L, 2));
     lua_pushinteger(L, (lua_Integer)value);
     return 1;
 }
 
 static int pair(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)hash_pair((uint64_t)luaL_checkinteger(L, 1),
-                                              (uint64_t)luaL_checkinteger(L, 2)));
+    lua_pushinteger(L, (lua_Integer)hash_pair((uint64_t)luaL_checkinteger(L, 1), (uint64_t)luaL_checkinteger(L, 2)));
     return 1;
 }
 
@@ -464,10 +461,9 @@ static int buffer_bytes(lua_State *L)
 }
 
 static const luaL_Reg buffer_methods[] = {
-    {"append", buffer_add},        {"byte", buffer_add_byte},
-    {"format", buffer_add_format}, {"consume", buffer_drop},
-    {"clear", buffer_empty},       {"bytes", buffer_bytes},
-    {"close", buffer_gc},          {"__gc", buffer_gc}, {NULL, NULL},
+    {"append", buffer_add},   {"byte", buffer_add_byte}, {"format", buffer_add_format},
+    {"consume", buffer_drop}, {"clear", buffer_empty},   {"bytes", buffer_bytes},
+    {"close", buffer_gc},     {"__gc", buffer_gc},       {NULL, NULL},
 };
 
 static int compare(lua_State *L)
@@ -487,8 +483,7 @@ static int blob_story(lua_State *L)
     for (lua_Integer i = 0; i < extra; i++) blob_take(blob);
     lua_pushinteger(L, (lua_Integer)blob_count());
     for (lua_Integer i = 0; i < extra; i++) blob_drop(blob);
-    bool intact = blob->size == bytes.size &&
-                  (bytes.size == 0 || memcmp(blob->data, bytes.data, bytes.size) == 0);
+    bool intact = blob->size == bytes.size && (bytes.size == 0 || memcmp(blob->data, bytes.data, bytes.size) == 0);
     lua_pushinteger(L, intact ? (lua_Integer)blob_count() : -1);
     blob_drop(blob);
     blob_drop(blob_take(NULL));
@@ -509,8 +504,7 @@ static void capture(enum log_level level, const char *room, const char *text)
 static enum log_level check_level(lua_State *L, int argument)
 {
     enum log_level level;
-    luaL_argcheck(L, log_level_from_name(luaL_checkstring(L, argument), &level), argument,
-                  "no such level");
+    luaL_argcheck(L, log_level_from_name(luaL_checkstring(L, argument), &level), argument, "no such level");
     return level;
 }
 

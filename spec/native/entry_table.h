@@ -5,7 +5,10 @@
 #include "bindings/fields.h"
 #include "raft/entry.h"
 
-#define ENTRY_FIELD(field) {.name = #field, FIELD_PLAIN(struct raft_entry, field)}
+#define ENTRY_FIELD(field) \
+    { \
+        .name = #field, FIELD_PLAIN(struct raft_entry, field) \
+    }
 static const struct field entry_fields[] = {
     ENTRY_FIELD(type),
     ENTRY_FIELD(flags),

@@ -105,8 +105,7 @@ static struct raft_configuration check_configuration(lua_State *L, int table)
     int top = lua_gettop(L);
     if (lua_getfield(L, table, "servers") != LUA_TNIL) {
         configuration.server_count = (size_t)luaL_len(L, -1);
-        configuration.servers =
-            memory_zero(configuration.server_count, sizeof *configuration.servers);
+        configuration.servers = memory_zero(configuration.server_count, sizeof *configuration.servers);
         for (size_t i = 0; i < configuration.server_count; i++) {
             lua_geti(L, top + 1, (lua_Integer)i + 1);
             check_server(L, &configuration.servers[i]);
@@ -115,8 +114,7 @@ static struct raft_configuration check_configuration(lua_State *L, int table)
     lua_settop(L, top);
     if (lua_getfield(L, table, "outgoing") != LUA_TNIL) {
         configuration.outgoing_count = (size_t)luaL_len(L, -1);
-        configuration.outgoing =
-            memory_zero(configuration.outgoing_count, sizeof *configuration.outgoing);
+        configuration.outgoing = memory_zero(configuration.outgoing_count, sizeof *configuration.outgoing);
         for (size_t i = 0; i < configuration.outgoing_count; i++) {
             lua_geti(L, top + 1, (lua_Integer)i + 1);
             configuration.outgoing[i] = raft_id_of(luaL_checkstring(L, -1));
@@ -209,8 +207,7 @@ static int configuration_make(lua_State *L)
         int server = lua_gettop(L);
         enum error_code code = raft_configuration_add(
             &configuration, field_text(L, server, "id"), field_u64(L, server, "incarnation"),
-            field_text(L, server, "address"), (enum raft_server_role)field_u64(L, server, "role"),
-            &error);
+            field_text(L, server, "address"), (enum raft_server_role)field_u64(L, server, "role"), &error);
         lua_pop(L, 1);
         if (code) {
             raft_configuration_deinit(&configuration);

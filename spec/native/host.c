@@ -37,8 +37,7 @@ static void check_settings(lua_State *L, struct settings *settings)
     if (lua_getfield(L, 1, "settings") == LUA_TTABLE) {
         for (lua_pushnil(L); lua_next(L, -2); lua_pop(L, 1)) {
             struct error error;
-            if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1),
-                             &error)) {
+            if (settings_set(settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error)) {
                 luaL_error(L, "%s", error.text);
             }
         }
@@ -86,7 +85,7 @@ static struct platform check_platform(lua_State *L, int table)
     return platform;
 }
 
-static int new(lua_State *L)
+static int new (lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 1);
@@ -275,11 +274,9 @@ static int bootstrapped(lua_State *L)
 static int snapshot_done(lua_State *L)
 {
     struct box *box = check_box(L);
-    struct host_snapshot_report report = {.token = field_u64(L, 2, "token"),
-                                          .offset = field_u64(L, 2, "offset")};
+    struct host_snapshot_report report = {.token = field_u64(L, 2, "token"), .offset = field_u64(L, 2, "offset")};
     const char *kind = field_text(L, 2, "kind");
-    while (report.kind < HOST_SNAPSHOT_KINDS && strcmp(kind, job_kinds[report.kind]) != 0)
-        report.kind++;
+    while (report.kind < HOST_SNAPSHOT_KINDS && strcmp(kind, job_kinds[report.kind]) != 0) report.kind++;
     luaL_argcheck(L, report.kind < HOST_SNAPSHOT_KINDS, 2, "kind");
     struct slice name = field_slice(L, 2, "code");
     if (name.size > 0) {
@@ -401,8 +398,7 @@ static int receive(lua_State *L)
     struct wire_entries entries = {0};
     struct wire_frame frame;
     struct error error = {.text = ""};
-    enum error_code code =
-        wire_decode(blob, slice_of(blob->data, blob->size), &entries, &frame, &error);
+    enum error_code code = wire_decode(blob, slice_of(blob->data, blob->size), &entries, &frame, &error);
     if (code == ERROR_OK) host_receive(box->host, &from, &frame.message);
     wire_entries_deinit(&entries);
     blob_drop(blob);
@@ -655,29 +651,46 @@ __attribute__((visibility("default"))) int luaopen_native_host(lua_State *L);
 int luaopen_native_host(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"start", start},         {"turn", turn},
-        {"timer", timer},         {"stop", stop},
-        {"persisted", persisted}, {"bootstrapped", bootstrapped},
+        {"start", start},
+        {"turn", turn},
+        {"timer", timer},
+        {"stop", stop},
+        {"persisted", persisted},
+        {"bootstrapped", bootstrapped},
         {"snapshot_done", snapshot_done},
-        {"log_read", log_read},   {"hello", hello},
-        {"refused", refused},     {"receive_hello", receive_hello},
-        {"receive", receive},     {"forwarded", forwarded},
-        {"cancel", cancel},       {"forward_reply", forward_reply},
+        {"log_read", log_read},
+        {"hello", hello},
+        {"refused", refused},
+        {"receive_hello", receive_hello},
+        {"receive", receive},
+        {"forwarded", forwarded},
+        {"cancel", cancel},
+        {"forward_reply", forward_reply},
         {"receive_state_note", receive_state_note},
-        {"submit", submit},       {"peer_lost", peer_lost},
-        {"peer_gone", peer_gone}, {"peer_reached", peer_reached},
-        {"drift", drift},         {"said", said},
-        {"status", status},       {"members", members}, {"config", config},
-        {"load", load},           {"timings", timings},
+        {"submit", submit},
+        {"peer_lost", peer_lost},
+        {"peer_gone", peer_gone},
+        {"peer_reached", peer_reached},
+        {"drift", drift},
+        {"said", said},
+        {"status", status},
+        {"members", members},
+        {"config", config},
+        {"load", load},
+        {"timings", timings},
         {"policy_decided", policy_decided},
-        {"ready", ready},         {"is_leader", is_leader},
-        {"clock_off", clock_off}, {"place", place},
-        {"revoked", revoked},     {"last_commands", last_commands},
-        {"applied", applied},     {"close", close},
-        {"__gc", close}, {NULL, NULL},
+        {"ready", ready},
+        {"is_leader", is_leader},
+        {"clock_off", clock_off},
+        {"place", place},
+        {"revoked", revoked},
+        {"last_commands", last_commands},
+        {"applied", applied},
+        {"close", close},
+        {"__gc", close},
+        {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {
-        {"new", new}, {"difference", difference}, {"blobs", blobs}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"new", new}, {"difference", difference}, {"blobs", blobs}, {NULL, NULL}};
     luaL_newmetatable(L, OBJECT_METATABLE);
     define_type(L, HOST_TYPE, methods);
     luaL_newlib(L, functions);

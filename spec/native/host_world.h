@@ -11,7 +11,7 @@
 #include "raft/entry.h"
 #include "protocol/wire/wire.h"
 
-#define PORTS 1
+#define PORTS   1
 #define MACHINE 2
 
 struct box {
@@ -118,8 +118,7 @@ static inline void port_bootstrap(void *context, struct slice configuration, uin
     call(context, 2, 0);
 }
 
-static inline void port_log_read(void *context, uint64_t token, raft_index first, raft_index last,
-                          size_t max_bytes)
+static inline void port_log_read(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
 {
     lua_State *L = begin(context, PORTS, "log_read");
     lua_pushinteger(L, (lua_Integer)token);
@@ -161,8 +160,7 @@ static inline void port_send(void *context, const struct raft_message *message)
     call(context, 3, 0);
 }
 
-static inline void port_forward(void *context, const struct raft_id *to, uint64_t ticket,
-                         const struct request *request)
+static inline void port_forward(void *context, const struct raft_id *to, uint64_t ticket, const struct request *request)
 {
     lua_State *L = begin(context, PORTS, "forward");
     lua_pushstring(L, to->text);
@@ -189,7 +187,7 @@ static inline void push_reply(lua_State *L, const struct reply *reply)
 }
 
 static inline void port_forward_reply(void *context, const struct raft_id *to, uint64_t ticket,
-                               const struct reply *reply)
+                                      const struct reply *reply)
 {
     lua_State *L = begin(context, PORTS, "forward_reply");
     lua_pushstring(L, to->text);
@@ -257,8 +255,7 @@ static inline void port_reply(void *context, uint64_t ticket, const struct reply
     call(context, 3, 0);
 }
 
-static inline void port_role(void *context, enum raft_role role, raft_term term,
-                      const struct raft_id *leader)
+static inline void port_role(void *context, enum raft_role role, raft_term term, const struct raft_id *leader)
 {
     lua_State *L = begin(context, PORTS, "role");
     lua_pushstring(L, raft_role_name(role));
@@ -347,8 +344,8 @@ static inline void machine_configure(void *context, const struct settings *setti
     call(context, 1, 0);
 }
 
-static inline enum error_code machine_load(void *context, const struct machine_entry *entry,
-                                    struct slice bundle, struct slice config, struct error *error)
+static inline enum error_code machine_load(void *context, const struct machine_entry *entry, struct slice bundle,
+                                           struct slice config, struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "load");
     push_stamps(L, entry);
@@ -375,8 +372,8 @@ static inline enum error_code take_result(struct box *box, struct buffer *reply)
     return code;
 }
 
-static inline enum error_code machine_apply(void *context, const struct machine_entry *entry,
-                                     struct slice body, struct buffer *reply)
+static inline enum error_code machine_apply(void *context, const struct machine_entry *entry, struct slice body,
+                                            struct buffer *reply)
 {
     lua_State *L = begin(context, MACHINE, "apply");
     push_stamps(L, entry);
@@ -467,8 +464,7 @@ static inline enum error_code machine_restore_begin(void *context, const struct 
     return take_failure(L, error);
 }
 
-static inline enum error_code machine_restore_feed(void *context, struct slice bytes, size_t *used,
-                                                   struct error *error)
+static inline enum error_code machine_restore_feed(void *context, struct slice bytes, size_t *used, struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "restore_feed");
     push_slice(L, bytes);
@@ -479,9 +475,8 @@ static inline enum error_code machine_restore_feed(void *context, struct slice b
     return code;
 }
 
-static inline enum error_code machine_restore_finish(void *context,
-                                                     const struct machine_entry *entry,
-                                                     uint64_t hash, struct error *error)
+static inline enum error_code machine_restore_finish(void *context, const struct machine_entry *entry, uint64_t hash,
+                                                     struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "restore_finish");
     push_stamps(L, entry);
@@ -503,8 +498,7 @@ static inline enum error_code machine_upgrade_begin(void *context, const struct 
     return take_failure(L, error);
 }
 
-static inline enum error_code machine_upgrade_step(void *context, uint64_t work_max, bool *more,
-                                                   struct error *error)
+static inline enum error_code machine_upgrade_step(void *context, uint64_t work_max, bool *more, struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "upgrade_step");
     lua_pushinteger(L, (lua_Integer)work_max);
@@ -533,8 +527,7 @@ static inline enum error_code machine_stage_begin(void *context, const struct se
     return take_failure(L, error);
 }
 
-static inline enum error_code machine_stage_feed(void *context, struct slice bytes, size_t *used,
-                                                 struct error *error)
+static inline enum error_code machine_stage_feed(void *context, struct slice bytes, size_t *used, struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "stage_feed");
     push_slice(L, bytes);
@@ -547,8 +540,7 @@ static inline enum error_code machine_stage_feed(void *context, struct slice byt
 
 static inline enum error_code machine_stage_take(void *context, const struct settings *settings,
                                                  const struct machine_entry *entry, struct slice bundle,
-                                                 const struct machine_entry *last, uint64_t hash,
-                                                 struct error *error)
+                                                 const struct machine_entry *last, uint64_t hash, struct error *error)
 {
     lua_State *L = begin(context, MACHINE, "stage_take");
     push_stamps(L, entry);

@@ -127,8 +127,7 @@ static int machine_stage_take(lua_State *L)
     struct settings settings;
     struct error error;
     settings_init(&settings);
-    return push_error(L,
-                      box->machine.stage_take(box->fsm, &settings, &entry, check_slice(L, 2), &last, hash, &error),
+    return push_error(L, box->machine.stage_take(box->fsm, &settings, &entry, check_slice(L, 2), &last, hash, &error),
                       &error);
 }
 

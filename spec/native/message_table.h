@@ -10,8 +10,7 @@
 #include <string.h>
 
 /* The entries of the field, in a userdata left on the stack; their payloads are the tables'. */
-static inline struct raft_entry *check_entries(lua_State *L, int table, const char *name,
-                                               size_t *count)
+static inline struct raft_entry *check_entries(lua_State *L, int table, const char *name, size_t *count)
 {
     *count = 0;
     if (lua_getfield(L, table, name) == LUA_TNIL) return NULL;

@@ -174,8 +174,8 @@ __attribute__((visibility("default"))) int luaopen_native_secure(lua_State *L)
         {"token", token}, {"accept", accept_token}, {"connect", connect_to}, {"listen", listen_for}, {NULL, NULL},
     };
     static const luaL_Reg of_tls[] = {
-        {"open", open_bytes}, {"seal", seal}, {"finish", finish}, {"ready", ready},
-        {"ended", ended}, {"identity", identity}, {"__gc", free_end}, {NULL, NULL},
+        {"open", open_bytes}, {"seal", seal},         {"finish", finish}, {"ready", ready},
+        {"ended", ended},     {"identity", identity}, {"__gc", free_end}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {{"make", make}, {"read", read_file}, {"identity", identity_of}, {NULL, NULL}};
     define_type(L, SECRETS, of_secrets);

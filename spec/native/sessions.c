@@ -42,15 +42,14 @@ static struct box *box_new(lua_State *L, int settings)
     if (!lua_istable(L, settings)) return box;
     for (lua_pushnil(L); lua_next(L, settings); lua_pop(L, 1)) {
         struct error error;
-        if (settings_set(&box->settings, luaL_checkstring(L, -2),
-                         (uint64_t)luaL_checkinteger(L, -1), &error)) {
+        if (settings_set(&box->settings, luaL_checkstring(L, -2), (uint64_t)luaL_checkinteger(L, -1), &error)) {
             luaL_error(L, "%s", error.text);
         }
     }
     return box;
 }
 
-static int new(lua_State *L)
+static int new (lua_State *L)
 {
     lua_settop(L, 1);
     box_new(L, 1);
@@ -178,7 +177,7 @@ int luaopen_native_sessions(lua_State *L)
 {
     static const luaL_Reg methods[] = {
         {"advance", advance}, {"command", command}, {"session", session}, {"encode", encode},
-        {"hash", hash},       {"figures", figures}, {"__gc", close}, {NULL, NULL},
+        {"hash", hash},       {"figures", figures}, {"__gc", close},      {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"new", new}, {"decode", decode}, {"body", body}, {"key", key}, {NULL, NULL},

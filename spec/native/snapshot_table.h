@@ -5,7 +5,10 @@
 #include "bindings/fields.h"
 #include "raft/snapshot_meta.h"
 
-#define META_FIELD(field) {.name = #field, FIELD_PLAIN(struct raft_snapshot_meta, field)}
+#define META_FIELD(field) \
+    { \
+        .name = #field, FIELD_PLAIN(struct raft_snapshot_meta, field) \
+    }
 static const struct field meta_fields[] = {
     META_FIELD(index),
     META_FIELD(term),

@@ -20,10 +20,10 @@
 
 #include <time.h>
 
-#define TREE  "native.state.tree"
-#define TABLE "native.state.table"
+#define TREE     "native.state.tree"
+#define TABLE    "native.state.table"
 #define SNAPSHOT "native.state.snapshot"
-#define RESTORE "native.state.restore"
+#define RESTORE  "native.state.restore"
 
 int luaopen_native_state(lua_State *L) __attribute__((visibility("default")));
 
@@ -78,20 +78,13 @@ static struct state_value check_value(lua_State *L, int at, bool into_tree)
     size_t size;
     const char *text;
     switch (lua_type(L, at)) {
-    case LUA_TNIL:
-        return state_nil();
-    case LUA_TBOOLEAN:
-        return state_boolean(lua_toboolean(L, at));
+    case LUA_TNIL: return state_nil();
+    case LUA_TBOOLEAN: return state_boolean(lua_toboolean(L, at));
     case LUA_TNUMBER:
-        return lua_isinteger(L, at) ? state_integer(lua_tointeger(L, at))
-                                    : state_float(lua_tonumber(L, at));
-    case LUA_TSTRING:
-        text = lua_tolstring(L, at, &size);
-        return state_string(slice_of(text, size));
-    case LUA_TLIGHTUSERDATA:
-        return state_null();
-    case LUA_TTABLE:
-        return state_of_table(build_table(L, at));
+        return lua_isinteger(L, at) ? state_integer(lua_tointeger(L, at)) : state_float(lua_tonumber(L, at));
+    case LUA_TSTRING: text = lua_tolstring(L, at, &size); return state_string(slice_of(text, size));
+    case LUA_TLIGHTUSERDATA: return state_null();
+    case LUA_TTABLE: return state_of_table(build_table(L, at));
     default:
         if (into_tree && state_table_returns(to_table(L, at))) return state_of_table(to_table(L, at));
         return state_of_table(state_copy(to_table(L, at)));
@@ -498,12 +491,12 @@ static int process_us(lua_State *L)
 int luaopen_native_state(lua_State *L)
 {
     static const luaL_Reg table_methods[] = {
-        {"get", table_get},         {"put", table_put},     {"make", table_make},
-        {"permute", table_permute}, {"count", table_count}, {"length", table_length},
-        {"depth", table_depth},     {"alive", table_alive}, {"is_object", table_is_object},
-        {"encode", table_encode},   {"scan", table_scan},   {"tag", table_tag},
-        {"below", table_below},     {"key_at", table_key_at},
-        {"put_record", table_put_record}, {"release", table_gc}, {"__gc", table_gc}, {NULL, NULL},
+        {"get", table_get},         {"put", table_put},       {"make", table_make},
+        {"permute", table_permute}, {"count", table_count},   {"length", table_length},
+        {"depth", table_depth},     {"alive", table_alive},   {"is_object", table_is_object},
+        {"encode", table_encode},   {"scan", table_scan},     {"tag", table_tag},
+        {"below", table_below},     {"key_at", table_key_at}, {"put_record", table_put_record},
+        {"release", table_gc},      {"__gc", table_gc},       {NULL, NULL},
     };
     static const luaL_Reg tree_methods[] = {
         {"begin", tree_begin},       {"commit", tree_commit},
@@ -512,15 +505,15 @@ int luaopen_native_state(lua_State *L)
         {"written", tree_written},   {"encode", tree_encode},
         {"decode", tree_decode},     {"snapshot", tree_snapshot},
         {"bytes", tree_bytes},       {"pack", tree_pack},
-        {"__gc", tree_gc}, {NULL, NULL},
+        {"__gc", tree_gc},           {NULL, NULL},
     };
     static const luaL_Reg snapshot_methods[] = {
-        {"step", snapshot_step},   {"hash", snapshot_hash}, {"saved", snapshot_saved},
+        {"step", snapshot_step},     {"hash", snapshot_hash},   {"saved", snapshot_saved},
         {"finish", snapshot_finish}, {"__gc", snapshot_finish}, {NULL, NULL},
     };
-    static const luaL_Reg restore_methods[] = {
-        {"feed", restore_feed}, {"finish", restore_finish}, {"free", restore_gc}, {"bytes", restore_bytes},
-        {"__gc", restore_gc}, {NULL, NULL}};
+    static const luaL_Reg restore_methods[] = {{"feed", restore_feed}, {"finish", restore_finish},
+                                               {"free", restore_gc},   {"bytes", restore_bytes},
+                                               {"__gc", restore_gc},   {NULL, NULL}};
     define_type(L, SNAPSHOT, snapshot_methods);
     define_type(L, RESTORE, restore_methods);
     define_type(L, TABLE, table_methods);

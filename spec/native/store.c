@@ -253,8 +253,7 @@ static void check_write(lua_State *L, int table, struct raft_persist *write)
         write->has_hard_state = true;
         write->hard_state.term = field_u64(L, hard_state, "term");
         write->hard_state.promise_us = field_u64(L, hard_state, "promise_us");
-        field_copy_text(L, hard_state, "vote", write->hard_state.vote.text,
-                        sizeof write->hard_state.vote.text);
+        field_copy_text(L, hard_state, "vote", write->hard_state.vote.text, sizeof write->hard_state.vote.text);
     }
     lua_pop(L, 1);
     if (lua_getfield(L, table, "entries") == LUA_TNIL) return;
@@ -314,8 +313,7 @@ static int store_lua_read(lua_State *L)
     struct error error;
     uint64_t first = (uint64_t)luaL_checkinteger(L, 2), last = (uint64_t)luaL_checkinteger(L, 3);
     size_t max_bytes = (size_t)luaL_optinteger(L, 4, INT32_MAX);
-    if (store_read(check_store(L), first, last, max_bytes, &found, &error))
-        return push_failure(L, &error);
+    if (store_read(check_store(L), first, last, max_bytes, &found, &error)) return push_failure(L, &error);
     lua_createtable(L, (int)found.count, 0);
     for (size_t i = 0; i < found.count; i++) {
         push_entry(L, &found.entries[i]);
@@ -421,8 +419,7 @@ static int incoming_begin(lua_State *L)
     struct raft_snapshot_meta meta = check_meta(L, 2);
     struct error error;
     uint64_t have;
-    if (store_incoming_begin(check_snapshots(L), &meta, &have, &error))
-        return push_failure(L, &error);
+    if (store_incoming_begin(check_snapshots(L), &meta, &have, &error)) return push_failure(L, &error);
     lua_pushinteger(L, (lua_Integer)have);
     return 1;
 }
@@ -458,8 +455,7 @@ static int snapshot_read(lua_State *L)
     raft_index index = (raft_index)luaL_checkinteger(L, 2);
     uint64_t offset = (uint64_t)luaL_checkinteger(L, 3);
     size_t max_bytes = (size_t)luaL_optinteger(L, 4, INT32_MAX);
-    if (!store_snapshot_read(check_snapshots(L), index, offset, max_bytes, &out, &error))
-        return push_buffer(L, &out);
+    if (!store_snapshot_read(check_snapshots(L), index, offset, max_bytes, &out, &error)) return push_buffer(L, &out);
     buffer_deinit(&out);
     return push_failure(L, &error);
 }
@@ -509,25 +505,36 @@ static int store_lua_meta_bytes(lua_State *L)
 }
 
 static const luaL_Reg disk_methods[] = {
-    {"__gc", disk_free},           {"fail", disk_fail},   {"quota", disk_quota},
-    {"power_cut", disk_power_cut}, {"kill", disk_kill},   {"counts", disk_counts},
-    {"image", disk_image},         {"write", disk_write}, {"remove", disk_remove},
-    {"restore", disk_restore},     {NULL, NULL},
+    {"__gc", disk_free},     {"fail", disk_fail},       {"quota", disk_quota}, {"power_cut", disk_power_cut},
+    {"kill", disk_kill},     {"counts", disk_counts},   {"image", disk_image}, {"write", disk_write},
+    {"remove", disk_remove}, {"restore", disk_restore}, {NULL, NULL},
 };
 
 static const luaL_Reg store_methods[] = {
-    {"__gc", store_lua_close},          {"close", store_lua_close},
-    {"identity", store_lua_identity},   {"durable", store_lua_durable},
-    {"bootstrap", store_lua_bootstrap}, {"persist", store_lua_persist},
-    {"tidy", store_lua_tidy},           {"read", store_lua_read},
-    {"counters", store_lua_counters},   {"adopt", store_lua_adopt},
-    {"install", store_lua_install},     {"compact", store_lua_compact},
-    {"is_tidy", store_lua_is_tidy},     {"snapshot_begin", snapshot_begin},
-    {"snapshot_write", snapshot_write}, {"snapshot_finish", snapshot_finish},
-    {"snapshot_abort", snapshot_abort}, {"snapshot_read", snapshot_read},
-    {"incoming_begin", incoming_begin}, {"incoming_write", incoming_write},
-    {"incoming_abort", incoming_abort}, {"incoming_finish", incoming_finish},
-    {"snapshots_forget", snapshots_forget}, {"snapshot_discard", snapshot_discard},
+    {"__gc", store_lua_close},
+    {"close", store_lua_close},
+    {"identity", store_lua_identity},
+    {"durable", store_lua_durable},
+    {"bootstrap", store_lua_bootstrap},
+    {"persist", store_lua_persist},
+    {"tidy", store_lua_tidy},
+    {"read", store_lua_read},
+    {"counters", store_lua_counters},
+    {"adopt", store_lua_adopt},
+    {"install", store_lua_install},
+    {"compact", store_lua_compact},
+    {"is_tidy", store_lua_is_tidy},
+    {"snapshot_begin", snapshot_begin},
+    {"snapshot_write", snapshot_write},
+    {"snapshot_finish", snapshot_finish},
+    {"snapshot_abort", snapshot_abort},
+    {"snapshot_read", snapshot_read},
+    {"incoming_begin", incoming_begin},
+    {"incoming_write", incoming_write},
+    {"incoming_abort", incoming_abort},
+    {"incoming_finish", incoming_finish},
+    {"snapshots_forget", snapshots_forget},
+    {"snapshot_discard", snapshot_discard},
     {"sync_mark", store_lua_sync_mark},
     {NULL, NULL},
 };
@@ -558,12 +565,8 @@ static int inspect(lua_State *L)
 }
 
 static const luaL_Reg functions[] = {
-    {"open", store_lua_open},
-    {"disk", disk_new},
-    {"inspect", inspect},
-    {"meta_bytes", store_lua_meta_bytes},
-    {"now_us", now_us},
-    {NULL, NULL},
+    {"open", store_lua_open}, {"disk", disk_new}, {"inspect", inspect}, {"meta_bytes", store_lua_meta_bytes},
+    {"now_us", now_us},       {NULL, NULL},
 };
 
 __attribute__((visibility("default"))) int luaopen_native_store(lua_State *L);

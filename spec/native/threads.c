@@ -1,5 +1,6 @@
 /*
- * native.threads: the node's two threads around a store (node/disk/log_thread.h, node/disk/snapshot_thread.h), for the specs.
+ * native.threads: the node's two threads around a store (node/disk/log_thread.h, node/disk/snapshot_thread.h), for the
+ * specs.
  *
  *   threads.open{folder=, id=, incarnation=, lossy=seed, segment_bytes=}  -> threads; without lossy the real disk
  *   t:append(count, size [, term])  hands over one write of so many entries -> its sequence, the last index, its chain
@@ -32,8 +33,7 @@
 
 #define TYPE "native.threads"
 
-static const char *const kinds[] = {"begin",   "write",   "finish",  "abort", "read",
-                                    "receive", "install", "compact", NULL};
+static const char *const kinds[] = {"begin", "write", "finish", "abort", "read", "receive", "install", "compact", NULL};
 static const char *const faults[] = {"crash", "full", "error", "read_error", NULL};
 
 /* Entries of a write: the disk thread reads them until the write is reported. */
@@ -81,8 +81,7 @@ static void wake(void *context)
 
 /* ---- reports ---- */
 
-static void begin_report(struct threads *t, const char *what, enum error_code code,
-                         const struct error *error)
+static void begin_report(struct threads *t, const char *what, enum error_code code, const struct error *error)
 {
     lua_createtable(t->L, 0, 6);
     set_text(t->L, "what", what);
@@ -95,8 +94,7 @@ static void end_report(struct threads *t)
     lua_seti(t->L, -2, luaL_len(t->L, -2) + 1);
 }
 
-static void persisted(void *context, uint64_t sequence, enum error_code code,
-                      const struct error *error)
+static void persisted(void *context, uint64_t sequence, enum error_code code, const struct error *error)
 {
     struct threads *t = context;
     begin_report(t, "persisted", code, error);
@@ -205,8 +203,7 @@ static int append(lua_State *L)
     }
     held->next = t->held;
     t->held = held;
-    struct raft_persist write = {
-        .sequence = ++t->sequence, .entries = held->entries, .entry_count = count};
+    struct raft_persist write = {.sequence = ++t->sequence, .entries = held->entries, .entry_count = count};
     disk_persist(t->disk, &write);
     disk_flush(t->disk);
     lua_pushinteger(L, (lua_Integer)t->sequence);
@@ -369,8 +366,8 @@ static int threads_open(lua_State *L)
     luaL_setmetatable(L, TYPE);
     t->folder = memory_copy_text(field_text(L, 1, "folder"));
     t->id = memory_copy_text(field_text(L, 1, "id"));
-    t->options = (struct store_options){
-        .folder = t->folder, .id = t->id, .incarnation = field_u64(L, 1, "incarnation")};
+    t->options =
+        (struct store_options){.folder = t->folder, .id = t->id, .incarnation = field_u64(L, 1, "incarnation")};
     t->options.segment_bytes = (uint32_t)field_u64(L, 1, "segment_bytes");
     uint64_t lossy = field_u64(L, 1, "lossy");
     if (lossy != 0) {
@@ -384,12 +381,23 @@ static int threads_open(lua_State *L)
 }
 
 static const luaL_Reg methods[] = {
-    {"append", append},         {"snapshot", snapshot},       {"collect", collect},
-    {"counters", counters},     {"durable", durable},         {"fail", fail},
-    {"calls", calls},           {"continue", continue_behind}, {"stop", threads_stop},
-    {"restart", threads_restart}, {"close", threads_close},   {"__gc", threads_close},
-    {"vote", vote},             {"read", read_log},           {"flush", flush},
-    {"__close", threads_close}, {NULL, NULL},
+    {"append", append},
+    {"snapshot", snapshot},
+    {"collect", collect},
+    {"counters", counters},
+    {"durable", durable},
+    {"fail", fail},
+    {"calls", calls},
+    {"continue", continue_behind},
+    {"stop", threads_stop},
+    {"restart", threads_restart},
+    {"close", threads_close},
+    {"__gc", threads_close},
+    {"vote", vote},
+    {"read", read_log},
+    {"flush", flush},
+    {"__close", threads_close},
+    {NULL, NULL},
 };
 
 static int memory_allowed(lua_State *L)

@@ -79,9 +79,7 @@ static inline void pack_value(lua_State *L, struct buffer *out)
 {
     luaL_checkstack(L, 8, "value");
     switch (lua_type(L, -1)) {
-    case LUA_TBOOLEAN:
-        mp_write_boolean(out, lua_toboolean(L, -1));
-        break;
+    case LUA_TBOOLEAN: mp_write_boolean(out, lua_toboolean(L, -1)); break;
     case LUA_TNUMBER:
         if (lua_isinteger(L, -1)) {
             mp_write_integer(out, lua_tointeger(L, -1));
@@ -89,9 +87,7 @@ static inline void pack_value(lua_State *L, struct buffer *out)
             mp_write_float(out, lua_tonumber(L, -1));
         }
         break;
-    case LUA_TSTRING:
-        mp_write_string(out, check_slice(L, -1));
-        break;
+    case LUA_TSTRING: mp_write_string(out, check_slice(L, -1)); break;
     case LUA_TTABLE:
         if (!is_array(L)) {
             pack_map(L, out);
@@ -103,9 +99,7 @@ static inline void pack_value(lua_State *L, struct buffer *out)
             pack_value(L, out);
         }
         break;
-    default:
-        mp_write_nil(out);
-        break;
+    default: mp_write_nil(out); break;
     }
     lua_pop(L, 1);
 }
@@ -117,24 +111,12 @@ static inline void unpack_value(lua_State *L, struct mp_reader *reader)
     luaL_checkstack(L, 8, "value");
     if (!mp_read(reader, &item)) luaL_error(L, "malformed");
     switch (item.type) {
-    case MP_NIL:
-        lua_pushlightuserdata(L, NULL);
-        break;
-    case MP_BOOLEAN:
-        lua_pushboolean(L, item.boolean);
-        break;
-    case MP_INTEGER:
-        lua_pushinteger(L, item.integer);
-        break;
-    case MP_UNSIGNED:
-        lua_pushfstring(L, "unsigned %I", (lua_Integer)item.unsigned_integer);
-        break;
-    case MP_FLOAT:
-        lua_pushnumber(L, item.number);
-        break;
-    case MP_STRING:
-        push_slice(L, item.string);
-        break;
+    case MP_NIL: lua_pushlightuserdata(L, NULL); break;
+    case MP_BOOLEAN: lua_pushboolean(L, item.boolean); break;
+    case MP_INTEGER: lua_pushinteger(L, item.integer); break;
+    case MP_UNSIGNED: lua_pushfstring(L, "unsigned %I", (lua_Integer)item.unsigned_integer); break;
+    case MP_FLOAT: lua_pushnumber(L, item.number); break;
+    case MP_STRING: push_slice(L, item.string); break;
     case MP_ARRAY:
         lua_newtable(L);
         for (uint32_t i = 1; i <= item.count; i++) {

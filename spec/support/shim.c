@@ -132,8 +132,9 @@ int statvfs(const char *path, struct statvfs *found)
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found)
 {
     static int (*next)(const char *, const char *, const struct addrinfo *, struct addrinfo **);
-    if (!next) next = (int (*)(const char *, const char *, const struct addrinfo *, struct addrinfo **))
-        dlsym(RTLD_NEXT, "getaddrinfo");
+    if (!next)
+        next = (int (*)(const char *, const char *, const struct addrinfo *, struct addrinfo **))dlsym(RTLD_NEXT,
+                                                                                                       "getaddrinfo");
     const char *line = getenv("MOONCLAVE_SHIM_HOSTS");
     size_t size = name ? strlen(name) : 0;
     int numeric = hints && hints->ai_flags & AI_NUMERICHOST;

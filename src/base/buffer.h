@@ -31,7 +31,7 @@ static inline bool slice_equal(struct slice a, struct slice b)
 {
     return a.size == b.size && (a.size == 0 || memcmp(a.data, b.data, a.size) == 0);
 }
-int slice_compare(struct slice a, struct slice b); /* bytewise; a prefix comes first */
+int slice_compare(struct slice a, struct slice b);         /* bytewise; a prefix comes first */
 bool slice_is_listed(struct slice word, const char *list); /* is it in a list like "GET, HEAD"? */
 /* Is this a 64-bit integer in canonical decimal form: "10" or "-3", not "010", "+10", "1.0" or " 1"? */
 bool slice_integer(struct slice text, int64_t *integer);
@@ -43,12 +43,12 @@ struct buffer {
     size_t capacity;
 };
 
-void buffer_deinit(struct buffer *buffer);                          /* frees; the buffer is empty again */
-void buffer_reserve(struct buffer *buffer, size_t more);            /* room for `more` bytes after size */
+void buffer_deinit(struct buffer *buffer);               /* frees; the buffer is empty again */
+void buffer_reserve(struct buffer *buffer, size_t more); /* room for `more` bytes after size */
 void buffer_append(struct buffer *buffer, const void *data, size_t size);
 void buffer_append_text(struct buffer *buffer, const char *text);
 void buffer_append_format(struct buffer *buffer, const char *format, ...) __attribute__((format(printf, 2, 3)));
-void buffer_consume(struct buffer *buffer, size_t size);            /* removes the first `size` bytes */
+void buffer_consume(struct buffer *buffer, size_t size); /* removes the first `size` bytes */
 static inline void buffer_append_slice(struct buffer *buffer, struct slice slice)
 {
     buffer_append(buffer, slice.data, slice.size);
@@ -74,11 +74,11 @@ struct blob {
     uint8_t data[];
 };
 
-struct blob *blob_new(const void *data, size_t size);   /* copies; the caller gets one reference */
-struct blob *blob_new_empty(size_t size);               /* the caller fills it before sharing it */
-struct blob *blob_take(struct blob *blob);              /* one more reference; null is allowed */
-void blob_drop(struct blob *blob);                      /* one reference less, frees at 0; null is allowed */
-size_t blob_count(void);                                /* existing blobs: the simulator asserts 0 at shutdown */
+struct blob *blob_new(const void *data, size_t size); /* copies; the caller gets one reference */
+struct blob *blob_new_empty(size_t size);             /* the caller fills it before sharing it */
+struct blob *blob_take(struct blob *blob);            /* one more reference; null is allowed */
+void blob_drop(struct blob *blob);                    /* one reference less, frees at 0; null is allowed */
+size_t blob_count(void);                              /* existing blobs: the simulator asserts 0 at shutdown */
 
 /* Little-endian integers at unaligned addresses. Each is one load or store. */
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__

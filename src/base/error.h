@@ -72,11 +72,11 @@ enum error_code error_set(struct error *error, enum error_code code, const char 
 /* Removes an incomplete character from the end of a truncated text, so that it stays valid UTF-8. */
 void error_text_end(char *text);
 
-const char *error_name(enum error_code code);        /* "not_leader"; "internal" for an unknown number */
-const char *error_help(enum error_code code);        /* the message for people */
-int error_http_status(enum error_code code);         /* 503 */
-bool error_is_definite(enum error_code code);        /* certainly not done */
-bool error_from_number(unsigned number, enum error_code *code);              /* false: no such row */
-bool error_from_name(const char *name, size_t size, enum error_code *code);  /* false: no such row */
+const char *error_name(enum error_code code);                   /* "not_leader"; "internal" for an unknown number */
+const char *error_help(enum error_code code);                   /* the message for people */
+int error_http_status(enum error_code code);                    /* 503 */
+bool error_is_definite(enum error_code code);                   /* certainly not done */
+bool error_from_number(unsigned number, enum error_code *code); /* false: no such row */
+bool error_from_name(const char *name, size_t size, enum error_code *code); /* false: no such row */
 
 #endif

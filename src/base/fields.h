@@ -11,26 +11,26 @@
 enum field_kind {
     FIELD_NUMBER, /* unsigned, of 1, 2, 4 or 8 bytes; also an enum */
     FIELD_BOOLEAN,
-    FIELD_TEXT,   /* char[], ended by a zero */
-    FIELD_ID,     /* the same, and a valid id */
-    FIELD_BYTES,  /* struct slice */
-    FIELD_REST,   /* the same; in a frame, the bytes after its array */
-    FIELD_PART,   /* not plain: all code that uses the rows handles it specially */
+    FIELD_TEXT,  /* char[], ended by a zero */
+    FIELD_ID,    /* the same, and a valid id */
+    FIELD_BYTES, /* struct slice */
+    FIELD_REST,  /* the same; in a frame, the bytes after its array */
+    FIELD_PART,  /* not plain: all code that uses the rows handles it specially */
 };
 
 struct field {
     const char *name; /* null ends the rows */
     enum field_kind kind;
     size_t offset, size;
-    uint64_t most;    /* the largest number allowed; 0: any that fits */
+    uint64_t most; /* the largest number allowed; 0: any that fits */
 };
 
 /* Parts of a row, by the struct's type and the member. */
 #define FIELD_SIZE(type, member) sizeof(((type *)0)->member)
-#define FIELD_KIND(type, member)                                                         \
+#define FIELD_KIND(type, member) \
     _Generic(((type *)0)->member, bool: FIELD_BOOLEAN, char *: FIELD_TEXT, \
              struct slice: FIELD_BYTES, default: FIELD_NUMBER)
-#define FIELD_AT(type, member) .offset = offsetof(type, member), .size = FIELD_SIZE(type, member)
+#define FIELD_AT(type, member)    .offset = offsetof(type, member), .size = FIELD_SIZE(type, member)
 #define FIELD_PLAIN(type, member) FIELD_AT(type, member), .kind = FIELD_KIND(type, member)
 
 /* Of a NUMBER or a BOOLEAN. */
@@ -38,7 +38,9 @@ static inline uint64_t field_get(const struct field *field, const void *object)
 {
     const void *at = (const char *)object + field->offset;
     return field->size == 8   ? *(const uint64_t *)at
-           : field->size == 4 ? *(const uint32_t *)at : field->size == 2 ? *(const uint16_t *)at : *(const uint8_t *)at;
+           : field->size == 4 ? *(const uint32_t *)at
+           : field->size == 2 ? *(const uint16_t *)at
+                              : *(const uint8_t *)at;
 }
 
 /* Truncates a value that does not fit. */

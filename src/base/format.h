@@ -5,8 +5,8 @@
  * it, and a reader refuses any other number, lower or higher. It must fit into one byte.
  *
  * A release may add an element at the end of a frame without raising the level, because readers skip the elements that
- * they do not know (protocol/wire/wire.h). Nodes of both releases can then run in one cluster. A change that the release before
- * would misread needs a new level.
+ * they do not know (protocol/wire/wire.h). Nodes of both releases can then run in one cluster. A change that the
+ * release before would misread needs a new level.
  */
 #ifndef MOONCLAVE_BASE_FORMAT_H
 #define MOONCLAVE_BASE_FORMAT_H

@@ -12,7 +12,7 @@ enum error_code uri_percent_decode(struct slice text, bool plus, struct buffer *
 /* Appends a query string ("a=1&b=2", without the question mark) as a canonical msgpack map of strings. Of equal names
  * the last one counts, a name without '=' has the value "", and empty parts are skipped. BAD_REQUEST: a broken escape,
  * or more than URI_QUERY_MAX names; `out` is then unchanged. */
-#define URI_QUERY_MAX 128
+#define URI_QUERY_MAX       128
 #define URI_QUERY_MALFORMED "the query string has a broken escape (%XX) or more than 128 names"
 enum error_code uri_query_to_value(struct slice query, struct buffer *out);
 

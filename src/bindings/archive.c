@@ -377,15 +377,26 @@ static int close_file(lua_State *L)
 int luaopen_moonclave_archive(lua_State *L)
 {
     static const luaL_Reg reader[] = {
-        {"feed", feed}, {"finish", finish}, {"system", get_system}, {"state", read_state}, {"origin", origin},
-        {"history", history}, {"close", close_reader}, {"__gc", close_reader}, {"__close", close_reader}, {NULL, NULL},
-    };
-    static const luaL_Reg file[] = {
-        {"write", write_bytes}, {"keep", keep}, {"close", close_file}, {"__gc", close_file}, {"__close", close_file},
+        {"feed", feed},
+        {"finish", finish},
+        {"system", get_system},
+        {"state", read_state},
+        {"origin", origin},
+        {"history", history},
+        {"close", close_reader},
+        {"__gc", close_reader},
+        {"__close", close_reader},
         {NULL, NULL},
     };
+    static const luaL_Reg file[] = {
+        {"write", write_bytes}, {"keep", keep},          {"close", close_file},
+        {"__gc", close_file},   {"__close", close_file}, {NULL, NULL},
+    };
     static const luaL_Reg functions[] = {
-        {"reader", new_reader}, {"write", write_file}, {"history_head", history_head}, {NULL, NULL},
+        {"reader", new_reader},
+        {"write", write_file},
+        {"history_head", history_head},
+        {NULL, NULL},
     };
     define_type(L, READER, reader);
     define_type(L, FILE_TYPE, file);

@@ -16,7 +16,7 @@
 #include <stdio.h>
 
 #define RECORD_MAX   8
-#define RECORD_DEPTH 3    /* the root's is 1 */
+#define RECORD_DEPTH 3 /* the root's is 1 */
 #define SHOWN_MOST   10
 #define ENCODED_MOST 8192 /* for a larger table only the number of its keys is shown */
 

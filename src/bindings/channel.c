@@ -292,8 +292,9 @@ static void read_on(struct channel *channel)
             if (channel->tls != NULL) decrypt(channel);
             if ((size_t)size < room) return;
         } else if (size == 0) {
-            end(channel, channel->state == OPEN ? "it closed the connection"
-                         : "it closed the connection before authenticating: does the node have a --secret-file?");
+            end(channel, channel->state == OPEN
+                             ? "it closed the connection"
+                             : "it closed the connection before authenticating: does the node have a --secret-file?");
         } else if (errno == EAGAIN || errno == EWOULDBLOCK) {
             return;
         } else if (errno != EINTR) {
@@ -443,8 +444,8 @@ static int next_answer(lua_State *L)
 {
     struct channel *channel = to_channel(L, 1);
     if (channel->input.size == channel->input_taken) return 0;
-    struct slice bytes = slice_of(channel->input.data + channel->input_taken,
-                                  channel->input.size - channel->input_taken);
+    struct slice bytes =
+        slice_of(channel->input.data + channel->input_taken, channel->input.size - channel->input_taken);
     struct mp_limits limits = rpc_limits(ANSWER_BYTES_MAX);
     struct rpc_message message;
     struct error error;
@@ -517,16 +518,17 @@ static void push_pack(lua_State *L)
 int luaopen_moonclave_channel(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"send", send_request}, {"work", work}, {"flush", flush}, {"next", next_answer}, {"state", state},
-        {"written", written}, {"close", channel_close}, {"__gc", channel_close}, {NULL, NULL},
+        {"send", send_request},   {"work", work},          {"flush", flush},
+        {"next", next_answer},    {"state", state},        {"written", written},
+        {"close", channel_close}, {"__gc", channel_close}, {NULL, NULL},
     };
     static const luaL_Reg set_methods[] = {
-        {"add", set_add}, {"wait", set_wait}, {"fd", set_descriptor}, {"close", set_close}, {"__gc", set_close},
-        {NULL, NULL},
+        {"add", set_add},     {"wait", set_wait},  {"fd", set_descriptor},
+        {"close", set_close}, {"__gc", set_close}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"open", open_channel}, {"resolve", resolve}, {"set", new_set}, {"clock", monotonic}, {"random", random_unit},
-        {NULL, NULL},
+        {"open", open_channel}, {"resolve", resolve},    {"set", new_set},
+        {"clock", monotonic},   {"random", random_unit}, {NULL, NULL},
     };
     define_type(L, CHANNEL, methods);
     define_type(L, CHANNEL_SET, set_methods);

@@ -131,9 +131,14 @@ static int control_open(lua_State *L)
     luaL_setmetatable(L, CONTROL_METATABLE);
     lua_pushvalue(L, 1);
     fixture->ports = luaL_ref(L, LUA_REGISTRYINDEX);
-    const struct control_ports ports = {.context = fixture, .submit = submit, .respond = respond, .tell = tell,
-                                        .json_decode = json_to_data, .log = write_log,
-                                        .budget_ms = 50, .memory_max = (size_t)1 << 30};
+    const struct control_ports ports = {.context = fixture,
+                                        .submit = submit,
+                                        .respond = respond,
+                                        .tell = tell,
+                                        .json_decode = json_to_data,
+                                        .log = write_log,
+                                        .budget_ms = 50,
+                                        .memory_max = (size_t)1 << 30};
     fixture->control = control_new(&ports);
     return 1;
 }
@@ -217,8 +222,8 @@ static int cancel(lua_State *L)
 int luaopen_moonclave_control(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"load", load}, {"serve", serve}, {"reply", reply}, {"cancel", cancel}, {"close", control_close},
-        {"__gc", control_close}, {NULL, NULL},
+        {"load", load},           {"serve", serve},        {"reply", reply}, {"cancel", cancel},
+        {"close", control_close}, {"__gc", control_close}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {{"new", control_open}, {NULL, NULL}};
     define_type(L, CONTROL_METATABLE, methods);

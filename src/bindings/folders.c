@@ -400,8 +400,8 @@ static bool feed(void *context, struct slice bytes)
 static void check_trees(const struct folder *folder, struct checking *checking)
 {
     const struct store_overview *overview = folder->overview;
-    struct store_finding finding = {.part = STORE_PART_SNAPSHOT, .file = overview->folder,
-                                    .index = overview->meta.snapshot.index};
+    struct store_finding finding = {
+        .part = STORE_PART_SNAPSHOT, .file = overview->folder, .index = overview->meta.snapshot.index};
     struct feeding feeding = {0};
     if (checking->snapshot || !overview->has[STORE_META_SNAPSHOT] || overview->meta.snapshot.index == 0) return;
     trees_init(&feeding.trees, &overview->meta.snapshot);
@@ -503,8 +503,10 @@ static void plan(const struct folder *folder, const struct raft_server *self, st
 static enum error_code carry_out(const struct recovery *recovery, struct error *error)
 {
     const struct store_options options = {.folder = recovery->folder, .id = recovery->identity.id};
-    struct store_recovery change = {.cluster = recovery->cluster, .first_configuration = buffer_slice(&recovery->first),
-                                    .hard_state = {.term = recovery->entry.term}, .entry = &recovery->entry};
+    struct store_recovery change = {.cluster = recovery->cluster,
+                                    .first_configuration = buffer_slice(&recovery->first),
+                                    .hard_state = {.term = recovery->entry.term},
+                                    .entry = &recovery->entry};
     struct store *store;
     enum error_code code = store_open(&options, &store, error);
     if (code != ERROR_OK) return code;
@@ -556,8 +558,9 @@ int luaopen_moonclave_folders(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"open", open_folder}, {"entry", decode_entry}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"about", about}, {"entries", entries}, {"snapshot", read_snapshot}, {"check", check}, {"recover", recover},
-        {"close", close_folder}, {"__gc", close_folder}, {"__close", close_folder}, {NULL, NULL},
+        {"about", about},       {"entries", entries},      {"snapshot", read_snapshot},
+        {"check", check},       {"recover", recover},      {"close", close_folder},
+        {"__gc", close_folder}, {"__close", close_folder}, {NULL, NULL},
     };
     define_type(L, FOLDER, methods);
     luaL_newlib(L, functions);

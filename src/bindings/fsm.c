@@ -295,17 +295,35 @@ static int machine_gc(lua_State *L)
 int luaopen_moonclave_fsm(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"load", machine_load}, {"apply", machine_apply}, {"query", machine_query}, {"hash", machine_hash},
-        {"encode", machine_encode}, {"state", machine_state}, {"names", machine_names}, {"types", machine_types},
-        {"logged", machine_logged}, {"traceback", machine_traceback}, {"changes", machine_changes},
-        {"snapshot_begin", machine_snapshot_begin}, {"snapshot_step", machine_snapshot_step},
-        {"snapshot_end", machine_snapshot_end}, {"restore_begin", machine_restore_begin},
-        {"restore_feed", machine_restore_feed}, {"restore_finish", machine_restore_finish},
-        {"upgrade", machine_upgrade_whole}, {"advance", machine_advance}, {"__gc", machine_gc}, {NULL, NULL},
+        {"load", machine_load},
+        {"apply", machine_apply},
+        {"query", machine_query},
+        {"hash", machine_hash},
+        {"encode", machine_encode},
+        {"state", machine_state},
+        {"names", machine_names},
+        {"types", machine_types},
+        {"logged", machine_logged},
+        {"traceback", machine_traceback},
+        {"changes", machine_changes},
+        {"snapshot_begin", machine_snapshot_begin},
+        {"snapshot_step", machine_snapshot_step},
+        {"snapshot_end", machine_snapshot_end},
+        {"restore_begin", machine_restore_begin},
+        {"restore_feed", machine_restore_feed},
+        {"restore_finish", machine_restore_finish},
+        {"upgrade", machine_upgrade_whole},
+        {"advance", machine_advance},
+        {"__gc", machine_gc},
+        {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"new", new_machine}, {"bundle", make_bundle}, {"verify", verify}, {"files", files},
-        {"batch_replies", replies_of_batch}, {NULL, NULL},
+        {"new", new_machine},
+        {"bundle", make_bundle},
+        {"verify", verify},
+        {"files", files},
+        {"batch_replies", replies_of_batch},
+        {NULL, NULL},
     };
     define_type(L, MACHINE, methods);
     luaL_newlib(L, functions);

@@ -59,13 +59,19 @@ static size_t usual_size(struct slice bytes)
     size_t at = 0, left = 1;
     for (; left > 0 && at < bytes.size; left--) {
         const uint8_t *head = bytes.data + at++;
-        if (*head < 0x80 || *head == 0xc0) continue;                                        /* fixint, nil */
-        if (*head < 0x90) left += 2 * (*head & 15u);                                        /* fixmap */
-        else if (*head < 0xa0) left += *head & 15u;                                         /* fixarray */
-        else if (*head < 0xc0) at += *head & 31u;                                           /* fixstr */
-        else if (*head >= 0xcc && *head <= 0xcf) at += 1u << (*head & 3);                   /* uint 8 to 64 */
-        else if (*head == 0xda && at + 2 <= bytes.size) at += 2 + head[1] * 256u + head[2]; /* str 16 */
-        else return 0;
+        if (*head < 0x80 || *head == 0xc0) continue; /* fixint, nil */
+        if (*head < 0x90)
+            left += 2 * (*head & 15u); /* fixmap */
+        else if (*head < 0xa0)
+            left += *head & 15u; /* fixarray */
+        else if (*head < 0xc0)
+            at += *head & 31u; /* fixstr */
+        else if (*head >= 0xcc && *head <= 0xcf)
+            at += 1u << (*head & 3); /* uint 8 to 64 */
+        else if (*head == 0xda && at + 2 <= bytes.size)
+            at += 2 + head[1] * 256u + head[2]; /* str 16 */
+        else
+            return 0;
     }
     return left == 0 && at <= bytes.size ? at : 0;
 }

@@ -19,9 +19,12 @@ struct box {
 };
 
 static const struct field machine_entry_fields[] = {
-    {"index", FIELD_PLAIN(struct machine_entry, index)},     {"term", FIELD_PLAIN(struct machine_entry, term)},
-    {"time", FIELD_PLAIN(struct machine_entry, time_ms)},    {"seed", FIELD_PLAIN(struct machine_entry, seed)},
-    {"session", FIELD_PLAIN(struct machine_entry, session)}, {"sequence", FIELD_PLAIN(struct machine_entry, sequence)},
+    {"index", FIELD_PLAIN(struct machine_entry, index)},
+    {"term", FIELD_PLAIN(struct machine_entry, term)},
+    {"time", FIELD_PLAIN(struct machine_entry, time_ms)},
+    {"seed", FIELD_PLAIN(struct machine_entry, seed)},
+    {"session", FIELD_PLAIN(struct machine_entry, session)},
+    {"sequence", FIELD_PLAIN(struct machine_entry, sequence)},
     {"fence_offset", FIELD_PLAIN(struct machine_entry, fence_offset)},
     {0},
 };

@@ -5,8 +5,9 @@
 struct lua_State;
 
 #define MODULE_TABLE(X) \
-    X(archive) X(channel) X(control) X(folders) X(fsm) X(load) X(policyvm) X(program) X(replica) X(secret) \
-    X(simcore) X(tty) X(workers)
+    X(archive) \
+    X(channel) X(control) X(folders) X(fsm) X(load) X(policyvm) X(program) X(replica) X(secret) X(simcore) X(tty) \
+        X(workers)
 
 #define X(name) __attribute__((visibility("default"))) int luaopen_moonclave_##name(struct lua_State *L);
 MODULE_TABLE(X)

@@ -34,7 +34,7 @@ static struct box *check_box(lua_State *L)
     return box;
 }
 
-static int new(lua_State *L)
+static int new (lua_State *L)
 {
     lua_settop(L, 1);
     struct box *box = lua_newuserdatauv(L, sizeof *box, 0);

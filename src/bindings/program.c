@@ -1,10 +1,9 @@
 /*
  * moonclave.program: what the commands in Lua need from the program.
  *
- *   settings() -> list                the table of base/types/settings.h: { name, initial, text = initial as people write it,
- *                                     unit, scope = "node" or "cluster", help }
- *   setting(name, text) -> number     a setting's value, "64MiB" -> 67108864; or nil and what is wrong
- *   format(name, number) -> text      the reverse; nil: there is no such setting
+ *   settings() -> list                the table of base/types/settings.h: { name, initial, text = initial as people
+ * write it, unit, scope = "node" or "cluster", help } setting(name, text) -> number     a setting's value, "64MiB" ->
+ * 67108864; or nil and what is wrong format(name, number) -> text      the reverse; nil: there is no such setting
  *   check(values) -> true             of settings, name -> number; or nil and why they do not fit together
  *   address(text) -> host, port       of "127.0.0.1:5001" or "[::1]:5001"; nil: it is not an address
  *   event_types() -> names            of base/types/event.h
@@ -262,10 +261,22 @@ static int append(lua_State *L)
 int luaopen_moonclave_program(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"settings", settings}, {"setting", setting}, {"format", format}, {"check", check}, {"address", address},
-        {"event_types", event_types}, {"judge", judge}, {"nearest", nearest}, {"folder", folder},
-        {"make_folder", make_folder}, {"temporary_folder", temporary_folder}, {"ports", ports},
-        {"library", library}, {"path", program_path}, {"append", append}, {NULL, NULL},
+        {"settings", settings},
+        {"setting", setting},
+        {"format", format},
+        {"check", check},
+        {"address", address},
+        {"event_types", event_types},
+        {"judge", judge},
+        {"nearest", nearest},
+        {"folder", folder},
+        {"make_folder", make_folder},
+        {"temporary_folder", temporary_folder},
+        {"ports", ports},
+        {"library", library},
+        {"path", program_path},
+        {"append", append},
+        {NULL, NULL},
     };
     luaL_newlib(L, functions);
     return 1;

@@ -94,8 +94,13 @@ static int new_replica(lua_State *L)
 {
     struct replica *replica = lua_newuserdatauv(L, sizeof *replica, 0);
     const struct host_options options = {.identity = {.id = "replay", .incarnation = 1}, .address = ""};
-    const struct host_ports ports = {.context = replica, .now_us = processor_us, .fatal = on_fatal,
-                                     .loaded = on_loaded, .fired = on_fired, .log = ignore_log, .snapshot = ignore_job};
+    const struct host_ports ports = {.context = replica,
+                                     .now_us = processor_us,
+                                     .fatal = on_fatal,
+                                     .loaded = on_loaded,
+                                     .fired = on_fired,
+                                     .log = ignore_log,
+                                     .snapshot = ignore_job};
     struct settings settings;
     struct machine machine;
     settings_init(&settings);
@@ -195,8 +200,10 @@ static int apply(lua_State *L)
     struct buffer written = {0};
     const struct state_observer observer = {wrote, &written};
     if (entry.index != host->apply->applied + 1 || raft_entry_chain(&entry, host->apply->log_chain) != entry.chain)
-        host_fail(host, ERROR_CORRUPT, "entry %" PRIu64 " does not continue the state at index %" PRIu64
-                  ": the backup is of another history, or the log is damaged", entry.index, host->apply->applied);
+        host_fail(host, ERROR_CORRUPT,
+                  "entry %" PRIu64 " does not continue the state at index %" PRIu64
+                  ": the backup is of another history, or the log is damaged",
+                  entry.index, host->apply->applied);
     check_error(L, &replica->error);
     if (replica->upgraded && entry.type == RAFT_DEPLOY) entry.type = RAFT_NOOP;
     state_observe(fsm_state(replica->fsm), &observer);
@@ -279,8 +286,8 @@ int luaopen_moonclave_replica(lua_State *L)
 {
     static const luaL_Reg functions[] = {{"new", new_replica}, {"place", place}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"restore", restore}, {"skip", skip}, {"apply", apply}, {"upgrade", upgrade}, {"get", get}, {"hash", hash},
-        {"__gc", free_replica}, {NULL, NULL},
+        {"restore", restore}, {"skip", skip}, {"apply", apply},       {"upgrade", upgrade},
+        {"get", get},         {"hash", hash}, {"__gc", free_replica}, {NULL, NULL},
     };
     define_type(L, REPLICA, methods);
     luaL_newlib(L, functions);

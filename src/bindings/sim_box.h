@@ -295,13 +295,30 @@ static inline void box_read_workload(lua_State *L, struct box *box)
 
 static inline void box_read_numbers(lua_State *L, struct sim_options *options)
 {
-#define ROW(name, member) {name, FIELD_PLAIN(struct sim_options, member)}
+#define ROW(name, member) \
+    { \
+        name, FIELD_PLAIN(struct sim_options, member) \
+    }
     static const struct field fields[] = {
-        ROW("seed", seed), ROW("nodes", nodes), ROW("clients", clients), ROW("duration_us", safety_us),
-        ROW("state_bytes_max", state_bytes_max), ROW("steps", steps_max), ROW("outcome_only", outcome_only),
-        ROW("poison", poison), ROW("copies", copies), ROW("late", late), ROW("drift", drift), ROW("manual", manual),
-        ROW("restores", restores), ROW("kinds", trim.kinds), ROW("calm", trim.calm),
-        ROW("only_faults", trim.only_faults), ROW("only_asks", trim.only_asks), ROW("next_bundle", next), {0},
+        ROW("seed", seed),
+        ROW("nodes", nodes),
+        ROW("clients", clients),
+        ROW("duration_us", safety_us),
+        ROW("state_bytes_max", state_bytes_max),
+        ROW("steps", steps_max),
+        ROW("outcome_only", outcome_only),
+        ROW("poison", poison),
+        ROW("copies", copies),
+        ROW("late", late),
+        ROW("drift", drift),
+        ROW("manual", manual),
+        ROW("restores", restores),
+        ROW("kinds", trim.kinds),
+        ROW("calm", trim.calm),
+        ROW("only_faults", trim.only_faults),
+        ROW("only_asks", trim.only_asks),
+        ROW("next_bundle", next),
+        {0},
     };
 #undef ROW
     check_fields(L, 2, fields, options);

@@ -15,18 +15,21 @@
  * t text, y the body in words; M message, S changes of a state, R request, C cut connections: see the functions
  * below. */
 static const char *const moment_formats[MOMENT_KINDS] = {
-    [MOMENT_start] = "n#ab",     [MOMENT_stop] = "n#",       [MOMENT_stopped] = "n#",   [MOMENT_crash] = "n#t",
-    [MOMENT_fatal] = "n#t",      [MOMENT_kept] = "nab",      [MOMENT_role] = "n#ap",    [MOMENT_state] = "nS",
-    [MOMENT_send] = "np#M",      [MOMENT_receive] = "np#",   [MOMENT_double] = "np#",   [MOMENT_lost] = "np#t",
-    [MOMENT_hello] = "npt",      [MOMENT_parted] = "np",     [MOMENT_persist] = "n#abc", [MOMENT_bootstrap] = "n",
-    [MOMENT_written] = "n#at",   [MOMENT_reported] = "n#at", [MOMENT_apply] = "n#hy",   [MOMENT_ask] = "n#Ry",
-    [MOMENT_reply] = "n#ty",     [MOMENT_settle] = "n#R",    [MOMENT_fault] = "t",      [MOMENT_cut] = "uC",
-    [MOMENT_ail] = "nuta",       [MOMENT_well] = "nt",       [MOMENT_phase] = "ta",     [MOMENT_log] = "nat",
-    [MOMENT_violation] = "nt",   [MOMENT_snapshot] = "n#t",  [MOMENT_compacted] = "n#", [MOMENT_restored] = "n#h",
+    [MOMENT_start] = "n#ab",   [MOMENT_stop] = "n#",       [MOMENT_stopped] = "n#",    [MOMENT_crash] = "n#t",
+    [MOMENT_fatal] = "n#t",    [MOMENT_kept] = "nab",      [MOMENT_role] = "n#ap",     [MOMENT_state] = "nS",
+    [MOMENT_send] = "np#M",    [MOMENT_receive] = "np#",   [MOMENT_double] = "np#",    [MOMENT_lost] = "np#t",
+    [MOMENT_hello] = "npt",    [MOMENT_parted] = "np",     [MOMENT_persist] = "n#abc", [MOMENT_bootstrap] = "n",
+    [MOMENT_written] = "n#at", [MOMENT_reported] = "n#at", [MOMENT_apply] = "n#hy",    [MOMENT_ask] = "n#Ry",
+    [MOMENT_reply] = "n#ty",   [MOMENT_settle] = "n#R",    [MOMENT_fault] = "t",       [MOMENT_cut] = "uC",
+    [MOMENT_ail] = "nuta",     [MOMENT_well] = "nt",       [MOMENT_phase] = "ta",      [MOMENT_log] = "nat",
+    [MOMENT_violation] = "nt", [MOMENT_snapshot] = "n#t",  [MOMENT_compacted] = "n#",  [MOMENT_restored] = "n#h",
 };
 
 /* What each type of message says, beside the term. */
-#define ROW(member) {#member, FIELD_PLAIN(struct raft_message, member)}
+#define ROW(member) \
+    { \
+#member, FIELD_PLAIN(struct raft_message, member) \
+    }
 static const struct field moment_messages[][8] = {
     [RAFT_REQUEST_VOTE] = {ROW(request_vote.pre), ROW(request_vote.last_index), ROW(request_vote.last_term)},
     [RAFT_VOTE] = {ROW(vote.pre), ROW(vote.granted)},
@@ -43,10 +46,13 @@ static const struct field moment_messages[][8] = {
 };
 #undef ROW
 
-#define ROW(member) {#member, FIELD_PLAIN(struct sim_node_state, member)}
+#define ROW(member) \
+    { \
+#member, FIELD_PLAIN(struct sim_node_state, member) \
+    }
 static const struct field moment_states[] = {
-    ROW(up), ROW(role), ROW(term), ROW(vote), ROW(leader), ROW(commit), ROW(applied), ROW(last), ROW(durable),
-    ROW(disk_term), ROW(disk_last), ROW(disk_queue), {0},
+    ROW(up),   ROW(role),    ROW(term),      ROW(vote),      ROW(leader),     ROW(commit), ROW(applied),
+    ROW(last), ROW(durable), ROW(disk_term), ROW(disk_last), ROW(disk_queue), {0},
 };
 #undef ROW
 

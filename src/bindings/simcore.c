@@ -25,10 +25,13 @@
 
 /* ---- results ---- */
 
-#define ROW(member) {#member, FIELD_PLAIN(struct sim_result, member)}
+#define ROW(member) \
+    { \
+#member, FIELD_PLAIN(struct sim_result, member) \
+    }
 static const struct field result_fields[] = {
-    ROW(ok), ROW(cut), ROW(nodes), ROW(steps), ROW(events), ROW(virtual_us), ROW(election_us), ROW(safety_us),
-    ROW(recovery_us), {0},
+    ROW(ok),         ROW(cut),         ROW(nodes),     ROW(steps),       ROW(events),
+    ROW(virtual_us), ROW(election_us), ROW(safety_us), ROW(recovery_us), {0},
 };
 #undef ROW
 
@@ -154,7 +157,8 @@ static int run(lua_State *L)
 {
     box_new(L);
     struct box *box = box_enter(L);
-    while (!box->failed && sim_advance(box->sim, sim_now_us(box->sim) + 1000000)) {}
+    while (!box->failed && sim_advance(box->sim, sim_now_us(box->sim) + 1000000)) {
+    }
     box_leave(L, box);
     return box_finish(L);
 }
@@ -251,11 +255,16 @@ static const struct order {
     void (*length)(struct sim *sim, unsigned node, uint64_t length_us);
     void (*pair)(struct sim *sim, unsigned from, unsigned to);
 } orders[] = {
-    {"crash", .node = sim_crash},          {"stop", .node = sim_stop},
-    {"start", .node = sim_start},          {"disk_fail", .node = sim_disk_fail},
-    {"pause", .length = sim_pause},        {"disk_full", .length = sim_disk_full},
-    {"disk_slow", .length = sim_disk_slow}, {"disk_stall", .length = sim_disk_stall},
-    {"cut", .pair = sim_cut},              {"mend", .pair = sim_mend},
+    {"crash", .node = sim_crash},
+    {"stop", .node = sim_stop},
+    {"start", .node = sim_start},
+    {"disk_fail", .node = sim_disk_fail},
+    {"pause", .length = sim_pause},
+    {"disk_full", .length = sim_disk_full},
+    {"disk_slow", .length = sim_disk_slow},
+    {"disk_stall", .length = sim_disk_stall},
+    {"cut", .pair = sim_cut},
+    {"mend", .pair = sim_mend},
     {"refuse", .pair = sim_refuse},
 };
 
@@ -444,16 +453,42 @@ static int json(lua_State *L)
 int luaopen_moonclave_simcore(struct lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"advance", box_advance}, {"finish", box_finish}, {"now", box_now}, {"nodes", box_nodes},
-        {"so_far", box_so_far}, {"violated", box_violated}, {"ask", box_ask}, {"snapshot", box_snapshot},
-        {"snapshot_done", box_snapshot_done}, {"deploy", box_deploy}, {"deploy_done", box_deploy_done},
-        {"mend_all", box_mend_all}, {"clock_jump", box_clock_jump}, {"loss", box_loss}, {"up", box_up},
-        {"leader", box_leader}, {"settled", box_settled}, {"status", box_status}, {"state", box_state_of},
-        {"live", box_live}, {"live_reply", box_live_reply}, {"__gc", box_gc}, {NULL, NULL},
+        {"advance", box_advance},
+        {"finish", box_finish},
+        {"now", box_now},
+        {"nodes", box_nodes},
+        {"so_far", box_so_far},
+        {"violated", box_violated},
+        {"ask", box_ask},
+        {"snapshot", box_snapshot},
+        {"snapshot_done", box_snapshot_done},
+        {"deploy", box_deploy},
+        {"deploy_done", box_deploy_done},
+        {"mend_all", box_mend_all},
+        {"clock_jump", box_clock_jump},
+        {"loss", box_loss},
+        {"up", box_up},
+        {"leader", box_leader},
+        {"settled", box_settled},
+        {"status", box_status},
+        {"state", box_state_of},
+        {"live", box_live},
+        {"live_reply", box_live_reply},
+        {"__gc", box_gc},
+        {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"run", run}, {"new", box_new}, {"states", states}, {"faults", faults}, {"calms", calms}, {"pack", pack},
-        {"unpack", unpack}, {"json", json}, {"body_text", body_text}, {"moments", push_moment_names}, {NULL, NULL},
+        {"run", run},
+        {"new", box_new},
+        {"states", states},
+        {"faults", faults},
+        {"calms", calms},
+        {"pack", pack},
+        {"unpack", unpack},
+        {"json", json},
+        {"body_text", body_text},
+        {"moments", push_moment_names},
+        {NULL, NULL},
     };
     define_type(L, SIM_BOX, methods);
     luaL_getmetatable(L, SIM_BOX);

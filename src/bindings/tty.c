@@ -160,8 +160,8 @@ static int width(lua_State *L)
 int luaopen_moonclave_tty(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"isatty", is_terminal}, {"size", size}, {"raw", raw}, {"keys", keys}, {"suspend", suspend},
-        {"width", width}, {"guard", guard}, {NULL, NULL},
+        {"isatty", is_terminal}, {"size", size},   {"raw", raw},     {"keys", keys},
+        {"suspend", suspend},    {"width", width}, {"guard", guard}, {NULL, NULL},
     };
     luaL_newlib(L, functions);
     lua_pushlightuserdata(L, (void *)(uintptr_t)&interrupted_mark);

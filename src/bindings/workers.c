@@ -178,7 +178,8 @@ static int run(lua_State *L)
 
 static void reap(struct worker *worker)
 {
-    while (waitpid(worker->pid, &worker->wait_status, 0) < 0 && errno == EINTR) {}
+    while (waitpid(worker->pid, &worker->wait_status, 0) < 0 && errno == EINTR) {
+    }
     worker->pid = 0;
 }
 
@@ -324,8 +325,8 @@ static int cores(lua_State *L)
 int luaopen_moonclave_workers(struct lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"take", take}, {"printed", printed}, {"ended", ended}, {"terminate", terminate}, {"kill", stop},
-        {"__gc", collect}, {NULL, NULL},
+        {"take", take}, {"printed", printed}, {"ended", ended}, {"terminate", terminate},
+        {"kill", stop}, {"__gc", collect},    {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"start", start}, {"run", run}, {"wait", wait_for}, {"asked", asked}, {"cores", cores}, {NULL, NULL},

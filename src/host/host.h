@@ -162,10 +162,10 @@ struct host_deaths {
 };
 
 struct host_options {
-    struct identity identity; /* from the store: id, incarnation, cluster (0 while blank) */
+    struct identity identity;         /* from the store: id, incarnation, cluster (0 while blank) */
     struct slice first_configuration; /* from the store: the one at index 0; empty while blank. Copied */
-    const char *address;      /* advertised host:port */
-    const char *const *peers; /* --peers: host:port or id=host:port; null: not given. Copied */
+    const char *address;              /* advertised host:port */
+    const char *const *peers;         /* --peers: host:port or id=host:port; null: not given. Copied */
     size_t peer_count;
     const char *const *join; /* --join: addresses of members, for a blank node that asks to join; null: not given.
                                 Copied */
@@ -174,12 +174,12 @@ struct host_options {
     struct slice bundle; /* the local app (script/bundle.h), or empty. Copied */
     struct slice config; /* the app's config: one msgpack value. Copied */
     struct platform platform;
-    uint64_t memory_bytes;   /* that this node may use; 0: not known */
-    uint64_t seed;           /* of all randomness in the host */
+    uint64_t memory_bytes; /* that this node may use; 0: not known */
+    uint64_t seed;         /* of all randomness in the host */
     struct host_deaths deaths;
     enum host_standing standing; /* as last told to ports.mark */
-    bool discreet;           /* keys and values of the state appear only in the log, not in events or host_drift */
-    size_t apply_slice_us;   /* time limit for applying in one turn; 0: none */
+    bool discreet;               /* keys and values of the state appear only in the log, not in events or host_drift */
+    size_t apply_slice_us;       /* time limit for applying in one turn; 0: none */
     const struct setting_sources *sources; /* where each setting came from. Null: every setting that is not the default
                                               came from a flag. Copied */
 };
@@ -201,8 +201,8 @@ void host_timer(struct host *host);
  * code ends the node with `error`. */
 void host_persisted(struct host *host, uint64_t sequence, enum error_code code, const struct error *error);
 void host_bootstrapped(struct host *host, enum error_code code, const struct error *error);
-void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries,
-                   size_t count, enum error_code code, const struct error *error);
+void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries, size_t count,
+                   enum error_code code, const struct error *error);
 void host_snapshot_done(struct host *host, const struct host_snapshot_report *report);
 
 /* ---- network ---- */
@@ -318,7 +318,7 @@ struct host_drift {
     raft_index index;  /* of the last difference */
     char cause[64];    /* "at entry 7" */
     struct host_difference difference;
-    struct host_undone undone; /* by the last difference that had any */
+    struct host_undone undone;       /* by the last difference that had any */
     uint64_t audits, found, repairs; /* since the start */
 };
 const struct host_drift *host_drift(const struct host *host);
@@ -332,11 +332,11 @@ bool host_member_drifted(const struct host *host, const char *id); /* another me
  * that is in the range. false: not known; only a leader knows. */
 bool host_clock_off(const struct host *host, const char *id, int64_t *off_ms);
 void host_clock_text(int64_t off_ms, char *out, size_t size); /* "1.5 days ahead", "3.2 s behind" */
-#define HOST_CLOCK_OFF_MS 2000 /* beyond this, operators are warned */
+#define HOST_CLOCK_OFF_MS 2000                                /* beyond this, operators are warned */
 
 /* Counters since the start, for specs and metrics. */
 struct host_counters {
-    uint64_t live_runs; /* of live queries */
+    uint64_t live_runs;     /* of live queries */
     uint64_t proposals;     /* entries proposed here as the leader */
     uint64_t propose_steps; /* PROPOSE events: proposals / propose_steps is the batch */
     uint64_t reads, read_rounds;
@@ -344,8 +344,8 @@ struct host_counters {
     uint64_t append_messages, append_entries; /* sent */
     uint64_t forwards;
     uint64_t timers_run, timers_failed, keys_expired, clock_entries;
-    uint64_t steps; /* events given to the core */
-    uint64_t handovers;   /* started because the disk was stalled or slow */
+    uint64_t steps;                     /* events given to the core */
+    uint64_t handovers;                 /* started because the disk was stalled or slow */
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
     uint64_t policy_asked, policy_failed, policy_done, policy_refused; /* asked and failed: views; done and refused:
                                                                           actions */
@@ -363,19 +363,19 @@ const struct host_timings *host_timings(const struct host *host);
 
 /* The load at the moment, for metrics and health. */
 struct host_load {
-    uint64_t waiting, waiting_bytes;  /* requests */
+    uint64_t waiting, waiting_bytes;       /* requests */
     uint64_t state_bytes, state_bytes_max; /* the app's state and its limit; 0: no limit */
-    uint64_t memory_bytes;            /* that this node may use; 0: not known */
+    uint64_t memory_bytes;                 /* that this node may use; 0: not known */
     struct machine_pending pending;
     uint64_t live_views;
-    uint64_t apply_pending;           /* entries */
+    uint64_t apply_pending; /* entries */
     uint64_t sessions, session_bytes, keys, key_bytes;
     uint64_t snapshot_bytes, log_bytes; /* of the newest snapshot; applied since then */
     bool snapshot_taking, restoring;
-    uint64_t disk_waits_us;           /* how long the disk has completed nothing although it had work */
-    uint64_t leaderless_us;           /* how long no leader has been known; 0: there is one */
-    uint64_t clock_ms;                /* the replicated clock */
-    bool disk_slow, apply_slow;       /* now, or in the last seconds */
+    uint64_t disk_waits_us;     /* how long the disk has completed nothing although it had work */
+    uint64_t leaderless_us;     /* how long no leader has been known; 0: there is one */
+    uint64_t clock_ms;          /* the replicated clock */
+    bool disk_slow, apply_slow; /* now, or in the last seconds */
 };
 struct host_load host_load(const struct host *host);
 

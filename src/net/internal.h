@@ -9,8 +9,8 @@
 
 /* How long turns take, in microseconds of the loop's clock. */
 struct net_pace {
-    uint64_t end_us, slept_us;    /* at the end of the last turn; slept: in total */
-    uint64_t window_us;           /* when the current window began */
+    uint64_t end_us, slept_us;      /* at the end of the last turn; slept: in total */
+    uint64_t window_us;             /* when the current window began */
     uint64_t longest_us, before_us; /* in this window and the previous one */
 };
 
@@ -20,14 +20,14 @@ struct net {
     uv_prepare_t prepare;
     uv_idle_t idle;
     uv_async_t async;
-    struct net_stream *dirty, **dirty_end; /* streams with something to flush, in the order they got it */
+    struct net_stream *dirty, **dirty_end;     /* streams with something to flush, in the order they got it */
     struct net_stream *leaving, **leaving_end; /* finishing streams, oldest first */
     struct net_counters counters;
     struct net_pace pace;
-    bool again;       /* net_again */
+    bool again;          /* net_again */
     struct buffer plain; /* a stream's decrypted input, while its owner reads it */
-    uint8_t *scratch; /* every stream without a rest reads here: an idle connection holds no input
-                         memory */
+    uint8_t *scratch;    /* every stream without a rest reads here: an idle connection holds no input
+                            memory */
 };
 
 struct net_stream {

@@ -104,15 +104,14 @@ static const char *advice(int status)
     }
 }
 
-enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept,
-                           void *context, struct net_listener **listener, struct error *error)
+enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept, void *context,
+                           struct net_listener **listener, struct error *error)
 {
     struct net_places places = {.count = 1};
     int status = resolve(net, host, port, &places);
     if (status != 0) {
-        return error_set(error, ERROR_UNAVAILABLE,
-                         "cannot resolve %s: %s: give a name or address of this machine", host,
-                         uv_strerror(status));
+        return error_set(error, ERROR_UNAVAILABLE, "cannot resolve %s: %s: give a name or address of this machine",
+                         host, uv_strerror(status));
     }
     status = listen_on_all(net, &places, accept, context, listener);
     if (status == 0) return ERROR_OK;
@@ -146,8 +145,7 @@ enum error_code net_listen_local(struct net *net, const char *path, net_accept a
                                  struct net_listener **listener, struct error *error)
 {
     int descriptor = local_socket(path);
-    if (descriptor < 0)
-        return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s: %s", path, strerror(errno));
+    if (descriptor < 0) return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s: %s", path, strerror(errno));
     struct net_listener *made = listener_new(net, accept, context);
     int status = uv_tcp_open(&made->tcp, descriptor); /* any stream socket will do */
     if (status != 0)

@@ -29,11 +29,11 @@ struct connection {
     size_t server;             /* the one tried, or in use */
     size_t failures;
     struct mp_scan scan;
-    struct slot *slots;        /* a request's id is its slot's number */
-    size_t first, next;        /* the oldest in flight, if answers come in order; start of the search for a free slot */
-    uint32_t serial;           /* requests sent on this stream */
+    struct slot *slots; /* a request's id is its slot's number */
+    size_t first, next; /* the oldest in flight, if answers come in order; start of the search for a free slot */
+    uint32_t serial;    /* requests sent on this stream */
     size_t under_way;
-    size_t held;               /* failed, to be sent again by the retry timer */
+    size_t held; /* failed, to be sent again by the retry timer */
 };
 
 struct load {
@@ -46,7 +46,7 @@ struct load {
     struct random random;
     size_t key_end[LOAD_OPERATIONS]; /* in the requests: after the digits */
     struct connection *connections;
-    size_t depth, slots;  /* requests in flight on each connection: now; at most, ever */
+    size_t depth, slots; /* requests in flight on each connection: now; at most, ever */
     size_t under_way;
     uint64_t fill_next;   /* the next key to write in FILL */
     struct buffer refill; /* keys whose write failed: u32 each */

@@ -25,8 +25,8 @@ enum load_operation { LOAD_PUT, LOAD_GET };
 #define LOAD_OPERATIONS 2
 
 struct load_answer {
-    uint32_t id;  /* of its request; unused where answers come in order */
-    bool empty;   /* "not found"; a failure for a get, because every key was written */
+    uint32_t id; /* of its request; unused where answers come in order */
+    bool empty;  /* "not found"; a failure for a get, because every key was written */
     bool failed;
     char code[LOAD_WHY_MAX];
 };
@@ -60,10 +60,10 @@ struct load_options {
     const struct load_server *servers; /* the connections are spread over them */
     size_t server_count;
     struct slice requests[LOAD_OPERATIONS];
-    struct load_job job;      /* optional */
-    size_t clients, pipeline; /* connections, and requests that each keeps in flight */
+    struct load_job job;                 /* optional */
+    size_t clients, pipeline;            /* connections, and requests that each keeps in flight */
     const struct credential *credential; /* null: the connections are not encrypted */
-    uint64_t keys, reads;     /* different keys; how many of 100 requests are gets */
+    uint64_t keys, reads;                /* different keys; how many of 100 requests are gets */
 };
 
 enum load_phase {
@@ -71,12 +71,12 @@ enum load_phase {
     LOAD_FILL,    /* every key is written once, for the reads */
     LOAD_WARMUP,  /* as in MEASURE, but not counted; the figures start again from zero */
     LOAD_MEASURE,
-    LOAD_DRAIN,   /* nothing new is sent; requests in flight may finish */
+    LOAD_DRAIN, /* nothing new is sent; requests in flight may finish */
 };
 
 /* Latencies in classes of at most 1.6% width. */
 #define LOAD_CLASS_BITS 6
-#define LOAD_CLASSES ((64 - LOAD_CLASS_BITS + 1) << LOAD_CLASS_BITS)
+#define LOAD_CLASSES    ((64 - LOAD_CLASS_BITS + 1) << LOAD_CLASS_BITS)
 
 struct load_figures {
     uint64_t succeeded, failed; /* in the measured time, for the throughput */

@@ -128,8 +128,8 @@ typedef void (*net_accept)(void *context, struct net_stream *stream);
 
 /* If `host` is a name, listens on all its addresses that this machine has. UNAVAILABLE with a text (in use, not local,
  * no such host). */
-enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept,
-                           void *context, struct net_listener **listener, struct error *error);
+enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept, void *context,
+                           struct net_listener **listener, struct error *error);
 /* Listens on a unix socket at `path`, which only its owner may use (mode 0600). Replaces an existing socket, so the
  * caller must ensure that no other process listens there. The file stays when the listener is closed. */
 enum error_code net_listen_local(struct net *net, const char *path, net_accept accept, void *context,

@@ -35,13 +35,13 @@ struct net_peer {
     uv_getaddrinfo_t resolving;
     bool resolver_busy; /* its callback is still to come: the memory must stay */
     bool timer_closed;
-    bool good; /* the connection that is given out has worked */
-    uint64_t up_ms; /* when it was given out */
-    bool refused;   /* by an address, in the current attempt */
-    struct net_places places;                  /* of the current attempt */
+    bool good;                                  /* the connection that is given out has worked */
+    uint64_t up_ms;                             /* when it was given out */
+    bool refused;                               /* by an address, in the current attempt */
+    struct net_places places;                   /* of the current attempt */
     struct net_stream *streams[NET_PLACES_MAX]; /* connecting to each of them; null: not, or not any more */
-    size_t tried;  /* how many, starting at `first` */
-    size_t first;  /* where the next attempt begins */
+    size_t tried;                               /* how many, starting at `first` */
+    size_t first;                               /* where the next attempt begins */
     enum peer_state state;
     uint64_t backoff_ms;
     struct random random;
@@ -141,8 +141,8 @@ static void connect_next(struct net_peer *peer, int status)
         size_t place = (peer->first + peer->tried++) % places->count;
         struct net_stream *stream = stream_new(peer->net);
         stream->context = peer;
-        status = uv_tcp_connect(&stream->connect, &stream->tcp,
-                                (const struct sockaddr *)&places->addresses[place], connected);
+        status = uv_tcp_connect(&stream->connect, &stream->tcp, (const struct sockaddr *)&places->addresses[place],
+                                connected);
         if (status == 0) {
             bool last = peer->tried == places->count;
             peer->streams[place] = stream;

@@ -163,8 +163,7 @@ static void all_sent(struct net_stream *stream)
         return;
     }
     stream->lingering = true;
-    if (uv_shutdown(&stream->shutdown, (uv_stream_t *)&stream->tcp, linger) != 0)
-        net_stream_close(stream);
+    if (uv_shutdown(&stream->shutdown, (uv_stream_t *)&stream->tcp, linger) != 0) net_stream_close(stream);
 }
 
 static void stream_fail(struct net_stream *stream, const char *why)

@@ -58,12 +58,12 @@ struct log_gate {
 
 /* A client's connection, over either protocol, as places.c counts it. */
 struct place {
-    struct place *next, **back; /* back: the pointer that leads here */
-    struct access access; /* the authenticated identity */
-    struct credential credential; /* its credential; no identity in it: none */
-    uint64_t dismissed_ms; /* when the credential became invalid; 0: still valid, or none */
-    bool local;    /* on the unix socket: has full access */
-    bool reserved; /* beyond clients_max: only operators' requests are served */
+    struct place *next, **back;                     /* back: the pointer that leads here */
+    struct access access;                           /* the authenticated identity */
+    struct credential credential;                   /* its credential; no identity in it: none */
+    uint64_t dismissed_ms;                          /* when the credential became invalid; 0: still valid, or none */
+    bool local;                                     /* on the unix socket: has full access */
+    bool reserved;                                  /* beyond clients_max: only operators' requests are served */
     uint64_t (*idle_since_ms)(const void *context); /* 0: a request is in progress */
     void (*vacate)(void *context);                  /* closes the connection */
     void *context;
@@ -104,9 +104,9 @@ struct node {
     struct guard *guard;
     struct door *door;
     struct net_listener *local; /* on the unix socket; null: there is none */
-    struct net_listener *http; /* null: none */
-    struct redis *redis;       /* null: there is no Redis port */
-    uv_timer_t sweep;          /* looks for idle HTTP connections */
+    struct net_listener *http;  /* null: none */
+    struct redis *redis;        /* null: there is no Redis port */
+    uv_timer_t sweep;           /* looks for idle HTTP connections */
     struct events *events;
     struct overview *overview;
     struct live_event live_event;
@@ -138,13 +138,13 @@ struct node {
     enum exit_status status;
     uint64_t started_ms;
     struct evidence *evidence; /* being written, or the last one; null: none */
-    struct backup *backups; /* in progress */
-    uint64_t backup_token;  /* the last one given out */
+    struct backup *backups;    /* in progress */
+    uint64_t backup_token;     /* the last one given out */
     struct log_gate bad_client;
-    struct buffer scratch; /* for use within one call */
+    struct buffer scratch;        /* for use within one call */
     struct buffer about, openapi; /* descriptions of the app, kept until it changes; empty: not made yet */
-    struct places places;  /* RPC and HTTP connections */
-    size_t clients_max;    /* the setting, or fewer where the limit of open files is low */
+    struct places places;         /* RPC and HTTP connections */
+    size_t clients_max;           /* the setting, or fewer where the limit of open files is low */
 };
 
 /* ---- node.c ---- */
@@ -154,13 +154,13 @@ void node_later(struct node *node, struct later *later);
 void node_later_bytes(struct node *node, void (*run)(void *bytes), uint64_t number, enum error_code code,
                       struct slice bytes);
 void node_forget_later(struct node *node, struct later *later);
-void node_settings(void *node, const struct settings *settings); /* host_ports.settings */
+void node_settings(void *node, const struct settings *settings);                  /* host_ports.settings */
 void node_fatal(void *node, const struct error *error) __attribute__((noreturn)); /* host_ports.fatal */
 
 /* ---- ports.c ---- */
 void ports_fill(struct node *node, struct host_ports *ports);
 void cancel_all(struct node *node, struct ticket_list *list); /* their owner is gone */
-extern const struct disk_events ports_disk_events; /* without context */
+extern const struct disk_events ports_disk_events;            /* without context */
 extern const struct files_events ports_files_events;
 
 /* ---- app.c: the scripts ---- */
@@ -190,8 +190,8 @@ void door_shut(struct node *node); /* accepts no more connections */
 void door_shed(struct node *node); /* for each new connection: closes another one if there are too many */
 void door_close(struct node *node);
 /* Listens on "host:port"; the error names the flag it came from. */
-enum error_code door_listen(struct node *node, const char *address, const char *flag,
-                            net_accept accept, struct net_listener **listener, struct error *error);
+enum error_code door_listen(struct node *node, const char *address, const char *flag, net_accept accept,
+                            struct net_listener **listener, struct error *error);
 
 /* ---- places.c: the limit on clients ---- */
 /* The place's functions are set. False: all places are taken, close the connection. Other connections may be closed
@@ -215,11 +215,11 @@ enum error_code place_may_name(struct node *node, const struct access *access, s
 /* Reads the secret file and the certificate, if there are any, and watches them for changes. */
 enum error_code guard_open(struct node *node, struct error *error);
 void guard_close(struct node *node);
-void guard_catch_up(struct node *node); /* after each turn, until node->caught_up */
+void guard_catch_up(struct node *node);   /* after each turn, until node->caught_up */
 bool guard_asks(const struct node *node); /* false: no secret, every client has full access */
 /* Pages of this origin may send requests and read the answers (--http-origins); null: the origin is not listed. */
 const char *guard_origin(const struct node *node, const struct http_request *http);
-struct tls *guard_serve(struct node *node); /* for an HTTP connection; null: there is no certificate */
+struct tls *guard_serve(struct node *node);   /* for an HTTP connection; null: there is no certificate */
 struct tls *guard_accept(struct node *node);  /* for a connection that begins with TLS */
 struct tls *guard_connect(struct node *node); /* for one to another node; null: there is no secret */
 /* Identifies a new msgpack-RPC connection. */
@@ -286,7 +286,7 @@ void peers_send_state_note(void *node, const struct raft_id *to, struct slice no
 /* false: the frame was certainly not sent. */
 bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame);
 bool peers_connected(struct node *node, const struct raft_id *id); /* can frames be sent to that node? */
-void peers_hello_again(struct node *node); /* this node's hello has changed */
+void peers_hello_again(struct node *node);                         /* this node's hello has changed */
 /* After the secrets have changed: reconnects with the first secret, and uses the old connections until then. Call it
  * repeatedly for a while, to cover connections that are still being set up. */
 void peers_renew(struct node *node);

@@ -361,10 +361,9 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     watch(node);
     if (code == ERROR_OK) {
         const struct node_options *options = node->options;
-        log_write(LOG_LEVEL_INFO, "node",
-                  "%s: moonclave %s, nodes and RPC on %s, HTTP on %s, data in %s", options->id,
-                  MOONCLAVE_VERSION, options->address,
-                  options->http ? options->http : "no port (--http-port)", options->data);
+        log_write(LOG_LEVEL_INFO, "node", "%s: moonclave %s, nodes and RPC on %s, HTTP on %s, data in %s", options->id,
+                  MOONCLAVE_VERSION, options->address, options->http ? options->http : "no port (--http-port)",
+                  options->data);
         if (options->redis != NULL) log_write(LOG_LEVEL_INFO, "node", "Redis clients on %s", options->redis);
         if (options->insecure)
             log_write(LOG_LEVEL_WARN, "node", "--insecure: any client that reaches this node has full control");
@@ -407,9 +406,11 @@ static enum exit_status run(struct node *node, struct slice bundle)
 
 static enum exit_status open_and_run(struct node *node, struct slice bundle)
 {
-    const struct store_options options = {
-        .folder = node->options->data, .id = node->options->id, .incarnation = random_number() | 1,
-        .history = true, .trailing_entries = node->options->settings.trailing_entries};
+    const struct store_options options = {.folder = node->options->data,
+                                          .id = node->options->id,
+                                          .incarnation = random_number() | 1,
+                                          .history = true,
+                                          .trailing_entries = node->options->settings.trailing_entries};
     struct error error;
     enum error_code code = store_open(&options, &node->store, &error);
     if (code == ERROR_OK) code = read_former(node, &error);

@@ -26,7 +26,7 @@ void platform_compare(struct node *node, struct verdict *verdict)
                                 "has Lua %s, %s has %s: budgets and error texts may differ; install one release",
                                 other->lua, verdict->id, own.lua);
         if (strcmp(other->version, own.version) != 0)
-            verdict_add_problem(verdict, "version", id, false, true, "runs %s, %s runs %s", other->version,
-                                verdict->id, own.version);
+            verdict_add_problem(verdict, "version", id, false, true, "runs %s, %s runs %s", other->version, verdict->id,
+                                own.version);
     }
 }

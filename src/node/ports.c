@@ -48,8 +48,7 @@ static void timer_fired(uv_timer_t *handle);
  */
 static void arm(struct node *node)
 {
-    if (node->deadline_us == 0 || (node->armed_us != 0 && node->armed_us <= node->deadline_us))
-        return;
+    if (node->deadline_us == 0 || (node->armed_us != 0 && node->armed_us <= node->deadline_us)) return;
     uint64_t now = net_now_us();
     uint64_t wait_ms = node->deadline_us <= now ? 0 : (node->deadline_us - now + 999) / 1000;
     node->armed_us = node->deadline_us;
@@ -86,30 +85,15 @@ static void reply(void *context, uint64_t number, const struct reply *answer)
         metrics_rpc(node, &ticket);
         client_reply(ticket.owner, ticket.id, answer);
         break;
-    case TICKET_HTTP:
-        web_reply(ticket.owner, answer);
-        break;
-    case TICKET_RELAY:
-        web_reply_routed(ticket.owner, answer);
-        break;
-    case TICKET_CONTROL:
-        workers_reply(ticket.owner, ticket.id, answer);
-        break;
-    case TICKET_LIVE:
-        live_reply(ticket.owner, answer);
-        break;
-    case TICKET_BACKUP:
-        backup_reply(ticket.owner, answer);
-        break;
-    case TICKET_REDIS_WAIT:
-        redis_waited(ticket.owner, answer);
-        break;
-    case TICKET_REDIS_BATCH:
-        redis_batch_reply(ticket.owner, answer);
-        break;
+    case TICKET_HTTP: web_reply(ticket.owner, answer); break;
+    case TICKET_RELAY: web_reply_routed(ticket.owner, answer); break;
+    case TICKET_CONTROL: workers_reply(ticket.owner, ticket.id, answer); break;
+    case TICKET_LIVE: live_reply(ticket.owner, answer); break;
+    case TICKET_BACKUP: backup_reply(ticket.owner, answer); break;
+    case TICKET_REDIS_WAIT: redis_waited(ticket.owner, answer); break;
+    case TICKET_REDIS_BATCH: redis_batch_reply(ticket.owner, answer); break;
     case TICKET_EXCHANGE:
-    case TICKET_EVENTS:
-        break; /* not the host's to answer */
+    case TICKET_EVENTS: break; /* not the host's to answer */
     }
 }
 
@@ -209,8 +193,8 @@ static void bootstrapped(void *context, enum error_code code, const struct error
     if (code == ERROR_OK) peers_hello_again(node); /* it belongs to a cluster now */
 }
 
-static void log_was_read(void *context, uint64_t token, const struct raft_entry *entries,
-                         size_t count, enum error_code code, const struct error *error)
+static void log_was_read(void *context, uint64_t token, const struct raft_entry *entries, size_t count,
+                         enum error_code code, const struct error *error)
 {
     host_log_read(((struct node *)context)->host, token, entries, count, code, error);
 }

@@ -16,7 +16,7 @@ struct tickets {
     struct slot *slots;
     uint32_t count; /* slots ever used */
     size_t capacity;
-    uint32_t free;            /* slot + 1 */
+    uint32_t free; /* slot + 1 */
     size_t taken;
 };
 

@@ -12,14 +12,14 @@
 #include <stdint.h>
 
 enum ticket_kind {
-    TICKET_RPC,      /* owner: a client; id: its message id */
-    TICKET_HTTP,     /* owner: a web connection, waiting for a command or query */
-    TICKET_RELAY,    /* owner: a web connection, waiting for the command of cluster.relay */
-    TICKET_EXCHANGE, /* owner: a job of workers.c */
-    TICKET_CONTROL,  /* owner: a worker; id: the control VM's own number */
-    TICKET_BACKUP,   /* owner: a backup that waits for its snapshot */
-    TICKET_LIVE,     /* owner: a listener of live.c */
-    TICKET_EVENTS,   /* owner: a client that waits for events; id: its message id */
+    TICKET_RPC,         /* owner: a client; id: its message id */
+    TICKET_HTTP,        /* owner: a web connection, waiting for a command or query */
+    TICKET_RELAY,       /* owner: a web connection, waiting for the command of cluster.relay */
+    TICKET_EXCHANGE,    /* owner: a job of workers.c */
+    TICKET_CONTROL,     /* owner: a worker; id: the control VM's own number */
+    TICKET_BACKUP,      /* owner: a backup that waits for its snapshot */
+    TICKET_LIVE,        /* owner: a listener of live.c */
+    TICKET_EVENTS,      /* owner: a client that waits for events; id: its message id */
     TICKET_REDIS_WAIT,  /* owner: a Redis client that waits for a live query */
     TICKET_REDIS_BATCH, /* owner: a batch of redis_batch.c */
 };

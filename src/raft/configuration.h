@@ -35,8 +35,8 @@ enum error_code raft_configuration_set_role(struct raft_configuration *configura
 enum error_code raft_configuration_set_priority(struct raft_configuration *configuration, const char *id,
                                                 uint32_t priority, struct error *error);
 /* Sets a label or, with a null value, removes it. BAD_REQUEST: the name is empty. */
-enum error_code raft_configuration_set_label(struct raft_configuration *configuration, const char *id,
-                                             const char *name, const char *value, struct error *error);
+enum error_code raft_configuration_set_label(struct raft_configuration *configuration, const char *id, const char *name,
+                                             const char *value, struct error *error);
 /* Replaces its first address of that kind, or adds one: host:port. */
 enum error_code raft_configuration_set_address(struct raft_configuration *configuration, const char *id,
                                                const char *kind, const char *address, struct error *error);

@@ -23,21 +23,21 @@ struct raft_contexts {
 /* Reads at a leader (reads.c). A read is confirmed by any round that began after it. */
 #define RAFT_ROUNDS_KEPT 32
 struct raft_reads {
-    uint64_t round; /* the newest: ascends for the life of the process, never reused */
+    uint64_t round;                      /* the newest: ascends for the life of the process, never reused */
     uint64_t began_us[RAFT_ROUNDS_KEPT]; /* of the newest rounds, by number modulo */
     uint64_t asked_round;
-    raft_index index; /* the reads of that round are answered from this index */
+    raft_index index;             /* the reads of that round are answered from this index */
     struct raft_contexts asked;   /* in that round */
     struct raft_contexts waiting; /* for the next one */
 };
 
 /* Reads at a follower: what it asks its leader, one request at a time. */
 struct raft_asking {
-    uint64_t identity; /* of the newest request; 0: none is out */
-    uint64_t since_us; /* the oldest read has waited since then */
-    uint64_t again_us; /* asks again then, as another request */
-    struct raft_contexts asked;   /* by that request */
-    struct raft_contexts waiting; /* for the next one */
+    uint64_t identity;                       /* of the newest request; 0: none is out */
+    uint64_t since_us;                       /* the oldest read has waited since then */
+    uint64_t again_us;                       /* asks again then, as another request */
+    struct raft_contexts asked;              /* by that request */
+    struct raft_contexts waiting;            /* for the next one */
     bool asked_for_round, waiting_for_round; /* some of them need a round, not a lease */
 };
 
@@ -182,17 +182,17 @@ void raft_campaign_at_once(struct raft *raft); /* told to by the leader: no pre-
 void raft_count_votes(struct raft *raft);
 void raft_restart_election_timeout(struct raft *raft); /* from now, drawn afresh */
 void raft_election_timer(struct raft *raft);
-uint64_t raft_election_deadline(const struct raft *raft); /* 0: none, as for the others */
+uint64_t raft_election_deadline(const struct raft *raft);                    /* 0: none, as for the others */
 void raft_dropped_remember(struct raft *raft, struct raft_position dropped); /* at START */
-void raft_dropped_forget(struct raft *raft); /* after a step, if the log has reached that position again */
-void raft_lease_remember(struct raft *raft); /* at START: for how long a promise may bind it */
-void raft_lease_promise(struct raft *raft);  /* on hearing its leader: durable before it answers */
+void raft_dropped_forget(struct raft *raft);           /* after a step, if the log has reached that position again */
+void raft_lease_remember(struct raft *raft);           /* at START: for how long a promise may bind it */
+void raft_lease_promise(struct raft *raft);            /* on hearing its leader: durable before it answers */
 uint64_t raft_lease_promised(const struct raft *raft); /* for how long a promise given now binds it; 0: none is given */
 
 /* ---- follower.c ---- */
 raft_message_handler raft_receive_append;
-raft_message_handler raft_hear_leader; /* any message from the leader of this term, or of a later one */
-void raft_ack_durable(struct raft *raft); /* after PERSISTED */
+raft_message_handler raft_hear_leader;               /* any message from the leader of this term, or of a later one */
+void raft_ack_durable(struct raft *raft);            /* after PERSISTED */
 raft_index raft_sure_index(const struct raft *raft); /* everything in the log up to here is committed */
 /* CORRUPT: the leader has an entry of `term` where a committed one is here. The node stops. */
 enum error_code raft_contradicted(const struct raft *raft, raft_index index, raft_term term);
@@ -203,8 +203,8 @@ raft_message_handler raft_receive_append_result;
 void raft_begin_leadership(struct raft *raft);
 void raft_end_leadership(struct raft *raft);
 void raft_append_own(struct raft *raft, struct raft_entry *entry); /* assigned fields are written back */
-void raft_replicate(struct raft *raft);    /* sends what every peer may be sent */
-void raft_speak_to_all(struct raft *raft); /* a heartbeat to everyone at the end of this step */
+void raft_replicate(struct raft *raft);                            /* sends what every peer may be sent */
+void raft_speak_to_all(struct raft *raft);                         /* a heartbeat to everyone at the end of this step */
 void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match); /* durable there */
 void raft_advance_commit(struct raft *raft);
 raft_index raft_durable_at(void *context, const struct raft_id *id); /* up to where a server has the leader's log */
@@ -219,14 +219,14 @@ void raft_fail_reads(struct raft *raft);
 void raft_begin_round(struct raft *raft); /* appends carry a new number from now on */
 void raft_lease_answered(struct raft *raft, struct raft_peer *peer, const struct raft_append_result *result);
 uint64_t raft_lease_until(const struct raft *raft); /* 0: none */
-void raft_asking_timer(struct raft *raft); /* these two while a request is out */
+void raft_asking_timer(struct raft *raft);          /* these two while a request is out */
 uint64_t raft_asking_deadline(const struct raft *raft);
 void raft_reads_deinit(struct raft *raft);
 
 /* ---- membership.c ---- */
 raft_event_handler raft_configure;
 const struct raft_configuration *raft_effective(const struct raft *raft); /* decides every quorum */
-bool raft_configuration_pending(const struct raft *raft); /* not committed, or joint */
+bool raft_configuration_pending(const struct raft *raft);                 /* not committed, or joint */
 void raft_follow_membership(struct raft *raft);    /* what a leader does after committing a configuration */
 void raft_follow_configuration(struct raft *raft); /* the peers are those of the effective configuration */
 void raft_peers_deinit(struct raft_peers *peers);
@@ -260,7 +260,7 @@ raft_event_handler raft_chunk_was_read, raft_chunk_was_written, raft_snapshot_wa
 raft_message_handler raft_receive_install_snapshot, raft_receive_snapshot_result;
 void raft_transfer(struct raft *raft, struct raft_peer *peer); /* begins one, or sends what may be sent of it */
 void raft_transfer_interrupted(struct raft *raft, struct raft_peer *peer);
-void raft_transfer_done(struct raft_peer *peer); /* it has all that only the snapshot held */
+void raft_transfer_done(struct raft_peer *peer);                            /* it has all that only the snapshot held */
 bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer); /* long silent */
 void raft_install(struct raft *raft); /* all is written: emits SNAPSHOT_INSTALL once no write is outstanding */
 void raft_incoming_forget(struct raft_incoming *incoming);

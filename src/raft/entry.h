@@ -21,7 +21,7 @@
 #include "base/error.h"
 #include "raft/types.h"
 
-#define RAFT_ENTRY_HEADER_SIZE 72
+#define RAFT_ENTRY_HEADER_SIZE     72
 #define RAFT_ENTRY_PROVENANCE_SIZE 24
 
 /* The chain value of `entry` after an entry with chain `previous` (0 before the first entry of a log). */

@@ -37,7 +37,7 @@ struct raft_log {
     raft_index last_index; /* base.index when empty */
     uint64_t last_chain;
     uint64_t last_time_ms;
-    bool last_known; /* are last_chain and last_time_ms known? Not between a truncation and the next append */
+    bool last_known;           /* are last_chain and last_time_ms known? Not between a truncation and the next append */
     struct raft_log_run *runs; /* the first may begin before the log does */
     size_t run_count, run_capacity;
     struct raft_log_configuration *configurations;

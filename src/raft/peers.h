@@ -30,7 +30,7 @@ struct raft_catch_up {
 
 /* A snapshot being sent (install.c): valid in that progress only. */
 struct raft_transfer {
-    raft_index index;     /* which */
+    raft_index index; /* which */
     uint64_t begun_us;
     uint64_t attempt;     /* the present one: chunks carry it, answers echo it */
     bool offered;         /* nothing else is sent until the offer is answered or found lost */
@@ -62,7 +62,7 @@ struct raft_peer {
     uint64_t round;          /* the newest it has echoed */
     uint64_t contact_us;     /* when it last answered in this term; 0: never */
     raft_index commit_sent;  /* the newest commit index it was told */
-    bool eager;             /* as in its last answer */
+    bool eager;              /* as in its last answer */
     uint64_t log_read_token; /* of its outstanding READ_LOG; 0: none */
     uint64_t lease_until_us; /* it helps no other candidate before this; 0: no promise */
     struct raft_catch_up catch_up;

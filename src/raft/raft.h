@@ -28,23 +28,23 @@ struct raft_settings {
     uint64_t heartbeat_us;
     uint64_t disk_retry_us;
     size_t append_bytes_max;
-    size_t append_window;         /* messages in flight per follower while replicating; one while probing */
+    size_t append_window; /* messages in flight per follower while replicating; one while probing */
     size_t uncommitted_bytes_max;
     size_t tail_bytes_max;
-    bool leases;                  /* reads may be answered by the leader's lease. Voters also keep their promise to a
-                                     leader across a new term or a restart: other leaders' leases rely on it */
-    uint32_t clock_drift_ppm;     /* how far any server's clock rate may be off, in millionths: shortens the lease */
-    size_t snapshot_chunk_bytes;  /* of a snapshot in one message */
-    size_t snapshot_window;       /* chunks in flight per follower */
-    size_t trailing_entries;      /* kept in the log before a snapshot's end, for slow followers */
-    uint64_t slow_write_us;       /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */
+    bool leases;                 /* reads may be answered by the leader's lease. Voters also keep their promise to a
+                                    leader across a new term or a restart: other leaders' leases rely on it */
+    uint32_t clock_drift_ppm;    /* how far any server's clock rate may be off, in millionths: shortens the lease */
+    size_t snapshot_chunk_bytes; /* of a snapshot in one message */
+    size_t snapshot_window;      /* chunks in flight per follower */
+    size_t trailing_entries;     /* kept in the log before a snapshot's end, for slow followers */
+    uint64_t slow_write_us;      /* a disk that takes this long for a write may be too slow to lead; 0: no disk is */
 };
 
 /* ---- events ---- */
 
 enum raft_event_type {
-    RAFT_EVENT_START,           /* first, once */
-    RAFT_EVENT_TIMER,           /* the last DEADLINE has passed; harmless when early */
+    RAFT_EVENT_START, /* first, once */
+    RAFT_EVENT_TIMER, /* the last DEADLINE has passed; harmless when early */
     RAFT_EVENT_RECEIVE,
     RAFT_EVENT_PROPOSE,
     RAFT_EVENT_READ,
@@ -62,7 +62,7 @@ enum raft_event_type {
     RAFT_EVENT_CHUNK_READ,      /* answers CHUNK_READ */
     RAFT_EVENT_CHUNK_WRITTEN,   /* answers CHUNK_WRITE */
     RAFT_EVENT_SNAPSHOT_INSTALLED, /* answers SNAPSHOT_INSTALL: durable */
-    RAFT_EVENT_SNAPSHOT_FAILED, /* answers CHUNK_WRITE or SNAPSHOT_INSTALL: not done (disk full, or damaged bytes) */
+    RAFT_EVENT_SNAPSHOT_FAILED,    /* answers CHUNK_WRITE or SNAPSHOT_INSTALL: not done (disk full, or damaged bytes) */
 };
 
 /* How a read is confirmed. Both are linearizable. Without a valid lease, LEASE works like ROUND. */
@@ -76,12 +76,12 @@ enum raft_refusal {
     RAFT_REFUSAL_NONE,
     RAFT_REFUSAL_NOT_LEADER,
     RAFT_REFUSAL_DISK_FULL,
-    RAFT_REFUSAL_PENDING,       /* another change is not committed yet, or still needs two majorities */
-    RAFT_REFUSAL_TOO_EARLY,     /* this term has not committed an entry yet (Ongaro 2015): try again soon */
-    RAFT_REFUSAL_TRANSFER,      /* leadership is being handed over */
-    RAFT_REFUSAL_STALE,         /* the configuration has changed since: read it again */
-    RAFT_REFUSAL_MALFORMED,     /* ids invalid, duplicate or out of order; no address or incarnation; a leaving role */
-    RAFT_REFUSAL_NO_VOTERS,     /* no voter would be left */
+    RAFT_REFUSAL_PENDING,   /* another change is not committed yet, or still needs two majorities */
+    RAFT_REFUSAL_TOO_EARLY, /* this term has not committed an entry yet (Ongaro 2015): try again soon */
+    RAFT_REFUSAL_TRANSFER,  /* leadership is being handed over */
+    RAFT_REFUSAL_STALE,     /* the configuration has changed since: read it again */
+    RAFT_REFUSAL_MALFORMED, /* ids invalid, duplicate or out of order; no address or incarnation; a leaving role */
+    RAFT_REFUSAL_NO_VOTERS, /* no voter would be left */
     RAFT_REFUSAL_NO_CHANGE,
     RAFT_REFUSAL_INCARNATION,   /* a known id with another incarnation: remove it, then add it */
     RAFT_REFUSAL_NOT_CAUGHT_UP, /* a new voter is not a learner that has caught up (`forced` skips this check) */
@@ -97,18 +97,18 @@ enum raft_refusal {
  * is decided when its joint entry is committed, and complete when the next configuration is.
  */
 struct raft_configure {
-    raft_index expected;  /* in: the index of the configuration it replaces (compare-and-set) */
+    raft_index expected; /* in: the index of the configuration it replaces (compare-and-set) */
     const struct raft_configuration *wanted;
-    bool forced;          /* in: new voters need not have caught up */
-    uint64_t time_ms;     /* in: the stamp */
-    raft_index index;     /* out */
-    raft_term term;       /* out */
+    bool forced;               /* in: new voters need not have caught up */
+    uint64_t time_ms;          /* in: the stamp */
+    raft_index index;          /* out */
+    raft_term term;            /* out */
     enum raft_refusal refusal; /* out: the reason, when the step does not return OK */
 };
 
 struct raft_event {
     enum raft_event_type type;
-    uint64_t now_us; /* never less than in the event before */
+    uint64_t now_us;      /* never less than in the event before */
     raft_index keep_from; /* SNAPSHOT_TAKEN: the log before it may go, despite trailing_entries; 0: no such wish */
     union {
         struct {
@@ -116,34 +116,34 @@ struct raft_event {
             uint64_t seed;
             uint64_t incarnation; /* of this server: another one means a former server with its id. 0: not checked */
         } start;
-        const struct raft_message *message;      /* RECEIVE; message->to is this server */
-        struct {                                  /* PROPOSE: the caller sets type, flags, time_ms, seed, session,
-                                                     sequence and payload; the core assigns term, index and chain, and
-                                                     may raise time_ms so that stamps never go back */
-            struct raft_entry *entries;           /* all accepted or all refused; assigned fields written back */
+        const struct raft_message *message; /* RECEIVE; message->to is this server */
+        struct {                            /* PROPOSE: the caller sets type, flags, time_ms, seed, session,
+                                               sequence and payload; the core assigns term, index and chain, and
+                                               may raise time_ms so that stamps never go back */
+            struct raft_entry *entries;     /* all accepted or all refused; assigned fields written back */
             size_t entry_count;
         } propose;
-        struct {                                  /* READ: answered by READ_READY or READ_FAILED with context, once */
+        struct { /* READ: answered by READ_READY or READ_FAILED with context, once */
             uint64_t context;
             enum raft_read_mode mode;
             bool ask; /* a follower may ask its leader for an index; otherwise the read fails at once */
         } read;
-        uint64_t persisted;                       /* PERSISTED, PERSIST_REFUSED: the number */
+        uint64_t persisted; /* PERSISTED, PERSIST_REFUSED: the number */
         struct {
             uint64_t token;
-            const struct raft_entry *entries;     /* from `first` on, as many as fit; 0: no longer in the log */
+            const struct raft_entry *entries; /* from `first` on, as many as fit; 0: no longer in the log */
             size_t entry_count;
         } log_read;
         raft_index applied;
-        struct raft_id peer;                      /* UNREACHABLE, GONE, REACHED */
-        struct raft_configure *configure;         /* CONFIGURE: written back */
-        struct raft_id target;                    /* TRANSFER: a voter, or "" for the best one */
+        struct raft_id peer;                       /* UNREACHABLE, GONE, REACHED */
+        struct raft_configure *configure;          /* CONFIGURE: written back */
+        struct raft_id target;                     /* TRANSFER: a voter, or "" for the best one */
         const struct raft_snapshot_meta *snapshot; /* SNAPSHOT_TAKEN; raft_snapshot_prepare has begun it */
         struct {
-            uint64_t token;                       /* as given; a late answer is harmless */
-            struct raft_payload bytes;            /* CHUNK_READ: from the requested offset on; none: cannot be read */
-            uint64_t offset;                      /* CHUNK_WRITTEN: all bytes before it are there, in order */
-        } chunk;                                  /* the four answers */
+            uint64_t token;            /* as given; a late answer is harmless */
+            struct raft_payload bytes; /* CHUNK_READ: from the requested offset on; none: cannot be read */
+            uint64_t offset;           /* CHUNK_WRITTEN: all bytes before it are there, in order */
+        } chunk;                       /* the four answers */
     };
 };
 
@@ -153,8 +153,8 @@ enum raft_role { RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER 
 const char *raft_role_name(enum raft_role role); /* "follower", "pre-candidate", "candidate", "leader" */
 
 enum raft_effect_type {
-    RAFT_EFFECT_PERSIST,       /* report PERSISTED or PERSIST_REFUSED with its number later; after a failed write or
-                                  sync the process must stop, without asking the core */
+    RAFT_EFFECT_PERSIST,     /* report PERSISTED or PERSIST_REFUSED with its number later; after a failed write or
+                                sync the process must stop, without asking the core */
     RAFT_EFFECT_SEND,        /* best effort: may be lost */
     RAFT_EFFECT_APPLY,       /* entries first ... last are committed and durable here; each once, in order */
     RAFT_EFFECT_READ_LOG,    /* answer with LOG_READ: from first on, at most to last and max_bytes, but at least one */
@@ -165,17 +165,17 @@ enum raft_effect_type {
     RAFT_EFFECT_DEADLINE,        /* raise TIMER at this time; a later DEADLINE replaces it. Emitted only when it must be
                                   earlier than the last one: a TIMER may find nothing to do and set the next deadline */
     RAFT_EFFECT_TRANSFER_FAILED, /* the target did not take over in time: this server keeps leading */
-    RAFT_EFFECT_FORGOT,        /* a follower has lost entries that it acknowledged in this term: tell the operator */
-    RAFT_EFFECT_CHUNK_READ,    /* answer with CHUNK_READ: at least one byte, at most max_bytes */
-    RAFT_EFFECT_CHUNK_WRITE,   /* answer with CHUNK_WRITTEN or SNAPSHOT_FAILED. Without bytes: keep what has been
-                                  written of this snapshot, delete any other, and report its size. With bytes: append
-                                  them if they continue what has been written, otherwise drop them, and report the
-                                  offset */
+    RAFT_EFFECT_FORGOT,          /* a follower has lost entries that it acknowledged in this term: tell the operator */
+    RAFT_EFFECT_CHUNK_READ,      /* answer with CHUNK_READ: at least one byte, at most max_bytes */
+    RAFT_EFFECT_CHUNK_WRITE,     /* answer with CHUNK_WRITTEN or SNAPSHOT_FAILED. Without bytes: keep what has been
+                                    written of this snapshot, delete any other, and report its size. With bytes: append
+                                    them if they continue what has been written, otherwise drop them, and report the
+                                    offset */
     RAFT_EFFECT_SNAPSHOT_INSTALL, /* all bytes are written: sync them. In one transaction, make it the snapshot this
                                      node starts from, and its log the empty one after it. Answer with
                                      SNAPSHOT_INSTALLED or SNAPSHOT_FAILED. Restore the machine from it before any later
                                      APPLY */
-    RAFT_EFFECT_COMPACT,       /* the log up to up_to, and snapshots before snapshot_from, may be removed at any time */
+    RAFT_EFFECT_COMPACT, /* the log up to up_to, and snapshots before snapshot_from, may be removed at any time */
 };
 
 /* A server's part in its term. */
@@ -188,8 +188,8 @@ struct raft_part {
 struct raft_effect {
     enum raft_effect_type type;
     union {
-        struct raft_persist persist;   /* borrowed until reported: the core keeps entries and references alive */
-        struct raft_message message;   /* SEND: to message.to; append entries valid until the next step only */
+        struct raft_persist persist; /* borrowed until reported: the core keeps entries and references alive */
+        struct raft_message message; /* SEND: to message.to; append entries valid until the next step only */
         struct {
             raft_index first, last;
         } apply;
@@ -267,18 +267,18 @@ const struct raft_entry *raft_entry_at(const struct raft *raft, raft_index index
 
 /* The core's view, for status pages, metrics and the simulator's invariants. Borrowed until the next step. */
 enum raft_standing { /* a peer's place in the effective configuration */
-    RAFT_STANDING_VOTER,
-    RAFT_STANDING_LEARNER,
-    RAFT_STANDING_LEAVING,  /* an outgoing voter: the next configuration drops it */
-    RAFT_STANDING_DEPARTED, /* removed: the leader keeps telling it so for a while */
+                     RAFT_STANDING_VOTER,
+                     RAFT_STANDING_LEARNER,
+                     RAFT_STANDING_LEAVING,  /* an outgoing voter: the next configuration drops it */
+                     RAFT_STANDING_DEPARTED, /* removed: the leader keeps telling it so for a while */
 };
 struct raft_peer_status {
     struct raft_id id;
     enum raft_standing standing;
-    const char *progress;      /* "probe", "replicate", "snapshot" */
+    const char *progress; /* "probe", "replicate", "snapshot" */
     raft_index match, next;
     size_t in_flight;
-    uint64_t contact_us;       /* when it last answered; 0: never in this term */
+    uint64_t contact_us; /* when it last answered; 0: never in this term */
     /* Catching up in rounds (Ongaro §4.2.1), in this leader's term. */
     uint64_t rounds;           /* done */
     uint64_t round_us;         /* how long the last one took */
@@ -298,13 +298,13 @@ struct raft_status {
     raft_index snapshot_index; /* of the newest; 0: none */
     raft_term snapshot_term;
     raft_index installing_index; /* of the leader's snapshot that is being received or installed; 0: none */
-    raft_index first_index;    /* of the log: at most snapshot index + 1 */
+    raft_index first_index;      /* of the log: at most snapshot index + 1 */
     raft_index last_index;
     raft_term last_term;
     raft_index commit_index;
-    raft_index kept_index;     /* also committed: known before the last start */
+    raft_index kept_index;        /* also committed: known before the last start */
     struct raft_position dropped; /* as in raft_durable, until the log has reached that position again */
-    raft_index applied_index;  /* as reported by APPLIED */
+    raft_index applied_index;     /* as reported by APPLIED */
     raft_index durable_index;
     uint64_t persist_sequence; /* last given out */
     size_t uncommitted_bytes;
@@ -312,9 +312,9 @@ struct raft_status {
     bool disk_full;
     raft_index configuration_index;
     const struct raft_configuration *configuration;
-    bool configuration_pending; /* not committed here, or joint: no other change is accepted */
-    struct raft_id transfer_target; /* "" : no transfer is under way */
-    uint64_t lease_until_us;    /* of a leader; 0: none */
+    bool configuration_pending;           /* not committed here, or joint: no other change is accepted */
+    struct raft_id transfer_target;       /* "" : no transfer is under way */
+    uint64_t lease_until_us;              /* of a leader; 0: none */
     const struct raft_peer_status *peers; /* of a leader: all other servers, in the configuration's order */
     size_t peer_count;
 };

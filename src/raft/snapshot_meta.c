@@ -10,10 +10,19 @@
 enum { AT_FORMAT = 0, AT_FIELDS = 8, AT_CONFIGURATION_SIZE = 64, AT_CHECKSUM = 72 };
 
 /* In the order of the bytes, from AT_FIELDS on. */
-#define META_FIELD(member) {.name = #member, FIELD_PLAIN(struct raft_snapshot_meta, member)}
+#define META_FIELD(member) \
+    { \
+        .name = #member, FIELD_PLAIN(struct raft_snapshot_meta, member) \
+    }
 static const struct field fields[] = {
-    META_FIELD(index), META_FIELD(term), META_FIELD(chain), META_FIELD(system_hash),
-    META_FIELD(state_hash), META_FIELD(size), META_FIELD(configuration_index), {.name = NULL},
+    META_FIELD(index),
+    META_FIELD(term),
+    META_FIELD(chain),
+    META_FIELD(system_hash),
+    META_FIELD(state_hash),
+    META_FIELD(size),
+    META_FIELD(configuration_index),
+    {.name = NULL},
 };
 
 static uint64_t checksum_of(const uint8_t *header, struct slice configuration)
@@ -63,9 +72,9 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
 
 bool raft_snapshot_meta_equal(const struct raft_snapshot_meta *a, const struct raft_snapshot_meta *b)
 {
-    return a->index == b->index && a->term == b->term && a->chain == b->chain &&
-           a->system_hash == b->system_hash && a->state_hash == b->state_hash && a->size == b->size &&
-           a->configuration_index == b->configuration_index && slice_equal(a->configuration, b->configuration);
+    return a->index == b->index && a->term == b->term && a->chain == b->chain && a->system_hash == b->system_hash &&
+           a->state_hash == b->state_hash && a->size == b->size && a->configuration_index == b->configuration_index &&
+           slice_equal(a->configuration, b->configuration);
 }
 
 uint64_t raft_chunk_checksum(uint64_t offset, struct slice bytes)

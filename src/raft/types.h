@@ -39,22 +39,22 @@ static inline bool raft_id_none(const struct raft_id *id)
 /* ---- entries ---- */
 
 enum raft_entry_type { /* frozen numbers */
-    RAFT_NOOP = 0,
-    RAFT_CONFIGURATION = 1, /* payload: raft/configuration.h */
-    RAFT_INIT = 2,          /* payload: host/replica/system.h: format level, settings, bundle, config */
-    RAFT_DEPLOY = 3,
-    RAFT_COMMAND = 4,       /* payload: [name, arguments] */
-    RAFT_SESSION = 5,       /* payload: session_body_write (base/types/request.h); `session`: its id */
-    RAFT_SETTINGS = 6,      /* payload: host/replica/system.h: {name: value} of those that change */
-    RAFT_SKIP = 7,
-    RAFT_RESTORE = 8,       /* payload: host/replica/restore_log.c: a part of a backup being restored */
+                       RAFT_NOOP = 0,
+                       RAFT_CONFIGURATION = 1, /* payload: raft/configuration.h */
+                       RAFT_INIT = 2, /* payload: host/replica/system.h: format level, settings, bundle, config */
+                       RAFT_DEPLOY = 3,
+                       RAFT_COMMAND = 4,  /* payload: [name, arguments] */
+                       RAFT_SESSION = 5,  /* payload: session_body_write (base/types/request.h); `session`: its id */
+                       RAFT_SETTINGS = 6, /* payload: host/replica/system.h: {name: value} of those that change */
+                       RAFT_SKIP = 7,
+                       RAFT_RESTORE = 8, /* payload: host/replica/restore_log.c: a part of a backup being restored */
 };
 #define RAFT_ENTRY_TYPES 9
 
 /* Flags of an entry (frozen bits). */
-#define RAFT_ENTRY_KEYED 1 /* COMMAND: (session, sequence) is the hash of an idempotency key */
+#define RAFT_ENTRY_KEYED      1 /* COMMAND: (session, sequence) is the hash of an idempotency key */
 #define RAFT_ENTRY_PROVENANCE 2 /* COMMAND, SESSION: `provenance` is stored. Without this flag it is all zero */
-#define RAFT_ENTRY_RECOVERY 4 /* CONFIGURATION: `moonclave recover` wrote it; entries may be lost here */
+#define RAFT_ENTRY_RECOVERY   4 /* CONFIGURATION: `moonclave recover` wrote it; entries may be lost here */
 
 /* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a reference. */
 struct raft_payload {
@@ -63,19 +63,19 @@ struct raft_payload {
 };
 
 struct raft_entry {
-    uint8_t type;        /* enum raft_entry_type */
-    uint16_t flags;      /* RAFT_ENTRY_* */
+    uint8_t type;   /* enum raft_entry_type */
+    uint16_t flags; /* RAFT_ENTRY_* */
     raft_term term;
     raft_index index;
-    uint64_t time_ms;    /* the leader's stamp, never less than the previous entry's; except for the first entry after a
-                            snapshot, so the replicated clock is the greatest stamp applied so far */
-    uint64_t seed;       /* stamped */
-    uint64_t session;    /* 0: none */
+    uint64_t time_ms; /* the leader's stamp, never less than the previous entry's; except for the first entry after a
+                         snapshot, so the replicated clock is the greatest stamp applied so far */
+    uint64_t seed;    /* stamped */
+    uint64_t session; /* 0: none */
     uint64_t sequence;
     struct provenance provenance;
-    uint64_t chain;      /* hash(previous entry's chain, this): entry.h */
+    uint64_t chain; /* hash(previous entry's chain, this): entry.h */
     struct raft_payload payload;
-    uint64_t digest;     /* the hash of provenance and payload, kept by entry.c; 0: not known */
+    uint64_t digest; /* the hash of provenance and payload, kept by entry.c; 0: not known */
 };
 
 static inline void raft_entry_take(const struct raft_entry *entry) /* one more reference to its payload */
@@ -89,11 +89,11 @@ static inline void raft_entry_drop(const struct raft_entry *entry)
 
 /* ---- configurations ---- */
 
-enum raft_server_role {  /* frozen numbers */
-    RAFT_VOTER = 0,
-    RAFT_LEARNER = 1,
-    RAFT_LEAVING = 2,    /* only in a joint configuration: an outgoing voter that the next configuration drops; its
-                            addresses and incarnation are needed until then */
+enum raft_server_role { /* frozen numbers */
+                        RAFT_VOTER = 0,
+                        RAFT_LEARNER = 1,
+                        RAFT_LEAVING = 2, /* only in a joint configuration: an outgoing voter that the next
+                                             configuration drops; its addresses and incarnation are needed until then */
 };
 
 struct raft_address {
@@ -138,12 +138,12 @@ struct raft_hard_state {
 struct raft_snapshot_meta {
     raft_index index;
     raft_term term;
-    uint64_t chain;               /* the log's chain at index */
-    uint64_t system_hash;         /* of the host's system tree at index */
-    uint64_t state_hash;          /* of the user's state tree at index */
-    uint64_t size;                /* bytes of data; 0 at index 0 */
+    uint64_t chain;       /* the log's chain at index */
+    uint64_t system_hash; /* of the host's system tree at index */
+    uint64_t state_hash;  /* of the user's state tree at index */
+    uint64_t size;        /* bytes of data; 0 at index 0 */
     raft_index configuration_index;
-    struct slice configuration;   /* encoded, as of index; empty in a blank node */
+    struct slice configuration; /* encoded, as of index; empty in a blank node */
 };
 
 /* A run of entries of one term. */
@@ -177,17 +177,17 @@ static inline bool raft_position_reaches(struct raft_position end, struct raft_p
 struct raft_durable {
     struct raft_hard_state hard_state;
     struct raft_snapshot_meta snapshot;
-    struct raft_log_base base;               /* the log begins after it */
-    raft_index last_index;                   /* never before snapshot.index; base.index for an empty log */
-    uint64_t last_chain;                     /* of the entry at last_index; base.chain for an empty log */
-    uint64_t last_time_ms;                   /* stamp of the entry at last_index; 0 for an empty log */
-    const struct raft_term_run *runs;        /* ascending by first; empty for an empty log */
+    struct raft_log_base base;        /* the log begins after it */
+    raft_index last_index;            /* never before snapshot.index; base.index for an empty log */
+    uint64_t last_chain;              /* of the entry at last_index; base.chain for an empty log */
+    uint64_t last_time_ms;            /* stamp of the entry at last_index; 0 for an empty log */
+    const struct raft_term_run *runs; /* ascending by first; empty for an empty log */
     size_t run_count;
     const struct raft_entry *configurations; /* every CONFIGURATION entry in the log, ascending, with payload */
     size_t configuration_count;
-    const struct raft_entry *skips;          /* every SKIP entry in the log, likewise; the core ignores them */
+    const struct raft_entry *skips; /* every SKIP entry in the log, likewise; the core ignores them */
     size_t skip_count;
-    raft_index committed;                    /* the log up to here was known to be committed: a lower bound */
+    raft_index committed; /* the log up to here was known to be committed: a lower bound */
     /* The disk has dropped entries that this server may have acknowledged, and the log has not reached this position
      * again: the last of them. Index 0: none. RAFT_INDEX_UNKNOWN: the disk cannot tell whether or how much it has
      * dropped; the term is then the server's term at the time when that was found. */
@@ -249,9 +249,9 @@ struct raft_vote {
 struct raft_append {
     raft_index prev_index;
     raft_term prev_term;
-    raft_index commit;   /* never past the last entry that this message verifies */
-    uint64_t round;      /* the newest heartbeat round: echoed, it confirms leadership for reads (§6.4) */
-    uint64_t state_index;/* newest index with a state chain, for divergence detection; 0: none */
+    raft_index commit;    /* never past the last entry that this message verifies */
+    uint64_t round;       /* the newest heartbeat round: echoed, it confirms leadership for reads (§6.4) */
+    uint64_t state_index; /* newest index with a state chain, for divergence detection; 0: none */
     uint64_t state_chain;
     const struct raft_entry *entries; /* with sealed chains; payload references belong to the holder of the message */
     size_t entry_count;
@@ -261,16 +261,16 @@ struct raft_append {
  * lacks prev_index, or has another term there. */
 struct raft_append_result {
     bool success;
-    raft_index prev_index;     /* of the append answered: tells stray answers from fresh ones */
+    raft_index prev_index; /* of the append answered: tells stray answers from fresh ones */
     raft_index match;
     raft_index last_index;     /* of the follower's log */
     raft_term conflict_term;   /* a hint: the follower's term at conflict_index - 1, the last entry that may agree */
     raft_index conflict_index; /* from here on its log is not the leader's */
     uint64_t round;            /* echo */
     uint64_t state_index, state_chain; /* the follower's, as above */
-    uint64_t promise_us;       /* for this long after that round the follower helps no other candidate; 0: no promise */
-    uint64_t clock_ms;         /* the follower's wall clock, set and read by the core's owner; 0: unknown */
-    bool eager;                /* the follower wants to hear of commits at once; set by the core's owner */
+    uint64_t promise_us; /* for this long after that round the follower helps no other candidate; 0: no promise */
+    uint64_t clock_ms;   /* the follower's wall clock, set and read by the core's owner; 0: unknown */
+    bool eager;          /* the follower wants to hear of commits at once; set by the core's owner */
 };
 
 /* TimeoutNow (Ongaro §3.10) has no other fields: the leader of message.term asks the receiver to campaign at once. */
@@ -297,23 +297,24 @@ struct raft_install_snapshot {
     uint64_t attempt;               /* ascends within the sender's term; the answer echoes it */
     uint64_t offset;                /* of the chunk within the snapshot's bytes */
     struct raft_payload chunk;
-    uint64_t checksum;              /* raft_chunk_checksum of the above, from the sender's disk to the receiver's */
-    bool last;                      /* the chunk ends the snapshot */
+    uint64_t checksum; /* raft_chunk_checksum of the above, from the sender's disk to the receiver's */
+    bool last;         /* the chunk ends the snapshot */
 };
 
-enum raft_snapshot_status { /* frozen numbers */
-    RAFT_SNAPSHOT_WANTED = 0,    /* the bytes from `offset` on */
-    RAFT_SNAPSHOT_INSTALLED = 1, /* the receiver has everything the snapshot covers, durably, up to `match` */
-    RAFT_SNAPSHOT_REFUSED = 2,   /* not now (disk full), or a stale term */
+enum raft_snapshot_status {                           /* frozen numbers */
+                            RAFT_SNAPSHOT_WANTED = 0, /* the bytes from `offset` on */
+                            RAFT_SNAPSHOT_INSTALLED =
+                                1, /* the receiver has everything the snapshot covers, durably, up to `match` */
+                            RAFT_SNAPSHOT_REFUSED = 2, /* not now (disk full), or a stale term */
 };
 
 struct raft_snapshot_result {
-    raft_index index;           /* of the snapshot answered */
+    raft_index index; /* of the snapshot answered */
     raft_term term;
-    uint64_t attempt;           /* echo */
+    uint64_t attempt; /* echo */
     enum raft_snapshot_status status;
-    uint64_t offset;            /* WANTED: the receiver has written everything before it */
-    raft_index match;           /* INSTALLED: as in an append's result */
+    uint64_t offset;  /* WANTED: the receiver has written everything before it */
+    raft_index match; /* INSTALLED: as in an append's result */
 };
 
 struct raft_message {

@@ -62,8 +62,8 @@ static enum error_code read_file(const char *path, const char *relative, struct 
                          BUNDLE_BYTES_MAX);
     }
     files->list = memory_room(files->list, files->count, &files->capacity, sizeof *files->list);
-    files->list[files->count++] = (struct bundle_source){.path = memory_copy_text(relative),
-                                                         .contents = buffer_slice(&contents)};
+    files->list[files->count++] =
+        (struct bundle_source){.path = memory_copy_text(relative), .contents = buffer_slice(&contents)};
     return ERROR_OK;
 }
 
@@ -150,23 +150,19 @@ void bundle_make(struct bundle_source *files, size_t count, struct buffer *out)
 
 enum error_code bundle_verify(struct slice bundle, struct error *error)
 {
-    const struct mp_limits limits = {
-        .depth = 2, .elements = BUNDLE_BYTES_MAX, .bytes = BUNDLE_BYTES_MAX + 65536};
+    const struct mp_limits limits = {.depth = 2, .elements = BUNDLE_BYTES_MAX, .bytes = BUNDLE_BYTES_MAX + 65536};
     struct error why = {0};
-    if (mp_check(bundle, &limits, &why))
-        return error_set(error, ERROR_SCRIPT, "the bundle is damaged: %s", why.text);
+    if (mp_check(bundle, &limits, &why)) return error_set(error, ERROR_SCRIPT, "the bundle is damaged: %s", why.text);
     struct slice value, files, contents;
     uint64_t version;
-    if (!mp_map_get(bundle, "version", &value))
-        return error_set(error, ERROR_SCRIPT, "the bundle has no version");
+    if (!mp_map_get(bundle, "version", &value)) return error_set(error, ERROR_SCRIPT, "the bundle has no version");
     struct mp_reader reader = mp_reader_of(value);
     if (!mp_read_u64(&reader, &version)) return error_set(error, ERROR_SCRIPT, "the bundle's version is not a number");
     if (format_check(version, "the bundle", error) != ERROR_OK) return ERROR_VERSION;
     if (!mp_map_get(bundle, "files", &files)) return error_set(error, ERROR_SCRIPT, "the bundle has no files");
     if (hash_bytes(files.data, files.size) != bundle_hash(bundle))
         return error_set(error, ERROR_SCRIPT, "the bundle's hash does not fit its files");
-    if (!bundle_file(bundle, MAIN_FILE, &contents))
-        return error_set(error, ERROR_SCRIPT, "the app has no " MAIN_FILE);
+    if (!bundle_file(bundle, MAIN_FILE, &contents)) return error_set(error, ERROR_SCRIPT, "the app has no " MAIN_FILE);
     return ERROR_OK;
 }
 

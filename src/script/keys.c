@@ -108,7 +108,9 @@ static void push_key(lua_State *L, int first)
             add_string(L, value_text(L, at), &out);
         else
             luaL_error(L, "key: part %d must be a number or a string, got %s", at,
-                       value_is_null(L, at) ? "null" : lua_isuserdata(L, at) ? "table" : luaL_typename(L, at));
+                       value_is_null(L, at)    ? "null"
+                       : lua_isuserdata(L, at) ? "table"
+                                               : luaL_typename(L, at));
     }
     luaL_pushresult(&out);
 }

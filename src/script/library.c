@@ -45,8 +45,10 @@ static void add_paths(lua_State *L)
     if (!program_folder(program)) return;
     lua_getglobal(L, "package");
     lua_getfield(L, -1, "path");
-    lua_pushfstring(L, "%s/../share/lua/5.4/?.lua;%s/../share/lua/5.4/?/init.lua;%s/../lua/?.lua;"
-                    "%s/../lua/?/init.lua;%s", program, program, program, program, lua_tostring(L, -1));
+    lua_pushfstring(L,
+                    "%s/../share/lua/5.4/?.lua;%s/../share/lua/5.4/?/init.lua;%s/../lua/?.lua;"
+                    "%s/../lua/?/init.lua;%s",
+                    program, program, program, program, lua_tostring(L, -1));
     lua_setfield(L, -3, "path");
     lua_pop(L, 1);
     lua_getfield(L, -1, "cpath");
@@ -278,8 +280,10 @@ enum error_code library_folder(const char *module, bool compiled, struct buffer 
     const char *found = search(L, module, compiled);
     enum error_code code = ERROR_OK;
     if (found == NULL) {
-        code = error_set(error, ERROR_NOT_FOUND, "%s is not found: other Lua programs need the library as files, where "
-                         "`make install` and luarocks put them, or in %s", module, compiled ? "LUA_CPATH" : "LUA_PATH");
+        code = error_set(error, ERROR_NOT_FOUND,
+                         "%s is not found: other Lua programs need the library as files, where "
+                         "`make install` and luarocks put them, or in %s",
+                         module, compiled ? "LUA_CPATH" : "LUA_PATH");
     } else if (realpath(found, folder) == NULL) {
         code = error_set(error, ERROR_IO, "%s: %s", found, strerror(errno));
     } else {

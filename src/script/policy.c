@@ -83,7 +83,8 @@ static int open_vm(lua_State *L)
     frozen_open(L); /* A policy is never frozen, but the guards also check its metatables. */
     library_open_pure(L, true);
     if (luaL_dostring(L, "dofile, loadfile, collectgarbage, print, warn = nil "
-                         "math.random, math.randomseed, string.dump = nil") != LUA_OK) return lua_error(L);
+                         "math.random, math.randomseed, string.dump = nil") != LUA_OK)
+        return lua_error(L);
     lua_pushglobaltable(L);
     int globals = lua_gettop(L);
     sandbox_base_functions(L);

@@ -9,7 +9,7 @@
 /* What differs between Lua states. All null: only plain tables, and no budget. */
 struct ranges_host {
     const struct state_table *(*table)(lua_State *L, int at); /* null: the value is not a handle; may raise */
-    lua_CFunction range; /* (a handle, what tree_take_options has left) -> an iterator */
+    lua_CFunction range;                      /* (a handle, what tree_take_options has left) -> an iterator */
     void (*make_plain)(lua_State *L, int at); /* replaces a handle by a plain table; may be null */
     void (*charge)(lua_State *L, uint64_t steps);
 };

@@ -53,26 +53,13 @@ void tree_write_key(struct state_key key, struct buffer *out)
 bool tree_push_plain(lua_State *L, struct state_value value)
 {
     switch (value.type) {
-    case STATE_NIL:
-        lua_pushnil(L);
-        break;
-    case STATE_BOOLEAN:
-        lua_pushboolean(L, value.boolean);
-        break;
-    case STATE_INTEGER:
-        lua_pushinteger(L, value.integer);
-        break;
-    case STATE_FLOAT:
-        lua_pushnumber(L, value.number);
-        break;
-    case STATE_STRING:
-        value_push_text(L, value.string);
-        break;
-    case STATE_TABLE:
-        return false;
-    case STATE_NULL:
-        value_push_null(L);
-        break;
+    case STATE_NIL: lua_pushnil(L); break;
+    case STATE_BOOLEAN: lua_pushboolean(L, value.boolean); break;
+    case STATE_INTEGER: lua_pushinteger(L, value.integer); break;
+    case STATE_FLOAT: lua_pushnumber(L, value.number); break;
+    case STATE_STRING: value_push_text(L, value.string); break;
+    case STATE_TABLE: return false;
+    case STATE_NULL: value_push_null(L); break;
     }
     return true;
 }
@@ -111,8 +98,8 @@ static void check_options(lua_State *L, const char *function)
         if (!first || strcmp(name, first) < 0) first = name;
     }
     if (!first) return;
-    luaL_error(L, "%s: there is no option '%s': there are %s and reverse", function,
-               *first ? first : "without a name", known);
+    luaL_error(L, "%s: there is no option '%s': there are %s and reverse", function, *first ? first : "without a name",
+               known);
 }
 
 void tree_take_options(lua_State *L, const char *function)

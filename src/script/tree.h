@@ -14,7 +14,7 @@ bool tree_to_key(lua_State *L, int at, struct state_key *key); /* false: not a k
 struct state_value tree_value(lua_State *L, int at);
 void tree_push_key(lua_State *L, struct state_key key);
 void tree_write_key(struct state_key key, struct buffer *out); /* as msgpack */
-bool tree_push_plain(lua_State *L, struct state_value value); /* false: a table, and nothing is pushed */
+bool tree_push_plain(lua_State *L, struct state_value value);  /* false: a table, and nothing is pushed */
 /* The first key of the range after `last` (null: the first of all) and its value. false: there are no more. */
 bool tree_next(const struct state_table *table, struct state_range range, const struct state_key *last,
                struct state_key *key, struct state_value *value);

@@ -11,8 +11,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define FEW_KEYS 16
-#define RECORD_FIELDS 8
+#define FEW_KEYS       16
+#define RECORD_FIELDS  8
 #define TABLE_HINT_MAX 4096 /* the most room that is reserved for a count before its elements are read */
 
 /* The place in a value, for error texts: a list on the C stack, from the innermost step outwards. */
@@ -78,8 +78,9 @@ static int null_misused(lua_State *L)
 
 void value_name_null(lua_State *L)
 {
-    static const char *const events[] = {"__index", "__newindex", "__call", "__len", "__unm", "__add", "__sub", "__mul",
-                                         "__div",   "__idiv",     "__mod",  "__pow", "__lt",  "__le",  "__concat"};
+    static const char *const events[] = {"__index", "__newindex", "__call", "__len", "__unm",
+                                         "__add",   "__sub",      "__mul",  "__div", "__idiv",
+                                         "__mod",   "__pow",      "__lt",   "__le",  "__concat"};
     value_push_null(L);
     lua_createtable(L, 0, 2 + sizeof events / sizeof *events);
     for (size_t i = 0; i < sizeof events / sizeof *events; i++) {
@@ -308,28 +309,14 @@ static inline bool push_item(lua_State *L, struct mp_reader *reader, const struc
                              int nulls_from)
 {
     switch (item->type) {
-    case MP_NIL:
-        lua_pushnil(L);
-        return true;
-    case MP_BOOLEAN:
-        lua_pushboolean(L, item->boolean);
-        return true;
-    case MP_INTEGER:
-        lua_pushinteger(L, item->integer);
-        return true;
-    case MP_UNSIGNED:
-        lua_pushnumber(L, (lua_Number)item->unsigned_integer);
-        return true;
-    case MP_FLOAT:
-        lua_pushnumber(L, item->number);
-        return true;
-    case MP_STRING:
-        value_push_text(L, item->string);
-        return true;
-    case MP_ARRAY:
-        return may_nest(L, depth) && push_array(L, reader, item->count, depth, nulls_from);
-    case MP_MAP:
-        return may_nest(L, depth) && push_map(L, reader, item->count, depth, nulls_from);
+    case MP_NIL: lua_pushnil(L); return true;
+    case MP_BOOLEAN: lua_pushboolean(L, item->boolean); return true;
+    case MP_INTEGER: lua_pushinteger(L, item->integer); return true;
+    case MP_UNSIGNED: lua_pushnumber(L, (lua_Number)item->unsigned_integer); return true;
+    case MP_FLOAT: lua_pushnumber(L, item->number); return true;
+    case MP_STRING: value_push_text(L, item->string); return true;
+    case MP_ARRAY: return may_nest(L, depth) && push_array(L, reader, item->count, depth, nulls_from);
+    case MP_MAP: return may_nest(L, depth) && push_map(L, reader, item->count, depth, nulls_from);
     }
     return false;
 }

@@ -44,8 +44,8 @@ void value_encode(lua_State *L, int index, struct buffer *out);
 typedef bool value_foreign(lua_State *L, int index, struct buffer *out, int depth);
 struct value_rules {
     value_foreign *foreign;
-    int depth;        /* containers around the value */
-    size_t bytes_max; /* of `out` as a whole; 0: no limit */
+    int depth;                                /* containers around the value */
+    size_t bytes_max;                         /* of `out` as a whole; 0: no limit */
     bool (*accepts)(lua_State *L, int index); /* says whether a table is plain data; null: every table is */
 };
 void value_encode_with(lua_State *L, int index, struct buffer *out, const struct value_rules *rules);

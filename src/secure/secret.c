@@ -180,7 +180,8 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     struct stat about;
     *secrets = (struct secrets){0};
     if ((strstr(path, secret_prefix) != NULL || strstr(path, token_prefix) != NULL) && stat(path, &about) != 0) {
-        return error_set(error, ERROR_USAGE, "a secret or a token was given in place of the secret file: give the "
+        return error_set(error, ERROR_USAGE,
+                         "a secret or a token was given in place of the secret file: give the "
                          "name of the file, or put a token into MOONCLAVE_TOKEN");
     }
     int file = open(path, O_RDONLY | O_CLOEXEC);

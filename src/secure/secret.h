@@ -12,10 +12,10 @@
 #include "base/types/access.h"
 #include "base/error.h"
 
-#define SECRET_SIZE 32
-#define SECRETS_MAX 8
+#define SECRET_SIZE      32
+#define SECRETS_MAX      8
 #define SECRET_TEXT_SIZE (5 + 2 * SECRET_SIZE) /* "mcs1." and the digits */
-#define TOKEN_TEXT_MAX (5 + ACCESS_IDENTITY_MAX + 1 + 2 * SECRET_SIZE)
+#define TOKEN_TEXT_MAX   (5 + ACCESS_IDENTITY_MAX + 1 + 2 * SECRET_SIZE)
 
 struct secrets {
     size_t count; /* 0: none */

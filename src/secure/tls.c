@@ -14,11 +14,11 @@ struct tls {
     SSL *ssl;
     bool failed;
     bool pre_shared;
-    uint64_t records; /* sent with the current key */
-    struct buffer own; /* handshake messages and alerts that OpenSSL has written */
-    struct buffer *sealed; /* where OpenSSL writes: the caller's buffer within tls_seal, otherwise `own` */
-    struct slice received; /* within tls_open: what OpenSSL has not read yet */
-    struct credential credential; /* ours, or the one that the other side named */
+    uint64_t records;                /* sent with the current key */
+    struct buffer own;               /* handshake messages and alerts that OpenSSL has written */
+    struct buffer *sealed;           /* where OpenSSL writes: the caller's buffer within tls_seal, otherwise `own` */
+    struct slice received;           /* within tls_open: what OpenSSL has not read yet */
+    struct credential credential;    /* ours, or the one that the other side named */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
     void *context;
@@ -72,8 +72,7 @@ static SSL_SESSION *session_of(SSL *ssl, const struct credential *credential)
 {
     static const unsigned char suite[] = {0x13, 0x01};
     SSL_SESSION *session = SSL_SESSION_new();
-    bool made = session != NULL &&
-                SSL_SESSION_set1_master_key(session, credential->key, sizeof credential->key) == 1 &&
+    bool made = session != NULL && SSL_SESSION_set1_master_key(session, credential->key, sizeof credential->key) == 1 &&
                 SSL_SESSION_set_cipher(session, SSL_CIPHER_find(ssl, suite)) == 1 &&
                 SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1;
     if (made) return session;
@@ -252,8 +251,9 @@ static enum error_code broken(struct tls *tls, struct error *error)
     ERR_clear_error();
     tls->failed = true;
     if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED)
-        return error_set(error, ERROR_UNAUTHORIZED, "the server shows a certificate instead of the cluster's secret: "
-                                                    "check that this is the --addr of a node");
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "the server shows a certificate instead of the cluster's secret: "
+                         "check that this is the --addr of a node");
     if (!keys) return error_set(error, ERROR_BAD_REQUEST, "TLS: %s", why != NULL ? why : "the connection broke");
     if (tls->find != NULL) return error_set(error, ERROR_UNAUTHORIZED, "its secret differs from this cluster's");
     return error_set(error, ERROR_UNAUTHORIZED,

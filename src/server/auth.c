@@ -22,15 +22,15 @@
 #include <strings.h>
 #include <sys/stat.h>
 
-#define LOOK_MS       1000
-#define GRACE_MS      5000 /* how long running requests and other nodes may continue without a valid secret */
-#define DENIED_MAX    10   /* events per second, so that refusals cannot push all other events out of the ring */
-#define ASKED_MAX     256  /* bytes of a request's name in an event */
+#define LOOK_MS    1000
+#define GRACE_MS   5000 /* how long running requests and other nodes may continue without a valid secret */
+#define DENIED_MAX 10   /* events per second, so that refusals cannot push all other events out of the ring */
+#define ASKED_MAX  256  /* bytes of a request's name in an event */
 
 struct guard {
     uv_timer_t timer;
-    struct secrets secrets;              /* none: every client has full access */
-    struct tls_certificate *certificate; /* for the HTTP port; null: no TLS there */
+    struct secrets secrets;                       /* none: every client has full access */
+    struct tls_certificate *certificate;          /* for the HTTP port; null: no TLS there */
     struct stat seen, certificate_seen, key_seen; /* the files when they were last read */
     uint64_t changed_ms;                          /* when the secrets last changed; 0: long ago */
     uint64_t denied_ms;                           /* start of the current second of refusals */
@@ -122,9 +122,8 @@ static void dismiss(struct node *node, bool changed)
     struct place *next;
     for (struct place *at = node->places.newest; at != NULL; at = next) {
         next = at->next;
-        if (at->credential.identity[0] != 0 &&
-            (has_expired(&at->access) || is_revoked(node, &at->access) ||
-             (changed && !secrets_accept(&guard->secrets, &at->credential)))) {
+        if (at->credential.identity[0] != 0 && (has_expired(&at->access) || is_revoked(node, &at->access) ||
+                                                (changed && !secrets_accept(&guard->secrets, &at->credential)))) {
             make_anonymous(node, at);
         } else if (at->dismissed_ms != 0 && now_ms - at->dismissed_ms >= GRACE_MS) {
             at->dismissed_ms = 0;
@@ -353,14 +352,15 @@ static enum error_code check_page(const struct node *node, const struct http_req
     if (host.size > 0 && !is_own_host(node, host_of(host)))
         return error_set(error, ERROR_FORBIDDEN,
                          "\"%.*s\" is not a name of this node: use its address, or start it with "
-                         "--advertise NAME:PORT or a --secret-file", (int)(host.size < 100 ? host.size : 100),
-                         host.data);
+                         "--advertise NAME:PORT or a --secret-file",
+                         (int)(host.size < 100 ? host.size : 100), host.data);
     bool link = slice_equal(mode, slice_text("navigate")) && slice_equal(http->method, slice_text("GET"));
-    bool foreign = (origin.size > 0 && !is_own_origin(origin, host)) ||
-                   (slice_is_listed(site, "cross-site, same-site") && !link);
+    bool foreign =
+        (origin.size > 0 && !is_own_origin(origin, host)) || (slice_is_listed(site, "cross-site, same-site") && !link);
     if (!foreign || guard_origin(node, http) != NULL) return ERROR_OK;
-    return error_set(error, ERROR_FORBIDDEN, "cross-site request refused: start the node with --http-origins to "
-                                             "allow that site");
+    return error_set(error, ERROR_FORBIDDEN,
+                     "cross-site request refused: start the node with --http-origins to "
+                     "allow that site");
 }
 
 /* ---- requests over HTTP ---- */

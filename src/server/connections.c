@@ -63,8 +63,10 @@ bool place_take(struct node *node, struct place *place)
     struct places *places = &node->places;
     bool full = places->count >= node->clients_max && !make_room(node, false, YIELDS_MS);
     if (full && node_may_log(node, &places->full, NULL))
-        log_write(LOG_LEVEL_WARN, "net", "there are already %zu clients (clients_max, or fewer where the limit of open "
-                  "files is low): new clients can make only operators' requests", places->count);
+        log_write(LOG_LEVEL_WARN, "net",
+                  "there are already %zu clients (clients_max, or fewer where the limit of open "
+                  "files is low): new clients can make only operators' requests",
+                  places->count);
     if (full && places->count >= node->clients_max + RESERVED && !make_room(node, true, 0)) return false;
     place->reserved = full;
     place->next = places->newest;
@@ -110,17 +112,18 @@ enum error_code place_admits(struct node *node, struct place *place, const struc
     if (check_role(node, &place->access, needed, asked, from, error) != ERROR_OK) return error->code;
     bool has_secret = place->access.role >= ROLE_ADMIN && place->access.until_s == 0;
     if (!node->caught_up && !has_secret && (access == ACCESS_CLIENTS || needed > ROLE_READ))
-        return error_set(error, ERROR_UNAVAILABLE, "this node has not caught up since its start, and cannot tell yet "
-                                                   "what a token allows: try again, or use the cluster's secret");
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node has not caught up since its start, and cannot tell yet "
+                         "what a token allows: try again, or use the cluster's secret");
     bool acts = needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
     if (acts && guard_asks(node)) guard_note(node, EVENT_ACTED, place->access.name, asked, from);
     if (place->local) return ERROR_OK;
     if (access == ACCESS_LOCAL)
-        return error_set(error, ERROR_UNAUTHORIZED,
-                         "Lua runs on a node only over the unix socket in its data folder");
+        return error_set(error, ERROR_UNAUTHORIZED, "Lua runs on a node only over the unix socket in its data folder");
     if (place->reserved && access != ACCESS_OPERATORS)
-        return error_set(error, ERROR_OVERLOADED, "this node has reached its client limit (clients_max): only "
-                                                  "operators' requests are served");
+        return error_set(error, ERROR_OVERLOADED,
+                         "this node has reached its client limit (clients_max): only "
+                         "operators' requests are served");
     return ERROR_OK;
 }
 
@@ -137,22 +140,25 @@ enum error_code place_may_call(struct node *node, const struct access *access, c
     enum role highest = outline_access_max(node->outline);
     if (access->role >= highest || !fsm_dispatches(node->fsm, name)) return ERROR_OK;
     guard_note(node, EVENT_DENIED, access->name, name, from);
-    return error_set(error, ERROR_FORBIDDEN, "%.*s can run other commands, so it needs the highest role in api.access, "
-                     "which is %s: use such a token, or the Redis port", (int)name.size, (const char *)name.data,
-                     role_name(highest));
+    return error_set(error, ERROR_FORBIDDEN,
+                     "%.*s can run other commands, so it needs the highest role in api.access, "
+                     "which is %s: use such a token, or the Redis port",
+                     (int)name.size, (const char *)name.data, role_name(highest));
 }
 
 enum error_code place_may_name(struct node *node, const struct access *access, struct slice name, struct slice from,
                                struct error *error)
 {
     if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
-    if (slice_equal(name, slice_text(BATCH_NAME))) /* it can call any name */
+    if (slice_equal(name, slice_text(BATCH_NAME)))   /* it can call any name */
         return check_role(node, access, ROLE_ADMIN, name, from, error);
     if (node->api_loading || node->load_due)
-        return error_set(error, ERROR_UNAVAILABLE, "api.lua is loading, so the roles that it requires are not known "
-                                                   "yet: try again");
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "api.lua is loading, so the roles that it requires are not known "
+                         "yet: try again");
     if (node->api_failed)
-        return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so the roles that it requires are "
-                                              "not known: see the node's log");
+        return error_set(error, ERROR_SCRIPT,
+                         "api.lua does not load on this node, so the roles that it requires are "
+                         "not known: see the node's log");
     return check_role(node, access, outline_access(node->outline, name), name, from, error);
 }

@@ -2,10 +2,10 @@
  * The unix socket in the data folder, control.sock: msgpack-RPC like that of the node's address, and Lua that runs on
  * this node. The file system decides who may open the socket (mode 0600).
  *
- *   console/eval   params [text]: an expression or statements; {"count", "cut", "output", "values"} (script/console/console.h).
- *                  One at a time for a connection; its globals stay until the connection ends
- *   console/cancel ends the Lua that runs, as the end of the connection does. A client that sends no more but still
- *                  reads gets its answer
+ *   console/eval   params [text]: an expression or statements; {"count", "cut", "output", "values"}
+ * (script/console/console.h). One at a time for a connection; its globals stay until the connection ends console/cancel
+ * ends the Lua that runs, as the end of the connection does. A client that sends no more but still reads gets its
+ * answer
  *
  * The Lua runs in slices at the end of turns, beside the node's other work.
  */

@@ -1,5 +1,6 @@
 /*
- * See live.h. The host does the waiting (host/requests/live.c). This file checks the client's rights before every result.
+ * See live.h. The host does the waiting (host/requests/live.c). This file checks the client's rights before every
+ * result.
  *
  * A stream asks for the next result only when the last one has been sent. So a client that does not read holds one
  * result in memory, and then gets the newest.
@@ -17,7 +18,7 @@
 
 #define COMMENT_MS   50000 /* many proxies close a stream that is quiet for a minute */
 #define WITHHELD_MS  50
-#define FAILURES_MAX 3     /* in a row; then the stream ends, so that the client can try another node */
+#define FAILURES_MAX 3 /* in a row; then the stream ends, so that the client can try another node */
 
 struct listener {
     struct node *node;
@@ -28,8 +29,8 @@ struct listener {
     uint64_t asked_ms, ticket;
     unsigned failures;
     char withheld[LIVE_TAG_MAX]; /* the tag of a result that must wait until the app's roles are known; or empty */
-    bool begun; /* the head of the stream is written */
-    bool waits; /* for the host */
+    bool begun;                  /* the head of the stream is written */
+    bool waits;                  /* for the host */
 };
 
 /* A long poll always has a ticket, so that it ends with its connection. */
@@ -155,8 +156,7 @@ bool live_is_stream(const struct http_request *http)
     return how.streams;
 }
 
-void live_refuse(struct web_connection *connection, bool streams, int status, enum error_code code,
-                 const char *message)
+void live_refuse(struct web_connection *connection, bool streams, int status, enum error_code code, const char *message)
 {
     static const struct web_source nothing = {.gone = memory_free};
     struct buffer body = {0};

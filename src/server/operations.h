@@ -52,8 +52,8 @@ enum operation_access operation_access(const struct operation *operation);
 enum metrics_route operation_route(const struct operation *operation); /* of HTTP; null: METRICS_APP */
 
 /* The functions of rows that have files of their own. */
-bool tell_status(struct node *node, struct buffer *out); /* status.c */
-bool tell_health(struct node *node, struct buffer *out); /* health.c: false where no leader is known */
+bool tell_status(struct node *node, struct buffer *out);  /* status.c */
+bool tell_health(struct node *node, struct buffer *out);  /* health.c: false where no leader is known */
 bool tell_metrics(struct node *node, struct buffer *out); /* metrics.c: text, not a value */
 
 /* Writes what the operation of that method tells, for scripts on the node: a port of their VMs. */

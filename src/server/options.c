@@ -91,16 +91,16 @@ enum error_code call_read_query(struct slice query, struct request *request, str
         } else {
             struct slice shown = utf8_shown(key, 64);
             code = error_set(error, ERROR_BAD_REQUEST,
-                             "there is no parameter \"%.*s\" here: there are consistency and timeout",
-                             (int)shown.size, (const char *)shown.data);
+                             "there is no parameter \"%.*s\" here: there are consistency and timeout", (int)shown.size,
+                             (const char *)shown.data);
         }
     }
     buffer_deinit(&all);
     return code;
 }
 
-static enum error_code read_header(const struct http_request *http, const char *name,
-                                   uint64_t *number, struct error *error)
+static enum error_code read_header(const struct http_request *http, const char *name, uint64_t *number,
+                                   struct error *error)
 {
     struct slice value;
     enum error_code code = http_single_header(http, name, &value, error);
@@ -150,8 +150,7 @@ static enum error_code read_once(struct slice options, struct request *request, 
     if (!read_number(options, "session", &request->session) || !read_number(options, "sequence", &request->sequence))
         return error_set(error, ERROR_BAD_REQUEST, "session and sequence are whole numbers from 1 to 2^63 - 1");
     bool keyed = mp_map_get(options, "key", &value);
-    if (keyed && !mp_get_string(options, "key", &key))
-        return error_set(error, ERROR_BAD_REQUEST, "key is a string");
+    if (keyed && !mp_get_string(options, "key", &key)) return error_set(error, ERROR_BAD_REQUEST, "key is a string");
     return set_once(request, keyed, key, error);
 }
 

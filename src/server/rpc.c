@@ -6,8 +6,8 @@
  *
  *   session/renew, session/close   params [{"session": n}]; renew also accepts "acknowledged": n
  *   live/NAME      a live query (base/types/request.h); its options also have "after": a tag, and "wait": seconds
- *   backup/open    a backup of this node's state (store/snapshot/backup.h), one per connection: {"bytes", "checksum", "index"}
- *   backup/history the same for its history (backup.c): {"index", "last", "meta", "size", "state_hash"}
+ *   backup/open    a backup of this node's state (store/snapshot/backup.h), one per connection: {"bytes", "checksum",
+ * "index"} backup/history the same for its history (backup.c): {"index", "last", "meta", "size", "state_hash"}
  *   backup/read    its next bytes; the empty string at the end
  *   auth           params [token]: for clients without TLS, where the node has a secret
  *   cluster/expect params [cluster id]: later requests are refused unless this node belongs to that cluster
@@ -35,9 +35,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define IN_FLIGHT_MAX 8192
-#define STRANGER_BYTES_MAX 4096 /* of a message, and of unsent answers, until a client has proven who it is */
-#define NO_ANSWER     UINT64_MAX /* as an id: a notification */
+#define IN_FLIGHT_MAX      8192
+#define STRANGER_BYTES_MAX 4096       /* of a message, and of unsent answers, until a client has proven who it is */
+#define NO_ANSWER          UINT64_MAX /* as an id: a notification */
 
 struct client {
     struct node *node;
@@ -49,9 +49,9 @@ struct client {
     struct backup *backup; /* null: none is open */
     uint64_t backup_id;    /* of the last request about it */
     uint64_t cluster;      /* the id of the cluster that the client expects; 0: any */
-    struct repl *repl; /* null: it has run no Lua here */
-    bool held;  /* not read for now */
-    bool ended; /* the client sends no more */
+    struct repl *repl;     /* null: it has run no Lua here */
+    bool held;             /* not read for now */
+    bool ended;            /* the client sends no more */
 };
 
 static bool is_stranger(const struct client *client)
@@ -65,8 +65,7 @@ static bool is_stranger(const struct client *client)
 static enum error_code find_function(const struct node *node, struct slice name, enum request_kind *kind,
                                      struct error *error)
 {
-    if (!node->loaded)
-        return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+    if (!node->loaded) return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
     *kind = fsm_has_command(node->fsm, name) ? REQUEST_COMMAND : REQUEST_QUERY;
     if (*kind == REQUEST_COMMAND || fsm_has_query(node->fsm, name)) return ERROR_OK;
     return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no command or query \"%.*s\"",
@@ -257,8 +256,9 @@ static enum error_code serve(struct client *client, uint64_t id, const struct rp
     const struct operation *operation = operation_of_method(message->method, &name);
     if (is_astray(client, operation)) return refuse_astray(client, id);
     bool only_reads = client->place.access.role == ROLE_READ; /* a stranger must not learn which names exist */
-    enum role needed = operation != NULL ? operation->role
-                       : only_reads && fsm_has_command(client->node->fsm, name) ? ROLE_WRITE : ROLE_READ;
+    enum role needed = operation != NULL                                        ? operation->role
+                       : only_reads && fsm_has_command(client->node->fsm, name) ? ROLE_WRITE
+                                                                                : ROLE_READ;
     enum error_code code = place_admits(client->node, &client->place, operation, needed, message->method,
                                         slice_text(net_stream_name(client->stream)), error);
     if (code != ERROR_OK) return code;
@@ -413,8 +413,8 @@ static uint64_t idle_since_ms(const void *context)
 void client_begin(struct node *node, struct net_stream *stream, bool local)
 {
     struct client *client = memory_zero(1, sizeof *client);
-    client->place = (struct place){
-        .local = local, .idle_since_ms = idle_since_ms, .vacate = client_close, .context = client};
+    client->place =
+        (struct place){.local = local, .idle_since_ms = idle_since_ms, .vacate = client_close, .context = client};
     if (node->stopping || !place_take(node, &client->place)) {
         net_stream_close(stream);
         memory_free(client);

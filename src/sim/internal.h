@@ -20,8 +20,8 @@
 #include "sim/trace.h"
 #include "sim/sim.h"
 
-#define SIM_ROUNDS 512 /* echoes of older rounds cannot be dated */
-#define NOBODY   UINT32_MAX
+#define SIM_ROUNDS    512 /* echoes of older rounds cannot be dated */
+#define NOBODY        UINT32_MAX
 #define WALL_BEGAN_MS 1700000000000u
 
 struct sim;
@@ -172,11 +172,11 @@ struct sim_plan {
     bool cut_in_flight;      /* a partition also stops packets under way */
     /* disk */
     uint64_t write_least_us, write_most_us, report_most_us;
-    unsigned slow_write; /* permille */
-    unsigned sluggish;     /* this node's writes take longer, until the faults end ... */
-    uint64_t sluggish_us;  /* ... by this much; 0: they do not */
-    unsigned store_dies; /* permille of writes during which the machine dies */
-    unsigned open_fails; /* permille: the machine dies, or an I/O error occurs, during an open */
+    unsigned slow_write;  /* permille */
+    unsigned sluggish;    /* this node's writes take longer, until the faults end ... */
+    uint64_t sluggish_us; /* ... by this much; 0: they do not */
+    unsigned store_dies;  /* permille of writes during which the machine dies */
+    unsigned open_fails;  /* permille: the machine dies, or an I/O error occurs, during an open */
     uint32_t page_size, checkpoint_pages, snapshot_block;
     size_t snapshot_step; /* bytes of the C machine's state written at a time */
     /* nodes */
@@ -189,8 +189,8 @@ struct sim_plan {
     uint64_t think_most_us;
     unsigned queries, stale, lease, cancels; /* permille */
     size_t padding_most;
-    unsigned large; /* permille of commands with a large padding */
-    uint64_t settings_us;      /* longest pause between changes of settings; 0: there are none */
+    unsigned large;       /* permille of commands with a large padding */
+    uint64_t settings_us; /* longest pause between changes of settings; 0: there are none */
     enum sim_policy policy;
     uint64_t deploys_us; /* longest pause between deploys, or the moment of the next version; 0: none */
     uint64_t clocks_us;  /* longest pause between changes of wall clocks; 0: there are none */
@@ -222,11 +222,11 @@ enum sim_disk_op_kind {
     DISK_PERSIST,
     DISK_BOOTSTRAP,
     DISK_READ,
-    DISK_TIDY,    /* the store's own maintenance */
-    DISK_ADOPT,   /* switches to a finished snapshot: disk_switch.c */
+    DISK_TIDY,  /* the store's own maintenance */
+    DISK_ADOPT, /* switches to a finished snapshot: disk_switch.c */
     DISK_INSTALL,
     DISK_COMPACT,
-    DISK_FILE,    /* reports only: work on snapshots' files */
+    DISK_FILE, /* reports only: work on snapshots' files */
 };
 
 struct sim_real;
@@ -256,12 +256,12 @@ struct sim_disk {
     /* of this lifetime */
     struct sim_disk_op *ops; /* a queue: head ... head + count */
     size_t head, count, capacity;
-    size_t batch;  /* operations being carried out; 0: idle */
-    bool retries;  /* the next write repeats what was refused */
-    bool refusing; /* a refusal is under way to the node: writes until then are refused, too */
-    uint64_t sequence;  /* of the last write queued */
-    uint64_t report_us; /* when the last report arrives: reports are in order */
-    uint64_t asked_us;  /* since when writes are under way without a report; 0: none is */
+    size_t batch;        /* operations being carried out; 0: idle */
+    bool retries;        /* the next write repeats what was refused */
+    bool refusing;       /* a refusal is under way to the node: writes until then are refused, too */
+    uint64_t sequence;   /* of the last write queued */
+    uint64_t report_us;  /* when the last report arrives: reports are in order */
+    uint64_t asked_us;   /* since when writes are under way without a report; 0: none is */
     uint64_t stalled_us; /* when writes were last found to stall, or to be slow several times; 0: never */
     unsigned slow_row;   /* the last writes in a row that were slow */
     struct raft_hard_state intended_hard_state;
@@ -270,10 +270,10 @@ struct sim_disk {
     /* faults */
     uint64_t full_until_us, slow_until_us, stands_until_us;
     bool fail_next;
-    bool rotten;          /* damaged, and nobody has noticed yet */
-    raft_index rot_index; /* of the model: the damaged entry; 0: the hard state */
+    bool rotten;               /* damaged, and nobody has noticed yet */
+    raft_index rot_index;      /* of the model: the damaged entry; 0: the hard state */
     struct raft_position lost; /* the log ended here before it lost reported entries to damage; index 0: it has not */
-    struct sim_real *real; /* the real store; null: there is only the model */
+    struct sim_real *real;     /* the real store; null: there is only the model */
 };
 
 void disk_init(struct sim *sim, struct sim_disk *disk, uint64_t incarnation);
@@ -281,12 +281,12 @@ void disk_deinit(struct sim_disk *disk);
 bool disk_begin(struct sim_node *node); /* a lifetime begins; false: the node cannot start now */
 /* Writes have lately taken an election timeout or longer, so the leader may have transferred leadership. */
 bool disk_has_stalled(const struct sim_node *node);
-void disk_heal(struct sim_node *node);  /* ends its faults, except for damage */
+void disk_heal(struct sim_node *node); /* ends its faults, except for damage */
 /* Damages durable data; false: there is none. */
 bool disk_rot(struct sim_node *node);
 /* The node is down, and the newest batch of its real store's journal is damaged; false: there is none. */
 bool disk_rot_last_batch(struct sim_node *node);
-void disk_lose_power(struct sim_node *node); /* crashes the node, with the real store, by a power cut */
+void disk_lose_power(struct sim_node *node);       /* crashes the node, with the real store, by a power cut */
 bool disk_lacks_lost(const struct sim_disk *disk); /* its log has not reached `lost` again */
 /* The node is down and loses its last durable writes; false: there are none. */
 bool disk_lose_tail(struct sim_node *node);
@@ -311,7 +311,7 @@ struct sim_packet;
 struct sim_network {
     /* A connection between two processes, [lower][higher]: the death of either closes it. */
     bool open[SIM_NODES_MAX][SIM_NODES_MAX];
-    bool blocked[SIM_NODES_MAX][SIM_NODES_MAX];          /* [from][to] */
+    bool blocked[SIM_NODES_MAX][SIM_NODES_MAX];              /* [from][to] */
     uint64_t refused_until_us[SIM_NODES_MAX][SIM_NODES_MAX]; /* connections are refused, although both nodes live */
     unsigned stranded;        /* the node whose packets under way are delayed; NOBODY: none */
     uint64_t partition;       /* counts partitions, so that each heal ends its own */
@@ -324,12 +324,12 @@ void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint
 void network_send_state_note(struct sim_node *node, const struct raft_id *to, struct slice note);
 void network_peers(struct sim_node *node, const struct host_peer *peers, size_t count);
 void network_packet_drop(void *packet);
-void network_break(struct sim *sim, unsigned a, unsigned b); /* both notice after a while */
+void network_break(struct sim *sim, unsigned a, unsigned b);                      /* both notice after a while */
 void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us); /* breaks, and refuses new ones */
 void network_node_died(struct sim_node *node);
 void network_heal(struct sim *sim, unsigned a, unsigned b); /* both ways */
-void network_move(struct sim_node *node); /* the node is down, and gets another address */
-void network_dial_soon(struct sim_node *node); /* dials every wanted node without a connection */
+void network_move(struct sim_node *node);                   /* the node is down, and gets another address */
+void network_dial_soon(struct sim_node *node);              /* dials every wanted node without a connection */
 
 /* ---- machine.c: the replicated machine of one lifetime, watched ---- */
 
@@ -351,16 +351,16 @@ struct sim_machine {
     struct sim_upgrade upgrade;
     raft_index applied; /* last index applied in this lifetime, or restored */
     bool restoring;
-    uint64_t skew, sum;   /* drift.c: what its hashes are off by; the hash of the open snapshot's contents */
-    bool damaged;         /* its contents do not match its hash */
-    uint64_t audits;      /* by its host, before the damage */
-    uint64_t unseen_us;   /* since then the node could have noticed that; 0: not yet */
-    size_t told_size;    /* size of the reply given there */
-    bool told_busy;      /* the command was refused for the moment, and may be sent again */
-    uint64_t time_ms;   /* time stamp of that entry */
-    raft_index fired;   /* the last entry before which a timer or an expiry fired */
+    uint64_t skew, sum;        /* drift.c: what its hashes are off by; the hash of the open snapshot's contents */
+    bool damaged;              /* its contents do not match its hash */
+    uint64_t audits;           /* by its host, before the damage */
+    uint64_t unseen_us;        /* since then the node could have noticed that; 0: not yet */
+    size_t told_size;          /* size of the reply given there */
+    bool told_busy;            /* the command was refused for the moment, and may be sent again */
+    uint64_t time_ms;          /* time stamp of that entry */
+    raft_index fired;          /* the last entry before which a timer or an expiry fired */
     uint64_t clock_ms, due_ms; /* the time that queries see, and that of the first timer or expiry */
-    struct settings settings; /* the last that the host gave it */
+    struct settings settings;  /* the last that the host gave it */
 };
 
 void machine_begin(struct sim_machine *machine, struct sim_node *node, struct machine *table);
@@ -391,19 +391,19 @@ struct sim_watch { /* what the checks last saw in this lifetime */
     enum raft_role role;
     raft_index match[SIM_NODES_MAX];
     uint64_t match_of[SIM_NODES_MAX]; /* the incarnation that is believed to have it; 0: unknown */
-    uint64_t led_us;          /* when the node was first seen to lead */
-    raft_index configuration; /* index of the effective one */
-    uint64_t configured_us;   /* since when it is effective */
-    bool stays_voter;         /* in that configuration */
+    uint64_t led_us;                  /* when the node was first seen to lead */
+    raft_index configuration;         /* index of the effective one */
+    uint64_t configured_us;           /* since when it is effective */
+    bool stays_voter;                 /* in that configuration */
     bool configuration_known;
-    uint64_t heard_us;   /* when its leader was last heard, on its own clock */
-    uint64_t bound_us;   /* its leader seems gone, but has its promise until then, on its own clock */
-    raft_term pre_term;  /* the latest term it was granted a pre-vote for, and by whom */
+    uint64_t heard_us;  /* when its leader was last heard, on its own clock */
+    uint64_t bound_us;  /* its leader seems gone, but has its promise until then, on its own clock */
+    raft_term pre_term; /* the latest term it was granted a pre-vote for, and by whom */
     uint32_t pre_granted;
-    uint64_t round;      /* the newest round sent */
-    uint64_t round_us[SIM_ROUNDS];    /* when a round was sent, by its number modulo SIM_ROUNDS */
+    uint64_t round;                    /* the newest round sent */
+    uint64_t round_us[SIM_ROUNDS];     /* when a round was sent, by its number modulo SIM_ROUNDS */
     uint64_t echoed_us[SIM_NODES_MAX]; /* when the newest round that each node has echoed was sent */
-    bool answers_vote;   /* during the present call */
+    bool answers_vote;                 /* during the present call */
 };
 
 struct sim_received { /* the node's state before it gets a message */
@@ -446,7 +446,7 @@ struct sim_node {
     struct sim_disk disk;
     struct sim_life *former; /* earlier incarnations, oldest first: what they had durable still counts */
     size_t former_count;
-    struct host_peer *calls;               /* the nodes that its host wants to be connected with, by address */
+    struct host_peer *calls; /* the nodes that its host wants to be connected with, by address */
     size_t call_count;
     bool wants[SIM_NODES_MAX];             /* the nodes at these addresses */
     bool dialing[SIM_NODES_MAX];           /* a CONNECT is scheduled */
@@ -467,9 +467,9 @@ void node_enter(struct sim_node *node); /* before every call of the host ... */
 void node_leave(struct sim_node *node);
 void node_crash(struct sim_node *node); /* at once, outside a call */
 uint64_t node_clock_us(const struct sim_node *node);
-void node_clock_rate(struct sim_node *node, uint64_t rate_ppm); /* from now on; 0: the usual rate */
+void node_clock_rate(struct sim_node *node, uint64_t rate_ppm);        /* from now on; 0: the usual rate */
 struct sim_node *node_find(struct sim *sim, const struct raft_id *id); /* null: none */
-struct sim_node *node_leading(struct sim *sim); /* of the highest term; null: none */
+struct sim_node *node_leading(struct sim *sim);                        /* of the highest term; null: none */
 /* One of the nodes that `suits` accepts; null: there is none, and nothing is drawn. */
 struct sim_node *node_draw(struct sim *sim, enum sim_stream stream, bool (*suits)(const struct sim_node *node));
 struct raft_status node_status(const struct sim_node *node); /* of its core, so not for blank nodes */
@@ -478,16 +478,16 @@ struct raft_status node_status(const struct sim_node *node); /* of its core, so 
 
 struct sim_clocks {
     int64_t farthest_ms[SIM_NODES_MAX]; /* how far each node's clock has ever been ahead */
-    uint64_t newest_ms, newest_us; /* the latest time stamp, and when it was given */
-    raft_term term;                /* the term whose first time stamp is below */
-    uint64_t first_ms, first_us;   /* ... by its leader's own monotonic clock */
-    uint64_t last_ms, last_us;     /* the same for its latest time stamp */
+    uint64_t newest_ms, newest_us;      /* the latest time stamp, and when it was given */
+    raft_term term;                     /* the term whose first time stamp is below */
+    uint64_t first_ms, first_us;        /* ... by its leader's own monotonic clock */
+    uint64_t last_ms, last_us;          /* the same for its latest time stamp */
     unsigned leader, lifetime;
 };
 
 uint64_t clocks_least_ms(struct sim *sim); /* the leader of clocks.term has at least this time now; 0: it has ended */
 void clocks_begin(struct sim *sim);
-void clocks_set(struct sim_node *node, int64_t ahead_ms);      /* its wall clock, relative to the right time */
+void clocks_set(struct sim_node *node, int64_t ahead_ms); /* its wall clock, relative to the right time */
 void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry); /* just made by this leader */
 
 /* ---- drift.c: replicas whose state goes wrong ---- */
@@ -517,7 +517,7 @@ void drift_see_node(struct sim_node *node);
 /* ---- faults.c ---- */
 
 void faults_begin(struct sim *sim);
-void faults_stop(struct sim_node *node); /* as an operator would */
+void faults_stop(struct sim_node *node);      /* as an operator would */
 void faults_heal_node(struct sim_node *node); /* ends the node's own faults: paused, full, slow, crashed */
 void faults_part(struct sim *sim, unsigned a, unsigned b);
 void faults_deafen(struct sim_node *node); /* the node hears nobody, but may be heard */
@@ -543,9 +543,9 @@ struct sim_record {           /* all that is known of an index */
     uint64_t state_hash, reply_hash, time_ms;
     uint64_t host_chain; /* host_applied's; 0: not seen */
     uint64_t host_state; /* ... and the state's hash at that moment */
-    bool skipped; /* not run: answered by its session or key, or skipped by an operator */
-    bool lawful;  /* must run, by the rules of sessions and keys */
-    bool restored; /* a backup has replaced the state here */
+    bool skipped;        /* not run: answered by its session or key, or skipped by an operator */
+    bool lawful;         /* must run, by the rules of sessions and keys */
+    bool restored;       /* a backup has replaced the state here */
 };
 
 struct sim_reign {   /* a term */
@@ -565,14 +565,14 @@ struct sim_ledger {
     struct sim_reign *reigns; /* by term */
     size_t reign_count, reign_capacity;
     struct sim_ballots ballots[SIM_NODES_MAX]; /* of the present incarnations; lives.c has the earlier ones */
-    raft_index committed;        /* highest announced */
-    raft_index applied;          /* highest applied anywhere */
-    raft_index followed;         /* the consequences of the entries up to here are known */
-    uint64_t configuration_hash; /* of the first configuration; 0: none yet */
-    struct sim_configuration *configurations; /* all that were seen, the first one first */
+    raft_index committed;                      /* highest announced */
+    raft_index applied;                        /* highest applied anywhere */
+    raft_index followed;                       /* the consequences of the entries up to here are known */
+    uint64_t configuration_hash;               /* of the first configuration; 0: none yet */
+    struct sim_configuration *configurations;  /* all that were seen, the first one first */
     size_t configuration_count, configuration_capacity;
     size_t configuration_committed; /* the place of the newest committed one */
-    struct sim_taken *taken; /* by index, ascending */
+    struct sim_taken *taken;        /* by index, ascending */
     size_t taken_count, taken_capacity;
 };
 
@@ -609,14 +609,14 @@ void check_read(struct sim_node *node, uint64_t asked_us);
 void promises_see_entry(struct sim_node *node, const struct raft_entry *entry);
 void check_role(struct sim_node *node, enum raft_role role, raft_term term);
 void check_node(struct sim_node *node); /* after every call of its host */
-void check_apply(struct sim_node *node, const struct machine_entry *entry, uint64_t number,
-                 struct slice body, uint64_t reply_hash, uint64_t state_hash);
+void check_apply(struct sim_node *node, const struct machine_entry *entry, uint64_t number, struct slice body,
+                 uint64_t reply_hash, uint64_t state_hash);
 
 /* The first violation counts, and ends the run. For the difference see invariants.c. */
-void violate(struct sim *sim, const struct sim_node *node, const char *invariant,
-             const char *format, ...) __attribute__((format(printf, 4, 5)));
-void breach(struct sim *sim, const struct sim_node *node, const char *invariant, const char *format,
-            ...) __attribute__((format(printf, 4, 5)));
+void violate(struct sim *sim, const struct sim_node *node, const char *invariant, const char *format, ...)
+    __attribute__((format(printf, 4, 5)));
+void breach(struct sim *sim, const struct sim_node *node, const char *invariant, const char *format, ...)
+    __attribute__((format(printf, 4, 5)));
 
 /* ---- sim.c ---- */
 
@@ -644,20 +644,20 @@ struct sim {
     struct buffer bundle;
     struct policy_vm *policy; /* shared by all nodes, as it keeps no state; null: not needed yet */
     unsigned policy_of;       /* the version of the app that it belongs to */
-    uint64_t strikes; /* faults so far, including those left out */
-    bool moved;       /* some node has changed its address */
-    char struck[160]; /* describes the present strike */
+    uint64_t strikes;         /* faults so far, including those left out */
+    bool moved;               /* some node has changed its address */
+    char struck[160];         /* describes the present strike */
     enum sim_phase phase;
     uint64_t phase_deadline_us;
-    uint64_t settled_us; /* in the majority phase: when the leader is checked next */
+    uint64_t settled_us;     /* in the majority phase: when the leader is checked next */
     raft_index late_applied; /* by all nodes, at the last deadline */
     unsigned late_times;     /* how often a deadline was extended */
-    bool was_calm;       /* the calm phase is over */
+    bool was_calm;           /* the calm phase is over */
     unsigned calm_leader;
     raft_term calm_term;
     bool calm_moving; /* the leader transfers leadership because of its slow disk: its successor is not settled */
     bool healthy[SIM_NODES_MAX]; /* the majority that must make progress */
-    char waits_for[160];          /* what sim_agrees is missing */
+    char waits_for[160];         /* what sim_agrees is missing */
     bool over;
     size_t blobs_before;
 };

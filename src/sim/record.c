@@ -46,8 +46,10 @@ static void tell_of(struct sim *sim, const struct sim_node *node, enum sim_momen
 static void look_at_phase(struct sim *sim)
 {
     static const char *const names[] = {
-        [PHASE_SAFETY] = "safety",           [PHASE_MAJORITY] = "healed majority",
-        [PHASE_CONVERGENCE] = "convergence", [PHASE_CALM] = "calm",
+        [PHASE_SAFETY] = "safety",
+        [PHASE_MAJORITY] = "healed majority",
+        [PHASE_CONVERGENCE] = "convergence",
+        [PHASE_CALM] = "calm",
         [PHASE_OVER] = "over",
     };
     struct sim_recorder *recorder = &sim->recorder;
@@ -75,8 +77,8 @@ static void look_at_cuts(struct sim *sim)
     struct sim_recorder *recorder = &sim->recorder;
     if (memcmp(recorder->cut, sim->network.blocked, sizeof recorder->cut) == 0) return;
     memcpy(recorder->cut, sim->network.blocked, sizeof recorder->cut);
-    tell_of(sim, NULL, MOMENT_cut, (struct sim_moment){.until_us = heal_due(sim),
-                                                       .cut = (const bool(*)[SIM_NODES_MAX])recorder->cut});
+    tell_of(sim, NULL, MOMENT_cut,
+            (struct sim_moment){.until_us = heal_due(sim), .cut = (const bool(*)[SIM_NODES_MAX])recorder->cut});
 }
 
 /* Also compared when a stop ends: it may take no longer than the call that asks for it. */
@@ -104,9 +106,9 @@ static void look_at_ailments(struct sim_node *node)
     struct sim *sim = node->sim;
     uint64_t now = sim->world.now_us, *seen = sim->recorder.ailments[node->number];
     const uint64_t is[AILMENTS] = {
-        [AILS_PAUSED] = node->paused_until_us,    [AILS_FULL] = node->disk.full_until_us,
-        [AILS_SLOW] = node->disk.slow_until_us,   [AILS_BROKEN] = node->disk.fail_next,
-        [AILS_DOOMED] = node->crash_after > 0,    [AILS_WIPED] = node->wiped,
+        [AILS_PAUSED] = node->paused_until_us,         [AILS_FULL] = node->disk.full_until_us,
+        [AILS_SLOW] = node->disk.slow_until_us,        [AILS_BROKEN] = node->disk.fail_next,
+        [AILS_DOOMED] = node->crash_after > 0,         [AILS_WIPED] = node->wiped,
         [AILS_CLOCK] = (uint64_t)node->wall_offset_ms,
     };
     for (unsigned i = 0; i < AILMENTS; i++) {
@@ -114,9 +116,9 @@ static void look_at_ailments(struct sim_node *node)
         if (value == seen[i]) continue;
         seen[i] = value;
         if (value == 0 && !rows[i].lasts) continue;
-        tell_of(sim, node, value ? MOMENT_ail : MOMENT_well, (struct sim_moment){.until_us = rows[i].ends ? value : 0,
-                                                                                 .values = {!rows[i].lasts},
-                                                                                 .text = rows[i].text});
+        tell_of(sim, node, value ? MOMENT_ail : MOMENT_well,
+                (struct sim_moment){
+                    .until_us = rows[i].ends ? value : 0, .values = {!rows[i].lasts}, .text = rows[i].text});
     }
     look_at_stop(node);
 }

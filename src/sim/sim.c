@@ -184,8 +184,8 @@ static uint32_t draw_healthy(struct sim *sim)
 static uint64_t patience_us(const struct sim *sim)
 {
     const struct sim_plan *plan = &sim->plan;
-    uint64_t trip = 2 * plan->latency_most_us + plan->write_most_us + plan->report_most_us +
-                    4 * plan->turn_most_us + 100;
+    uint64_t trip =
+        2 * plan->latency_most_us + plan->write_most_us + plan->report_most_us + 4 * plan->turn_most_us + 100;
     raft_index longest = sim->ledger.committed;
     for (unsigned n = 0; n < plan->nodes; n++) {
         if (sim->nodes[n].disk.intended_count > longest) longest = sim->nodes[n].disk.intended_count;
@@ -413,12 +413,8 @@ void sim_on_phase(struct sim *sim, struct sim_event *event)
     trace_event(sim, TRACE_PHASE, 0, sim->phase, 0);
     bool late = sim->world.now_us >= sim->phase_deadline_us;
     switch (sim->phase) {
-    case PHASE_SAFETY:
-        begin_majority(sim);
-        break;
-    case PHASE_MAJORITY:
-        go_on_with_majority(sim, late);
-        break;
+    case PHASE_SAFETY: begin_majority(sim); break;
+    case PHASE_MAJORITY: go_on_with_majority(sim, late); break;
     case PHASE_CONVERGENCE:
         if (sim_agrees(sim, true) && !sim->was_calm) {
             begin_calm(sim);
@@ -445,7 +441,6 @@ void sim_on_phase(struct sim *sim, struct sim_event *event)
         else
             poll_again(sim);
         break;
-    case PHASE_OVER:
-        break;
+    case PHASE_OVER: break;
     }
 }

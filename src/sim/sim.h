@@ -47,7 +47,7 @@ struct sim_operation {
     enum error_code code; /* of the reply, if there is one */
     struct slice reply;   /* its body */
     uint64_t invoked_us, returned_us;
-    uint64_t index; /* where a command took effect, or whose state a query saw; 0: unknown */
+    uint64_t index;   /* where a command took effect, or whose state a query saw; 0: unknown */
     uint64_t time_ms; /* of an answered query: the time of that state */
 };
 
@@ -127,9 +127,9 @@ enum sim_deploying {
 
 struct sim_options {
     uint64_t seed;
-    unsigned nodes;      /* the first members; 0: drawn, 3 or 5. Spares are added, up to SIM_NODES_MAX */
-    unsigned clients;    /* 0: drawn, 1 to 20 */
-    uint64_t safety_us;  /* virtual length of the safety phase; 0: drawn */
+    unsigned nodes;           /* the first members; 0: drawn, 3 or 5. Spares are added, up to SIM_NODES_MAX */
+    unsigned clients;         /* 0: drawn, 1 to 20 */
+    uint64_t safety_us;       /* virtual length of the safety phase; 0: drawn */
     uint64_t state_bytes_max; /* the cluster's setting; 0: no limit */
     enum sim_disk_kind disk;
     enum sim_policy policy;
@@ -143,11 +143,11 @@ struct sim_options {
     /* That version runs: "n2, at index 57"; may be null. */
     void (*deployed)(void *context, uint64_t at_us, const char *what);
     void *deployed_context;
-    bool restores; /* operators also restore backups; only with the own workload */
-    bool copies;   /* the data folders of a majority are replaced by former copies, which ends the run (own.h) */
-    bool drift;  /* nodes compare their states, and some drift (drift.c); false: drawn */
-    bool late;   /* half of the messages between nodes are late, so that elections meet many old ones */
-    bool manual; /* no faults, clients or phases: everything comes from the calls below */
+    bool restores;       /* operators also restore backups; only with the own workload */
+    bool copies;         /* the data folders of a majority are replaced by former copies, which ends the run (own.h) */
+    bool drift;          /* nodes compare their states, and some drift (drift.c); false: drawn */
+    bool late;           /* half of the messages between nodes are late, so that elections meet many old ones */
+    bool manual;         /* no faults, clients or phases: everything comes from the calls below */
     uint64_t steps_max;  /* the run ends after so many core steps, without a verdict on progress; 0: never */
     bool outcome_only;   /* check only what clients and disks notice: is a mutant harmful? */
     bool poison;         /* a command kills each node that applies it, until it is skipped (own.h) */
@@ -285,18 +285,18 @@ void sim_stop(struct sim *sim, unsigned node);  /* gracefully; the node stays do
 void sim_start(struct sim *sim, unsigned node); /* if it is down */
 void sim_pause(struct sim *sim, unsigned node, uint64_t length_us);
 void sim_cut(struct sim *sim, unsigned from, unsigned to); /* one way */
-void sim_refuse(struct sim *sim, unsigned a, unsigned b); /* closes and refuses their connections until sim_mend_all */
+void sim_refuse(struct sim *sim, unsigned a, unsigned b);  /* closes and refuses their connections until sim_mend_all */
 void sim_mend(struct sim *sim, unsigned from, unsigned to);
 void sim_mend_all(struct sim *sim);
 void sim_disk_full(struct sim *sim, unsigned node, uint64_t length_us);
 void sim_disk_slow(struct sim *sim, unsigned node, uint64_t length_us);
 void sim_disk_stall(struct sim *sim, unsigned node, uint64_t length_us); /* what begins meanwhile ends later */
-void sim_disk_fail(struct sim *sim, unsigned node); /* its next write or read */
+void sim_disk_fail(struct sim *sim, unsigned node);                      /* its next write or read */
 void sim_clock_jump(struct sim *sim, unsigned node, int64_t wall_ms);
 void sim_loss(struct sim *sim, unsigned permille); /* of messages between any two nodes */
 
 bool sim_up(const struct sim *sim, unsigned node);
-int sim_leader(struct sim *sim); /* of the highest term, among those up; -1: none */
+int sim_leader(struct sim *sim);   /* of the highest term, among those up; -1: none */
 bool sim_settled(struct sim *sim); /* one leads, all apply the whole log, nobody waits for a reply */
 bool sim_status(struct sim *sim, unsigned node, struct buffer *out); /* host_status's map; false: down */
 bool sim_state(struct sim *sim, unsigned node, struct buffer *out);  /* the machine's canonical bytes */

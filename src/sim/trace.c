@@ -27,8 +27,8 @@ void trace_line(struct sim *sim, const struct sim_node *node, const char *format
 {
     char line[1024];
     uint64_t now = sim->world.now_us;
-    int size = snprintf(line, sizeof line, "%6" PRIu64 ".%06" PRIu64 " %-3s ", now / 1000000,
-                        now % 1000000, node ? node->id.text : "");
+    int size = snprintf(line, sizeof line, "%6" PRIu64 ".%06" PRIu64 " %-3s ", now / 1000000, now % 1000000,
+                        node ? node->id.text : "");
     va_list arguments;
     va_start(arguments, format);
     vsnprintf(line + size, sizeof line - (size_t)size, format, arguments);

@@ -68,28 +68,14 @@ static void write_value(struct mp_reader *reader, struct buffer *out, unsigned d
         return;
     }
     switch (item.type) {
-    case MP_NIL:
-        buffer_append_text(out, "nil");
-        break;
-    case MP_BOOLEAN:
-        buffer_append_text(out, item.boolean ? "true" : "false");
-        break;
-    case MP_INTEGER:
-        buffer_append_format(out, "%" PRId64, item.integer);
-        break;
-    case MP_UNSIGNED:
-        buffer_append_format(out, "%" PRIu64, item.unsigned_integer);
-        break;
-    case MP_FLOAT:
-        buffer_append_format(out, "%.14g", item.number);
-        break;
-    case MP_STRING:
-        write_string(item.string, out);
-        break;
+    case MP_NIL: buffer_append_text(out, "nil"); break;
+    case MP_BOOLEAN: buffer_append_text(out, item.boolean ? "true" : "false"); break;
+    case MP_INTEGER: buffer_append_format(out, "%" PRId64, item.integer); break;
+    case MP_UNSIGNED: buffer_append_format(out, "%" PRIu64, item.unsigned_integer); break;
+    case MP_FLOAT: buffer_append_format(out, "%.14g", item.number); break;
+    case MP_STRING: write_string(item.string, out); break;
     case MP_ARRAY:
-    case MP_MAP:
-        write_items(reader, out, &item, depth, bare);
-        break;
+    case MP_MAP: write_items(reader, out, &item, depth, bare); break;
     }
 }
 

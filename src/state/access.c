@@ -64,18 +64,12 @@ bool state_value_equal(struct state_value one, struct state_value other)
     if (one.type != other.type) return false;
     switch (one.type) {
     case STATE_NIL:
-    case STATE_NULL:
-        return true;
-    case STATE_BOOLEAN:
-        return one.boolean == other.boolean;
-    case STATE_INTEGER:
-        return one.integer == other.integer;
-    case STATE_FLOAT:
-        return memcmp(&one.number, &other.number, sizeof one.number) == 0;
-    case STATE_STRING:
-        return slice_equal(one.string, other.string);
-    case STATE_TABLE:
-        return state_equal(one.table, other.table);
+    case STATE_NULL: return true;
+    case STATE_BOOLEAN: return one.boolean == other.boolean;
+    case STATE_INTEGER: return one.integer == other.integer;
+    case STATE_FLOAT: return memcmp(&one.number, &other.number, sizeof one.number) == 0;
+    case STATE_STRING: return slice_equal(one.string, other.string);
+    case STATE_TABLE: return state_equal(one.table, other.table);
     }
     return false;
 }

@@ -32,8 +32,8 @@ static struct found in_tree(struct order_place place)
 }
 
 /* The nearer of the next key in the tree and the next in the run. */
-static struct found seek_integer(const struct state_table *table, const struct state_key *key,
-                                 bool beyond, bool reverse)
+static struct found seek_integer(const struct state_table *table, const struct state_key *key, bool beyond,
+                                 bool reverse)
 {
     struct found tree = in_tree(order_seek(table->integers, key, beyond, reverse));
     int64_t length = table->length, at = reverse ? length : 1;

@@ -55,24 +55,12 @@ void state_encode_value(struct state_value value, struct buffer *out)
 {
     switch (value.type) {
     case STATE_NIL:
-    case STATE_NULL:
-        mp_write_nil(out);
-        break;
-    case STATE_BOOLEAN:
-        mp_write_boolean(out, value.boolean);
-        break;
-    case STATE_INTEGER:
-        mp_write_integer(out, value.integer);
-        break;
-    case STATE_FLOAT:
-        mp_write_float(out, value.number);
-        break;
-    case STATE_STRING:
-        mp_write_string(out, value.string);
-        break;
-    case STATE_TABLE:
-        state_encode(value.table, out);
-        break;
+    case STATE_NULL: mp_write_nil(out); break;
+    case STATE_BOOLEAN: mp_write_boolean(out, value.boolean); break;
+    case STATE_INTEGER: mp_write_integer(out, value.integer); break;
+    case STATE_FLOAT: mp_write_float(out, value.number); break;
+    case STATE_STRING: mp_write_string(out, value.string); break;
+    case STATE_TABLE: state_encode(value.table, out); break;
     }
 }
 
@@ -88,27 +76,14 @@ const char *key_of_item(const struct mp_item *item, struct state_key *key)
 const char *value_of_item(const struct mp_item *item, struct state_value *value)
 {
     switch (item->type) {
-    case MP_NIL:
-        *value = state_null();
-        break;
-    case MP_BOOLEAN:
-        *value = state_boolean(item->boolean);
-        break;
-    case MP_INTEGER:
-        *value = state_integer(item->integer);
-        break;
-    case MP_UNSIGNED:
-        return "an integer above 2^63 - 1";
-    case MP_FLOAT:
-        *value = state_float(item->number);
-        break;
-    case MP_STRING:
-        *value = state_string(item->string);
-        break;
+    case MP_NIL: *value = state_null(); break;
+    case MP_BOOLEAN: *value = state_boolean(item->boolean); break;
+    case MP_INTEGER: *value = state_integer(item->integer); break;
+    case MP_UNSIGNED: return "an integer above 2^63 - 1";
+    case MP_FLOAT: *value = state_float(item->number); break;
+    case MP_STRING: *value = state_string(item->string); break;
     case MP_ARRAY:
-    case MP_MAP:
-        *value = state_of_table(NULL);
-        break;
+    case MP_MAP: *value = state_of_table(NULL); break;
     }
     return NULL;
 }

@@ -35,21 +35,15 @@ uint64_t term_of(uint64_t path, const struct state_field *field)
     uint64_t mark = place_of(path, &field->key) ^ type_marks[value->type];
     uint64_t bits = 0;
     switch (value->type) {
-    case STATE_BOOLEAN:
-        bits = value->boolean;
-        break;
-    case STATE_INTEGER:
-        bits = (uint64_t)value->integer;
-        break;
+    case STATE_BOOLEAN: bits = value->boolean; break;
+    case STATE_INTEGER: bits = (uint64_t)value->integer; break;
     case STATE_FLOAT:
         bits = (uint64_t)slot_of(*value).integer; /* as stored: with the one NaN */
         break;
-    case STATE_STRING:
-        return hash_seeded(value->string.data, value->string.size, mark);
+    case STATE_STRING: return hash_seeded(value->string.data, value->string.size, mark);
     case STATE_NIL:
     case STATE_TABLE:
-    case STATE_NULL:
-        break;
+    case STATE_NULL: break;
     }
     return hash_pair(mark, bits);
 }
@@ -74,16 +68,15 @@ uint64_t path_of(const struct state_table *table, struct state_key key)
     return path_below(table->path, key);
 }
 
-__attribute__((flatten))
-uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object)
+__attribute__((flatten)) uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count,
+                                                  bool object)
 {
     uint64_t sum = term_of_kind(path, object ? KIND_OBJECT : KIND_ARRAY);
     for (unsigned i = 0; i < count; i++) sum += term_of(path, &fields[i]);
     return sum;
 }
 
-__attribute__((flatten))
-uint64_t terms_of_packed(uint64_t path, const struct packed *packed)
+__attribute__((flatten)) uint64_t terms_of_packed(uint64_t path, const struct packed *packed)
 {
     struct state_field field;
     struct packed_reader reader = packed_read(packed);
@@ -112,8 +105,8 @@ void terms_add(struct state *state, struct state_table *table, struct state_key 
     }
 }
 
-void terms_subtract(struct state *state, struct state_table *table, struct state_key key,
-                    const struct state_slot *slot, enum table_place place)
+void terms_subtract(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot,
+                    enum table_place place)
 {
     if (slot->type == SLOT_PACKED) {
         state->hash -= terms_of_packed(path_of(table, key), slot->packed);

@@ -125,10 +125,10 @@ struct state_slot {
     };
 };
 
-struct state_slot slot_of(struct state_value value);          /* copies a string, takes ownership of a table */
-void slot_deinit(struct state_slot *slot);                    /* frees what it owns, including tables */
-uint64_t slot_bytes(const struct state_slot *slot);           /* what state_written counts for the value */
-struct state_slot slot_copy(const struct state_slot *slot);   /* of a table only the pointer */
+struct state_slot slot_of(struct state_value value);        /* copies a string, takes ownership of a table */
+void slot_deinit(struct state_slot *slot);                  /* frees what it owns, including tables */
+uint64_t slot_bytes(const struct state_slot *slot);         /* what state_written counts for the value */
+struct state_slot slot_copy(const struct state_slot *slot); /* of a table only the pointer */
 void text_free(struct state_text *text);
 
 /* Borrows. Except for strings, both unions have the same bits. */
@@ -214,7 +214,7 @@ struct order_place {
  * below `key`; with `beyond` only below it. */
 struct order_place order_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse);
 struct order_place order_step(struct order_place place, bool reverse);
-struct state_item *order_item(struct order_place place); /* null: past the end */
+struct state_item *order_item(struct order_place place);                                   /* null: past the end */
 uint32_t order_below(const struct state_node *root, struct state_key key, bool including); /* as in ranks.h */
 struct state_item *order_at(const struct state_node *root, uint32_t below);
 
@@ -223,7 +223,7 @@ struct state_points;
 struct state_points *points_new(const struct state_node *root); /* with all items of a small tree */
 void points_free(struct state_points *points);                  /* null is allowed; does not free the items */
 struct state_item **points_find(const struct state_points *points, struct slice key); /* null: not found */
-void points_expect(const struct state_points *points, struct slice key);      /* prefetches the key's bucket */
+void points_expect(const struct state_points *points, struct slice key);              /* prefetches the key's bucket */
 void points_expect_item(const struct state_points *points, struct slice key); /* reads that, prefetches the item */
 void points_insert(struct state_points *points, struct state_item *item, uint32_t announced); /* as table_append */
 void points_remove(struct state_points *points, const struct state_item *item);
@@ -246,14 +246,14 @@ struct state_table {
     uint32_t length, capacity;
     struct state_node *integers; /* other integers */
     struct state_node *strings;
-    struct state_points *points; /* the strings by hash; null while one leaf holds them all */
-    struct overlay *overlay;     /* values that a snapshot still needs (snapshot.c); null: none */
-    struct packed *packed;       /* a view's content; after view_expand only kept for borrowed strings */
-    struct notes *notes;         /* of its tree; null while it is being built */
-    struct note *note;           /* null: none */
+    struct state_points *points;      /* the strings by hash; null while one leaf holds them all */
+    struct overlay *overlay;          /* values that a snapshot still needs (snapshot.c); null: none */
+    struct packed *packed;            /* a view's content; after view_expand only kept for borrowed strings */
+    struct notes *notes;              /* of its tree; null while it is being built */
+    struct note *note;                /* null: none */
     const struct state_table *parent; /* where it was put last, once it has been in the tree ... */
     struct state_key key;             /* ... a string is borrowed from the parent's item */
-    uint64_t texts;  /* the weight of its strings: values and long keys */
+    uint64_t texts;                   /* the weight of its strings: values and long keys */
     uint32_t count;
     uint32_t string_keys;
     uint32_t nested; /* how many of the values are tables, packed or not */
@@ -290,8 +290,8 @@ void table_set(struct state_table *table, struct state_key key, struct state_ite
 struct state_item *table_refit(struct state_table *table, struct state_item *item);
 /* Puts without journal or hash. *old gets the previous value (NIL: none), which the caller then owns. *moved grows by
  * the elements moved between tree and array. Returns a string key's item; null for an integer. */
-struct state_item *table_put(struct state_table *table, struct state_key key,
-                             struct state_slot slot, struct state_slot *old, uint64_t *moved);
+struct state_item *table_put(struct state_table *table, struct state_key key, struct state_slot slot,
+                             struct state_slot *old, uint64_t *moved);
 /* Deletes an existing key. The caller owns *old and the returned item of a string key; null for an integer. */
 struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old,
                                 uint64_t *moved);
@@ -332,7 +332,7 @@ const char *key_of_item(const struct mp_item *item, struct state_key *key);
 const char *value_of_item(const struct mp_item *item, struct state_value *value);
 
 /* ---- hashes (terms.c) ---- */
-#define ROOT_PATH 0x6d6f6f6e636c6176u
+#define ROOT_PATH  0x6d6f6f6e636c6176u
 #define ANNEX_PATH 0x74696d6572733321u
 /* Of a value that is not a table, in the table with that path. */
 uint64_t term_of(uint64_t path, const struct state_field *field);
@@ -351,8 +351,8 @@ void terms_detach(struct state *state, struct state_table *table, enum table_pla
 void terms_follow(struct state_table *table, const struct state_table *parent, struct state_key key);
 /* Attach and detach for any value of a table in the tree. terms_add needs the key as note_add does. */
 void terms_add(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
-void terms_subtract(struct state *state, struct state_table *table, struct state_key key,
-                    const struct state_slot *slot, enum table_place place);
+void terms_subtract(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot,
+                    enum table_place place);
 
 /* ---- what the tree tells a snapshot (snapshot.c) ---- */
 /* Will the snapshot write the key's current value? */

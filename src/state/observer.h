@@ -13,6 +13,6 @@ struct state_observer {
     void *context;
 };
 void state_observe(const struct state *state, const struct state_observer *observer); /* borrowed; null: none */
-uint64_t state_place(uint64_t parent, const struct state_key *key); /* a null key: the root's place */
+uint64_t state_place(uint64_t parent, const struct state_key *key);                   /* a null key: the root's place */
 
 #endif

@@ -19,7 +19,7 @@ struct state_reader { /* initially zero */
 #define STATE_READ_BYTES 72 /* of memory, at most, for each of `count` */
 
 struct state_readers {
-    struct state_observer observer; /* for state_observe */
+    struct state_observer observer;                              /* for state_observe */
     void (*touched)(void *context, struct state_reader *reader); /* the reader's reads are forgotten by then */
     void *context;
     struct state_mark **slots;
@@ -28,7 +28,7 @@ struct state_readers {
 };
 
 void state_readers_init(struct state_readers *readers, void (*touched)(void *, struct state_reader *), void *context);
-void state_readers_deinit(struct state_readers *readers); /* after all readers have forgotten their reads */
+void state_readers_deinit(struct state_readers *readers);  /* after all readers have forgotten their reads */
 void state_readers_advance(struct state_readers *readers); /* touches the readers of state_read_anything */
 /* Touches the readers of a key, because something that belongs to the key is about to change. */
 void state_readers_touch(const struct state *state, const struct state_table *table, struct state_key key);
@@ -38,7 +38,7 @@ void state_reader_forget(struct state_reader *reader);
 extern struct state_reader *state_reading;
 void state_read_key(const struct state_table *table, struct state_key key);
 void state_read_range(const struct state_table *table, const struct state_range *range); /* null: all keys */
-void state_read_deep(const struct state_table *table); /* with all tables in it */
-void state_read_anything(void);                        /* something outside the tree */
+void state_read_deep(const struct state_table *table);                                   /* with all tables in it */
+void state_read_anything(void); /* something outside the tree */
 
 #endif

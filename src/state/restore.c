@@ -28,7 +28,7 @@ struct state_restore {
     unsigned depth;
     bool whole;
     bool annexed, has_root; /* the bytes have an annex; their root has begun */
-    struct buffer rest; /* of an incomplete element */
+    struct buffer rest;     /* of an incomplete element */
     struct error failure;
 };
 
@@ -110,8 +110,8 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
     table->undecided = slice_equal(head, slice_of(UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE));
     struct reading *reading = &restore->stack[restore->depth++];
     struct buffer key_bytes = reading->key_bytes;
-    *reading = (struct reading){.table = table, .count = item->count, .left = item->count, .map = item->type == MP_MAP,
-                                .key_bytes = key_bytes};
+    *reading = (struct reading){
+        .table = table, .count = item->count, .left = item->count, .map = item->type == MP_MAP, .key_bytes = key_bytes};
     close_tables(restore);
     return ERROR_OK;
 }
@@ -253,8 +253,8 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     return ERROR_OK;
 }
 
-enum error_code state_restore_finish(struct state_restore *restore, uint64_t hash,
-                                     struct state *state, struct error *error)
+enum error_code state_restore_finish(struct state_restore *restore, uint64_t hash, struct state *state,
+                                     struct error *error)
 {
     assert(!state->open && !state->snapshot);
     enum error_code code = restore->failure.code;

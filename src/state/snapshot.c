@@ -177,8 +177,8 @@ static void close_table(struct state_snapshot *snapshot)
 
 /* The nearer of the next current key and the next saved one. A saved value replaces the current one. It is removed from
  * the overlay and returned as *item, for the caller to free. NIL: the key did not exist at the beginning. */
-static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
-                     struct state_key *key, struct state_slot *slot, struct state_item **item)
+static bool next_key(struct state_snapshot *snapshot, struct open_table *open, struct state_key *key,
+                     struct state_slot *slot, struct state_item **item)
 {
     struct overlay *overlay = open->table->overlay;
     struct state_item *saved = overlay ? first_saved(overlay) : NULL;
@@ -378,7 +378,8 @@ void state_snapshot_end(struct state_snapshot *snapshot)
     while (snapshot->depth > 0) buffer_deinit(&snapshot->stack[--snapshot->depth].last_bytes);
     if (snapshot->string.owned) text_free(snapshot->string.text);
     while (snapshot->overlays) drop_overlay(snapshot->overlays);
-    while (free_one_kept(snapshot)) {}
+    while (free_one_kept(snapshot)) {
+    }
     memory_free(snapshot->kept);
     memory_free(snapshot);
 }

@@ -133,8 +133,8 @@ static void terms_out(struct state *state, struct state_table *table, struct sta
     if (slot->type != STATE_NIL && table->place == TABLE_ATTACHED) terms_subtract(state, table, key, slot, place);
 }
 
-static struct state_item *remove_attached(struct state *state, struct state_table *table,
-                                          struct state_key key, struct state_slot *gone)
+static struct state_item *remove_attached(struct state *state, struct state_table *table, struct state_key key,
+                                          struct state_slot *gone)
 {
     uint64_t moved = 0, weight = state_weight(table);
     enum table_kind kind = table_kind(table);
@@ -148,8 +148,8 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
 
 static struct journal_record *journal_add(struct state *state)
 {
-    state->journal = memory_room(state->journal, state->journal_count, &state->journal_capacity,
-                                 sizeof *state->journal);
+    state->journal =
+        memory_room(state->journal, state->journal_count, &state->journal_capacity, sizeof *state->journal);
     struct journal_record *record = &state->journal[state->journal_count++];
     memset(record, 0, sizeof *record);
     return record;
@@ -176,8 +176,8 @@ static void terms_in(struct state *state, struct state_table *table, struct stat
 }
 
 /* Puts a value, or puts back an old one; *gone is the previous value. */
-static void put_attached(struct state *state, struct state_table *table, struct state_key key,
-                         struct state_slot slot, struct state_slot *gone, struct state_item **item)
+static void put_attached(struct state *state, struct state_table *table, struct state_key key, struct state_slot slot,
+                         struct state_slot *gone, struct state_item **item)
 {
     uint64_t moved = 0, weight = state_weight(table);
     enum table_kind kind = table_kind(table);
@@ -391,12 +391,8 @@ static void undo_remove(struct state *state, const struct journal_record *record
 static void undo(struct state *state, const struct journal_record *record)
 {
     switch (record->kind) {
-    case RECORD_PUT:
-        undo_put(state, record);
-        break;
-    case RECORD_REMOVE:
-        undo_remove(state, record);
-        break;
+    case RECORD_PUT: undo_put(state, record); break;
+    case RECORD_REMOVE: undo_remove(state, record); break;
     case RECORD_PERMUTE:
         permute_attached(state, record->table, record->from, record->count);
         memory_free(record->from);

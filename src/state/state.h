@@ -129,9 +129,9 @@ void state_pack(struct state *state, size_t spared);
 /* NIL, or null, if there is none. */
 struct state_value state_get(const struct state_table *table, struct state_key key);
 struct state_table *state_get_table(const struct state_table *table, struct state_key key);
-uint64_t state_count(const struct state_table *table);  /* all keys; O(1) */
-int64_t state_length(const struct state_table *table);  /* the n of 1..n without a gap; O(1) */
-bool state_is_object(const struct state_table *table);  /* encodes as a map */
+uint64_t state_count(const struct state_table *table); /* all keys; O(1) */
+int64_t state_length(const struct state_table *table); /* the n of 1..n without a gap; O(1) */
+bool state_is_object(const struct state_table *table); /* encodes as a map */
 bool state_is_undecided(const struct state_table *table);
 /* 1 for the root. After removal from the tree: the former depth. 0: never in the tree. */
 unsigned state_depth(const struct state_table *table);
@@ -166,7 +166,7 @@ uint64_t state_weight_deep(const struct state_table *table);
 
 /* Tables that are not in the tree yet. Pass each to state_put or to state_discard. */
 struct state_table *state_build(bool object);
-struct state_table *state_build_undecided(void); /* It must stay empty until it is in the tree. */
+struct state_table *state_build_undecided(void);                 /* It must stay empty until it is in the tree. */
 struct state_table *state_copy(const struct state_table *table); /* with all its content */
 void state_discard(struct state_table *built);
 
@@ -221,14 +221,14 @@ bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct 
  * change of a key that is not yet written saves the old value; deleted ones are freed once written. One at a time.
  */
 struct state_snapshot;
-struct state_snapshot *state_snapshot_begin(struct state *state);   /* not in a transaction */
+struct state_snapshot *state_snapshot_begin(struct state *state);    /* not in a transaction */
 uint64_t state_snapshot_hash(const struct state_snapshot *snapshot); /* the tree's at the beginning */
 /* Appends to *out until about work_max bytes of work are done (keys, values, 32 for each item, freeing saved values).
  * false: complete. With 32768 a step takes about 0.2 ms. */
 bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struct buffer *out);
 uint64_t state_snapshot_sum(const struct state_snapshot *snapshot); /* the hash, computed from what was written */
 size_t state_snapshot_saved(const struct state_snapshot *snapshot); /* keys saved and not yet written */
-void state_snapshot_end(struct state_snapshot *snapshot);            /* complete or not */
+void state_snapshot_end(struct state_snapshot *snapshot);           /* complete or not */
 
 /* Restoring: builds a separate tree from bytes in pieces of any size, reading each byte once. */
 struct state_restore;
@@ -237,13 +237,13 @@ struct state_restore *state_restore_begin(void);
  * belong to the tree; fewer than given once it is complete. */
 enum error_code state_restore_feed(struct state_restore *restore, struct slice bytes, size_t *used,
                                    struct error *error);
-bool state_restore_whole(const struct state_restore *restore); /* the tree is complete */
+bool state_restore_whole(const struct state_restore *restore);     /* the tree is complete */
 uint64_t state_restore_bytes(const struct state_restore *restore); /* state_bytes of what was read */
 /* OK: the tree was complete and its hash is `hash`. The state now has the restored content (as after state_put_root,
  * all pointers into the old content are invalid), and `restore` owns the old content. CORRUPT: the state is unchanged.
  * Not during a transaction or a snapshot. */
-enum error_code state_restore_finish(struct state_restore *restore, uint64_t hash,
-                                     struct state *state, struct error *error);
+enum error_code state_restore_finish(struct state_restore *restore, uint64_t hash, struct state *state,
+                                     struct error *error);
 void state_restore_free(struct state_restore *restore); /* with what it owns; null is allowed */
 
 /* ---- as bytes: canonical msgpack, base/msgpack/mp.h ---- */

@@ -203,8 +203,8 @@ struct state_item *table_refit(struct state_table *table, struct state_item *ite
 }
 
 INLINE_CALLS
-struct state_item *table_put(struct state_table *table, struct state_key key,
-                             struct state_slot slot, struct state_slot *old, uint64_t *moved)
+struct state_item *table_put(struct state_table *table, struct state_key key, struct state_slot slot,
+                             struct state_slot *old, uint64_t *moved)
 {
     assert(slot.type != STATE_NIL);
     struct state_item *item;
@@ -231,8 +231,8 @@ struct state_item *table_put(struct state_table *table, struct state_key key,
     return NULL;
 }
 
-struct state_item *table_remove(struct state_table *table, struct state_key key,
-                                struct state_slot *old, uint64_t *moved)
+struct state_item *table_remove(struct state_table *table, struct state_key key, struct state_slot *old,
+                                uint64_t *moved)
 {
     struct state_item *item = NULL;
     table->count--;

@@ -138,8 +138,8 @@ enum error_code store_names_check(const struct store_names *names, struct error 
 
 /* ---- files ---- */
 
-enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const char *name,
-                                int flags, struct error *error)
+enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const char *name, int flags,
+                                struct error *error)
 {
     *file = (struct store_file){memory_zero(1, (size_t)vfs->szOsFile), name};
     int result = vfs->xOpen(vfs, name, file->handle, flags, NULL);
@@ -185,8 +185,8 @@ enum error_code store_file_read(struct store_file *file, uint64_t at, void *data
     return failure(file, "cannot be read", result, error);
 }
 
-enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data,
-                                 size_t size, struct error *error)
+enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data, size_t size,
+                                 struct error *error)
 {
     int result = file->handle->pMethods->xWrite(file->handle, data, (int)size, (sqlite3_int64)at);
     return failure(file, "cannot be written", result, error);

@@ -29,7 +29,7 @@ struct store_names {
     const char *snapshots[STORE_SNAPSHOT_SLOTS]; /* FOLDER/snapshot-0 ... */
 };
 
-const char *store_name_in(const char *folder, const char *file); /* free it with sqlite3_free_filename */
+const char *store_name_in(const char *folder, const char *file);    /* free it with sqlite3_free_filename */
 const char *store_text_without(const char *text, const char *name); /* an error's text after "NAME: " */
 
 /* A file's identity in the file system; number 0: unknown. */
@@ -58,16 +58,16 @@ struct store_file {
 
 /* `flags` are SQLITE_OPEN_*, with the file type that decides how the VFS treats the file (locking, syncing the folder).
  * All functions return OK or what store_error_of says, with a text that names the file. */
-enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const char *name,
-                                int flags, struct error *error);
+enum error_code store_file_open(struct store_file *file, sqlite3_vfs *vfs, const char *name, int flags,
+                                struct error *error);
 void store_file_close(struct store_file *file); /* allowed when not open */
 enum error_code store_file_size(struct store_file *file, uint64_t *size, struct error *error);
 /* The size of a file that is not open; 0: empty or missing. */
 enum error_code store_file_measure(sqlite3_vfs *vfs, const char *name, int type, uint64_t *size, struct error *error);
 /* Bytes past the end read as zeros. */
 enum error_code store_file_read(struct store_file *file, uint64_t at, void *data, size_t size, struct error *error);
-enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data,
-                                 size_t size, struct error *error);
+enum error_code store_file_write(struct store_file *file, uint64_t at, const void *data, size_t size,
+                                 struct error *error);
 enum error_code store_file_sync(struct store_file *file, struct error *error);
 enum error_code store_file_exists(sqlite3_vfs *vfs, const char *name, bool *exists, struct error *error);
 enum error_code store_file_delete(sqlite3_vfs *vfs, const char *name, struct error *error);

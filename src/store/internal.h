@@ -29,7 +29,7 @@
 /* store_persist checkpoints by itself at this many times checkpoint_pages. */
 #define STORE_CHECKPOINT_PATIENCE 4
 /* For an undamaged database that does not match the mark. */
-#define STORE_OLDER "the file is older than what this node has acknowledged"
+#define STORE_OLDER     "the file is older than what this node has acknowledged"
 #define STORE_OTHER_END "the log does not end where the journal does"
 /* Rows that one call of store_tidy removes from the log. */
 #define STORE_TRIM_ROWS 500
@@ -75,7 +75,7 @@ struct store {
 
     struct raft_hard_state hard_state; /* this and `tail`: as durable */
     struct store_tail tail;
-    raft_index garbage;     /* rows from here to the base are waiting to be deleted; 0: none */
+    raft_index garbage; /* rows from here to the base are waiting to be deleted; 0: none */
     struct store_snapshots *snapshots;
     struct store_mark mark; /* as last written; while opening: as found */
     bool mark_unsynced;     /* it was written after its last sync */
@@ -123,8 +123,8 @@ enum error_code store_ask_number(struct store *store, const char *sql, int64_t *
 
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry); /* appends a copy */
 /* One row of STORE_READ, checked; the payload points into SQLite's row. */
-enum error_code store_row_decode(sqlite3_stmt *row, raft_index expected, struct raft_entry *entry,
-                                 size_t *size, struct error *error);
+enum error_code store_row_decode(sqlite3_stmt *row, raft_index expected, struct raft_entry *entry, size_t *size,
+                                 struct error *error);
 
 /* Why the entry cannot follow `before` (null: unknown), or does not match the snapshot's end. Null: no objection. */
 const char *store_entry_objection(const struct raft_entry *entry, const struct raft_log_base *before,
@@ -148,7 +148,7 @@ void store_remember_files(struct store *store);
 
 /* ---- committing (persist.c) ---- */
 
-int store_begin(struct store *store);                                 /* SQLite's result, like the next */
+int store_begin(struct store *store);                                  /* SQLite's result, like the next */
 int store_insert(struct store *store, const struct raft_entry *entry); /* one row of the log */
 /* Commits and syncs the changes since store_begin if `result`, SQLite's for all of them, is OK. DISK_FULL leaves the
  * store as before store_begin; any other error breaks it. Then update the store's fields and call store_acknowledge. */
@@ -172,14 +172,14 @@ int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames
 struct store_inspection {
     struct store *store; /* opened through the overlay, read-only */
     struct store_overview overview;
-    bool has_database, has_wal;           /* the file exists and is not empty */
-    struct error wal;                     /* what is wrong with the WAL; code OK: nothing */
+    bool has_database, has_wal; /* the file exists and is not empty */
+    struct error wal;           /* what is wrong with the WAL; code OK: nothing */
     uint64_t wal_damaged_at;
-    bool wal_stray; /* the node does not need it: it must be moved away */
-    bool readable;                        /* the database is open and its schema is right */
-    struct error database;                /* why not */
-    struct error meta[STORE_META_ROWS];      /* by key; code OK: it is sound */
-    struct error map, journal_end;           /* likewise: the journal's map, and its open segment */
+    bool wal_stray;                     /* the node does not need it: it must be moved away */
+    bool readable;                      /* the database is open and its schema is right */
+    struct error database;              /* why not */
+    struct error meta[STORE_META_ROWS]; /* by key; code OK: it is sound */
+    struct error map, journal_end;      /* likewise: the journal's map, and its open segment */
     bool looked_for_snapshots;
     struct error snapshots; /* why the one that is needed was not found */
 };

@@ -65,7 +65,9 @@ enum error_code store_look(struct store *store, struct error *error)
     journal_check_room(store);
     if (access(store->names.database, W_OK) == 0 || errno != EROFS) return ERROR_OK;
     struct error failure;
-    error_set(&failure, ERROR_IO, "%s: its file system has become read-only: check the system log, and start "
-              "the node again once it can be written", store->names.database);
+    error_set(&failure, ERROR_IO,
+              "%s: its file system has become read-only: check the system log, and start "
+              "the node again once it can be written",
+              store->names.database);
     return store_fail(store, &failure, error);
 }

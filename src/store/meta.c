@@ -44,15 +44,9 @@ void store_meta_encode(const struct store_meta *meta, enum store_meta_key key, s
     case STORE_META_HARD_STATE:
         append_named(out, hard_state->vote.text, (const uint64_t[]){hard_state->term, hard_state->promise_us}, 2);
         break;
-    case STORE_META_SNAPSHOT:
-        raft_snapshot_meta_encode(&meta->snapshot, out);
-        break;
-    case STORE_META_BASE:
-        append_named(out, "", (const uint64_t[]){base->index, base->term, base->chain}, 3);
-        break;
-    case STORE_META_FIRST:
-        buffer_append_slice(out, meta->first);
-        break;
+    case STORE_META_SNAPSHOT: raft_snapshot_meta_encode(&meta->snapshot, out); break;
+    case STORE_META_BASE: append_named(out, "", (const uint64_t[]){base->index, base->term, base->chain}, 3); break;
+    case STORE_META_FIRST: buffer_append_slice(out, meta->first); break;
     }
     append_u64(out, hash_seeded(out->data + from, out->size - from, key));
 }
@@ -103,15 +97,12 @@ enum error_code store_meta_decode(struct slice bytes, enum store_meta_key key, s
         meta->hard_state.term = numbers[0];
         meta->hard_state.promise_us = numbers[1];
         break;
-    case STORE_META_SNAPSHOT:
-        return raft_snapshot_meta_decode(bytes, &meta->snapshot, error);
+    case STORE_META_SNAPSHOT: return raft_snapshot_meta_decode(bytes, &meta->snapshot, error);
     case STORE_META_BASE:
         code = read_named(bytes, what, name, numbers, 3, error);
         if (!code) meta->base = (struct raft_log_base){numbers[0], numbers[1], numbers[2]};
         break;
-    case STORE_META_FIRST:
-        meta->first = bytes;
-        break;
+    case STORE_META_FIRST: meta->first = bytes; break;
     }
     return code;
 }

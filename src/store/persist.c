@@ -118,8 +118,8 @@ int store_set_row(struct store *store, int key)
 
 /* ---- transactions ---- */
 
-enum error_code store_persist(struct store *store, const struct raft_persist *const *writes,
-                              size_t write_count, struct error *error)
+enum error_code store_persist(struct store *store, const struct raft_persist *const *writes, size_t write_count,
+                              struct error *error)
 {
     enum error_code code = store_check(store, error);
     if (code || write_count == 0) return code;
@@ -168,8 +168,8 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
     assert(store->identity.cluster != 0 && recovery->entry->index == store->tail.index + 1);
     struct store_tail tail = store->tail;
     struct error broken = {0};
-    struct raft_persist write = {.has_hard_state = true, .hard_state = recovery->hard_state,
-                                 .entries = recovery->entry, .entry_count = 1};
+    struct raft_persist write = {
+        .has_hard_state = true, .hard_state = recovery->hard_state, .entries = recovery->entry, .entry_count = 1};
     store->identity.cluster = recovery->cluster;
     int result = store_begin(store);
     const struct store_meta rows = {.identity = store->identity, .first = recovery->first_configuration};
@@ -210,8 +210,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
     store->counters.refusals++;
     struct error failure;
     if (journal_make_room(store, &failure)) return store_fail(store, &failure, error);
-    return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written",
-                     store->names.database);
+    return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written", store->names.database);
 }
 
 /* ---- checkpoints ---- */
@@ -314,8 +313,8 @@ uint64_t store_print(struct journal *journal, uint64_t cluster, const struct raf
                      struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base)
 {
     if (journal->map.open) tail = (struct store_tail){0, journal_open_segment(journal)->salt};
-    const uint64_t numbers[] = {cluster,     hard_state->term, tail.index, tail.chain, snapshot->index,
-                                snapshot->chain, base};
+    const uint64_t numbers[] = {cluster,         hard_state->term, tail.index, tail.chain,
+                                snapshot->index, snapshot->chain,  base};
     uint8_t bytes[sizeof numbers];
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) put_u64(bytes + 8 * i, numbers[i]);
     const char *vote = hard_state->vote.text;

@@ -81,8 +81,8 @@ void store_entries_free(struct store_entries *entries)
     *entries = (struct store_entries){0};
 }
 
-enum error_code store_row_decode(sqlite3_stmt *row, raft_index expected, struct raft_entry *entry,
-                                 size_t *size, struct error *error)
+enum error_code store_row_decode(sqlite3_stmt *row, raft_index expected, struct raft_entry *entry, size_t *size,
+                                 struct error *error)
 {
     struct slice bytes = store_column(row, 1);
     raft_index index = (raft_index)sqlite3_column_int64(row, 0);

@@ -105,8 +105,8 @@ static enum error_code create(struct store *store, const struct store_options *o
     snprintf(rows.identity.id, sizeof rows.identity.id, "%s", options->id);
     if (!code) code = insert_meta(store, &rows, error);
     if (code) return code;
-    snprintf(sql, sizeof sql, "PRAGMA application_id = %d; PRAGMA user_version = %d; COMMIT",
-             STORE_APPLICATION_ID, FORMAT_LEVEL);
+    snprintf(sql, sizeof sql, "PRAGMA application_id = %d; PRAGMA user_version = %d; COMMIT", STORE_APPLICATION_ID,
+             FORMAT_LEVEL);
     return execute(store, sql, "cannot be made", error);
 }
 
@@ -167,8 +167,8 @@ static enum error_code enter_wal_mode(struct store *store, const struct store_op
 static enum error_code prepare_all(struct store *store, struct error *error)
 {
     for (int i = 0; i < STORE_STATEMENTS; i++) {
-        int result = sqlite3_prepare_v3(store->db, statement_texts[i], -1,
-                                        SQLITE_PREPARE_PERSISTENT, &store->statements[i], NULL);
+        int result = sqlite3_prepare_v3(store->db, statement_texts[i], -1, SQLITE_PREPARE_PERSISTENT,
+                                        &store->statements[i], NULL);
         if (result != SQLITE_OK) return store_fail_sql(store, "cannot be used", result, error);
     }
     return ERROR_OK;

@@ -247,8 +247,7 @@ enum error_code store_fail_sql(struct store *store, const char *doing, int resul
     return store_fail(store, &failure, error);
 }
 
-enum error_code store_fail_entry(struct store *store, raft_index index, const struct error *damage,
-                                 struct error *error)
+enum error_code store_fail_entry(struct store *store, raft_index index, const struct error *damage, struct error *error)
 {
     struct error failure;
     error_set(&failure, damage->code, "%s: entry %llu: %.250s%s", journal_span(store, index).file,

@@ -18,14 +18,14 @@
 struct store;
 
 struct store_options {
-    const char *folder;        /* the data folder; created if missing, like its parent */
-    const char *vfs;           /* SQLite VFS name; null: the default one */
-    const char *id;            /* FOREIGN if the folder belongs to another node; null: any */
-    uint64_t incarnation;      /* drawn by the caller; used only when the folder is blank */
-    uint32_t page_size;        /* of a new file; 0: 4096. The specs shrink this and the next */
-    uint32_t checkpoint_pages; /* the WAL's length at which store_tidy checkpoints; 0: 1000 */
-    uint32_t snapshot_block;   /* bytes under one checksum in a new snapshot's file; 0: 65536 */
-    uint32_t segment_bytes;    /* of the journal's largest file; 0: 16 MiB */
+    const char *folder;           /* the data folder; created if missing, like its parent */
+    const char *vfs;              /* SQLite VFS name; null: the default one */
+    const char *id;               /* FOREIGN if the folder belongs to another node; null: any */
+    uint64_t incarnation;         /* drawn by the caller; used only when the folder is blank */
+    uint32_t page_size;           /* of a new file; 0: 4096. The specs shrink this and the next */
+    uint32_t checkpoint_pages;    /* the WAL's length at which store_tidy checkpoints; 0: 1000 */
+    uint32_t snapshot_block;      /* bytes under one checksum in a new snapshot's file; 0: 65536 */
+    uint32_t segment_bytes;       /* of the journal's largest file; 0: 16 MiB */
     uint32_t journal_after_bytes; /* plain appends, in whole blocks, before a journal is made; 0: 128 KiB */
     bool history;                 /* older snapshots that the log continues are kept at open */
     raft_index trailing_entries;  /* with history: only so many entries before the snapshot are loaded and verified */
@@ -57,8 +57,8 @@ struct slice store_first_configuration(const struct store *store);
 enum error_code store_bootstrap(struct store *store, struct slice configuration, uint64_t cluster, struct error *error);
 
 /* Carries out the writes given, in order: all of them or none. */
-enum error_code store_persist(struct store *store, const struct raft_persist *const *writes,
-                              size_t count, struct error *error);
+enum error_code store_persist(struct store *store, const struct raft_persist *const *writes, size_t count,
+                              struct error *error);
 
 /*
  * Does the work that can wait until completions are reported: deletes a few hundred rows that store_compact or
@@ -109,7 +109,7 @@ struct store_recovery {
     uint64_t cluster;                 /* the new cluster's id */
     struct slice first_configuration; /* the cluster's id is its hash */
     struct raft_hard_state hard_state;
-    const struct raft_entry *entry;   /* continues the log: the configuration from now on */
+    const struct raft_entry *entry; /* continues the log: the configuration from now on */
 };
 
 /* All changes in one transaction, durable when it returns OK. Errors as store_persist. The incarnation stays. */

@@ -26,7 +26,7 @@ struct scanner {
     bool big_endian;
     uint8_t *frame; /* header and page */
     size_t frame_size;
-    uint32_t valid; /* frames in the unbroken chain from the start */
+    uint32_t valid;  /* frames in the unbroken chain from the start */
     uint32_t salted; /* the last frame with a salt of this generation */
     struct link before;
 };
@@ -70,8 +70,8 @@ static struct sum sum_backward(bool big_endian, struct sum sum, const uint8_t *b
 /* The seed with which the frame was written, if the frame and its stored checksum are undamaged. */
 static struct sum frame_seed(const struct scanner *scanner, struct sum end)
 {
-    struct sum sum = sum_backward(scanner->big_endian, end, scanner->frame + FRAME_HEADER_SIZE,
-                                  scanner->scan->page_size);
+    struct sum sum =
+        sum_backward(scanner->big_endian, end, scanner->frame + FRAME_HEADER_SIZE, scanner->scan->page_size);
     return sum_backward(scanner->big_endian, sum, scanner->frame, 8);
 }
 
@@ -114,8 +114,8 @@ static bool scan_frame(struct scanner *scanner, uint32_t number)
     return !continues && !sum_equal(frame_seed(scanner, stored), before.computed);
 }
 
-static enum error_code refuse(const struct store_file *wal, struct store_walscan *scan, uint64_t at,
-                              const char *what, struct error *error)
+static enum error_code refuse(const struct store_file *wal, struct store_walscan *scan, uint64_t at, const char *what,
+                              struct error *error)
 {
     scan->damaged_at = at;
     return error_set(error, ERROR_CORRUPT,
@@ -160,8 +160,8 @@ static enum error_code check_mark(const struct scanner *scanner, const struct st
 
 /* ---- the scan ---- */
 
-enum error_code store_walscan(struct store_file *wal, const struct store_mark *mark,
-                              struct store_walscan *scan, struct error *error)
+enum error_code store_walscan(struct store_file *wal, const struct store_mark *mark, struct store_walscan *scan,
+                              struct error *error)
 {
     *scan = (struct store_walscan){0};
     uint8_t header[STORE_WAL_HEADER_SIZE];
@@ -195,8 +195,8 @@ enum error_code store_walscan(struct store_file *wal, const struct store_mark *m
     return code;
 }
 
-enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan,
-                                const struct store_mark *mark, struct error *error)
+enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan, const struct store_mark *mark,
+                                struct error *error)
 {
     assert(scan->valid && scan->page_size > 0);
     bool same = store_generation_equal(&scan->generation, &mark->generation);

@@ -40,20 +40,20 @@ struct store_walscan {
     bool valid; /* the WAL has a valid header */
     struct store_wal_generation generation;
     uint32_t page_size;
-    uint32_t frames; /* committed: what SQLite will recover */
+    uint32_t frames;     /* committed: what SQLite will recover */
     uint64_t damaged_at; /* after CORRUPT: the offset */
     bool stray;          /* after CORRUPT: the file appeared after the node had stopped, and is not needed */
 };
 
 /* Reads all of `wal`. OK with its content, CORRUPT with the file and the offset, or a read error. */
-enum error_code store_walscan(struct store_file *wal, const struct store_mark *mark,
-                              struct store_walscan *scan, struct error *error);
+enum error_code store_walscan(struct store_file *wal, const struct store_mark *mark, struct store_walscan *scan,
+                              struct error *error);
 
 /* Rewrites the committed frames that the mark does not cover, unchanged, and syncs. They may be only in the page cache:
  * the process that wrote them was killed before its sync, or its sync failed, after which the cache considers them
  * clean. From now on they are reported as durable, so they must be. */
-enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan,
-                                const struct store_mark *mark, struct error *error);
+enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan, const struct store_mark *mark,
+                                struct error *error);
 
 /* Does the WAL hold exactly what the mark covers? Then the database must match the mark. A WAL without committed frames
  * does not count: it may have been restarted after a checkpoint that the mark does not know. */

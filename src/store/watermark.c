@@ -41,8 +41,8 @@ static struct store_mark decode(const uint8_t *bytes)
     };
 }
 
-enum error_code store_mark_open(struct store_file *file, sqlite3_vfs *vfs, const char *name,
-                                struct store_mark *mark, struct error *error)
+enum error_code store_mark_open(struct store_file *file, sqlite3_vfs *vfs, const char *name, struct store_mark *mark,
+                                struct error *error)
 {
     uint8_t bytes[MARK_SIZE];
     enum error_code code = store_file_open(file, vfs, name, STORE_MADE | STORE_PLAIN_FILE, error);

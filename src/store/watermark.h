@@ -39,20 +39,20 @@ struct store_wal_generation {
 
 struct store_mark {
     struct store_wal_generation generation;
-    uint32_t frames; /* acknowledged; 0: none, or unknown */
-    bool stopped;    /* after a clean stop: the database file is complete, and the WAL was emptied */
+    uint32_t frames;    /* acknowledged; 0: none, or unknown */
+    bool stopped;       /* after a clean stop: the database file is complete, and the WAL was emptied */
     uint64_t committed; /* the log up to here is known to be committed: a lower bound */
     uint64_t last;
     uint64_t print;
     struct raft_position dropped; /* see raft_durable */
-    bool lost; /* not stored: the file was missing or damaged, and all other fields are 0 */
+    bool lost;                    /* not stored: the file was missing or damaged, and all other fields are 0 */
 };
 
 bool store_generation_equal(const struct store_wal_generation *a, const struct store_wal_generation *b);
 
 /* Opens the file, creates it if it is missing, and reads it. Writes nothing. */
-enum error_code store_mark_open(struct store_file *file, sqlite3_vfs *vfs, const char *name,
-                                struct store_mark *mark, struct error *error);
+enum error_code store_mark_open(struct store_file *file, sqlite3_vfs *vfs, const char *name, struct store_mark *mark,
+                                struct error *error);
 enum error_code store_mark_write(struct store_file *file, const struct store_mark *mark, struct error *error);
 /* Writes and syncs. */
 enum error_code store_mark_save(struct store_file *file, const struct store_mark *mark, struct error *error);

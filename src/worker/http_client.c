@@ -96,9 +96,10 @@ static void finish(struct fetcher *fetcher, struct transfer *transfer, CURLcode 
         mp_write_string(mp_put(&map, "head"), buffer_slice(&transfer->head.bytes));
         mp_put_u64(&map, "status", (uint64_t)status);
     } else {
-        mp_put_text(&map, "code", result == CURLE_OPERATION_TIMEDOUT ? "http_timeout"
-                                  : result == CURLE_WRITE_ERROR      ? "http_too_large"
-                                                                     : "http_failed");
+        mp_put_text(&map, "code",
+                    result == CURLE_OPERATION_TIMEDOUT ? "http_timeout"
+                    : result == CURLE_WRITE_ERROR      ? "http_too_large"
+                                                       : "http_failed");
         mp_put_text(&map, "message", transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
     }
     transfer_free(fetcher, transfer);

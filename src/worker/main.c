@@ -22,10 +22,10 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#define READ_BYTES (256 * 1024)
-#define GATHER_US  1000 /* in a longer turn, the node gets the first messages meanwhile */
-#define BUCKETS    4093 /* of sleepers */
-#define NOTHING    ((struct slice){0})
+#define READ_BYTES         (256 * 1024)
+#define GATHER_US          1000 /* in a longer turn, the node gets the first messages meanwhile */
+#define BUCKETS            4093 /* of sleepers */
+#define NOTHING            ((struct slice){0})
 #define NOTE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
 
 void __lsan_do_leak_check(void) __attribute__((weak)); /* null without AddressSanitizer */
@@ -37,7 +37,7 @@ static struct {
     uv_prepare_t turn;
     struct link_page *page;
     struct control *control;
-    struct fetcher *fetcher; /* null until the first HTTP request */
+    struct fetcher *fetcher;               /* null until the first HTTP request */
     struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
     struct sleeper *sleepers[BUCKETS];     /* by ticket */
     uint64_t beats, taken;

@@ -65,9 +65,9 @@ struct worker {
 };
 
 struct workers {
-    struct worker *all;   /* oldest first */
-    struct worker *trial; /* loads node->bundle */
-    bool untried;         /* it is not known yet whether node->bundle loads */
+    struct worker *all;      /* oldest first */
+    struct worker *trial;    /* loads node->bundle */
+    bool untried;            /* it is not known yet whether node->bundle loads */
     struct buffer next, app; /* LINK_LOAD for that bundle, and for the last one that has loaded; empty: none */
     struct jobs waiting;
     size_t job_bytes;
@@ -137,8 +137,9 @@ static void job_fail(struct worker *worker, struct job *job)
     struct mp_map map = mp_map_begin(&body);
     mp_put_text(&map, "code", error_name(ERROR_INTERNAL));
     if (worker->fault[0] != 0) mp_put_text(&map, "id", worker->fault);
-    mp_put_text(&map, "message", worker->fault[0] != 0 ? UNFINISHED "find this id in the node's log"
-                                                       : UNFINISHED "the node has stopped");
+    mp_put_text(&map, "message",
+                worker->fault[0] != 0 ? UNFINISHED "find this id in the node's log"
+                                      : UNFINISHED "the node has stopped");
     web_reply(job_end(worker->node, job), &(struct reply){.code = ERROR_INTERNAL, .body = buffer_slice(&body)});
     buffer_deinit(&body);
 }
@@ -576,15 +577,20 @@ void workers_load(struct node *node)
 {
     struct workers *workers = node->workers;
     const struct node_options *options = node->options;
-    const struct link_setup setup = {options->settings.api_memory_max, options->settings.api_files_max,
-                                     node->bundle.size, fsm_names(node->fsm).size, node->api_user, node->api_group};
+    const struct link_setup setup = {options->settings.api_memory_max,
+                                     options->settings.api_files_max,
+                                     node->bundle.size,
+                                     fsm_names(node->fsm).size,
+                                     node->api_user,
+                                     node->api_group};
     if (workers->trial != NULL) bury(workers->trial);
     buffer_clear(&workers->next);
     if (!bundle_file(buffer_slice(&node->bundle), "api.lua", &(struct slice){0})) {
         adopt(node, NULL);
     } else if (options->settings.api_workers == 0) {
-        log_write(LOG_LEVEL_WARN, "app", "--api-workers is 0, so api.lua does not load: its routes are not served, and "
-                                         "commands and queries need the role admin");
+        log_write(LOG_LEVEL_WARN, "app",
+                  "--api-workers is 0, so api.lua does not load: its routes are not served, and "
+                  "commands and queries need the role admin");
         loading_ends(node, true);
     } else {
         buffer_append(&workers->next, &setup, sizeof setup);

@@ -28,7 +28,7 @@ struct workers_report {
 };
 struct workers_report workers_report(const struct node *node);
 
-struct worker *workers_first(const struct node *node); /* the oldest that serves; null: none does */
+struct worker *workers_first(const struct node *node);   /* the oldest that serves; null: none does */
 void worker_lead(struct worker *worker, raft_term term); /* sends LINK_LEAD */
 
 /* tasks.c. Those with a worker do nothing, and return false, unless that worker has the tasks. */

@@ -17,23 +17,23 @@ enum { LINK_SOCKET = 3, LINK_PAGE, LINK_PROGRAM }; /* the descriptors that a wor
 
 enum link_type {
     /* to the worker    number       body */
-    LINK_LOAD,       /*              struct link_setup, the bundle, its fsm_names, the config */
-    LINK_SERVE,      /* literals     an HTTP request */
+    LINK_LOAD,  /*              struct link_setup, the bundle, its fsm_names, the config */
+    LINK_SERVE, /* literals     an HTTP request */
     LINK_CANCEL,
-    LINK_REPLY,      /* ticket       struct reply, its body */
-    LINK_EVENT,      /*              one value */
-    LINK_TOLD,       /*              one value: the answer to TELL */
-    LINK_LEAD,       /* term         none. Starts the tasks; term 0 cancels them, and is sent back when that is done */
+    LINK_REPLY, /* ticket       struct reply, its body */
+    LINK_EVENT, /*              one value */
+    LINK_TOLD,  /*              one value: the answer to TELL */
+    LINK_LEAD,  /* term         none. Starts the tasks; term 0 cancels them, and is sent back when that is done */
     LINK_STOP,
     /* to the node */
-    LINK_LOADED,     /* error code   the outline of the api, or the error's text */
-    LINK_RESPOND,    /*              an HTTP response */
-    LINK_SUBMIT,     /* ticket       struct request, its body */
-    LINK_RELAY,      /*              the same: the reply is the response */
-    LINK_TELL,       /*              "status", "members" or "config" */
-    LINK_LOG,        /* level        text */
-    LINK_TASKS,      /*              one value: `tasks` of the status */
-    LINK_FAULT,      /*              what has happened, with a traceback. The node then kills the worker */
+    LINK_LOADED,  /* error code   the outline of the api, or the error's text */
+    LINK_RESPOND, /*              an HTTP response */
+    LINK_SUBMIT,  /* ticket       struct request, its body */
+    LINK_RELAY,   /*              the same: the reply is the response */
+    LINK_TELL,    /*              "status", "members" or "config" */
+    LINK_LOG,     /* level        text */
+    LINK_TASKS,   /*              one value: `tasks` of the status */
+    LINK_FAULT,   /*              what has happened, with a traceback. The node then kills the worker */
 };
 
 struct link_head {

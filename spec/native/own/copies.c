@@ -17,7 +17,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define PATIENCE 60 /* election timeouts, for all nodes to connect */
+#define PATIENCE 60                  /* election timeouts, for all nodes to connect */
 #define NEVER    (UINT64_C(1) << 40) /* bytes of log, before a snapshot is taken */
 
 /* A folder at one moment. */
@@ -28,7 +28,7 @@ struct sim_copy {
     struct copied_file {
         char name[64];
         struct buffer content;
-    } *files; /* of the real store */
+    } * files; /* of the real store */
     size_t file_count;
 };
 

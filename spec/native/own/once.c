@@ -144,8 +144,10 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
     record->lawful = verdict == ONCE_run;
     record->skipped = !ran;
     if (ran && verdict == ONCE_expired) {
-        violate(sim, NULL, "session_over", "index %" PRIu64 " applies a command in session %" PRIu64 ", which is over "
-                "or has another owner", index, claim->session);
+        violate(sim, NULL, "session_over",
+                "index %" PRIu64 " applies a command in session %" PRIu64 ", which is over "
+                "or has another owner",
+                index, claim->session);
     }
     if (ran != (verdict == ONCE_run)) {
         breach(sim, NULL, "once_by_rule", "command %" PRIu64 " is %s at index %" PRIu64 "; by the rules it %s",
@@ -204,8 +206,8 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
         key->kept = kept;
         key->age_ms = once->age_ms;
         once->key_bytes += kept.cost;
-        once->kept_keys = memory_room(once->kept_keys, once->kept_key_count, &once->kept_key_capacity,
-                                      sizeof *once->kept_keys);
+        once->kept_keys =
+            memory_room(once->kept_keys, once->kept_key_count, &once->kept_key_capacity, sizeof *once->kept_keys);
         once->kept_keys[once->kept_key_count++] = (unsigned)(key - once->keys);
         return;
     }

@@ -25,18 +25,10 @@ static void on_event(struct sim *sim, struct sim_event *event)
 {
     switch ((enum own_event)event->number) {
     case OWN_RESTORE:
-    case OWN_RESTORE_STEP:
-        restores_on_event(sim, event);
-        break;
-    case OWN_POISON:
-        poison_on_event(sim);
-        break;
-    case OWN_COPIES:
-        copies_on_event(sim);
-        break;
-    case OWN_DEPLOY:
-        versions_on_event(sim);
-        break;
+    case OWN_RESTORE_STEP: restores_on_event(sim, event); break;
+    case OWN_POISON: poison_on_event(sim); break;
+    case OWN_COPIES: copies_on_event(sim); break;
+    case OWN_DEPLOY: versions_on_event(sim); break;
     }
 }
 
@@ -82,4 +74,3 @@ static const struct sim_own own = {
 };
 
 const struct sim_own *const sim_own = &own;
-

@@ -16,7 +16,7 @@ struct own_history { /* a key's commands in the order applied */
     struct own_applied {
         raft_index index;
         uint64_t value;
-    } *items;
+    } * items;
     size_t count, capacity;
 };
 
@@ -55,7 +55,7 @@ struct once_claim { /* what such an entry says */
     struct provenance provenance;
 };
 
-struct once_kept { /* a reply */
+struct once_kept {    /* a reply */
     raft_index index; /* where it was given; 0: none is kept */
     uint64_t body_hash;
     struct provenance provenance;
@@ -85,7 +85,7 @@ struct sim_once {
     uint64_t id_offset;            /* a session's id is its index plus this */
     struct once_session *sessions; /* in the order of their ids */
     size_t session_count, session_capacity, open_count, bytes;
-    size_t first_open; /* all before it are closed */
+    size_t first_open;     /* all before it are closed */
     struct once_key *keys; /* in the order in which clients made them */
     size_t key_count, key_capacity;
     uint64_t keys_made[OWN_OWNERS];
@@ -105,22 +105,22 @@ void once_end(struct sim *sim);
 
 enum sim_way { WAY_PLAIN, WAY_SESSION, WAY_KEYS };
 
-struct sim_call { /* an operation, retried until it is answered */
+struct sim_call {    /* an operation, retried until it is answered */
     uint64_t first;  /* its number, which is its first attempt's; 0: the place is free */
     uint64_t ticket; /* of the attempt under way; 0: none */
     unsigned attempts;
     uint64_t session, sequence; /* or the hash of its key */
     unsigned place;             /* of its key */
     struct provenance provenance;
-    uint64_t until_us;          /* no retries after that */
-    uint8_t *body;              /* without the envelope */
+    uint64_t until_us; /* no retries after that */
+    uint8_t *body;     /* without the envelope */
     size_t body_size;
-    bool answered; /* it is repeated although it was answered */
+    bool answered;   /* it is repeated although it was answered */
     unsigned leader; /* the leader at the first attempt; NOBODY: none */
     uint32_t leader_lifetime;
 };
 
-struct sim_once_plan { /* what a seed draws for them */
+struct sim_once_plan {                                   /* what a seed draws for them */
     unsigned regulars, by_key, swallows, pauses, hoards; /* permille */
     unsigned calls_most;                                 /* operations under way */
     unsigned owners;                                     /* 1 to OWN_OWNERS */
@@ -195,20 +195,20 @@ void copies_end(struct sim *sim);
 /* ---- restores.c: backups restored through the log ---- */
 
 struct sim_restores {
-    bool active, damaged; /* a byte of it is wrong */
+    bool active, damaged;           /* a byte of it is wrong */
     struct raft_snapshot_meta meta; /* of the backup; its configuration is owned */
     struct buffer bytes;
     uint64_t nonce, id;
-    uint64_t step;       /* of host/replica/restore_log.c */
+    uint64_t step; /* of host/replica/restore_log.c */
     size_t offset, piece;
-    size_t leaves_at;    /* the operator abandons the restore there, ... */
-    bool aborts;         /* ... or aborts it */
+    size_t leaves_at; /* the operator abandons the restore there, ... */
+    bool aborts;      /* ... or aborts it */
     unsigned tries;
     struct sim_asked_for { /* the backups that somebody has begun to restore */
         raft_index index;
         uint64_t state_hash;
         bool damaged;
-    } *asked;
+    } * asked;
     size_t asked_count, asked_capacity;
 };
 

@@ -46,8 +46,8 @@ static void run_code(struct registers *machine, const struct machine_entry *entr
 static void make_over(struct registers *machine, int64_t number, raft_index index);
 static bool body_arguments(struct slice body, const char *name, struct slice *arguments);
 
-static enum error_code own_load(void *context, const struct machine_entry *entry,
-                                struct slice bundle, struct slice config, struct error *error)
+static enum error_code own_load(void *context, const struct machine_entry *entry, struct slice bundle,
+                                struct slice config, struct error *error)
 {
     struct registers *machine = context;
     (void)config, (void)error;
@@ -137,8 +137,8 @@ static void make_over(struct registers *machine, int64_t number, raft_index inde
     }
 }
 
-static enum error_code own_apply(void *context, const struct machine_entry *entry,
-                                 struct slice body, struct buffer *reply)
+static enum error_code own_apply(void *context, const struct machine_entry *entry, struct slice body,
+                                 struct buffer *reply)
 {
     struct registers *machine = context;
     struct slice arguments;
@@ -175,8 +175,7 @@ static enum error_code own_query(void *context, struct slice body, struct buffer
     struct registers *machine = context;
     struct slice arguments;
     uint64_t key;
-    if (!body_arguments(body, "get", &arguments) || !mp_get_u64(arguments, "key", &key) ||
-        key >= OWN_KEYS) {
+    if (!body_arguments(body, "get", &arguments) || !mp_get_u64(arguments, "key", &key) || key >= OWN_KEYS) {
         reply_write_error(reply, ERROR_BAD_REQUEST, NULL);
         return ERROR_BAD_REQUEST;
     }
@@ -240,8 +239,8 @@ static void own_snapshot_end(void *context)
     buffer_clear(&machine->image);
 }
 
-static enum error_code own_restore_begin(void *context, const struct machine_entry *entry,
-                                         struct slice bundle, struct error *error)
+static enum error_code own_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
+                                         struct error *error)
 {
     struct registers *machine = context;
     (void)error;
@@ -323,9 +322,9 @@ static enum error_code own_stage_feed(void *context, struct slice bytes, size_t 
     return feed(&machine->staged, &machine->staged_whole, bytes, used);
 }
 
-static enum error_code own_stage_take(void *context, const struct settings *settings,
-                                      const struct machine_entry *entry, struct slice bundle,
-                                      const struct machine_entry *last, uint64_t hash, struct error *error)
+static enum error_code own_stage_take(void *context, const struct settings *settings, const struct machine_entry *entry,
+                                      struct slice bundle, const struct machine_entry *last, uint64_t hash,
+                                      struct error *error)
 {
     struct registers *machine = context, before = *machine;
     (void)settings, (void)last;

@@ -175,8 +175,7 @@ static bool run_errand(struct sim *sim, unsigned client, unsigned node)
     regular->action = open ? SESSION_OPEN : close ? SESSION_CLOSE : SESSION_RENEW;
     session_body_write(&body, regular->action, rash || victim ? holder->sequence : unresolved(regular) - 1);
     if (close && !victim) regular->session = 0; /* commands under way in it go on */
-    struct sim_ask ask = {
-        .kind = REQUEST_SESSION, .timeout_ms = draw_timeout(sim), .body = buffer_slice(&body)};
+    struct sim_ask ask = {.kind = REQUEST_SESSION, .timeout_ms = draw_timeout(sim), .body = buffer_slice(&body)};
     regular->errand = clients_send(sim, &ask, client, node, &attempt);
     buffer_deinit(&body);
     clients_dispatch(sim, regular->errand);
@@ -247,8 +246,8 @@ static bool number_it(struct sim *sim, struct sim_regular *regular, struct sim_c
     uint64_t under_way = regular->sequence + 1 - unresolved(regular);
     if (under_way >= sim->plan.settings.session_window && !overruns) return false;
     call->session = regular->session;
-    call->sequence = mistake && regular->sequence > 0 ? draw_between(sim, STREAM_ONCE, 1, regular->sequence)
-                                                      : ++regular->sequence;
+    call->sequence =
+        mistake && regular->sequence > 0 ? draw_between(sim, STREAM_ONCE, 1, regular->sequence) : ++regular->sequence;
     return true;
 }
 

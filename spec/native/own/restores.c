@@ -176,11 +176,9 @@ void restores_judge(struct sim_node *node, struct sim_order *order, const struct
     uint64_t step = order->restore[0], value = 0;
     if (judge_is_passing(reply->code)) return;
     switch (reply->code) {
-    case ERROR_OK:
-        break;
+    case ERROR_OK: break;
     case ERROR_CONFLICT:
-    case ERROR_NOT_FOUND:
-        return;
+    case ERROR_NOT_FOUND: return;
     case ERROR_SCRIPT:
     case ERROR_BAD_REQUEST:
         if (it->damaged) return;

@@ -42,14 +42,13 @@ static const struct {
 };
 
 /* Shared by all: gives every register a form, and counts migrations. */
-static const char common[] =
-    "local function migrate(rest)\n"
-    "  function fsm.migrate(state, from)\n"
-    "    for _, register in pairs(state.registers) do register.form = fsm.version end\n"
-    "    state.migrations = (state.migrations or 0) * 31 + from\n"
-    "    return rest(state, from)\n"
-    "  end\n"
-    "end\n";
+static const char common[] = "local function migrate(rest)\n"
+                             "  function fsm.migrate(state, from)\n"
+                             "    for _, register in pairs(state.registers) do register.form = fsm.version end\n"
+                             "    state.migrations = (state.migrations or 0) * 31 + from\n"
+                             "    return rest(state, from)\n"
+                             "  end\n"
+                             "end\n";
 
 static void make_own(struct sim *sim, size_t row);
 static void make_of_app(struct sim *sim, size_t row);

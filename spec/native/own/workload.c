@@ -19,8 +19,8 @@ static void make_ask(struct sim *sim, struct sim_ask *ask, bool query);
 static void write_append(struct buffer *out, uint64_t value, uint64_t key, size_t padding);
 static void write_get(struct buffer *out, uint64_t key);
 static const struct own_history *history_of(const struct own *own, raft_index index, uint64_t key);
-static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_t number,
-                         struct slice body, raft_index shown);
+static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_t number, struct slice body,
+                         raft_index shown);
 static void judge_get(struct sim_node *node, const struct sim_op *op, struct slice body);
 
 /* The values are the operations' numbers, which are unique. */
@@ -144,12 +144,11 @@ void workload_end(struct sim *sim)
     buffer_deinit(&own->body);
 }
 
-void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number,
-                    const struct reply *reply, raft_index shown)
+void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number, const struct reply *reply,
+                    raft_index shown)
 {
     if (reply->code != ERROR_OK) {
-        violate(node->sim, node, "reply_sound", "a sound request is answered %s",
-                error_name(reply->code));
+        violate(node->sim, node, "reply_sound", "a sound request is answered %s", error_name(reply->code));
     } else if (op->kind != REQUEST_QUERY) {
         judge_append(node, op, number, reply->body, shown);
     } else {
@@ -157,8 +156,8 @@ void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t num
     }
 }
 
-static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_t number,
-                         struct slice body, raft_index shown)
+static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_t number, struct slice body,
+                         raft_index shown)
 {
     uint64_t index = 0, count = 0;
     const struct own_history *history = history_of(own_of(node->sim), shown, op->key);
@@ -166,8 +165,7 @@ static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_
     if (!told || index_of(own_of(node->sim), index) != shown || count == 0 || count > history->count ||
         history->items[count - 1].value != number) {
         violate(node->sim, node, "reply_true",
-                "command %" PRIu64 ", applied at %" PRIu64 ", is told to be number %" PRIu64
-                " of its key, at %" PRIu64,
+                "command %" PRIu64 ", applied at %" PRIu64 ", is told to be number %" PRIu64 " of its key, at %" PRIu64,
                 number, shown, count, index);
     }
 }
@@ -184,14 +182,12 @@ static void judge_get(struct sim_node *node, const struct sim_op *op, struct sli
     version = index_of(own_of(sim), version);
     const struct own_history *history = history_of(own_of(sim), sim->clients.shown_at, op->key);
     bool begins =
-        count <= history->count && (count == 0 || (history->items[count - 1].index <= version &&
-                                                   history->items[count - 1].value == last));
-    bool ends = count == history->count ||
-                (count < history->count && history->items[count].index > version);
+        count <= history->count &&
+        (count == 0 || (history->items[count - 1].index <= version && history->items[count - 1].value == last));
+    bool ends = count == history->count || (count < history->count && history->items[count].index > version);
     if (version > sim->ledger.applied || !begins || !ends) {
         violate(sim, node, "reply_true",
-                "a query shows %" PRIu64 " commands up to version %" PRIu64
-                "; that is not the state there",
-                count, version);
+                "a query shows %" PRIu64 " commands up to version %" PRIu64 "; that is not the state there", count,
+                version);
     }
 }

@@ -25,7 +25,7 @@ enum mp_type {
     MP_INTEGER,  /* fits int64_t */
     MP_UNSIGNED, /* above INT64_MAX: not a valid value here; read only to be refused, or as an id */
     MP_FLOAT,
-    MP_STRING,   /* str or bin: Lua has one string type */
+    MP_STRING, /* str or bin: Lua has one string type */
     MP_ARRAY,
     MP_MAP,
 };
@@ -82,10 +82,10 @@ enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, str
  * are needed; otherwise as mp_check. Begin again with {0} once the value is complete or has failed. */
 #define MP_SCAN_DEPTH_MAX 32 /* limits.depth may not be more: the scan keeps its own small stack */
 struct mp_scan {
-    size_t offset;                       /* scanned so far */
-    uint64_t elements;                   /* announced so far */
-    uint32_t depth;                      /* containers open */
-    uint64_t left[MP_SCAN_DEPTH_MAX];    /* values still missing in each open container */
+    size_t offset;                    /* scanned so far */
+    uint64_t elements;                /* announced so far */
+    uint32_t depth;                   /* containers open */
+    uint64_t left[MP_SCAN_DEPTH_MAX]; /* values still missing in each open container */
 };
 enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits, size_t *size,
                         struct error *error);
@@ -114,7 +114,7 @@ struct mp_map {
 };
 
 struct mp_map mp_map_begin(struct buffer *out);
-struct buffer *mp_put_pair(struct mp_map *map); /* the caller writes a key and a value to it */
+struct buffer *mp_put_pair(struct mp_map *map);             /* the caller writes a key and a value to it */
 struct buffer *mp_put(struct mp_map *map, const char *key); /* the caller writes one value to it */
 struct mp_map mp_put_map(struct mp_map *map, const char *key);
 void mp_put_boolean(struct mp_map *map, const char *key, bool value);

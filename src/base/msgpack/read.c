@@ -100,11 +100,8 @@ static enum head_state head_at(const uint8_t *at, size_t available, struct head 
     head->size = 1 + width;
     struct mp_item *item = &head->item;
     switch ((enum family)families[byte - 0xc0].family) {
-    case NEVER:
-        break;
-    case NIL:
-        item->type = MP_NIL;
-        break;
+    case NEVER: break;
+    case NIL: item->type = MP_NIL; break;
     case FALSE:
     case TRUE:
         item->type = MP_BOOLEAN;
@@ -118,9 +115,7 @@ static enum head_state head_at(const uint8_t *at, size_t available, struct head 
         item->type = MP_FLOAT;
         item->number = float_of(number, width);
         break;
-    case UNSIGNED:
-        item_of_unsigned(number, item);
-        break;
+    case UNSIGNED: item_of_unsigned(number, item); break;
     case SIGNED:
         item->type = MP_INTEGER;
         item->integer = sign_extend(number, width);
@@ -306,8 +301,8 @@ enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, str
 }
 
 /* Compares what a head announces with the limits, before waiting for any of it. */
-static enum error_code check_head(const struct mp_scan *scan, const struct head *head,
-                                  const struct mp_limits *limits, struct error *error)
+static enum error_code check_head(const struct mp_scan *scan, const struct head *head, const struct mp_limits *limits,
+                                  struct error *error)
 {
     uint64_t announced = scan->offset ? scan->elements : 1;
     if (announced + values_within(&head->item) > limits->elements) {
@@ -338,8 +333,8 @@ static void scan_past(struct mp_scan *scan, const struct head *head)
     while (scan->depth > 0 && scan->left[scan->depth - 1] == 0) scan->depth--;
 }
 
-enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits,
-                        size_t *size, struct error *error)
+enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct mp_limits *limits, size_t *size,
+                        struct error *error)
 {
     assert(limits->depth <= MP_SCAN_DEPTH_MAX);
     assert(scan->offset <= bytes.size);

@@ -33,15 +33,15 @@ struct access {
     uint64_t until_s;               /* expiry time, since 1970; 0: never */
 };
 
-const char *role_name(enum role role);                      /* "read" */
-bool role_from_name(struct slice name, enum role *role);    /* of tokens: read, write, operate or admin */
-bool access_name_valid(struct slice name);                  /* of a token: 1 to 64 letters, digits, '-' and '_' */
+const char *role_name(enum role role);                   /* "read" */
+bool role_from_name(struct slice name, enum role *role); /* of tokens: read, write, operate or admin */
+bool access_name_valid(struct slice name);               /* of a token: 1 to 64 letters, digits, '-' and '_' */
 /* false: the text is not an identity. */
 bool access_parse(struct slice identity, struct access *access);
 /* The identity of a token. false: its name is not valid. */
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);
-/* The owner of this client's sessions and idempotency keys (base/types/provenance.h). Of a token only the name counts, so a
- * renewed token keeps them. */
+/* The owner of this client's sessions and idempotency keys (base/types/provenance.h). Of a token only the name counts,
+ * so a renewed token keeps them. */
 uint64_t access_owner(const struct access *access);
 /* Overwrites each secret and token in the text with asterisks, after its prefix (secure/secret.h). */
 void access_redact(char *text);

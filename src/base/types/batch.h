@@ -1,6 +1,6 @@
 /*
- * A batch: many calls of the app as one command or query. The Redis door (server/redis/redis.h) sends them, so that its clients
- * share one entry and one reply. These bytes are in logs, so they are frozen.
+ * A batch: many calls of the app as one command or query. The Redis door (server/redis/redis.h) sends them, so that its
+ * clients share one entry and one reply. These bytes are in logs, so they are frozen.
  *
  *   the body     [BATCH_NAME, [seed, call, call ...]]
  *   a call       [name, is it a query?, database, arguments], and perhaps a fifth element: {NAME: true} for ctx.denied

@@ -13,39 +13,39 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define ID_MAX 64        /* an id is 1 to 64 letters, digits, - _ . */
-#define ADDRESS_MAX 271  /* host:port, brackets around an IPv6 host */
+#define ID_MAX      64  /* an id is 1 to 64 letters, digits, - _ . */
+#define ADDRESS_MAX 271 /* host:port, brackets around an IPv6 host */
 
 bool id_valid(const char *id);
 
 struct identity {
     char id[ID_MAX + 1];
-    uint64_t incarnation;  /* never 0 */
-    uint64_t cluster;      /* hash of the first configuration; 0 while blank */
+    uint64_t incarnation; /* never 0 */
+    uint64_t cluster;     /* hash of the first configuration; 0 while blank */
 };
 
 /* What a node runs on. */
 struct platform {
-    char lua[16];          /* "5.4.4": another minor is refused, another patch is a warning */
-    char version[32];      /* of the program */
+    char lua[16];     /* "5.4.4": another minor is refused, another patch is a warning */
+    char version[32]; /* of the program */
 };
 
 /* The first message on every connection between nodes, in both directions. Slices are borrowed for the call. */
 struct hello {
     struct identity identity;
-    char address[ADDRESS_MAX + 1];   /* advertised */
-    uint32_t format_level;           /* base/format.h */
+    char address[ADDRESS_MAX + 1]; /* advertised */
+    uint32_t format_level;         /* base/format.h */
     struct platform platform;
-    uint64_t peers_hash;             /* hash of the sorted list of addresses given at the start; 0: none */
-    bool joining;                    /* blank, and wants to join the other node's cluster */
-    uint64_t member_until;           /* index + 1 of the newest configuration in its log that contains it; 0: none */
-    uint64_t life;                   /* random, drawn at each start of the process; never 0 */
-    uint64_t memory_bytes;           /* that the node may use; 0: unknown */
-    uint64_t term;                   /* its present term; 0, like the next three, while blank or unknown */
-    uint64_t committed;              /* its log is committed at least up to this index */
-    uint64_t committed_term;         /* of the entry there */
-    uint64_t leads_until;            /* the end of its log, if it leads in that term; 0: it does not lead */
-    struct slice configuration;      /* at index 0, encoded (raft/configuration.h); empty while blank */
+    uint64_t peers_hash;        /* hash of the sorted list of addresses given at the start; 0: none */
+    bool joining;               /* blank, and wants to join the other node's cluster */
+    uint64_t member_until;      /* index + 1 of the newest configuration in its log that contains it; 0: none */
+    uint64_t life;              /* random, drawn at each start of the process; never 0 */
+    uint64_t memory_bytes;      /* that the node may use; 0: unknown */
+    uint64_t term;              /* its present term; 0, like the next three, while blank or unknown */
+    uint64_t committed;         /* its log is committed at least up to this index */
+    uint64_t committed_term;    /* of the entry there */
+    uint64_t leads_until;       /* the end of its log, if it leads in that term; 0: it does not lead */
+    struct slice configuration; /* at index 0, encoded (raft/configuration.h); empty while blank */
 };
 
 #endif

@@ -20,9 +20,9 @@ struct machine_entry {
     uint64_t index;
     uint64_t term;
     uint64_t fence_offset; /* the app sees index and term plus this (host/replica/offsets.h) */
-    uint64_t time_ms;  /* the replicated time, never less than the previous entry's */
-    uint64_t seed;     /* for ctx.random() and math.random */
-    uint64_t session;  /* 0: none */
+    uint64_t time_ms;      /* the replicated time, never less than the previous entry's */
+    uint64_t seed;         /* for ctx.random() and math.random */
+    uint64_t session;      /* 0: none */
     uint64_t sequence;
 };
 

@@ -26,8 +26,8 @@ bool request_is_error_status(int64_t status)
 int request_rejection_status(struct slice code)
 {
     enum error_code ours;
-    bool blames = error_from_name((const char *)code.data, code.size, &ours) && ours != ERROR_OK &&
-                  error_http_status(ours) < 500;
+    bool blames =
+        error_from_name((const char *)code.data, code.size, &ours) && ours != ERROR_OK && error_http_status(ours) < 500;
     return error_http_status(blames ? ours : ERROR_REJECTED);
 }
 
@@ -57,12 +57,9 @@ bool reply_is_final(const struct reply *reply)
     case ERROR_OK:
     case ERROR_COMMAND_FAILED:
     case ERROR_NO_SUCH_COMMAND:
-    case ERROR_BAD_REQUEST:
-        return true;
-    case ERROR_REJECTED:
-        return !request_is_retry_status(reply_http_status(reply));
-    default:
-        return false;
+    case ERROR_BAD_REQUEST: return true;
+    case ERROR_REJECTED: return !request_is_retry_status(reply_http_status(reply));
+    default: return false;
     }
 }
 

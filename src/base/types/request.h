@@ -102,13 +102,13 @@ struct http_header {
 };
 
 struct http_request {
-    struct slice method;                 /* "GET" */
-    struct slice path;                   /* as sent, not decoded, without the query: "/kv/a%20b" */
-    struct slice query;                  /* as sent, not decoded, without the question mark */
+    struct slice method; /* "GET" */
+    struct slice path;   /* as sent, not decoded, without the query: "/kv/a%20b" */
+    struct slice query;  /* as sent, not decoded, without the question mark */
     const struct http_header *headers;
     size_t header_count;
     struct slice body;
-    struct slice address;                /* the client's, without the port */
+    struct slice address;        /* the client's, without the port */
     const struct access *access; /* who the client is, and its role; null: not known */
 };
 

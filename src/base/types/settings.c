@@ -236,7 +236,7 @@ void settings_change_make(const struct settings_change *change, struct settings 
 const char *settings_source_name(enum setting_source source)
 {
     static const char *const names[SETTING_SOURCES] = {
-        [SETTING_DEFAULT] = "default", [SETTING_FILE] = "file", [SETTING_FLAG] = "flag",
+        [SETTING_DEFAULT] = "default", [SETTING_FILE] = "file",       [SETTING_FLAG] = "flag",
         [SETTING_CLUSTER] = "cluster", [SETTING_CHANGED] = "changed",
     };
     return source < SETTING_SOURCES ? names[source] : "unknown";

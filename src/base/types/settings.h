@@ -89,7 +89,7 @@ enum {
 #define X(name, initial, least, most, unit, scope, live, help) SETTING_PLACE_##name,
     SETTINGS_TABLE(X)
 #undef X
-    SETTINGS_COUNT
+        SETTINGS_COUNT
 };
 
 struct setting_row {
@@ -101,11 +101,11 @@ struct setting_row {
     const char *help;
 };
 
-void settings_init(struct settings *settings);           /* every default */
-const struct setting_row *settings_rows(unsigned *count); /* the table, in order */
+void settings_init(struct settings *settings);              /* every default */
+const struct setting_row *settings_rows(unsigned *count);   /* the table, in order */
 const struct setting_row *settings_after(const char *name); /* the next by name, from "" on; null after the last */
-const struct setting_row *settings_find(const char *name); /* `-` and `_` are alike; null: no such setting */
-unsigned settings_place(const struct setting_row *row);    /* its position in the table, from 0 */
+const struct setting_row *settings_find(const char *name);  /* `-` and `_` are alike; null: no such setting */
+unsigned settings_place(const struct setting_row *row);     /* its position in the table, from 0 */
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row);
 /* USAGE: no such setting (with a suggestion), or not within its limits. */
 enum error_code settings_set(struct settings *settings, const char *name, uint64_t value, struct error *error);

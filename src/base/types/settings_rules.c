@@ -43,12 +43,16 @@ static const struct rule {
 #define RULES (sizeof rules / sizeof *rules)
 
 /* Reducing these would break earlier promises. */
-static const struct { const char *name, *why; } growing[] = {
+static const struct {
+    const char *name, *why;
+} growing[] = {
     {"idempotency_timeout_ms", "a client that was promised more may repeat a key, and its command would be done twice"},
 };
 
 /* Settings that are not live, with the reason. */
-static const struct { const char *name, *why; } fixed[] = {
+static const struct {
+    const char *name, *why;
+} fixed[] = {
     {"election_timeout_ms", "voters' promises, and the leader's lease, depend on it"},
     {"heartbeat_ms", "it goes with election_timeout_ms"},
     {"append_bytes_max", "frame_bytes_max of every other node must hold it"},

@@ -50,24 +50,24 @@ struct watch {
     struct episode disk, apply;
     struct silence *silences;
     size_t silence_count;
-    uint64_t look_us;       /* when to check them next */
-    uint64_t leaderless_us; /* since then no leader is known; 0: there is one */
-    bool ready;             /* as last reported */
+    uint64_t look_us;                       /* when to check them next */
+    uint64_t leaderless_us;                 /* since then no leader is known; 0: there is one */
+    bool ready;                             /* as last reported */
     struct commit_mark marks[COMMIT_MARKS]; /* a ring */
     size_t mark_first, mark_count;
     struct host_timings timings;
     struct histogram_recent commits; /* as timings.commit */
-    struct buffer data; /* of the event being written */
+    struct buffer data;              /* of the event being written */
 };
 
 /* ---- stopping: kernel.c, front/stop.c ---- */
 enum stop_stage { STOP_NONE, STOP_ANSWERING, STOP_DRAINING, STOP_DONE };
 struct stop {
     enum stop_stage stage;
-    uint64_t deadline_us; /* of the stage */
-    uint64_t last_us;     /* of stopping as a whole */
+    uint64_t deadline_us;   /* of the stage */
+    uint64_t last_us;       /* of stopping as a whole */
     uint64_t save_until_us; /* a last snapshot may be written until then */
-    bool hands_over;      /* try to transfer leadership until then, next at again_us */
+    bool hands_over;        /* try to transfer leadership until then, next at again_us */
     uint64_t hand_over_until_us, again_us;
 };
 
@@ -76,13 +76,13 @@ struct host {
     uint64_t life; /* of this process */
     char address[ADDRESS_MAX + 1];
     struct platform platform;
-    uint64_t memory_bytes; /* that this node may use; 0: not known */
-    struct buffer bundle, config; /* the local app's */
+    uint64_t memory_bytes;             /* that this node may use; 0: not known */
+    struct buffer bundle, config;      /* the local app's */
     struct buffer first_configuration; /* at index 0, encoded */
-    struct settings settings; /* this node's own, and the cluster's once they are known */
-    struct settings started;  /* as this node was started */
-    struct setting_sources sources; /* where each came from; CHANGED: changed on this node while running */
-    bool settings_compared;         /* the flags of this node have been compared with the cluster's settings */
+    struct settings settings;          /* this node's own, and the cluster's once they are known */
+    struct settings started;           /* as this node was started */
+    struct setting_sources sources;    /* where each came from; CHANGED: changed on this node while running */
+    bool settings_compared;            /* the flags of this node have been compared with the cluster's settings */
     struct host_ports ports;
     struct machine machine;
     struct random random;
@@ -117,7 +117,7 @@ struct host {
     bool route_again;       /* leader, connection or app has changed: route parked requests again */
     struct error app_error; /* why the app does not run; code OK before INIT */
     bool ready;
-    struct buffer scratch;  /* error bodies, texts */
+    struct buffer scratch; /* error bodies, texts */
 
     uint64_t members_us, members_wake_us; /* when the members' room has work, and when to wake for it (members/due.c) */
     struct stop stop;
@@ -152,7 +152,7 @@ static inline bool host_runs(const struct host *host) /* the core takes events *
 {
     return host->raft != NULL && !host->frozen && !host->dead;
 }
-bool is_self(const struct host *host, const char *id); /* the id of this node */
+bool is_self(const struct host *host, const char *id);            /* the id of this node */
 static inline uint64_t sooner(uint64_t one_us, uint64_t other_us) /* the earlier time; 0: never */
 {
     return one_us != 0 && (other_us == 0 || one_us < other_us) ? one_us : other_us;
@@ -196,8 +196,8 @@ void answer_later(struct host *host, struct waiter *waiter, enum error_code code
 void watch_turn(struct host *host);
 uint64_t watch_wakes_us(const struct host *host); /* 0: no need */
 void watch_deinit(struct host *host);
-void watch_given(struct host *host);     /* a write was given to the disk */
-void watch_completed(struct host *host); /* writes up to persist_done have ended */
+void watch_given(struct host *host);       /* a write was given to the disk */
+void watch_completed(struct host *host);   /* writes up to persist_done have ended */
 bool disk_stands(const struct host *host); /* the disk is full or stalled, so nothing is applied here for now */
 void watch_room(struct host *host, bool full);
 void watch_applied(struct host *host, raft_index index, uint64_t took_us);

@@ -1,6 +1,7 @@
 /*
  * A node observes its disk, the time that applying takes, and silent servers, and reports them as events
- * (base/types/event.h). A leader whose disk is stalled, or much slower than that of another voter, transfers leadership.
+ * (base/types/event.h). A leader whose disk is stalled, or much slower than that of another voter, transfers
+ * leadership.
  *
  * The disk is measured from here, not from its thread: the time since it last completed something while it has work. So
  * a write that never ends is noticed while it is pending, and a long queue that moves is not a stall.
@@ -14,10 +15,10 @@
 
 #include <inttypes.h>
 
-#define QUICK_AGAIN_US   UINT64_C(10000000) /* a slow phase ends after this time without a slow operation */
-#define SILENT_TIMEOUTS  2                  /* election timeouts until a silent server counts as lost */
-#define HANDOVER_FAILED_TIMEOUTS 4          /* election timeouts until a leader with a slow disk tries again */
-#define OUTPACED_WRITES  4                  /* in a row before a leader gives up leadership */
+#define QUICK_AGAIN_US           UINT64_C(10000000) /* a slow phase ends after this time without a slow operation */
+#define SILENT_TIMEOUTS          2                  /* election timeouts until a silent server counts as lost */
+#define HANDOVER_FAILED_TIMEOUTS 4                  /* election timeouts until a leader with a slow disk tries again */
+#define OUTPACED_WRITES          4                  /* in a row before a leader gives up leadership */
 
 /* ---- events ---- */
 
@@ -80,8 +81,8 @@ static void end_episode(struct host *host, struct episode *episode, enum event_t
     if (!episode->on || waits || host->now_us < episode->last_us + QUICK_AGAIN_US) return;
     episode->on = false;
     host_log(host, LOG_LEVEL_INFO, "%s: it was slow %" PRIu64 " times, %" PRIu64 " ms at most",
-             type == EVENT_SLOW_DISK ? "the disk is fast again" : "applying is fast again",
-             episode->count, episode->longest_us / 1000);
+             type == EVENT_SLOW_DISK ? "the disk is fast again" : "applying is fast again", episode->count,
+             episode->longest_us / 1000);
     tell_episode(host, episode, type);
 }
 
@@ -281,7 +282,10 @@ void watch_role(struct host *host, enum raft_role before, raft_term term_before,
 
 void watch_configuration(struct host *host, const struct raft_configuration *configuration)
 {
-    static const struct { const char *key; bool votes; } rows[] = {{"learners", false}, {"voters", true}};
+    static const struct {
+        const char *key;
+        bool votes;
+    } rows[] = {{"learners", false}, {"voters", true}};
     struct mp_map data = begin(host);
     mp_put_u64(&data, "index", host->configuration_index);
     for (size_t row = 0; row < sizeof rows / sizeof *rows; row++) {

@@ -80,8 +80,7 @@ static void heap_down(struct waiters *waiters, size_t place)
     for (;;) {
         size_t child = place * 2 + 1;
         if (child >= waiters->heap_count) break;
-        if (child + 1 < waiters->heap_count && before(waiters->heap[child + 1], waiters->heap[child]))
-            child++;
+        if (child + 1 < waiters->heap_count && before(waiters->heap[child + 1], waiters->heap[child])) child++;
         if (!before(waiters->heap[child], waiter)) break;
         heap_set(waiters, place, waiters->heap[child]);
         place = child;
@@ -164,8 +163,8 @@ void waiter_index_remove(struct waiters *waiters, enum waiter_table table, struc
     index->count--;
 }
 
-struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table,
-                                 uint64_t key, enum waiter_state state)
+struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table, uint64_t key,
+                                 enum waiter_state state)
 {
     const struct waiter_index *index = &waiters->tables[table];
     struct waiter *waiter = index->slots[slot_of(index, key)];
@@ -206,8 +205,7 @@ static void pool_grow(struct waiters *waiters)
     struct waiter_slab *slab = memory_zero(1, sizeof *slab);
     slab->next = waiters->slabs;
     waiters->slabs = slab;
-    for (size_t i = 0; i < SLAB_WAITERS; i++)
-        list_append(&waiters->lists[WAITER_FREE], &slab->waiters[i]);
+    for (size_t i = 0; i < SLAB_WAITERS; i++) list_append(&waiters->lists[WAITER_FREE], &slab->waiters[i]);
 }
 
 struct waiter *waiter_new(struct waiters *waiters, uint64_t deadline_us)
@@ -246,8 +244,7 @@ void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_sta
 /* The number means something only in PROPOSED or FORWARDED, so a move removes it. */
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state, struct waiter_list *list)
 {
-    if (waiter->in_table[WAITERS_BY_NUMBER])
-        waiter_index_remove(waiters, WAITERS_BY_NUMBER, waiter);
+    if (waiter->in_table[WAITERS_BY_NUMBER]) waiter_index_remove(waiters, WAITERS_BY_NUMBER, waiter);
     list_remove(waiter);
     waiter->state = state;
     list_append(list, waiter);

@@ -63,12 +63,12 @@ struct waiter {
     enum consistency consistency;
     uint64_t session, sequence;
     struct provenance provenance;
-    raft_term fence;          /* request.term */
-    raft_index least_index;   /* a backup must hold the log up to here; 0: not decided yet */
-    uint64_t again_until_us;  /* a command may be sent again until then; 0: never */
-    uint8_t attempts;         /* number of forwards */
-    bool uncertain;           /* an earlier attempt without an answer may have been proposed */
-    bool live;                /* a query that waits for a result with another hash, at most until that time */
+    raft_term fence;         /* request.term */
+    raft_index least_index;  /* a backup must hold the log up to here; 0: not decided yet */
+    uint64_t again_until_us; /* a command may be sent again until then; 0: never */
+    uint8_t attempts;        /* number of forwards */
+    bool uncertain;          /* an earlier attempt without an answer may have been proposed */
+    bool live;               /* a query that waits for a result with another hash, at most until that time */
     uint64_t live_hash, live_until_us;
     uint64_t live_least_ms;   /* the replicated time that its result needs, if the time matters */
     struct raft_payload body; /* a reference; dropped once it is in the log, unless it may be sent again */
@@ -115,8 +115,8 @@ bool waiter_is_deduplicated(const struct waiter *waiter);
 void waiter_index_add(struct waiters *waiters, enum waiter_table table, uint64_t key, struct waiter *waiter);
 void waiter_index_remove(struct waiters *waiters, enum waiter_table table, struct waiter *waiter);
 /* The first one with this key in `state` (WAITER_STATES: any state); null: none. */
-struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table,
-                                 uint64_t key, enum waiter_state state);
+struct waiter *waiter_index_find(const struct waiters *waiters, enum waiter_table table, uint64_t key,
+                                 enum waiter_state state);
 
 /* The waiter to wake first; null: none. */
 static inline struct waiter *waiters_first_due(const struct waiters *waiters)

@@ -16,7 +16,8 @@
 
 #define PATIENCE_TIMEOUTS 2        /* election timeouts to say hello; then the process is gone */
 #define FORMER_US         10000000 /* how long this node looks for a copy of itself at its former address */
-#define RETURNS_MAX       8        /* how often a process may return after another one; messages from before its death
+#define RETURNS_MAX \
+    8                              /* how often a process may return after another one; messages from before its death \
                                       are fewer */
 #define RIVAL_US          60000000 /* how long `health` reports a refused process with the same id */
 #define FORETOLD_TIMEOUTS 30       /* election timeouts to move to a new address; then the member stays */
@@ -56,7 +57,8 @@ void place_begin(struct host *host, struct member *member, const struct contact 
     if (!own || !moved || roster->member_count != 0) return;
     host_log(host, LOG_LEVEL_INFO,
              "this node has moved from %s to %s and tells the others. If they have moved, too, "
-             "give their addresses with --peers", member->address, member->at);
+             "give their addresses with --peers",
+             member->address, member->at);
     memcpy(roster->former_address, member->address, sizeof roster->former_address);
     roster->former_until_us = host->now_us + FORMER_US;
 }
@@ -207,7 +209,8 @@ void place_refused(struct host *host, const char *text)
     if ((host->role == RAFT_LEADER && host->roster->member_count > 1) || heard) return;
     host_fail(host, ERROR_CONFLICT,
               "%s. The cluster goes on with that one, so this one stops. Each node needs a data folder of its own: to "
-              "add a server, start one with another --id, --join and an empty folder", text);
+              "add a server, start one with another --id, --join and an empty folder",
+              text);
 }
 
 const char *host_rival(const struct host *host, const char *id)

@@ -126,8 +126,8 @@ static enum error_code ask_policy(struct task *task, bool by_itself, const char 
 static enum error_code add_server(struct task *task, uint64_t incarnation, const char *address, bool by_itself)
 {
     const char *wants = NULL;
-    enum error_code code = raft_configuration_add(task->wanted, task->id, incarnation, address,
-                                                  RAFT_LEARNER, &task->error);
+    enum error_code code =
+        raft_configuration_add(task->wanted, task->id, incarnation, address, RAFT_LEARNER, &task->error);
     if (code == ERROR_OK) code = take_labels(task);
     if (code == ERROR_OK) code = ask_policy(task, by_itself, &wants);
     if (code == ERROR_OK && wants != NULL)
@@ -141,8 +141,7 @@ static enum error_code edit_add(struct task *task)
     char address[ADDRESS_MAX + 1];
     if (!read_address(task, address)) return task->error.code;
     const struct raft_server *known = find_server(task, task->id);
-    if (known != NULL)
-        return error_set(&task->error, ERROR_CONFLICT, "%s is a member already", task->id);
+    if (known != NULL) return error_set(&task->error, ERROR_CONFLICT, "%s is a member already", task->id);
     uint64_t incarnation = argument_u64(task, "incarnation", 0);
     const struct contact *contact = contact_find(task->host, task->id);
     if (incarnation == 0 && contact != NULL && contact->guest) incarnation = contact->incarnation;
@@ -203,8 +202,7 @@ static enum error_code edit_address(struct task *task)
 static enum error_code edit_priority(struct task *task)
 {
     uint64_t priority = argument_u64(task, "priority", UINT64_MAX);
-    if (priority > UINT32_MAX)
-        return error_set(&task->error, ERROR_BAD_REQUEST, "`priority` is a number from 0 on");
+    if (priority > UINT32_MAX) return error_set(&task->error, ERROR_BAD_REQUEST, "`priority` is a number from 0 on");
     return raft_configuration_set_priority(task->wanted, task->id, (uint32_t)priority, &task->error);
 }
 
@@ -295,7 +293,7 @@ static const struct {
     enum error_code (*edit)(struct task *task); /* a change of the configuration */
     void (*run)(struct task *task);
     void (*propose)(struct host *host, struct waiter *waiter, struct slice arguments); /* another type of entry */
-    bool names_server;     /* needs the argument `id` */
+    bool names_server;                                                                 /* needs the argument `id` */
     const char *arguments; /* beside `id` and `expected`; null: it checks them itself */
 } actions[] = {
     {"add", edit_add, NULL, NULL, true, "address, force, incarnation, labels, learner"},
@@ -320,7 +318,11 @@ static const struct {
  * right. */
 static const char *wrong_argument(struct task *task, bool names_server)
 {
-    static const struct { const char *key; bool number; const char *wrong; } rows[] = {
+    static const struct {
+        const char *key;
+        bool number;
+        const char *wrong;
+    } rows[] = {
         {"expected", true, "`expected` is the index of a configuration: a number from 0 on"},
         {"incarnation", true, "`incarnation` is a number from 1 on"},
         {"force", false, "`force` is true or false"},
@@ -415,7 +417,7 @@ static void configure(struct task *task, raft_index expected)
         waiter_drop_body(task->waiter);
         await_entry(host, task->waiter, change.index, change.term);
         waiter_wake_at(&host->waiters, task->waiter, task->waiter->deadline_us); /* it may have waited before */
-    } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) { /* and no change is in progress */
+    } else if (change.refusal == RAFT_REFUSAL_NO_CHANGE) {                       /* and no change is in progress */
         answer_number(host, task->waiter, "index", host->status.configuration_index);
     } else if (change.refusal == RAFT_REFUSAL_TOO_EARLY) {
         park(host, task->waiter, retry_at(host));

@@ -32,8 +32,7 @@
 static struct candidate *find_candidate(struct bootstrap *bootstrap, const char *address)
 {
     for (size_t i = 0; i < bootstrap->count; i++) {
-        if (strcmp(bootstrap->candidates[i].address, address) == 0)
-            return &bootstrap->candidates[i];
+        if (strcmp(bootstrap->candidates[i].address, address) == 0) return &bootstrap->candidates[i];
     }
     return NULL;
 }
@@ -70,8 +69,7 @@ static enum error_code parse_peers(struct host *host, const char *const *list, s
     bootstrap->candidates = memory_zero(count, sizeof *bootstrap->candidates);
     for (size_t i = 0; i < count; i++) {
         struct candidate *candidate = &bootstrap->candidates[bootstrap->count++];
-        if (parse_peer(flag, candidate, list[i], &bootstrap->error) != ERROR_OK)
-            return bootstrap->error.code;
+        if (parse_peer(flag, candidate, list[i], &bootstrap->error) != ERROR_OK) return bootstrap->error.code;
     }
     qsort(bootstrap->candidates, bootstrap->count, sizeof *bootstrap->candidates, compare_candidates);
     return ERROR_OK;
@@ -81,8 +79,7 @@ static enum error_code check_peers(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;
     for (size_t i = 1; i < bootstrap->count; i++) {
-        if (strcmp(bootstrap->candidates[i - 1].address, bootstrap->candidates[i].address) != 0)
-            continue;
+        if (strcmp(bootstrap->candidates[i - 1].address, bootstrap->candidates[i].address) != 0) continue;
         return error_set(&bootstrap->error, ERROR_USAGE, "--peers names %s twice", bootstrap->candidates[i].address);
     }
     struct candidate *own = find_candidate(bootstrap, host->address);
@@ -196,9 +193,8 @@ void bootstrap_ask_leader(struct host *host)
     mp_write_array(&body, 2);
     mp_write_text(&body, "leader");
     mp_write_map(&body, 0);
-    struct request request = {.kind = REQUEST_ADMIN,
-                              .timeout_ms = (uint32_t)host->settings.election_timeout_ms,
-                              .body = buffer_slice(&body)};
+    struct request request = {
+        .kind = REQUEST_ADMIN, .timeout_ms = (uint32_t)host->settings.election_timeout_ms, .body = buffer_slice(&body)};
     host->bootstrap->ticket = ++host->ticket;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
@@ -280,8 +276,8 @@ static void try_another(struct bootstrap *bootstrap)
 void bootstrap_turn(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;
-    bool due = bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->door) &&
-               host->now_us >= bootstrap->ask_us;
+    bool due =
+        bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->door) && host->now_us >= bootstrap->ask_us;
     if (!due || host->stop.stage != STOP_NONE) return;
     if (bootstrap->ticket != 0 && !bootstrap->ask_again) try_another(bootstrap);
     bootstrap->asked_again = bootstrap->ask_again;
@@ -295,9 +291,7 @@ void bootstrap_turn(struct host *host)
     mp_put_u64(&map, "incarnation", host->identity.incarnation);
     if (bootstrap->labels.size > 0) mp_write_raw(mp_put(&map, "labels"), buffer_slice(&bootstrap->labels));
     uint64_t patience_ms = host->settings.election_timeout_ms * 4;
-    struct request request = {.kind = REQUEST_ADMIN,
-                              .timeout_ms = (uint32_t)patience_ms,
-                              .body = buffer_slice(&body)};
+    struct request request = {.kind = REQUEST_ADMIN, .timeout_ms = (uint32_t)patience_ms, .body = buffer_slice(&body)};
     bootstrap->ticket = ++host->ticket;
     bootstrap->ask_us = host->now_us + patience_ms * 1000;
     host->ports.forward(host->ports.context, &bootstrap->door, bootstrap->ticket, &request);
@@ -356,8 +350,8 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     struct error error;
     struct slice message = slice_text(error_help(reply->code));
     mp_get_string(reply->body, "message", &message);
-    error_set(&error, reply->code, "the cluster does not accept %s: %.*s", host->identity.id,
-              (int)message.size, (const char *)message.data);
+    error_set(&error, reply->code, "the cluster does not accept %s: %.*s", host->identity.id, (int)message.size,
+              (const char *)message.data);
     bool for_now = reply->code == ERROR_NOT_LEADER || reply->code == ERROR_UNAVAILABLE ||
                    reply->code == ERROR_TIMEOUT || reply->code == ERROR_OVERLOADED ||
                    reply->code == ERROR_SHUTTING_DOWN || reply->code == ERROR_DISK_FULL ||
@@ -369,7 +363,7 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     bootstrap->ask_us = retry_at(host);
     bool told = follow_leader(host, reply->body);
     bool leads = reply->code == ERROR_OVERLOADED || reply->code == ERROR_DISK_FULL;
-    if (!told && !leads) try_another(bootstrap); /* this member may have lost contact for good */
+    if (!told && !leads) try_another(bootstrap);              /* this member may have lost contact for good */
     bool passed_on = told && reply->code == ERROR_NOT_LEADER; /* the normal way to find the leader, not a refusal */
     uint64_t hash = hash_bytes(error.text, strlen(error.text));
     if (passed_on)
@@ -477,7 +471,8 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
         describe_list(bootstrap, &host->scratch);
         error_set(&problem, ERROR_FOREIGN,
                   "%s at %s and %s at %s were started with --peers that differ (%s has %.*s): start all with the same "
-                  "list", hello->identity.id, hello->address, host->identity.id, host->address, host->identity.id,
+                  "list",
+                  hello->identity.id, hello->address, host->identity.id, host->address, host->identity.id,
                   (int)host->scratch.size, (const char *)host->scratch.data);
     } else if (!raft_id_none(&candidate->expected) && strcmp(candidate->expected.text, hello->identity.id) != 0) {
         error_set(&problem, ERROR_FOREIGN, "--peers of %s calls the node at %s %s, but it calls itself %s",
@@ -496,8 +491,7 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
     bool news = candidate->incarnation != hello->identity.incarnation;
     candidate->id = raft_id_of(hello->identity.id);
     candidate->incarnation = hello->identity.incarnation;
-    if (news)
-        host_log(host, LOG_LEVEL_INFO, "found %s at %s, blank too", candidate->id.text, candidate->address);
+    if (news) host_log(host, LOG_LEVEL_INFO, "found %s at %s, blank too", candidate->id.text, candidate->address);
     store_when_complete(host);
     return ERROR_OK;
 }

@@ -37,8 +37,8 @@ static struct contact *room_for(struct host *host, const char *id, bool guest)
         if (silent == NULL || contact->until_us < silent->until_us) silent = contact;
     }
     if (alike < (guest ? GUESTS_MAX : CONTACTS_MAX)) {
-        roster->contacts = memory_room(roster->contacts, roster->contact_count, &roster->contact_capacity,
-                                       sizeof *roster->contacts);
+        roster->contacts =
+            memory_room(roster->contacts, roster->contact_count, &roster->contact_capacity, sizeof *roster->contacts);
         silent = &roster->contacts[roster->contact_count++];
     }
     *silent = (struct contact){.id = raft_id_of(id), .guest = guest};
@@ -127,8 +127,8 @@ bool contacts_prune(struct host *host)
         struct contact *contact = &roster->contacts[i];
         const struct member *member = member_find(host, contact->id.text);
         bool goes = contact->until_us <= host->now_us ||
-                    (member != NULL && (contact->incarnation == 0 || contact->left ||
-                                        contact->incarnation == member->incarnation));
+                    (member != NULL &&
+                     (contact->incarnation == 0 || contact->left || contact->incarnation == member->incarnation));
         if (!goes) roster->contacts[kept++] = *contact;
     }
     roster->contact_count = kept;

@@ -15,7 +15,7 @@
 
 #include <inttypes.h>
 
-#define UNTIL_REPLACED                                                                                        \
+#define UNTIL_REPLACED \
     "Until a leader has brought its log up to date, this node helps to elect a leader that may lack those " \
     "entries only if all voters take part"
 
@@ -24,12 +24,14 @@ void loss_warn_dropped(struct host *host, const struct raft_durable *durable)
     const struct raft_position *dropped = &durable->dropped;
     if (dropped->index == RAFT_INDEX_UNKNOWN)
         host_log(host, LOG_LEVEL_WARN,
-                 "the file `acknowledged` was missing or damaged, so entries after %" PRIu64 " may be lost. "
-                 UNTIL_REPLACED, durable->last_index);
+                 "the file `acknowledged` was missing or damaged, so entries after %" PRIu64
+                 " may be lost. " UNTIL_REPLACED,
+                 durable->last_index);
     else if (dropped->index != 0)
         host_log(host, LOG_LEVEL_WARN,
                  "dropped the journal's last batch, up to entry %" PRIu64 " of term %" PRIu64 ": a power loss has torn "
-                 "it, or it was acknowledged and is damaged. " UNTIL_REPLACED, dropped->index, dropped->term);
+                 "it, or it was acknowledged and is damaged. " UNTIL_REPLACED,
+                 dropped->index, dropped->term);
 }
 
 void loss_tell(struct host *host, struct hello *hello)
@@ -54,7 +56,8 @@ static void compare(struct host *host, struct member *member)
     host_log(host, LOG_LEVEL_ERROR,
              "acknowledged entries are lost on this leader: %s holds committed ones up to %" PRIu64
              ". Were data folders replaced by older copies? `moonclave doctor` on the data folder of %s says how to "
-             "bring them back", member->id.text, index, member->id.text);
+             "bring them back",
+             member->id.text, index, member->id.text);
     members_tell(host); /* sends a new hello, because that server must know */
 }
 

@@ -78,7 +78,7 @@ void members_tell(struct host *host)
         const struct member *member = &roster->members[i];
         const char *place = member_place(member);
         if (is_self(host, member->id.text) || place[0] == 0) continue;
-        if (place_is_taken(host, member)) continue; /* it will connect */
+        if (place_is_taken(host, member)) continue;                /* it will connect */
         if (contact_find(host, member->id.text) != NULL) continue; /* its successor */
         peers[count].id = member->id;
         snprintf(peers[count].address, sizeof peers[count].address, "%s", place);
@@ -122,8 +122,7 @@ void members_remember(struct host *host, const struct raft_durable *durable)
         struct slice bytes = entry != NULL ? entry->payload.bytes : durable->snapshot.configuration;
         if (raft_configuration_decode(bytes, &configuration, NULL) != ERROR_OK) continue;
         const struct raft_server *found = raft_configuration_find(&configuration, &own);
-        if (found != NULL && found->incarnation == host->identity.incarnation)
-            members_named_until(host, index);
+        if (found != NULL && found->incarnation == host->identity.incarnation) members_named_until(host, index);
         raft_configuration_deinit(&configuration);
     }
 }
@@ -165,7 +164,8 @@ void host_removed(struct host *host, const char *by)
     if (host->stop.stage != STOP_NONE) return;
     host_log(host, LOG_LEVEL_WARN,
              "this node, %s, was removed from the cluster (%s says so): it stops. To come back it joins with an empty "
-             "data folder", host->identity.id, by);
+             "data folder",
+             host->identity.id, by);
     stop_begin(host);
     host->stop.save_until_us = 0; /* it will not start from this folder again */
 }
@@ -300,7 +300,8 @@ static enum error_code check_member(struct host *host, const struct hello *hello
     if (!same && !succeeds(host, hello))
         return error_set(error, ERROR_WIPED,
                          "%s lost its data: this is not the %s that the cluster knows. Remove it from the cluster and "
-                         "let it join again", it->id, it->id);
+                         "let it join again",
+                         it->id, it->id);
     if (member == NULL && it->cluster == 0 && !hello->joining)
         return error_set(error, ERROR_FOREIGN, "%s is not a member of the cluster of %s", it->id, host->identity.id);
     if (member == NULL) return check_removed(host, hello, error);

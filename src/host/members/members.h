@@ -21,7 +21,7 @@ void members_settle(struct host *host);
 struct clock_reading {
     bool heard; /* since this node leads */
     int64_t ahead_us;
-    int64_t next_us;   /* the best reading of the period that ends at until_us */
+    int64_t next_us; /* the best reading of the period that ends at until_us */
     uint64_t until_us;
 };
 
@@ -33,15 +33,15 @@ struct said {
 
 /* What a member says about its state (compare.c). */
 struct witness {
-    uint64_t heard_us;    /* its last note; 0: none */
+    uint64_t heard_us; /* its last note; 0: none */
     bool drifted;
     uint64_t round, hash; /* its question; round 0: none */
     raft_index index;
-    uint64_t answered;    /* the round of this node that it has answered last ... */
-    bool knows;           /* ... with a hash: */
+    uint64_t answered; /* the round of this node that it has answered last ... */
+    bool knows;        /* ... with a hash: */
     uint64_t answer;
-    raft_index differs;   /* its state differs from this node's since that entry; 0: not as far as is known */
-    bool exact;           /* ... and did not before it */
+    raft_index differs; /* its state differs from this node's since that entry; 0: not as far as is known */
+    bool exact;         /* ... and did not before it */
 };
 
 /* A server of the effective configuration, this node included. */
@@ -51,28 +51,28 @@ struct member {
     char address[ADDRESS_MAX + 1];
     uint64_t lost_until_us; /* its connection broke: no forwards until then or its next hello */
     bool release_warned;
-    bool guest;          /* its last hello was from a blank node that asks to join: it keeps asking until it hears that
-                            it is a member */
+    bool guest;           /* its last hello was from a blank node that asks to join: it keeps asking until it hears that
+                             it is a member */
     raft_index committed; /* its commit index, from its last hello; 0: not known */
     raft_term committed_term, said_in; /* of the entry at `committed`; of the node when it sent that hello */
-    raft_index lost;     /* committed there but missing on this leader (loss.c); 0: none */
-    uint64_t since_us;   /* known as a member since then */
-    uint64_t healthy_us; /* healthy since then, for the policy; 0: not healthy */
+    raft_index lost;                   /* committed there but missing on this leader (loss.c); 0: none */
+    uint64_t since_us;                 /* known as a member since then */
+    uint64_t healthy_us;               /* healthy since then, for the policy; 0: not healthy */
     /* places.c */
-    bool met;                    /* has said hello since this node started */
-    char at[ADDRESS_MAX + 1];    /* its address, from its newest hello; "": not known, or no longer there */
-    uint64_t life;               /* the process that sent it; 0: not known, or its connection broke */
-    uint64_t foretold_us;        /* the configuration has a new address for it: wait until then for its move */
-    uint64_t doubted_us;         /* asked to say hello then, because another process used its id; 0: not asked */
-    bool answered;               /* it has said hello since then */
+    bool met;                 /* has said hello since this node started */
+    char at[ADDRESS_MAX + 1]; /* its address, from its newest hello; "": not known, or no longer there */
+    uint64_t life;            /* the process that sent it; 0: not known, or its connection broke */
+    uint64_t foretold_us;     /* the configuration has a new address for it: wait until then for its move */
+    uint64_t doubted_us;      /* asked to say hello then, because another process used its id; 0: not asked */
+    bool answered;            /* it has said hello since then */
     uint64_t last_life, former_life, newest_life; /* the last two processes that said hello, and the one that appeared
                                                      later */
-    unsigned returns;            /* how often the two have alternated */
-    char rival[ADDRESS_MAX + 1]; /* address of another process that was refused */
-    uint64_t rival_us;           /* when it was last refused; 0: never */
+    unsigned returns;                             /* how often the two have alternated */
+    char rival[ADDRESS_MAX + 1];                  /* address of another process that was refused */
+    uint64_t rival_us;                            /* when it was last refused; 0: never */
     struct said said;
-    bool votes;          /* in the newest configuration, not only in the outgoing one */
-    bool clock_off;      /* a warning was logged */
+    bool votes;     /* in the newest configuration, not only in the outgoing one */
+    bool clock_off; /* a warning was logged */
     struct clock_reading clock;
     struct witness witness;
 };
@@ -97,13 +97,13 @@ struct roster {
 
 struct member *member_find(const struct host *host, const char *id); /* null: none */
 void members_set(struct host *host, const struct raft_configuration *configuration);
-void members_tell(struct host *host); /* tells the transport which peers to connect to */
+void members_tell(struct host *host);                               /* tells the transport which peers to connect to */
 bool member_speaks(struct host *host, const struct identity *from); /* may it send Raft messages? */
 bool member_says(struct host *host, const struct identity *from, enum raft_message_type type);
 enum error_code hello_check(struct host *host, const struct hello *hello, struct error *error);
 void host_lost_its_data(struct host *host, const char *by);
 
-void members_leave(struct host *host); /* stops this node if it was removed */
+void members_leave(struct host *host);       /* stops this node if it was removed */
 void members_reintroduce(struct host *host); /* says hello again after a long time without a leader */
 void host_removed(struct host *host, const char *by);
 void members_look_for_self(struct host *host); /* is this node in the configuration? */
@@ -112,7 +112,7 @@ void members_named_until(struct host *host, raft_index index); /* this node is i
 
 /* ---- contacts.c ---- */
 #define GUESTS_MAX   16
-#define CONTACTS_MAX 512 /* all others: a new member may not know any member of a large cluster yet */
+#define CONTACTS_MAX 512                /* all others: a new member may not know any member of a large cluster yet */
 #define CONTACT_US   UINT64_C(60000000) /* a contact is forgotten after this time of silence */
 
 /* A node outside the effective configuration that this one communicates with. */
@@ -122,7 +122,7 @@ struct contact {
     char address[ADDRESS_MAX + 1];
     uint64_t life; /* as in struct member */
     uint64_t until_us;
-    bool guest, left; /* blank and asks to join; a former member that has said nothing since */
+    bool guest, left;     /* blank and asks to join; a former member that has said nothing since */
     raft_index proof;     /* the entry that this node proposed after the contact's hello */
     raft_term proof_term; /* 0: none */
     struct said said;
@@ -159,11 +159,11 @@ void places_turn(struct host *host);
 void loss_warn_dropped(struct host *host, const struct raft_durable *durable); /* at the start */
 void loss_tell(struct host *host, struct hello *hello); /* adds what this node knows of its log */
 void loss_heard(struct host *host, struct member *member, const struct hello *hello); /* a member's */
-void loss_look(struct host *host); /* this node has begun to lead */
+void loss_look(struct host *host);                                                    /* this node has begun to lead */
 
 /* ---- clocks.c ---- */
 void clocks_turn(struct host *host);
-void clock_begin(struct host *host); /* a reign */
+void clock_begin(struct host *host);                                    /* a reign */
 void clock_hear(struct host *host, const struct raft_message *message); /* an APPEND_RESULT */
 
 /* ---- compare.c ---- */
@@ -206,17 +206,17 @@ struct bootstrap {
     size_t count;
     uint64_t peers_hash;
     uint64_t retry_us;
-    uint64_t cluster;    /* id of the cluster of host->first_configuration, until it is stored */
-    uint64_t complained; /* as in struct candidate, for nodes that are not in the list */
-    struct error error;  /* what is wrong with the list; code OK: nothing */
-    bool joining;        /* started with --join: the candidates are members of the cluster */
-    struct raft_id door; /* JOINING: the member to ask; "": none has answered yet */
-    uint64_t ask_us;     /* when to ask next */
+    uint64_t cluster;            /* id of the cluster of host->first_configuration, until it is stored */
+    uint64_t complained;         /* as in struct candidate, for nodes that are not in the list */
+    struct error error;          /* what is wrong with the list; code OK: nothing */
+    bool joining;                /* started with --join: the candidates are members of the cluster */
+    struct raft_id door;         /* JOINING: the member to ask; "": none has answered yet */
+    uint64_t ask_us;             /* when to ask next */
     bool ask_again, asked_again; /* ask the same member again, once, because its answer may have been lost */
-    uint64_t ticket;     /* of the pending request; 0: none */
-    uint64_t refused;    /* hash of the last temporary refusal, which is not logged again */
-    struct buffer labels; /* for this node */
-    raft_term init_term;  /* in which this node proposed INIT; 0: never */
+    uint64_t ticket;             /* of the pending request; 0: none */
+    uint64_t refused;            /* hash of the last temporary refusal, which is not logged again */
+    struct buffer labels;        /* for this node */
+    raft_term init_term;         /* in which this node proposed INIT; 0: never */
 };
 
 void bootstrap_init(struct host *host, const struct host_options *options);
@@ -228,8 +228,8 @@ void core_start(struct host *host, const struct raft_durable *durable); /* start
 void bootstrap_app(struct host *host); /* a new leader proposes INIT in a new cluster */
 void bootstrap_timer(struct host *host);
 uint64_t bootstrap_wakes_us(const struct host *host); /* 0: no need */
-void bootstrap_turn(struct host *host); /* asks to join when it is time */
-void bootstrap_ask_leader(struct host *host); /* asks all members for the address of the leader */
+void bootstrap_turn(struct host *host);               /* asks to join when it is time */
+void bootstrap_ask_leader(struct host *host);         /* asks all members for the address of the leader */
 /* true: it was the answer to such a request. */
 bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply);
 
@@ -293,9 +293,9 @@ uint64_t policy_wakes_us(const struct host *host);
  * policy again. UNAVAILABLE: no answer yet, or (*failed) the policy has failed. REFUSED. Needs host->status. */
 enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *votes, bool *failed,
                              struct error *error);
-bool label_is_own(const struct raft_label *label); /* reserved for the program */
+bool label_is_own(const struct raft_label *label);                              /* reserved for the program */
 void policy_write_labels(const struct raft_server *server, struct buffer *out); /* without the reserved ones */
-void policy_write_status(const struct host *host, struct buffer *out); /* one map */
+void policy_write_status(const struct host *host, struct buffer *out);          /* one map */
 
 bool policy_read_action(struct mp_reader *reader, struct slice *verb, struct slice *text); /* [verb, text] */
 void policy_say_once(struct host *host, enum log_level level, const char *text);
@@ -313,6 +313,6 @@ bool policy_heard(const struct host *host, const char *id); /* it answers this l
 /* The same, and its connection has not broken since: false soon after a node dies. */
 bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
 size_t policy_voters(const struct host *host, const struct raft_server *without, size_t *heard); /* also those heard */
-const struct raft_peer_status *policy_peer(const struct raft_status *status, const char *id); /* not a peer: all 0 */
+const struct raft_peer_status *policy_peer(const struct raft_status *status, const char *id);    /* not a peer: all 0 */
 
 #endif

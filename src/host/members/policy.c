@@ -15,8 +15,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#define PATIENCE_TIMEOUTS 4  /* election timeouts until a missing answer is asked for again */
-#define SETTLE_TIMEOUTS   4  /* election timeouts that a leader leads before the policy may replace it */
+#define PATIENCE_TIMEOUTS 4 /* election timeouts until a missing answer is asked for again */
+#define SETTLE_TIMEOUTS   4 /* election timeouts that a leader leads before the policy may replace it */
 #define ACTIONS_MAX       1024
 
 bool policy_runs(const struct host *host)

@@ -135,7 +135,7 @@ static bool takes_vote(struct slice actions, const char *id)
 static const struct {
     const char *verb;
     const char *does, *more; /* log text before and after the id */
-    bool takes_vote;  /* if the server is a voter */
+    bool takes_vote;         /* if the server is a voter */
     void (*judge)(struct action *action);
     configuration_edit *edit; /* null: a transfer of leadership */
 } verbs[] = {

@@ -69,8 +69,8 @@ void apply_log_read(struct host *host, const struct raft_entry *entries, size_t 
         raft_index index = apply->asked_first + i;
         if (index <= apply->applied) continue; /* applied from memory meanwhile */
         if (entries[i].index != index || entries[i].term != raft_log_term(host->raft, index)) {
-            host_fail(host, ERROR_CORRUPT,
-                      "the log on the disk holds another entry at %" PRIu64 " than was committed", index);
+            host_fail(host, ERROR_CORRUPT, "the log on the disk holds another entry at %" PRIu64 " than was committed",
+                      index);
             return;
         }
         bool needed = index == apply->applied + 1 + apply->held_count; /* else it was applied from memory meanwhile */
@@ -209,8 +209,8 @@ static void load_app(struct host *host, const struct machine_entry *stamps, cons
     host->route_again = true;
     warn_of_another_app(host);
     say_applying(host, stamps->index);
-    enum error_code code = host->machine.load(host->machine.context, stamps, init->bundle,
-                                              init->config, &host->app_error);
+    enum error_code code =
+        host->machine.load(host->machine.context, stamps, init->bundle, init->config, &host->app_error);
     if (code == ERROR_INTERNAL) {
         machine_failed(host, stamps->index);
         return;
@@ -273,14 +273,10 @@ static enum error_code apply_session(struct host *host, const struct raft_entry 
 /* An entry type without a row belongs to a newer program. Not applying it would make this node diverge, so the node
  * stops. */
 static enum error_code (*const type_rows[RAFT_ENTRY_TYPES])(struct host *host, const struct raft_entry *entry) = {
-    [RAFT_NOOP] = apply_nothing,
-    [RAFT_CONFIGURATION] = apply_configuration,
-    [RAFT_INIT] = apply_init,
-    [RAFT_DEPLOY] = apply_deploy,
-    [RAFT_COMMAND] = apply_command,
-    [RAFT_SESSION] = apply_session,
-    [RAFT_SETTINGS] = settings_applied,
-    [RAFT_SKIP] = apply_skip,
+    [RAFT_NOOP] = apply_nothing,        [RAFT_CONFIGURATION] = apply_configuration,
+    [RAFT_INIT] = apply_init,           [RAFT_DEPLOY] = apply_deploy,
+    [RAFT_COMMAND] = apply_command,     [RAFT_SESSION] = apply_session,
+    [RAFT_SETTINGS] = settings_applied, [RAFT_SKIP] = apply_skip,
     [RAFT_RESTORE] = restore_apply,
 };
 
@@ -355,8 +351,7 @@ static void apply_entry(struct host *host, const struct raft_entry *entry)
 }
 
 /* Flattened, so that apply_run stays the only caller of these functions, and keeps them inline. */
-__attribute__((flatten))
-enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
+__attribute__((flatten)) enum error_code apply_whole(struct host *host, const struct raft_entry *entry)
 {
     enum error_code code = apply_new(host, entry);
     while (!host->dead && goes_on(host)) code = deploying(host) ? deploy_step(host, entry) : apply_new(host, entry);
@@ -381,7 +376,7 @@ bool apply_run(struct host *host, uint64_t until_us)
         raft_index index = entry->index;
         apply_entry(host, entry);
         over = timed ? host_now(host) >= until_us : midway(host); /* at least one slice per turn */
-        if (resumed && !midway(host)) over = true; /* queries and snapshots have waited for this entry */
+        if (resumed && !midway(host)) over = true;                /* queries and snapshots have waited for this entry */
         if (timed) watch_applied(host, index, host->now_us - began_us);
     }
     if (apply->applied > apply->reported && host_runs(host)) {

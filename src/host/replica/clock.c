@@ -23,7 +23,7 @@
 #define SLOWED_US  INT64_C(86400000000) /* no slowing down beyond this */
 #define PATIENCE   60                   /* election timeouts until a leader accepts clocks that are far ahead */
 #define OFF_US     (HOST_CLOCK_OFF_MS * 1000)
-#define LATEST_MS  (INT64_MAX / 4000)   /* later times are compared as this one */
+#define LATEST_MS  (INT64_MAX / 4000) /* later times are compared as this one */
 
 int64_t clock_beside_us(const struct host *host, uint64_t time_ms)
 {

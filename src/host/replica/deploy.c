@@ -23,14 +23,14 @@
 #include <inttypes.h>
 #include <string.h>
 
-#define STEP_WORK 4000 /* VM instructions: a few milliseconds if every second one writes */
-#define MANY_STEPS 500 /* after so many steps a snapshot is taken, so that a restart need not repeat them */
+#define STEP_WORK  4000 /* VM instructions: a few milliseconds if every second one writes */
+#define MANY_STEPS 500  /* after so many steps a snapshot is taken, so that a restart need not repeat them */
 
 #define LAST_COMMANDS_BYTES (4u << 20)
 
 struct payload {
     struct slice bundle;
-    bool any;          /* replaces any app */
+    bool any; /* replaces any app */
     uint64_t replaces;
 };
 
@@ -208,7 +208,8 @@ enum error_code apply_deploy(struct host *host, const struct raft_entry *entry)
     if (!deploy.any && deploy.replaces != system->app_hash)
         return apply_refuse(host, ERROR_CONFLICT,
                             "it is meant to follow the app %016" PRIx64 ", and the cluster's is %016" PRIx64
-                            ": look at what that changed, and deploy again", deploy.replaces, system->app_hash);
+                            ": look at what that changed, and deploy again",
+                            deploy.replaces, system->app_hash);
     if (restore_is_staged(host))
         return apply_refuse(host, ERROR_CONFLICT,
                             "a backup is being restored: wait until it is done, or give it up with "

@@ -138,7 +138,8 @@ void drift_damaged(struct host *host)
         if (server->role != RAFT_LEARNER && !is_self(host, server->id.text)) alone = false;
     }
     if (alone)
-        host_fail(host, ERROR_INTERNAL, "the state in memory is damaged: start this node again, and it rebuilds the "
+        host_fail(host, ERROR_INTERNAL,
+                  "the state in memory is damaged: start this node again, and it rebuilds the "
                   "state from its disk");
     else
         leave_service(host, host->apply->applied, "by damaged memory, found after");

@@ -10,10 +10,10 @@
 
 #include "host/core/core.h"
 
-#define HASHES_KEPT 4096 /* of the newest entries, and as many of every HASH_STRIDE-th entry */
-#define HASH_STRIDE 1024
-#define ANSWERS_KEPT HASHES_KEPT /* as far back as the entry at which two states parted can be found */
-#define LEND_TOKEN  (UINT64_C(7) << 61) /* marks reads of a snapshot for another node's repair */
+#define HASHES_KEPT  4096 /* of the newest entries, and as many of every HASH_STRIDE-th entry */
+#define HASH_STRIDE  1024
+#define ANSWERS_KEPT HASHES_KEPT         /* as far back as the entry at which two states parted can be found */
+#define LEND_TOKEN   (UINT64_C(7) << 61) /* marks reads of a snapshot for another node's repair */
 
 enum repair_stage {
     REPAIR_NONE,
@@ -99,20 +99,20 @@ void drift_init(struct host *host, const struct host_options *options);
 bool hash_at(const struct host *host, raft_index index, uint64_t *hash); /* false: not known */
 struct mp_map note_begin(struct host *host);
 void note_send(struct host *host, const struct raft_id *to);
-uint64_t note_number(struct slice note, const char *key); /* 0: missing */
-void drift_stand(struct host *host, enum host_standing standing); /* changes the standing, and reports that */
+uint64_t note_number(struct slice note, const char *key);          /* 0: missing */
+void drift_stand(struct host *host, enum host_standing standing);  /* changes the standing, and reports that */
 void drift_found(struct host *host, raft_index index, bool exact); /* the state differs since that entry, or earlier */
-void drift_damaged(struct host *host); /* the contents of the state do not match its hash */
+void drift_damaged(struct host *host);                             /* the contents of the state do not match its hash */
 void drift_refuse(struct host *host, struct waiter *waiter);
 bool drift_lets_send(const struct host *host, raft_index snapshot); /* may another node get that snapshot? */
 
 /* ---- undone.c ---- */
 void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code); /* a client got this reply */
-void undone_report(struct host *host, raft_index index, bool exact); /* as for drift_found */
+void undone_report(struct host *host, raft_index index, bool exact);                       /* as for drift_found */
 
 /* ---- audit.c ---- */
-bool audit_turn(struct host *host); /* true: more to do */
-void audit_abandon(struct host *host); /* harmless without one */
+bool audit_turn(struct host *host);                         /* true: more to do */
+void audit_abandon(struct host *host);                      /* harmless without one */
 uint64_t audit_sum(const struct host *host, uint64_t hash); /* of the snapshot just written; `hash` if not known */
 
 /* ---- repair.c ---- */

@@ -39,8 +39,11 @@ void repair_lend(struct host *host, const struct raft_id *to, struct slice note)
     drift->loan.to = *to;
     drift->loan.index = index;
     drift->loan.offset = offset < host->snapshots->size ? offset : 0;
-    struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_READ, .token = LEND_TOKEN, .meta = {.index = index},
-                                    .offset = drift->loan.offset, .max_bytes = host->settings.snapshot_chunk_bytes};
+    struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_READ,
+                                    .token = LEND_TOKEN,
+                                    .meta = {.index = index},
+                                    .offset = drift->loan.offset,
+                                    .max_bytes = host->settings.snapshot_chunk_bytes};
     host->ports.snapshot(host->ports.context, &job);
 }
 
@@ -137,8 +140,8 @@ static void testify(struct host *host)
         host_log(host, LOG_LEVEL_WARN, "the key that differed is not known: %s",
                  drift->theirs.size > 0 ? "it has the right value again" : "the state is too large to search");
     }
-    struct host_evidence evidence = {host->snapshots->meta, host->identity.cluster, host->system->clock_ms,
-                                     host->system->app_hash, &drift->ours, buffer_slice(&drift->commands)};
+    struct host_evidence evidence = {host->snapshots->meta,  host->identity.cluster, host->system->clock_ms,
+                                     host->system->app_hash, &drift->ours,           buffer_slice(&drift->commands)};
     evidence.meta.size = drift->ours.size;
     if (host->ports.evidence != NULL) host->ports.evidence(host->ports.context, &evidence);
 }

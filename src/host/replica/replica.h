@@ -11,9 +11,9 @@
 
 /* ---- timers.c ---- */
 struct timers {
-    uint64_t due_ms; /* of the first timer or expiry; MACHINE_NEVER: none */
-    bool firing;     /* some have fired before the next entry, which is not applied yet */
-    uint64_t hash;   /* of the state before they fired */
+    uint64_t due_ms;            /* of the first timer or expiry; MACHINE_NEVER: none */
+    bool firing;                /* some have fired before the next entry, which is not applied yet */
+    uint64_t hash;              /* of the state before they fired */
     uint64_t told, told_second; /* failures in that second */
 };
 
@@ -39,20 +39,20 @@ struct apply {
     uint64_t token;         /* of the pending read; 0: none */
     raft_index asked_first; /* where that read begins */
     uint64_t tokens;
-    uint64_t epoch;         /* changes when the app, its settings or the whole state is replaced */
-    bool app_loaded;        /* the machine runs the app */
-    bool sweeps;            /* state that a restore has replaced is being freed */
-    struct buffer reply;    /* to the current entry or query */
+    uint64_t epoch;      /* changes when the app, its settings or the whole state is replaced */
+    bool app_loaded;     /* the machine runs the app */
+    bool sweeps;         /* state that a restore has replaced is being freed */
+    struct buffer reply; /* to the current entry or query */
     struct timers timers;
 };
 #define APPLY_TOKEN (UINT64_C(1) << 63) /* marks log reads of the host, to tell them from those of the core */
 
-bool apply_run(struct host *host, uint64_t until_us); /* true: more to do */
+bool apply_run(struct host *host, uint64_t until_us);                           /* true: more to do */
 enum error_code apply_whole(struct host *host, const struct raft_entry *entry); /* for a replay, without a core */
 void apply_log_read(struct host *host, const struct raft_entry *entries, size_t count);
 void apply_forget(struct host *host); /* entries that were read ahead */
 void apply_deinit(struct host *host);
-void say_applying(const struct host *host, raft_index index); /* 0: it has been applied */
+void say_applying(const struct host *host, raft_index index);        /* 0: it has been applied */
 enum error_code machine_failed(struct host *host, raft_index index); /* ends the node: the machine has no memory */
 /* The reply to an entry, the same on every node: {key: number}, or why nothing was done. Each returns the code. */
 enum error_code apply_done(struct host *host, const char *key, uint64_t number);
@@ -91,12 +91,12 @@ struct clock {
     uint64_t look_us;      /* when to check the clocks next */
 };
 
-uint64_t clock_ms(const struct host *host);       /* the time now, for the next entry */
-uint64_t clock_sure_ms(const struct host *host);  /* the same on a leader that knows the clocks of a majority; else 0 */
-void clock_correct(struct host *host); /* towards the bounds of the clocks of a majority */
+uint64_t clock_ms(const struct host *host);      /* the time now, for the next entry */
+uint64_t clock_sure_ms(const struct host *host); /* the same on a leader that knows the clocks of a majority; else 0 */
+void clock_correct(struct host *host);           /* towards the bounds of the clocks of a majority */
 /* A time relative to this node's monotonic clock: constant while both run at the same speed. */
 int64_t clock_beside_us(const struct host *host, uint64_t time_ms);
-void clock_follow(struct host *host); /* to the newest applied stamp */
+void clock_follow(struct host *host);                  /* to the newest applied stamp */
 void clock_note(struct host *host, uint64_t stamp_ms); /* the time is at least this stamp */
 
 /* ---- settings.c: what changes while running ---- */
@@ -155,12 +155,12 @@ struct skips {
 
 void skips_init(struct host *host, const struct host_deaths *deaths);
 void skips_deinit(struct host *host);
-void skips_remember(struct host *host, const struct raft_durable *durable); /* at the start */
+void skips_remember(struct host *host, const struct raft_durable *durable);  /* at the start */
 void skips_persisted(struct host *host, const struct raft_persist *persist); /* when entries go to the disk */
-void skips_forget(struct host *host); /* the log has become empty */
-bool skip_due(const struct host *host, raft_index index); /* is this entry to be skipped? */
-bool skip_lets_apply(struct host *host, const struct raft_entry *entry); /* false: wait */
-void skip_refuse(struct host *host, struct waiter *waiter); /* because this node has halted */
+void skips_forget(struct host *host);                                        /* the log has become empty */
+bool skip_due(const struct host *host, raft_index index);                    /* is this entry to be skipped? */
+bool skip_lets_apply(struct host *host, const struct raft_entry *entry);     /* false: wait */
+void skip_refuse(struct host *host, struct waiter *waiter);                  /* because this node has halted */
 void skip_passed(struct host *host, raft_index index);
 void skip_ask(struct host *host, struct waiter *waiter, raft_index index);
 enum error_code apply_skip(struct host *host, const struct raft_entry *entry);
@@ -178,17 +178,17 @@ enum snapshot_stage { SNAPSHOT_NONE, SNAPSHOT_WRITING, SNAPSHOT_FINISHING };
 struct snapshots {
     raft_index index; /* of the newest snapshot, taken here or installed; 0: none */
     uint64_t size;
-    uint64_t log_bytes; /* of the entries applied since then */
-    raft_index long_deploy; /* the last DEPLOY that took long; 0: none */
-    uint64_t bytes;     /* of all entries applied since the start */
+    uint64_t log_bytes;                   /* of the entries applied since then */
+    raft_index long_deploy;               /* the last DEPLOY that took long; 0: none */
+    uint64_t bytes;                       /* of all entries applied since the start */
     struct trail_mark trail[TRAIL_MARKS]; /* a ring whose oldest mark is at trail_at; index 0: unused */
     size_t trail_at;
-    uint64_t taken;     /* snapshots taken since the start */
-    struct buffer newest; /* encoded meta of the snapshot at `index`, with */
+    uint64_t taken;                 /* snapshots taken since the start */
+    struct buffer newest;           /* encoded meta of the snapshot at `index`, with */
     uint64_t newest_app, newest_ms; /* the hash of its app and its replicated time */
-    uint64_t again_us;  /* after a refusal: when to try again */
-    uint64_t look_us;   /* when to look whether the node has been idle; 0: no need */
-    raft_index looked;  /* the applied index at the last look */
+    uint64_t again_us;              /* after a refusal: when to try again */
+    uint64_t look_us;               /* when to look whether the node has been idle; 0: no need */
+    raft_index looked;              /* the applied index at the last look */
 
     enum snapshot_stage stage;      /* of the snapshot being taken */
     struct raft_snapshot_meta meta; /* its configuration is stored in `configuration` */
@@ -206,9 +206,9 @@ struct snapshots {
     struct buffer incoming_configuration;
 };
 
-bool snapshot_turn(struct host *host); /* true: more to do */
+bool snapshot_turn(struct host *host);                                 /* true: more to do */
 void snapshot_note(struct host *host, const struct raft_entry *entry); /* after it was applied */
-void snapshot_abandon(struct host *host); /* ends an unfinished snapshot, audit or repair; harmless without one */
+void snapshot_abandon(struct host *host);     /* ends an unfinished snapshot, audit or repair; harmless without one */
 bool snapshots_rest(const struct host *host); /* none is being taken, installed or restored */
 /* For a repair, in this order. open begins a snapshot at the applied index. encode makes a slice of its bytes; false:
  * all are in `out`, and none in the file. store writes another node's bytes there, the last ones with their meta. */
@@ -258,10 +258,10 @@ void restore_deinit(struct host *host);
 struct staged {
     uint64_t id; /* index of the entry that began it; 0: no restore */
     uint64_t nonce;
-    uint64_t active_ms; /* replicated time of its newest entry */
-    uint64_t cluster;   /* the cluster that the backup comes from */
-    raft_index index;   /* the backup's index in the log of that cluster */
-    raft_term term;     /* of that entry */
+    uint64_t active_ms;            /* replicated time of its newest entry */
+    uint64_t cluster;              /* the cluster that the backup comes from */
+    raft_index index;              /* the backup's index in the log of that cluster */
+    raft_term term;                /* of that entry */
     struct settings_change change; /* of the replicated settings, made by the commit */
     uint64_t state_hash, size;
     uint64_t offset;             /* bytes received */
@@ -276,8 +276,8 @@ static inline bool restore_is_staged(const struct host *host) /* a restore is in
 void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 enum error_code restore_apply(struct host *host, const struct raft_entry *entry);
 void restore_expire(struct host *host); /* while one is staged */
-bool restore_sweep(struct host *host); /* true: more to do */
-void restore_drop(struct host *host); /* deletes an unfinished restore; harmless without one */
+bool restore_sweep(struct host *host);  /* true: more to do */
+void restore_drop(struct host *host);   /* deletes an unfinished restore; harmless without one */
 
 /* ---- when this room has work in a turn ---- */
 
@@ -299,8 +299,8 @@ static inline bool snapshot_due(const struct host *host)
     const struct snapshots *snapshots = host->snapshots;
     return snapshots->stage != SNAPSHOT_NONE || host->waiters.lists[WAITER_SNAPSHOT].count > 0 ||
            snapshots->long_deploy > snapshots->index || snapshots->log_bytes >= host->settings.snapshot_log_bytes ||
-           host->drift->loan.least > snapshots->index ||
-           snapshots->look_us != 0 || host->apply->applied >= snapshots->index + host->settings.snapshot_idle_entries;
+           host->drift->loan.least > snapshots->index || snapshots->look_us != 0 ||
+           host->apply->applied >= snapshots->index + host->settings.snapshot_idle_entries;
 }
 
 #endif

@@ -76,8 +76,8 @@ void restore_deinit(struct host *host)
 static void failed(struct host *host, const struct error *error)
 {
     enum error_code code = error->code == ERROR_SCRIPT ? ERROR_CORRUPT : error->code;
-    host_fail(host, code, "the snapshot at index %" PRIu64 " cannot be restored: %s",
-              host->restore->index, error->text);
+    host_fail(host, code, "the snapshot at index %" PRIu64 " cannot be restored: %s", host->restore->index,
+              error->text);
 }
 
 /* From here on the cluster's settings are in force. An app that did not load does not load on any node. */
@@ -112,8 +112,7 @@ static enum error_code feed_tree(struct host *host, struct slice bytes, size_t *
 static enum error_code end_state(struct host *host, struct error *error)
 {
     struct restore *restore = host->restore;
-    if (restore->stage != RESTORE_STATE)
-        return error_set(error, ERROR_CORRUPT, "it ends in the middle");
+    if (restore->stage != RESTORE_STATE) return error_set(error, ERROR_CORRUPT, "it ends in the middle");
     if (restore->no_app) return ERROR_OK;
     return host->machine.restore_finish(host->machine.context, &host->system->entry, restore->state_hash, error);
 }

@@ -37,9 +37,9 @@ static const char *const step_names[STEPS] = {"abort", "begin", "chunk", "commit
 
 struct payload {
     enum step step;
-    uint64_t id;        /* BEGIN: the nonce */
-    uint64_t number;    /* BEGIN: the cluster; CHUNK: the offset */
-    struct slice bytes; /* BEGIN: the meta; CHUNK */
+    uint64_t id;                   /* BEGIN: the nonce */
+    uint64_t number;               /* BEGIN: the cluster; CHUNK: the offset */
+    struct slice bytes;            /* BEGIN: the meta; CHUNK */
     struct settings_change change; /* BEGIN */
 };
 
@@ -141,8 +141,8 @@ static enum error_code give_up(struct host *host, const struct error *why)
 {
     bool ours = why->code == ERROR_SCRIPT || why->code == ERROR_STATE_FULL; /* else the backup is damaged */
     enum error_code code = ours ? why->code : ERROR_BAD_REQUEST;
-    host_log(host, LOG_LEVEL_WARN, "the restore that began at index %" PRIu64 " is given up: %s",
-             host->staged->id, why->text);
+    host_log(host, LOG_LEVEL_WARN, "the restore that began at index %" PRIu64 " is given up: %s", host->staged->id,
+             why->text);
     restore_drop(host);
     return apply_refuse(host, code, "the backup cannot be restored, nothing has changed: %.400s", why->text);
 }
@@ -226,8 +226,8 @@ static void take_over(struct host *host, const struct raft_entry *entry, const s
     host->system->clock_ms = stamps->time_ms;
     system_replace(host->system, &staged->system, stamps, staged->id);
     host_log(host, LOG_LEVEL_WARN,
-             "the state of index %" PRIu64 " of cluster %016" PRIx64 " is restored at index %" PRIu64,
-             staged->index, staged->cluster, entry->index);
+             "the state of index %" PRIu64 " of cluster %016" PRIx64 " is restored at index %" PRIu64, staged->index,
+             staged->cluster, entry->index);
     restore_drop(host);
     host->apply->sweeps = host->machine.stage_sweep != NULL;
     app_runs(host);
@@ -243,8 +243,8 @@ static enum error_code apply_commit(struct host *host, const struct raft_entry *
     }
     if (staged->id == 0 || staged->id != payload->id) return unknown_restore(host);
     if (staged->offset != staged->size)
-        return apply_refuse(host, ERROR_CONFLICT, "only %" PRIu64 " of its %" PRIu64 " bytes are there",
-                            staged->offset, staged->size);
+        return apply_refuse(host, ERROR_CONFLICT, "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
+                            staged->size);
     if (staged->intake.tree != NULL) {
         error_set(&error, ERROR_CORRUPT, "it ends in the middle");
         return give_up(host, &error);
@@ -284,8 +284,7 @@ static enum error_code apply_begin(struct host *host, const struct raft_entry *e
         host_fatal(host, &error);
         return code;
     }
-    if (code != ERROR_OK)
-        return apply_refuse(host, ERROR_BAD_REQUEST, "the backup's head is damaged: %s", error.text);
+    if (code != ERROR_OK) return apply_refuse(host, ERROR_BAD_REQUEST, "the backup's head is damaged: %s", error.text);
     *staged = (struct staged){
         .id = entry->index,
         .nonce = payload->id,
@@ -344,16 +343,11 @@ enum error_code restore_apply(struct host *host, const struct raft_entry *entry)
     struct payload payload;
     if (!read_payload(entry->payload.bytes, &payload)) return apply_unknown(host, entry);
     switch (payload.step) {
-    case STEP_BEGIN:
-        return apply_begin(host, entry, &payload);
-    case STEP_CHUNK:
-        return apply_chunk(host, &payload);
-    case STEP_COMMIT:
-        return apply_commit(host, entry, &payload);
-    case STEP_ABORT:
-        return apply_abort(host, &payload);
-    case STEPS:
-        break;
+    case STEP_BEGIN: return apply_begin(host, entry, &payload);
+    case STEP_CHUNK: return apply_chunk(host, &payload);
+    case STEP_COMMIT: return apply_commit(host, entry, &payload);
+    case STEP_ABORT: return apply_abort(host, &payload);
+    case STEPS: break;
     }
     return ERROR_INTERNAL;
 }

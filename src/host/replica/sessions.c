@@ -24,8 +24,8 @@ static void put(struct sessions *sessions, struct state_table *table, struct sta
 }
 
 /* Replies with an error whose text is the same on every node. */
-__attribute__((format(printf, 4, 5)))
-static bool refuse(enum error_code *code, struct buffer *reply, enum error_code why, const char *format, ...)
+__attribute__((format(printf, 4, 5))) static bool refuse(enum error_code *code, struct buffer *reply,
+                                                         enum error_code why, const char *format, ...)
 {
     char text[TEXT_MAX];
     va_list arguments;
@@ -75,8 +75,7 @@ void sessions_attach_key(struct sessions *sessions, const uint8_t *name, uint64_
         sessions->key_at = 0;
     }
     size_t at = sessions->key_at + sessions->key_count++;
-    sessions->key_places =
-        memory_room(sessions->key_places, at, &sessions->key_capacity, sizeof *sessions->key_places);
+    sessions->key_places = memory_room(sessions->key_places, at, &sessions->key_capacity, sizeof *sessions->key_places);
     memcpy(sessions->key_places[at].name, name, KEY_NAME_SIZE);
     sessions->key_places[at].age_ms = age_ms;
     sessions->key_bytes += KEY_COST + reply_size;
@@ -157,8 +156,10 @@ static struct session *use(struct sessions *sessions, const struct raft_entry *e
     if (session != NULL)
         touch(sessions, session);
     else
-        refuse(code, reply, ERROR_SESSION_EXPIRED, "session %" PRIu64 " is not open: it has expired, was closed, or "
-               "was opened with a token of another name", entry->session);
+        refuse(code, reply, ERROR_SESSION_EXPIRED,
+               "session %" PRIu64 " is not open: it has expired, was closed, or "
+               "was opened with a token of another name",
+               entry->session);
     return session;
 }
 
@@ -170,8 +171,7 @@ static size_t bytes_below(const struct session *session, uint64_t floor)
     struct state_value value;
     size_t bytes = 0;
     state_scan(&cursor, session->replies, &(struct state_range){.to = &last});
-    while (state_scan_next(&cursor, &key, &value))
-        bytes += REPLY_COST + value.string.size - KEPT_HEAD;
+    while (state_scan_next(&cursor, &key, &value)) bytes += REPLY_COST + value.string.size - KEPT_HEAD;
     return bytes;
 }
 
@@ -285,11 +285,14 @@ static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
 static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
 {
     if (entry->provenance.inputs_hash != 0)
-        return refuse(code, reply, ERROR_REUSED, "this idempotency key was used for another request, or the handler "
+        return refuse(code, reply, ERROR_REUSED,
+                      "this idempotency key was used for another request, or the handler "
                       "sent another command in an earlier attempt: what was done then stands, and this command was "
                       "not done. A retry must have the same URL, headers and body");
-    return refuse(code, reply, ERROR_REUSED, "this %s was used for another command: that one stands, and this one was "
-                  "not done", entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
+    return refuse(code, reply, ERROR_REUSED,
+                  "this %s was used for another command: that one stands, and this one was "
+                  "not done",
+                  entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
 }
 
 /* The sequence or key has a kept reply: a retry gets it, and any other command is refused. */
@@ -305,8 +308,8 @@ static bool replay(const struct raft_entry *entry, struct slice bytes, enum erro
     return false;
 }
 
-static bool admit_keyed(struct sessions *sessions, const struct settings *settings,
-                        const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
+static bool admit_keyed(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
+                        enum error_code *code, struct buffer *reply)
 {
     uint8_t name[KEY_NAME_SIZE];
     name_of(entry, name);
@@ -314,12 +317,12 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     if (value.type == STATE_STRING) return replay(entry, value.string, code, reply);
     if (sessions->key_count >= settings->idempotency_keys_max)
         return refuse(code, reply, ERROR_OVERLOADED,
-                      "%zu idempotency keys are kept, and idempotency_keys_max is %" PRIu64
-                      ": it was not done", sessions->key_count, settings->idempotency_keys_max);
+                      "%zu idempotency keys are kept, and idempotency_keys_max is %" PRIu64 ": it was not done",
+                      sessions->key_count, settings->idempotency_keys_max);
     if (sessions->key_bytes >= settings->idempotency_bytes_max)
         return refuse(code, reply, ERROR_OVERLOADED,
-                      "the replies to idempotency keys fill idempotency_bytes_max, %" PRIu64
-                      " bytes: it was not done", settings->idempotency_bytes_max);
+                      "the replies to idempotency keys fill idempotency_bytes_max, %" PRIu64 " bytes: it was not done",
+                      settings->idempotency_bytes_max);
     return true;
 }
 
@@ -343,12 +346,12 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     size_t freed = highest > window ? bytes_below(session, highest - window) : 0;
     if (sessions->bytes - freed < settings->session_bytes_max) return true;
     return refuse(code, reply, ERROR_OVERLOADED,
-                  "the replies kept in sessions fill session_bytes_max, %" PRIu64
-                  " bytes: it was not done", settings->session_bytes_max);
+                  "the replies kept in sessions fill session_bytes_max, %" PRIu64 " bytes: it was not done",
+                  settings->session_bytes_max);
 }
 
-bool sessions_admit(struct sessions *sessions, const struct settings *settings,
-                    const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
+bool sessions_admit(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
+                    enum error_code *code, struct buffer *reply)
 {
     if (entry->flags & RAFT_ENTRY_KEYED) return admit_keyed(sessions, settings, entry, code, reply);
     if (entry->session == 0) return true;
@@ -363,8 +366,8 @@ static void keep_keyed(struct sessions *sessions, const struct raft_entry *entry
     sessions_attach_key(sessions, name, sessions->age_ms, bytes.size - KEPT_HEAD);
 }
 
-static void keep_in_session(struct sessions *sessions, const struct settings *settings,
-                            const struct raft_entry *entry, struct slice bytes)
+static void keep_in_session(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
+                            struct slice bytes)
 {
     struct session *session = find(sessions, entry->session);
     assert(session != NULL && entry->sequence > session->floor);
@@ -377,8 +380,8 @@ static void keep_in_session(struct sessions *sessions, const struct settings *se
         raise_floor(sessions, session, session->highest - settings->session_window);
 }
 
-void sessions_keep(struct sessions *sessions, const struct settings *settings,
-                   const struct raft_entry *entry, enum error_code code, struct slice reply)
+void sessions_keep(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
+                   enum error_code code, struct slice reply)
 {
     bool keyed = entry->flags & RAFT_ENTRY_KEYED;
     if (!keyed && entry->session == 0) return;
@@ -404,8 +407,8 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings,
 
 /* ---- SESSION entries ---- */
 
-static void write_session(const struct sessions *sessions, const struct settings *settings,
-                          uint64_t id, struct buffer *reply)
+static void write_session(const struct sessions *sessions, const struct settings *settings, uint64_t id,
+                          struct buffer *reply)
 {
     struct mp_map map = mp_map_begin(reply);
     mp_put_u64(&map, "expires_ms", sessions->clock_ms + settings->session_timeout_ms);
@@ -414,8 +417,8 @@ static void write_session(const struct sessions *sessions, const struct settings
     mp_put_u64(&map, "window", settings->session_window);
 }
 
-static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t id,
-                         uint64_t owner, enum error_code *code, struct buffer *reply)
+static bool open_session(struct sessions *sessions, const struct settings *settings, uint64_t id, uint64_t owner,
+                         enum error_code *code, struct buffer *reply)
 {
     if (sessions->count >= settings->sessions_max)
         return refuse(code, reply, ERROR_OVERLOADED, "%zu sessions are open, and sessions_max is %" PRIu64,

@@ -9,8 +9,8 @@
  * used for session_timeout_ms of the replicated time expires. Its id is never used again, so later commands with it are
  * refused (SESSION_EXPIRED). While no entry is applied, no time passes and nothing expires.
  *
- * Sessions and keys belong to the owner in the entry's provenance (base/types/provenance.h). For any other owner a session
- * does not exist, and an equal key is another key.
+ * Sessions and keys belong to the owner in the entry's provenance (base/types/provenance.h). For any other owner a
+ * session does not exist, and an equal key is another key.
  *
  * Only final replies are kept (reply_is_final). After a refusal that means "try again", the sequence or key is as free
  * as before.
@@ -85,13 +85,13 @@ void sessions_advance(struct sessions *sessions, const struct settings *settings
 
 /* May this COMMAND run? true: run it, then pass its reply to sessions_keep at once. false: *code and what was appended
  * to `reply` are the answer. Always true without session and key. */
-bool sessions_admit(struct sessions *sessions, const struct settings *settings,
-                    const struct raft_entry *entry, enum error_code *code, struct buffer *reply);
-void sessions_keep(struct sessions *sessions, const struct settings *settings,
-                   const struct raft_entry *entry, enum error_code code, struct slice reply);
+bool sessions_admit(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
+                    enum error_code *code, struct buffer *reply);
+void sessions_keep(struct sessions *sessions, const struct settings *settings, const struct raft_entry *entry,
+                   enum error_code code, struct slice reply);
 
-/* Applies a SESSION entry: opens, renews or closes (base/types/request.h), and appends the answer. VERSION: an action of a
- * newer program; nothing was done. */
+/* Applies a SESSION entry: opens, renews or closes (base/types/request.h), and appends the answer. VERSION: an action
+ * of a newer program; nothing was done. */
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
                                const struct raft_entry *entry, uint64_t id_offset, struct buffer *reply);
 

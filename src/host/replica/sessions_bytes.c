@@ -77,8 +77,8 @@ static bool take_root(struct sessions *sessions)
     return numbers && sessions->keys != NULL && sessions->open != NULL;
 }
 
-static bool read_session(const struct sessions *sessions, struct state_key key,
-                         struct state_value value, struct found *found)
+static bool read_session(const struct sessions *sessions, struct state_key key, struct state_value value,
+                         struct found *found)
 {
     if (key.is_string || key.integer < 1 || value.type != STATE_TABLE) return false;
     struct state_table *table = value.table;
@@ -95,8 +95,8 @@ static bool read_session(const struct sessions *sessions, struct state_key key,
     struct kept kept;
     state_scan(&cursor, replies, &(struct state_range){0});
     while (state_scan_next(&cursor, &sequence, &reply)) {
-        if (sequence.is_string || sequence.integer <= floor.integer ||
-            reply.type != STATE_STRING || !kept_read(reply.string, &kept) || kept.age_ms != 0)
+        if (sequence.is_string || sequence.integer <= floor.integer || reply.type != STATE_STRING ||
+            !kept_read(reply.string, &kept) || kept.age_ms != 0)
             return false;
     }
     *found = (struct found){.time_ms = (uint64_t)active.integer, .id = (uint64_t)key.integer, .table = table};
@@ -120,8 +120,7 @@ static bool take_open(struct sessions *sessions)
     size_t count = 0;
     bool valid = true;
     state_scan(&cursor, sessions->open, &(struct state_range){0});
-    while (valid && state_scan_next(&cursor, &key, &value))
-        valid = read_session(sessions, key, value, &list[count++]);
+    while (valid && state_scan_next(&cursor, &key, &value)) valid = read_session(sessions, key, value, &list[count++]);
     if (valid) {
         qsort(list, count, sizeof *list, by_time);
         for (size_t i = 0; i < count; i++)
@@ -167,8 +166,7 @@ enum error_code sessions_restored(struct sessions *sessions, struct error *error
         corrupt(sessions, error); /* initialises them again */
         return format_check((uint64_t)version.integer, "the sessions", error);
     }
-    if (!take_root(sessions) || !take_open(sessions) || !take_keys(sessions))
-        return corrupt(sessions, error);
+    if (!take_root(sessions) || !take_open(sessions) || !take_keys(sessions)) return corrupt(sessions, error);
     return ERROR_OK;
 }
 
@@ -187,8 +185,7 @@ void kept_write(const struct kept *kept, struct buffer *out)
 
 bool kept_read(struct slice bytes, struct kept *kept)
 {
-    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 24), &kept->code))
-        return false;
+    if (bytes.size < KEPT_HEAD || !error_from_number(get_u16(bytes.data + 24), &kept->code)) return false;
     kept->command_hash = get_u64(bytes.data);
     kept->inputs_hash = get_u64(bytes.data + 8);
     kept->age_ms = get_u64(bytes.data + 16);

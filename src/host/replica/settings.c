@@ -53,8 +53,7 @@ static void tell(struct host *host, bool replicated)
 {
     host->members_us = 0;
     if (replicated) host->apply->epoch++;
-    if (replicated && host->machine.configure != NULL)
-        host->machine.configure(host->machine.context, &host->settings);
+    if (replicated && host->machine.configure != NULL) host->machine.configure(host->machine.context, &host->settings);
     if (host->ports.settings != NULL) host->ports.settings(host->ports.context, &host->settings);
 }
 
@@ -88,8 +87,7 @@ enum error_code settings_applied(struct host *host, const struct raft_entry *ent
         host_fail(host, error.code, "entry %" PRIu64 ": %s", entry->index, error.text);
         return error.code;
     }
-    if (!host->system->initialised)
-        return apply_refuse(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
+    if (!host->system->initialised) return apply_refuse(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
     settings_change_make(&change, &after);
     if (settings_check_change(&host->settings, &after, true, &error) != ERROR_OK)
         return apply_refuse(host, ERROR_CONFLICT, "another change came first, and together they are unsafe");
@@ -161,7 +159,12 @@ static void write_setting(const struct host *host, const struct setting_row *row
     uint64_t started = settings_get(&host->started, row), value = settings_get(&host->settings, row);
     bool differs = replicated && host->sources.of[place] != SETTING_DEFAULT && started != value;
     const char *why = settings_why_fixed(row);
-    const struct { const char *key; bool is; uint64_t number; const char *text; } fields[] = {
+    const struct {
+        const char *key;
+        bool is;
+        uint64_t number;
+        const char *text;
+    } fields[] = {
         {"default", true, row->initial, NULL},
         {"help", true, 0, row->help},
         {"index", index > 0, index, NULL},

@@ -100,8 +100,8 @@ static void halt(struct host *host, const struct raft_entry *entry)
     if (skips->halted) return;
     skips->halted = true;
     skips->deadly_type = entry->type;
-    skips->deadly_timers = host->apply->timers.due_ms <= entry->time_ms ||
-                           host->apply->timers.due_ms <= host->system->clock_ms;
+    skips->deadly_timers =
+        host->apply->timers.due_ms <= entry->time_ms || host->apply->timers.due_ms <= host->system->clock_ms;
     host_log(host, LOG_LEVEL_ERROR,
              "entry %" PRIu64 ", a %s, was the death of this node while it was applied, %d times in a row: it goes on "
              "without applying. Give it what it lacks (memory?) and restart it, which tries again; or, where every "
@@ -165,7 +165,8 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
     if (!skips->halted || skips->deadly != index) {
         snprintf(text, sizeof text,
                  "only a leader that has halted before that entry can have it skipped: this one has applied up to "
-                 "%" PRIu64 "%s", host->apply->applied, skips->halted ? ", and has halted there" : " and goes on");
+                 "%" PRIu64 "%s",
+                 host->apply->applied, skips->halted ? ", and has halted there" : " and goes on");
         answer_error(host, waiter, ERROR_CONFLICT, text);
     } else if (skips->deadly_type != RAFT_COMMAND && skips->deadly_type != RAFT_DEPLOY && !skips->deadly_timers) {
         snprintf(text, sizeof text, "only commands and deploys can be skipped: it is a %s",
@@ -185,7 +186,8 @@ static void diverged(struct host *host, const struct raft_entry *entry, raft_ind
     bool covered = host->snapshots->index >= index;
     host_fail(host, ERROR_CORRUPT,
               "the cluster skips entry %" PRIu64 " (entry %" PRIu64
-              " says so), and this node has applied it: its state is not the others'. %s", index, entry->index,
+              " says so), and this node has applied it: its state is not the others'. %s",
+              index, entry->index,
               covered ? "Its snapshot holds it too: remove this node, move its data folder away and let it join again"
                       : "Start it again: it goes back to before that entry and skips it");
 }

@@ -152,9 +152,8 @@ void snapshot_open(struct host *host)
     write_system(host);
     snapshots->meta.state_hash = apply->app_loaded ? host->machine.snapshot_begin(host->machine.context) : 0;
     snapshots->machine_open = apply->app_loaded;
-    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_BEGIN,
-                                          .token = snapshots->token,
-                                          .meta = snapshots->meta});
+    job(host,
+        &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_BEGIN, .token = snapshots->token, .meta = snapshots->meta});
 }
 
 /* The sessions, then the machine's state. */
@@ -198,9 +197,8 @@ static void finish(struct host *host)
     struct snapshots *snapshots = host->snapshots;
     end_parts(host);
     snapshots->stage = SNAPSHOT_FINISHING;
-    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_FINISH,
-                                          .token = snapshots->token,
-                                          .meta = snapshots->meta});
+    job(host,
+        &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_FINISH, .token = snapshots->token, .meta = snapshots->meta});
 }
 
 /* true: there is more to write at once. */
@@ -274,8 +272,7 @@ void snapshot_abandon(struct host *host)
     repair_end(host);
     if (snapshots->stage == SNAPSHOT_NONE) return;
     end_parts(host);
-    if (snapshots->stage == SNAPSHOT_WRITING)
-        job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_ABORT});
+    if (snapshots->stage == SNAPSHOT_WRITING) job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_ABORT});
     snapshots->stage = SNAPSHOT_NONE;
     snapshots->token = 0;
 }
@@ -358,9 +355,8 @@ void snapshot_install(struct host *host, const struct raft_effect *effect)
     buffer_append_slice(&snapshots->incoming_configuration, snapshots->incoming.configuration);
     snapshots->incoming.configuration = buffer_slice(&snapshots->incoming_configuration);
     watch_snapshot(host, EVENT_SNAPSHOT_INSTALLING, snapshots->incoming.index, snapshots->incoming.size);
-    job(host, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_INSTALL,
-                                          .token = effect->chunk.token,
-                                          .meta = snapshots->incoming});
+    job(host, &(struct host_snapshot_job){
+                  .kind = HOST_SNAPSHOT_INSTALL, .token = effect->chunk.token, .meta = snapshots->incoming});
 }
 
 void snapshot_compact(struct host *host, const struct raft_effect *effect)
@@ -450,9 +446,8 @@ static void taken(struct host *host, uint64_t size)
     host_log(host, LOG_LEVEL_INFO, "has a snapshot at index %" PRIu64 ", %" PRIu64 " bytes", snapshots->index, size);
     watch_snapshot(host, EVENT_SNAPSHOT_TAKEN, snapshots->index, size);
     tell_asked(host, ERROR_OK);
-    struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_TAKEN,
-                               .keep_from = keep_from(host),
-                               .snapshot = &snapshots->meta};
+    struct raft_event event = {
+        .type = RAFT_EVENT_SNAPSHOT_TAKEN, .keep_from = keep_from(host), .snapshot = &snapshots->meta};
     if (host_runs(host))
         host_step(host, &event);
     else
@@ -484,9 +479,7 @@ void host_snapshot_reported(struct host *host, const struct host_snapshot_report
     switch (report->kind) {
     case HOST_SNAPSHOT_BEGIN:
     case HOST_SNAPSHOT_WRITE:
-    case HOST_SNAPSHOT_FINISH:
-        own_reported(host, report);
-        break;
+    case HOST_SNAPSHOT_FINISH: own_reported(host, report); break;
     case HOST_SNAPSHOT_READ:
         if (report->token == LEND_TOKEN)
             repair_read(host, report);
@@ -498,11 +491,8 @@ void host_snapshot_reported(struct host *host, const struct host_snapshot_report
     case HOST_SNAPSHOT_RECEIVE:
         chunk_reported(host, report, refusal ? RAFT_EVENT_SNAPSHOT_FAILED : RAFT_EVENT_CHUNK_WRITTEN);
         break;
-    case HOST_SNAPSHOT_INSTALL:
-        install_reported(host, report);
-        break;
+    case HOST_SNAPSHOT_INSTALL: install_reported(host, report); break;
     case HOST_SNAPSHOT_ABORT:
-    case HOST_SNAPSHOT_COMPACT:
-        break; /* not reported */
+    case HOST_SNAPSHOT_COMPACT: break; /* not reported */
     }
 }

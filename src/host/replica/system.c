@@ -83,8 +83,8 @@ static void take_settings(struct settings *settings, const struct settings_chang
     settings_take(settings, &cluster, SETTING_REPLICATED);
 }
 
-enum error_code init_payload_decode(struct slice bytes, const struct settings *own,
-                                    struct init_payload *init, struct error *error)
+enum error_code init_payload_decode(struct slice bytes, const struct settings *own, struct init_payload *init,
+                                    struct error *error)
 {
     static const struct mp_limits limits = {.depth = VALUE_DEPTH_MAX + 2, .elements = UINT32_MAX, .bytes = SIZE_MAX};
     struct slice settings = {0};
@@ -421,8 +421,8 @@ static enum error_code get_settings(const struct state_table *table, struct sett
     return ERROR_OK;
 }
 
-enum error_code system_restored(struct system *system, const struct settings *own,
-                                struct system_restored *restored, struct error *error)
+enum error_code system_restored(struct system *system, const struct settings *own, struct system_restored *restored,
+                                struct error *error)
 {
     const struct state_table *root = state_root(system->tree);
     const struct state_table *app = state_get_table(root, state_key_text("app"));
@@ -465,7 +465,6 @@ uint64_t bundle_name(struct slice bundle)
 {
     static const struct mp_limits limits = {.depth = 4, .elements = 1 << 20, .bytes = SIZE_MAX};
     uint64_t hash = 0;
-    if (mp_check(bundle, &limits, NULL) == ERROR_OK && mp_get_u64(bundle, "hash", &hash))
-        return hash;
+    if (mp_check(bundle, &limits, NULL) == ERROR_OK && mp_get_u64(bundle, "hash", &hash)) return hash;
     return hash_bytes(bundle.data, bundle.size);
 }

@@ -29,8 +29,8 @@ struct init_payload {
 
 void init_payload_encode(const struct init_payload *init, struct buffer *out);
 /* `own`: the settings of this node. VERSION: another format level or an unknown setting. CORRUPT. */
-enum error_code init_payload_decode(struct slice bytes, const struct settings *own,
-                                    struct init_payload *init, struct error *error);
+enum error_code init_payload_decode(struct slice bytes, const struct settings *own, struct init_payload *init,
+                                    struct error *error);
 
 /* Only the replicated ones of `change`, at least one. */
 void settings_payload_encode(const struct settings_change *change, struct buffer *out);
@@ -45,11 +45,11 @@ struct system {
     uint64_t chain;     /* hash(chain before, index, result, state hash, sessions' hash) */
     uint64_t fence_offset, session_offset; /* host/replica/offsets.h */
     uint64_t app_hash;
-    raft_index app_index; /* the entry that brought the app: INIT, DEPLOY or the commit of a restore */
-    uint64_t restored_id; /* id of the last restore through the log; 0: none */
-    raft_index restored_index; /* index of its commit */
+    raft_index app_index;       /* the entry that brought the app: INIT, DEPLOY or the commit of a restore */
+    uint64_t restored_id;       /* id of the last restore through the log; 0: none */
+    raft_index restored_index;  /* index of its commit */
     struct machine_entry entry; /* the last entry passed to the machine */
-    struct sessions sessions; /* beside the tree, with bytes and a hash of their own */
+    struct sessions sessions;   /* beside the tree, with bytes and a hash of their own */
 };
 
 void system_init(struct system *system);
@@ -97,8 +97,8 @@ struct system_restored {
 };
 /* Reads `system` from its tree, which state_restore_finish has filled. `own` as above; null: ignore the settings, which
  * may then be unknown here. VERSION: written by a newer program. CORRUPT. */
-enum error_code system_restored(struct system *system, const struct settings *own,
-                                struct system_restored *restored, struct error *error);
+enum error_code system_restored(struct system *system, const struct settings *own, struct system_restored *restored,
+                                struct error *error);
 
 /* Reads the first two trees of a snapshot or backup, the system tree and the sessions, from bytes that arrive in
  * pieces. Begin with the hash of the first tree and a new state_restore; free `tree` afterwards. */

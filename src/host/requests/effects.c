@@ -52,8 +52,8 @@ static void on_apply(struct host *host, const struct raft_effect *effect)
 static void on_read_log(struct host *host, const struct raft_effect *effect)
 {
     assert((effect->read_log.token & APPLY_TOKEN) == 0);
-    host->ports.log_read(host->ports.context, effect->read_log.token, effect->read_log.first,
-                         effect->read_log.last, effect->read_log.max_bytes);
+    host->ports.log_read(host->ports.context, effect->read_log.token, effect->read_log.first, effect->read_log.last,
+                         effect->read_log.max_bytes);
 }
 
 static void on_role(struct host *host, const struct raft_effect *effect)

@@ -80,8 +80,7 @@ static void judge_text(struct verdict *verdict)
                                  verdict->voters_good < verdict->voters ? "further " : "");
     }
     const struct verdict_problem *reason = first_reason(verdict);
-    if (reason != NULL)
-        buffer_append_format(&text, ": %s%s%s", reason->id, reason->id[0] ? " " : "", reason->text);
+    if (reason != NULL) buffer_append_format(&text, ": %s%s%s", reason->id, reason->id[0] ? " " : "", reason->text);
     if (verdict->problem_count > 1) buffer_append_format(&text, " (and %zu more)", verdict->problem_count - 1);
     if (reason == NULL && verdict->leads && verdict->survives == 0)
         buffer_append_text(&text, ": three voters survive the loss of one");

@@ -9,9 +9,10 @@
 #include <string.h>
 
 /* The state of all rooms, in one allocation. */
-#define PARTS                                                                                                          \
-    X(apply) X(batch) X(bootstrap) X(clock) X(deploy) X(front) X(policy) X(restore) X(roster) X(skips) X(snapshots)    \
-    X(staged) X(system) X(drift)
+#define PARTS \
+    X(apply) \
+    X(batch) X(bootstrap) X(clock) X(deploy) X(front) X(policy) X(restore) X(roster) X(skips) X(snapshots) X(staged) \
+        X(system) X(drift)
 struct whole {
     struct host host; /* first, so that host_free can free it */
 #define X(part) struct part part;
@@ -38,8 +39,8 @@ static void leave(struct host *host)
 /* Ready: a member that has applied everything that was committed when it first knew both the leader and the app. */
 static void update_ready(struct host *host)
 {
-    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded &&
-                host->roster->named && host->stop.stage == STOP_NONE && !host->skips->halted && state_trusted(host);
+    bool able = host_runs(host) && !raft_id_none(&host->leader) && host->apply->app_loaded && host->roster->named &&
+                host->stop.stage == STOP_NONE && !host->skips->halted && state_trusted(host);
     if (able && !host->front->ready_armed) host->front->ready_floor = host->apply->committed;
     host->front->ready_armed = able;
     host->ready = able && host->apply->applied >= host->front->ready_floor;
@@ -124,8 +125,8 @@ void host_bootstrapped(struct host *host, enum error_code code, const struct err
     leave(host);
 }
 
-void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries,
-                   size_t count, enum error_code code, const struct error *error)
+void host_log_read(struct host *host, uint64_t token, const struct raft_entry *entries, size_t count,
+                   enum error_code code, const struct error *error)
 {
     if (!enter(host)) return;
     if (code != ERROR_OK) {
@@ -165,8 +166,7 @@ void host_hello(struct host *host, struct hello *hello)
         .memory_bytes = host->memory_bytes,
     };
     memcpy(hello->address, host->address, sizeof hello->address);
-    if (host->identity.cluster != 0)
-        hello->configuration = buffer_slice(&host->first_configuration);
+    if (host->identity.cluster != 0) hello->configuration = buffer_slice(&host->first_configuration);
     if (host->raft != NULL) loss_tell(host, hello);
 }
 

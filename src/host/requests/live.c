@@ -60,8 +60,8 @@ struct live {
     size_t count, bytes;
     raft_index applied; /* as the views know them */
     uint64_t epoch;
-    uint64_t ticked_us; /* when this node last asked for a clock entry */
-    bool hurries;       /* a first result waits for one */
+    uint64_t ticked_us;  /* when this node last asked for a clock entry */
+    bool hurries;        /* a first result waits for one */
     struct buffer reply; /* the last one, which the next request often gets too */
     struct live_tag reply_tag;
     bool reply_changed;

@@ -106,8 +106,7 @@ void reads_failed(struct host *host, const struct raft_effect *effect)
 void reads_abandon(struct host *host)
 {
     for (struct round *round = host->front->reads.first; round != NULL; round = round->next) {
-        while (round->waiters.first != NULL)
-            answer_later(host, round->waiters.first, ERROR_SHUTTING_DOWN, NULL);
+        while (round->waiters.first != NULL) answer_later(host, round->waiters.first, ERROR_SHUTTING_DOWN, NULL);
     }
 }
 
@@ -223,8 +222,7 @@ bool reads_run(struct host *host, uint64_t until_us)
 {
     if (!reads_may_run(host)) return false;
     bool more = run_list(host, &host->waiters.lists[WAITER_STALE], 0, until_us);
-    for (struct round *round = host->front->reads.first; round != NULL && !more && !host->dead;
-         round = round->next) {
+    for (struct round *round = host->front->reads.first; round != NULL && !more && !host->dead; round = round->next) {
         if (round->answered && round->index <= host->apply->applied)
             more = run_list(host, &round->waiters, least_time(host, round), until_us);
     }

@@ -11,8 +11,8 @@
 struct round;
 struct reads {
     struct round *first, *last; /* in the order asked */
-    uint64_t context; /* the last one used */
-    uint64_t told_ms; /* the time in the leader's last answer to this follower */
+    uint64_t context;           /* the last one used */
+    uint64_t told_ms;           /* the time in the leader's last answer to this follower */
 };
 
 void reads_ask(struct host *host);
@@ -26,7 +26,7 @@ void reads_deinit(struct host *host);
 void live_admit(struct host *host, struct waiter *waiter); /* makes a LIVE request a query with `live` set */
 void live_route(struct host *host, struct waiter *waiter);
 void live_join(struct host *host, struct waiter *waiter, uint64_t least_ms); /* where another query would run */
-void live_leave(struct host *host, struct waiter *waiter, bool answers); /* WATCHING, and overdue or cancelled */
+void live_leave(struct host *host, struct waiter *waiter, bool answers);     /* WATCHING, and overdue or cancelled */
 bool live_hear(struct host *host, const struct request *request); /* true: a follower has asked for a clock entry */
 void live_close(struct host *host);
 size_t live_views(const struct host *host);
@@ -58,7 +58,7 @@ void effects_carry_out(struct host *host, const struct raft_effects *effects);
 /* ---- submit.c: arrivals, routing ---- */
 struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct request *request,
                             const struct raft_id *from); /* `from` null: a client of this node */
-void submit_disown(struct host *host); /* its own proposals, when a former leader cannot apply them */
+void submit_disown(struct host *host);                   /* its own proposals, when a former leader cannot apply them */
 void submit_route(struct host *host);
 void submit_expire(struct host *host);
 void submit_tell(struct host *host); /* sends the noted refusals */

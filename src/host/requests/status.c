@@ -56,8 +56,7 @@ static void write_clock(const struct host *host, const char *id, struct buffer *
 
 static void write_configuration(const struct raft_configuration *configuration, struct buffer *out)
 {
-    static const char *const roles[] = {
-        [RAFT_VOTER] = "voter", [RAFT_LEARNER] = "learner", [RAFT_LEAVING] = "leaving"};
+    static const char *const roles[] = {[RAFT_VOTER] = "voter", [RAFT_LEARNER] = "learner", [RAFT_LEAVING] = "leaving"};
     size_t count = configuration != NULL ? configuration->server_count : 0;
     mp_write_array(out, (uint32_t)count);
     for (size_t i = 0; i < count; i++) {
@@ -177,7 +176,7 @@ void host_status(const struct host *host, struct buffer *out)
     watch_write_commits(host, mp_put(&map, "commit_latency"));
     write_configuration(status.configuration, mp_put(&map, "configuration"));
     mp_put_u64(&map, "configuration_index", status.configuration_index);
-    write_counters(&host->counters,  mp_put(&map, "counters"));
+    write_counters(&host->counters, mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", host->deploy->index);
     mp_put_boolean(&map, "disk_full", host->disk_full);
     mp_put_u64(&map, "durable_index", status.durable_index);
@@ -219,8 +218,8 @@ void host_status(const struct host *host, struct buffer *out)
 /* ---- members ---- */
 
 /* Values that only a leader knows are null on other nodes. */
-static void write_member(const struct host *host, const struct raft_status *status,
-                         const struct raft_server *server, struct buffer *out)
+static void write_member(const struct host *host, const struct raft_status *status, const struct raft_server *server,
+                         struct buffer *out)
 {
     char address[ADDRESS_MAX + 1] = "";
     bool own = is_self(host, server->id.text);

@@ -77,8 +77,7 @@ static const char *malformed(const struct request *request)
         return valid ? NULL : "a session is opened without its number, renewed and closed with it";
     }
     if (request->kind != REQUEST_COMMAND) return NULL;
-    if (request->session == 0)
-        return request->sequence == 0 ? NULL : "a sequence is of no use without a session";
+    if (request->session == 0) return request->sequence == 0 ? NULL : "a sequence is of no use without a session";
     bool valid = request->sequence > 0 && request->sequence <= INT64_MAX;
     return valid ? NULL : "a sequence in a session is from 1 to 2^63 - 1";
 }
@@ -159,7 +158,8 @@ void submit_disown(struct host *host)
         } else if (host->disk_full) {
             answer_error(host, waiter, ERROR_UNSTORED, NULL);
         } else {
-            answer_error(host, waiter, ERROR_TIMEOUT, "the former leader's disk does not respond: the command may or "
+            answer_error(host, waiter, ERROR_TIMEOUT,
+                         "the former leader's disk does not respond: the command may or "
                          "may not have been done");
         }
     }
@@ -311,8 +311,7 @@ static void try_again(struct host *host, struct waiter *waiter)
         waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
         return;
     }
-    if (waiter->state == WAITER_FORWARDED && waiter->kind != REQUEST_QUERY)
-        waiter->uncertain = true;
+    if (waiter->state == WAITER_FORWARDED && waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
     arrive_again(host, waiter);
 }
 

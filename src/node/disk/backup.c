@@ -1,7 +1,7 @@
 /*
  * Backups for clients. The host takes a snapshot; its file is pinned, and the snapshots' thread reads it piece by
- * piece, whenever the client asks for the next one. What the client gets are a backup's bytes (store/snapshot/backup.h).
- * Commands and later snapshots do not wait for a backup.
+ * piece, whenever the client asks for the next one. What the client gets are a backup's bytes
+ * (store/snapshot/backup.h). Commands and later snapshots do not wait for a backup.
  *
  * The history (history.h) is read in the same way: the base's bytes, then the encoded entries up to the last one
  * applied. It takes no snapshot and pins nothing, so a slow client cannot make the log grow.
@@ -15,9 +15,9 @@
 
 #include <assert.h>
 
-#define BACKUPS_MAX 2                  /* of a node at once: each keeps a snapshot */
-#define PIECE_BYTES (4 * BACKUP_BLOCK) /* of one read */
-#define IDLE_MS     60000              /* a backup that is not read for this long makes room for another */
+#define BACKUPS_MAX 2                   /* of a node at once: each keeps a snapshot */
+#define PIECE_BYTES (4 * BACKUP_BLOCK)  /* of one read */
+#define IDLE_MS     60000               /* a backup that is not read for this long makes room for another */
 #define OWN_TOKEN   (UINT64_C(1) << 62) /* the host's tokens have the bit above it, the core's neither */
 
 enum stage { WAITING, READY, READING, DONE, FAILED };
@@ -32,7 +32,7 @@ struct backup {
     bool pinned, history;
     raft_index index;
     raft_index entry, last; /* of a history: the entries still to be read; entry 0: the base is not known yet */
-    uint64_t token; /* of the read under way */
+    uint64_t token;         /* of the read under way */
     uint64_t quiet_since_ms;
     struct backup_writer writer;
     struct buffer bytes; /* written, and not given to the client: the head, at first */

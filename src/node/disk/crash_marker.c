@@ -55,8 +55,7 @@ struct host_deaths deaths_open(struct node *node)
     snprintf(path, room, "%s/applying", node->options->data);
     int file = open_page(path, &error);
     void *page = file >= 0 ? mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0) : MAP_FAILED;
-    if (file >= 0 && page == MAP_FAILED)
-        error_set(&error, ERROR_IO, "%s: cannot be mapped: %s", path, strerror(errno));
+    if (file >= 0 && page == MAP_FAILED) error_set(&error, ERROR_IO, "%s: cannot be mapped: %s", path, strerror(errno));
     if (file >= 0) close(file);
     memory_free(path);
     if (page == MAP_FAILED) {

@@ -57,7 +57,8 @@ void evidence_mark(void *context, enum host_standing standing)
     path_in(path, folder, host_standing_name(standing), "");
     if (standing != HOST_SOUND && !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY))) {
         struct error error;
-        error_set(&error, ERROR_IO, "its state differs from another node's, and the file `%s` cannot be written (%s): "
+        error_set(&error, ERROR_IO,
+                  "its state differs from another node's, and the file `%s` cannot be written (%s): "
                   "repair the disk, and create that file in the data folder before the next start",
                   host_standing_name(standing), strerror(errno));
         node_fatal(context, &error);

@@ -74,7 +74,7 @@ struct disk {
     struct jobs queue; /* handed over, but not yet taken by the thread */
     struct completions done;
     struct disk_counters counters;
-    bool refused; /* a refusal is not collected yet: writes handed over meanwhile are void */
+    bool refused;   /* a refusal is not collected yet: writes handed over meanwhile are void */
     uint64_t epoch; /* refusals collected: writes of an earlier epoch are void, even if already taken */
     bool stopping;
 };
@@ -153,18 +153,14 @@ static void deliver(struct disk *disk, struct completion *completion)
         if (completion->code == ERROR_DISK_FULL) accept_writes_again(disk);
         events->persisted(events->context, completion->number, completion->code, &completion->error);
         break;
-    case JOB_BOOTSTRAP:
-        events->bootstrapped(events->context, completion->code, &completion->error);
-        break;
+    case JOB_BOOTSTRAP: events->bootstrapped(events->context, completion->code, &completion->error); break;
     case JOB_READ:
-        events->log_read(events->context, completion->number, completion->entries.entries,
-                         completion->entries.count, completion->code, &completion->error);
+        events->log_read(events->context, completion->number, completion->entries.entries, completion->entries.count,
+                         completion->code, &completion->error);
         store_entries_free(&completion->entries);
         break;
     case JOB_TASK:
-    case JOB_TIDY:
-        events->failed(events->context, &completion->error);
-        break;
+    case JOB_TIDY: events->failed(events->context, &completion->error); break;
     }
 }
 
@@ -212,8 +208,7 @@ static void complete(struct disk *disk, struct completion *completion, size_t en
     disk->counters.store = counters;
     if (entries > disk->counters.entries_max) disk->counters.entries_max = entries;
     if (completion->kind == JOB_PERSIST) histogram_observe(&disk->counters.persist, disk->commit_us);
-    if (completion->kind == JOB_PERSIST && completion->code == ERROR_DISK_FULL)
-        disk->refused = true;
+    if (completion->kind == JOB_PERSIST && completion->code == ERROR_DISK_FULL) disk->refused = true;
     bool first = done->count == 1;
     uv_mutex_unlock(&disk->mutex);
     if (first) disk->wake(disk->wake_context);
@@ -303,8 +298,8 @@ static size_t persist_group(struct disk *disk, size_t at)
 static void do_bootstrap(struct disk *disk, struct job *job)
 {
     struct completion completion = {.kind = JOB_BOOTSTRAP};
-    completion.code = store_bootstrap(disk->store, buffer_slice(&job->bootstrap.configuration),
-                                      job->bootstrap.cluster, &completion.error);
+    completion.code = store_bootstrap(disk->store, buffer_slice(&job->bootstrap.configuration), job->bootstrap.cluster,
+                                      &completion.error);
     buffer_deinit(&job->bootstrap.configuration);
     complete(disk, &completion, 0);
 }
@@ -312,8 +307,8 @@ static void do_bootstrap(struct disk *disk, struct job *job)
 static void do_read(struct disk *disk, const struct job *job)
 {
     struct completion completion = {.kind = JOB_READ, .number = job->read.token};
-    completion.code = store_read(disk->store, job->read.first, job->read.last, job->read.max_bytes,
-                                 &completion.entries, &completion.error);
+    completion.code = store_read(disk->store, job->read.first, job->read.last, job->read.max_bytes, &completion.entries,
+                                 &completion.error);
     complete(disk, &completion, 0);
 }
 
@@ -322,20 +317,11 @@ static void carry_out(struct disk *disk)
     for (size_t i = 0; i < disk->taken.count;) {
         struct job *job = &disk->taken.items[i];
         switch (job->kind) {
-        case JOB_PERSIST:
-            i = persist_group(disk, i);
-            continue;
-        case JOB_BOOTSTRAP:
-            do_bootstrap(disk, job);
-            break;
-        case JOB_READ:
-            do_read(disk, job);
-            break;
-        case JOB_TASK:
-            job->task->run(job->task, disk->store);
-            break;
-        case JOB_TIDY:
-            break;
+        case JOB_PERSIST: i = persist_group(disk, i); continue;
+        case JOB_BOOTSTRAP: do_bootstrap(disk, job); break;
+        case JOB_READ: do_read(disk, job); break;
+        case JOB_TASK: job->task->run(job->task, disk->store); break;
+        case JOB_TIDY: break;
         }
         i++;
     }
@@ -353,8 +339,8 @@ static void thread_main(void *argument)
 
 /* ---- the thread's life ---- */
 
-struct disk *disk_start(struct store *store, const struct disk_events *events,
-                        void (*wake)(void *context), void *wake_context)
+struct disk *disk_start(struct store *store, const struct disk_events *events, void (*wake)(void *context),
+                        void *wake_context)
 {
     struct disk *disk = memory_zero(1, sizeof *disk);
     disk->store = store;

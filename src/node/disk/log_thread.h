@@ -29,8 +29,8 @@ struct disk_events {
 };
 
 /* Owns the store until disk_stop. The disk thread calls `wake` when there are completions to collect. */
-struct disk *disk_start(struct store *store, const struct disk_events *events,
-                        void (*wake)(void *context), void *wake_context);
+struct disk *disk_start(struct store *store, const struct disk_events *events, void (*wake)(void *context),
+                        void *wake_context);
 /* Completes all jobs and ends the thread; collect afterwards. Obsolete rows of the log are left for the next start. */
 void disk_stop(struct disk *disk);
 void disk_free(struct disk *disk); /* after disk_stop; drops completions that were not collected */
@@ -57,8 +57,8 @@ void disk_run(struct disk *disk, struct disk_task *task);
 
 struct disk_counters {
     struct store_counters store;
-    uint64_t batches;     /* queues taken */
-    uint64_t entries_max; /* the most entries in one commit */
+    uint64_t batches;         /* queues taken */
+    uint64_t entries_max;     /* the most entries in one commit */
     struct histogram persist; /* how long commits take */
 };
 struct disk_counters disk_counters(struct disk *disk);

@@ -21,7 +21,7 @@ struct history {
 
 /* Sets `room`. `refusals`: a count of all writes that have found no room. true: the history must be given up now. */
 bool history_look(struct history *history, raft_index newest, uint64_t refusals);
-raft_index history_cut(struct history *history, raft_index released); /* up to where the log is removed */
+raft_index history_cut(struct history *history, raft_index released);    /* up to where the log is removed */
 size_t history_kept(const struct history *history, raft_index *indexes); /* the snapshots to keep; returns how many */
 
 #endif

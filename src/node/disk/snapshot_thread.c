@@ -28,11 +28,11 @@ struct work {
     struct work *next;
     struct files *files;
     const struct steps *steps;
-    struct disk_task task;           /* its step on the disk thread */
-    struct host_snapshot_job job;    /* holds a reference to its bytes */
-    struct buffer configuration;     /* of job.meta */
-    bool back;                       /* the step on the disk thread is done, or refused */
-    bool final;                      /* its failure stops the node */
+    struct disk_task task;        /* its step on the disk thread */
+    struct host_snapshot_job job; /* holds a reference to its bytes */
+    struct buffer configuration;  /* of job.meta */
+    bool back;                    /* the step on the disk thread is done, or refused */
+    bool final;                   /* its failure stops the node */
     enum error_code code;
     struct error error;
     uint64_t offset;
@@ -56,8 +56,8 @@ struct files {
     /* the thread's */
     bool taking;
     struct error given_up; /* why `taking` is false: the answer to further work of that snapshot */
-    raft_index newest; /* what the node starts from */
-    raft_index needed; /* Raft needs no snapshot before this one */
+    raft_index newest;     /* what the node starts from */
+    raft_index needed;     /* Raft needs no snapshot before this one */
     struct history history;
     uint64_t refusals, look_ns;
     struct buffer scratch;
@@ -174,8 +174,9 @@ static enum error_code finish_incoming(struct files *files, struct work *work)
     enum error_code code = begin_incoming(files, work, &have);
     if (code != ERROR_OK) return code;
     if (have == size) return store_incoming_finish(files->snapshots, &work->error);
-    return error_set(&work->error, ERROR_UNAVAILABLE, "the snapshot at %" PRIu64 " is not all here: %" PRIu64 " of %"
-                     PRIu64 " bytes", work->job.meta.index, have, size);
+    return error_set(&work->error, ERROR_UNAVAILABLE,
+                     "the snapshot at %" PRIu64 " is not all here: %" PRIu64 " of %" PRIu64 " bytes",
+                     work->job.meta.index, have, size);
 }
 
 static enum error_code install(struct store *store, struct work *work)
@@ -196,11 +197,11 @@ static enum error_code read_bytes(struct files *files, struct work *work)
     const struct host_snapshot_job *job = &work->job;
     buffer_clear(&files->scratch);
     enum error_code code = store_snapshot_read(files->snapshots, job->meta.index, job->offset, job->max_bytes,
-                            &files->scratch, &work->error);
+                                               &files->scratch, &work->error);
     if (code == ERROR_NOT_FOUND) return ERROR_UNAVAILABLE;
     if (code == ERROR_OK && files->scratch.size == 0)
-        return error_set(&work->error, ERROR_UNAVAILABLE,
-                         "the snapshot at %" PRIu64 " has no bytes at %" PRIu64, job->meta.index, job->offset);
+        return error_set(&work->error, ERROR_UNAVAILABLE, "the snapshot at %" PRIu64 " has no bytes at %" PRIu64,
+                         job->meta.index, job->offset);
     if (code == ERROR_OK) work->found = blob_new(files->scratch.data, files->scratch.size);
     return code;
 }
@@ -437,8 +438,11 @@ struct files *files_start(struct store *store, struct disk *disk, const char *fo
     files->wake = wake;
     files->wake_context = wake_context;
     files->newest = files->needed = store_durable(store)->snapshot.index;
-    files->history = (struct history){.snapshots = files->snapshots, .folder = folder, .room = folder != NULL,
-                                      .released = store_durable(store)->base.index, .cut = store_base(store)};
+    files->history = (struct history){.snapshots = files->snapshots,
+                                      .folder = folder,
+                                      .room = folder != NULL,
+                                      .released = store_durable(store)->base.index,
+                                      .cut = store_base(store)};
     nothing_taken(files);
     line_init(&files->gathered);
     line_init(&files->queue);
@@ -509,8 +513,9 @@ void files_read_base(struct files *files, uint64_t token)
 void files_read_log(struct files *files, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
 {
     static const struct steps what = {.in_log = read_log};
-    give(files, &what, &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ, .token = token, .offset = first,
-                                                   .up_to = last, .max_bytes = max_bytes});
+    give(files, &what,
+         &(struct host_snapshot_job){
+             .kind = HOST_SNAPSHOT_READ, .token = token, .offset = first, .up_to = last, .max_bytes = max_bytes});
 }
 
 void files_pin(struct files *files, raft_index index)
@@ -534,8 +539,7 @@ void files_unpin(struct files *files, raft_index index)
 void files_gather(struct files *files)
 {
     uv_mutex_lock(&files->mutex);
-    for (struct work *work; (work = line_take(&files->done)) != NULL;)
-        line_add(&files->gathered, work);
+    for (struct work *work; (work = line_take(&files->done)) != NULL;) line_add(&files->gathered, work);
     uv_mutex_unlock(&files->mutex);
 }
 

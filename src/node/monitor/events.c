@@ -15,11 +15,11 @@
 #include <inttypes.h>
 #include <string.h>
 
-#define READERS_MAX   1024
-#define HEARTBEAT_MS  15000 /* between comments on a stream without events */
-#define WAIT_MS_MAX   60000
-#define MOST          256 /* in one answer */
-#define STREAM_SLICE  16  /* events written to a stream in one turn */
+#define READERS_MAX  1024
+#define HEARTBEAT_MS 15000 /* between comments on a stream without events */
+#define WAIT_MS_MAX  60000
+#define MOST         256 /* in one answer */
+#define STREAM_SLICE 16  /* events written to a stream in one turn */
 
 /* The keys of an event's data that need the role operate. */
 static const char *const private_keys[EVENT_TYPES] = {
@@ -38,10 +38,10 @@ struct reader {
     struct events *events;
     struct reader *next, **back; /* back: the pointer that leads here */
     uint64_t after, types, most;
-    uint64_t lost;  /* missed, and not reported yet */
-    bool restarted; /* the node was restarted since its last event: not reported yet */
+    uint64_t lost;   /* missed, and not reported yet */
+    bool restarted;  /* the node was restarted since its last event: not reported yet */
     uint64_t due_ms; /* the end of its wait, or its next heartbeat */
-    uint64_t ticket;                   /* of a poll, and whose it is */
+    uint64_t ticket; /* of a poll, and whose it is */
     const struct client *client;
     struct place *place;               /* of its connection; null: api.on_event */
     struct web_connection *connection; /* of a stream; null: a poll */
@@ -50,7 +50,7 @@ struct reader {
 struct events {
     struct node *node;
     uint64_t life;
-    uint64_t newest; /* number; 0: none yet */
+    uint64_t newest;   /* number; 0: none yet */
     struct kept *ring; /* the newest, by number modulo */
     size_t ring_size;
     uint64_t counts[EVENT_TYPES];
@@ -229,8 +229,8 @@ static void serve_stream(struct events *events, struct reader *reader, uint64_t 
     int slice = STREAM_SLICE;
     while ((out = web_body(reader->connection)) != NULL && slice-- > 0 && (kept = take_next(events, reader)) != NULL) {
         if (reader->lost > 0 || reader->restarted) {
-            buffer_append_format(out, "event: lost\ndata: {\"lost\":%" PRIu64 ",\"restarted\":%s}\n\n",
-                                 reader->lost, reader->restarted ? "true" : "false");
+            buffer_append_format(out, "event: lost\ndata: {\"lost\":%" PRIu64 ",\"restarted\":%s}\n\n", reader->lost,
+                                 reader->restarted ? "true" : "false");
             reader->lost = 0;
             reader->restarted = false;
         }
@@ -238,8 +238,8 @@ static void serve_stream(struct events *events, struct reader *reader, uint64_t 
         buffer_clear(&json);
         write_event(events, kept, reader, &value);
         if (json_from_value(buffer_slice(&value), &json, NULL) != ERROR_OK) continue;
-        buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\ndata: ", events->life,
-                             reader->after, event_name(kept->type));
+        buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\ndata: ", events->life, reader->after,
+                             event_name(kept->type));
         buffer_append_slice(out, buffer_slice(&json));
         buffer_append_text(out, "\n\n");
         reader->due_ms = now_ms + HEARTBEAT_MS;
@@ -377,8 +377,7 @@ static bool read_types(struct mp_reader reader, uint64_t *types, struct error *e
 {
     struct mp_item item;
     struct slice name;
-    if (mp_read(&reader, &item) && item.type == MP_STRING)
-        return set_types(item.string, types, error) == ERROR_OK;
+    if (mp_read(&reader, &item) && item.type == MP_STRING) return set_types(item.string, types, error) == ERROR_OK;
     bool sound = item.type == MP_ARRAY;
     if (sound && item.count > 0) *types = 0;
     for (uint32_t i = 0; sound && i < item.count; i++) {

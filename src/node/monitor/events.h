@@ -43,7 +43,7 @@ enum error_code events_read_params(struct slice params, struct events_ask *ask, 
 enum error_code events_poll(struct node *node, struct place *client, uint64_t id, struct ticket_list *tickets,
                             const struct events_ask *ask, struct error *error);
 void events_hurry(struct node *node, const struct client *client); /* the client sends no more: its waits end now */
-void events_forget(struct node *node, uint64_t ticket); /* the client is gone */
+void events_forget(struct node *node, uint64_t ticket);            /* the client is gone */
 
 /* HTTP: the query string and the value of Last-Event-ID. BAD_REQUEST with a text. */
 enum error_code events_read_query(struct slice query, struct slice last_id, struct events_ask *ask,

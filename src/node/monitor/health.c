@@ -17,10 +17,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SILENT_TIMEOUTS    2       /* election timeouts */
-#define PENDING_ENTRIES    10000   /* waiting to be applied: more are worth a note */
-#define ROOM_WARNING       80      /* percent of state_bytes_max */
-#define MIB                1048576.0
+#define SILENT_TIMEOUTS 2     /* election timeouts */
+#define PENDING_ENTRIES 10000 /* waiting to be applied: more are worth a note */
+#define ROOM_WARNING    80    /* percent of state_bytes_max */
+#define MIB             1048576.0
 
 /* Flags of the status map (guide/http.md). `in`: the map within it; null: the status itself. */
 static const struct {
@@ -124,7 +124,8 @@ static void add_drift(struct node *node, struct verdict *verdict)
     if (drift->standing == HOST_DISPUTED)
         verdict_add_problem(verdict, "disputed", verdict->id, true, false,
                             "refuses requests: states differ at entry %" PRIu64 " and no majority agrees "
-                            "(`moonclave help choose`)", drift->index);
+                            "(`moonclave help choose`)",
+                            drift->index);
     else if (drift->standing == HOST_DRIFTED && verdict->leads)
         verdict_add_problem(verdict, "drifted", verdict->id, true, false,
                             "drifted %s, and no sound voter has taken over (`moonclave help choose`)", drift->cause);
@@ -168,8 +169,8 @@ static void add_waits(struct node *node, const struct host_load *load, uint64_t 
                             "applies slowly: entries take %" PRIu64 " ms or longer",
                             node->options->settings.slow_apply_ms);
     if (load->apply_pending > PENDING_ENTRIES)
-        verdict_add_problem(verdict, "apply_pending", verdict->id, false, true,
-                            "has %" PRIu64 " entries to apply", load->apply_pending);
+        verdict_add_problem(verdict, "apply_pending", verdict->id, false, true, "has %" PRIu64 " entries to apply",
+                            load->apply_pending);
     if (installing_index != 0)
         verdict_add_problem(verdict, "installing", verdict->id, true, false,
                             "is receiving the leader's snapshot at index %" PRIu64, installing_index);
@@ -225,9 +226,8 @@ static void add_peer(struct node *node, const struct raft_status *status, const 
     } else if (host_member_drifted(node->host, id)) {
         verdict_add_problem(verdict, "drifted", id, true, false, "has a wrong state and waits for its repair");
     } else if (peer->snapshot_index != 0) {
-        verdict_add_problem(verdict, "snapshot", id, true, false,
-                            "gets a snapshot: %" PRIu64 " of %" PRIu64 " bytes", peer->snapshot_offset,
-                            peer->snapshot_size);
+        verdict_add_problem(verdict, "snapshot", id, true, false, "gets a snapshot: %" PRIu64 " of %" PRIu64 " bytes",
+                            peer->snapshot_offset, peer->snapshot_size);
     } else if (peer->stuck) {
         verdict_add_problem(verdict, "stuck", id, true, false,
                             "takes no entries: it is %" PRIu64 " behind (a full or slow disk?)", lag);

@@ -51,8 +51,9 @@ void metrics_rpc(struct node *node, const struct ticket *ticket)
 static void family(struct buffer *out, const char *name, const char *help)
 {
     const char *end = strrchr(name, '_');
-    const char *type = strcmp(end != NULL ? end : "", "_total") == 0   ? "counter"
-                       : strstr(name, "_duration_seconds") != NULL ? "histogram" : "gauge";
+    const char *type = strcmp(end != NULL ? end : "", "_total") == 0 ? "counter"
+                       : strstr(name, "_duration_seconds") != NULL ? "histogram"
+                                                                   : "gauge";
     buffer_append_format(out, "# HELP moonclave_%s %s\n# TYPE moonclave_%s %s\n", name, help, name, type);
 }
 

@@ -49,9 +49,9 @@ static void take_sample(uv_timer_t *timer)
     struct histogram since = host_timings(node->host)->commit;
     for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++) since.counts[i] -= overview->latency.counts[i];
     if (overview->last_ms != 0)
-        overview->samples[overview->taken++ % SAMPLES] = (struct sample){
-            net_wall_ms(), now_ms - overview->last_ms, index - overview->commit_index,
-            histogram_guess_us(&since, 500), histogram_guess_us(&since, 990)};
+        overview->samples[overview->taken++ % SAMPLES] =
+            (struct sample){net_wall_ms(), now_ms - overview->last_ms, index - overview->commit_index,
+                            histogram_guess_us(&since, 500), histogram_guess_us(&since, 990)};
     overview->last_ms = now_ms;
     overview->commit_index = index;
     overview->latency = host_timings(node->host)->commit;

@@ -99,12 +99,8 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     case WIRE_FORWARD_REPLY:
         host_forward_reply(host, &incoming->from, frame->forward_reply.ticket, &frame->forward_reply.reply);
         return true;
-    case WIRE_STATE_NOTE:
-        host_receive_state_note(host, &incoming->from, frame->state_note.note);
-        return true;
-    case WIRE_OVERVIEW_REQUEST:
-        overview_receive_request(incoming->node, incoming->from.id);
-        return true;
+    case WIRE_STATE_NOTE: host_receive_state_note(host, &incoming->from, frame->state_note.note); return true;
+    case WIRE_OVERVIEW_REQUEST: overview_receive_request(incoming->node, incoming->from.id); return true;
     case WIRE_OVERVIEW_REPLY:
         overview_receive_reply(incoming->node, incoming->from.id, frame->overview_reply.view);
         return true;
@@ -114,8 +110,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         redis_peer_frame(incoming->node, &from, frame);
         return true;
     }
-    default:
-        break;
+    default: break;
     }
     if (!wire_is_message(frame->type)) {
         error_set(error, ERROR_BAD_REQUEST, "it may not send %s here", wire_type_name(frame->type));

@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define WAITING_MIN 16 /* independent of clients_max, because other nodes connect here too */
+#define WAITING_MIN    16 /* independent of clients_max, because other nodes connect here too */
 #define BEYOND_CLIENTS 64 /* connections besides clients_max: half of the descriptors that node.c keeps spare */
 
 struct knock {
@@ -29,8 +29,8 @@ struct door {
 
 static void say_closed(struct node *node, const struct net_stream *stream, const char *why)
 {
-    if (guard_asks(node)) guard_note(node, EVENT_DENIED, "", slice_text("connect"),
-                                     slice_text(net_stream_name(stream)));
+    if (guard_asks(node))
+        guard_note(node, EVENT_DENIED, "", slice_text("connect"), slice_text(net_stream_name(stream)));
     if (node_may_log(node, &node->door->strange, NULL))
         log_write(LOG_LEVEL_WARN, "net", "closed a connection from %s: %s", net_stream_name(stream), why);
 }
@@ -38,7 +38,7 @@ static void say_closed(struct node *node, const struct net_stream *stream, const
 static void turn_away(struct node *node, struct net_stream *stream, uint8_t first, enum wire_language language)
 {
     char why[128];
-    const char *what = language == WIRE_LANGUAGE_TLS ? "TLS, and this node has no --secret-file"
+    const char *what = language == WIRE_LANGUAGE_TLS  ? "TLS, and this node has no --secret-file"
                        : first >= 'A' && first <= 'Z' ? "perhaps HTTP, which has its own port (--http-port)"
                                                       : "not a protocol of this port";
     snprintf(why, sizeof why, "its first byte, 0x%02x, is %s", first, what);
@@ -157,8 +157,8 @@ void door_close(struct node *node)
     while (door->longest != NULL) close_longest(door);
 }
 
-enum error_code door_listen(struct node *node, const char *address, const char *flag,
-                            net_accept accept, struct net_listener **listener, struct error *error)
+enum error_code door_listen(struct node *node, const char *address, const char *flag, net_accept accept,
+                            struct net_listener **listener, struct error *error)
 {
     char host[ADDRESS_MAX + 1];
     uint16_t port;

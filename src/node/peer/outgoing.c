@@ -29,11 +29,10 @@ static struct outgoing *peers_find(struct peers *peers, const struct raft_id *id
 static bool room_for(struct outgoing *peer)
 {
     struct node *node = peer->node;
-    if (net_stream_queued(peer->stream) <= node->options->settings.peer_queue_bytes_max)
-        return true;
+    if (net_stream_queued(peer->stream) <= node->options->settings.peer_queue_bytes_max) return true;
     if (node_may_log(node, &peer->gate, NULL))
-        log_write(LOG_LEVEL_WARN, "net", "%s at %s does not read: messages to it are dropped",
-                  peer->id.text, peer->address);
+        log_write(LOG_LEVEL_WARN, "net", "%s at %s does not read: messages to it are dropped", peer->id.text,
+                  peer->address);
     node_later(node, &peer->later);
     return false;
 }
@@ -160,8 +159,8 @@ static void give_up(struct outgoing *peer, enum log_level level, const char *why
 {
     bool was_ready = peer->ready;
     if (level == LOG_LEVEL_DEBUG || node_may_log(peer->node, &peer->gate, why))
-        log_write(level, "net", "no connection to %s%s%s: %s", peer->id.text,
-                  raft_id_none(&peer->id) ? "" : " at ", peer->address, why);
+        log_write(level, "net", "no connection to %s%s%s: %s", peer->id.text, raft_id_none(&peer->id) ? "" : " at ",
+                  peer->address, why);
     disconnect(peer);
     net_peer_lost(peer->connection);
     if (was_ready) host_peer_lost(peer->node->host, &peer->id);

@@ -13,14 +13,14 @@ struct outgoing {
     struct node *node;
     struct raft_id id; /* "" until its hello has come */
     char address[ADDRESS_MAX + 1];
-    bool hint; /* only an address is known, not which node is there */
+    bool hint;                   /* only an address is known, not which node is there */
     struct net_peer *connection; /* null: the hint has led to a node that is already connected */
-    struct net_stream *stream; /* null: not connected */
+    struct net_stream *stream;   /* null: not connected */
     bool magic_seen;
     bool ready; /* its hello was accepted: messages may be sent */
     bool failed_before;
     struct outgoing *next, *former; /* next: takes the place of this one when it is ready, and has it as `former` */
-    struct later later; /* messages were dropped: tells the host */
+    struct later later;             /* messages were dropped: tells the host */
     struct log_gate gate;
 };
 

@@ -43,13 +43,12 @@ int http_error_status(const struct http_connection *connection, enum error_code 
 /* Appends the whole response. A VALUE body becomes JSON; content-type is added unless given (application/json for
  * values; for bytes text/html, text/plain or application/octet-stream, by their look), content-length always,
  * connection: close when !keep_alive. Header values with control characters are dropped with the header. */
-void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive,
-                         bool head_only);
+void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only);
 bool http_is(struct slice name, const char *text); /* the same text, whatever the case of its letters */
 /* The headers that let a page of another origin read an answer (Fetch standard, CORS protocol). Null: none. */
 void http_write_origin(struct buffer *out, const char *origin);
 /* {"error": {"code", "message"}} with the status of the code. */
-void http_write_error(struct buffer *out, enum error_code code, int status, const char *message,
-                      bool keep_alive, bool head_only);
+void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, bool keep_alive,
+                      bool head_only);
 
 #endif

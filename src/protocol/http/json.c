@@ -30,8 +30,10 @@ static void shorten_integers(uint8_t *json, size_t size)
 {
     bool in_string = false;
     for (size_t i = 0; i < size; i++) {
-        if (in_string && json[i] == '\\') i++;
-        else if (json[i] == '"') in_string = !in_string;
+        if (in_string && json[i] == '\\')
+            i++;
+        else if (json[i] == '"')
+            in_string = !in_string;
         if (in_string || json[i] < '0' || json[i] > '9') continue;
         char *number = (char *)json + i, text[40];
         size_t digits = strspn(number, "0123456789"), all = strspn(number, "0123456789+-.eE");
@@ -102,8 +104,8 @@ static enum error_code parse_error(const json_error_t *failure, struct error *er
 {
     const char *quote = strstr(failure->text, " near ");
     int size = quote ? (int)(quote - failure->text) : (int)strlen(failure->text);
-    return error_set(error, ERROR_BAD_REQUEST, "line %d column %d: %.*s", failure->line,
-                     failure->column, size, failure->text);
+    return error_set(error, ERROR_BAD_REQUEST, "line %d column %d: %.*s", failure->line, failure->column, size,
+                     failure->text);
 }
 
 /* nulls: a map keeps them. */
@@ -223,24 +225,13 @@ static enum error_code write_json(const json_t *json, bool nulls, struct buffer 
         if ((text = tagged_text(json, bytes_name))) return write_bytes(text, out, error);
         if ((text = tagged_text(json, float_name))) return write_float(text, out, error);
         return write_object(json, nulls, out, error);
-    case JSON_ARRAY:
-        return write_array(json, nulls, out, error);
-    case JSON_STRING:
-        mp_write_string(out, slice_of(json_string_value(json), json_string_length(json)));
-        break;
-    case JSON_INTEGER:
-        mp_write_integer(out, json_integer_value(json));
-        break;
-    case JSON_REAL:
-        mp_write_float(out, json_real_value(json));
-        break;
+    case JSON_ARRAY: return write_array(json, nulls, out, error);
+    case JSON_STRING: mp_write_string(out, slice_of(json_string_value(json), json_string_length(json))); break;
+    case JSON_INTEGER: mp_write_integer(out, json_integer_value(json)); break;
+    case JSON_REAL: mp_write_float(out, json_real_value(json)); break;
     case JSON_TRUE:
-    case JSON_FALSE:
-        mp_write_boolean(out, json_is_true(json));
-        break;
-    case JSON_NULL:
-        mp_write_nil(out);
-        break;
+    case JSON_FALSE: mp_write_boolean(out, json_is_true(json)); break;
+    case JSON_NULL: mp_write_nil(out); break;
     }
     return ERROR_OK;
 }
@@ -337,31 +328,19 @@ static bool read_value(struct mp_reader *reader, struct buffer *out, int depth)
     struct mp_item item;
     if (!mp_read(reader, &item)) return false;
     switch (item.type) {
-    case MP_NIL:
-        buffer_append_text(out, "null");
-        return true;
-    case MP_BOOLEAN:
-        buffer_append_text(out, item.boolean ? "true" : "false");
-        return true;
-    case MP_INTEGER:
-        buffer_append_format(out, "%" PRId64, item.integer);
-        return true;
-    case MP_UNSIGNED:
-        buffer_append_format(out, "%" PRIu64, item.unsigned_integer);
-        return true;
-    case MP_FLOAT:
-        append_number(out, item.number);
-        return true;
+    case MP_NIL: buffer_append_text(out, "null"); return true;
+    case MP_BOOLEAN: buffer_append_text(out, item.boolean ? "true" : "false"); return true;
+    case MP_INTEGER: buffer_append_format(out, "%" PRId64, item.integer); return true;
+    case MP_UNSIGNED: buffer_append_format(out, "%" PRIu64, item.unsigned_integer); return true;
+    case MP_FLOAT: append_number(out, item.number); return true;
     case MP_STRING:
         if (utf8_valid(item.string))
             append_string(out, item.string);
         else
             append_bytes(out, "{\"$bytes\":\"", item.string, "\"}");
         return true;
-    case MP_ARRAY:
-        return depth < VALUE_DEPTH_MAX && read_array(reader, item.count, out, depth + 1);
-    case MP_MAP:
-        return depth < VALUE_DEPTH_MAX && read_map(reader, item.count, out, depth + 1);
+    case MP_ARRAY: return depth < VALUE_DEPTH_MAX && read_array(reader, item.count, out, depth + 1);
+    case MP_MAP: return depth < VALUE_DEPTH_MAX && read_map(reader, item.count, out, depth + 1);
     }
     return false;
 }

@@ -127,8 +127,7 @@ static const char *check_head(struct http_connection *connection)
         } else if (http_is(header->name, "content-length")) {
             lengths++;
         } else if (http_is(header->name, "transfer-encoding")) {
-            if (!http_is(header->value, "chunked"))
-                return "only the transfer encoding \"chunked\" is understood";
+            if (!http_is(header->value, "chunked")) return "only the transfer encoding \"chunked\" is understood";
             encodings++;
         } else if (http_is(header->name, "content-encoding")) {
             const char *wrong = check_packing(connection, header->value);
@@ -139,11 +138,9 @@ static const char *check_head(struct http_connection *connection)
     }
     if (hosts > 1) return "more than one Host header";
     if (lengths > 1) return "more than one Content-Length header";
-    if (encodings > 1 || (encodings && lengths))
-        return "more than one header says where the body ends";
+    if (encodings > 1 || (encodings && lengths)) return "more than one header says where the body ends";
     if (encodings && parser->http_minor == 0) return "HTTP/1.0 has no transfer encodings";
-    if ((encodings == 1) != ((parser->flags & F_CHUNKED) != 0))
-        return "the transfer encoding is malformed";
+    if ((encodings == 1) != ((parser->flags & F_CHUNKED) != 0)) return "the transfer encoding is malformed";
     return NULL;
 }
 
@@ -220,8 +217,7 @@ static int on_value(http_parser *parser, const char *at, size_t size)
 
 static int body_too_large(struct http_connection *connection)
 {
-    error_set(&connection->failure, ERROR_TOO_LARGE,
-              "the request's body has more than %zu bytes (http_body_bytes_max)",
+    error_set(&connection->failure, ERROR_TOO_LARGE, "the request's body has more than %zu bytes (http_body_bytes_max)",
               connection->limits.body_bytes_max);
     return STOP;
 }
@@ -238,8 +234,7 @@ static int on_head(http_parser *parser)
     connection->head_only = parser->method == HTTP_HEAD;
     connection->progress = PROGRESS_BODY;
     bool has_length = parser->flags & F_CONTENTLENGTH;
-    if (has_length && parser->content_length > connection->limits.body_bytes_max)
-        return body_too_large(connection);
+    if (has_length && parser->content_length > connection->limits.body_bytes_max) return body_too_large(connection);
     size_t length = has_length ? (size_t)parser->content_length : 0;
     buffer_reserve(&connection->body, length < BODY_RESERVE_MAX ? length : BODY_RESERVE_MAX);
     return 0;
@@ -256,8 +251,7 @@ static int on_body(http_parser *parser, const char *at, size_t size)
 {
     struct http_connection *connection = connection_of(parser);
     connection->expects_continue = false;
-    if (size > connection->limits.body_bytes_max - connection->body.size)
-        return body_too_large(connection);
+    if (size > connection->limits.body_bytes_max - connection->body.size) return body_too_large(connection);
     buffer_append(&connection->body, at, size);
     return 0;
 }
@@ -266,12 +260,13 @@ static int on_body(http_parser *parser, const char *at, size_t size)
 static bool unpack_body(struct http_connection *connection)
 {
     struct buffer plain = {0};
-    enum error_code code =
-        gzip_unpack(buffer_slice(&connection->body), connection->limits.body_bytes_max, &plain);
+    enum error_code code = gzip_unpack(buffer_slice(&connection->body), connection->limits.body_bytes_max, &plain);
     if (code != ERROR_OK) {
         buffer_deinit(&plain);
-        if (code == ERROR_TOO_LARGE) body_too_large(connection);
-        else refuse(connection, "the body is not gzip, or is incomplete, though content-encoding says so");
+        if (code == ERROR_TOO_LARGE)
+            body_too_large(connection);
+        else
+            refuse(connection, "the body is not gzip, or is incomplete, though content-encoding says so");
         return false;
     }
     buffer_deinit(&connection->body);
@@ -344,8 +339,7 @@ static enum error_code parse_failure(struct http_connection *connection)
     if (number == HPE_HEADER_OVERFLOW) {
         connection->status = connection->progress == PROGRESS_BODY ? 0 : 431;
         return error_set(&connection->failure, ERROR_TOO_LARGE,
-                         "the request's head, or one line of a chunk, has more than %d bytes",
-                         RAW_HEAD_BYTES_MAX);
+                         "the request's head, or one line of a chunk, has more than %d bytes", RAW_HEAD_BYTES_MAX);
     }
     return error_set(&connection->failure, ERROR_BAD_REQUEST, "not a valid HTTP request: %s",
                      http_errno_description(number));

@@ -11,17 +11,41 @@
 
 /* The ones that scripts and this program are likely to send; any other is sent with an empty reason. */
 static const char *const reasons[] = {
-    [200] = "OK", [201] = "Created", [202] = "Accepted", [204] = "No Content",
-    [206] = "Partial Content", [301] = "Moved Permanently", [302] = "Found", [303] = "See Other",
-    [304] = "Not Modified", [307] = "Temporary Redirect", [308] = "Permanent Redirect",
-    [400] = "Bad Request", [401] = "Unauthorized", [403] = "Forbidden", [404] = "Not Found",
-    [405] = "Method Not Allowed", [406] = "Not Acceptable", [408] = "Request Timeout",
-    [409] = "Conflict", [410] = "Gone", [411] = "Length Required", [412] = "Precondition Failed",
-    [413] = "Content Too Large", [415] = "Unsupported Media Type", [417] = "Expectation Failed",
-    [421] = "Misdirected Request", [422] = "Unprocessable Content", [428] = "Precondition Required",
-    [429] = "Too Many Requests", [431] = "Request Header Fields Too Large",
-    [500] = "Internal Server Error", [501] = "Not Implemented", [503] = "Service Unavailable",
-    [504] = "Gateway Timeout", [507] = "Insufficient Storage",
+    [200] = "OK",
+    [201] = "Created",
+    [202] = "Accepted",
+    [204] = "No Content",
+    [206] = "Partial Content",
+    [301] = "Moved Permanently",
+    [302] = "Found",
+    [303] = "See Other",
+    [304] = "Not Modified",
+    [307] = "Temporary Redirect",
+    [308] = "Permanent Redirect",
+    [400] = "Bad Request",
+    [401] = "Unauthorized",
+    [403] = "Forbidden",
+    [404] = "Not Found",
+    [405] = "Method Not Allowed",
+    [406] = "Not Acceptable",
+    [408] = "Request Timeout",
+    [409] = "Conflict",
+    [410] = "Gone",
+    [411] = "Length Required",
+    [412] = "Precondition Failed",
+    [413] = "Content Too Large",
+    [415] = "Unsupported Media Type",
+    [417] = "Expectation Failed",
+    [421] = "Misdirected Request",
+    [422] = "Unprocessable Content",
+    [428] = "Precondition Required",
+    [429] = "Too Many Requests",
+    [431] = "Request Header Fields Too Large",
+    [500] = "Internal Server Error",
+    [501] = "Not Implemented",
+    [503] = "Service Unavailable",
+    [504] = "Gateway Timeout",
+    [507] = "Insufficient Storage",
 };
 
 void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, bool keep_alive,
@@ -108,8 +132,7 @@ static bool may_have_body(int status)
     return status >= 200 && status != 204 && status != 304;
 }
 
-void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive,
-                         bool head_only)
+void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only)
 {
     struct buffer json = {0};
     struct slice body = response->kind == HTTP_BODY_BYTES ? response->body : (struct slice){0};
@@ -125,8 +148,7 @@ void http_write_response(struct buffer *out, const struct http_response *respons
     write_status(out, response->status);
     write_headers(out, response);
     if (!keep_alive) buffer_append_text(out, "connection: close\r\n");
-    if (may_have_body(response->status))
-        buffer_append_format(out, "content-length: %zu\r\n", body.size);
+    if (may_have_body(response->status)) buffer_append_format(out, "content-length: %zu\r\n", body.size);
     buffer_append_text(out, "\r\n");
     if (!head_only && may_have_body(response->status)) buffer_append_slice(out, body);
     buffer_deinit(&json);

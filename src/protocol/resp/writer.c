@@ -60,8 +60,10 @@ void resp_text(const struct resp_writer *writer, const char *value)
 
 void resp_verbatim(const struct resp_writer *writer, struct slice value)
 {
-    if (writer->three) buffer_append_format(writer->out, "=%zu\r\ntxt:", value.size + 4);
-    else write_number(writer->out, '$', (int64_t)value.size);
+    if (writer->three)
+        buffer_append_format(writer->out, "=%zu\r\ntxt:", value.size + 4);
+    else
+        write_number(writer->out, '$', (int64_t)value.size);
     buffer_append_slice(writer->out, value);
     buffer_append(writer->out, "\r\n", 2);
 }
@@ -79,8 +81,10 @@ void resp_status(const struct resp_writer *writer, const char *text)
 /* A type that RESP2 sends as a bulk string. */
 static void write_number_text(const struct resp_writer *writer, char kind, struct slice text)
 {
-    if (writer->three) write_line(writer->out, kind, text);
-    else resp_string(writer, text);
+    if (writer->three)
+        write_line(writer->out, kind, text);
+    else
+        resp_string(writer, text);
 }
 
 /* ---- errors ---- */
@@ -169,16 +173,24 @@ static bool write_tagged(const struct resp_writer *writer, struct mp_reader *rea
     if (!mp_read_string(reader, &tag) || !mp_read(reader, &item)) return false;
     if (item.type == MP_ARRAY) return write_tagged_list(writer, reader, tag, item.count);
     bool text = item.type == MP_STRING, boolean = item.type == MP_BOOLEAN;
-    if (text && is(tag, "ok")) write_line(writer->out, '+', item.string);
-    else if (text && is(tag, "err")) write_line(writer->out, '-', item.string);
-    else if (text && is(tag, "text")) resp_verbatim(writer, item.string);
-    else if (text && is(tag, "big_number")) write_number_text(writer, '(', item.string);
+    if (text && is(tag, "ok"))
+        write_line(writer->out, '+', item.string);
+    else if (text && is(tag, "err"))
+        write_line(writer->out, '-', item.string);
+    else if (text && is(tag, "text"))
+        resp_verbatim(writer, item.string);
+    else if (text && is(tag, "big_number"))
+        write_number_text(writer, '(', item.string);
     else if (text && is(tag, "receivers"))
         resp_integer(writer, (int64_t)writer->receivers(writer->context, item.string));
-    else if (boolean && is(tag, "none")) buffer_append_text(writer->out, writer->three ? "_\r\n" : "*-1\r\n");
-    else if (!boolean || !is(tag, "boolean")) return false;
-    else if (writer->three) buffer_append_text(writer->out, item.boolean ? "#t\r\n" : "#f\r\n");
-    else resp_integer(writer, item.boolean);
+    else if (boolean && is(tag, "none"))
+        buffer_append_text(writer->out, writer->three ? "_\r\n" : "*-1\r\n");
+    else if (!boolean || !is(tag, "boolean"))
+        return false;
+    else if (writer->three)
+        buffer_append_text(writer->out, item.boolean ? "#t\r\n" : "#f\r\n");
+    else
+        resp_integer(writer, item.boolean);
     return true;
 }
 
@@ -208,8 +220,10 @@ static void write_value(const struct resp_writer *writer, struct mp_reader *read
         return;
     }
     default:
-        if (item.type == MP_BOOLEAN && item.boolean) resp_integer(writer, 1);
-        else resp_null(writer);
+        if (item.type == MP_BOOLEAN && item.boolean)
+            resp_integer(writer, 1);
+        else
+            resp_null(writer);
     }
 }
 

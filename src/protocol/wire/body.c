@@ -6,68 +6,77 @@
 
 #include <string.h>
 
-#define AT(member)                                                                            \
+#define AT(member) \
     .offset = offsetof(struct wire_frame, member) - offsetof(struct wire_frame, message), \
     .size = FIELD_SIZE(struct wire_frame, member)
 #define PLAIN(member) AT(member), .kind = FIELD_KIND(struct wire_frame, member)
 
 /* New fields go to the end of an array. */
-static const struct field control_fields[][18] = {
-    [WIRE_HELLO - WIRE_HELLO] = {
-        {.name = "id", AT(hello.identity.id), .kind = FIELD_ID},
-        {.name = "incarnation", PLAIN(hello.identity.incarnation)},
-        {.name = "cluster", PLAIN(hello.identity.cluster)},
-        {.name = "address", PLAIN(hello.address)},
-        {.name = "format_level", PLAIN(hello.format_level)},
-        {.name = "lua_release", PLAIN(hello.platform.lua)},
-        {.name = "peers_hash", PLAIN(hello.peers_hash)},
-        {.name = "joining", PLAIN(hello.joining)},
-        {.name = "member_until", PLAIN(hello.member_until)},
-        {.name = "life", PLAIN(hello.life)},
-        {.name = "memory_bytes", PLAIN(hello.memory_bytes)},
-        {.name = "term", PLAIN(hello.term)},
-        {.name = "committed", PLAIN(hello.committed)},
-        {.name = "committed_term", PLAIN(hello.committed_term)},
-        {.name = "leads_until", PLAIN(hello.leads_until)},
-        {.name = "version", PLAIN(hello.platform.version)},
-        {.name = "configuration", AT(hello.configuration), .kind = FIELD_REST},
-    },
-    [WIRE_HELLO_REFUSED - WIRE_HELLO] = {
-        {.name = "code", PLAIN(refused.code)},
-        {.name = "text", PLAIN(refused.text)},
-    },
-    [WIRE_FORWARD - WIRE_HELLO] = {
-        {.name = "ticket", PLAIN(forward.ticket)},
-        {.name = "kind", PLAIN(forward.request.kind), .most = REQUEST_ADMIN},
-        {.name = "consistency", PLAIN(forward.request.consistency), .most = CONSISTENCY_STALE},
-        {.name = "session", PLAIN(forward.request.session)},
-        {.name = "sequence", PLAIN(forward.request.sequence)},
-        {.name = "timeout_ms", PLAIN(forward.request.timeout_ms)},
-        {.name = "owner", PLAIN(forward.request.provenance.owner)},
-        {.name = "request_hash", PLAIN(forward.request.provenance.request_hash)},
-        {.name = "inputs_hash", PLAIN(forward.request.provenance.inputs_hash)},
-        {.name = "body", AT(forward.request.body), .kind = FIELD_REST},
-    },
-    [WIRE_FORWARD_REPLY - WIRE_HELLO] = {
-        {.name = "ticket", PLAIN(forward_reply.ticket)},
-        {.name = "code", PLAIN(forward_reply.reply.code)},
-        {.name = "body", AT(forward_reply.reply.body), .kind = FIELD_REST},
-    },
-    [WIRE_SUBSCRIPTIONS - WIRE_HELLO] = {
-        {.name = "previous", PLAIN(subscriptions.previous)},
-        {.name = "sequence", PLAIN(subscriptions.sequence)},
-        {.name = "changes", PLAIN(subscriptions.changes)},
-    },
-    [WIRE_SUBSCRIPTIONS_ACK - WIRE_HELLO] = {
-        {.name = "sequence", PLAIN(subscriptions_ack.sequence)},
-    },
-    [WIRE_STATE_NOTE - WIRE_HELLO] = {
-        {.name = "note", PLAIN(state_note.note)},
-    },
-    [WIRE_OVERVIEW_REQUEST - WIRE_HELLO] = {{0}},
-    [WIRE_OVERVIEW_REPLY - WIRE_HELLO] = {
-        {.name = "view", PLAIN(overview_reply.view)},
-    },
+static const struct field control_fields[][18] =
+    {
+        [WIRE_HELLO - WIRE_HELLO] =
+            {
+                {.name = "id", AT(hello.identity.id), .kind = FIELD_ID},
+                {.name = "incarnation", PLAIN(hello.identity.incarnation)},
+                {.name = "cluster", PLAIN(hello.identity.cluster)},
+                {.name = "address", PLAIN(hello.address)},
+                {.name = "format_level", PLAIN(hello.format_level)},
+                {.name = "lua_release", PLAIN(hello.platform.lua)},
+                {.name = "peers_hash", PLAIN(hello.peers_hash)},
+                {.name = "joining", PLAIN(hello.joining)},
+                {.name = "member_until", PLAIN(hello.member_until)},
+                {.name = "life", PLAIN(hello.life)},
+                {.name = "memory_bytes", PLAIN(hello.memory_bytes)},
+                {.name = "term", PLAIN(hello.term)},
+                {.name = "committed", PLAIN(hello.committed)},
+                {.name = "committed_term", PLAIN(hello.committed_term)},
+                {.name = "leads_until", PLAIN(hello.leads_until)},
+                {.name = "version", PLAIN(hello.platform.version)},
+                {.name = "configuration", AT(hello.configuration), .kind = FIELD_REST},
+            },
+        [WIRE_HELLO_REFUSED - WIRE_HELLO] =
+            {
+                {.name = "code", PLAIN(refused.code)},
+                {.name = "text", PLAIN(refused.text)},
+            },
+        [WIRE_FORWARD - WIRE_HELLO] =
+            {
+                {.name = "ticket", PLAIN(forward.ticket)},
+                {.name = "kind", PLAIN(forward.request.kind), .most = REQUEST_ADMIN},
+                {.name = "consistency", PLAIN(forward.request.consistency), .most = CONSISTENCY_STALE},
+                {.name = "session", PLAIN(forward.request.session)},
+                {.name = "sequence", PLAIN(forward.request.sequence)},
+                {.name = "timeout_ms", PLAIN(forward.request.timeout_ms)},
+                {.name = "owner", PLAIN(forward.request.provenance.owner)},
+                {.name = "request_hash", PLAIN(forward.request.provenance.request_hash)},
+                {.name = "inputs_hash", PLAIN(forward.request.provenance.inputs_hash)},
+                {.name = "body", AT(forward.request.body), .kind = FIELD_REST},
+            },
+        [WIRE_FORWARD_REPLY - WIRE_HELLO] =
+            {
+                {.name = "ticket", PLAIN(forward_reply.ticket)},
+                {.name = "code", PLAIN(forward_reply.reply.code)},
+                {.name = "body", AT(forward_reply.reply.body), .kind = FIELD_REST},
+            },
+        [WIRE_SUBSCRIPTIONS - WIRE_HELLO] =
+            {
+                {.name = "previous", PLAIN(subscriptions.previous)},
+                {.name = "sequence", PLAIN(subscriptions.sequence)},
+                {.name = "changes", PLAIN(subscriptions.changes)},
+            },
+        [WIRE_SUBSCRIPTIONS_ACK - WIRE_HELLO] =
+            {
+                {.name = "sequence", PLAIN(subscriptions_ack.sequence)},
+            },
+        [WIRE_STATE_NOTE - WIRE_HELLO] =
+            {
+                {.name = "note", PLAIN(state_note.note)},
+            },
+        [WIRE_OVERVIEW_REQUEST - WIRE_HELLO] = {{0}},
+        [WIRE_OVERVIEW_REPLY - WIRE_HELLO] =
+            {
+                {.name = "view", PLAIN(overview_reply.view)},
+            },
 };
 
 const struct field *wire_fields(unsigned type)
@@ -95,25 +104,13 @@ static void write_field(const struct field *field, const struct wire_frame *fram
 {
     const void *at = (const char *)&frame->message + field->offset;
     switch (field->kind) {
-    case FIELD_NUMBER:
-        mp_write_u64(out, field_get(field, &frame->message));
-        break;
-    case FIELD_BOOLEAN:
-        mp_write_boolean(out, *(const bool *)at);
-        break;
+    case FIELD_NUMBER: mp_write_u64(out, field_get(field, &frame->message)); break;
+    case FIELD_BOOLEAN: mp_write_boolean(out, *(const bool *)at); break;
     case FIELD_TEXT:
-    case FIELD_ID:
-        mp_write_text(out, at);
-        break;
-    case FIELD_BYTES:
-        mp_write_string(out, *(const struct slice *)at);
-        break;
-    case FIELD_REST:
-        buffer_append_slice(out, *(const struct slice *)at);
-        break;
-    case FIELD_PART:
-        write_part(&frame->message, out);
-        break;
+    case FIELD_ID: mp_write_text(out, at); break;
+    case FIELD_BYTES: mp_write_string(out, *(const struct slice *)at); break;
+    case FIELD_REST: buffer_append_slice(out, *(const struct slice *)at); break;
+    case FIELD_PART: write_part(&frame->message, out); break;
     }
 }
 
@@ -138,18 +135,15 @@ static bool read_field(struct mp_reader *reader, const struct field *field, stru
         if (!mp_read_u64(reader, &number) || (field->most > 0 && number > field->most)) return false;
         field_set(field, &frame->message, number);
         return field_get(field, &frame->message) == number; /* otherwise it does not fit */
-    case FIELD_BOOLEAN:
-        return mp_read_boolean(reader, at);
+    case FIELD_BOOLEAN: return mp_read_boolean(reader, at);
     case FIELD_TEXT:
     case FIELD_ID:
         if (!mp_read_string(reader, &text) || text.size >= field->size) return false;
         if (text.size > 0 && memchr(text.data, 0, text.size) != NULL) return false;
         memcpy(at, text.data, text.size);
         return field->kind == FIELD_TEXT || id_valid(at);
-    case FIELD_BYTES:
-        return mp_read_string(reader, at);
-    default:
-        break;
+    case FIELD_BYTES: return mp_read_string(reader, at);
+    default: break;
     }
     if (frame->type == WIRE_INSTALL_SNAPSHOT)
         return mp_read_string(reader, &frame->message.install_snapshot.meta.configuration);
@@ -176,22 +170,13 @@ static bool settle(struct wire_frame *frame)
 {
     struct reply *reply = &frame->forward_reply.reply;
     switch (frame->type) {
-    case WIRE_HELLO:
-        return frame->hello.identity.incarnation != 0 && frame->hello.life != 0;
-    case WIRE_HELLO_REFUSED:
-        settle_code(&frame->refused.code);
-        return true;
-    case WIRE_FORWARD:
-        return is_value(frame->forward.request.body);
-    case WIRE_FORWARD_REPLY:
-        settle_code(&reply->code);
-        return reply->body.size == 0 || is_value(reply->body);
-    case WIRE_STATE_NOTE:
-        return is_value(frame->state_note.note);
-    case WIRE_OVERVIEW_REPLY:
-        return is_value(frame->overview_reply.view);
-    default:
-        return true;
+    case WIRE_HELLO: return frame->hello.identity.incarnation != 0 && frame->hello.life != 0;
+    case WIRE_HELLO_REFUSED: settle_code(&frame->refused.code); return true;
+    case WIRE_FORWARD: return is_value(frame->forward.request.body);
+    case WIRE_FORWARD_REPLY: settle_code(&reply->code); return reply->body.size == 0 || is_value(reply->body);
+    case WIRE_STATE_NOTE: return is_value(frame->state_note.note);
+    case WIRE_OVERVIEW_REPLY: return is_value(frame->overview_reply.view);
+    default: return true;
     }
 }
 

@@ -42,12 +42,10 @@ static bool read_message(struct mp_reader *reader, struct rpc_message *message)
     message->type = (enum rpc_type)type;
     if (count != (message->type == RPC_NOTIFICATION ? 3 : 4)) return false;
     switch (message->type) {
-    case RPC_REQUEST:
-        return read_id(reader, &message->id) && read_call(reader, message);
+    case RPC_REQUEST: return read_id(reader, &message->id) && read_call(reader, message);
     case RPC_RESPONSE:
         return read_id(reader, &message->id) && mp_skip(reader, &message->error) && mp_skip(reader, &message->result);
-    case RPC_NOTIFICATION:
-        return read_call(reader, message);
+    case RPC_NOTIFICATION: return read_call(reader, message);
     }
     return false;
 }

@@ -22,13 +22,11 @@ const char *wire_type_name(unsigned type)
 {
     switch (type) {
 #define X(name, number, text) \
-    case number: \
-        return text;
+    case number: return text;
         RAFT_MESSAGE_TABLE(X)
         WIRE_TABLE(X)
 #undef X
-    default:
-        return "?";
+    default: return "?";
     }
 }
 
@@ -119,8 +117,8 @@ static enum error_code read_entries(struct blob *blob, struct slice bytes, struc
 {
     size_t count = append->entry_count;
     if (count > bytes.size / RAFT_ENTRY_HEADER_SIZE) {
-        return error_set(error, ERROR_BAD_REQUEST,
-                         "append frame: %zu bytes cannot hold %zu entries", bytes.size, count);
+        return error_set(error, ERROR_BAD_REQUEST, "append frame: %zu bytes cannot hold %zu entries", bytes.size,
+                         count);
     }
     if (count > entries->capacity) {
         entries->entries = memory_resize(entries->entries, count, sizeof *entries->entries);
@@ -138,8 +136,7 @@ static enum error_code read_entries(struct blob *blob, struct slice bytes, struc
         if (entry->payload.bytes.size) entry->payload.blob = blob;
         bytes = slice_of(bytes.data + size, bytes.size - size);
     }
-    if (bytes.size)
-        return error_set(error, ERROR_BAD_REQUEST, "append frame: %zu bytes after its entries", bytes.size);
+    if (bytes.size) return error_set(error, ERROR_BAD_REQUEST, "append frame: %zu bytes after its entries", bytes.size);
     append->entries = entries->entries;
     return ERROR_OK;
 }
@@ -172,8 +169,8 @@ enum error_code wire_decode(struct blob *blob, struct slice bytes, struct wire_e
     struct slice body = slice_of(bytes.data + WIRE_HEADER_SIZE, bytes.size - WIRE_HEADER_SIZE);
     unsigned element;
     if (!body_read(slice_of(body.data, covered), frame, &element)) {
-        return error_set(error, ERROR_BAD_REQUEST, "%s frame: malformed (element %u)",
-                         wire_type_name(frame->type), element);
+        return error_set(error, ERROR_BAD_REQUEST, "%s frame: malformed (element %u)", wire_type_name(frame->type),
+                         element);
     }
     if (frame->type == WIRE_INSTALL_SNAPSHOT) return read_snapshot(blob, &frame->message.install_snapshot, error);
     if (frame->type != WIRE_APPEND) return ERROR_OK;

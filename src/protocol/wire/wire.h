@@ -34,8 +34,8 @@
 #include "base/types/request.h"
 #include "raft/types.h"
 
-#define WIRE_MAGIC "MCN1" /* begins with neither msgpack-RPC's 0x93/0x94 nor TLS's 0x16 */
-#define WIRE_MAGIC_SIZE 4
+#define WIRE_MAGIC       "MCN1" /* begins with neither msgpack-RPC's 0x93/0x94 nor TLS's 0x16 */
+#define WIRE_MAGIC_SIZE  4
 #define WIRE_HEADER_SIZE 16
 
 /* The protocol of a connection to the node's address, by its first byte. */
@@ -64,8 +64,7 @@ enum wire_language wire_language_of(uint8_t first);
 
 enum wire_type {
 #define X(name, number, text) WIRE_##name = number,
-    RAFT_MESSAGE_TABLE(X)
-    WIRE_TABLE(X)
+    RAFT_MESSAGE_TABLE(X) WIRE_TABLE(X)
 #undef X
 };
 

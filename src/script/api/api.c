@@ -58,8 +58,8 @@ static struct exchange *exchange_add(struct exchanges *exchanges, uint64_t id)
         exchanges->free = exchange->next;
     } else {
         assert(exchanges->count < (uint32_t)1 << SLOT_BITS);
-        exchanges->slots = memory_room(exchanges->slots, exchanges->count, &exchanges->capacity,
-                                       sizeof *exchanges->slots);
+        exchanges->slots =
+            memory_room(exchanges->slots, exchanges->count, &exchanges->capacity, sizeof *exchanges->slots);
         exchange = memory_zero(1, sizeof *exchange);
         exchange->slot = exchanges->count;
         exchanges->slots[exchanges->count++] = exchange;
@@ -281,8 +281,8 @@ enum error_code control_load(struct control *control, struct slice bundle, struc
     return ERROR_OK;
 }
 
-bool control_serve(struct control *control, uint64_t id, const struct http_request *request,
-                   size_t literals, bool *path_known)
+bool control_serve(struct control *control, uint64_t id, const struct http_request *request, size_t literals,
+                   bool *path_known)
 {
     assert(!control->running);
     struct vm *vm = control->vm;

@@ -98,7 +98,7 @@ enum role outline_access(const struct outline *outline, struct slice name);
 /* How many names of api.access need more than `role`. Unless `out` is null, appends a map of them: {NAME: true}. */
 uint32_t outline_denied(const struct outline *outline, enum role role, struct buffer *out);
 enum role outline_access_max(const struct outline *outline); /* the highest role in api.access; UNSET: there is none */
-bool outline_is_public(const struct outline *outline); /* its handlers decide for themselves who may call them */
+bool outline_is_public(const struct outline *outline);       /* its handlers decide for themselves who may call them */
 void outline_report(const struct outline *outline, struct buffer *out); /* roles and routes: see api/load.lua */
 bool outline_hears_events(const struct outline *outline);
 

@@ -24,7 +24,7 @@
 #include <stdint.h>
 
 #define CONTROL_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
-#define CONTROL_HEADERS_MAX    64 /* in a response */
+#define CONTROL_HEADERS_MAX    64   /* in a response */
 #define IDLE_THREADS_MAX       64
 #define SPARE_SIZES            32 /* of blocks that are kept for reuse: 8, 24, 40 ... bytes, as malloc rounds */
 #define EXCHANGE_BUCKETS       1024
@@ -75,18 +75,18 @@ struct vm {
     int stop, on_event;   /* references to the api's functions; LUA_REFNIL: it has none */
     size_t exchanges;     /* handlers under way */
     bool has_luv;
-    bool retired;         /* a newer app is loaded: to be freed after the last handler */
+    bool retired; /* a newer app is loaded: to be freed after the last handler */
     struct thread idle[IDLE_THREADS_MAX];
     size_t idle_count;
     void *spare[SPARE_SIZES]; /* lists of free blocks */
     size_t spare_bytes;
 
     /* the budget of the running script */
-    bool exhausted;      /* its time is up */
-    uint64_t started_ns; /* CPU time at the first look; 0: not looked yet */
-    uint64_t budget_ns;  /* 0: no limit */
+    bool exhausted;             /* its time is up */
+    uint64_t started_ns;        /* CPU time at the first look; 0: not looked yet */
+    uint64_t budget_ns;         /* 0: no limit */
     const char *volatile fault; /* why it is interrupted from outside; null: it is not */
-    struct heap heap;    /* limited while scripts run */
+    struct heap heap;           /* limited while scripts run */
 };
 
 /* What makes the commands of a handler safe to retry: see control_retries.c. */
@@ -95,9 +95,9 @@ struct retries {
     char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
     size_t key_size;           /* 0: there is none, and the fields below are not used */
     uint64_t request_hash, inputs_hash;
-    uint64_t number;           /* of the next command under the key */
-    uint64_t unsettled_hash;   /* of the last command with that number, which has no final reply; 0: there was none */
-    uint64_t abandoned;        /* how often the handler has gone on to another command with that number */
+    uint64_t number;         /* of the next command under the key */
+    uint64_t unsettled_hash; /* of the last command with that number, which has no final reply; 0: there was none */
+    uint64_t abandoned;      /* how often the handler has gone on to another command with that number */
     enum awaits { AWAITS_NOTHING, AWAITS_NUMBERED, AWAITS_INPUT } awaits; /* what the next reply answers */
 };
 
@@ -108,16 +108,16 @@ struct exchange {
     struct thread thread;
     const struct route *route;
     struct retries retries;
-    bool relays;               /* it waits in cluster.relay */
-    bool relayed;              /* the node answers it */
-    bool parked;               /* it has yielded, for a callback of luv to resume it */
-    uint64_t term;             /* a task: the fence of its commands; 0: a handler */
+    bool relays;   /* it waits in cluster.relay */
+    bool relayed;  /* the node answers it */
+    bool parked;   /* it has yielded, for a callback of luv to resume it */
+    uint64_t term; /* a task: the fence of its commands; 0: a handler */
     uint32_t slot;
     struct exchange *next; /* in its bucket, or in the list of free exchanges */
 };
 
 struct exchanges {
-    struct exchange **slots;   /* all exchanges, free ones included */
+    struct exchange **slots; /* all exchanges, free ones included */
     size_t capacity;
     uint32_t count;
     struct exchange *buckets[EXCHANGE_BUCKETS]; /* by id */
@@ -154,7 +154,7 @@ void control_log_failure(lua_State *L, const char *what);
 /* Loads api.lua and calls its start(config). Null: SCRIPT. */
 struct vm *vm_new(struct control *control, struct slice bundle, struct slice config, struct slice names,
                   struct error *error);
-void vm_stop(struct vm *vm); /* calls api.stop(); logs its errors */
+void vm_stop(struct vm *vm);                      /* calls api.stop(); logs its errors */
 void vm_event(struct vm *vm, struct slice event); /* the same for api.on_event(event) */
 void vm_free(struct vm *vm);
 void vm_enter(struct vm *vm, unsigned budget_ms); /* before scripts run */
@@ -164,7 +164,7 @@ struct thread vm_take_thread(struct vm *vm);
 /* Gives back a thread that has returned, to be used again; or closes one that has failed or was cancelled. */
 void vm_give_thread(struct vm *vm, struct thread thread);
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted);
-int vm_wait(lua_State *L); /* yields to the host, through the script's own coroutines */
+int vm_wait(lua_State *L);                /* yields to the host, through the script's own coroutines */
 bool vm_is_wait(lua_State *L, int index); /* is it the value that vm_wait yields? */
 /* Takes the error from the top of `from` and pushes it on the VM's stack as text. */
 const char *vm_error_text(struct vm *vm, lua_State *from);
@@ -176,7 +176,7 @@ void modules_open(lua_State *L, int searchers);
 /* ---- control_routes.c ---- */
 void routes_deinit(struct routes *routes);
 void routes_add(struct routes *routes, const char *pattern, int handler); /* copies the pattern, which is valid */
-void routes_sort(struct routes *routes); /* into the order of matching */
+void routes_sort(struct routes *routes);                                  /* into the order of matching */
 
 /* The route for a request, or null. GET routes also serve HEAD, unless a HEAD route matches. params[i] is the part of
  * the path for the route's i-th parameter (or rest), not decoded. *path_known, `literals`: see control_serve. */
@@ -201,8 +201,8 @@ int http_client_open(lua_State *L); /* pushes the module */
 int request_json(lua_State *L);  /* request:json() */
 void request_open(lua_State *L); /* once for each Lua state */
 /* Pushes a function and its two arguments for a thread to run. BAD_REQUEST: a broken escape. */
-enum error_code request_push(struct vm *vm, lua_State *L, const struct route *route,
-                             const struct http_request *request, const struct slice *params);
+enum error_code request_push(struct vm *vm, lua_State *L, const struct route *route, const struct http_request *request,
+                             const struct slice *params);
 /* Makes a response of the error on top of a thread, if it is an error for the client: a table with a code. The
  * response's body is in `body`. false: it is another error, and the stack is unchanged. */
 bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body, struct http_response *response);
@@ -215,11 +215,11 @@ void response_read(lua_State *L, const struct buffer *body, struct response_head
 
 /* ---- control_cluster.c ---- */
 int cluster_sleep(lua_State *L); /* sleep(ms) */
-int cluster_open(lua_State *L); /* pushes the module */
+int cluster_open(lua_State *L);  /* pushes the module */
 /* Pushes the values that propose, query or relay return for this reply; returns how many. */
 int cluster_push_reply(lua_State *L, const struct reply *reply, bool relays);
 void cluster_push_error(lua_State *L, enum error_code code, const char *message);
 int cluster_error_status(lua_State *L, int index); /* the HTTP status for an error */
-int cluster_error_text(lua_State *L); /* tostring of an error table */
+int cluster_error_text(lua_State *L);              /* tostring of an error table */
 
 #endif

@@ -50,7 +50,7 @@ static int call_back(lua_State *L, int arguments, int results, int flags)
 
 static void take_callbacks(lua_State *L, void *module)
 {
-    void (*set)(lua_State *L, int (*call)(lua_State *L, int arguments, int results, int flags));
+    void (*set)(lua_State * L, int (*call)(lua_State * L, int arguments, int results, int flags));
     *(void **)&set = module != NULL ? dlsym(module, "luv_set_callback") : NULL;
     if (set == NULL) return;
     set(L, call_back);

@@ -30,8 +30,10 @@ static void add_header(lua_State *L, int flat, int name, int value)
     lua_pushvalue(L, value);
     struct http_header header = {.name = value_text(L, name), .value = value_text(L, -1)};
     if (!http_header_is_sound(&header))
-        luaL_error(L, "the header %s cannot be sent: its name is invalid, or its value has a line end or another "
-                   "control character", lua_tostring(L, name));
+        luaL_error(L,
+                   "the header %s cannot be sent: its name is invalid, or its value has a line end or another "
+                   "control character",
+                   lua_tostring(L, name));
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
         if (header.name.size == strlen(own[i]) && strncasecmp(lua_tostring(L, name), own[i], header.name.size) == 0)
             luaL_error(L, "the header %s is set by the node: leave it out", own[i]);
@@ -237,8 +239,8 @@ static void push_headers(lua_State *L, const struct http_request *request)
     }
 }
 
-enum error_code request_push(struct vm *vm, lua_State *L, const struct route *route,
-                             const struct http_request *request, const struct slice *params)
+enum error_code request_push(struct vm *vm, lua_State *L, const struct route *route, const struct http_request *request,
+                             const struct slice *params)
 {
     lua_pushcfunction(L, handle);
     lua_rawgeti(L, LUA_REGISTRYINDEX, route->handler);

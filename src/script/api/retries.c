@@ -55,8 +55,10 @@ enum error_code retries_init(struct retries *retries, const struct http_request 
     enum error_code code = http_idempotency_key(request, &key, error);
     if (code != ERROR_OK || key.size == 0) return code;
     if (retries->owner == OWNER_ANONYMOUS && key.size < ANONYMOUS_KEY_MIN)
-        return error_set(error, ERROR_BAD_REQUEST, "clients without a token share their idempotency keys: send a "
-                         "random key of at least %d bytes, such as a UUID", ANONYMOUS_KEY_MIN);
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "clients without a token share their idempotency keys: send a "
+                         "random key of at least %d bytes, such as a UUID",
+                         ANONYMOUS_KEY_MIN);
     memcpy(retries->key, key.data, key.size);
     retries->key_size = key.size;
     /* The log gets the hashes, and the body may have a password. The key, which the log does not get, salts them. */

@@ -54,8 +54,8 @@ static bool literal_matches(struct slice literal, struct slice piece)
     if (slice_equal(literal, piece)) return true;
     if (piece.size == 0 || !memchr(piece.data, '%', piece.size)) return false;
     struct buffer decoded = {0};
-    bool matches = uri_percent_decode(piece, false, &decoded) == ERROR_OK &&
-                   slice_equal(literal, buffer_slice(&decoded));
+    bool matches =
+        uri_percent_decode(piece, false, &decoded) == ERROR_OK && slice_equal(literal, buffer_slice(&decoded));
     buffer_deinit(&decoded);
     return matches;
 }

@@ -81,11 +81,10 @@ static int tell(lua_State *L)
 }
 
 /* load accepts only text: invented bytecode could crash the node. */
-static const char prelude[] =
-    "dofile, loadfile, collectgarbage, warn = nil "
-    "os = { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime } "
-    "local load = load "
-    "function _G.load(text, name, _, ...) return load(text, name or '=load', 't', ...) end";
+static const char prelude[] = "dofile, loadfile, collectgarbage, warn = nil "
+                              "os = { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime } "
+                              "local load = load "
+                              "function _G.load(text, name, _, ...) return load(text, name or '=load', 't', ...) end";
 
 static int open_libraries(lua_State *L)
 {
@@ -142,9 +141,9 @@ void console_free(struct console *console)
  * replaced by its text.
  */
 
-#define DEPTH_MAX  8
-#define ITEMS_MAX  10000            /* keys of state tables in a result */
-#define BYTES_MAX  ((size_t)4 << 20) /* of a result */
+#define DEPTH_MAX 8
+#define ITEMS_MAX 10000             /* keys of state tables in a result */
+#define BYTES_MAX ((size_t)4 << 20) /* of a result */
 
 /* A result while it is written. */
 struct result {

@@ -25,7 +25,7 @@ struct state;
 
 struct console_ports {
     void *context;
-    const struct state *(*state)(void *context); /* null: there is no state yet */
+    const struct state *(*state)(void *context);                       /* null: there is no state yet */
     void (*tell)(void *context, const char *what, struct buffer *out); /* "status", "members": a value */
 };
 

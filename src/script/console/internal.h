@@ -15,9 +15,9 @@ struct console {
     int reference;     /* to the thread, in the registry */
     bool paused;       /* it yielded because its slice was over */
     bool cancelled, exhausted;
-    uint64_t slice;    /* its number: tables that handles have found do not move within a slice */
+    uint64_t slice; /* its number: tables that handles have found do not move within a slice */
     uint64_t slice_began_ns, slice_ns, spent_ns;
-    struct heap heap;  /* limited while scripts run */
+    struct heap heap;     /* limited while scripts run */
     struct buffer output; /* printed */
     bool output_cut;
 };

@@ -123,8 +123,8 @@ static int handle_text(lua_State *L)
 
 static int handle_equal(lua_State *L)
 {
-    lua_pushboolean(L, console_is_handle(L, 1) && console_is_handle(L, 2) &&
-                           console_table(L, 1) == console_table(L, 2));
+    lua_pushboolean(L,
+                    console_is_handle(L, 1) && console_is_handle(L, 2) && console_table(L, 1) == console_table(L, 2));
     return 1;
 }
 
@@ -216,8 +216,13 @@ static const struct state_table *ranked_table(lua_State *L, int at)
 void console_state_open(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"__index", handle_index},  {"__newindex", handle_assign}, {"__len", handle_length}, {"__eq", handle_equal},
-        {"__tostring", handle_text}, {"__pairs", handle_pairs},    {NULL, NULL},
+        {"__index", handle_index},
+        {"__newindex", handle_assign},
+        {"__len", handle_length},
+        {"__eq", handle_equal},
+        {"__tostring", handle_text},
+        {"__pairs", handle_pairs},
+        {NULL, NULL},
     };
     static const luaL_Reg functions[] = {{"next", next_key}, {"type", type_of}, {NULL, NULL}};
     static const struct ranges_host ranges = {.table = ranked_table, .range = scan};

@@ -134,8 +134,10 @@ static void take_declaration(lua_State *L, struct slice name, struct slice field
         bool named = mp_read_string(&reader, &field);
         if (named) name_of_field = value_push_text(L, field);
         if (!named || !mp_read_string(&reader, &type) || !type_of(type)) {
-            luaL_error(L, "fsm.lua: arguments.%s.%s: a type is \"any\", \"boolean\", \"integer\", \"number\", "
-                          "\"string\" or \"table\"", text, name_of_field);
+            luaL_error(L,
+                       "fsm.lua: arguments.%s.%s: a type is \"any\", \"boolean\", \"integer\", \"number\", "
+                       "\"string\" or \"table\"",
+                       text, name_of_field);
         }
         lua_pop(L, 1);
     }

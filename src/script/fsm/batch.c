@@ -137,9 +137,11 @@ void fsm_take_redis(lua_State *L, int module)
             wrong = (const char *)name.data;
     }
     if (wrong) {
-        luaL_error(L, "fsm.lua: redis['%s'] is not valid: the key is the name of a command or query, in upper case, "
-                      "and the value is \"command\", \"query\", or a table such as { \"query\", arity = 2 }, "
-                      "which may also have either `blocks` or `dispatches`", wrong);
+        luaL_error(L,
+                   "fsm.lua: redis['%s'] is not valid: the key is the name of a command or query, in upper case, "
+                   "and the value is \"command\", \"query\", or a table such as { \"query\", arity = 2 }, "
+                   "which may also have either `blocks` or `dispatches`",
+                   wrong);
     }
     size_t size = sizeof(struct fsm_redis);
     if (rows->size > 0) qsort(rows->data, rows->size / size, size, compare_rows);

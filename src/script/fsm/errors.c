@@ -88,21 +88,17 @@ const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
     case BUDGET_STACK:
         if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "message");
         if (!message && lua_istable(L, -1)) message = error_field(L, lua_gettop(L), "code");
-        if (!message)
-            message = lua_istable(L, -1) ? "(error object is a table)" : "(error object is not a string)";
+        if (!message) message = lua_istable(L, -1) ? "(error object is a table)" : "(error object is not a string)";
         snprintf(text, FSM_MESSAGE_MAX, "%s", message);
         break;
     case BUDGET_MEMORY:
-        snprintf(text, FSM_MESSAGE_MAX,
-                 "more than %" PRIu64 " bytes of memory (%s_memory_max)", budget->memory_max, budget->whose);
+        snprintf(text, FSM_MESSAGE_MAX, "more than %" PRIu64 " bytes of memory (%s_memory_max)", budget->memory_max,
+                 budget->whose);
         break;
     case BUDGET_BLOCK:
-        snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)",
-                 budget->block_max);
+        snprintf(text, FSM_MESSAGE_MAX, "a string of more than %" PRIu64 " bytes (block_bytes_max)", budget->block_max);
         break;
-    case BUDGET_STATE:
-        fsm_full_text(fsm, text);
-        break;
+    case BUDGET_STATE: fsm_full_text(fsm, text); break;
     case BUDGET_EXHAUSTED:
         snprintf(text, FSM_MESSAGE_MAX,
                  "the system has no memory for the state machine, which is within its own limits");

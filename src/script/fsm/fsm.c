@@ -110,8 +110,8 @@ static void open_fsm(struct fsm *fsm)
     fsm_clear_names(fsm);
     fsm->state = state_new();
     fsm->constant.table = NULL;
-    fsm->budget = (struct budget){
-        .whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX, .kept_bytes = handle_bytes};
+    fsm->budget =
+        (struct budget){.whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX, .kept_bytes = handle_bytes};
     fsm->L = fsm->budget.L = lua_newstate(budget_allocate, &fsm->budget);
     assert(fsm->L);
     *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
@@ -123,8 +123,7 @@ static void open_fsm(struct fsm *fsm)
 
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text), void *log_context)
 {
-    static const int categories[] = {LC_COLLATE, LC_CTYPE,
-                                     LC_NUMERIC}; /* Lua's strings and numbers depend on these */
+    static const int categories[] = {LC_COLLATE, LC_CTYPE, LC_NUMERIC}; /* Lua's strings and numbers depend on these */
     for (size_t i = 0; i < 3; i++) assert(strcmp(setlocale(categories[i], NULL), "C") == 0);
     struct fsm *fsm = memory_zero(1, sizeof *fsm);
     fsm->log = log;
@@ -263,8 +262,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
 
 enum error_code fsm_run_ended(struct fsm *fsm, int status)
 {
-    if (status == LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS)
-        fsm->budget.stop = budget_memory_stop(&fsm->budget);
+    if (status == LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS) fsm->budget.stop = budget_memory_stop(&fsm->budget);
     if (fsm->budget.exhausted) fsm->budget.stop = BUDGET_EXHAUSTED; /* even if the script caught the error */
     fsm->mode = FSM_IDLE;
     fsm->denied = (struct slice){0};
@@ -359,8 +357,8 @@ static void machine_configure(void *context, const struct settings *settings)
     fsm_limit(context, settings);
 }
 
-static enum error_code machine_load(void *context, const struct machine_entry *entry,
-                                    struct slice bundle, struct slice config, struct error *error)
+static enum error_code machine_load(void *context, const struct machine_entry *entry, struct slice bundle,
+                                    struct slice config, struct error *error)
 {
     struct fsm *fsm = context;
     assert(!fsm->loaded);
@@ -393,8 +391,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
 /* [name, arguments] */
 static bool read_body(struct slice body, struct fsm_call *call)
 {
-    const struct mp_limits limits = {
-        .depth = VALUE_DEPTH_MAX + 1, .elements = UINT64_MAX, .bytes = SIZE_MAX};
+    const struct mp_limits limits = {.depth = VALUE_DEPTH_MAX + 1, .elements = UINT64_MAX, .bytes = SIZE_MAX};
     if (mp_check(body, &limits, NULL)) return false;
     struct mp_reader reader = mp_reader_of(body);
     uint32_t count;
@@ -483,8 +480,8 @@ enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, st
     return call_body(fsm, body, &before, reply);
 }
 
-static enum error_code machine_apply(void *context, const struct machine_entry *entry,
-                                     struct slice body, struct buffer *reply)
+static enum error_code machine_apply(void *context, const struct machine_entry *entry, struct slice body,
+                                     struct buffer *reply)
 {
     struct fsm *fsm = context;
     return fsm_apply(fsm, entry, body, state_bytes(fsm->state), reply);

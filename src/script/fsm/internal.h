@@ -74,17 +74,17 @@ struct fsm {
     bool loaded;
     struct machine_entry entry; /* being applied, or applied last */
     struct random random;
-    struct slice bundle;     /* while loading */
-    struct buffer scratch;   /* for one call: here errors cannot leak it */
-    struct buffer traceback; /* of the last error */
-    struct buffer names;     /* for fsm_names */
+    struct slice bundle;            /* while loading */
+    struct buffer scratch;          /* for one call: here errors cannot leak it */
+    struct buffer traceback;        /* of the last error */
+    struct buffer names;            /* for fsm_names */
     size_t commands_at, queries_at; /* where its two lists begin */
-    struct buffer types;     /* for fsm_types */
-    struct buffer redis;     /* for fsm_redis_rows */
-    struct buffer published; /* by the command that runs: channels and messages, as msgpack */
+    struct buffer types;            /* for fsm_types */
+    struct buffer redis;            /* for fsm_redis_rows */
+    struct buffer published;        /* by the command that runs: channels and messages, as msgpack */
     const struct fsm_subscriber *subscriber;
-    struct slice denied;     /* of the call that runs: see struct fsm_call */
-    struct fsm_constant constant;   /* that a call has returned last */
+    struct slice denied;          /* of the call that runs: see struct fsm_call */
+    struct fsm_constant constant; /* that a call has returned last */
     struct fsm_handle *handles;
     uint32_t handle_count;
     size_t handle_capacity;
@@ -97,7 +97,7 @@ struct fsm {
     /* References in the registry; 0: none. */
     int handle_anchors, handle_metatable, context, commands, queries, arguments, migrate, modules;
     int lua51_slots[11]; /* enum lua51_slot */
-    int64_t version; /* of the app; 0: it has none */
+    int64_t version;     /* of the app; 0: it has none */
     void (*log)(void *context, const char *text);
     void *log_context;
 };
@@ -111,7 +111,7 @@ static inline struct fsm *fsm_of(lua_State *L)
 struct fsm_call {
     struct fsm *fsm;
     struct slice name;
-    struct slice arguments; /* one msgpack value, or empty */
+    struct slice arguments;     /* one msgpack value, or empty */
     const struct slice *config; /* of a load; null: do not call init, the state comes from elsewhere */
     bool has_database;          /* in a batch: the function gets it as a fourth parameter */
     int64_t database;
@@ -124,8 +124,8 @@ struct fsm_call {
 /* Makes a protected call. COMMAND_FAILED, and INTERNAL when the system has no memory, leave the error on top of the Lua
  * stack, for fsm_failure_text. Otherwise returns call->code. */
 enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call, enum fsm_mode mode);
-enum error_code fsm_run_ended(struct fsm *fsm, int status); /* the second part of fsm_run, after the call */
-struct fsm *fsm_new_beside(const struct fsm *fsm); /* a new one with the same log and limits */
+enum error_code fsm_run_ended(struct fsm *fsm, int status);       /* the second part of fsm_run, after the call */
+struct fsm *fsm_new_beside(const struct fsm *fsm);                /* a new one with the same log and limits */
 void fsm_limit(struct fsm *fsm, const struct settings *settings); /* the budget of commands from now on */
 #define RECORDS_SPARED 64 /* for state_pack: a record that every command changes is seldom packed */
 /* One command in its own transaction. `before`: as for fsm_is_full. */
@@ -134,7 +134,7 @@ enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, st
 enum error_code fsm_call_command(struct fsm_call *call, uint64_t before); /* the same, in the present entry */
 enum error_code fsm_call_query(struct fsm_call *call);
 void fsm_encode_plain(lua_State *L, int at, struct buffer *out); /* raises */
-void fsm_push_context(lua_State *L); /* ctx, for init and migrate */
+void fsm_push_context(lua_State *L);                             /* ctx, for init and migrate */
 bool fsm_push_arguments(lua_State *L, struct slice bytes);
 void fsm_reset(struct fsm *fsm); /* a new VM and an empty state, with the same limits */
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
@@ -143,7 +143,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
 /* ---- fsm_batch.c ---- */
 enum error_code fsm_batch(struct fsm *fsm, struct slice body, bool writes, struct buffer *reply);
 void fsm_take_redis(lua_State *L, int module); /* `module` is on top */
-int fsm_push_denied(lua_State *L); /* ctx.denied: returns 1, or 0 if nothing is denied */
+int fsm_push_denied(lua_State *L);             /* ctx.denied: returns 1, or 0 if nothing is denied */
 int fsm_publish(lua_State *L);
 void fsm_end_published(struct fsm *fsm, bool committed);
 
@@ -169,7 +169,7 @@ void fsm_take_arguments(lua_State *L, int module); /* `module`: the table that f
 const char *fsm_push_declared_arguments(lua_State *L, int name, struct slice bytes);
 
 /* ---- fsm_failure.c ---- */
-#define FSM_MESSAGE_MAX 4096 /* bytes of an error's text in a reply */
+#define FSM_MESSAGE_MAX 4096                   /* bytes of an error's text in a reply */
 int fsm_raise(lua_State *L, const char *text); /* an error at the innermost line of Lua */
 int fsm_trace(lua_State *L); /* the message handler: writes the traceback, returns the error unchanged */
 /* The text of the error on top of the Lua stack. */
@@ -208,18 +208,18 @@ void fsm_replace_root(lua_State *L, int at);
 
 /* ---- fsm_state.c ---- */
 void fsm_push_value(struct fsm *fsm, struct state_value value);
-struct state_table *fsm_check_table(lua_State *L, int at);    /* a handle of this command; raises */
-struct state_table *fsm_table_of(lua_State *L, int at); /* the same, but the caller notes what a live query reads */
-struct state_table *fsm_check_writable(lua_State *L, int at); /* the same, for a change; raises */
+struct state_table *fsm_check_table(lua_State *L, int at); /* a handle of this command; raises */
+struct state_table *fsm_table_of(lua_State *L, int at);    /* the same, but the caller notes what a live query reads */
+struct state_table *fsm_check_writable(lua_State *L, int at);                /* the same, for a change; raises */
 bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth); /* a value_foreign */
-void fsm_make_plain(lua_State *L, int at); /* Replaces a handle by a plain copy, and leaves other values alone. */
+void fsm_make_plain(lua_State *L, int at);    /* Replaces a handle by a plain copy, and leaves other values alone. */
 lua_Integer fsm_length(lua_State *L, int at); /* Returns the n of a handle's keys 1..n. */
-int fsm_handle_index(lua_State *L);                         /* handle, key -> value */
-int fsm_handle_newindex(lua_State *L);                      /* handle, key, value */
-int fsm_handle_length(lua_State *L);                        /* handle -> the n of 1..n */
-int fsm_state_pairs(lua_State *L);                          /* pairs of a handle at 1 */
-int fsm_state_next(lua_State *L);                           /* next of a handle at 1 */
-int fsm_copy(lua_State *L);                                 /* copy(value) */
+int fsm_handle_index(lua_State *L);           /* handle, key -> value */
+int fsm_handle_newindex(lua_State *L);        /* handle, key, value */
+int fsm_handle_length(lua_State *L);          /* handle -> the n of 1..n */
+int fsm_state_pairs(lua_State *L);            /* pairs of a handle at 1 */
+int fsm_state_next(lua_State *L);             /* next of a handle at 1 */
+int fsm_copy(lua_State *L);                   /* copy(value) */
 
 /* ---- fsm_assign.c ---- */
 /* table[key] = the Lua value at `at`; raises if the value is not plain data. */
@@ -240,11 +240,11 @@ void fsm_charge_refused(lua_State *L, int at);
 
 /* ---- fsm_timers.c ---- */
 enum timers_part { PART_QUEUE = 1, PART_TIMERS, PART_EXPIRIES, PART_LAST_ID };
-void fsm_machine_timers(struct machine *machine); /* fills its part of the table */
-void timers_prepare(struct fsm *fsm);             /* makes the annex, if there is none */
+void fsm_machine_timers(struct machine *machine);                              /* fills its part of the table */
+void timers_prepare(struct fsm *fsm);                                          /* makes the annex, if there is none */
 struct state_table *timers_part(const struct fsm *fsm, enum timers_part part); /* null: there is no annex */
-uint64_t timers_check_ms(lua_State *L, int at);           /* rounded up, and at least 0; raises */
-int timers_context_field(lua_State *L, const char *name); /* pushes it and returns 1, or returns 0 */
+uint64_t timers_check_ms(lua_State *L, int at);                                /* rounded up, and at least 0; raises */
+int timers_context_field(lua_State *L, const char *name);   /* pushes it and returns 1, or returns 0 */
 static inline void put_sorted(uint8_t *at, uint64_t number) /* big-endian */
 {
     put_u64(at, __builtin_bswap64(number));
@@ -286,7 +286,7 @@ void sandbox_keep(lua_State *L, const char *library, const char *const *names, l
 
 /* Marks the metatable on top: its table shows another table, and rawget and rawset go through it too. */
 void sandbox_seal(lua_State *L);
-bool sandbox_sealed(lua_State *L, int at); /* has the table at `at` such a metatable? */
+bool sandbox_sealed(lua_State *L, int at);           /* has the table at `at` such a metatable? */
 lua_Integer sandbox_push_keys(lua_State *L, int at); /* a sorted list, for a Lua table; returns its length */
 /* Returns the length of the Lua table at `at`, an absolute index, without __len: a border that depends only on the
  * table's contents. Charges steps, and so may raise. */

@@ -150,8 +150,7 @@ static void make_first_state(lua_State *L, int module, struct slice config)
     struct fsm *fsm = fsm_of(L);
     int type = lua_getfield(L, module, "init");
     if (type == LUA_TNIL) return;
-    if (type != LUA_TFUNCTION)
-        luaL_error(L, "fsm.lua: `init` must be a function, it is a %s", luaL_typename(L, -1));
+    if (type != LUA_TFUNCTION) luaL_error(L, "fsm.lua: `init` must be a function, it is a %s", luaL_typename(L, -1));
     if (!fsm_push_arguments(L, config)) luaL_error(L, "the config is no plain data");
     fsm_push_context(L);
     lua_call(L, 2, 1);

@@ -61,8 +61,8 @@ static enum error_code restore_feed(void *context, struct slice bytes, size_t *u
     return state_restore_feed(((struct fsm *)context)->restore, bytes, used, error);
 }
 
-static enum error_code restore_finish(void *context, const struct machine_entry *entry,
-                                      uint64_t hash, struct error *error)
+static enum error_code restore_finish(void *context, const struct machine_entry *entry, uint64_t hash,
+                                      struct error *error)
 {
     struct fsm *fsm = context;
     enum error_code code = state_restore_finish(fsm->restore, hash, fsm->state, error);
@@ -87,8 +87,8 @@ void fsm_restore_abandon(struct fsm *fsm)
 
 #define SWEEP_KEYS 1024 /* per call: under a millisecond */
 
-static enum error_code stage_begin(void *context, const struct settings *settings,
-                                   const struct machine_entry *entry, struct slice bundle, struct error *error)
+static enum error_code stage_begin(void *context, const struct settings *settings, const struct machine_entry *entry,
+                                   struct slice bundle, struct error *error)
 {
     struct fsm *fsm = context;
     struct fsm *trial = fsm_new(settings, NULL, NULL);
@@ -104,8 +104,10 @@ static enum error_code stage_begin(void *context, const struct settings *setting
 static enum error_code check_size(const struct state_restore *restore, uint64_t bytes_max, struct error *error)
 {
     if (bytes_max == 0 || state_restore_bytes(restore) <= bytes_max) return ERROR_OK;
-    return error_set(error, ERROR_STATE_FULL, "its state takes more than state_bytes_max allows (%" PRIu64
-                     " bytes): raise the limit first, with `moonclave config set state_bytes_max=...`", bytes_max);
+    return error_set(error, ERROR_STATE_FULL,
+                     "its state takes more than state_bytes_max allows (%" PRIu64
+                     " bytes): raise the limit first, with `moonclave config set state_bytes_max=...`",
+                     bytes_max);
 }
 
 /* Refuses a state that is too large while it arrives, before it takes the memory. */
@@ -123,9 +125,9 @@ static void stage_end(void *context)
     fsm->stage = NULL;
 }
 
-static enum error_code stage_take(void *context, const struct settings *settings,
-                                  const struct machine_entry *entry, struct slice bundle,
-                                  const struct machine_entry *last, uint64_t hash, struct error *error)
+static enum error_code stage_take(void *context, const struct settings *settings, const struct machine_entry *entry,
+                                  struct slice bundle, const struct machine_entry *last, uint64_t hash,
+                                  struct error *error)
 {
     struct fsm *fsm = context;
     struct state *next = state_new();

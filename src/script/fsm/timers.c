@@ -193,7 +193,8 @@ static void spend(struct fsm *fsm, struct slice key, struct slice value, uint64_
     uint32_t count;
     buffer_clear(&fsm->fired);
     buffer_append_slice(&fsm->fired, value);
-    *timer = (struct machine_timer){.id = get_sorted(key.data + 9), .due_ms = get_sorted(value.data),
+    *timer = (struct machine_timer){.id = get_sorted(key.data + 9),
+                                    .due_ms = get_sorted(value.data),
                                     .body = slice_of(fsm->fired.data + TIMER_HEAD, value.size - TIMER_HEAD)};
     struct mp_reader reader = mp_reader_of(timer->body);
     mp_read_array(&reader, &count);
@@ -243,7 +244,9 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
         return ERROR_COMMAND_FAILED;
     }
     const struct machine_entry last = fsm->entry; /* queries see the entry that snapshots keep */
-    const struct machine_entry own = {.index = entry->index, .term = entry->term, .time_ms = entry->time_ms,
+    const struct machine_entry own = {.index = entry->index,
+                                      .term = entry->term,
+                                      .time_ms = entry->time_ms,
                                       .fence_offset = entry->fence_offset,
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
     fsm->timer = timer->id;

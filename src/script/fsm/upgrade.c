@@ -23,7 +23,7 @@
 struct fsm_upgrade {
     struct fsm_call call; /* first: functions that run in `next` get a pointer to it */
     struct fsm *next;
-    struct fsm *fresh; /* the VM to use after migrate; null: use `next` */
+    struct fsm *fresh;           /* the VM to use after migrate; null: use `next` */
     lua_State *main, *coroutine; /* of `next`; coroutine is null if migrate does not run */
     struct state *own;           /* next's own state while it borrows the current one */
     int64_t from_version;
@@ -223,7 +223,8 @@ static enum error_code upgrade_begin(void *context, const struct machine_entry *
     upgrade->bytes = state_bytes(fsm->state);
     *versions = (struct machine_versions){.from = fsm->version, .to = next->version};
     if (code == ERROR_OK && next->migrate == 0 && next->version < fsm->version) {
-        code = error_set(error, ERROR_SCRIPT, "version %" PRId64 " cannot follow version %" PRId64
+        code = error_set(error, ERROR_SCRIPT,
+                         "version %" PRId64 " cannot follow version %" PRId64
                          ": an older version needs a migrate(state, from_version) that knows the way back",
                          next->version, fsm->version);
     }

@@ -240,12 +240,24 @@ static int base_unpack(lua_State *L)
 void lua51_base(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"assert", base_assert},     {"error", base_error},       {"getmetatable", lua51_getmetatable},
-        {"ipairs", base_ipairs},     {"next", lua51_next},        {"loadstring", base_loadstring},
-        {"pairs", base_pairs},       {"pcall", base_pcall},       {"rawequal", base_rawequal},
-        {"rawget", base_rawget},     {"rawset", base_rawset},     {"setmetatable", lua51_setmetatable},
-        {"select", base_select},     {"tonumber", base_tonumber}, {"tostring", base_tostring},
-        {"type", base_type},         {"unpack", base_unpack},     {"xpcall", base_xpcall},
+        {"assert", base_assert},
+        {"error", base_error},
+        {"getmetatable", lua51_getmetatable},
+        {"ipairs", base_ipairs},
+        {"next", lua51_next},
+        {"loadstring", base_loadstring},
+        {"pairs", base_pairs},
+        {"pcall", base_pcall},
+        {"rawequal", base_rawequal},
+        {"rawget", base_rawget},
+        {"rawset", base_rawset},
+        {"setmetatable", lua51_setmetatable},
+        {"select", base_select},
+        {"tonumber", base_tonumber},
+        {"tostring", base_tostring},
+        {"type", base_type},
+        {"unpack", base_unpack},
+        {"xpcall", base_xpcall},
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);

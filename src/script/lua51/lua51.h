@@ -38,7 +38,7 @@ enum lua51_slot {
     SLOT_STRINGS,
     SLOT_NUMBERS_APP,
     SLOT_NUMBERS,
-    SLOT_TEXT,        /* any string */
+    SLOT_TEXT, /* any string */
     SLOT_COUNT
 };
 _Static_assert(SLOT_COUNT == sizeof((struct fsm *)0)->lua51_slots / sizeof(int), "each slot has a reference");
@@ -71,15 +71,15 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared);
 
 /* ---- lua51_tables.c: `at` is an absolute index ---- */
 void lua51_tables_open(lua_State *L);
-int lua51_event(lua_State *L); /* what compiled code calls: enum bytecode_event */
+int lua51_event(lua_State *L);             /* what compiled code calls: enum bytecode_event */
 bool lua51_is_table(lua_State *L, int at); /* Is it a table that a script can change? */
 void lua51_new_table(lua_State *L, int elements, int fields);
 void lua51_put(lua_State *L, int at);         /* as lua_rawset, for a script's table; raises for a view */
 void lua51_will_change(lua_State *L, int at); /* before lua_rawseti; raises for a view */
 /* Pushes a list of the table's keys, in the order of `pairs`; returns their number. Some may have been deleted. */
 lua_Integer lua51_push_keys(lua_State *L, int at);
-void lua51_view(lua_State *L);                /* replaces the table on top by a read-only view of it */
-bool lua51_push_shown(lua_State *L, int at);  /* the table behind a view; false: it is not a view */
+void lua51_view(lua_State *L);               /* replaces the table on top by a read-only view of it */
+bool lua51_push_shown(lua_State *L, int at); /* the table behind a view; false: it is not a view */
 int lua51_next(lua_State *L);
 int lua51_getmetatable(lua_State *L);
 int lua51_setmetatable(lua_State *L);

@@ -1,6 +1,6 @@
 /*
- * The library `cmsgpack` of Redis' scripts. It does not use base/msgpack/mp.h, whose form is canonical: cmsgpack writes a float
- * in 4 bytes where it can, takes keys of any type, and knows no binary strings.
+ * The library `cmsgpack` of Redis' scripts. It does not use base/msgpack/mp.h, whose form is canonical: cmsgpack writes
+ * a float in 4 bytes where it can, takes keys of any type, and knows no binary strings.
  */
 #include "script/lua51/lua51.h"
 
@@ -222,8 +222,10 @@ static int msgpack_unpack_limit(lua_State *L)
 void lua51_cmsgpack(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"pack", msgpack_pack},     {"unpack_limit", msgpack_unpack_limit},
-        {"unpack", msgpack_unpack}, {"unpack_one", msgpack_unpack_one},
+        {"pack", msgpack_pack},
+        {"unpack_limit", msgpack_unpack_limit},
+        {"unpack", msgpack_unpack},
+        {"unpack_one", msgpack_unpack_one},
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);

@@ -86,13 +86,34 @@ static int operate(lua_State *L, int operation, const char *event)
     return 1;
 }
 
-static int on_add(lua_State *L) { return operate(L, LUA_OPADD, "__add"); }
-static int on_subtract(lua_State *L) { return operate(L, LUA_OPSUB, "__sub"); }
-static int on_multiply(lua_State *L) { return operate(L, LUA_OPMUL, "__mul"); }
-static int on_divide(lua_State *L) { return operate(L, LUA_OPDIV, "__div"); }
-static int on_modulo(lua_State *L) { return operate(L, LUA_OPMOD, "__mod"); }
-static int on_power(lua_State *L) { return operate(L, LUA_OPPOW, "__pow"); }
-static int on_negate(lua_State *L) { return operate(L, LUA_OPUNM, "__unm"); }
+static int on_add(lua_State *L)
+{
+    return operate(L, LUA_OPADD, "__add");
+}
+static int on_subtract(lua_State *L)
+{
+    return operate(L, LUA_OPSUB, "__sub");
+}
+static int on_multiply(lua_State *L)
+{
+    return operate(L, LUA_OPMUL, "__mul");
+}
+static int on_divide(lua_State *L)
+{
+    return operate(L, LUA_OPDIV, "__div");
+}
+static int on_modulo(lua_State *L)
+{
+    return operate(L, LUA_OPMOD, "__mod");
+}
+static int on_power(lua_State *L)
+{
+    return operate(L, LUA_OPPOW, "__pow");
+}
+static int on_negate(lua_State *L)
+{
+    return operate(L, LUA_OPUNM, "__unm");
+}
 
 void lua51_arithmetic(lua_State *L)
 {
@@ -107,12 +128,30 @@ void lua51_arithmetic(lua_State *L)
 
 /* ---- math ---- */
 
-static int math_abs(lua_State *L) { return push(L, fabs(lua51_check_number(L, 1))); }
-static int math_ceil(lua_State *L) { return push(L, ceil(lua51_check_number(L, 1))); }
-static int math_floor(lua_State *L) { return push(L, floor(lua51_check_number(L, 1))); }
-static int math_sqrt(lua_State *L) { return push(L, sqrt(lua51_check_number(L, 1))); }
-static int math_deg(lua_State *L) { return push(L, lua51_check_number(L, 1) / (M_PI / 180)); }
-static int math_rad(lua_State *L) { return push(L, lua51_check_number(L, 1) * (M_PI / 180)); }
+static int math_abs(lua_State *L)
+{
+    return push(L, fabs(lua51_check_number(L, 1)));
+}
+static int math_ceil(lua_State *L)
+{
+    return push(L, ceil(lua51_check_number(L, 1)));
+}
+static int math_floor(lua_State *L)
+{
+    return push(L, floor(lua51_check_number(L, 1)));
+}
+static int math_sqrt(lua_State *L)
+{
+    return push(L, sqrt(lua51_check_number(L, 1)));
+}
+static int math_deg(lua_State *L)
+{
+    return push(L, lua51_check_number(L, 1) / (M_PI / 180));
+}
+static int math_rad(lua_State *L)
+{
+    return push(L, lua51_check_number(L, 1) * (M_PI / 180));
+}
 
 static int math_fmod(lua_State *L)
 {
@@ -159,8 +198,14 @@ static int extreme(lua_State *L, bool highest)
     return push(L, best);
 }
 
-static int math_max(lua_State *L) { return extreme(L, true); }
-static int math_min(lua_State *L) { return extreme(L, false); }
+static int math_max(lua_State *L)
+{
+    return extreme(L, true);
+}
+static int math_min(lua_State *L)
+{
+    return extreme(L, false);
+}
 
 /* After math.randomseed, the sequence of POSIX's lrand48, as in Redis. Before, the entry's random numbers. */
 static uint64_t draw(lua_State *L)
@@ -194,10 +239,10 @@ static int math_randomseed(lua_State *L)
 void lua51_math(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"abs", math_abs},     {"ceil", math_ceil},   {"deg", math_deg},       {"floor", math_floor},
-        {"fmod", math_fmod},   {"frexp", math_frexp}, {"ldexp", math_ldexp},   {"max", math_max},
-        {"min", math_min},     {"mod", math_fmod},    {"modf", math_modf},     {"pow", math_pow},
-        {"rad", math_rad},     {"sqrt", math_sqrt},   {"random", math_random}, {"randomseed", math_randomseed},
+        {"abs", math_abs},   {"ceil", math_ceil},   {"deg", math_deg},       {"floor", math_floor},
+        {"fmod", math_fmod}, {"frexp", math_frexp}, {"ldexp", math_ldexp},   {"max", math_max},
+        {"min", math_min},   {"mod", math_fmod},    {"modf", math_modf},     {"pow", math_pow},
+        {"rad", math_rad},   {"sqrt", math_sqrt},   {"random", math_random}, {"randomseed", math_randomseed},
         {NULL, NULL},
     };
     numbers_functions_51(L);
@@ -241,17 +286,50 @@ static int shift(lua_State *L, uint32_t above, uint32_t below, bool turn)
     return push_bits(L, (uint32_t)(((uint64_t)above << 32 | below) >> (turn ? 32 - count : count)));
 }
 
-static int bit_tobit(lua_State *L) { return push_bits(L, check_bits(L, 1)); }
-static int bit_bnot(lua_State *L) { return push_bits(L, ~check_bits(L, 1)); }
-static int bit_bswap(lua_State *L) { return push_bits(L, __builtin_bswap32(check_bits(L, 1))); }
-static int bit_band(lua_State *L) { return combine(L, '&'); }
-static int bit_bor(lua_State *L) { return combine(L, '|'); }
-static int bit_bxor(lua_State *L) { return combine(L, '^'); }
-static int bit_lshift(lua_State *L) { return shift(L, check_bits(L, 1), 0, true); }
-static int bit_rshift(lua_State *L) { return shift(L, 0, check_bits(L, 1), false); }
-static int bit_arshift(lua_State *L) { return shift(L, -(check_bits(L, 1) >> 31), check_bits(L, 1), false); }
-static int bit_rol(lua_State *L) { return shift(L, check_bits(L, 1), check_bits(L, 1), true); }
-static int bit_ror(lua_State *L) { return shift(L, check_bits(L, 1), check_bits(L, 1), false); }
+static int bit_tobit(lua_State *L)
+{
+    return push_bits(L, check_bits(L, 1));
+}
+static int bit_bnot(lua_State *L)
+{
+    return push_bits(L, ~check_bits(L, 1));
+}
+static int bit_bswap(lua_State *L)
+{
+    return push_bits(L, __builtin_bswap32(check_bits(L, 1)));
+}
+static int bit_band(lua_State *L)
+{
+    return combine(L, '&');
+}
+static int bit_bor(lua_State *L)
+{
+    return combine(L, '|');
+}
+static int bit_bxor(lua_State *L)
+{
+    return combine(L, '^');
+}
+static int bit_lshift(lua_State *L)
+{
+    return shift(L, check_bits(L, 1), 0, true);
+}
+static int bit_rshift(lua_State *L)
+{
+    return shift(L, 0, check_bits(L, 1), false);
+}
+static int bit_arshift(lua_State *L)
+{
+    return shift(L, -(check_bits(L, 1) >> 31), check_bits(L, 1), false);
+}
+static int bit_rol(lua_State *L)
+{
+    return shift(L, check_bits(L, 1), check_bits(L, 1), true);
+}
+static int bit_ror(lua_State *L)
+{
+    return shift(L, check_bits(L, 1), check_bits(L, 1), false);
+}
 
 static int bit_tohex(lua_State *L)
 {
@@ -266,9 +344,18 @@ static int bit_tohex(lua_State *L)
 void lua51_bit(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"arshift", bit_arshift}, {"band", bit_band},   {"bnot", bit_bnot},     {"bor", bit_bor},
-        {"bswap", bit_bswap},     {"bxor", bit_bxor},   {"lshift", bit_lshift}, {"rol", bit_rol},
-        {"rshift", bit_rshift},   {"ror", bit_ror},     {"tobit", bit_tobit},   {"tohex", bit_tohex},
+        {"arshift", bit_arshift},
+        {"band", bit_band},
+        {"bnot", bit_bnot},
+        {"bor", bit_bor},
+        {"bswap", bit_bswap},
+        {"bxor", bit_bxor},
+        {"lshift", bit_lshift},
+        {"rol", bit_rol},
+        {"rshift", bit_rshift},
+        {"ror", bit_ror},
+        {"tobit", bit_tobit},
+        {"tohex", bit_tohex},
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);

@@ -241,8 +241,8 @@ bool lua51_load(lua_State *L, struct slice text, const char *name, bool shared)
     const struct budget *budget = budget_of(L);
     struct compiled *compiled = find_or_compile(L, text, name);
     lua_Integer place = compiled - ((struct cache *)lua_touserdata(L, at))->all + 1;
-    shared = shared && compiled->command != budget->commands &&
-             compiled->dump.size * DUMP_GROWTH_MAX <= budget->block_max;
+    shared =
+        shared && compiled->command != budget->commands && compiled->dump.size * DUMP_GROWTH_MAX <= budget->block_max;
     if (shared) compiled->command = budget->commands;
     lua_getiuservalue(L, at, 1);
     if (!compiled->valid) {

@@ -292,8 +292,8 @@ int lua51_getmetatable(lua_State *L)
 int lua51_setmetatable(lua_State *L)
 {
     static const luaL_Reg events[] = {
-        {"__index", on_index}, {"__call", on_call},        {"__concat", on_concat}, {"__eq", on_equal},
-        {"__lt", on_less},     {"__le", on_less_or_equal}, {NULL, NULL},
+        {"__index", on_index},      {"__call", on_call}, {"__concat", on_concat}, {"__eq", on_equal}, {"__lt", on_less},
+        {"__le", on_less_or_equal}, {NULL, NULL},
     };
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_argcheck(L, lua_isnil(L, 2) || lua_istable(L, 2), 2, "nil or table expected");

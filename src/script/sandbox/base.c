@@ -61,8 +61,7 @@ static bool to_sort_key(lua_State *L, int at, struct sort_key *key)
         key->kind = SORT_BOOLEAN;
         key->boolean = lua_toboolean(L, at);
         break;
-    default:
-        return false;
+    default: return false;
     }
     return true;
 }
@@ -493,9 +492,17 @@ bool sandbox_in_module(lua_State *L)
 void sandbox_base_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"pairs", base_pairs}, {"next", sandbox_next}, {"type", base_type}, {"pcall", base_pcall},
-        {"xpcall", base_xpcall}, {"tostring", sandbox_tostring}, {"load", base_load}, {"log", base_log},
-        {"getmetatable", base_getmetatable}, {"setmetatable", metatables_set}, {"require", base_require},
+        {"pairs", base_pairs},
+        {"next", sandbox_next},
+        {"type", base_type},
+        {"pcall", base_pcall},
+        {"xpcall", base_xpcall},
+        {"tostring", sandbox_tostring},
+        {"load", base_load},
+        {"log", base_log},
+        {"getmetatable", base_getmetatable},
+        {"setmetatable", metatables_set},
+        {"require", base_require},
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);

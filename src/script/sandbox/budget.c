@@ -17,7 +17,7 @@
 #define CALLS_MAX     10000  /* nested; a walk over all of them takes a fraction of a second */
 #define SLOTS_MAX     200000 /* on the stack at a tick; before the next tick it cannot grow to Lua's own limit */
 #define SHALLOW_CALLS 64
-#define SLOTS_SLACK   256    /* more than the slots that Lua keeps for itself, also after an overflow */
+#define SLOTS_SLACK   256 /* more than the slots that Lua keeps for itself, also after an overflow */
 #define LARGE_BYTES   (SLOTS_MAX * sizeof(lua_Number)) /* a stack in a smaller block has fewer than SLOTS_MAX slots */
 #define SHORT_STRING_BYTES \
     96 /* the block of a string that Lua may share: whether it is allocated depends on the past */
@@ -148,8 +148,10 @@ static int raise_spent(lua_State *L, const struct budget *budget)
     if (budget->stop == BUDGET_STACK && budget->ticked_in_script)
         lua_pushliteral(L, "stack overflow"); /* as in Redis */
     else if (budget->stop == BUDGET_STACK)
-        lua_pushfstring(L, "stack overflow: more than %d nested calls, or %d values in their variables: is there an "
-                           "endless recursion?", CALLS_MAX, SLOTS_MAX);
+        lua_pushfstring(L,
+                        "stack overflow: more than %d nested calls, or %d values in their variables: is there an "
+                        "endless recursion?",
+                        CALLS_MAX, SLOTS_MAX);
     else
         lua_pushfstring(L, "more than %I steps (%s%s_steps_max): is there an endless loop?",
                         (LUAI_UACINT)(budget->steps_max / (budget->in_script ? SCRIPT_PARTS : 1)),

@@ -32,34 +32,40 @@
 
 /* STATE: the command adds more to the state than fits (fsm_failure.c) */
 enum budget_stop {
-    BUDGET_RUNS, BUDGET_STEPS, BUDGET_STACK, BUDGET_MEMORY, BUDGET_BLOCK, BUDGET_STATE, BUDGET_EXHAUSTED
+    BUDGET_RUNS,
+    BUDGET_STEPS,
+    BUDGET_STACK,
+    BUDGET_MEMORY,
+    BUDGET_BLOCK,
+    BUDGET_STATE,
+    BUDGET_EXHAUSTED
 };
 
 struct budget {
     lua_State *L;
-    bool lua51;            /* a script in Lua 5.1 runs (lua51.h) */
-    int frozen;            /* the set of frozen.c, in the registry; 0: there is none yet */
+    bool lua51; /* a script in Lua 5.1 runs (lua51.h) */
+    int frozen; /* the set of frozen.c, in the registry; 0: there is none yet */
     uint64_t steps_max, memory_max, block_max;
     const char *whose; /* the first word of their settings' names: "command" */
     /* Bytes that the VM's owner keeps for the command until it ends; null: none. */
     uint64_t (*kept_bytes)(lua_State *L);
-    uint64_t commands; /* that have begun in this VM */
+    uint64_t commands;      /* that have begun in this VM */
     uint64_t metatables_of; /* the last of them that has added to the set of metatables.c */
     int64_t steps_left;
     uint64_t charged;   /* steps that were charged since the last tick */
     uint64_t unjudged;  /* steps since memory was judged */
     int64_t slice_left; /* steps until a sliced coroutine yields */
     bool sliced;
-    bool in_script;        /* budget_begin_script */
-    bool ticked_in_script; /* the last tick fell in Lua 5.1 code, not in a function of the app */
-    bool compiling;        /* strings are not charged (bytecode.c) */
-    uint64_t memory_used;  /* by all blocks of the VM; it differs between nodes */
-    bool had_large_block;  /* since the last cleanup: Lua's stack may be large */
-    uint64_t tidy_from;    /* of memory_used: the next command begins with a full collection */
-    enum budget_stop stop; /* why the command was ended */
-    bool block_refused;    /* a string was above block_max */
-    bool exhausted;        /* the system had no memory; stays true */
-    uint64_t fail_in;      /* for tests: the system refuses this allocation, counted from now; 0: none */
+    bool in_script;           /* budget_begin_script */
+    bool ticked_in_script;    /* the last tick fell in Lua 5.1 code, not in a function of the app */
+    bool compiling;           /* strings are not charged (bytecode.c) */
+    uint64_t memory_used;     /* by all blocks of the VM; it differs between nodes */
+    bool had_large_block;     /* since the last cleanup: Lua's stack may be large */
+    uint64_t tidy_from;       /* of memory_used: the next command begins with a full collection */
+    enum budget_stop stop;    /* why the command was ended */
+    bool block_refused;       /* a string was above block_max */
+    bool exhausted;           /* the system had no memory; stays true */
+    uint64_t fail_in;         /* for tests: the system refuses this allocation, counted from now; 0: none */
     void *spare[SPARE_LISTS]; /* freed blocks by size, kept for the next commands; each begins with the next one */
     size_t spare_bytes;
 };
@@ -77,14 +83,14 @@ struct heap {
     bool limited;
 };
 void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a lua_Alloc */
-uint64_t budget_cpu_ns(void); /* processor time of this thread */
+uint64_t budget_cpu_ns(void);                                               /* processor time of this thread */
 
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
 /* Gives numbers a metatable with the event that compiled code calls (bytecode.c). Call it before code is loaded. */
 void budget_open(lua_State *L);
-int budget_event(lua_State *L);      /* that event: (0, steps or CHARGE_VARARGS) */
-#define CHARGE_VARARGS 0             /* charges for the caller's `...` */
-void budget_set_event(lua_State *L); /* puts it into the metatable on top */
+int budget_event(lua_State *L);           /* that event: (0, steps or CHARGE_VARARGS) */
+#define CHARGE_VARARGS 0                  /* charges for the caller's `...` */
+void budget_set_event(lua_State *L);      /* puts it into the metatable on top */
 void budget_begin(struct budget *budget); /* a new command, with the full budget */
 /* For a coroutine: a tick yields after about `steps`, as soon as Lua can. */
 void budget_slice(struct budget *budget, uint64_t steps);

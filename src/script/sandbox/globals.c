@@ -46,8 +46,9 @@ static const struct absent absent[] = {
 };
 
 static const char *const kept_base[] = {"assert", "error", "ipairs", "rawequal", "select", "tonumber", NULL};
-static const char *const kept_math[] = {"abs", "ceil", "deg", "floor", "huge", "max", "maxinteger", "min", "mininteger",
-                                        "modf", "pi", "rad", "sqrt", "tointeger", "type", "ult", NULL};
+static const char *const kept_math[] = {"abs",        "ceil",      "deg",        "floor", "huge", "max",
+                                        "maxinteger", "min",       "mininteger", "modf",  "pi",   "rad",
+                                        "sqrt",       "tointeger", "type",       "ult",   NULL};
 static const char *const kept_utf8[] = {"char", "charpattern", NULL};
 static const char *const empty_libraries[] = {"os", "io", "debug", "coroutine", NULL};
 
@@ -156,8 +157,7 @@ static int change_library(lua_State *L)
     lua_settop(L, 3);
     lua_pushvalue(L, 2);
     bool there = lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL;
-    if (there || !sandbox_in_module(L))
-        return luaL_error(L, "the libraries of a state machine cannot be changed");
+    if (there || !sandbox_in_module(L)) return luaL_error(L, "the libraries of a state machine cannot be changed");
     lua_pop(L, 1);
     lua_rawset(L, lua_upvalueindex(1));
     return 0;
@@ -322,7 +322,10 @@ void sandbox_freeze(struct fsm *fsm)
 void sandbox_open(struct fsm *fsm)
 {
     static const luaL_Reg functions[] = {
-        {"copy", fsm_copy}, {"expire", fsm_expire}, {"expires", fsm_expires}, {NULL, NULL},
+        {"copy", fsm_copy},
+        {"expire", fsm_expire},
+        {"expires", fsm_expires},
+        {NULL, NULL},
     };
     lua_State *L = fsm->L;
     library_open_pure(L, false);

@@ -103,13 +103,34 @@ static int call(lua_State *L, unary *one, binary *two)
     return 1;
 }
 
-static int math_sin(lua_State *L) { return call(L, mpfr_sin, NULL); }
-static int math_cos(lua_State *L) { return call(L, mpfr_cos, NULL); }
-static int math_tan(lua_State *L) { return call(L, mpfr_tan, NULL); }
-static int math_asin(lua_State *L) { return call(L, mpfr_asin, NULL); }
-static int math_acos(lua_State *L) { return call(L, mpfr_acos, NULL); }
-static int math_atan(lua_State *L) { return call(L, NULL, mpfr_atan2); }
-static int math_exp(lua_State *L) { return call(L, mpfr_exp, NULL); }
+static int math_sin(lua_State *L)
+{
+    return call(L, mpfr_sin, NULL);
+}
+static int math_cos(lua_State *L)
+{
+    return call(L, mpfr_cos, NULL);
+}
+static int math_tan(lua_State *L)
+{
+    return call(L, mpfr_tan, NULL);
+}
+static int math_asin(lua_State *L)
+{
+    return call(L, mpfr_asin, NULL);
+}
+static int math_acos(lua_State *L)
+{
+    return call(L, mpfr_acos, NULL);
+}
+static int math_atan(lua_State *L)
+{
+    return call(L, NULL, mpfr_atan2);
+}
+static int math_exp(lua_State *L)
+{
+    return call(L, mpfr_exp, NULL);
+}
 
 static int math_log(lua_State *L)
 {
@@ -132,12 +153,30 @@ void numbers_functions(lua_State *L)
 
 /* ---- Lua 5.1 ---- */
 
-static int math_atan1(lua_State *L) { return call(L, mpfr_atan, NULL); }
-static int math_cosh(lua_State *L) { return call(L, mpfr_cosh, NULL); }
-static int math_ln(lua_State *L) { return call(L, mpfr_log, NULL); }
-static int math_log10(lua_State *L) { return call(L, mpfr_log10, NULL); }
-static int math_sinh(lua_State *L) { return call(L, mpfr_sinh, NULL); }
-static int math_tanh(lua_State *L) { return call(L, mpfr_tanh, NULL); }
+static int math_atan1(lua_State *L)
+{
+    return call(L, mpfr_atan, NULL);
+}
+static int math_cosh(lua_State *L)
+{
+    return call(L, mpfr_cosh, NULL);
+}
+static int math_ln(lua_State *L)
+{
+    return call(L, mpfr_log, NULL);
+}
+static int math_log10(lua_State *L)
+{
+    return call(L, mpfr_log10, NULL);
+}
+static int math_sinh(lua_State *L)
+{
+    return call(L, mpfr_sinh, NULL);
+}
+static int math_tanh(lua_State *L)
+{
+    return call(L, mpfr_tanh, NULL);
+}
 
 void numbers_functions_51(lua_State *L)
 {

@@ -7,7 +7,7 @@
 
 #include "script/sandbox/budget.h"
 
-void numbers_functions(lua_State *L); /* adds sin, cos, tan, asin, acos, atan, exp and log to the table on top */
+void numbers_functions(lua_State *L);    /* adds sin, cos, tan, asin, acos, atan, exp and log to the table on top */
 void numbers_functions_51(lua_State *L); /* those of Lua 5.1: also atan2, sinh, cosh, tanh and log10 */
 double numbers_power(struct budget *budget, double x, double y);
 

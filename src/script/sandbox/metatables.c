@@ -90,8 +90,7 @@ int metatables_set(lua_State *L)
     if (fsm_is_handle(L, 2)) return luaL_error(L, "a table of the state cannot be a metatable: use copy(t)");
     luaL_checktype(L, 1, LUA_TTABLE);
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
-    if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL)
-        return luaL_error(L, "cannot change a protected metatable");
+    if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL) return luaL_error(L, "cannot change a protected metatable");
     frozen_check_raw(L, 1);
     lua_settop(L, 2);
     if (lua_istable(L, 2)) admit(L, 2);

@@ -67,8 +67,8 @@ static int print_51(char *out, double number)
     return (int)length;
 }
 
-__attribute__((format(printf, 4, 0)))
-static int print_list(bool checked, char *out, size_t size, const char *format, va_list arguments)
+__attribute__((format(printf, 4, 0))) static int print_list(bool checked, char *out, size_t size, const char *format,
+                                                            va_list arguments)
 {
     if (size >= NUMBER_TEXT_MAX && strcmp(format, LUA_INTEGER_FMT) == 0) {
         lua_Integer integer = va_arg(arguments, lua_Integer);
@@ -108,7 +108,7 @@ int __wrap___snprintf_chk(char *out, size_t size, int flag, size_t room, const c
 /* ---- the table of imports ---- */
 
 /* The segment of this type; `within`: that contains this address. */
-static const ElfW(Phdr) *segment(const struct dl_phdr_info *file, unsigned type, uintptr_t within)
+static const ElfW(Phdr) * segment(const struct dl_phdr_info *file, unsigned type, uintptr_t within)
 {
     for (const ElfW(Phdr) *one = file->dlpi_phdr; one < file->dlpi_phdr + file->dlpi_phnum; one++) {
         if (one->p_type == type && (!within || within - file->dlpi_addr - one->p_vaddr < one->p_memsz)) return one;
@@ -193,6 +193,7 @@ void numbers_verify(void)
 {
     if (bound) return;
     fputs("moonclave: pow and snprintf of this Lua cannot be replaced, so replicas could compute different numbers: "
-          "use a 64-bit Lua that links the C library dynamically, or the program of `make static`\n", stderr);
+          "use a 64-bit Lua that links the C library dynamically, or the program of `make static`\n",
+          stderr);
     _exit(1);
 }

@@ -155,14 +155,10 @@ static bool single(struct pattern *p, const uint8_t *s, const uint8_t *t, const 
     step(p);
     if (s >= p->subject_end) return false;
     switch (*t) {
-    case '.':
-        return true;
-    case '%':
-        return in_class(*s, t[1]);
-    case '[':
-        return in_set(p, *s, t, end);
-    default:
-        return *t == *s;
+    case '.': return true;
+    case '%': return in_class(*s, t[1]);
+    case '[': return in_set(p, *s, t, end);
+    default: return *t == *s;
     }
 }
 
@@ -271,12 +267,9 @@ static const uint8_t *match_items(struct pattern *p, const uint8_t *s, const uin
         step(p);
         if (is_special(p, t, &form)) {
             switch (form) {
-            case '(':
-                return match_capture(p, s, t);
-            case ')':
-                return match_capture_end(p, s, t);
-            case '$':
-                return s == p->subject_end ? s : NULL;
+            case '(': return match_capture(p, s, t);
+            case ')': return match_capture_end(p, s, t);
+            case '$': return s == p->subject_end ? s : NULL;
             case 'b':
                 s = match_balance(p, s, t + 2);
                 t += 4;

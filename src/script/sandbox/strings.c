@@ -45,7 +45,7 @@ static int find_plain(lua_State *L, struct slice subject, struct slice text, siz
 {
     budget_charge_bytes(L, subject.size - start + text.size);
     const uint8_t *found = text.size == 0 ? subject.data + start
-                       : memmem(subject.data + start, subject.size - start, text.data, text.size);
+                                          : memmem(subject.data + start, subject.size - start, text.data, text.size);
     if (!found) {
         lua_pushnil(L);
         return 1;
@@ -269,10 +269,11 @@ static void make_printable(lua_State *L, int at, int conversion)
  * behind the percent sign, `letter` at the conversion. */
 static void check_conversion(lua_State *L, const char *from, const char *letter)
 {
-    const char *flags = strchr("cs", *letter)    ? "-"
-                      : strchr("digG", *letter)  ? "-+ 0"
-                      : strchr("oxX", *letter)   ? "-#0"
-                      : *letter == 'u'           ? "-0" : "-+ #0";
+    const char *flags = strchr("cs", *letter)     ? "-"
+                        : strchr("digG", *letter) ? "-+ 0"
+                        : strchr("oxX", *letter)  ? "-#0"
+                        : *letter == 'u'          ? "-0"
+                                                  : "-+ #0";
     const char *at = from + strspn(from, flags);
     bool valid = at - from <= 5 && *at != '0';
     for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++) at++;
@@ -298,8 +299,10 @@ static int string_format(lua_State *L)
         while (i < format.size && format.data[i] && strchr("-+ #0123456789.", format.data[i])) i++;
         int conversion = i < format.size ? format.data[i] : 0;
         if (conversion == 'p' || conversion == 'a' || conversion == 'A') {
-            return luaL_error(L, "string.format: %%%c is not available in a state machine: "
-                                 "it differs between nodes", conversion);
+            return luaL_error(L,
+                              "string.format: %%%c is not available in a state machine: "
+                              "it differs between nodes",
+                              conversion);
         }
         check_conversion(L, from, (const char *)format.data + i);
         if (++at > arguments) continue;
@@ -352,7 +355,7 @@ static int string_pack(lua_State *L)
     uint64_t bytes = 0, sized = 0;
     for (int at = lua_gettop(L); at > 1; at--) bytes += lua_type(L, at) == LUA_TSTRING ? lua_rawlen(L, at) : 0;
     for (const char *at = luaL_checkstring(L, 1); (at = strchr(at, 'c')) != NULL;) {
-        unsigned long long size = isdigit((uint8_t)*++at) ? strtoull(at, NULL, 10) : 0;
+        unsigned long long size = isdigit((uint8_t) * ++at) ? strtoull(at, NULL, 10) : 0;
         sized += size < UINT32_MAX ? size : UINT32_MAX;
     }
     if (bytes > budget_of(L)->block_max || sized > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
@@ -378,8 +381,8 @@ void sandbox_string_functions(lua_State *L)
         {"gsub", string_gsub}, {"rep", string_rep},     {NULL, NULL},
     };
     static const luaL_Reg wrappers[] = {
-        {"format", string_format}, {"pack", string_pack}, {"packsize", string_packed}, {"unpack", string_unpack},
-        {NULL, NULL},
+        {"format", string_format}, {"pack", string_pack}, {"packsize", string_packed},
+        {"unpack", string_unpack}, {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
     for (const luaL_Reg *row = wrappers; row->name; row++)

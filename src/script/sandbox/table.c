@@ -202,8 +202,7 @@ static int table_unpack(lua_State *L)
     lua_Integer last = lua_isnoneornil(L, 3) ? check_list(L, 1) : luaL_checkinteger(L, 3);
     if (first > last) return 0;
     lua_Unsigned count = (lua_Unsigned)last - (lua_Unsigned)first;
-    if (count >= RESULTS_MAX || !lua_checkstack(L, (int)count + 1))
-        return luaL_error(L, "too many results to unpack");
+    if (count >= RESULTS_MAX || !lua_checkstack(L, (int)count + 1)) return luaL_error(L, "too many results to unpack");
     budget_charge(L, count);
     for (; first < last; first++) lua_geti(L, 1, first);
     lua_geti(L, 1, last);
@@ -323,10 +322,8 @@ static int table_sort(lua_State *L)
 void sandbox_table_functions(lua_State *L)
 {
     static const luaL_Reg functions[] = {
-        {"insert", table_insert}, {"remove", table_remove},
-        {"concat", table_concat}, {"unpack", table_unpack},
-        {"pack", table_pack},     {"move", table_move},
-        {"sort", table_sort},     {NULL, NULL},
+        {"insert", table_insert}, {"remove", table_remove}, {"concat", table_concat}, {"unpack", table_unpack},
+        {"pack", table_pack},     {"move", table_move},     {"sort", table_sort},     {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
 }

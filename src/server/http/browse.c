@@ -106,7 +106,9 @@ enum error_code browse_state(struct node *node, struct slice asked, struct buffe
     if (valid && page.table != NULL) write_page(&page, host_applied(node->host).index, out);
     state_pack((struct state *)state, 0); /* reading has unpacked records; the content stays as it is */
     if (!valid)
-        return error_set(error, ERROR_BAD_REQUEST, "the body may have path (a list of keys), after (a key), prefix "
-                                                   "(a string) and limit (1 to %d)", LIMIT_MAX);
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "the body may have path (a list of keys), after (a key), prefix "
+                         "(a string) and limit (1 to %d)",
+                         LIMIT_MAX);
     return page.table != NULL ? ERROR_OK : error_set(error, ERROR_NOT_FOUND, "the state has no table at this path");
 }

@@ -20,7 +20,7 @@
 #define INPUT_AHEAD   (64 * 1024)
 #define ANSWERS_AHEAD (64 * 1024)
 #define BODY_AHEAD    (256 * 1024) /* written ahead of the client to an endless body */
-#define RESERVED_MS   1000        /* a connection beyond clients_max that sends nothing for this long is closed */
+#define RESERVED_MS   1000         /* a connection beyond clients_max that sends nothing for this long is closed */
 #define SWEEP_MS_MIN  20
 #define SWEEP_MS_MAX  1000
 
@@ -31,11 +31,11 @@ struct web_connection {
     struct http_connection *parser;
     struct later later;
     struct ticket_list tickets;
-    bool busy; /* a request is being answered */
-    bool live; /* ... a live query, which ends when the client sends no more */
+    bool busy;    /* a request is being answered */
+    bool live;    /* ... a live query, which ends when the client sends no more */
     bool endless; /* ... with a stream, so no other request follows and the parser can go */
     bool pumping;
-    bool ended;              /* the client sends no more */
+    bool ended;                      /* the client sends no more */
     const struct web_source *source; /* of an answer that comes in pieces; null: there is none */
     void *source_context;
     uint64_t quiet_since_ms; /* no whole request since then */
@@ -83,8 +83,7 @@ static bool overdue(const struct web_connection *connection, uint64_t now_ms)
     uint64_t idle_ms = connection->node->options->settings.http_idle_ms;
     bool hurries = connection->place.reserved && !connection->busy;
     if (hurries && now_ms - net_stream_moved_ms(connection->stream) > RESERVED_MS) return true;
-    if (net_stream_queued(connection->stream) > 0)
-        return now_ms - net_stream_moved_ms(connection->stream) > idle_ms;
+    if (net_stream_queued(connection->stream) > 0) return now_ms - net_stream_moved_ms(connection->stream) > idle_ms;
     return !connection->busy && now_ms - connection->quiet_since_ms > idle_ms;
 }
 
@@ -126,8 +125,8 @@ static struct slice address_of(const struct web_connection *connection)
 static void refuse(struct web_connection *connection, enum error_code code, const struct error *error)
 {
     int status = http_error_status(connection->parser, code);
-    log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s",
-              net_stream_name(connection->stream), error->text);
+    log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s", net_stream_name(connection->stream),
+              error->text);
     http_write_error(net_stream_output(connection->stream), code, status, error->text, false, false);
     web_finish(connection);
 }
@@ -139,9 +138,10 @@ static enum error_code let_in(struct web_connection *connection, const struct ht
     const struct operation *asked = operation_with_verb(operation, http->method);
     struct slice from = slice_text(net_stream_name(connection->stream));
     /* The app's own routes need what their verb suggests. */
-    enum role needed = asked != NULL ? asked->role
+    enum role needed = asked != NULL                                           ? asked->role
                        : operation == NULL && outline_is_public(node->outline) ? ROLE_ANYBODY
-                       : slice_is_listed(http->method, "GET, HEAD") ? ROLE_READ : ROLE_WRITE;
+                       : slice_is_listed(http->method, "GET, HEAD")            ? ROLE_READ
+                                                                               : ROLE_WRITE;
     if (guard_identify(node, &connection->place, http, from, error) != ERROR_OK) return error->code;
     return place_admits(node, &connection->place, operation, needed, http->path, from, error);
 }
@@ -349,8 +349,7 @@ static void answered(struct web_connection *connection)
     connection->quiet_since_ms = net_turn_ms(node->net);
     if (!keep_alive) {
         web_finish(connection);
-    } else if (!connection->pumping &&
-               (connection->ended || net_stream_input(connection->stream).size > 0)) {
+    } else if (!connection->pumping && (connection->ended || net_stream_input(connection->stream).size > 0)) {
         node_later(node, &connection->later); /* this may be called from within the host */
     }
 }
@@ -363,8 +362,7 @@ void web_send(struct web_connection *connection, const struct http_response *res
     connection->source = NULL;
     struct http_response sent = *response;
     sent.origin = connection->origin;
-    http_write_response(net_stream_output(connection->stream), &sent, keep_alive,
-                        http_head_only(connection->parser));
+    http_write_response(net_stream_output(connection->stream), &sent, keep_alive, http_head_only(connection->parser));
     metrics_http(node, connection->route, connection->began_us, response->status);
     answered(connection);
 }
@@ -376,8 +374,8 @@ static void send_error(struct web_connection *connection, int status, const char
     struct mp_map map = mp_map_begin(&body);
     mp_write_raw(mp_put(&map, "error"), error);
     const struct http_header header = {slice_text("allow"), slice_text(allowed != NULL ? allowed : "")};
-    const struct http_response response = {
-        status, &header, allowed != NULL, HTTP_BODY_VALUE, buffer_slice(&body), NULL};
+    const struct http_response response = {status, &header, allowed != NULL, HTTP_BODY_VALUE, buffer_slice(&body),
+                                           NULL};
     web_send(connection, &response);
     buffer_deinit(&body);
 }
@@ -496,7 +494,8 @@ void web_begin_body(struct web_connection *connection, const char *headers, uint
 
 void web_begin_events(struct web_connection *connection)
 {
-    web_begin_body(connection, "content-type: text/event-stream\r\ncache-control: no-store\r\n"
+    web_begin_body(connection,
+                   "content-type: text/event-stream\r\ncache-control: no-store\r\n"
                    "x-accel-buffering: no\r\n" /* nginx would hold events back until it has some kilobytes */,
                    WEB_ENDLESS);
     buffer_append_text(net_stream_output(connection->stream), "retry: 1000\n\n");

@@ -45,7 +45,7 @@ void web_give(struct web_connection *connection, struct slice bytes, bool last);
 /* Where to append to an endless body; null: the client is behind, and `wanted` follows. */
 struct buffer *web_body(struct web_connection *connection);
 void web_finish(struct web_connection *connection); /* closes it after what was given */
-void web_break(void *connection); /* closes it: the rest of the answer does not come */
+void web_break(void *connection);                   /* closes it: the rest of the answer does not come */
 struct place *web_place(struct web_connection *connection);
 /* A ticket for the answer. */
 uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind);

@@ -52,7 +52,9 @@ static enum error_code write_call(const struct call *call, struct slice argument
         error_set(error, code, "the id is not valid");
     } else if (code != ERROR_OK) {
         error_set(error, code, "the name of the %s is not valid",
-                  kind == REQUEST_ADMIN ? "action" : kind == REQUEST_QUERY ? "query" : "command");
+                  kind == REQUEST_ADMIN   ? "action"
+                  : kind == REQUEST_QUERY ? "query"
+                                          : "command");
     } else if (*name != 0 && call->rest.size > 0) { /* /v1/members/ID */
         struct mp_map map = mp_map_begin(out);
         mp_write_string(mp_put(&map, "id"), buffer_slice(&decoded));
@@ -84,7 +86,8 @@ static enum error_code write_session(const struct call *call, struct request *re
     session_body_write(out, action, acknowledged);
     buffer_deinit(&value);
     if (valid) return ERROR_OK;
-    return error_set(error, ERROR_BAD_REQUEST, "the body is {\"acknowledged\": the newest sequence whose reply, and "
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "the body is {\"acknowledged\": the newest sequence whose reply, and "
                      "all before it, the client has}, or empty");
 }
 
@@ -99,7 +102,8 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
         return ERROR_OK;
     snprintf(text, sizeof text, "%.*s", (int)name.size, (const char *)name.data);
     if (mp_map_get(fsm_types(fsm), text, &declared) && mp_map_get(declared, "wait", &value)) return ERROR_OK;
-    return error_set(error, ERROR_BAD_REQUEST, "wait is a time with a unit, as in 500ms, 30s or 5m, and is not used "
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "wait is a time with a unit, as in 500ms, 30s or 5m, and is not used "
                      "with live. If the query has an argument named wait, declare it in fsm.arguments");
 }
 
@@ -156,8 +160,9 @@ static enum error_code describe_app(const struct call *call, struct error *error
     if (!node->loaded || node->load_due)
         return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
     if (node->api_failed)
-        return error_set(error, ERROR_SCRIPT, "api.lua does not load on this node, so its routes are not known: see "
-                                              "the node's log");
+        return error_set(error, ERROR_SCRIPT,
+                         "api.lua does not load on this node, so its routes are not known: see "
+                         "the node's log");
     enum error_code code = ERROR_OK;
     if (node->openapi.size == 0)
         code = openapi_write(node->fsm, buffer_slice(&node->bundle), node->outline, &node->openapi, error);

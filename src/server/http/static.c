@@ -41,7 +41,7 @@ static struct topic {
     struct buffer html;
     struct error error;
     struct topic *next;
-} *topics;
+} * topics;
 
 static void send_text(struct web_connection *connection, const char *type, struct slice text)
 {

@@ -11,11 +11,11 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
-#define CALLS_MAX          4096    /* of a batch */
-#define BATCH_BYTES        262144  /* no further call is added */
-#define IN_FLIGHT_MAX      4       /* batches of a lane */
-#define UNACKNOWLEDGED_MAX 262144  /* bytes of replies that the session keeps, also after this node has died */
-#define SESSION_SHARES     16      /* ... and at most one of so many parts of session_bytes_max */
+#define CALLS_MAX          4096   /* of a batch */
+#define BATCH_BYTES        262144 /* no further call is added */
+#define IN_FLIGHT_MAX      4      /* batches of a lane */
+#define UNACKNOWLEDGED_MAX 262144 /* bytes of replies that the session keeps, also after this node has died */
+#define SESSION_SHARES     16     /* ... and at most one of so many parts of session_bytes_max */
 
 struct queue {
     struct redis_client *first, *last;
@@ -111,7 +111,8 @@ static void send_batch(struct redis *door, enum redis_lane lane)
     }
     submit(batch, (struct request){.kind = lane == LANE_WRITE ? REQUEST_COMMAND : REQUEST_QUERY,
                                    .consistency = lane == LANE_STALE ? CONSISTENCY_STALE : CONSISTENCY_LINEARIZABLE,
-                                   .session = batch->session, .sequence = batch->sequence});
+                                   .session = batch->session,
+                                   .sequence = batch->sequence});
 }
 
 /* The sequence up to which all batches are answered. */

@@ -183,7 +183,7 @@ static void call_unlisted(struct redis_call *call)
     size_t listed;
     fsm_redis_rows(node->fsm, &listed);
     if (!admits(call, ROLE_READ, (struct slice){0})) return; /* a stranger must not learn which names exist */
-    if (!node->caught_up) /* the app may be an older version, or missing */
+    if (!node->caught_up)                                    /* the app may be an older version, or missing */
         redis_await(call);
     else if (listed > 0 || call->client->multi || !(call_named(call, call->words[0]) || call_named(call, lower)))
         unknown(call);
@@ -195,8 +195,10 @@ static void call_app(struct redis_call *call, const char *name)
     if (row == NULL) {
         call_unlisted(call);
     } else if (admits(call, row->query ? ROLE_READ : ROLE_WRITE, slice_text(name)) && fits(call, row->arity)) {
-        if (call->client->multi) queue(call, row);
-        else call_listed(call, row, row->blocks ? STEP_BLOCKS : STEP_CALL);
+        if (call->client->multi)
+            queue(call, row);
+        else
+            call_listed(call, row, row->blocks ? STEP_BLOCKS : STEP_CALL);
     }
 }
 
@@ -447,8 +449,8 @@ static bool hello_options(struct redis_call *call)
 
 static void hello(struct redis_call *call)
 {
-    static const char *const texts[] = {"server", "redis", "version", REDIS_VERSION, "proto", NULL, "id", NULL,
-                                        "mode", "standalone", "role", "master", "modules"};
+    static const char *const texts[] = {"server", "redis", "version",    REDIS_VERSION, "proto",  NULL,     "id",
+                                        NULL,     "mode",  "standalone", "role",        "master", "modules"};
     struct redis_client *client = call->client;
     int64_t version = client->three ? 3 : 2;
     if (call->count > 1 && !slice_integer(call->words[1], &version)) {
@@ -459,8 +461,10 @@ static void hello(struct redis_call *call)
         call->out.three = client->three = version == 3;
         resp_head(&call->out, RESP_MAP, 7);
         for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
-            if (texts[i] != NULL) resp_text(&call->out, texts[i]);
-            else resp_integer(&call->out, i == 5 ? version : (int64_t)client->id);
+            if (texts[i] != NULL)
+                resp_text(&call->out, texts[i]);
+            else
+                resp_integer(&call->out, i == 5 ? version : (int64_t)client->id);
         }
         resp_head(&call->out, RESP_ARRAY, 0);
     }
@@ -530,7 +534,8 @@ static void select_database(struct redis_call *call)
 
 const struct redis_command *redis_own_rows(size_t *count)
 {
-    static const struct redis_command rows[] = { /* by name */
+    static const struct redis_command rows[] = {
+        /* by name */
         {"AUTH", -2, REDIS_ANYBODY, auth},
         {"CLIENT", -2, 0, server_client},
         {"COMMAND", -1, REDIS_ALONE, server_command},
@@ -570,8 +575,10 @@ void redis_serve(struct redis_call *call)
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
     bool admitted = (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->place.access.role >= ROLE_READ);
     if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {
-        resp_error(&call->out, "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
-                   "are allowed in this context", redis_name(call->words[0], false, name));
+        resp_error(&call->out,
+                   "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
+                   "are allowed in this context",
+                   redis_name(call->words[0], false, name));
     } else if (own == NULL || (queues && redis_app_row(call, name) != NULL)) {
         call_app(call, name);
     } else if (queues && (flags & REDIS_NO_MULTI)) {
@@ -580,8 +587,10 @@ void redis_serve(struct redis_call *call)
         call->again = true;
     } else if ((admitted || admits(call, ROLE_READ, protected)) && fits(call, own->arity)) {
         checked = queues;
-        if (queues) queue_own(call, own);
-        else own->run(call);
+        if (queues)
+            queue_own(call, own);
+        else
+            own->run(call);
     }
     if (checked && client->multi && call->out.out->size > 0 && call->out.out->data[0] == '-') client->aborted = true;
 }

@@ -18,7 +18,7 @@
 #define KEPT_BYTES         4096    /* of the steps' memory, between commands */
 #define STRANGER_BYTES_MAX 16384   /* of a command, of input and of unsent replies, until a client has given a token */
 #define BATCH_HEAD_BYTES   64
-#define SERVING_US         250     /* for the door's own replies to one connection; then the others have their turn */
+#define SERVING_US         250 /* for the door's own replies to one connection; then the others have their turn */
 
 struct redis_wait {
     struct buffer query;     /* a batch; without a call for redis_await */

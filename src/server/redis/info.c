@@ -9,8 +9,10 @@
 static void describe_client(const struct redis_client *client, struct buffer *out)
 {
     uint64_t now_ms = net_turn_ms(client->door->node->net);
-    buffer_append_format(out, "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
-                         "resp=%d\n", client->id, net_stream_name(client->stream), client->name ? client->name : "",
+    buffer_append_format(out,
+                         "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
+                         "resp=%d\n",
+                         client->id, net_stream_name(client->stream), client->name ? client->name : "",
                          (now_ms - client->began_ms) / 1000, (now_ms - net_stream_moved_ms(client->stream)) / 1000,
                          client->database, client->subscriptions,
                          client->place.access.name[0] ? client->place.access.name : "default", client->three ? 3 : 2);
@@ -31,8 +33,10 @@ void server_client(struct redis_call *call)
     if (redis_is(what, "ID") && bare) {
         resp_integer(&call->out, (int64_t)client->id);
     } else if (redis_is(what, "GETNAME") && bare) {
-        if (client->name != NULL) resp_text(&call->out, client->name);
-        else resp_null(&call->out);
+        if (client->name != NULL)
+            resp_text(&call->out, client->name);
+        else
+            resp_null(&call->out);
     } else if (redis_is(what, "SETNAME") && call->count == 3) {
         if (redis_set_name(call, call->words[2])) resp_status(&call->out, "OK");
     } else if (redis_is(what, "SETINFO") && call->count == 4) {
@@ -91,8 +95,8 @@ void server_command(struct redis_call *call)
 void server_config(struct redis_call *call)
 {
     static const char *const rows[][2] = {
-        {"appendfsync", "always"}, {"appendonly", "yes"}, {"databases", "16"}, {"maxmemory-policy", "noeviction"},
-        {"notify-keyspace-events", ""}, {"save", ""}, {"timeout", "0"},
+        {"appendfsync", "always"},      {"appendonly", "yes"}, {"databases", "16"}, {"maxmemory-policy", "noeviction"},
+        {"notify-keyspace-events", ""}, {"save", ""},          {"timeout", "0"},
     };
     const size_t count = sizeof rows / sizeof *rows;
     bool asked[sizeof rows / sizeof *rows] = {0};
@@ -111,15 +115,15 @@ void server_config(struct redis_call *call)
     }
 }
 
-__attribute__((format(printf, 4, 5)))
-static void info_section(const struct redis_call *call, struct buffer *out, const char *name, const char *format, ...)
+__attribute__((format(printf, 4, 5))) static void info_section(const struct redis_call *call, struct buffer *out,
+                                                               const char *name, const char *format, ...)
 {
     char text[512];
     bool asked = call->count == 1;
     for (size_t i = 1; i < call->count; i++) {
         struct slice word = call->words[i];
-        asked |= redis_is(word, name) || redis_is(word, "all") || redis_is(word, "default") ||
-                 redis_is(word, "everything");
+        asked |=
+            redis_is(word, name) || redis_is(word, "all") || redis_is(word, "default") || redis_is(word, "everything");
     }
     va_list arguments;
     va_start(arguments, format);
@@ -135,13 +139,15 @@ void server_info(struct redis_call *call)
     const struct node *node = door->node;
     const struct host_load load = host_load(node->host);
     struct buffer text = {0};
-    info_section(call, &text, "Server", "redis_version:" REDIS_VERSION "\r\nredis_mode:standalone\r\nmoonclave_version:"
-                 MOONCLAVE_VERSION "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
+    info_section(call, &text, "Server",
+                 "redis_version:" REDIS_VERSION "\r\nredis_mode:standalone\r\nmoonclave_version:" MOONCLAVE_VERSION
+                 "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
                  node->options->id, (int)uv_os_getpid(), (net_turn_ms(node->net) - node->started_ms) / 1000);
     info_section(call, &text, "Clients", "connected_clients:%" PRIu64 "\r\nmaxclients:%zu\r\nblocked_clients:%" PRIu64,
                  door->clients, node->clients_max, door->blocked);
-    info_section(call, &text, "Memory", "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64
-                 "\r\nmaxmemory_policy:noeviction", load.state_bytes, load.state_bytes_max);
+    info_section(call, &text, "Memory",
+                 "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64 "\r\nmaxmemory_policy:noeviction", load.state_bytes,
+                 load.state_bytes_max);
     info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
     info_section(call, &text, "Stats", "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
                  door->last_id, node->metrics.redis_commands);

@@ -14,7 +14,7 @@
 
 struct subscription {
     bool pattern;
-    struct slice name; /* after the struct */
+    struct slice name;           /* after the struct */
     struct redis_client *client; /* null: it belongs to another node */
     uint64_t peer;               /* the number of that node; 0: this one */
 };
@@ -31,8 +31,10 @@ static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte)
     bool negated = ++p < end && *p == '^', listed = false;
     for (p += negated; p < end && *p != ']'; p++) {
         uint8_t from = *p, to = *p;
-        if (*p == '\\' && p + 1 < end) from = to = *++p;
-        else if (end - p > 2 && p[1] == '-') to = *(p += 2);
+        if (*p == '\\' && p + 1 < end)
+            from = to = *++p;
+        else if (end - p > 2 && p[1] == '-')
+            to = *(p += 2);
         listed |= (from <= byte && byte <= to) || (to <= byte && byte <= from);
     }
     *at = p < end ? p + 1 : end;
@@ -180,8 +182,10 @@ static void confirm(struct redis_call *call, const char *what, const struct slic
 {
     resp_head(&call->out, RESP_PUSH, 3);
     resp_text(&call->out, what);
-    if (name != NULL) resp_string(&call->out, *name);
-    else resp_null(&call->out);
+    if (name != NULL)
+        resp_string(&call->out, *name);
+    else
+        resp_null(&call->out);
     resp_integer(&call->out, (int64_t)count);
 }
 

@@ -76,11 +76,11 @@ struct redis_client {
     bool dropped;      /* it has missed a message: its `later` closes it */
 
     uint64_t id, began_ms;
-    char *name; /* null: it has none */
+    char *name;        /* null: it has none */
     bool three, stale; /* HELLO 3, READONLY */
     unsigned database;
     bool multi, aborted;
-    unsigned unwatched; /* WATCH commands that have given no tokens */
+    unsigned unwatched;                   /* WATCH commands that have given no tokens */
     struct redis_queue queued, executing; /* executing: while a STEP_EXEC waits for its reply */
     struct redis_list watched;
     size_t subscriptions, subscribed_bytes;
@@ -94,8 +94,8 @@ enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
 struct redis {
     struct node *node;
     struct net_listener *listener;
-    struct resp_command command; /* being served */
-    struct buffer reply;         /* ... and what the door itself answers */
+    struct resp_command command;        /* being served */
+    struct buffer reply;                /* ... and what the door itself answers */
     uint64_t last_id, clients, blocked; /* blocked: clients whose command waits */
     struct redis_batches *batches;
     struct redis_remote *remote;
@@ -143,7 +143,7 @@ void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, 
 /* Moves *at to the next call, and past it. false: there is none. */
 bool redis_next_call(const struct redis_client *client, size_t *at, struct slice *call);
 void redis_answer(struct redis_client *client, const struct reply *reply); /* of its first call */
-void redis_resume(struct redis_client *client); /* after its batch */
+void redis_resume(struct redis_client *client);                            /* after its batch */
 
 /* ---- redis_batch.c ---- */
 void batches_open(struct redis *door);

@@ -52,25 +52,17 @@ _Static_assert(CELLS <= SIM_CELLS, "sim.h: SIM_CELLS");
 static enum received received_of(const struct raft_message *message)
 {
     switch (message->type) {
-    case RAFT_REQUEST_VOTE:
-        return message->request_vote.pre ? GETS_PRE_VOTE_REQUEST : GETS_VOTE_REQUEST;
+    case RAFT_REQUEST_VOTE: return message->request_vote.pre ? GETS_PRE_VOTE_REQUEST : GETS_VOTE_REQUEST;
     case RAFT_VOTE:
         if (message->vote.pre) return message->vote.granted ? GETS_PRE_VOTE_GRANTED : GETS_PRE_VOTE_REFUSED;
         return message->vote.granted ? GETS_VOTE_GRANTED : GETS_VOTE_REFUSED;
-    case RAFT_APPEND:
-        return message->append.entry_count > 0 ? GETS_ENTRIES : GETS_HEARTBEAT;
-    case RAFT_APPEND_RESULT:
-        return message->append_result.success ? GETS_ACK : GETS_CONFLICT;
-    case RAFT_TIMEOUT_NOW:
-        return GETS_TIMEOUT_NOW;
-    case RAFT_READ_INDEX:
-        return GETS_READ_INDEX;
-    case RAFT_READ_INDEX_RESULT:
-        return GETS_READ_INDEX_RESULT;
-    case RAFT_INSTALL_SNAPSHOT:
-        return GETS_CHUNK;
-    case RAFT_SNAPSHOT_RESULT:
-        return GETS_CHUNK_RESULT;
+    case RAFT_APPEND: return message->append.entry_count > 0 ? GETS_ENTRIES : GETS_HEARTBEAT;
+    case RAFT_APPEND_RESULT: return message->append_result.success ? GETS_ACK : GETS_CONFLICT;
+    case RAFT_TIMEOUT_NOW: return GETS_TIMEOUT_NOW;
+    case RAFT_READ_INDEX: return GETS_READ_INDEX;
+    case RAFT_READ_INDEX_RESULT: return GETS_READ_INDEX_RESULT;
+    case RAFT_INSTALL_SNAPSHOT: return GETS_CHUNK;
+    case RAFT_SNAPSHOT_RESULT: return GETS_CHUNK_RESULT;
     }
     assert(false); /* a message without a row */
     return GETS_HEARTBEAT;
@@ -88,8 +80,8 @@ static bool reachable(unsigned cell)
         return peer / WINDOWS == PROGRESS_REPLICATE || peer % WINDOWS == WINDOW_EMPTY;
     }
     unsigned what = cell % RECEIVED;
-    return cell / RECEIVED != ROLE_BLANK || what == GETS_PRE_VOTE_REQUEST ||
-           what == GETS_VOTE_REQUEST || what == GETS_ENTRIES || what == GETS_HEARTBEAT;
+    return cell / RECEIVED != ROLE_BLANK || what == GETS_PRE_VOTE_REQUEST || what == GETS_VOTE_REQUEST ||
+           what == GETS_ENTRIES || what == GETS_HEARTBEAT;
 }
 
 /* A blank node has sent no requests. Under an id with a former incarnation it may receive answers to that one; this is
@@ -121,9 +113,9 @@ void cover_node(struct sim_node *node, const struct raft_status *status)
     cells[CELLS_SITUATION + situation_of(status)]++;
     for (size_t i = 0; i < status->peer_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
-        unsigned progress = peer->progress[0] == 'p' ? PROGRESS_PROBE
-                          : peer->progress[0] == 'r' ? PROGRESS_REPLICATE
-                                                     : PROGRESS_SNAPSHOT;
+        unsigned progress = peer->progress[0] == 'p'   ? PROGRESS_PROBE
+                            : peer->progress[0] == 'r' ? PROGRESS_REPLICATE
+                                                       : PROGRESS_SNAPSHOT;
         unsigned full = peer->in_flight == 0 ? WINDOW_EMPTY : peer->in_flight < window ? WINDOW_PARTLY : WINDOW_FULL;
         cells[CELLS_PROGRESS + progress * WINDOWS + full]++;
     }
@@ -154,11 +146,21 @@ static const char *role_text(unsigned role)
 
 bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected)
 {
-    static const char *const received[RECEIVED] = {
-        "a pre-vote request", "a vote request", "a pre-vote", "a refused pre-vote", "a vote",
-        "a refused vote",     "entries",        "a heartbeat", "an ack",            "a conflict",
-        "a timeout-now",      "a read-index",   "a read-index result", "a snapshot's chunk",
-        "a snapshot's result"};
+    static const char *const received[RECEIVED] = {"a pre-vote request",
+                                                   "a vote request",
+                                                   "a pre-vote",
+                                                   "a refused pre-vote",
+                                                   "a vote",
+                                                   "a refused vote",
+                                                   "entries",
+                                                   "a heartbeat",
+                                                   "an ack",
+                                                   "a conflict",
+                                                   "a timeout-now",
+                                                   "a read-index",
+                                                   "a read-index result",
+                                                   "a snapshot's chunk",
+                                                   "a snapshot's result"};
     static const char *const progress[PROGRESSES] = {"probed", "replicated to", "sent a snapshot"};
     static const char *const windows[WINDOWS] = {"nothing under way", "window partly used", "window full"};
     static const char *const configurations[CONFIGURATIONS] = {"first", "committed", "uncommitted", "joint"};

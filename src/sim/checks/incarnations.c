@@ -50,8 +50,8 @@ const struct sim_disk *life_disk(const struct sim_node *node, uint64_t incarnati
     return NULL;
 }
 
-static raft_index match_of(const struct sim *sim, const struct sim_ballots *ballots,
-                           const struct sim_disk *disk, raft_term term)
+static raft_index match_of(const struct sim *sim, const struct sim_ballots *ballots, const struct sim_disk *disk,
+                           raft_term term)
 {
     raft_index once = term < ballots->count ? ballots->items[term].match : 0;
     raft_index now = disk->hard_state.term == term ? ledger_match(&sim->ledger, term, disk) : 0;

@@ -17,9 +17,8 @@
 #include <stdio.h>
 #include <string.h>
 
-__attribute__((format(printf, 4, 0)))
-static void fail(struct sim *sim, const struct sim_node *node, const char *invariant,
-                 const char *format, va_list arguments)
+__attribute__((format(printf, 4, 0))) static void fail(struct sim *sim, const struct sim_node *node,
+                                                       const char *invariant, const char *format, va_list arguments)
 {
     struct sim_result *result = sim->result;
     if (!result->ok || sim->lawless) return;
@@ -82,8 +81,8 @@ static void check_truncation(struct sim_node *node, const struct raft_persist *p
     if (from == 0 || from > disk->intended_count) return;
     const struct sim_reign *reign = ledger_reign(&sim->ledger, term);
     if (reign->leader == node->number && reign->lifetime == node->lifetime) {
-        violate(sim, node, "leader_append_only",
-                "truncates its log from %" PRIu64 " as the leader of term %" PRIu64, from, term);
+        violate(sim, node, "leader_append_only", "truncates its log from %" PRIu64 " as the leader of term %" PRIu64,
+                from, term);
     }
     if (disk->retries && persist->entry_count > 0) term = persist->entries[0].term;
     if (ledger_leader_term_at(&sim->ledger, term, from) == disk->intended[from - 1].term) {
@@ -131,15 +130,15 @@ static void check_entries(struct sim_node *node, const struct raft_persist *pers
     for (size_t i = 0; i < persist->entry_count; i++) {
         const struct raft_entry *entry = &persist->entries[i];
         if (entry->index != ++last) {
-            violate(sim, node, "log_contiguous",
-                    "writes index %" PRIu64 " where %" PRIu64 " is next", entry->index, last);
+            violate(sim, node, "log_contiguous", "writes index %" PRIu64 " where %" PRIu64 " is next", entry->index,
+                    last);
             return;
         }
         bool begins = entry->term > previous.term && ledger_reign(&sim->ledger, entry->term)->lost_time;
         if (entry->term < previous.term || entry->term > term || (entry->time_ms < previous.time_ms && !begins)) {
             violate(sim, node, "log_ascends",
-                    "index %" PRIu64 ": term %" PRIu64 " time %" PRIu64 " after term %" PRIu64
-                    " time %" PRIu64 ", in term %" PRIu64,
+                    "index %" PRIu64 ": term %" PRIu64 " time %" PRIu64 " after term %" PRIu64 " time %" PRIu64
+                    ", in term %" PRIu64,
                     last, entry->term, entry->time_ms, previous.term, previous.time_ms, term);
         }
         if (entry->chain != raft_entry_chain(entry, previous.chain)) {
@@ -276,8 +275,8 @@ static void check_commit(struct sim_node *node, const struct raft *raft, const s
     struct sim *sim = node->sim;
     struct sim_ledger *ledger = &sim->ledger;
     if (status->commit_index > status->last_index) {
-        violate(sim, node, "commit_in_log", "commit %" PRIu64 " past its last index %" PRIu64,
-                status->commit_index, status->last_index);
+        violate(sim, node, "commit_in_log", "commit %" PRIu64 " past its last index %" PRIu64, status->commit_index,
+                status->last_index);
         return;
     }
     raft_index newest = 0;
@@ -312,8 +311,8 @@ static void check_commit(struct sim_node *node, const struct raft *raft, const s
                status->term, status->commit_index, raft_log_term(raft, status->commit_index));
     }
     if (newest > 0 && !check_is_durable(node, raft, status, newest)) {
-        breach(sim, node, "commit_durable",
-               "index %" PRIu64 " is announced committed, and not durable on a quorum", newest);
+        breach(sim, node, "commit_durable", "index %" PRIu64 " is announced committed, and not durable on a quorum",
+               newest);
     }
 }
 
@@ -347,14 +346,14 @@ static void check_peers(struct sim_node *node, const struct raft_status *status)
         watch->match[number] = peer->match;
         watch->match_of[number] = incarnation;
         if (peer->match < before) {
-            breach(sim, node, "match_monotonic", "match of %s is %" PRIu64 " after %" PRIu64,
-                   peer->id.text, peer->match, before);
+            breach(sim, node, "match_monotonic", "match of %s is %" PRIu64 " after %" PRIu64, peer->id.text,
+                   peer->match, before);
         }
         raft_index held = life_match(&sim->nodes[number], incarnation, status->term);
         if (peer->match > held) {
             breach(sim, node, "match_durable",
-                   "believes %s to hold %" PRIu64 " of term %" PRIu64 "'s log; it has %" PRIu64,
-                   peer->id.text, peer->match, status->term, held);
+                   "believes %s to hold %" PRIu64 " of term %" PRIu64 "'s log; it has %" PRIu64, peer->id.text,
+                   peer->match, status->term, held);
         }
     }
 }
@@ -365,8 +364,8 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
     struct host_applied applied = host_applied(node->host);
     if (applied.index < status->snapshot_index) return; /* the snapshot is yet to be restored */
     if (status->applied_index != applied.index && !node->stopping) {
-        breach(sim, node, "applied_told", "has applied %" PRIu64 "; its core was told of %" PRIu64,
-               applied.index, status->applied_index);
+        breach(sim, node, "applied_told", "has applied %" PRIu64 "; its core was told of %" PRIu64, applied.index,
+               status->applied_index);
     }
     if (applied.index == node->watch.applied) return;
     if (applied.index < node->watch.applied)
@@ -429,12 +428,12 @@ static void check_configuration(struct sim_node *node, const struct raft *raft, 
         stored = node->disk.log.entries[index - 1].payload.bytes;
     if (index > 0 && index == node->disk.snapshots.meta.configuration_index)
         stored = node->disk.snapshots.meta.configuration; /* the entry may be gone */
-    if (stored.size == 0) return; /* not durable yet */
+    if (stored.size == 0) return;                         /* not durable yet */
     struct buffer encoded = {0};
     raft_configuration_encode(status->configuration, &encoded);
     if (!slice_equal(buffer_slice(&encoded), stored)) {
-        violate(sim, node, "configuration_recomputed",
-                "goes by another configuration than stands at index %" PRIu64, index);
+        violate(sim, node, "configuration_recomputed", "goes by another configuration than stands at index %" PRIu64,
+                index);
     }
     buffer_deinit(&encoded);
 }
@@ -456,8 +455,8 @@ void check_node(struct sim_node *node)
         memset(watch->match_of, 0, sizeof watch->match_of);
     }
     if (reigns_on && status.last_index < watch->last) {
-        violate(sim, node, "leader_append_only", "its log ends at %" PRIu64 " after %" PRIu64,
-                status.last_index, watch->last);
+        violate(sim, node, "leader_append_only", "its log ends at %" PRIu64 " after %" PRIu64, status.last_index,
+                watch->last);
     }
     if (status.commit_index < watch->commit)
         violate(sim, node, "commit_monotonic", "commit %" PRIu64 " after %" PRIu64, status.commit_index, watch->commit);
@@ -482,8 +481,8 @@ void check_node(struct sim_node *node)
 }
 
 /* Called by the watched machine for every command, before the host knows the reply. */
-void check_apply(struct sim_node *node, const struct machine_entry *entry, uint64_t number,
-                 struct slice body, uint64_t reply_hash, uint64_t state_hash)
+void check_apply(struct sim_node *node, const struct machine_entry *entry, uint64_t number, struct slice body,
+                 uint64_t reply_hash, uint64_t state_hash)
 {
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
@@ -494,8 +493,8 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
                   (struct sim_moment){.number = entry->index, .values = {state_hash}, .body = body});
     if (entry->index <= node->machine.applied || entry->time_ms < node->machine.time_ms) {
         violate(sim, node, "apply_once",
-                "applies index %" PRIu64 " at %" PRIu64 " ms after %" PRIu64 " at %" PRIu64 " ms",
-                entry->index, entry->time_ms, node->machine.applied, node->machine.time_ms);
+                "applies index %" PRIu64 " at %" PRIu64 " ms after %" PRIu64 " at %" PRIu64 " ms", entry->index,
+                entry->time_ms, node->machine.applied, node->machine.time_ms);
     }
     ledger_follow(node); /* marks entries that must not run */
     check_budget(node, entry->index);
@@ -507,8 +506,8 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
         bool command = version && version->type == RAFT_COMMAND && !sim->ledger.records[index].skipped;
         if (!version || command != (index == entry->index)) {
             violate(sim, node, "apply_gapless",
-                    "applies %" PRIu64 " after %" PRIu64 "; index %" PRIu64 " is %sa command",
-                    entry->index, node->machine.applied, index, command ? "" : "not ");
+                    "applies %" PRIu64 " after %" PRIu64 "; index %" PRIu64 " is %sa command", entry->index,
+                    node->machine.applied, index, command ? "" : "not ");
             break;
         }
     }

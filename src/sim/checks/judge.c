@@ -24,10 +24,8 @@ static bool is_by_machine(enum error_code code)
     case ERROR_REJECTED:
     case ERROR_COMMAND_FAILED:
     case ERROR_NO_SUCH_COMMAND:
-    case ERROR_BAD_REQUEST:
-        return true;
-    default:
-        return false;
+    case ERROR_BAD_REQUEST: return true;
+    default: return false;
     }
 }
 
@@ -38,8 +36,8 @@ static void judge_error(struct sim_node *node, const struct sim_op *op, const st
     struct slice code;
     if (!mp_map_get(reply->body, "code", &code))
         violate(sim, node, "reply_true", "the body of error %s has no code", error_name(reply->code));
-    bool told_once = reply->code == ERROR_SESSION_EXPIRED || reply->code == ERROR_FORGOTTEN ||
-                     reply->code == ERROR_REUSED;
+    bool told_once =
+        reply->code == ERROR_SESSION_EXPIRED || reply->code == ERROR_FORGOTTEN || reply->code == ERROR_REUSED;
     if (told_once && sim->own)
         sim->own->judge_refusal(node, op, reply);
     else if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
@@ -62,8 +60,8 @@ static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t 
     if (clients->shown_ms > clients->floor_ms) clients->floor_ms = clients->shown_ms;
 }
 
-static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number,
-                        uint64_t hash, raft_index *shown)
+static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t number, uint64_t hash,
+                        raft_index *shown)
 {
     struct sim *sim = node->sim;
     const struct sim_showing *newest = NULL;
@@ -92,8 +90,8 @@ static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
     return true;
 }
 
-static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64_t number,
-                          uint64_t hash, raft_index *shown)
+static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64_t number, uint64_t hash,
+                          raft_index *shown)
 {
     struct sim *sim = node->sim;
     if (op->applied == 0 || sim->ledger.records[op->applied].reply_hash != hash) {
@@ -111,8 +109,8 @@ static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64
     return true;
 }
 
-enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number,
-                             const struct reply *reply, raft_index *shown)
+enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply,
+                             raft_index *shown)
 {
     const struct sim_own *own = node->sim->own;
     if (own && own->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
@@ -150,9 +148,7 @@ bool judge_is_passing(enum error_code code)
     case ERROR_UNSTORED:
     case ERROR_STATE_FULL:
     case ERROR_WIPED:
-    case ERROR_IO:
-        return true;
-    default:
-        return false;
+    case ERROR_IO: return true;
+    default: return false;
     }
 }

@@ -36,8 +36,8 @@ static void *grow(void *items, size_t *count, size_t *capacity, size_t wanted, s
 
 struct sim_record *ledger_record(struct sim_ledger *ledger, raft_index index)
 {
-    ledger->records = grow(ledger->records, &ledger->record_count, &ledger->record_capacity,
-                           index + 1, sizeof *ledger->records);
+    ledger->records =
+        grow(ledger->records, &ledger->record_count, &ledger->record_capacity, index + 1, sizeof *ledger->records);
     return &ledger->records[index];
 }
 
@@ -76,8 +76,8 @@ bool ledger_run(struct sim_node *node, raft_index index, size_t reply_size)
 struct sim_reign *ledger_reign(struct sim_ledger *ledger, raft_term term)
 {
     size_t before = ledger->reign_count;
-    ledger->reigns = grow(ledger->reigns, &ledger->reign_count, &ledger->reign_capacity, term + 1,
-                          sizeof *ledger->reigns);
+    ledger->reigns =
+        grow(ledger->reigns, &ledger->reign_count, &ledger->reign_capacity, term + 1, sizeof *ledger->reigns);
     for (size_t i = before; i < ledger->reign_count; i++) ledger->reigns[i].leader = NOBODY;
     return &ledger->reigns[term];
 }

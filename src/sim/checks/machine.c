@@ -10,8 +10,8 @@
 
 /* ---- the watch ---- */
 
-static enum error_code watch_load(void *context, const struct machine_entry *entry,
-                                  struct slice bundle, struct slice config, struct error *error)
+static enum error_code watch_load(void *context, const struct machine_entry *entry, struct slice bundle,
+                                  struct slice config, struct error *error)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
@@ -42,8 +42,8 @@ static enum error_code upgraded(struct sim_machine *machine, enum error_code cod
         violate(sim, node, "deploy_whole", "version %u is refused, and has changed the state", upgrade.version);
     if (code == ERROR_OK) machine->code = upgrade.version;
     if (node->disk.snapshots.taking) COVER(sim, deploys_in_snapshot);
-    TRACE(sim, node, "index %llu: version %u of the app over %u: %s", (unsigned long long)entry->index,
-          upgrade.version, machine->code, code == ERROR_OK ? "runs" : error->text);
+    TRACE(sim, node, "index %llu: version %u of the app over %u: %s", (unsigned long long)entry->index, upgrade.version,
+          machine->code, code == ERROR_OK ? "runs" : error->text);
     trace_event(sim, TRACE_DEPLOY, node->number, entry->index, after);
     trace_mix(sim, (uint64_t)upgrade.version << 32 | code);
     check_loaded(node, entry, upgrade.version, code, &upgrade.versions, after);
@@ -118,8 +118,8 @@ static uint64_t take_envelope(struct slice *body)
     return number;
 }
 
-static enum error_code watch_apply(void *context, const struct machine_entry *entry,
-                                   struct slice body, struct buffer *reply)
+static enum error_code watch_apply(void *context, const struct machine_entry *entry, struct slice body,
+                                   struct buffer *reply)
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
@@ -240,8 +240,8 @@ static void watch_snapshot_end(void *context)
     machine->inner.snapshot_end(machine->inner.context);
 }
 
-static enum error_code watch_restore_begin(void *context, const struct machine_entry *entry,
-                                           struct slice bundle, struct error *error)
+static enum error_code watch_restore_begin(void *context, const struct machine_entry *entry, struct slice bundle,
+                                           struct error *error)
 {
     struct sim_machine *machine = context;
     machine->restoring = true;

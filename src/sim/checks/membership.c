@@ -199,12 +199,13 @@ void check_told(struct sim_node *node, const struct raft_message *message, raft_
     struct raft_status status = node_status(node);
     if (status.term == before) return;
     if (stranger) {
-        breach(node->sim, node, "stranger_heeded", "goes from term %" PRIu64 " to %" PRIu64
-               " because %s says so, which is in no part of its configuration", before, status.term,
-               message->from.text);
+        breach(node->sim, node, "stranger_heeded",
+               "goes from term %" PRIu64 " to %" PRIu64 " because %s says so, which is in no part of its configuration",
+               before, status.term, message->from.text);
     } else {
-        breach(node->sim, node, "old_timeout_now", "campaigns in term %" PRIu64 " because the leader of term %" PRIu64
-               " said so, in term %" PRIu64, status.term, message->term, before);
+        breach(node->sim, node, "old_timeout_now",
+               "campaigns in term %" PRIu64 " because the leader of term %" PRIu64 " said so, in term %" PRIu64,
+               status.term, message->term, before);
     }
 }
 

@@ -174,18 +174,10 @@ void check_send(struct sim_node *node, const struct raft_message *message)
     }
     if (node->wiped) violate(sim, node, "wiped_stays_out", "a wiped node takes part");
     switch (message->type) {
-    case RAFT_REQUEST_VOTE:
-        check_request_vote(node, message);
-        break;
-    case RAFT_VOTE:
-        check_vote(node, message);
-        break;
-    case RAFT_APPEND:
-        check_append(node, message);
-        break;
-    case RAFT_APPEND_RESULT:
-        check_append_result(node, message);
-        break;
+    case RAFT_REQUEST_VOTE: check_request_vote(node, message); break;
+    case RAFT_VOTE: check_vote(node, message); break;
+    case RAFT_APPEND: check_append(node, message); break;
+    case RAFT_APPEND_RESULT: check_append_result(node, message); break;
     case RAFT_TIMEOUT_NOW:
         check_timeout_now(node, message);
         operators_handover(node_find(sim, &message->to));
@@ -198,11 +190,8 @@ void check_send(struct sim_node *node, const struct raft_message *message)
         check_role(node, RAFT_LEADER, message->term);
         check_chunk(node, message);
         break;
-    case RAFT_SNAPSHOT_RESULT:
-        check_chunk_result(node, message);
-        break;
-    case RAFT_READ_INDEX:
-        break;
+    case RAFT_SNAPSHOT_RESULT: check_chunk_result(node, message); break;
+    case RAFT_READ_INDEX: break;
     }
 }
 
@@ -245,8 +234,8 @@ void check_receiving(struct sim_node *node, const struct raft_message *message, 
     before->steps = host_counters(node->host).steps;
     before->clock_us = node_clock_us(node);
     uint64_t now_us = node->sim->world.now_us;
-    before->quiet = node->disk.count == 0 && node->disk.report_us < now_us &&
-                    node->disk.snapshots.count == 0 && node->disk.snapshots.report_us < now_us &&
+    before->quiet = node->disk.count == 0 && node->disk.report_us < now_us && node->disk.snapshots.count == 0 &&
+                    node->disk.snapshots.report_us < now_us &&
                     node->paused_until_us < now_us && /* or a report may wait behind this message */
                     !node->turn_scheduled;
     if (!raft) return;
@@ -262,17 +251,17 @@ void check_receiving(struct sim_node *node, const struct raft_message *message, 
     }
 }
 
-static void note_word(struct sim_node *node, const struct raft_message *message,
-                      const struct raft_status *after, const struct sim_received *before)
+static void note_word(struct sim_node *node, const struct raft_message *message, const struct raft_status *after,
+                      const struct sim_received *before)
 {
     const struct raft_append *append = &message->append;
-    bool follows = after->role == RAFT_FOLLOWER && after->term == message->term &&
-                   raft_id_equal(&after->leader, &message->from);
+    bool follows =
+        after->role == RAFT_FOLLOWER && after->term == message->term && raft_id_equal(&after->leader, &message->from);
     if (follows) node->watch.heard_us = before->clock_us;
     raft_index last = append->prev_index + append->entry_count;
     if (after->commit_index > before->status.commit_index && after->commit_index > last) {
-        breach(node->sim, node, "commit_bound",
-               "commits %" PRIu64 " by an append that ends at %" PRIu64, after->commit_index, last);
+        breach(node->sim, node, "commit_bound", "commits %" PRIu64 " by an append that ends at %" PRIu64,
+               after->commit_index, last);
     }
 }
 
@@ -281,8 +270,8 @@ static void note_word(struct sim_node *node, const struct raft_message *message,
  * all (Ongaro 4.2.3). Any other node answers, so that candidates do not ask for ever. Once a node knows the leader of
  * a term, it gives no vote in that term.
  */
-static void check_asked(struct sim_node *node, const struct raft_message *message,
-                        const struct raft_status *after, const struct sim_received *before)
+static void check_asked(struct sim_node *node, const struct raft_message *message, const struct raft_status *after,
+                        const struct sim_received *before)
 {
     struct sim *sim = node->sim;
     const struct raft_status *was = &before->status;
@@ -308,8 +297,8 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
 }
 
 /* An acknowledgement takes effect; a refusal takes effect only if it is news. */
-static void check_result(struct sim_node *node, const struct raft_message *message,
-                         const struct raft_status *after, const struct sim_received *before)
+static void check_result(struct sim_node *node, const struct raft_message *message, const struct raft_status *after,
+                         const struct sim_received *before)
 {
     struct sim *sim = node->sim;
     const struct raft_append_result *result = &message->append_result;
@@ -360,6 +349,6 @@ void check_read(struct sim_node *node, uint64_t asked_us)
         if (watch->echoed_us[n] >= asked_us) confirmed |= 1u << n;
     }
     if (is_quorum(node, confirmed)) return;
-    breach(node->sim, node, "read_confirmed",
-           "answers a query that (bits) %x, no majority, have confirmed it may", confirmed);
+    breach(node->sim, node, "read_confirmed", "answers a query that (bits) %x, no majority, have confirmed it may",
+           confirmed);
 }

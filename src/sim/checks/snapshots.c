@@ -83,9 +83,7 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
         if (snapshots->damaged) violate(node->sim, node, "drift_contained", "finishes a snapshot of a damaged state");
         check_complete(node, &job->meta);
         break;
-    case HOST_SNAPSHOT_ABORT:
-        snapshots->taking = false;
-        break;
+    case HOST_SNAPSHOT_ABORT: snapshots->taking = false; break;
     case HOST_SNAPSHOT_INSTALL:
         if (snapshots->taking) {
             breach(node->sim, node, "own_given_up",
@@ -94,15 +92,12 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
         check_replaced(node, &job->meta);
         snapshots->installing = index;
         break;
-    case HOST_SNAPSHOT_COMPACT:
-        check_compacted(node, job);
-        break;
+    case HOST_SNAPSHOT_COMPACT: check_compacted(node, job); break;
     case HOST_SNAPSHOT_READ:
         if (job->max_bytes == 0) violate(node->sim, node, "snapshot_read", "asks for no bytes");
         break;
     case HOST_SNAPSHOT_WRITE:
-    case HOST_SNAPSHOT_RECEIVE:
-        break;
+    case HOST_SNAPSHOT_RECEIVE: break;
     }
 }
 
@@ -165,8 +160,8 @@ void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta
         violate(node->sim, node, "snapshot_agrees",
                 "its snapshot at %" PRIu64 " (%zu bytes, state %016" PRIx64 ", system %016" PRIx64
                 ") is another than was taken before (%zu bytes, state %016" PRIx64 ", system %016" PRIx64 ")",
-                meta->index, bytes.size, meta->state_hash, meta->system_hash, taken->bytes.size,
-                taken->meta.state_hash, taken->meta.system_hash);
+                meta->index, bytes.size, meta->state_hash, meta->system_hash, taken->bytes.size, taken->meta.state_hash,
+                taken->meta.system_hash);
     }
 }
 
@@ -176,8 +171,8 @@ void check_snapshot_bytes(struct sim_node *node, raft_index index, uint64_t offs
     bool within = taken && offset <= taken->bytes.size && bytes.size <= taken->bytes.size - offset;
     if (within && slice_equal(bytes, slice_of(taken->bytes.data + offset, bytes.size))) return;
     violate(node->sim, node, "snapshot_bytes",
-            "%zu bytes at %" PRIu64 " of the snapshot at %" PRIu64 " are not those that were taken", bytes.size,
-            offset, index);
+            "%zu bytes at %" PRIu64 " of the snapshot at %" PRIu64 " are not those that were taken", bytes.size, offset,
+            index);
 }
 
 void check_installed(struct sim_node *node, const struct raft_snapshot_meta *meta, struct slice bytes)
@@ -236,8 +231,8 @@ raft_index check_restored(struct sim_node *node, const struct machine_entry *ent
     uint64_t time_ms = last > 0 ? ledger_record(&sim->ledger, last)->time_ms : entry->time_ms;
     if (hash == taken->meta.state_hash && entry->time_ms == time_ms) return last;
     violate(sim, node, "state_agrees",
-            "restored at %" PRIu64 " its state is %016" PRIx64 " at %" PRIu64 " ms; it was %016" PRIx64
-            " at %" PRIu64 " ms",
+            "restored at %" PRIu64 " its state is %016" PRIx64 " at %" PRIu64 " ms; it was %016" PRIx64 " at %" PRIu64
+            " ms",
             index, hash, entry->time_ms, taken->meta.state_hash, time_ms);
     return last;
 }

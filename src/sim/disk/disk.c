@@ -414,7 +414,7 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
     if (told->code != ERROR_OK) error_set(&error, told->code, "simulated: %s", error_help(told->code));
     trace_event(sim, TRACE_DISK_REPORT, node->number, told->number, (uint64_t)told->kind << 32 | (uint64_t)told->code);
     TRACE(sim, node, "disk: %s %" PRIu64 " %s, log %zu",
-          told->kind == DISK_READ   ? "read"
+          told->kind == DISK_READ    ? "read"
           : told->kind >= DISK_ADOPT ? snapshot_job_name(told->job)
                                      : "persisted",
           told->number, error_name(told->code), node->disk.log.count);
@@ -447,8 +447,8 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
     } else if (told->kind == DISK_READ) {
         host_log_read(node->host, told->number, told->entries.entries, told->entries.count, told->code, &error);
     } else if (of_job) {
-        const struct host_snapshot_report done = {told->job,    told->number, told->code,
-                                                  &error,       told->offset, told->bytes};
+        const struct host_snapshot_report done = {told->job, told->number, told->code,
+                                                  &error,    told->offset, told->bytes};
         bool refused = done.kind == HOST_SNAPSHOT_INSTALL && done.code != ERROR_OK;
         if (refused) node->disk.snapshots.installing = 0; /* the node may take its own snapshots again */
         host_snapshot_done(node->host, &done);

@@ -26,10 +26,10 @@ struct disk_report {
 /* ---- disk.c ---- */
 
 void disk_carry_out(struct sim_node *node, const struct sim_disk_op *op); /* makes a write durable in the model */
-uint64_t disk_takes_us(struct sim_node *node, enum sim_stream stream); /* for one operation */
+uint64_t disk_takes_us(struct sim_node *node, enum sim_stream stream);    /* for one operation */
 /* Room for one more at the end of a queue: head ... head + count. */
 void *disk_queue_room(void *items, size_t *head, size_t count, size_t *capacity, size_t size);
-void disk_log_push(struct sim_log *log, const struct raft_entry *entry);  /* takes a reference */
+void disk_log_push(struct sim_log *log, const struct raft_entry *entry); /* takes a reference */
 void disk_log_cut(struct sim_log *log, size_t count);
 void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind, struct host_snapshot_job *job); /* takes it */
 /* Sends a report to the node; reports are in order, which *last_us remembers. */
@@ -43,7 +43,7 @@ const char *snapshot_job_name(enum host_snapshot_kind kind);
 struct host_snapshot_job *snapshot_job_copy(const struct host_snapshot_job *job);
 void snapshot_job_free(struct host_snapshot_job *job);
 void snapshot_job_push(struct sim_node *node, struct host_snapshot_job *job); /* work on files; takes it */
-void snapshots_begin(struct sim_node *node); /* a lifetime begins */
+void snapshots_begin(struct sim_node *node);                                  /* a lifetime begins */
 void snapshots_crash(struct sim_node *node);
 void snapshots_deinit(struct sim_snapshots *snapshots);
 bool snapshots_rot(struct sim_node *node);
@@ -112,7 +112,7 @@ struct sim_real {
     bool synced;                  /* the mark was synced after the last write that was reported */
     uint32_t sealed;              /* bytes of the journal's open segment that the mark covered before the last open */
     struct raft_position dropped; /* what the store reported at the last open */
-    char segment[24]; /* the name of a damaged file of the journal */
+    char segment[24];             /* the name of a damaged file of the journal */
 };
 
 struct sim_real *real_new(uint64_t seed);

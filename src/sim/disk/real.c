@@ -291,8 +291,8 @@ static bool judge(struct sim_node *node)
             violate(sim, node, "store_contract",
                     "its store opens with term %" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64 "; said was term "
                     "%" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64 " (%zu writes in doubt)",
-                    found.hard_state.term, found.hard_state.vote.text, found.last, found.cluster,
-                    model.hard_state.term, model.hard_state.vote.text, model.last, model.cluster, real->doubt_count);
+                    found.hard_state.term, found.hard_state.vote.text, found.last, found.cluster, model.hard_state.term,
+                    model.hard_state.vote.text, model.last, model.cluster, real->doubt_count);
         }
         return false;
     }

@@ -1,6 +1,6 @@
 /*
- * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results count; disk_snapshot.c
- * follows them and reports contradictions.
+ * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results count;
+ * disk_snapshot.c follows them and reports contradictions.
  */
 #include "sim/disk/disk.h"
 
@@ -8,8 +8,8 @@ static enum error_code read_some(struct sim_real *real, const struct host_snapsh
                                  struct error *error)
 {
     struct buffer out = {0};
-    enum error_code code = store_snapshot_read(store_snapshots(real->open), job->meta.index, job->offset,
-                                               job->max_bytes, &out, error);
+    enum error_code code =
+        store_snapshot_read(store_snapshots(real->open), job->meta.index, job->offset, job->max_bytes, &out, error);
     if (code == ERROR_OK) {
         told->bytes.blob = blob_new(out.data, out.size);
         told->bytes.bytes = slice_of(told->bytes.blob->data, out.size);
@@ -25,24 +25,16 @@ static enum error_code do_job(struct sim_real *real, const struct host_snapshot_
     struct raft_snapshot_meta meta = job->meta;
     struct slice bytes = job->bytes.bytes;
     switch (job->kind) {
-    case HOST_SNAPSHOT_BEGIN:
-        return store_snapshot_begin(files, &meta, error);
-    case HOST_SNAPSHOT_WRITE:
-        return store_snapshot_write(files, bytes, error);
-    case HOST_SNAPSHOT_FINISH:
-        return store_snapshot_finish(files, &meta, error);
-    case HOST_SNAPSHOT_ABORT:
-        store_snapshot_abort(files);
-        return ERROR_OK;
-    case HOST_SNAPSHOT_READ:
-        return read_some(real, job, told, error);
+    case HOST_SNAPSHOT_BEGIN: return store_snapshot_begin(files, &meta, error);
+    case HOST_SNAPSHOT_WRITE: return store_snapshot_write(files, bytes, error);
+    case HOST_SNAPSHOT_FINISH: return store_snapshot_finish(files, &meta, error);
+    case HOST_SNAPSHOT_ABORT: store_snapshot_abort(files); return ERROR_OK;
+    case HOST_SNAPSHOT_READ: return read_some(real, job, told, error);
     case HOST_SNAPSHOT_RECEIVE:
         if (bytes.size == 0) return store_incoming_begin(files, &meta, &told->offset, error);
         return store_incoming_write(files, job->offset, bytes, &told->offset, error);
-    case HOST_SNAPSHOT_INSTALL:
-        return store_incoming_finish(files, error);
-    case HOST_SNAPSHOT_COMPACT:
-        return store_snapshots_forget(files, meta.index, NULL, 0, error);
+    case HOST_SNAPSHOT_INSTALL: return store_incoming_finish(files, error);
+    case HOST_SNAPSHOT_COMPACT: return store_snapshots_forget(files, meta.index, NULL, 0, error);
     }
     return ERROR_OK;
 }

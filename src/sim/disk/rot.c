@@ -73,15 +73,9 @@ static bool draw_damage(struct sim_node *node, struct slice content, uint64_t fr
     memcpy(damage->before, content.data + damage->at, damage->size);
     memcpy(damage->after, damage->before, damage->size);
     switch (damage->kind) {
-    case DAMAGE_BIT:
-        damage->after[0] = (uint8_t)(damage->after[0] ^ 1U << draw(sim, STREAM_FAULTS, 8));
-        break;
-    case DAMAGE_BYTE:
-        damage->after[0] = (uint8_t)draw(sim, STREAM_FAULTS, 256);
-        break;
-    case DAMAGE_ZEROS:
-        memset(damage->after, 0, damage->size);
-        break;
+    case DAMAGE_BIT: damage->after[0] = (uint8_t)(damage->after[0] ^ 1U << draw(sim, STREAM_FAULTS, 8)); break;
+    case DAMAGE_BYTE: damage->after[0] = (uint8_t)draw(sim, STREAM_FAULTS, 256); break;
+    case DAMAGE_ZEROS: memset(damage->after, 0, damage->size); break;
     case DAMAGE_COPY: { /* a misdirected write */
         uint64_t other = draw(sim, STREAM_FAULTS, content.size / SIM_SECTOR + 1) * SIM_SECTOR;
         if (other + damage->size > content.size) return false;
@@ -89,8 +83,7 @@ static bool draw_damage(struct sim_node *node, struct slice content, uint64_t fr
         break;
     }
     case DAMAGE_NONE:
-    case DAMAGE_TAIL:
-        break;
+    case DAMAGE_TAIL: break;
     }
     return memcmp(damage->before, damage->after, damage->size) != 0;
 }

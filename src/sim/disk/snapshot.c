@@ -77,8 +77,7 @@ static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
         }
         return snapshot_file(snapshots, FILE_FREE) != NULL;
     case HOST_SNAPSHOT_WRITE:
-    case HOST_SNAPSHOT_FINISH:
-        return snapshot_file(snapshots, FILE_TAKING) != NULL;
+    case HOST_SNAPSHOT_FINISH: return snapshot_file(snapshots, FILE_TAKING) != NULL;
     case HOST_SNAPSHOT_READ:
         file = snapshot_file_at(snapshots, job->meta.index);
         return file && job->offset < file->bytes.size;
@@ -89,16 +88,15 @@ static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
         return incoming || job->bytes.bytes.size > 0 || file_whole(snapshots, &job->meta) ||
                snapshot_file(snapshots, FILE_FREE);
     case HOST_SNAPSHOT_ABORT:
-    case HOST_SNAPSHOT_COMPACT:
-        break;
+    case HOST_SNAPSHOT_COMPACT: break;
     }
     return true;
 }
 
 static bool over_rot(const struct sim_snapshots *snapshots, const struct host_snapshot_job *job)
 {
-    return snapshots->rot_index > 0 && snapshots->rot_index == job->meta.index &&
-           snapshots->rot_at >= job->offset && snapshots->rot_at < job->offset + job->max_bytes;
+    return snapshots->rot_index > 0 && snapshots->rot_index == job->meta.index && snapshots->rot_at >= job->offset &&
+           snapshots->rot_at < job->offset + job->max_bytes;
 }
 
 /* The result on the model's disk. */
@@ -196,14 +194,15 @@ static void receive(struct sim_node *node, const struct host_snapshot_job *job, 
     uint64_t there = begun ? incoming->bytes.size : 0;
     bool next = begun && job->offset == there && job->bytes.bytes.size <= incoming->meta.size - there;
     if (begun && !raft_snapshot_meta_equal(&incoming->meta, &job->meta)) {
-        violate(node->sim, node, "chunk_of_another", "writes a chunk of the snapshot at %" PRIu64 " to the one at %"
-                PRIu64, job->meta.index, incoming->meta.index);
+        violate(node->sim, node, "chunk_of_another",
+                "writes a chunk of the snapshot at %" PRIu64 " to the one at %" PRIu64, job->meta.index,
+                incoming->meta.index);
     }
     if (next) buffer_append_slice(&incoming->bytes, job->bytes.bytes);
     if (next) there += job->bytes.bytes.size;
     if (node->disk.real && told->offset != UINT64_MAX && told->offset != there) {
-        violate(node->sim, node, "store_contract", "it says %" PRIu64 " bytes are there of what comes in; written are %"
-                PRIu64, told->offset, there);
+        violate(node->sim, node, "store_contract",
+                "it says %" PRIu64 " bytes are there of what comes in; written are %" PRIu64, told->offset, there);
     }
     told->offset = there;
 }
@@ -222,12 +221,8 @@ static void follow(struct sim_node *node, struct host_snapshot_job *job, struct 
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     struct sim_file *taking = snapshot_file(snapshots, FILE_TAKING), *file;
     switch (job->kind) {
-    case HOST_SNAPSHOT_BEGIN:
-        file_take(snapshots, FILE_TAKING, &job->meta);
-        break;
-    case HOST_SNAPSHOT_WRITE:
-        buffer_append_slice(&taking->bytes, job->bytes.bytes);
-        break;
+    case HOST_SNAPSHOT_BEGIN: file_take(snapshots, FILE_TAKING, &job->meta); break;
+    case HOST_SNAPSHOT_WRITE: buffer_append_slice(&taking->bytes, job->bytes.bytes); break;
     case HOST_SNAPSHOT_FINISH:
         job->meta.size = taking->bytes.size;
         told->offset = job->meta.size;
@@ -250,9 +245,7 @@ static void follow(struct sim_node *node, struct host_snapshot_job *job, struct 
         if (!drift_taints(sim, file->meta.state_hash))
             check_snapshot_bytes(node, job->meta.index, job->offset, told->bytes.bytes);
         break;
-    case HOST_SNAPSHOT_RECEIVE:
-        receive(node, job, told);
-        break;
+    case HOST_SNAPSHOT_RECEIVE: receive(node, job, told); break;
     case HOST_SNAPSHOT_INSTALL:
         file = snapshot_file(snapshots, FILE_INCOMING);
         file->use = FILE_COMPLETE;

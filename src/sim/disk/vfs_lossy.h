@@ -39,7 +39,7 @@ enum vfs_lossy_fault {
 void vfs_lossy_fail(struct vfs_lossy *disk, enum vfs_lossy_fault fault, uint64_t nth);
 /* Refuses writes that would take all files together past this size; 0: no limit. */
 void vfs_lossy_quota(struct vfs_lossy *disk, uint64_t bytes);
-uint64_t vfs_lossy_size(const struct vfs_lossy *disk);  /* of all files together */
+uint64_t vfs_lossy_size(const struct vfs_lossy *disk); /* of all files together */
 
 struct vfs_lossy_counts { /* since the disk was made; calls: all but reads */
     uint64_t calls, reads, syncs;

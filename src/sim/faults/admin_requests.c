@@ -28,8 +28,8 @@ const char *action_name(enum sim_action action)
 void order_give(struct sim *sim, const struct sim_order *given)
 {
     struct sim_operators *operators = &sim->operators;
-    operators->orders = memory_room(operators->orders, operators->count, &operators->capacity,
-                                    sizeof *operators->orders);
+    operators->orders =
+        memory_room(operators->orders, operators->count, &operators->capacity, sizeof *operators->orders);
     struct sim_order *order = &operators->orders[operators->count++];
     *order = *given;
     order->outcome = OUTCOME_PENDING;
@@ -96,8 +96,8 @@ void order_on_submit(struct sim *sim, struct sim_event *event)
     write_body(sim, order, &body);
     struct request request = {.kind = REQUEST_ADMIN, .timeout_ms = order->timeout_ms, .body = buffer_slice(&body)};
     trace_event(sim, TRACE_SUBMIT, node->number, event->number, hash_bytes(body.data, body.size));
-    TRACE(sim, node, "an operator asks %" PRIu64 ": %s %s", event->number - SIM_ORDERS,
-          actions[order->action], order->subject == NOBODY ? "" : sim->nodes[order->subject].id.text);
+    TRACE(sim, node, "an operator asks %" PRIu64 ": %s %s", event->number - SIM_ORDERS, actions[order->action],
+          order->subject == NOBODY ? "" : sim->nodes[order->subject].id.text);
     order->submitted = true;
     clients_submit(node, event->number, &request, &order->due_us);
     node_leave(node);
@@ -148,8 +148,7 @@ static void judge_error(struct sim_node *node, const struct sim_order *order, co
     switch (reply->code) {
     case ERROR_CONFLICT:
     case ERROR_NOT_FOUND:
-    case ERROR_BAD_REQUEST:
-        return;
+    case ERROR_BAD_REQUEST: return;
     case ERROR_REFUSED: /* by the policy, or because no majority would be left that answers */
         if (node->sim->plan.policy != SIM_POLICY_NONE) return;
         if (order->action == ACTION_REMOVE || order->action == ACTION_DEMOTE || order->action == ACTION_SET) return;
@@ -170,8 +169,9 @@ static void judge_snapshot(struct sim_node *node, struct sim_order *order, const
     order->taken_size = size;
     const struct sim_taken *taken = told ? ledger_taken(&node->sim->ledger, index) : NULL;
     if (taken && taken->bytes.size == size && node->disk.snapshots.meta.index >= index) return;
-    violate(node->sim, node, "order_true", "a snapshot is said to be taken at %" PRIu64 ", of %" PRIu64
-            " bytes; its disk has one at %" PRIu64, index, size, node->disk.snapshots.meta.index);
+    violate(node->sim, node, "order_true",
+            "a snapshot is said to be taken at %" PRIu64 ", of %" PRIu64 " bytes; its disk has one at %" PRIu64, index,
+            size, node->disk.snapshots.meta.index);
 }
 
 /* For a learner that is to be promoted, "done" means that it is marked so. */
@@ -184,24 +184,18 @@ static bool done(const struct sim *sim, const struct sim_order *order, const str
         if (raft_configuration_stays_voter(configuration, &sim->nodes[n].id)) voters |= 1u << n;
     }
     switch (order->action) {
-    case ACTION_ADD:
-        return server && server->role != RAFT_LEAVING;
-    case ACTION_REMOVE:
-        return !server || server->role == RAFT_LEAVING;
+    case ACTION_ADD: return server && server->role != RAFT_LEAVING;
+    case ACTION_REMOVE: return !server || server->role == RAFT_LEAVING;
     case ACTION_PROMOTE:
         return server && (server->role == RAFT_VOTER || (server->role == RAFT_LEARNER && server->label_count > 0));
-    case ACTION_DEMOTE:
-        return server && server->role == RAFT_LEARNER;
-    case ACTION_SET:
-        return voters == order->set;
-    case ACTION_PRIORITY:
-        return server && server->priority == order->priority;
+    case ACTION_DEMOTE: return server && server->role == RAFT_LEARNER;
+    case ACTION_SET: return voters == order->set;
+    case ACTION_PRIORITY: return server && server->priority == order->priority;
     case ACTION_TRANSFER:
     case ACTION_SNAPSHOT:
     case ACTION_CONFIG:
     case ACTION_DEPLOY:
-    case ACTION_RESTORE:
-        break;
+    case ACTION_RESTORE: break;
     }
     return false;
 }
@@ -280,8 +274,8 @@ void orders_check_end(struct sim *sim)
         const struct sim_order *order = &sim->operators.orders[i];
         if (order->action == ACTION_CONFIG) settings_judge_end(sim, order);
         if (order->told == 0 || sim->ledger.configurations[order->told - 1].committed) continue;
-        violate(sim, NULL, "order_true", "%s was said to be done at %" PRIu64 ", and never was",
-                actions[order->action], sim->ledger.configurations[order->told - 1].index);
+        violate(sim, NULL, "order_true", "%s was said to be done at %" PRIu64 ", and never was", actions[order->action],
+                sim->ledger.configurations[order->told - 1].index);
     }
     deploys_judge_end(sim);
 }

@@ -213,9 +213,7 @@ void deploys_follow(struct sim_node *node, raft_index index, raft_term term, uns
         made = deploys_switch_at(sim, index);
         if (made && made->code == ERROR_OK) run_from(sim, index, made->version, &made->stamps);
         break;
-    case RAFT_DEPLOY:
-        follow_deploy(node, index, term);
-        break;
+    case RAFT_DEPLOY: follow_deploy(node, index, term); break;
     case RAFT_RESTORE:
         if (sim->deploys.begun == 0) sim->deploys.begun = index;
         if (!ledger_record(&sim->ledger, index)->restored) break;
@@ -225,8 +223,7 @@ void deploys_follow(struct sim_node *node, raft_index index, raft_term term, uns
         if (made->version != deploys_behind(sim, index)->version) COVER(sim, restores_versions);
         run_from(sim, index, made->version, &made->stamps);
         break;
-    default:
-        break;
+    default: break;
     }
 }
 
@@ -263,17 +260,17 @@ void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsi
         violate(sim, node, "deploy_asked", "is given code at %" PRIu64 " that nobody has made", entry->index);
     if (!made) {
         deploys_add_switch(sim, &(struct sim_switch){.index = entry->index,
-                                             .term = entry->term,
-                                             .version = version,
-                                             .code = code,
-                                             .numbers = *numbers,
-                                             .stamps = *entry,
-                                             .state_hash = state_hash});
+                                                     .term = entry->term,
+                                                     .version = version,
+                                                     .code = code,
+                                                     .numbers = *numbers,
+                                                     .stamps = *entry,
+                                                     .state_hash = state_hash});
         return;
     }
     if (made->term == entry->term && made->version == version && made->code == code &&
-        made->numbers.from == numbers->from && made->numbers.to == numbers->to &&
-        same_stamps(&made->stamps, entry) && made->state_hash == state_hash)
+        made->numbers.from == numbers->from && made->numbers.to == numbers->to && same_stamps(&made->stamps, entry) &&
+        made->state_hash == state_hash)
         return;
     violate(sim, node, "state_agrees",
             "index %" PRIu64 " switches version %u from %" PRId64 " to %" PRId64 " (%s), with state %016" PRIx64
@@ -423,20 +420,13 @@ void deploys_judge(struct sim_node *node, struct sim_order *order, const struct 
     }
     if (judge_is_passing(reply->code)) return;
     switch (reply->code) {
-    case ERROR_OK:
-        judge_done(node, order, reply);
-        return;
+    case ERROR_OK: judge_done(node, order, reply); return;
     case ERROR_CONFLICT:
         sound = !order->deploy.any || sim->options.restores || may_be_refused(sim, &order->deploy, false);
         break;
-    case ERROR_SCRIPT:
-        sound = bundle->kind != VERSION_SOUND;
-        break;
-    case ERROR_COMMAND_FAILED:
-        sound = may_be_refused(sim, &order->deploy, true);
-        break;
-    default:
-        sound = false;
+    case ERROR_SCRIPT: sound = bundle->kind != VERSION_SOUND; break;
+    case ERROR_COMMAND_FAILED: sound = may_be_refused(sim, &order->deploy, true); break;
+    default: sound = false;
     }
     if (sound) return;
     violate(sim, node, "reply_sound", "version %u, deployed, is answered %s", order->deploy.version,
@@ -469,6 +459,7 @@ void deploys_judge_end(struct sim *sim)
         if (done <= asked) continue;
         violate(sim, NULL, "deploy_once",
                 "version %u was deployed %zu times; %zu orders may have done that, the others were told that it was "
-                "refused", made->version, done, asked);
+                "refused",
+                made->version, done, asked);
     }
 }

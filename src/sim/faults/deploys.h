@@ -29,12 +29,12 @@ struct sim_bundle {
 
 /* Copies the bundle; returns its place + 1. The first bundle is the one that nodes are started with. */
 unsigned versions_add(struct sim *sim, struct slice bytes);
-unsigned versions_find(const struct sim *sim, struct slice bytes); /* place + 1; 0: unknown bundle */
+unsigned versions_find(const struct sim *sim, struct slice bytes);             /* place + 1; 0: unknown bundle */
 const struct sim_bundle *versions_at(const struct sim *sim, unsigned version); /* by place + 1 */
 
 /* ---- deploys.c ---- */
 
-struct sim_deploy { /* a request, or an entry */
+struct sim_deploy {   /* a request, or an entry */
     unsigned version; /* its place + 1 */
     bool any;         /* replaces whichever version runs */
     uint64_t replaces;
@@ -102,7 +102,7 @@ struct sim_switch *deploys_switch_at(struct sim *sim, raft_index index); /* null
 void deploys_add_switch(struct sim *sim, const struct sim_switch *made);
 /* The machine begins to restore a snapshot. */
 void check_snapshot_code(struct sim_node *node, const struct machine_entry *stamps, unsigned version);
-void check_code(const struct sim_node *node, raft_index index);       /* of the machine, before it applies an entry */
+void check_code(const struct sim_node *node, raft_index index);      /* of the machine, before it applies an entry */
 void check_running(const struct sim_node *node, raft_index applied); /* of the host, after it has */
 
 void deploys_write(const struct sim *sim, const struct sim_order *order, struct buffer *out); /* the arguments */

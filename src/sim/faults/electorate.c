@@ -143,22 +143,15 @@ static struct sim_electorate after(const struct sim_order *order, struct sim_ele
     uint32_t subject = order->subject == NOBODY ? 0 : 1u << order->subject;
     uint32_t leave = 0;
     switch (order->action) {
-    case ACTION_REMOVE:
-        leave = subject;
-        break;
-    case ACTION_PROMOTE:
-        electorate.voters |= subject & electorate.named;
-        break;
-    case ACTION_DEMOTE:
-        electorate.voters &= ~subject;
-        break;
+    case ACTION_REMOVE: leave = subject; break;
+    case ACTION_PROMOTE: electorate.voters |= subject & electorate.named; break;
+    case ACTION_DEMOTE: electorate.voters &= ~subject; break;
     case ACTION_SET:
         if (order->set & ~electorate.named) break; /* refused */
         leave = electorate.voters & ~order->set;
         electorate.voters = order->set;
         break;
-    default:
-        break;
+    default: break;
     }
     electorate.voters &= ~leave;
     electorate.named &= ~leave;

@@ -13,7 +13,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define SETTLE      1             /* the number of the last FAULT event */
+#define SETTLE      1            /* the number of the last FAULT event */
 #define BLACKOUT    (1ULL << 32) /* a FAULT event with this number plus an index waits for a later commit */
 #define CLOCK_HEALS (1ULL << 32) /* a HEAL event with a number from here on restores a node's clock rate */
 
@@ -498,8 +498,8 @@ static void say_cuts(struct sim *sim)
             if (!sim->network.blocked[from][to]) continue;
             const char *before = any ? "" : size > 0 ? "; " : "";
             size += (size_t)snprintf(sim->struck + size, most - size, "%s%s%s %s", before,
-                                     any ? "" : sim->nodes[from].id.text,
-                                     any ? "" : " not heard by", sim->nodes[to].id.text);
+                                     any ? "" : sim->nodes[from].id.text, any ? "" : " not heard by",
+                                     sim->nodes[to].id.text);
             any = true;
         }
     }
@@ -532,8 +532,8 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
         strikes[fault](sim);
         if (sim->options.struck && cuts(fault)) say_cuts(sim);
         if (sim->options.struck) {
-            sim->options.struck(sim->options.struck_context, sim->strikes, sim_fault_name(fault),
-                                sim->world.now_us, sim->struck);
+            sim->options.struck(sim->options.struck_context, sim->strikes, sim_fault_name(fault), sim->world.now_us,
+                                sim->struck);
         }
     }
     schedule(sim);

@@ -127,8 +127,8 @@ void settings_entry_seen(struct sim *sim, const struct raft_entry *entry)
 {
     struct sim_settings *settings = &sim->settings;
     struct error error;
-    settings->seen = memory_room(settings->seen, settings->seen_count, &settings->seen_capacity,
-                                 sizeof *settings->seen);
+    settings->seen =
+        memory_room(settings->seen, settings->seen_count, &settings->seen_capacity, sizeof *settings->seen);
     struct sim_change *seen = &settings->seen[settings->seen_count++];
     *seen = (struct sim_change){.index = entry->index, .term = entry->term};
     if (settings_payload_decode(entry->payload.bytes, &seen->change, &error) != ERROR_OK || seen->change.count == 0)
@@ -146,8 +146,8 @@ static const struct sim_change *seen_at(const struct sim *sim, raft_index index,
 
 static bool lawful(const struct settings *before, const struct settings *after)
 {
-    bool touched = before->block_bytes_max != after->block_bytes_max ||
-                   before->command_memory_max != after->command_memory_max;
+    bool touched =
+        before->block_bytes_max != after->block_bytes_max || before->command_memory_max != after->command_memory_max;
     return after->idempotency_timeout_ms >= before->idempotency_timeout_ms &&
            (!touched || after->block_bytes_max <= after->command_memory_max);
 }
@@ -164,8 +164,8 @@ void settings_follow(struct sim *sim, raft_index index, raft_term term)
         return;
     }
     COVER(sim, settings_changed);
-    settings->moments = memory_room(settings->moments, settings->moment_count, &settings->moment_capacity,
-                                    sizeof *settings->moments);
+    settings->moments =
+        memory_room(settings->moments, settings->moment_count, &settings->moment_capacity, sizeof *settings->moments);
     settings->moments[settings->moment_count++] = (struct sim_in_force){index, after};
 }
 

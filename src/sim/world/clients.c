@@ -113,8 +113,8 @@ static void tell_workload(struct sim *sim, const struct sim_op *op, const struct
     sim->options.workload->ended(sim->options.workload->context, &operation);
 }
 
-static void settle(struct sim *sim, uint64_t number, enum sim_outcome outcome,
-                   const struct reply *reply, raft_index shown)
+static void settle(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply,
+                   raft_index shown)
 {
     struct sim_clients *clients = &sim->clients;
     struct sim_op *op = &clients->ops[number - 1];
@@ -419,10 +419,10 @@ void clients_reply(struct sim_node *node, uint64_t ticket, const struct reply *r
     TRACE(sim, node, "answers %" PRIu64 ": %s", ticket, error_name(reply->code));
     record_moment(node, MOMENT_reply,
                   (struct sim_moment){.number = ticket, .text = error_name(reply->code), .body = reply->body});
-    if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number ||
-        op->lifetime != node->lifetime || !op->submitted || ticket == sim->clients.submitting) {
-        violate(sim, node, "answered_once",
-                "an answer to %" PRIu64 ": not asked here, not waiting, or from within", ticket);
+    if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number || op->lifetime != node->lifetime ||
+        !op->submitted || ticket == sim->clients.submitting) {
+        violate(sim, node, "answered_once", "an answer to %" PRIu64 ": not asked here, not waiting, or from within",
+                ticket);
         return;
     }
     raft_index shown = 0;
@@ -472,7 +472,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
         violate(sim, NULL, "command_asked", "index %" PRIu64 " applies a command nobody asked for", index);
         return;
     }
-    if (node->machine.told_busy) return; /* it was not done */
+    if (node->machine.told_busy) return;                         /* it was not done */
     if (op->applied && !(op->kind == REQUEST_KEYED && lawful)) { /* allowed once its key is forgotten */
         violate(sim, NULL, "command_once", "command %" PRIu64 " is applied at %" PRIu64 " and at %" PRIu64, number,
                 op->applied, index);

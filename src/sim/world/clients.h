@@ -23,7 +23,7 @@ enum once_verdict {
         ONCE_VERDICTS
 };
 
-#define SIM_CALLS 8 /* of a client, under way at once */
+#define SIM_CALLS   8 /* of a client, under way at once */
 #define SIM_TICKETS (SIM_CALLS + 1)
 
 struct sim_regular_op { /* of a regular's attempt, beside struct sim_op */
@@ -31,13 +31,13 @@ struct sim_regular_op { /* of a regular's attempt, beside struct sim_op */
     struct provenance provenance;
     unsigned place;             /* of its key */
     enum session_action action; /* of a session's request */
-    uint32_t verdicts; /* of an operation: the verdicts on its entries, as bits */
+    uint32_t verdicts;          /* of an operation: the verdicts on its entries, as bits */
 };
 
 /* ---- clients.c ---- */
 
-struct sim_attempt { /* of a client that retries */
-    uint64_t first; /* the number of its operation; 0: this is the first attempt */
+struct sim_attempt {            /* of a client that retries */
+    uint64_t first;             /* the number of its operation; 0: this is the first attempt */
     uint64_t session, sequence; /* or the hash of its key */
     unsigned place;             /* of its key */
     struct provenance provenance;
@@ -53,7 +53,7 @@ struct sim_showing {
 };
 #define SIM_SHOWINGS 16 /* the newest ones: a query is retried when its leader is lost or silent */
 
-struct sim_op { /* an attempt: ticket and number are its place in the array + 1 */
+struct sim_op {       /* an attempt: ticket and number are its place in the array + 1 */
     uint32_t first;   /* the number of the operation, which is that of its first attempt */
     uint32_t hopeful; /* of an operation: attempts that have not definitely failed */
     enum request_kind kind;
@@ -65,7 +65,7 @@ struct sim_op { /* an attempt: ticket and number are its place in the array + 1 
     uint32_t timeout_ms;
     uint64_t invoked_us;
     uint64_t due_us; /* the deadline, by the node's own clock */
-    uint8_t *body; /* what is submitted, with the envelope; null once the outcome is known */
+    uint8_t *body;   /* what is submitted, with the envelope; null once the outcome is known */
     size_t body_size;
     uint64_t body_hash; /* without the envelope */
     raft_index floor;   /* newest index that had been shown to a client before */
@@ -94,19 +94,19 @@ struct sim_clients {
     struct sim_live live;
     struct sim_op *ops;
     size_t count, capacity;
-    raft_index floor;                   /* newest index shown by any finished request */
+    raft_index floor;                 /* newest index shown by any finished request */
     unsigned target[SIM_CLIENTS_MAX]; /* each client's node */
     bool scheduled[SIM_CLIENTS_MAX];  /* a CLIENT event is pending */
-    bool regular[SIM_CLIENTS_MAX];      /* the client retries until it gets an answer */
-    bool quiet;                         /* no new requests */
-    uint64_t ok_since_phase;            /* commands invoked and acknowledged in this phase */
+    bool regular[SIM_CLIENTS_MAX];    /* the client retries until it gets an answer */
+    bool quiet;                       /* no new requests */
+    uint64_t ok_since_phase;          /* commands invoked and acknowledged in this phase */
     uint64_t phase_us;
     uint64_t waits_for[SIM_CLIENTS_MAX]; /* each client's ticket; 0: none */
-    uint64_t pending;    /* operations with an unknown outcome */
-    uint64_t submitting; /* the ticket being submitted, also of an order: no answer may come during that call */
-    uint64_t applied;    /* commands that took effect */
-    uint64_t drawn_key;  /* the own workload's: of the operation being made */
-    raft_index shown_at; /* the applied index at the node whose query is being judged */
+    uint64_t pending;                    /* operations with an unknown outcome */
+    uint64_t submitting;         /* the ticket being submitted, also of an order: no answer may come during that call */
+    uint64_t applied;            /* commands that took effect */
+    uint64_t drawn_key;          /* the own workload's: of the operation being made */
+    raft_index shown_at;         /* the applied index at the node whose query is being judged */
     uint64_t shown_ms, floor_ms; /* the time there; the latest time that was shown to a client */
     struct buffer body, state;
 };
@@ -141,7 +141,7 @@ struct sim_op *clients_find(struct sim *sim, uint64_t number); /* null: none */
  * first one's number. Null: of any other client. */
 uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node,
                       const struct sim_attempt *attempt);
-void clients_dispatch(struct sim *sim, uint64_t number); /* sends it to its node */
+void clients_dispatch(struct sim *sim, uint64_t number);                 /* sends it to its node */
 void cover_once(struct sim *sim, bool keyed, enum once_verdict verdict); /* coverage.c */
 
 /* ---- judge.c: is what a client was told true? ---- */
@@ -152,7 +152,7 @@ bool judge_is_passing(enum error_code code);
  * judges the app's refusals itself. */
 bool judge_is_busy(const struct sim *sim, const struct reply *reply);
 /* Returns what the reply says of the operation, and the index that it shows. */
-enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number,
-                             const struct reply *reply, raft_index *shown);
+enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply,
+                             raft_index *shown);
 
 #endif

@@ -31,7 +31,7 @@ struct sim_packet {
     unsigned from, to;
     uint32_t from_lifetime, to_lifetime;
     uint64_t incarnation; /* of the sender */
-    bool trickles; /* delayed on the way to a stranded node: partitions no longer stop it */
+    bool trickles;        /* delayed on the way to a stranded node: partitions no longer stop it */
     uint64_t ticket;
     uint64_t number; /* in the record */
     struct request request;
@@ -100,8 +100,8 @@ static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool 
         return;
     }
     bool forward = packet->kind == PACKET_FORWARD;
-    trace_event(sim, forward ? TRACE_FORWARD : TRACE_FORWARD_REPLY, from->number << 8 | to->number,
-                packet->ticket, sent);
+    trace_event(sim, forward ? TRACE_FORWARD : TRACE_FORWARD_REPLY, from->number << 8 | to->number, packet->ticket,
+                sent);
     trace_mix(sim, hash_bytes(packet->body.data, packet->body.size));
     TRACE(sim, sent ? from : to, "%s %s %s ticket %" PRIu64 ": %s", sent ? "sends to" : "receives from",
           sent ? to->id.text : from->id.text, forward ? "forward" : "reply", packet->ticket,
@@ -273,8 +273,8 @@ void network_move(struct sim_node *node)
 
 static bool strands(const struct sim *sim, const struct sim_packet *packet)
 {
-    return sim->network.stranded == packet->to && !packet->trickles &&
-           packet->kind == PACKET_MESSAGE && sim->network.blocked[packet->from][packet->to];
+    return sim->network.stranded == packet->to && !packet->trickles && packet->kind == PACKET_MESSAGE &&
+           sim->network.blocked[packet->from][packet->to];
 }
 
 static bool receivable(struct sim *sim, const struct sim_packet *packet)
@@ -320,15 +320,9 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
         check_told(node, &packet->message, term, stranger);
         check_received(node, &packet->message, &before);
         break;
-    case PACKET_FORWARD:
-        host_forwarded(node->host, &from, packet->ticket, &packet->request);
-        break;
-    case PACKET_REPLY:
-        host_forward_reply(node->host, &from, packet->ticket, &packet->reply);
-        break;
-    case PACKET_STATE_NOTE:
-        host_receive_state_note(node->host, &from, buffer_slice(&packet->body));
-        break;
+    case PACKET_FORWARD: host_forwarded(node->host, &from, packet->ticket, &packet->request); break;
+    case PACKET_REPLY: host_forward_reply(node->host, &from, packet->ticket, &packet->reply); break;
+    case PACKET_STATE_NOTE: host_receive_state_note(node->host, &from, buffer_slice(&packet->body)); break;
     }
     node_leave(node);
     network_packet_drop(packet);
@@ -400,8 +394,8 @@ static bool say_hello(struct sim_node *from, struct sim_node *to)
     node_leave(to);
     buffer_deinit(&configuration);
     trace_event(sim, TRACE_HELLO, from->number << 8 | to->number, hello.identity.cluster, code);
-    TRACE(sim, to, "hears hello of %s cluster %" PRIx64 ": %s %s", from->id.text,
-          hello.identity.cluster, error_name(code), code == ERROR_OK ? "" : error.text);
+    TRACE(sim, to, "hears hello of %s cluster %" PRIx64 ": %s %s", from->id.text, hello.identity.cluster,
+          error_name(code), code == ERROR_OK ? "" : error.text);
     record_pair(to, MOMENT_hello, from->number, code == ERROR_OK ? "accepted" : error.text);
     if (code == ERROR_OK) return true;
     COVER(sim, hellos_refused);

@@ -358,8 +358,8 @@ void node_on_start(struct sim *sim, struct sim_event *event)
     }
     COVER(sim, starts);
     trace_event(sim, TRACE_START, node->number, node->lifetime, node->disk.log.count);
-    TRACE(sim, node, "starts for the %u. time, term %" PRIu64 ", log %zu", node->lifetime,
-          node->disk.hard_state.term, node->disk.log.count);
+    TRACE(sim, node, "starts for the %u. time, term %" PRIu64 ", log %zu", node->lifetime, node->disk.hard_state.term,
+          node->disk.log.count);
     record_node(node, MOMENT_start, node->lifetime, node->disk.hard_state.term, node->disk.log.count, NULL);
 
     const char *peers[SIM_NODES_MAX], *doors[SIM_NODES_MAX];

@@ -12,12 +12,12 @@
 
 #define ONE_OF(sim, ...) DRAW_ONE(sim, STREAM_PLAN, __VA_ARGS__)
 
-#define OPERATED 600 /* permille of the seeds: operators are at work */
-#define CHANGING 250 /* permille of the seeds: somebody changes settings */
-#define SLUGGISH 150  /* permille of the seeds: one disk is much slower than the others */
-#define DEPLOYING 250 /* permille of the seeds: somebody deploys other versions of the app */
+#define OPERATED       600 /* permille of the seeds: operators are at work */
+#define CHANGING       250 /* permille of the seeds: somebody changes settings */
+#define SLUGGISH       150 /* permille of the seeds: one disk is much slower than the others */
+#define DEPLOYING      250 /* permille of the seeds: somebody deploys other versions of the app */
 #define SETTING_CLOCKS 250 /* permille of the seeds: somebody sets wall clocks to another day or year */
-#define MIXED 300 /* permille of the seeds: nodes' own settings differ, and change with each restart */
+#define MIXED          300 /* permille of the seeds: nodes' own settings differ, and change with each restart */
 
 static const struct {
     const char *name;

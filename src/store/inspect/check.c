@@ -17,7 +17,7 @@ struct check {
     struct store_inspection *inspection;
     const struct store_inspector *inspector;
     size_t found;
-    uint64_t done;     /* bytes looked at, about */
+    uint64_t done;      /* bytes looked at, about */
     uint64_t row_bytes; /* of rows: they make up almost all of a database */
 
     /* the log */
@@ -185,7 +185,8 @@ static void check_snapshot(struct check *check)
     struct snapshot_slot *slot = inspect_snapshot_slot(inspection, &error);
     if (!slot) {
         const char *text = error.code == ERROR_CORRUPT ? "the snapshot's file is missing or cut short, or its head is "
-                                                         "damaged, and the log alone is not enough" : error.text;
+                                                         "damaged, and the log alone is not enough"
+                                                       : error.text;
         find(check, STORE_PART_SNAPSHOT, error.code, inspection->store->names.folder, meta->index, 0, "%s", text);
         return;
     }

@@ -48,9 +48,9 @@ struct store_finding {
 
 /* The folder's content, as far as it is undamaged. */
 struct store_overview {
-    const char *folder;        /* as resolved */
-    bool has[STORE_META_ROWS]; /* the row with this key is undamaged */
-    struct store_meta meta;    /* its configurations belong to the inspection */
+    const char *folder;                 /* as resolved */
+    bool has[STORE_META_ROWS];          /* the row with this key is undamaged */
+    struct store_meta meta;             /* its configurations belong to the inspection */
     raft_index first_index, last_index; /* rows of the log; 0: there are none */
     raft_term last_term;                /* of the last one that can be read, or of the snapshot */
     raft_index committed;               /* the log up to here was known to be committed: a lower bound */

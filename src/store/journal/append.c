@@ -39,8 +39,11 @@ static bool encode(struct store *store, const struct raft_persist *const *writes
     struct journal_writer *writer = &store->journal.writer;
     const struct journal_segment *segment = journal_open_segment(&store->journal);
     uint64_t size = journal_batch_size(bytes, store->journal.block), chain = store->tail.chain;
-    struct journal_batch batch = {.offset = segment->end, .size = (uint32_t)size, .bytes = (uint32_t)bytes,
-                                  .first = segment->last + 1, .committed = writer->committed};
+    struct journal_batch batch = {.offset = segment->end,
+                                  .size = (uint32_t)size,
+                                  .bytes = (uint32_t)bytes,
+                                  .first = segment->last + 1,
+                                  .committed = writer->committed};
     uint8_t *data = journal_aligned(&writer->memory, batch.size);
     writer->memory.size += JOURNAL_HEAD_SIZE;
     for (size_t i = 0; i < count; i++) {
@@ -91,8 +94,8 @@ static enum error_code give_up_segment(struct store *store, const struct journal
     return store_fail(store, &failure, error);
 }
 
-enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes, size_t count,
-                                bool *done, struct error *error)
+enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes, size_t count, bool *done,
+                                struct error *error)
 {
     struct journal *journal = &store->journal;
     struct encoded encoded;

@@ -9,13 +9,13 @@
 #include <stdio.h>
 #include <sys/statvfs.h>
 
-#define SMALLEST_PART 64 /* 256 KiB: the first segment */
-#define STEP_PART     16 /* 1 MiB: prepared at a time */
+#define SMALLEST_PART 64  /* 256 KiB: the first segment */
+#define STEP_PART     16  /* 1 MiB: prepared at a time */
 #define GENTLE_PART   512 /* 32 KiB: the same under light load */
 #define MOVE_PART     128 /* 128 KiB of entries: moved at a time */
-#define STOP_PART     4  /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
-#define SLACK_TIMES   4  /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
-#define ROOM_TIMES    16 /* 256 MiB: the journal takes no more of a disk that has less free */
+#define STOP_PART     4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
+#define SLACK_TIMES   4   /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
+#define ROOM_TIMES    16  /* 256 MiB: the journal takes no more of a disk that has less free */
 
 void journal_init(struct journal *journal, const struct store_options *options)
 {

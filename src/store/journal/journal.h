@@ -23,10 +23,10 @@
 #define JOURNAL_MAP_KEY       6 /* of its row in `meta` */
 
 struct journal_segment {
-    uint64_t salt;          /* random; seeds the checksums, so that the file's earlier content is invalid */
-    raft_index first, last; /* the entries that count. Only the open segment may have none */
-    uint32_t slot, size;    /* its file */
-    uint32_t start, end;    /* offsets: of a batch at or before `first`, and after the last batch */
+    uint64_t salt;           /* random; seeds the checksums, so that the file's earlier content is invalid */
+    raft_index first, last;  /* the entries that count. Only the open segment may have none */
+    uint32_t slot, size;     /* its file */
+    uint32_t start, end;     /* offsets: of a batch at or before `first`, and after the last batch */
     uint32_t entries, bytes; /* ever written to it; bytes: without heads and padding */
     uint32_t stop_count;     /* not stored */
 };
@@ -79,9 +79,9 @@ struct journal {
     struct journal_map map, before; /* before: when the transaction began */
     struct journal_slot slots[JOURNAL_SLOTS];
     struct journal_writer writer;
-    uint64_t demand; /* bytes of batches since the open, or since the disk was full */
-    uint32_t wanted; /* the next segment's size; 0: none is prepared */
-    uint32_t step;   /* bytes to prepare at a time */
+    uint64_t demand;               /* bytes of batches since the open, or since the disk was full */
+    uint32_t wanted;               /* the next segment's size; 0: none is prepared */
+    uint32_t step;                 /* bytes to prepare at a time */
     struct journal_batch dropped;  /* found at open, torn or damaged; size 0: none */
     struct journal_batch unsealed; /* found at open, and perhaps not synced; size 0: none */
     struct {
@@ -156,15 +156,15 @@ bool journal_has_failed_batch(struct store *store, const struct journal_batch *b
 /* ---- appending (journal_append.c) ---- */
 
 /* OK without *done: these writes need a transaction. */
-enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes, size_t count,
-                                bool *done, struct error *error);
+enum error_code journal_persist(struct store *store, const struct raft_persist *const *writes, size_t count, bool *done,
+                                struct error *error);
 
 /* ---- the map, and work in the background (journal.c) ---- */
 
 void journal_init(struct journal *journal, const struct store_options *options);
 struct journal_segment *journal_open_segment(struct journal *journal); /* null: none */
 /* These three within a transaction. */
-void journal_end_at(struct journal *journal, raft_index last);         /* closes the open segment */
+void journal_end_at(struct journal *journal, raft_index last);        /* closes the open segment */
 uint64_t journal_begin_at(struct journal *journal, raft_index first); /* returns how many entries it has dropped */
 /* Both write the map's row, and return SQLite's result. The first does nothing while the map stays empty. */
 int journal_save_map(struct store *store);
@@ -177,6 +177,6 @@ enum error_code journal_delete_unused(struct store *store, struct error *error);
 /* On a full disk the database needs the room more: deletes unused files. The journal starts small again, later. */
 enum error_code journal_make_room(struct store *store, struct error *error);
 void journal_check_room(struct store *store); /* on a nearly full disk, has journal_tidy do the same */
-void journal_stop(struct store *store); /* at a clean stop */
+void journal_stop(struct store *store);       /* at a clean stop */
 
 #endif

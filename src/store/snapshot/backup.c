@@ -7,10 +7,10 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#define MAGIC 0x3142636d         /* "mcB1" */
+#define MAGIC         0x3142636d /* "mcB1" */
 #define TRAILER_MAGIC 0x4542636d /* "mcBE" */
-#define FIXED_SIZE 48
-#define TRAILER_SIZE 16
+#define FIXED_SIZE    48
+#define TRAILER_SIZE  16
 #define META_SIZE_MAX (16u << 20) /* the most that a damaged head can make us read */
 
 enum {
@@ -103,16 +103,11 @@ static size_t part_size(const struct backup_reader *reader)
 {
     uint64_t left = reader->head.meta.size - reader->offset;
     switch (reader->stage) {
-    case BACKUP_FIXED:
-        return FIXED_SIZE;
-    case BACKUP_META:
-        return get_u32(reader->meta.data + AT_META_SIZE);
-    case BACKUP_DATA:
-        return 8 + (left < BACKUP_BLOCK ? (size_t)left : BACKUP_BLOCK);
-    case BACKUP_TRAILER:
-        return TRAILER_SIZE;
-    case BACKUP_WHOLE:
-        break;
+    case BACKUP_FIXED: return FIXED_SIZE;
+    case BACKUP_META: return get_u32(reader->meta.data + AT_META_SIZE);
+    case BACKUP_DATA: return 8 + (left < BACKUP_BLOCK ? (size_t)left : BACKUP_BLOCK);
+    case BACKUP_TRAILER: return TRAILER_SIZE;
+    case BACKUP_WHOLE: break;
     }
     return 0;
 }
@@ -180,8 +175,8 @@ static enum error_code take_trailer(struct backup_reader *reader, struct error *
     return ERROR_OK;
 }
 
-enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used,
-                                   struct slice *data, struct error *error)
+enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used, struct slice *data,
+                                   struct error *error)
 {
     size_t size = part_size(reader), had = reader->part.size;
     *data = (struct slice){0};

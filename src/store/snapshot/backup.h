@@ -66,8 +66,8 @@ void backup_reader_init(struct backup_reader *reader);
 void backup_reader_deinit(struct backup_reader *reader);
 /* Takes bytes up to the end of the next part; *used says how many. A block's data is then in *data, borrowed until the
  * next call; otherwise *data is empty. CORRUPT, with the position; VERSION. After an error only deinit is allowed. */
-enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used,
-                                   struct slice *data, struct error *error);
+enum error_code backup_reader_feed(struct backup_reader *reader, struct slice bytes, size_t *used, struct slice *data,
+                                   struct error *error);
 /* At the end of the file: OK if the backup is complete. */
 enum error_code backup_reader_end(const struct backup_reader *reader, struct error *error);
 

@@ -22,9 +22,9 @@
 #include "store/file.h"
 #include "store/snapshot/snapshot.h"
 
-#define STORE_SNAPSHOT_MAGIC   0x3153636d /* "mcS1" */
-#define STORE_SNAPSHOT_HEAD    24
-#define STORE_SNAPSHOT_BLOCK   65536
+#define STORE_SNAPSHOT_MAGIC 0x3153636d /* "mcS1" */
+#define STORE_SNAPSHOT_HEAD  24
+#define STORE_SNAPSHOT_BLOCK 65536
 /* Sync after this many bytes, so that the log's next sync does not wait for them. */
 #define STORE_SNAPSHOT_SYNC_BYTES (512u << 10)
 
@@ -35,8 +35,8 @@ enum snapshot_use { SLOT_FREE, SLOT_TAKING, SLOT_INCOMING, SLOT_COMPLETE };
 struct snapshot_slot {
     const char *name;
     enum snapshot_use use;
-    struct store_file file; /* open, unless the slot is free */
-    struct buffer head;     /* with the meta's bytes */
+    struct store_file file;         /* open, unless the slot is free */
+    struct buffer head;             /* with the meta's bytes */
     struct raft_snapshot_meta meta; /* its configuration is within head */
     uint32_t block;
     bool looked;        /* incoming: what an earlier process left has been verified */
@@ -61,8 +61,8 @@ struct snapshot_slot *snapshots_slot(struct store_snapshots *snapshots, enum sna
 struct snapshot_slot *snapshots_from(struct store_snapshots *snapshots, raft_index index); /* store_snapshot_from */
 /* Creates the file of a free slot, with its head in memory. UNAVAILABLE: no slot is free. */
 enum error_code snapshots_take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
-                                    const struct raft_snapshot_meta *meta,
-                                    struct snapshot_slot **slot, struct error *error);
+                                    const struct raft_snapshot_meta *meta, struct snapshot_slot **slot,
+                                    struct error *error);
 enum error_code snapshots_free_slot(struct store_snapshots *snapshots, struct snapshot_slot *slot,
                                     struct error *error); /* deletes the file */
 void snapshot_encode_head(struct snapshot_slot *slot, const struct raft_snapshot_meta *meta, enum snapshot_kind kind);

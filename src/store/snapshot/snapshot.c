@@ -46,8 +46,8 @@ const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *sna
 }
 
 enum error_code snapshots_take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
-                                    const struct raft_snapshot_meta *meta,
-                                    struct snapshot_slot **out, struct error *error)
+                                    const struct raft_snapshot_meta *meta, struct snapshot_slot **out,
+                                    struct error *error)
 {
     struct snapshot_slot *slot = snapshots_slot(snapshots, SLOT_FREE);
     if (!slot) {

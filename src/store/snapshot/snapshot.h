@@ -26,12 +26,12 @@ struct store_snapshots *store_snapshots(struct store *store); /* the store's */
 /* ---- taking a snapshot of this node ---- */
 
 /* Begins a snapshot; one at a time. meta's hashes and size need not be known yet. Borrowed for the call. */
-enum error_code store_snapshot_begin(struct store_snapshots *snapshots,
-                                     const struct raft_snapshot_meta *meta, struct error *error);
+enum error_code store_snapshot_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
+                                     struct error *error);
 enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct slice bytes, struct error *error);
 /* Complete and synced when it returns OK. meta is as at the beginning, with the hashes; its size is set here. */
-enum error_code store_snapshot_finish(struct store_snapshots *snapshots,
-                                      struct raft_snapshot_meta *meta, struct error *error);
+enum error_code store_snapshot_finish(struct store_snapshots *snapshots, struct raft_snapshot_meta *meta,
+                                      struct error *error);
 void store_snapshot_abort(struct store_snapshots *snapshots); /* allowed when none is being taken */
 /* Deletes a complete snapshot that store_adopt refused (disk full). Otherwise it would stay until a later one is
  * adopted, and after some refusals there would be no free file for that one. */
@@ -44,8 +44,8 @@ enum error_code store_snapshot_discard(struct store_snapshots *snapshots, raft_i
 enum error_code store_incoming_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
                                      uint64_t *have, struct error *error);
 /* Bytes that do not continue what was written are dropped; *have is the size written. */
-enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset,
-                                     struct slice bytes, uint64_t *have, struct error *error);
+enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset, struct slice bytes,
+                                     uint64_t *have, struct error *error);
 /* After the last byte. Complete and synced when it returns OK. */
 enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct error *error);
 void store_incoming_abort(struct store_snapshots *snapshots); /* deletes what is there */

@@ -92,8 +92,8 @@ static enum error_code look_again(struct store_snapshots *snapshots, struct snap
 
 /* ---- failing ---- */
 
-static enum error_code give_up_taking(struct store_snapshots *snapshots,
-                                      const struct error *failure, struct error *error)
+static enum error_code give_up_taking(struct store_snapshots *snapshots, const struct error *failure,
+                                      struct error *error)
 {
     if (failure->code == ERROR_DISK_FULL) store_snapshot_abort(snapshots);
     return snapshots_fail(snapshots, failure, error);
@@ -111,8 +111,8 @@ static enum error_code forget_progress(struct store_snapshots *snapshots, struct
 
 /* ---- taken here ---- */
 
-enum error_code store_snapshot_begin(struct store_snapshots *snapshots,
-                                     const struct raft_snapshot_meta *meta, struct error *error)
+enum error_code store_snapshot_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
+                                     struct error *error)
 {
     enum error_code code = snapshots_check(snapshots, error);
     if (code) return code;
@@ -133,8 +133,8 @@ enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct s
 }
 
 /* The head is written last, because it contains the size. */
-enum error_code store_snapshot_finish(struct store_snapshots *snapshots,
-                                      struct raft_snapshot_meta *meta, struct error *error)
+enum error_code store_snapshot_finish(struct store_snapshots *snapshots, struct raft_snapshot_meta *meta,
+                                      struct error *error)
 {
     enum error_code code = snapshots_check(snapshots, error);
     if (code) return code;
@@ -195,8 +195,8 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots, const st
     return ERROR_OK;
 }
 
-enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset,
-                                     struct slice bytes, uint64_t *have, struct error *error)
+enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset, struct slice bytes,
+                                     uint64_t *have, struct error *error)
 {
     *have = 0;
     enum error_code code = snapshots_check(snapshots, error);

@@ -33,24 +33,54 @@
 _Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 
 enum {
-    MOVE = 0, LOADI = 1, LOADF = 2, LOADK = 3, LFALSESKIP = 6, GETUPVAL = 9, SETUPVAL = 10, GETTABLE = 12,
-    SETTABUP = 15, SETTABLE = 16, SETFIELD = 18, NEWTABLE = 19, SELF = 20, MODK = 25, MOD = 37, BAND = 41, BXOR = 43,
-    MMBIN = 46, MMBINI = 47, MMBINK = 48, LEN = 52, CLOSE = 54, TBC = 55, JMP = 56, EQ = 57, EQK = 60, TEST = 66,
-    FORLOOP = 73, FORPREP = 74, TFORPREP = 75, TFORLOOP = 77, CLOSURE = 79, VARARG = 80, EXTRAARG = 82,
+    MOVE = 0,
+    LOADI = 1,
+    LOADF = 2,
+    LOADK = 3,
+    LFALSESKIP = 6,
+    GETUPVAL = 9,
+    SETUPVAL = 10,
+    GETTABLE = 12,
+    SETTABUP = 15,
+    SETTABLE = 16,
+    SETFIELD = 18,
+    NEWTABLE = 19,
+    SELF = 20,
+    MODK = 25,
+    MOD = 37,
+    BAND = 41,
+    BXOR = 43,
+    MMBIN = 46,
+    MMBINI = 47,
+    MMBINK = 48,
+    LEN = 52,
+    CLOSE = 54,
+    TBC = 55,
+    JMP = 56,
+    EQ = 57,
+    EQK = 60,
+    TEST = 66,
+    FORLOOP = 73,
+    FORPREP = 74,
+    TFORPREP = 75,
+    TFORLOOP = 77,
+    CLOSURE = 79,
+    VARARG = 80,
+    EXTRAARG = 82,
 };
 
-#define HEADER_BYTES  (16 + sizeof(lua_Integer) + sizeof(lua_Number))
-#define HEAD_BYTES_MAX 14      /* of a function without debug information, up to its number of registers */
-#define JUMP_ZERO     0xffffff /* signed operands are stored with these added */
-#define LOADI_ZERO    0xffff
-#define SMALL_ZERO    0x7f
-#define FREE_SLOTS    8 /* of a constructor or a closure: so few are not charged */
-#define LOOP_MAX      0x1ffff
-#define METHOD_GC     2u
-#define METHOD_MODE   3u
-#define METHOD_EQ     5u
-#define LINE_ABSOLUTE 0x80
-#define LINES_BETWEEN 100 /* Lua expects an absolute line at least every 120 instructions */
+#define HEADER_BYTES   (16 + sizeof(lua_Integer) + sizeof(lua_Number))
+#define HEAD_BYTES_MAX 14       /* of a function without debug information, up to its number of registers */
+#define JUMP_ZERO      0xffffff /* signed operands are stored with these added */
+#define LOADI_ZERO     0xffff
+#define SMALL_ZERO     0x7f
+#define FREE_SLOTS     8 /* of a constructor or a closure: so few are not charged */
+#define LOOP_MAX       0x1ffff
+#define METHOD_GC      2u
+#define METHOD_MODE    3u
+#define METHOD_EQ      5u
+#define LINE_ABSOLUTE  0x80
+#define LINES_BETWEEN  100 /* Lua expects an absolute line at least every 120 instructions */
 
 struct instruction {
     uint32_t word;
@@ -78,10 +108,22 @@ struct pass {
     int too_long; /* the line of a loop that has no room for guards; 0: none */
 };
 
-static int op_of(struct instruction i) { return i.word & 0x7f; }
-static int a_of(struct instruction i) { return i.word >> 7 & 0xff; }
-static int b_of(struct instruction i) { return i.word >> 16 & 0xff; }
-static int c_of(struct instruction i) { return (int)(i.word >> 24); }
+static int op_of(struct instruction i)
+{
+    return i.word & 0x7f;
+}
+static int a_of(struct instruction i)
+{
+    return i.word >> 7 & 0xff;
+}
+static int b_of(struct instruction i)
+{
+    return i.word >> 16 & 0xff;
+}
+static int c_of(struct instruction i)
+{
+    return (int)(i.word >> 24);
+}
 
 /* Where the instruction at pc jumps to; -1: it is not a jump. */
 static int target_of(const struct instruction *code, int pc)
@@ -376,15 +418,13 @@ static void write_51(const struct function *f, int pc, uint32_t word, struct buf
     bool is_number = op_of(before) == LOADF && a_of(before) == key && !now.reached;
     if (has_key && !is_number) write_event(out, EVENT_WEIGH, key, f->registers);
     bool compares = op == EQK ? f->has_long_string : op >= EQ && op < EQK;
-    for (int i = op == FORPREP ? 3 : compares; i > 0; i--)
-        write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
+    for (int i = op == FORPREP ? 3 : compares; i > 0; i--) write_event(out, EVENT_WEIGH, a + i - 1, f->registers);
     if (op == MOD || op == MODK) word = (uint32_t)(MOVE | a << 7 | a << 16); /* goes on to the MMBIN after it */
     if (op == LEN)
         write_event(out, EVENT_LENGTH, b_of(now), a);
     else
         buffer_append(out, &word, sizeof word);
-    if (op == EXTRAARG && op_of(before) == NEWTABLE)
-        write_event(out, EVENT_TABLE, a_of(before), f->registers);
+    if (op == EXTRAARG && op_of(before) == NEWTABLE) write_event(out, EVENT_TABLE, a_of(before), f->registers);
 }
 
 /* ---- writing a dump ---- */

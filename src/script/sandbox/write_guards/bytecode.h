@@ -32,7 +32,7 @@ void frozen_open(lua_State *L); /* before the app or the policy loads */
 void frozen_close(lua_State *L, int module);
 bool frozen_is_closed(lua_State *L);
 bool frozen_has(lua_State *L, const void *address); /* of a table or an upvalue */
-void frozen_check_raw(lua_State *L, int at); /* raises if the value is a frozen table */
+void frozen_check_raw(lua_State *L, int at);        /* raises if the value is a frozen table */
 /* The same for an assignment, which follows __newindex. true: the assignment may change a metatable. */
 bool frozen_check(lua_State *L, int at);
 #define NEWINDEX_CHAIN_MAX 2000 /* Lua follows no more __newindex */
