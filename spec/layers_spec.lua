@@ -313,7 +313,7 @@ describe("the checker itself", function()
       { "store/store.c", '#include "protocol/wire/wire.h"', "store may not include protocol" },
       { "host/requests/host.c", '#include "script/fsm/fsm.h"', "host may not include script" },
       { "script/fsm/fsm.c", '#include "raft/types.h"', "script may not include raft" },
-      { "protocol/http/json.c", '#include "secure/tls.h"', "http may not include secure" },
+      { "protocol/http/json.c", '#include "secure/tls.h"', "protocol may not include secure" },
       { "sim/sim.c", '#include "protocol/wire/wire.h"', "sim may not include protocol" },
       { "node/node.c", '#include "sim/sim.h"', "node may not include sim" },
       { "bindings/x.c", '#include "node/disk/log_thread.h"', "bindings may not include node" },
