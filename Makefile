@@ -224,7 +224,7 @@ soak: natives
 
 .PHONY: reference
 reference:
-	cd lua && lua5.4 -e 'io.write(dofile("moonclave/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference.md
+	cd lua && lua5.4 -e 'io.write(dofile("moonclave/cli/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference.md
 
 lint:
 	luacheck --quiet lua spec examples

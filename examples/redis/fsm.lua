@@ -3,19 +3,19 @@ local blocking = require "blocking"
 local keyspace = require "keyspace"
 local registry = require "registry"
 
-require "bits"
-require "groups"
-require "hashes"
-require "keys"
-require "lists"
-require "server"
-require "sets"
-require "sort"
-require "sorted_sets"
-require "streams"
-require "strings"
-require "transactions"
-require "scripting" -- last, because it reads the table of commands while it loads
+require "commands.bits"
+require "commands.groups"
+require "commands.hashes"
+require "commands.keys"
+require "commands.lists"
+require "commands.server"
+require "commands.sets"
+require "commands.sort"
+require "commands.sorted_sets"
+require "commands.streams"
+require "commands.strings"
+require "commands.transactions"
+require "commands.scripting" -- last, because it reads the table of commands while it loads
 
 local fsm = { version = 1, init = keyspace.init, redis = {} }
 fsm.commands = { overdue = blocking.overdue }

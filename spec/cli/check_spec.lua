@@ -301,7 +301,7 @@ end)
 
 describe("the reader of check", function()
   it("reads every Lua file of the project, and where names are whose", function()
-    local reader = require "moonclave.check.reader"
+    local reader = require "moonclave.cli.check.reader"
     local count = 0
     for _, path in ipairs(shell.lines(shell.must "find lua spec examples scripts -name '*.lua'")) do
       local fine, problem = pcall(reader.read, shell.read(path), {})

@@ -299,7 +299,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
   end)
 
   it("calls a member silent that has not answered the leader for seconds", function()
-    local rows = require("moonclave.shell.view").member_rows { { state = "follower", heard = false },
+    local rows = require("moonclave.cli.shell.view").member_rows { { state = "follower", heard = false },
       { state = "follower", heard = false, contact_ms = 3000 }, { state = "follower", heard = false, contact_ms = 5 },
       { state = "follower", heard = true, contact_ms = 3000 }, { state = "follower" } }
     for i, row in ipairs(rows) do assert.are.equal(i <= 2 and "silent" or "follower", row.state) end

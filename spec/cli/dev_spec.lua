@@ -101,7 +101,7 @@ describe("moonclave dev", function()
   end)
 
   it("shows once what every node logs, and an error at most every two seconds", function()
-    local show, said = require "moonclave.dev.show".new "shop", {}
+    local show, said = require "moonclave.cli.dev.show".new "shop", {}
     function show.say(_, label) said[#said + 1] = label end
     for _, now in ipairs { 10, 11, 13 } do
       for node = 1, 3 do

@@ -40,7 +40,8 @@ describe("make install", function()
 
   it("puts the program, the library, its modules, examples, manual pages, completion and the unit", function()
     local tree = shell.tree(prefix)
-    for _, path in ipairs { "bin/moonclave", "share/lua/5.4/moonclave/sim.lua", "share/lua/5.4/moonclave/new/fsm.lua",
+    for _, path in ipairs { "bin/moonclave", "share/lua/5.4/moonclave/sim.lua",
+      "share/lua/5.4/moonclave/cli/new/fsm.lua",
       "lib/lua/5.4/moonclave/simcore.so", "lib/lua/5.4/moonclave/workers.so", "share/moonclave/examples/kv/fsm.lua",
       "share/moonclave/examples/counter.lua", "share/man/man1/moonclave.1", "share/man/man1/moonclave-start.1",
       "share/bash-completion/completions/moonclave", "share/zsh/site-functions/_moonclave",
@@ -91,7 +92,7 @@ describe("make install", function()
       -- A chunk that the node calls with arguments is not a module.
       if name and shell.read("lua/moonclave/" .. path):find "\nlocal [%w_, ]+ = %.%.%." then
         script[#script + 1] = ("assert(loadfile(tree .. '/share/lua/5.4/moonclave/%s'))\n"):format(path)
-      elseif name and not name:match "^meta/" and not name:match "^new/" then
+      elseif name and not name:match "^meta/" and not name:match "^cli/new/" then
         script[#script + 1] = ("require 'moonclave.%s'\n"):format((name:gsub("/init$", ""):gsub("/", ".")))
       end
     end

@@ -1,7 +1,7 @@
 -- `moonclave monitor`: promtool judges the alert rules and the board's expressions.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local json = require "moonclave.printer".json
+local json = require "moonclave.cli.printer".json
 local reader = require "support.reader"
 local shell = require "support.shell"
 

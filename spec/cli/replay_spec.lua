@@ -5,7 +5,7 @@ local expect = require "support.expect"
 local folders = require "moonclave.folders"
 local formats = require "native.formats"
 local fsm = require "moonclave.fsm"
-local mirror = require "moonclave.shell.mirror"
+local mirror = require "moonclave.cli.shell.mirror"
 local replicas = require "moonclave.replica"
 local shell = require "support.shell"
 local shim = require "support.shim"
@@ -245,7 +245,7 @@ describe("replay", function()
       has(expect.exit(0, eval "at(status().applied_index).prices[1] == 30"), "true")
       local file <close> = assert(io.open(path, "rb"))
       local bytes = file:read "a"
-      local past = require "moonclave.history".decode(bytes:match "mcH1........(.*)")
+      local past = require "moonclave.cli.history".decode(bytes:match "mcH1........(.*)")
       past.state_hash = ("0"):rep(16)
       has(select(2, pcall(past.state, past, zero + 11)).message, "ask another node")
       for _, damaged in ipairs { bytes:sub(1, -2), (bytes:gsub("xxxxxx", "xxxxxy", 1)) } do

@@ -2,7 +2,7 @@
 -- of cluster a under it, as with short names in two namespaces of Kubernetes.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local follower = require "moonclave.repl.follower"
+local follower = require "moonclave.cli.repl.follower"
 local moonclave = require "moonclave"
 
 describe("a client whose cluster advertises the address of another one", function()

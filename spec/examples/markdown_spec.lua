@@ -1,5 +1,5 @@
 -- What the Markdown files refer to must exist: files, headings, commands and flags.
-local commands = require "moonclave.shell.commands"
+local commands = require "moonclave.cli.shell.commands"
 local shell = require "support.shell"
 local uv = require "luv"
 

@@ -78,7 +78,7 @@ describe("JSON", function()
   it("carries NaN and the infinities both ways", function()
     local text = '[{"$float":"nan"},{"$float":"inf"},{"$float":"-inf"}]'
     assert.equal(text, json_of { 0 / 0, 1 / 0, -1 / 0 })
-    assert.equal(text, require("moonclave.printer").json { 0 / 0, 1 / 0, -1 / 0 })
+    assert.equal(text, require("moonclave.cli.printer").json { 0 / 0, 1 / 0, -1 / 0 })
     local read = value_of(text)
     assert.same({ true, math.huge, -math.huge }, { read[1] ~= read[1], read[2], read[3] })
     assert.matches("must be inf, %-inf or nan", refused '{"$float":"1.5"}')

@@ -1,4 +1,4 @@
-local printer = require "moonclave.printer"
+local printer = require "moonclave.cli.printer"
 local support = require "script.fsm_support"
 local value, failure = support.value, support.failure
 

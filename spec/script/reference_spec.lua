@@ -1,7 +1,7 @@
 -- The reference of the guide names what scripts really have: no more and no less.
 local control = require "script.control_support"
 local fsm = require "script.fsm_support"
-local reference = require "moonclave.docs.reference"
+local reference = require "moonclave.cli.docs.reference"
 local shell = require "support.shell"
 
 local META = "lua/moonclave/meta"

@@ -8,7 +8,7 @@
 --   Save this as `FILE`:      before a block, writes that file. A ```lua block needs this line or the next
 --   Add this to `FILE`, before its last line:
 local cluster = require "support.cluster"
-local commands = require "moonclave.shell.commands"
+local commands = require "moonclave.cli.shell.commands"
 
 local reader = {}
 reader.__index = reader

@@ -1,6 +1,6 @@
 /*
- * The program: Lua reads the command line (lua/moonclave/shell) and runs the command (lua/moonclave/command). A node
- * runs without that Lua state: it is started here, after the state is closed.
+ * The program: Lua reads the command line and runs the command (lua/moonclave/cli). A node runs without that Lua state:
+ * it is started here, after the state is closed.
  */
 #include "cli/cli.h"
 
@@ -43,7 +43,7 @@ int cli_main(int argc, char **argv)
     mp_write_array(&options, argc > 1 ? (uint32_t)argc - 1 : 0);
     for (int i = 1; i < argc; i++) mp_write_text(&options, argv[i]);
     const struct library_command command = {
-        .module = "moonclave.shell",
+        .module = "moonclave.cli.shell",
         .program = program,
         .options = buffer_slice(&options),
         .modules = modules,

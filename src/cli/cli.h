@@ -1,4 +1,4 @@
-/* Runs the program's commands, which are in Lua (lua/moonclave/command), and nodes. */
+/* Runs the program's commands, which are in Lua (lua/moonclave/cli/command), and nodes. */
 #ifndef MOONCLAVE_CLI_CLI_H
 #define MOONCLAVE_CLI_CLI_H
 

@@ -1,5 +1,5 @@
 /*
- * Runs a node with the options that lua/moonclave/command/start.lua has checked: a row for each field of struct
+ * Runs a node with the options that lua/moonclave/cli/command/start.lua has checked: a row for each field of struct
  * node_options. The Lua state is closed by then.
  */
 #include "base/msgpack/mp.h"

@@ -1,4 +1,4 @@
-/* Collects the facts for lua/moonclave/openapi.lua. The call is protected, because the outline comes from a worker. */
+/* Collects the facts for lua/moonclave/api/openapi.lua. The call is protected: the outline comes from a worker. */
 #include "script/openapi.h"
 
 #include "base/msgpack/mp.h"
@@ -40,9 +40,9 @@ static int describe(lua_State *L)
     struct buffer *bytes = lua_touserdata(L, 1);
     struct mp_reader facts = mp_reader_of(buffer_slice(bytes));
     library_open_pure(L, true);
-    library_push(L, "moonclave/openapi.lua");
+    library_push(L, "moonclave/api/openapi.lua");
     value_push_object_function(L);
-    library_push(L, "moonclave/about.lua");
+    library_push(L, "moonclave/api/about.lua");
     for (int i = 0; i < 6; i++) value_push(L, &facts);
     lua_call(L, lua_gettop(L) - 2, 1);
     buffer_clear(bytes);

@@ -1,16 +1,16 @@
 -- The client's public functions. They check their arguments (misuse raises at the script's line) and send requests
 -- through asking.lua.
-local asking = require "moonclave.client.asking"
-local book = require "moonclave.client.book"
+local asking = require "moonclave.client.retry"
+local book = require "moonclave.client.addresses"
 local channel = require "moonclave.channel"
-local check = require "moonclave.client.check"
+local check = require "moonclave.client.arguments"
 local errors = require "moonclave.client.errors"
 local events = require "moonclave.client.events"
-local lines = require "moonclave.client.line"
-local live = require "moonclave.live"
-local proof = require "moonclave.client.proof"
+local lines = require "moonclave.client.connection"
+local live = require "moonclave.client.live"
+local proof = require "moonclave.client.credentials"
 local sessions = require "moonclave.client.session"
-local waiting = require "moonclave.client.waiting"
+local waiting = require "moonclave.client.waiters"
 
 local REFRESH_S, REFRESH_S_LOST = 5.0, 0.25 -- how often the members are asked for, along with other requests
 local LEADER_S = 1.0                        -- how old leader()'s answer from memory may be

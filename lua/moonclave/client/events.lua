@@ -1,6 +1,6 @@
 -- The cluster's events, as one node reports them, by long polls; when that node fails, from another. Each node numbers
 -- its own events and starts again after a restart, so the last number is kept for each node.
-local asking = require "moonclave.client.asking"
+local asking = require "moonclave.client.retry"
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
 

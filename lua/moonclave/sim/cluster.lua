@@ -7,7 +7,7 @@ local apps = require "moonclave.sim.app"
 local core = require "moonclave.simcore"
 local errors = require "moonclave.client.errors"
 local fsm = require "moonclave.fsm"
-local live = require "moonclave.live"
+local live = require "moonclave.client.live"
 local names = require "moonclave.sim.names"
 
 local M = {}

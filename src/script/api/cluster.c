@@ -392,7 +392,7 @@ static void live_open(lua_State *L)
 {
     library_push(L, "moonclave/api/live.lua");
     lua_pushvalue(L, -2);
-    library_push(L, "moonclave/live.lua");
+    library_push(L, "moonclave/client/live.lua");
     lua_call(L, 0, 1);
     lua_pushcfunction(L, poll_live);
     luaL_getmetatable(L, ERROR_METATABLE);

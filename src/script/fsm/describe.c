@@ -1,6 +1,6 @@
 /*
  * What an app's source says about its commands and queries, for the people who call them. Nothing is run: functions
- * know where they are defined, and lua/moonclave/about.lua reads the source there.
+ * know where they are defined, and lua/moonclave/api/about.lua reads the source there.
  */
 #include "script/fsm/internal.h"
 
@@ -53,7 +53,7 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct buffer *out)
     struct mp_reader names = mp_reader_of(fsm_names(fsm)), types = mp_reader_of(fsm_types(fsm));
     lua_State *reader = lua_newstate(heap_allocate, &heap); /* no limit: nothing raises */
     library_open_pure(reader, true);
-    library_push(reader, "moonclave/about.lua");
+    library_push(reader, "moonclave/api/about.lua");
     lua_pushlightuserdata(reader, &source);
     lua_pushcclosure(reader, find, 1);
     value_push_object_function(reader);

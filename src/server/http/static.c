@@ -73,7 +73,7 @@ static void make(uv_work_t *work)
     int status;
     mp_put_text(&map, "topic", topic->name);
     const struct library_command command = {
-        .module = "moonclave.docs.html", .options = buffer_slice(&options), .text = &topic->html};
+        .module = "moonclave.cli.docs.html", .options = buffer_slice(&options), .text = &topic->html};
     library_run(&command, &status, &topic->error);
     buffer_deinit(&options);
 }

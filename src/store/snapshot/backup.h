@@ -17,7 +17,7 @@
  *
  * So every byte is covered, damage is located, and a truncated file is recognised.
  *
- * `moonclave backup --history` appends "mcH1", u64 XXH3 of the rest, and a history (lua/moonclave/history.lua).
+ * `moonclave backup --history` appends "mcH1", u64 XXH3 of the rest, and a history (lua/moonclave/cli/history.lua).
  * src/bindings/archive.c reads that part.
  */
 #ifndef MOONCLAVE_STORE_SNAPSHOT_BACKUP_H

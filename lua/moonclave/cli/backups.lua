@@ -1,0 +1,144 @@
+-- Backups for the program's commands: fetched from a running node, or read from a file. Everything is checked while it
+-- is read (src/bindings/archive.c).
+local archive = require "moonclave.archive"
+local channel = require "moonclave.channel"
+local fail = require "moonclave.cli.cluster".fail
+local fsm = require "moonclave.fsm"
+local history = require "moonclave.cli.history"
+local program = require "moonclave.program"
+
+local M = {}
+
+local PIECE_S, PIECE_BYTES = 60.0, 262144
+local DRAWN_S, BAR = 0.1, 24
+
+-- 1234567 as "1.2 MB".
+function M.bytes(count)
+  if count < 1000 then return ("%d bytes"):format(count) end
+  local value, units = count / 1000, { "kB", "MB", "GB", "TB" }
+  while value >= 999.95 and units[2] do
+    value = value / 1000
+    table.remove(units, 1)
+  end
+  return ("%.1f %s"):format(value, units[1])
+end
+
+function M.items(about) return ("%d item%s"):format(about.items, about.items == 1 and "" or "s") end
+
+-- A progress bar: call it with the number of bytes done; closing it clears its line. `cluster`: has wait_text.
+function M.progress(cluster, what, total)
+  local began, drawn = channel.clock(), -math.huge
+  return setmetatable({}, {
+    __call = function(_, done)
+      local now = channel.clock()
+      if now - drawn < DRAWN_S then return end
+      drawn = now
+      local part = total > 0 and math.min(done / total, 1) or 0
+      local bar = ("#"):rep(math.floor(part * BAR))
+      bar = bar .. ("."):rep(BAR - #bar)
+      cluster:wait_text(("%s %s %3.0f%%  %s of %s  %s/s"):format(what, bar, part * 100, M.bytes(done), M.bytes(total),
+        M.bytes(math.floor(done / math.max(now - began, 0.001)))))
+    end,
+    __close = function() cluster:wait_text(nil) end,
+  })
+end
+
+-- The cluster with one fixed node: a node keeps the backup that it makes for one connection.
+function M.one_node(cluster)
+  if cluster.address or cluster.target then return cluster end
+  local _, address = cluster.client:leader()
+  return setmetatable({ address = address or cluster.addresses[1] }, { __index = cluster })
+end
+
+-- Fetches a node's current state. Returns the reader that holds it, what is in it, and the size in bytes. options: what
+-- (the progress bar's text), consistency, timeout (until the node begins), keep(bytes) (called for each checked piece).
+function M.fetch(cluster, options)
+  local node, timeout = M.one_node(cluster), options.timeout or 60
+  local opened = node:call("backup/open", { channel.null,
+    { consistency = options.consistency or "linearizable", timeout = timeout } }, timeout + 2)
+  local reader, done = archive.reader(), 0
+  local progress <close> = M.progress(cluster, options.what, opened.bytes)
+  while true do
+    local bytes = node:call("backup/read", nil, PIECE_S)
+    local sound, code, text = reader:feed(bytes)
+    if sound and bytes == "" then sound, code, text = reader:finish() end
+    if not sound then fail(code, "what the node sent is damaged: %s", text) end
+    if bytes == "" then return reader, sound, done end
+    if options.keep then options.keep(bytes) end
+    done = done + #bytes
+    progress(done)
+  end
+end
+
+-- Calls take(bytes) for each piece of a file, and take(nil) at the end; "-" is standard input. take returns nil, an
+-- error code and a text if a piece is wrong. `what`: the progress bar's text.
+function M.each_piece(cluster, what, path, take)
+  local file, problem, number = io.stdin, nil, nil
+  if path ~= "-" then file, problem, number = io.open(path, "rb") end
+  if not file then fail(number == 2 and "not_found" or "io_error", "%s", problem) end
+  local progress <close>, done = M.progress(cluster, what, file:seek "end" or 0), 0
+  file:seek "set"
+  repeat
+    local bytes, why = file:read(PIECE_BYTES)
+    if why then fail("io_error", "%s: cannot read: %s", path, why) end
+    local sound, code, text = take(bytes)
+    if not sound then
+      fail(code, "%s: %s%s", path == "-" and "stdin" or path, code == "corrupt" and "damaged: " or "", text)
+    end
+    done = done + #(bytes or "")
+    progress(done)
+  until not bytes
+  if path ~= "-" then file:close() end
+end
+
+-- Reads a backup from a file. Returns the reader that holds it, and what is in it.
+function M.read(cluster, path)
+  local reader, about = archive.reader(), nil
+  M.each_piece(cluster, "checking", path, function(bytes)
+    if bytes then return reader:feed(bytes) end
+    local code, text
+    about, code, text = reader:finish()
+    return about, code, text
+  end)
+  return reader, about
+end
+
+-- ---- for people ----
+
+-- The settings that differ from their defaults.
+local function changed_settings(settings)
+  local list = {}
+  for _, row in ipairs(program.settings()) do
+    local value = settings[row.name]
+    if value and value ~= row.initial then list[#list + 1] = row.name .. "=" .. value end
+  end
+  return list[1] and table.concat(list, ", ") or "the defaults"
+end
+
+-- `--verify`: describes a backup file, as a table and as text.
+function M.verify(cluster, path)
+  local reader <close>, about = M.read(cluster, path)
+  local app, files, members = reader:system(), 0, {}
+  for _ in pairs((fsm.files(app.bundle))) do files = files + 1 end
+  for i, member in ipairs(about.members) do
+    members[i] = ("%s %s%s"):format(member.id, member.address, member.role == "learner" and " (learner)" or "")
+  end
+  local past = reader:history()
+  about.history = past and history.decode(past):range(about.index)
+  return about, table.concat({
+    path .. ": a complete backup, all checksums and hashes match",
+    ("index     %d, term %d, %s"):format(about.index, about.term,
+      os.date("!%Y-%m-%d %H:%M:%S UTC", about.time_ms // 1000)),
+    ("cluster   %s, format level %d"):format(about.cluster, about.format_level),
+    ("app       %s, %d file%s%s"):format(about.app, files, files == 1 and "" or "s",
+      app.error and ", which does not load: " .. app.error or ""),
+    ("state     %s, hash %s"):format(M.items(about), about.state_hash),
+    "data      " .. M.bytes(about.bytes),
+    ("sessions  %d open, %d idempotency keys"):format(about.sessions, about.keys),
+    "settings  " .. changed_settings(about.settings),
+    "members   " .. table.concat(members, ", "),
+    past and "history   " .. about.history,
+  }, "\n  ")
+end
+
+return M

@@ -1,0 +1,198 @@
+-- `moonclave check`: finds what is wrong with an app before it runs in a cluster. command/check.lua reads the flags and
+-- calls main.
+local apps = require "moonclave.sim.app"
+local core = require "moonclave.simcore"
+local fsm = require "moonclave.fsm"
+local json_types = require "moonclave.cli.check.json_types"
+local names = require "moonclave.sim.names"
+local replay = require "moonclave.cli.check.replay"
+local source = require "moonclave.cli.check.source"
+local tallies = require "moonclave.sim.tally"
+
+local M = {}
+
+local DONE, FOUND = 0, 1
+local EMPTY_MAP = "\x80"
+local finding_of = source.finding_of
+
+local function fail(text)
+  io.stderr:write("moonclave: check: ", text, "\n")
+  return FOUND
+end
+
+-- ---- the parts ----
+
+-- A state machine that requires the app and lists the fields of the table that fsm.lua returns.
+local FIELDS = [[
+local app = require "the app"
+return { commands = {}, queries = { fields = function()
+  local list = {}
+  for key in pairs(app) do list[#list + 1] = tostring(key) end
+  return list
+end } }]]
+
+local READ = { version = true, init = true, migrate = true, arguments = true, commands = true, queries = true,
+  redis = true }
+
+-- Returns the names of the fields of the table that fsm.lua returns.
+local function fields_of(files)
+  local around = { ["fsm.lua"] = FIELDS, ["the app.lua"] = files["fsm.lua"] }
+  for path, text in pairs(files) do around[path] = around[path] or text end
+  local machine = fsm.new()
+  if machine:load(fsm.bundle(around), {}, { index = 1, term = 1 }) ~= "ok" then return {} end
+  return (select(2, machine:query "fields"))
+end
+
+-- Finds mistyped fields: `querys` would be ignored.
+local function check_fields(files, findings)
+  for _, name in ipairs(fields_of(files)) do
+    if not READ[name] then
+      findings[#findings + 1] = finding_of("fsm.lua", "unread", ("nothing reads `%s`: a state machine has version, " ..
+        "init, commands, queries, arguments, redis and migrate"):format(name))
+    end
+  end
+end
+
+-- Adds the sandbox's refusal of a change outside the state, once for each line. false: the error is another one.
+local function kept_outside(text, findings)
+  if not text:find " outside the state" then return false end
+  local finding = finding_of("fsm.lua", "kept outside", text)
+  for _, one in ipairs(findings) do
+    if one.rule == finding.rule and one.file == finding.file and one.line == finding.line then return true end
+  end
+  findings[#findings + 1] = finding
+  return true
+end
+
+-- Loads each file in the VM that runs it on a node.
+local function check_loading(bundle, files, findings)
+  local machine = fsm.new()
+  local code, text = machine:load(bundle, {}, { index = 1, term = 1 })
+  if code == "ok" then
+    check_fields(files, findings)
+  elseif not kept_outside(text, findings) then
+    findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
+  end
+  local function log(_, line)
+    if line:find "^api%.lua: nothing reads" then findings[#findings + 1] = finding_of("api.lua", "unread", line) end
+  end
+  source.load_scripts(bundle, EMPTY_MAP, code == "ok" and machine:names() or nil, { log = log }, function(file, why)
+    findings[#findings + 1] = finding_of(file, "loading", why)
+  end)
+  return code == "ok"
+end
+
+-- Reports commands and queries that never succeeded: they were not really checked.
+local function check_done(app, tally, findings)
+  for _, one in ipairs(tallies.never_done(tally)) do
+    local finding = finding_of("fsm.lua", "never done", one.text)
+    finding.text = ("every %s %s, %d of %d: %s%s"):format(one.what, one.raised and "fails" or "is refused", one.tried,
+      one.tried, finding.text, app.scenario_path and "" or ". Its arguments are made up: write real ones in a sim.lua")
+    finding.note = not one.raised and not app.scenario_path -- refusing made-up arguments may be right
+    if not kept_outside(one.text, findings) then findings[#findings + 1] = finding end
+  end
+end
+
+-- Reports errors with an invalid status: the client would get another one.
+local function check_statuses(tally, findings)
+  for _, key in ipairs(names.of(tally)) do
+    local status = tally[key].status
+    if status ~= nil then
+      findings[#findings + 1] = finding_of("fsm.lua", "status", ("%s: an error has the status %s: it is a whole number "
+        .. "from 400 to 599, or the client gets 409"):format(key, tostring(status)))
+    end
+  end
+end
+
+-- These are notes, because an app may return whatever its clients have stored. An app for Redis clients gets none,
+-- because it writes some replies as tables with one field, such as { ok = "OK" }.
+local function check_json_types(app, results, findings)
+  for _, field in ipairs(fields_of(fsm.files(app.bundle))) do
+    if field == "redis" then return end
+  end
+  for _, name in ipairs(names.of(results.unstable)) do
+    findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "json type", note = true,
+      text = ("%s: %s is a JSON array in one call and an object in another: make it with moonclave.object {} or " ..
+        "moonclave.array {}"):format(name, results.unstable[name]) }
+  end
+end
+
+local function check_replay(path, options, findings)
+  local app, problem = apps.load(path)
+  if not app then
+    local file = path:match "%.lua$" and "fsm.lua" or "sim.lua"
+    if problem:sub(1, #path + 2) == path .. ": " then problem = problem:sub(#path + 3) end
+    findings[#findings + 1] = finding_of(file, "sim.lua", problem)
+    return 0
+  end
+  local results = json_types.new()
+  local fine, differs, failures, tally = pcall(replay.run, app, options.entries, options.seed, results)
+  if not fine then
+    findings[#findings + 1] = finding_of("fsm.lua", "replay", differs)
+    return 0
+  end
+  if differs then findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "diverges", text = differs } end
+  -- Without a sim.lua the arguments are guessed, and raising may be right, though not every time.
+  for _, name in ipairs(names.of(failures)) do
+    if not kept_outside(failures[name], findings) and app.scenario_path then
+      findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])
+    end
+  end
+  check_done(app, tally, findings)
+  check_statuses(tally, findings)
+  check_json_types(app, results, findings)
+  return options.entries
+end
+
+-- ---- the report ----
+
+local function place(path, one)
+  local is_file = path:match "%.lua$" or not one.file:match "%.lua$"
+  local file = is_file and one.file == "fsm.lua" and path or path:gsub("/+$", "") .. "/" .. one.file
+  if one.file:sub(1, #path) == path then file = one.file end
+  file = file:gsub("^%./", "")
+  return one.line > 0 and ("%s:%d"):format(file, one.line) or file
+end
+
+local function report(path, options, findings, files, entries)
+  local count, found = #names.of(files), 0
+  for _, one in ipairs(findings) do found = found + (one.note and 0 or 1) end
+  if options.json then
+    local list = {}
+    for i, one in ipairs(findings) do
+      list[i] = { file = one.file, line = one.line, rule = one.rule, text = one.text, note = one.note or nil }
+    end
+    print(core.json(core.object { files = count, entries = entries, findings = list }))
+  else
+    for _, one in ipairs(findings) do
+      print(("%s: %s%s [%s]"):format(place(path, one), one.note and "note: " or "", one.text, one.rule))
+    end
+    local applied = entries > 0 and ("; %d entries applied alike by three machines"):format(entries) or ""
+    for _, one in ipairs(findings) do
+      if one.rule == "diverges" then applied = "; machines differ" end
+    end
+    print(("check: %d file%s, %d finding%s%s"):format(count, count == 1 and "" or "s", found, found == 1 and "" or "s",
+      applied))
+  end
+  return found == 0 and DONE or FOUND
+end
+
+-- Returns the findings, the app's files, and how many entries were replayed.
+function M.find(bundle, options)
+  local files = fsm.files(bundle)
+  local findings, entries = {}, 0
+  if source.check(files, findings) and check_loading(bundle, files, findings) and options.entries > 0 then
+    entries = check_replay(options.app, options, findings)
+  end
+  return findings, files, entries
+end
+
+---@param options table  the flags
+---@return integer status  the program's exit code
+function M.main(options)
+  local bundle, _, problem = fsm.bundle(options.app)
+  if not bundle then return fail(problem) end
+  return report(options.app, options, M.find(bundle, options))
+end
+
+return M

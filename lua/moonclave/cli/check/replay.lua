@@ -1,0 +1,131 @@
+-- Applies one log on three machines. One only applies; one also answers queries; one is restored from its snapshot
+-- every few entries. All three must give the same replies and the same state. If not, the nodes of a cluster would
+-- differ too.
+local fsm = require "moonclave.fsm"
+local randoms = require "moonclave.sim.random"
+local tallies = require "moonclave.sim.tally"
+local values = require "moonclave.linearizable.values"
+
+local M = {}
+
+local RESTORE_EVERY, RESTORE_MOST = 3, 20 -- entries between two restores: a random number in this range
+local PAUSE_EVERY, PAUSE_MS = 100, 86400000 -- a day passes now and then, so that distant timers run too
+local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
+
+-- A machine that has loaded the app and created its first state.
+local function loaded(app)
+  local machine = fsm.new()
+  local code, text = machine:load(app.bundle, {}, INIT)
+  if code ~= "ok" then error(text, 0) end
+  return machine
+end
+
+-- A copy of a machine, restored from its snapshot.
+local function restored(app, machine, last)
+  local hash, parts, more = machine:snapshot_begin(), {}, true
+  while more do parts[#parts + 1], more = machine:snapshot_step(100000) end
+  machine:snapshot_end()
+  local fresh = fsm.new()
+  local code, text = fresh:restore_begin(app.bundle, INIT)
+  if code == "ok" then code, text = fresh:restore_feed(table.concat(parts)) end
+  if code == "ok" then code, text = fresh:restore_finish(last, hash) end
+  if code ~= "ok" then error(("its snapshot cannot be restored: %s"):format(text), 0) end
+  return fresh
+end
+
+local function apply(machine, entry, command)
+  local timers = machine:advance(entry)
+  local code, reply, bytes = machine:apply(entry, command.name, command.arguments)
+  return { code = code, reply = reply, bytes = bytes, hash = machine:hash(), timers = timers }
+end
+
+local function say(value) return values.show(value, 100) end
+
+local function outcome(one)
+  if one.code == "ok" then return say(one.reply) end
+  local message = type(one.reply) == "table" and one.reply.message or one.reply
+  return ("%s (%s)"):format(one.code, tostring(message))
+end
+
+-- How two outcomes of an entry differ; nil: they do not.
+local function difference(a, b)
+  if a.code ~= b.code or a.bytes ~= b.bytes then
+    return ("it answers %s, but %s"):format(outcome(a), outcome(b))
+  end
+  if a.hash ~= b.hash then return "its state differs" end
+  return nil
+end
+
+local function found(index, command, what, where)
+  return ("entry %d, %s %s: %s%s"):format(index, command.name, say(command.arguments), what, where)
+end
+
+local function note(tally, kind, name, code, reply)
+  local err = code ~= "ok" and { code = code, message = type(reply) == "table" and reply.message or tostring(reply),
+    rejected = code == "rejected" or nil, status = type(reply) == "table" and reply.status or nil } or nil
+  tallies.note(tally, kind, name, err)
+end
+
+---Applies `entries` random commands. Returns nil or the first difference; the errors that commands raised, by name
+---(refusals are not errors); and how often each succeeded, as moonclave.sim.tally counts it.
+---@param app moonclave.sim.app
+---@param entries integer
+---@param seed integer
+---@param results moonclave.cli.check.json_types  gets every result
+---@return string? divergence
+---@return table<string, string> failures
+---@return table<string, moonclave.sim.tried> tally
+function M.run(app, entries, seed, results)
+  local list, failures, tally = { command = {}, query = {} }, {}, {}
+  local scenario = app:scenario()
+  local function answered(kind, name, arguments, code, reply)
+    note(tally, kind, name, code, reply)
+    if code == "ok" then results:note(name, reply) end
+    local operation = { kind = kind, name = name, arguments = arguments }
+    operation[code == "ok" and "result" or "error"] = reply
+    if scenario.answered then scenario.answered(operation) end
+  end
+  for _, one in ipairs(scenario.list) do table.insert(list[one.kind], one) end
+  if #list.command == 0 then return nil, failures, tally end
+  local random = randoms.new(seed)
+  local plain, asked, moved = loaded(app), loaded(app), loaded(app)
+  local restore_at = RESTORE_EVERY
+  for index = 2, entries + 1 do
+    local chosen = random:weighted(list.command)
+    local command = { name = chosen.name, arguments = chosen.draw(random) }
+    local time, dice = INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
+    local entry = { index = index, term = 1 + index // 500, time = time, seed = dice }
+    local first = apply(plain, entry, command)
+    answered("command", command.name, command.arguments, first.code, first.reply)
+    if type(first.reply) == "table" and first.reply.traceback then failures[command.name] = first.reply.message end
+    for _, timer in ipairs(first.timers) do
+      if timer.code ~= "ok" and timer.code ~= "rejected" then failures[timer.command] = timer.reply.message end
+      note(tally, "command", timer.command, timer.code, timer.reply)
+    end
+    local why = difference(first, apply(asked, entry, command))
+    if why then
+      return found(index, command, why, " on a node that answers queries: a query changes something outside the " ..
+        "state"), failures, tally
+    end
+    why = difference(first, apply(moved, entry, command))
+    if why then
+      return found(index, command, why, " on a node that was restored from a snapshot: something is kept outside " ..
+        "the state"), failures, tally
+    end
+    for _ = 1, math.min(#list.query, 2) do
+      local query = random:weighted(list.query)
+      local arguments = query.draw(random)
+      answered("query", query.name, arguments, asked:query(query.name, arguments))
+    end
+    if index >= restore_at then
+      moved = restored(app, moved, entry)
+      restore_at = index + random(RESTORE_EVERY, RESTORE_MOST)
+    end
+  end
+  if plain:encode() ~= asked:encode() or plain:encode() ~= moved:encode() then
+    return "after all entries the states differ", failures, tally
+  end
+  return nil, failures, tally
+end
+
+return M

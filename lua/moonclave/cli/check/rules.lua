@@ -1,0 +1,284 @@
+-- Finds mistakes in an app's source text. Each finding has a file, a line and what to do. The comment `check: ignore`
+-- at the end of a line ignores that line; `check: ignore file` ignores the file, for example a library.
+--
+-- fsm.lua and what it requires run in the sandbox. Which globals exist there, and what to use instead, is asked of the
+-- sandbox itself, so that the two cannot disagree.
+local reader = require "moonclave.cli.check.reader"
+local releases = require "moonclave.cli.check.releases"
+
+local M = {}
+
+---@class moonclave.cli.check.finding
+---@field file string
+---@field line integer
+---@field rule string
+---@field text string
+
+local WRITERS = { insert = true, remove = true, sort = true, move = true } -- table.NAME(t, ...) changes t
+local NOUNS = { at = true, count = true, key = true, range = true, rank = true } -- functions named like variables
+
+-- ---- expressions ----
+
+-- The name at the beginning: `a` of a.b[c].d
+local function root_of(node)
+  while node and (node.kind == "index" or (node.kind == "call" and node.method)) do node = node.base or node.target end
+  return node and node.kind == "name" and node or nil
+end
+
+local function path_of(node)
+  if node.kind == "name" then return node.name end
+  if node.kind ~= "index" then return "..." end
+  return path_of(node.base) .. (node.key and node.key:match "^[%a_][%w_]*$" and "." .. node.key or "[...]")
+end
+
+-- Is this variable the state, or a part of the state?
+local function is_of_state(variable, depth)
+  if not variable or (depth or 0) > 20 then return false end
+  if variable.is_state then return true end
+  local value = variable.value
+  while value do
+    if value.kind == "walked" then -- for key, item in pairs(state.items)
+      local call = value.of
+      value = call and call.kind == "call" and call.arguments[1] or nil
+    elseif value.operator == "or" or value.operator == "and" then
+      value = value.operator == "or" and value.left or value.right
+    else
+      break
+    end
+  end
+  local root = value and root_of(value)
+  if not root or not (value.kind == "index" or value.kind == "name") then return false end
+  return is_of_state(root.variable, (depth or 0) + 1)
+end
+
+-- The variable that a local's value comes from, by name, field or loop: `cache` of `local item = cache[key]`.
+local function origin_of(variable)
+  for _ = 1, 20 do
+    local value = variable.value
+    while value and (value.operator == "or" or value.operator == "and") do
+      value = value.operator == "or" and value.left or value.right
+    end
+    if value and value.kind == "walked" then value = value.of.kind == "call" and value.of.arguments[1] or nil end
+    local root = value and (value.kind == "name" or value.kind == "index") and root_of(value)
+    if not root or not root.variable or root.variable == variable then break end
+    variable = root.variable
+  end
+  return variable
+end
+
+-- ---- the listener ----
+
+local listener = {}
+listener.__index = listener
+
+local function find(self, line, rule, format, ...)
+  self.findings[#self.findings + 1] = { file = self.file, line = line, rule = rule, text = format:format(...) }
+end
+
+-- Does a function use a variable that is declared outside of all functions? Each process has its own, and it is not a
+-- part of the state.
+local function is_module_level(self, variable)
+  return variable and variable.scope.parent == nil and reader.scope(self).parent ~= nil
+end
+
+function listener.enter(_, scope)
+  -- commands, migrate: function(state, ...)
+  local name = scope.name or ""
+  local first = scope.parameters[1]
+  if first and (first.name == "state" or name:find "^[%w_.]*commands%." or name:find "^[%w_.]*queries%.") then
+    first.is_state = true
+  end
+end
+
+-- Notes the use of a global. A required module may test for globals while it is loaded: missing ones are nil then.
+local function note_global(self, node, path)
+  if self.file == "fsm.lua" or reader.scope(self).parent then
+    self.globals[#self.globals + 1] = { node = node, path = path, nested = reader.scope(self).parent ~= nil }
+  end
+end
+
+function listener:name(node)
+  if not node.variable then note_global(self, node, node.name) end
+  local named = node.variable and node.variable.value and node.variable.value.scope
+  if named then
+    named.uses = named.uses or {}
+    named.uses[node] = reader.scope(self)
+  end
+end
+
+function listener:index(node)
+  if node.base.kind == "name" and not node.base.variable and node.key then
+    note_global(self, node.base, node.base.name .. "." .. node.key)
+  end
+end
+
+local function kept_outside(self, node, variable, what)
+  find(self, node.line, "kept outside", "%s changes %s, which is not in the state. Nodes refuse that after " ..
+    "loading. Keep the value in `state`, or in a local of the command", what, variable.name)
+  self.findings[#self.findings].scope = reader.scope(self)
+end
+
+-- Does a function run only while its file loads? Then its name is only called, and only by such functions.
+local function only_loads(scope, seen)
+  if not scope.parent or scope.is_hook or seen[scope] then return true end
+  seen[scope] = true
+  for node, user in pairs(scope.uses or {}) do
+    if not node.called or not only_loads(user, seen) then return false end
+  end
+  return scope.uses ~= nil
+end
+
+local function changes(self, node, root, what)
+  local variable = root.variable
+  if not variable then return end
+  local origin = origin_of(variable)
+  if is_module_level(self, origin) and not is_of_state(variable) then kept_outside(self, node, origin, what) end
+end
+
+function listener:assign(target, value)
+  if target.kind == "name" then
+    if not target.variable then
+      self.written[#self.written + 1] = target
+    elseif is_module_level(self, target.variable) then
+      kept_outside(self, target, target.variable, "this assignment")
+    else
+      target.variable.value = value
+    end
+    return
+  end
+  local root = root_of(target)
+  if not root then return end
+  if root.variable and is_of_state(root.variable) then return self.second:store(value, target.line) end
+  if not root.variable then
+    if target.base == root then self.written[#self.written + 1] = { name = path_of(target), line = target.line } end
+    return
+  end
+  changes(self, target, root, ("`%s = ...`"):format(path_of(target)))
+end
+
+-- table.insert(t, ...) and its relatives change t.
+function listener:call(node)
+  local target = node.target
+  target.called = true
+  local callee = (target.name == "pcall" or target.name == "xpcall") and node.arguments[1] or target
+  callee.is_function = not node.method
+  if node.method or target.kind ~= "index" or target.base.kind ~= "name" or target.base.variable then return end
+  if target.base.name ~= "table" or not WRITERS[target.key or ""] then return end
+  local changed = node.arguments[target.key == "move" and #node.arguments or 1]
+  local root = changed and root_of(changed)
+  if not root then return end
+  if root.variable and is_of_state(root.variable) then
+    if target.key == "insert" then self.second:store(node.arguments[#node.arguments], node.line) end
+    return
+  end
+  if target.key == "move" and #node.arguments < 5 then return end
+  changes(self, node, root, ("`table.%s`"):format(target.key))
+end
+
+-- ---- one file ----
+
+-- Sorts the findings; drops repeated and ignored ones.
+local function tidy(findings, comments)
+  for _, comment in pairs(comments) do
+    if comment:find "check: ignore file" then return {} end
+  end
+  table.sort(findings, function(a, b)
+    if a.line ~= b.line then return a.line < b.line end
+    return a.text < b.text
+  end)
+  local list, seen = {}, {}
+  for _, one in ipairs(findings) do
+    local key = one.line .. one.text
+    local legal = one.scope and only_loads(one.scope, {})
+    if not (legal or seen[key] or (comments[one.line] or ""):find "check: ignore") then list[#list + 1] = one end
+    seen[key] = true
+  end
+  return list
+end
+
+local function check_globals(self, sandbox)
+  local written = {}
+  for _, target in ipairs(self.written) do
+    written[target.name] = true
+    local library = target.name:match "^(%l%w*)%."
+    if library and not sandbox(library) then
+      find(self, target.line, "global", "%s cannot be set: the libraries are read-only. Use a local", target.name)
+    else
+      find(self, target.line, "global", "%s is a global here. A state machine has no globals after loading: declare " ..
+        "it `local`, or keep it in the state", target.name)
+    end
+  end
+  for _, one in ipairs(self.globals) do
+    -- a library's member, if the library is there at all
+    local name = one.node.name
+    local problem = not written[name] and (sandbox(name) or not written[one.path] and sandbox(one.path))
+    if problem then find(self, one.node.line, "not there", "%s", problem) end
+    if NOUNS[name] and one.nested and not (problem or written[name] or one.node.is_function) then
+      find(self, one.node.line, "not there", "there is no variable %s here, only the function %s(...): declare it " ..
+        "`local`", name, name)
+    end
+  end
+end
+
+---Finds mistakes in a file of the state machine. The file must compile.
+---@param file string
+---@param text string
+---@param sandbox fun(path: string): string?  what is wrong with a global or its member; nil: it exists
+---@return moonclave.cli.check.finding[]
+function M.check(file, text, sandbox)
+  local self = setmetatable({ file = file, findings = {}, globals = {}, written = {} }, listener)
+  self.second = releases.new(self, function(line, rule, what) find(self, line, rule, "%s", what) end)
+  local comments = reader.read(text, self)
+  check_globals(self, sandbox)
+  self.second:finish()
+  return tidy(self.findings, comments)
+end
+
+-- ---- api.lua ----
+
+local HOOKS = { start = true, stop = true, on_event = true } -- they may set globals (api/globals.lua)
+local api_listener = { name = listener.name, call = function(_, node) node.target.called = true end }
+api_listener.__index = api_listener
+
+function api_listener:field(key, _, value)
+  value = value.variable and value.variable.value or value
+  if HOOKS[key] and value.scope then value.scope.is_hook = true end
+  for _, item in ipairs(key == "globals" and value.items or {}) do self.shared[item.value or ""] = true end
+end
+
+function api_listener:assign(target, value, scope)
+  if target.key and value then self:field(target.key, target.line, value) end
+  if target.kind ~= "name" or target.variable then return end
+  self.written[#self.written + 1] = { name = target.name, line = target.line, scope = scope }
+end
+
+---Finds the globals that handlers and tasks set, in api.lua or a file that it requires.
+---@param shared table<string, true>  the names of api.globals; those that this file lists are added
+---@return moonclave.cli.check.finding[]
+function M.check_api(file, text, shared)
+  local self = setmetatable({ file = file, findings = {}, globals = {}, written = {}, shared = shared }, api_listener)
+  local comments = reader.read(text, self)
+  for _, one in ipairs(self.written) do
+    if not (shared[one.name] or only_loads(one.scope, {})) then
+      find(self, one.line, "global", "%s is a global, which all requests share: declare it `local`, or list it in " ..
+        "api.globals", one.name)
+    end
+  end
+  return tidy(self.findings, comments)
+end
+
+---The app's files that `require` names in a text.
+---@param text string
+---@return string[]
+function M.requires(text)
+  local names = {}
+  reader.read(text, { call = function(_, node)
+    local first = node.arguments[1]
+    if node.target.kind == "name" and node.target.name == "require" and first and first.kind == "value" then
+      names[#names + 1] = first.value
+    end
+  end })
+  return names
+end
+
+return M

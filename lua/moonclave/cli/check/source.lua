@@ -1,0 +1,113 @@
+-- Checks an app's source: compiles each file and applies the rules; and loads api.lua and policy.lua. For `moonclave
+-- check` and `moonclave deploy`.
+local channel = require "moonclave.channel"
+local control = require "moonclave.control"
+local fsm = require "moonclave.fsm"
+local names = require "moonclave.sim.names"
+local policyvm = require "moonclave.policyvm"
+local rules = require "moonclave.cli.check.rules"
+
+local M = {}
+
+-- ---- the sandbox ----
+
+local PROBE = [[
+local function ask(_, path)
+  local fine, value = pcall(load("return " .. path))
+  if not fine then return { problem = value } end
+  return { is_there = value ~= nil }
+end
+return { commands = {}, queries = { ask = ask } }]]
+
+-- A function that says what is wrong with a global or its member; nil: it exists.
+local function sandbox()
+  local machine = fsm.new()
+  local code, text = machine:load(fsm.bundle { ["fsm.lua"] = PROBE }, {}, { index = 1, term = 1 })
+  assert(code == "ok", text)
+  local answers = {}
+  return function(path)
+    if answers[path] == nil then
+      local _, answer = machine:query("ask", path)
+      local said = answer.problem and tostring(answer.problem):gsub("^.-:%d+: ", "")
+      if not said and not answer.is_there then said = path .. " does not exist in a state machine" end
+      answers[path] = said or false
+    end
+    return answers[path] or nil
+  end
+end
+
+-- ---- the files ----
+
+-- A file and everything that it requires, directly or not.
+local function reached(files, first)
+  local set, rest = {}, { first }
+  while #rest > 0 do
+    local path = table.remove(rest)
+    if files[path] and not set[path] then
+      set[path] = true
+      for _, name in ipairs(load(files[path], "=", "t") and rules.requires(files[path]) or {}) do
+        local base = name:gsub("%.", "/")
+        rest[#rest + 1] = base .. ".lua"
+        rest[#rest + 1] = base .. "/init.lua"
+      end
+    end
+  end
+  return set
+end
+
+-- Turns an error text "fsm.lua:3: what is wrong" into a finding.
+function M.finding_of(file, rule, text)
+  local at, line, what = tostring(text):match "^(.-%.lua):(%d+): (.*)$"
+  return { file = at or file, line = math.tointeger(line) or 0, rule = rule, text = what or tostring(text) }
+end
+
+-- files: contents by path. Adds to the findings. false: a file does not compile.
+function M.check(files, findings)
+  local ask, of_fsm, of_api, compiles = sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
+  local shared = {} -- api.globals, which the other files need first
+  if of_api["api.lua"] and load(files["api.lua"], "=", "t") then rules.check_api("", files["api.lua"], shared) end
+  for _, path in ipairs(names.of(files)) do
+    local chunk, problem = load(files[path], "@" .. path, "t")
+    if not chunk then
+      findings[#findings + 1] = M.finding_of(path, "syntax", problem)
+      compiles = false
+    elseif of_fsm[path] or of_api[path] then
+      local text = files[path]
+      local found = of_fsm[path] and rules.check(path, text, ask) or rules.check_api(path, text, shared)
+      table.move(found, 1, #found, #findings + 1, findings)
+    end
+  end
+  return compiles
+end
+
+---"fsm.lua:3: what is wrong [rule]" for each finding.
+---@param files table<string, string>
+---@return string[]
+function M.lines(files)
+  local findings, lines = {}, {}
+  M.check(files, findings)
+  for i, one in ipairs(findings) do
+    local place = one.line > 0 and ("%s:%d"):format(one.file, one.line) or one.file
+    lines[i] = ("%s: %s [%s]"):format(place, one.text:gsub("\n", " "), one.rule)
+  end
+  return lines
+end
+
+local nothing = function() end
+
+---Loads api.lua, with its start(config), and policy.lua, each in the VM that runs it on a node.
+---@param bundle string
+---@param config string      msgpack
+---@param served? table     the names of the app's commands and queries, from machine:names(); nil: not known
+---@param ports table        functions for api.lua meanwhile (log and others), as moonclave.control takes them
+---@param problem fun(file: string, why: string)  called for a file that does not load
+function M.load_scripts(bundle, config, served, ports, problem)
+  local host = control.new(setmetatable(ports, { __index = function() return nothing end }))
+  local fine, _, why = host:load(bundle, config, served and channel.pack(served))
+  host:close()
+  if not fine then problem("api.lua", why) end
+  fine, _, why = policyvm.check(bundle)
+  if not fine then problem("policy.lua", why) end
+end
+
+return M

@@ -1,0 +1,179 @@
+-- Operations on a cluster, shared by the program's commands and the prompt's functions. They ask for confirmation, and
+-- wait for the result. Failures are raised as errors of the client library: tables with code and message.
+--
+-- A cluster has:
+--   client            of the client library
+--   target, address   the only node to ask, by its id or address; nil: any
+--   deadline          for everything, by channel.clock(); nil: each operation may take ORDER_S
+--   yes               do not ask for confirmation
+--   confirm(what)     raises unless the user agrees, or `yes` is set
+--   print(text), wait_text(text)  prints a message; shows what is being waited for, nil: nothing any more
+local channel = require "moonclave.channel"
+local errors = require "moonclave.client.errors"
+local proof = require "moonclave.client.credentials"
+local voters = require "moonclave.cli.voters"
+
+local cluster = {}
+cluster.__index = cluster
+
+local ORDER_S = 30.0 -- for an operation: a server may have to catch up, or to take over
+local LEADER_S = 1.0 -- for an answer from the leader, which may be down
+local ANSWER_S = 0.5 -- for a first answer from a server that is being added
+local TURN_S = 0.1   -- between two checks whether a server votes, or has applied an entry
+local APPLY_S = 5.0  -- for all servers to apply a revocation
+
+function cluster.fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
+
+local fail = cluster.fail
+
+-- ---- asking ----
+
+function cluster:left() return self.deadline and math.max(self.deadline - channel.clock(), 0.001) or ORDER_S end
+
+function cluster:where(seconds) return { node = self.target, address = self.address, timeout = seconds } end
+
+-- Raises the error that a call of `method` got.
+function cluster.explain_call(err, method)
+  local unknown = err.code == "no_such_command" and err.rejected == nil and not method:find "^[cq]%a+/" or
+    err.code == "bad_request" and method:find "^admin/" and tostring(err.message):find "no action"
+  if unknown then
+    fail("no_such_command", "this node does not know `%s` (%s)", method, err.message)
+  end
+  error(errors.of(err), 0)
+end
+
+function cluster:call(method, params, seconds)
+  local result, err = self.client:call(method, params, self:where(seconds))
+  if err then self.explain_call(err, method) end
+  return result
+end
+
+-- Asks the leader, since only the leader knows everything; if the leader does not answer, any node. `always`: also if
+-- the user has named another node.
+function cluster:ask_leader(method, always)
+  if self.target and not always then return self:call(method) end
+  for _ = 1, 2 do
+    local address = self.client:members() and select(2, self.client:leader()) -- there may be a new leader
+    local result = address and self.client:call(method, nil, { address = address, timeout = LEADER_S })
+    if result then return result end
+    if not address then break end
+  end
+  return self:call(method)
+end
+
+function cluster:order(action, arguments)
+  local result, err = self.client:admin(action, arguments, self:where(self:left()))
+  if err then self.explain_call(err, "admin/" .. action) end
+  return result
+end
+
+function cluster:members()
+  local list = self:ask_leader("members", true)
+  if #list > 0 then return list end
+  fail("unavailable", "%s has not joined a cluster yet: ask a member, with --addr HOST:PORT", self:call "status".id)
+end
+
+-- ---- operations ----
+
+local function sleep(seconds)
+  local deadline, nothing = channel.clock() + seconds, channel.set()
+  while channel.clock() < deadline do nothing:wait(deadline - channel.clock()) end
+  nothing:close()
+end
+cluster.sleep = sleep
+
+-- Asks for confirmation; returns whether to force. `stuck`: the cluster refuses the change unless it is forced. A user
+-- who reads this and agrees forces it; `yes` does not.
+local function agreed(self, options, what, stuck)
+  self:confirm(what)
+  return options and options.force or stuck and not self.yes or false
+end
+
+local function wait_for_vote(self, id)
+  local deadline = channel.clock() + self:left()
+  repeat
+    for _, member in ipairs(self:members()) do
+      if member.id == id and member.role == "voter" then return self:wait_text(nil) end
+      if member.id == id and member.lag then
+        self:wait_text(("%s is a learner, %d entries behind"):format(id, member.lag))
+      end
+    end
+    sleep(TURN_S)
+  until channel.clock() > deadline
+  self:wait_text(nil)
+  fail("timeout", "%s has not caught up in time. It will vote once it has; `members` shows its progress", id)
+end
+
+-- Tells a user who adds a server before it runs how to start it.
+local function say_what_is_awaited(self, server)
+  if self.client:call("status", nil, { address = server.address, timeout = ANSWER_S }) then return end
+  local _, address = self.client:leader()
+  self:print(("%s does not answer yet. Waiting for it; start it with\n" ..
+    "  %s start --join %s --id %s \\\n    --addr %s --data DIR    (an empty folder)"):format(server.id,
+    self.program_name, address or self.addresses[1], server.id, server.address))
+end
+
+-- server: { id, address, learner, labels, force }. Returns when the server votes; at once if it is to stay a learner.
+function cluster:add(server)
+  say_what_is_awaited(self, server)
+  local result = self:order("add", server)
+  if not server.learner then wait_for_vote(self, server.id) end
+  return result
+end
+
+function cluster:promote(id, options)
+  local result = self:order("promote", { id = id, force = options and options.force or false })
+  wait_for_vote(self, id)
+  return result
+end
+
+function cluster:remove(id, options)
+  return self:order("remove", { id = id,
+    force = agreed(self, options, voters.consequence("removing", id, self:members())) })
+end
+
+function cluster:demote(id, options)
+  return self:order("demote", { id = id,
+    force = agreed(self, options, voters.consequence("demoting", id, self:members())) })
+end
+
+-- Makes exactly these servers the voters.
+function cluster:set_voters(ids, options)
+  return self:order("set", { voters = ids,
+    force = agreed(self, options, voters.consequence_of_all(ids, self:members())) })
+end
+
+-- The members that have not applied the entry at `index`, or do not answer. `own`: the entry revokes this client's
+-- token, so a member that refuses the client has applied it.
+local function lagging(self, members, index, own)
+  local addresses, rest = {}, {}
+  for i, member in ipairs(members) do addresses[i] = member.address end
+  for i, answer in ipairs(self.client:ask_each(addresses, "status", LEADER_S)) do
+    local status, err = answer.result, answer.err
+    local applied = status and status.id == members[i].id and status.applied_index >= index
+    if not (applied or own and err and err.code == "unauthorized") then rest[#rest + 1] = members[i] end
+  end
+  return rest
+end
+
+-- Revokes the tokens of that name. Returns when every member refuses them, and raises if one has not confirmed it.
+function cluster:revoke(name)
+  local members = self:members()
+  local result = self:order("revoke", { name = name })
+  local own = (proof.token or ""):match "^mct1%.%a+%.([^.]+)" == name
+  local deadline = channel.clock() + math.min(self:left(), APPLY_S)
+  repeat
+    members = lagging(self, members, result.index, own)
+    if #members == 0 then return result end
+    sleep(TURN_S)
+  until channel.clock() > deadline
+  for i, member in ipairs(members) do members[i] = member.id end
+  fail("timeout", "tokens of %s are revoked, but %s did not confirm it. A node accepts them until it has caught up: "
+    .. "see `moonclave health`, and repeat this command", name, table.concat(members, ", "))
+end
+
+function cluster:transfer(id) return self:order("transfer", id and { id = id } or nil) end
+function cluster:priority(id, number) return self:order("priority", { id = id, priority = number }) end
+function cluster:snapshot() return self:order "snapshot" end
+
+return cluster

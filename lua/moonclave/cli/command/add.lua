@@ -1,0 +1,25 @@
+local labels = require "moonclave.cli.shell.labels"
+
+return {
+  summary = "add a node to the cluster",
+  usage = "ID HOST:PORT [--learner] [--label zone=a] [--force] [flags]",
+  help = [[
+The node must be running with --join and an empty data folder. It gets the log as a learner first and votes once it
+has caught up; this command waits until then. Use it to add learners, or to make a node vote at once: a node that is
+started with --join asks to be added by itself. If the membership policy refuses the node, its reason is printed.
+
+  moonclave add n4 127.0.0.1:5004 --label zone=b
+]],
+  connects = true,
+  arguments = { "ID", "HOST:PORT" }, needs = 2,
+  flags = {
+    { "learner", "keep it a learner: it gets the log, but does not vote" },
+    { "label", "labels, as in zone=a", value = "NAME=TEXT,..." },
+    { "force", "ignore the membership policy" },
+  },
+  run = function(options, cluster)
+    local answer = cluster:add { id = options[1], address = options[2], learner = options.learner or false,
+      force = options.force or false, labels = labels.read("--label", options.label) }
+    return answer, ("%s is a %s"):format(options[1], options.learner and "learner" or "voter")
+  end,
+}

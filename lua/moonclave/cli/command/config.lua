@@ -1,0 +1,157 @@
+local flags = require "moonclave.cli.shell.flags"
+local printer = require "moonclave.cli.printer"
+local program = require "moonclave.program"
+
+local COLUMNS = { "name", "value", "default", "limits", "from", "" }
+local SOURCES = {
+  default = "the default", file = "from its config file", flag = "from its command line",
+  cluster = "set when the cluster was created", changed = "changed while running, until it is restarted",
+}
+
+-- A setting's value in its largest exact unit; a plain number if this program does not know the setting.
+local function shown(name, value) return value and (program.format(name, value) or tostring(value)) end
+
+-- ---- the table ----
+
+local function row_of(name, setting)
+  return { name, shown(name, setting.value), shown(name, setting.default),
+    shown(name, setting.least) .. ".." .. shown(name, setting.most),
+    setting.index and "index " .. setting.index or setting.source, setting.restart and "restart" or "" }
+end
+
+local function aligned(rows)
+  local widths, lines = {}, {}
+  for _, row in ipairs(rows) do
+    for c, cell in ipairs(row) do widths[c] = math.max(widths[c] or 0, #cell) end
+  end
+  for r, row in ipairs(rows) do
+    local cells = {}
+    for c, cell in ipairs(row) do cells[c] = cell .. (" "):rep(widths[c] - #cell) end
+    lines[r] = table.concat(cells, "  "):gsub(" +$", "")
+  end
+  return table.concat(lines, "\n")
+end
+
+local function scope_text(answer, scope, changed)
+  local rows, ignored = { COLUMNS }, {}
+  for _, name in ipairs(printer.sorted_keys(answer.settings)) do
+    local setting = answer.settings[name]
+    if setting.scope == scope then
+      if not changed or setting.value ~= setting.default then rows[#rows + 1] = row_of(name, setting) end
+      if setting.started_with then
+        ignored[#ignored + 1] = ("\n%s was started with %s = %s, which has no effect: the cluster's applies"):format(
+          answer.id, name, shown(name, setting.started_with))
+      end
+    end
+  end
+  local head = scope == "node" and ("\nsettings of %s"):format(answer.id) or
+    ("settings of the cluster, as %s has them at index %d"):format(answer.id, answer.applied_index)
+  if #rows == 1 then return head .. ": the defaults" end
+  return head .. "\n" .. aligned(rows) .. table.concat(ignored)
+end
+
+-- ---- one setting ----
+
+local function setting_text(answer, name, setting)
+  local value, lines = shown(name, setting.value), {}
+  local plain = value ~= tostring(setting.value) and setting.value .. " " or ""
+  lines[1] = ("%s = %s (%s%s)"):format(name, value, plain, setting.unit)
+  lines[2] = "  " .. setting.help
+  lines[3] = ("  from %s to %s; the default is %s"):format(shown(name, setting.least), shown(name, setting.most),
+    shown(name, setting.default))
+  lines[4] = ("  %s, %s"):format(setting.scope == "cluster" and "the cluster's" or "this node's own",
+    setting.index and "changed at index " .. setting.index or SOURCES[setting.source] or "from elsewhere")
+  if setting.started_with then
+    lines[5] = ("  %s was started with %s, which has no effect: the cluster's applies"):format(answer.id,
+      shown(name, setting.started_with))
+  end
+  if setting.restart then lines[#lines + 1] = "  changes only with a restart: " .. setting.restart end
+  return table.concat(lines, "\n")
+end
+
+local function get(options, cluster)
+  local answer, texts = cluster:call "config", {}
+  for i = 2, #options do
+    local name = options[i]:gsub("-", "_")
+    local setting = answer.settings[name]
+    if not setting then
+      local meant = program.nearest(name, printer.sorted_keys(answer.settings))
+      if meant then flags.usage("there is no setting %s: did you mean %s?", name, meant) end
+      flags.usage("there is no setting %s: `%s config list` shows them all", name, arg[0])
+    end
+    texts[i - 1] = options.json and printer.json(setting) or setting_text(answer, name, setting)
+  end
+  return nil, table.concat(texts, "\n")
+end
+
+-- ---- changes ----
+
+-- Splits each "NAME=VALUE" of the command line into { name, value }.
+local function check_set(options)
+  for i = 2, #options do
+    local name, text = options[i]:match "^([^=]+)=(.+)$"
+    if not name then
+      flags.usage("set %s: must be NAME=VALUE, as in config set request_timeout_ms=2s", options[i])
+    end
+    options[i] = { (name:gsub("-", "_")), text }
+  end
+end
+
+local function set(options, cluster)
+  local changes, lines = {}, {}
+  for i = 2, #options do changes[options[i][1]] = options[i][2] end
+  local answer = cluster:order("config", changes)
+  for i = 2, #options do
+    local name, text = table.unpack(options[i])
+    local value = program.setting(name, text)
+    lines[i - 1] = ("%s is %s %s"):format(name, value and program.format(name, value) or text, answer.index and
+      ("in the cluster, from index %d on"):format(answer.index) or
+      ("on %s until it is restarted; to keep it, add to its config file:\n  %s = %s"):format(answer.id, name,
+        value or ""))
+  end
+  return answer, table.concat(lines, "\n")
+end
+
+return {
+  summary = "show and change the settings of a running cluster",
+  usage = "[list | get NAME ... | set NAME=VALUE ...] [flags]",
+  help = [[
+A setting belongs to the cluster or to one node; `list` shows them separately, with the source of each value. Changes
+of cluster settings go through the log: ask any node, every node applies the change at the same index, and it is
+permanent. A node's own setting changes at once on the node at --addr, until it restarts: to keep it, also put it into
+the config file or command line. Some settings need a restart, and say why. Unsafe combinations are refused.
+
+  moonclave config list --changed
+  moonclave config get command_steps_max
+  moonclave config set command_steps_max=1000000 command_memory_max=64MiB
+  moonclave config set request_timeout_ms=2s --addr 127.0.0.1:5002
+  moonclave config set snapshot_log_bytes=default
+
+Values are whole numbers in the setting's unit, or have a unit: B KiB MiB GiB TiB, ms s min h d. The config file and
+the flags of `start` accept the same.
+]],
+  connects = true,
+  arguments = { "list|get|set", "NAME..." },
+  flags = {
+    { "changed", "list: only settings that differ from the default" },
+    { "timeout", "how long to wait (10)", value = "SECONDS", least = 1, most = 86400, default = 10 },
+  },
+  check = function(options)
+    local action = options[1] or "list"
+    if action ~= "list" and action ~= "get" and action ~= "set" then
+      flags.usage('"%s" is not list, get or set: see `%s help config`', action, arg[0])
+    end
+    if action == "list" and options[2] then flags.usage "list takes no names: `config get NAME` shows one" end
+    if action ~= "list" and not options[2] then
+      flags.usage "name the settings: config get NAME ..., config set NAME=VALUE ..."
+    end
+    if action == "set" then check_set(options) end
+  end,
+  run = function(options, cluster)
+    if options[1] == "get" then return get(options, cluster) end
+    if options[1] == "set" then return set(options, cluster) end
+    local answer = cluster:call "config"
+    return answer, scope_text(answer, "cluster", options.changed) .. "\n" ..
+      scope_text(answer, "node", options.changed)
+  end,
+}

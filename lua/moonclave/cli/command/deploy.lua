@@ -1,0 +1,212 @@
+-- Tries the new version on a copy of the state in this process, and shows what it would change. What the cluster would
+-- refuse is not sent. If the user agrees, the new version goes to the leader.
+--
+-- The request names the app that it replaces, the one it was tried on: if somebody else has deployed in the meantime,
+-- the cluster refuses it. Deploying the same bundle twice does nothing, so requests can be retried, and repeating the
+-- command tells an unknown outcome.
+local backups = require "moonclave.cli.backups"
+local channel = require "moonclave.channel"
+local fail = require "moonclave.cli.cluster".fail
+local flags = require "moonclave.cli.shell.flags"
+local fsm = require "moonclave.fsm"
+local reports = require "moonclave.cli.deploy.report"
+local source = require "moonclave.cli.check.source"
+local trials = require "moonclave.cli.deploy.trial"
+
+local PAUSE_S = 0.2
+
+-- ---- what the cluster runs ----
+
+-- An app that did not load can be deployed again.
+local function is_same(found, hash)
+  found.report.replaces = hash
+  found.report.same = hash == found.report.hash and (found.status.app.error or "") == ""
+  return found.report.same
+end
+
+local function look(options, cluster)
+  local contents, hash = fsm.files(options.bundle)
+  local report = { app = options[1], deployed = false, hash = ("%016x"):format(hash), problems = {}, warnings = {} }
+  local found = { report = report, bundle = options.bundle, contents = contents, status = cluster:ask_leader "status" }
+  local runs = (found.status.app or {}).hash or ""
+  if runs:find "^0*$" then fail("conflict", "the cluster has no app yet: its first one comes with the nodes' start") end
+  is_same(found, runs)
+  return found
+end
+
+-- ---- what would change ----
+
+local function look_at_source(found)
+  local fine, lines = pcall(source.lines, found.contents)
+  if not fine then lines = { "the source cannot be checked: " .. tostring(lines) } end
+  table.move(lines, 1, #lines, #found.report.warnings + 1, found.report.warnings)
+end
+
+-- Adds to `list` why api.lua and policy.lua do not load. `names`: of the new version's commands and queries.
+local function look_at_scripts(found, cluster, config, names, list)
+  local function packed(method) return function() return channel.pack(cluster:call(method)) end end
+  local function log(_, line)
+    if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
+  end
+  local ports = { status = packed "status", members = packed "members", config = packed "config", log = log }
+  source.load_scripts(found.bundle, channel.pack(config), names, ports, function(_, why) list[#list + 1] = why end)
+end
+
+local function dry_run(options, cluster, found)
+  local fetched, reader, about = pcall(backups.fetch, cluster,
+    { what = "fetching the state", timeout = options.timeout })
+  if not fetched then
+    if type(reader) ~= "table" then error(reader, 0) end
+    fail(reader.code, "the state cannot be fetched for the dry run: %s", reader.message)
+  end
+  local _ <close> = reader
+  if is_same(found, about.app) then return end
+  found.app, found.about = reader:system(), about
+  local log = cluster:call "log/commands"
+  found.trial = trials.run(reader, about, found.bundle, log)
+  reports.complete(found)
+  if not found.trial.refused then
+    look_at_scripts(found, cluster, found.app.config, found.trial.after, found.report.problems)
+  end
+  look_at_source(found)
+end
+
+-- The check without the state, and so without the cluster's budgets and config: problems are only shown, except that
+-- fsm.lua must load.
+local function look_at_files(cluster, found)
+  local machine = fsm.new()
+  local code, text = machine:restore_begin(found.bundle)
+  if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
+  look_at_scripts(found, cluster, {}, machine:names(), found.report.warnings)
+  look_at_source(found)
+end
+
+-- Shows what was found; raises if the app must not be sent.
+local function judge(options, found)
+  local report, trial = found.report, found.trial
+  local refused, problem = report.refused, not options.force and report.problems[1]
+  local broken = not refused and not options.force and trial and trials.broken(trial)
+  if not options.json then print(reports.text(found)) end
+  if not refused and not problem and not broken then return end
+  if options.json then print(require "moonclave.cli.printer".json(report)) end
+  io.stdout:flush()
+  if refused then
+    if report.traceback and not options.json then io.stderr:write(table.concat(report.traceback, "\n"), "\n") end
+    fail("script_error", "the cluster would refuse this app, nothing was sent: %s", refused)
+  elseif problem then
+    fail("script_error", "nothing was sent: %s: nodes that cannot load this file run without it; --force sends it " ..
+      "anyway", table.concat(report.problems, "\n"))
+  end
+  fail("script_error", "nothing was sent: every %s fails with the new version, %d of %d, and %d with the one that " ..
+    "runs: %s: does migrate give the state what the new code needs? --force sends it anyway", broken.name, broken.after,
+    broken.tried, broken.before, broken.error)
+end
+
+-- ---- to the cluster ----
+
+-- Errors after which a retry may succeed; retries are harmless. true: the deploy may have been done.
+local PASSES = { timeout = true, unstored = true, unavailable = false, not_leader = false, shutting_down = false,
+  overloaded = false, disk_full = false }
+
+-- Raises why the app was not deployed, as far as that is known.
+local function explain(found, err, unsure)
+  local text = err.message
+  if err.code == "conflict" then
+    text = text .. ": nothing has changed; run `moonclave deploy` again to compare with the app that runs now"
+  elseif unsure then
+    text = text .. ": the app may or may not be deployed: repeat the command, nothing is done twice"
+  elseif err.code == "too_large" then
+    text = ("%s: the app has %d bytes, and the nodes take entries of entry_bytes_max (`moonclave config list`)"):format(
+      text, #found.bundle)
+  end
+  fail(err.code, "%s", text)
+end
+
+-- Sends the app directly to the leader, so that a crash of the leader is noticed at once.
+local function give(options, cluster, found)
+  local body = { bundle = found.bundle, replaces = found.report.replaces }
+  local deadline, unsure = channel.clock() + (options.timeout or 60), false
+  while true do
+    local _, address = cluster.client:leader()
+    local answer, err = cluster.client:admin("deploy", body,
+      { address = address, timeout = math.max(deadline - channel.clock(), 0.1) })
+    if answer then return answer end
+    unsure = unsure or PASSES[err.code]
+    if PASSES[err.code] == nil or channel.clock() + PAUSE_S >= deadline then explain(found, err, unsure) end
+    cluster.sleep(PAUSE_S)
+  end
+end
+
+-- answer.from: nil if an earlier attempt had done it.
+local function say(found, answer)
+  local report = found.report
+  report.deployed, report.index = true, answer.index
+  if answer.from then report.version = { from = answer.from, to = answer.to } end
+  local version = report.version
+  return report, ("deployed at index %d: %s (app %s)"):format(answer.index,
+    not version and "an earlier attempt had done it" or
+    version.from == version.to and "version " .. version.to or ("version %d -> %d"):format(version.from, version.to),
+    report.hash)
+end
+
+return {
+  summary = "deploy a new version of the app",
+  usage = "APP [--dry-run] [-y] [flags]",
+  help = [[
+Replaces the app of a running cluster. All nodes switch to the new files at the same log index, and migrate(state,
+from_version) in fsm.lua converts the state there. If that fails, it fails on all nodes alike and nothing changes.
+Commands and queries wait meanwhile; none is lost.
+
+A dry run comes first. It fetches the state and tries the new version on it in this process, with the cluster's own
+budgets. It shows what would change: versions, files, commands and queries, items of the state, and how long the switch
+takes. If the cluster would refuse the app, nothing is sent: exit code 1, with the reason. Findings of `moonclave check`
+are shown as warnings. Then it asks.
+
+The dry run also repeats the last commands of the log, with the new version and with the running one. If a command
+worked before and now always fails, nothing is sent unless you give --force.
+
+  migrate is called if `version` (an integer, 0 if absent) differs. Without a migrate, a newer version takes the state
+  as it is, and an older one is refused.
+  api.lua and policy.lua are loaded here, too. A node on which api.lua does not load serves no new route. So that is
+  refused unless you give --force: the file may need what only the nodes have.
+
+If somebody else has deployed in the meantime, you are told of the conflict: check again before retrying. After a
+timeout you can safely repeat the command: nothing is done twice.
+
+  moonclave deploy examples/kv --dry-run
+  moonclave deploy examples/kv --addr 127.0.0.1:5002 -y
+]],
+  connects = true,
+  arguments = { "APP" },
+  flags = {
+    { "dry-run", "only show what would change" },
+    { "force", "even if api.lua or policy.lua does not load here, or commands fail" },
+    { "json", "print everything as one JSON object; needs --yes or --dry-run" },
+    { "no-dry-run", "do not fetch the state and try the app on it: for a state that is too large" },
+    { "yes", "do not ask for confirmation" },
+  },
+  check = function(options)
+    if not options[1] then flags.usage "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file" end
+    if options.dry_run and options.no_dry_run then flags.usage "--dry-run and --no-dry-run: give one of them" end
+    if options.json and not options.yes and not options.dry_run then
+      flags.usage "--json cannot ask for confirmation: add --yes or --dry-run"
+    end
+    local bundle, code, text = fsm.bundle(options[1])
+    options.bundle = bundle
+    if bundle then code, text = fsm.verify(bundle) end
+    if code ~= "ok" then fail(code, "%s", text) end
+  end,
+  run = function(options, cluster)
+    local found = look(options, cluster)
+    if not found.report.same and options.no_dry_run then look_at_files(cluster, found) end
+    if not found.report.same and not options.no_dry_run then dry_run(options, cluster, found) end
+    if found.report.same then
+      local since = "the cluster runs this app already (app %s, since index %d): there is nothing to do"
+      return found.report, since:format(found.report.hash, found.status.app.version)
+    end
+    judge(options, found)
+    if options.dry_run then return found.report, "dry run: nothing was sent" end
+    if not options.yes then cluster:confirm "it changes the app of the whole cluster" end
+    return say(found, give(options, cluster, found))
+  end,
+}

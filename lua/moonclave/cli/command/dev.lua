@@ -1,0 +1,101 @@
+local channel = require "moonclave.channel"
+local children = require "moonclave.cli.shell.children"
+local cluster = require "moonclave.cli.cluster"
+local flags = require "moonclave.cli.shell.flags"
+local fsm = require "moonclave.fsm"
+local reloads = require "moonclave.cli.dev.reload"
+local setup = require "moonclave.cli.shell.setup"
+local shows = require "moonclave.cli.dev.show"
+local tty = require "moonclave.tty"
+local workers = require "moonclave.workers"
+
+local FLAGS = { { "no-open", "do not open the page in a browser" } }
+for _, row in ipairs(require "moonclave.cli.command.cluster".flags) do
+  if row[1] ~= "data" and row[1] ~= "log-level" and row[1] ~= "no-repl" then table.insert(FLAGS, #FLAGS, row) end
+end
+
+-- Without a display, xdg-open would start a text browser.
+local OPEN = 'if [ -n "$BROWSER$DISPLAY$WAYLAND_DISPLAY" ]; then ${BROWSER:-xdg-open} %s >/dev/null 2>&1 & fi'
+
+local dev = {}
+dev.__index = dev
+
+-- Could a new cluster start with the app?
+function dev:loads()
+  local fine, err = pcall(setup.read_app, self.options[1], self.options)
+  if fine then return true end
+  self.show:problem("error", err.message:gsub("^the app .- is not valid: ", ""), (fsm.bundle(self.options[1])))
+  self.show:say("waiting", "a new cluster needs an app that loads")
+end
+
+function dev:welcome()
+  local page = ("http://127.0.0.1:%d/ui/"):format(self.http_ports[1])
+  self.show:say("ready", ("%s\nFor a prompt: %s repl 127.0.0.1:%d\nSave a file to reload. %sCtrl-C ends it."):format(
+    page, arg[0], self.ports[1], tty.isatty(0) and "Type r and Enter for a fresh state. " or ""))
+  if not self.options.no_open and not self.opened then os.execute(OPEN:format(page)) end
+  self.opened = true
+end
+
+-- Runs a new cluster. Returns the exit code; nil: the user wants a fresh state.
+function dev:run_cluster()
+  local folder <close> = setup.make_folder()
+  local reload, show, addresses, held, afresh = self.reload, self.show, {}, {}, false
+  local plan = { nodes = setup.plan_nodes(self.options, folder.path, self.ports, self.http_ports), stop_s = 10 }
+  for i, node in ipairs(plan.nodes) do addresses[i] = node.address end
+  reload.running, reload.refused = fsm.bundle(self.options[1]), false
+  reload.saved = nil -- so that this version is checked, too
+  function plan.ready() self:welcome() end
+  function plan.print(_, node, line)
+    if reload.deploying then -- it is not yet known which version the line is about
+      held[#held + 1] = { node, line }
+    elseif not (plan.all_ready and plan.kill_at) then
+      show:log(node, line, reload.running, channel.clock())
+    end
+  end
+  function plan.tick()
+    reload:listen()
+    while held[1] and not reload.deploying do plan:print(table.unpack(table.remove(held, 1))) end
+    if reload:is_saved() then reload:start(table.concat(addresses, ",")) end
+    afresh = tty.isatty(0) and tty.keys(0, 256) == "r\n" and self:loads()
+    if afresh or show.closed then plan:stop() end
+  end
+  show:say("starting", ("%s on %d node%s"):format(self.options[1], #addresses, addresses[2] and "s" or ""))
+  local status = children.run(plan)
+  reload:cancel()
+  if plan.asked or not afresh then return status end
+end
+
+return {
+  summary = "run an app while you write it, and reload it on save",
+  usage = "APP [flags]",
+  help = [[
+Starts a local cluster, and opens its page with $BROWSER or xdg-open. When you save a Lua file of the app, the new
+version is deployed and checked. The state is kept; if `version` has changed, migrate converts it. Type r and Enter to
+start again with a fresh state. All data is removed at the end.
+
+Errors are shown with file, line and source: those of loading, the findings of `moonclave check`, and failures of
+commands, queries, timers, handlers and tasks. If the new version does not load, the old one keeps running.
+
+  moonclave dev shop
+  moonclave dev counter.lua --nodes 1 --no-open
+]],
+  arguments = { "APP" }, needs = 1,
+  flags = FLAGS,
+  settings = true,
+  run = function(options)
+    flags.check_settings(options.settings)
+    local bundle, code, problem = fsm.bundle(options[1])
+    if not bundle then cluster.fail(code, "%s", problem) end
+    options.log_level = "debug" -- has the failures of commands and queries
+    local show = shows.new(options[1], io.stdout)
+    local self = setmetatable({ options = options, show = show, reload = reloads.new(options[1], show) }, dev)
+    while not (self.reload:is_saved() and self:loads()) do
+      if workers.asked() or show.closed then return end
+      cluster.sleep(0.05)
+    end
+    self.ports, self.http_ports = setup.choose_ports(options)
+    local status
+    repeat status = self:run_cluster() until status
+    return nil, nil, status
+  end,
+}

@@ -1,0 +1,283 @@
+-- The rule for all advice: a node that has lost some of its votes or acknowledged entries may not vote any more. It is
+-- removed, and joins again with an empty folder; the other nodes send it everything.
+local fail = require "moonclave.cli.cluster".fail
+local flags = require "moonclave.cli.shell.flags"
+local folders = require "moonclave.folders"
+local moonclave = require "moonclave"
+local tty = require "moonclave.tty"
+local view = require "moonclave.cli.shell.folder"
+
+local CONNECT_S, ANSWER_S = 1.5, 3.0
+
+-- What is lost with each part.
+local MEANINGS = {
+  { "wal", "this folder has lost the newest votes and entries that the node acknowledged" },
+  { "database", "rows of the database may be lost, votes and entries among them" },
+  { "identity", "the node's identity is uncertain" },
+  { "hard_state", "the node's term and vote are lost: it could vote twice in one term" },
+  { "snapshot_meta", "the record of the node's current snapshot is lost" },
+  { "base", "the record of where the log begins is lost" },
+  { "first_configuration", "the record of the node's cluster is lost" },
+  { "log", "this folder has lost entries that the node acknowledged" },
+  { "snapshot", "this folder has lost the state up to the snapshot" },
+  { "stray_wal", "nothing is lost: this file appeared after the node had stopped, and must be moved away" },
+  { "mark", "the node starts, but nothing confirms that its log is complete" },
+  { "dropped", "the node starts without that batch: a power loss has torn it, or it was acknowledged and is damaged" },
+}
+
+-- ---- looking ----
+
+local function progress(done, total)
+  local percent = total > 0 and done * 100 // total or 100
+  io.stderr:write(("\rchecking [%-25s] %d%%\27[K"):format(("#"):rep(percent // 4), percent))
+end
+
+-- A case: about, findings, peers; damaged: no node starts on this folder; newer: a later release may have written a
+-- part; stray: a WAL file that must be moved away, if nothing else is wrong; unsure: the end of the log may be lost.
+local function examine(folder, quiet)
+  local shown = not quiet and tty.isatty(2)
+  local case = { about = folder:about(), findings = folder:check(shown and progress or nil), peers = {} }
+  if shown then io.stderr:write "\r\27[K" end
+  local others = false
+  for _, finding in ipairs(case.findings) do
+    local tolerated = view.TOLERATED[finding.part]
+    if tolerated then case.unsure = true else case.damaged = true end
+    if finding.code == "version" then case.newer = true end
+    if finding.part == "stray_wal" then case.stray = finding.file elseif not tolerated then others = true end
+  end
+  if others then case.stray = nil end
+  case.about = folder:about() -- complete only after the check
+  case.id = case.about.id or "ID"
+  return case
+end
+
+local function ask(about, peer)
+  local client <close>, err = moonclave.connect { addresses = { peer.address }, timeout = CONNECT_S, session = false }
+  local status
+  if client then status, err = client:call("status", nil, { address = peer.address, timeout = ANSWER_S }) end
+  if not status then
+    peer.why = err.message:match "^no node answers %(.-: (.*)%)$" or err.message
+    return peer
+  end
+  peer.id, peer.status = status.id, status
+  peer.foreign = about.cluster and status.cluster ~= about.cluster
+  peer.leads = status.role == "leader"
+  peer.follows = status.leader and status.leader ~= about.id
+  return peer
+end
+
+-- Asks the nodes in `list` ("ADDRESS,n2=ADDRESS", as in --peers of start); without a list, the other members.
+local function ask_all(case, list)
+  for address in (list or ""):gmatch "[^,]+" do
+    case.peers[#case.peers + 1] = ask(case.about, { address = address:match "=(.*)" or address })
+  end
+  for _, server in ipairs(list and {} or case.about.servers) do
+    if server.id ~= case.about.id and server.address then
+      case.peers[#case.peers + 1] = ask(case.about, { id = server.id, address = server.address })
+    end
+  end
+  for _, peer in ipairs(case.peers) do
+    if peer.status and not peer.foreign then
+      case.answered = true
+      local led = case.leader and case.leader.leads
+      if not led and (peer.leads or peer.follows) then case.leader = peer end
+    end
+  end
+end
+
+-- The first index whose entry is committed here but missing at the leader; nil: the leader has all. Two logs with the
+-- same entry at an index are the same up to that index (§5.3), and `status` tells where the newest terms begin.
+local function lost_from(folder, case)
+  local committed, leader, from = case.about.committed, case.leader, nil
+  if case.damaged or committed == 0 or not leader or not leader.leads then return nil end
+  if leader.status.last_index < committed then from = leader.status.last_index + 1 end
+  local terms = leader.status.terms
+  for i = #terms, 1, -1 do
+    local its = terms[i]
+    if its.first <= committed then
+      local own
+      folder:entries(its.first, its.first, function(entry) own = entry end)
+      local same = own and own.term == its.term and (not its.chain or its.chain == own.chain)
+      if not own or own.damaged or same then return from end
+      from = its.first
+    end
+  end
+  return from
+end
+
+-- ---- what it means ----
+
+-- What the damage means for the cluster. A leader that was elected without this node has all committed entries.
+local function meaning_for_cluster(case)
+  if case.leader then
+    return "the others have a leader: it has everything that was acknowledged to clients, so none of that is lost"
+  elseif view.voters(case.about) == 1 and not case.peers[1] then
+    return "this node is the only voter: only a backup can bring back the lost data"
+  elseif case.answered then
+    return "there is no leader now: nothing that was acknowledged is lost once a majority of the members is up " ..
+      "again without this one"
+  end
+  return "no other member has answered: nothing that was acknowledged is lost while a majority of the members is " ..
+    "sound without this one"
+end
+
+local function explain(case)
+  local lines, found = {}, {}
+  local function say(text, ...) lines[#lines + 1] = text:format(...) end
+  for _, finding in ipairs(case.findings) do found[finding.part] = found[finding.part] or finding.code ~= "version" end
+  for _, row in ipairs(MEANINGS) do
+    if found[row[1]] then say(row[2]) end
+  end
+  if case.unsure and not case.damaged then
+    say("until a leader has brought its log up to date, an election may need all voters")
+  end
+  if case.newer then say "part of the data is damaged or from a later release: this program cannot tell which" end
+  if not case.damaged and view.drifted(case.about) then
+    say("the state of %s has drifted: after a start, it does not serve until it has the leader's state", case.id)
+  end
+  if case.lost_from then
+    say("entries %d to %d are committed here, and %s leads without them: acknowledged data is lost there",
+      case.lost_from, case.about.committed, case.leader.id)
+    say "the data folders of a majority were probably replaced by older copies"
+    say("%s does not follow %s: it stops each time it is started, and keeps its data", case.id, case.leader.id)
+  end
+  if not case.damaged or case.stray then return lines end
+  if case.about.id then
+    say("%s may not vote any more: it does not start on this folder", case.id)
+  else
+    say("the folder's node id is unreadable: no node starts on it, and its node may not vote any more")
+  end
+  say(meaning_for_cluster(case))
+  return lines
+end
+
+-- ---- what to do ----
+
+local function advise(case)
+  local steps, program, about, id, leader = {}, arg[0], case.about, case.id, case.leader
+  local folder = about.folder
+  local function step(text, ...) steps[#steps + 1] = text:format(...) end
+  if case.lost_from then -- two histories: people must decide which one to keep
+    step("%s log %s --from %d   (what the others have lost)", program, folder, case.lost_from)
+    step("to bring it back: stop the other nodes, then `%s recover %s --id %s`, and follow its steps. What %s has " ..
+      "acknowledged since then is lost instead", program, folder, id, leader.id)
+    step("or, to give it up and continue with what %s has, run these commands:", leader.id)
+  elseif case.stray then
+    step("mv %s %s.stray", case.stray, case.stray)
+    step "start the node again"
+    return steps
+  elseif not case.damaged then
+    return steps
+  end
+  if case.newer then step "if a later release of Moonclave wrote this folder: use that release, and stop here" end
+  if leader then
+    local own = view.own(about)
+    step("%s remove %s --yes --addr %s", program, id, leader.address)
+    step("mv %s %s.damaged", folder, folder)
+    step("%s start --join %s --id %s --addr %s --data %s   (and its other flags, without --peers)", program,
+      leader.address, id, own and own.address or "HOST:PORT", folder)
+    step("%s members --addr %s   (until %s is a voter again)", program, leader.address, id)
+  elseif view.voters(about) == 1 and not case.peers[1] then
+    step("mv %s %s.damaged", folder, folder)
+    step "start the node as a new cluster, and restore the newest backup"
+  else
+    step("start the other members, until `%s status --addr %s` names a leader", program,
+      case.peers[1] and case.peers[1].address or "HOST:PORT")
+    step("once there is one, run `%s doctor %s` again: it names the commands that bring this node back", program,
+      folder)
+    step("if so many are lost for good that no leader can be elected: run `%s doctor` on each folder that is left, " ..
+      "and `%s recover` on the sound one whose last entry has the highest (term, index)", program, program)
+  end
+  return steps
+end
+
+-- ---- the report ----
+
+local function line_of_finding(finding)
+  local place = ""
+  if finding.index > 0 and finding.part == "log" then place = ("entry %d: "):format(finding.index) end
+  if finding.index > 0 and finding.part == "snapshot" then place = ("snapshot at %d: "):format(finding.index) end
+  if finding.offset > 0 or finding.part == "wal" then place = ("%soffset %d: "):format(place, finding.offset) end
+  return ("%s: %s%s"):format(finding.file, place, finding.text)
+end
+
+local function line_of_peer(peer)
+  local name, status = (peer.id and peer.id .. " " or "") .. peer.address, peer.status
+  if not status then return ("%s: no answer: %s"):format(name, peer.why) end
+  if peer.foreign then return name .. ": it belongs to another cluster" end
+  return ("%s: runs, %s, term %d, log up to %d, applied %d"):format(name, peer.leads and "leads" or
+    peer.follows and "follows" or "knows no leader", status.term, status.last_index, status.applied_index)
+end
+
+local function text_of(case, meaning, steps)
+  local lines = { view.describe(case.about) }
+  local function add(head, list, line_of)
+    if list[1] then lines[#lines + 1] = "\n" .. head .. ":" end
+    for i, one in ipairs(list) do lines[#lines + 1] = "  " .. line_of(one, i) end
+  end
+  if not case.findings[1] then
+    lines[2] = "sound: every checksum is right, and every entry continues the one before"
+  end
+  if case.about.exposed then
+    lines[#lines + 1] = "warning: other users of this machine can read the data: chmod 700 " .. case.about.folder
+  end
+  add(case.damaged and "damaged" or "found", case.findings, line_of_finding)
+  add("what it means", meaning, function(line) return line end)
+  add("the others", case.peers, line_of_peer)
+  add("what to do", steps, function(step, i) return i .. ". " .. step end)
+  return table.concat(lines, "\n")
+end
+
+local function answer_of(case, meaning, steps)
+  local about, members, peers = case.about, {}, {}
+  for i, server in ipairs(about.servers) do members[i] = server.id end
+  for i, peer in ipairs(case.peers) do
+    local status = peer.status or {}
+    peers[i] = { address = peer.address, id = peer.id or "", answered = peer.status ~= nil and not peer.foreign,
+      leads = peer.leads or false, term = status.term or 0, last_index = status.last_index or 0,
+      applied_index = status.applied_index or 0 }
+  end
+  local snapshot = about.snapshot or { index = 0, size = 0 }
+  return { findings = case.findings, folder = about.folder, lost_from = case.lost_from or 0, meaning = meaning,
+    node = { cluster = about.cluster or "", first_index = about.first_entry or 0, id = about.id or "",
+      last_index = about.last_index, last_term = about.last_term, members = members, snapshot_index = snapshot.index,
+      snapshot_size = snapshot.size, term = about.term or 0, voted_for = about.voted_for or "" },
+    exposed = about.exposed, peers = peers, sound = not case.damaged and not case.lost_from, steps = steps }
+end
+
+return {
+  summary = "check the data of a stopped node, and explain how to repair it",
+  usage = "DATA [--peers ADDR,...] [--json]",
+  help = [[
+Checks the data folder of a stopped node: every checksum, how the log's entries are chained, the WAL, who
+the node is and what it has promised, and the snapshot down to its trees' hashes. Nothing is changed.
+
+For each damaged part it says where the damage is, what is lost, which member has an intact copy (they are
+asked by RPC), and which commands bring the node back. If the folder is sound, it asks the leader whether
+it has all entries that are committed here: a cluster whose data folders were replaced by older copies has
+lost some of them.
+
+Exit codes: 0 sound, 70 damaged, 1 the folder could not be checked, 2 wrong usage.
+
+  moonclave doctor data/n2
+]],
+  arguments = { "DATA" }, needs = 1,
+  flags = {
+    { "peers", "other members to ask (those that the folder knows)", value = "ADDR,..." },
+    { "alone", "do not ask other members" },
+    { "json", "one JSON object" },
+    flags.SECRET, flags.CONFIG,
+  },
+  run = function(options)
+    local opened, result = pcall(folders.open, options[1])
+    if not opened then fail("unavailable", "%s", result.message) end
+    local folder <close> = result
+    local case = examine(folder, options.json)
+    if not options.alone then ask_all(case, options.peers) end
+    case.lost_from = lost_from(folder, case)
+    local sound = not case.damaged and not case.lost_from
+    if sound and not options.peers then case.peers = {} end
+    local meaning, steps = explain(case), advise(case)
+    return answer_of(case, meaning, steps), text_of(case, meaning, steps), sound and 0 or 70
+  end,
+}

@@ -1,0 +1,80 @@
+local flags = require "moonclave.cli.shell.flags"
+local printer = require "moonclave.cli.printer"
+local program = require "moonclave.program"
+
+local WAIT_S, AGAIN_S = 20, 1
+local PASSES = { unavailable = true, timeout = true, overloaded = true } -- errors after which a retry may succeed
+
+-- 2026-11-26T05:20:11.123Z n1 leader leader=n2 role=follower term=4
+local function line(event)
+  local ms = event.time_ms or 0
+  local parts = { os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000), event.node, event.type }
+  for _, name in ipairs(printer.sorted_keys(event.data or {})) do
+    local value = event.data[name]
+    parts[#parts + 1] = name .. "=" .. (type(value) == "string" and value or printer.json(value))
+  end
+  return table.concat(parts, " ")
+end
+
+local function print_answer(place, answer, options)
+  if place.life and answer.life ~= place.life then
+    io.stderr:write "moonclave: events: the node has restarted: the last events before that may be missing\n"
+  elseif (answer.lost or 0) > 0 and (place.after or 0) > 0 then
+    io.stderr:write(("moonclave: events: %d are lost: the node keeps only the newest\n"):format(answer.lost))
+  end
+  place.life, place.after = answer.life, answer.next
+  for _, event in ipairs(answer.events) do
+    io.stdout:write(options.json and printer.json(event) or line(event), "\n")
+  end
+  if not io.stdout:flush() then error({ code = "failed", message = "cannot write to stdout" }, 0) end
+end
+
+return {
+  summary = "show what happens on a node, as it happens",
+  usage = "[--addr HOST:PORT] [--type A,B,C] [--json] [--once | --new]",
+  help = [[
+Prints the newest events that the node has kept (1024 at most), then new ones, until you interrupt it. If the node goes
+away, it keeps trying, and reports missed events. Types: started, ready, stopping, role, term, leader, configuration,
+handover, snapshot_taken, snapshot_installing, snapshot_installed, peer_lost, peer_regained, slow_disk, slow_apply,
+drift, timer_failed, worker_failed, disk_full, disk_room, denied, acted.
+
+  moonclave events --type leader,configuration --json
+]],
+  connects = true,
+  flags = {
+    { "type", "only events of these types", value = "A,B,C" },
+    { "json", "print one JSON object per line" },
+    { "once", "print the events that the node has kept, then exit" },
+    { "new", "only new events" },
+  },
+  check = function(options)
+    if options.once and options.new then
+      flags.usage "--once prints old events, --new only new ones: give one of them"
+    end
+    local known = table.concat(program.event_types(), " ") .. " "
+    for name in (options.type or ""):gmatch "[^,]+" do
+      if not known:find(name .. " ", 1, true) then
+        flags.usage('--type %s: there is no type "%s": `%s help events` lists them', options.type, name, arg[0])
+      end
+    end
+  end,
+  run = function(options, cluster)
+    local place, reached, told = { types = options.type, after = not options.new and 0 or nil }, false, false
+    while true do
+      -- For --new, the first request does not wait: its answer tells the number of the newest event.
+      place.wait_ms = (options.once or not place.after) and 0 or WAIT_S * 1000
+      local answer, err = cluster.client:call("events", { place }, cluster:where(WAIT_S + 5))
+      if answer then
+        print_answer(place, answer, options)
+        if options.once and #answer.events == 0 then return end
+        reached, told = true, false
+      elseif not reached or options.once or not PASSES[err.code] then
+        error(err, 0)
+      else
+        if not told then io.stderr:write("moonclave: events: ", err.message, ": retrying\n") end
+        told = true
+        cluster.sleep(AGAIN_S)
+      end
+    end
+  end,
+}

@@ -1,0 +1,72 @@
+local commands = require "moonclave.cli.shell.commands"
+local help = require "moonclave.cli.shell.help"
+local tty = require "moonclave.tty"
+
+local WIDTH_MAX, FOUND_MAX = 100, 10
+
+-- Text that is longer than the screen goes to the pager. Returns the text that is still to be printed.
+local function paged(text)
+  local pager = os.getenv "PAGER" or "less"
+  local _, lines = text:gsub("\n", "")
+  if not tty.isatty(0) or not tty.isatty(1) or lines < select(2, tty.size()) then return text end
+  if pager == "" or not os.execute(("command -v %s >/dev/null"):format(pager:match "%S*")) then return text end
+  local pipe <close> = assert(io.popen('LESS="${LESS-FX} -R" ' .. pager, "w"))
+  pipe:write(text, "\n")
+end
+
+-- A topic, a section, or what the search finds; nil: nothing.
+local function from_guide(words)
+  local guide, text = require "moonclave.cli.docs.guide", require "moonclave.cli.docs.text"
+  local width = math.min(tty.isatty(1) and tty.size() or tonumber(os.getenv "COLUMNS" or "") or WIDTH_MAX, WIDTH_MAX)
+  local colours = tty.isatty(1) and (os.getenv "NO_COLOR" or "") == ""
+  if words == "guide" then return help.topics(width) .. "\n\n" .. text.render(guide.questions(), width, colours) end
+  local blocks = guide.blocks(words)
+  if blocks then return text.render(blocks, width, colours) end
+  local found = guide.search(words)
+  if not found[1] then return nil end
+  local lines = { text.render(found[1].blocks, width, colours), "\nThis section, and others with the same words:" }
+  for i = 1, math.min(#found, FOUND_MAX) do lines[#lines + 1] = ("  %s help %s"):format(arg[0], found[i].place) end
+  return table.concat(lines, "\n")
+end
+
+return {
+  summary = "show the help of a command, or read and search the guide",
+  usage = "[COMMAND | TOPIC | WORD...] [--man] [--completion bash|zsh] [--commands] [--topics]",
+  help = [[
+Explains a command and its flags, or shows a topic of the guide. TOPIC/SECTION is one section. guide/TOPIC is the topic
+even if a command has the same name. Other words are searched for in the guide. In a terminal, long pages go to $PAGER
+(less). Each node also serves the guide at /docs.
+
+  moonclave help start
+  moonclave help tutorial
+  moonclave help http/errors
+  moonclave help 503
+
+Also prints manual pages and completion scripts, for systems where they are not installed:
+
+  moonclave help --man start | man -l -
+  eval "$(moonclave help --completion bash)"
+]],
+  arguments = { "TOPIC", "WORD..." },
+  flags = {
+    { "man", "as a manual page, in man(7)" },
+    { "completion", "a completion script for bash or zsh", value = "SHELL", one_of = { "bash", "zsh" } },
+    { "commands", "only the names of the commands, one per line" },
+    { "topics", "only the names of the guide's topics, one per line" },
+  },
+  run = function(options)
+    if options.completion then return nil, require "moonclave.cli.shell.completion".script(options.completion) end
+    if options.commands then return nil, table.concat(commands.names(), "\n") end
+    if options.topics then return nil, table.concat(help.topic_names(), "\n") end
+    local manual = options.man and require "moonclave.cli.shell.manual"
+    if not options[1] then return nil, manual and manual.page() or help.list() end
+    local words = table.concat(options, " ")
+    if commands.load(words) then return nil, manual and manual.page(words) or help.command(words) end
+    local text = (manual and manual.topic or from_guide)(words)
+    if text then return nil, manual and text or paged(text) end
+    local nearest = require "moonclave.program".nearest
+    local meant = nearest(words, commands.names()) or nearest(words, help.topic_names())
+    require "moonclave.cli.shell.flags".usage('there is no command or topic "%s": %s', words:sub(1, 64),
+      meant and ("did you mean %s?"):format(meant) or ("`%s help` lists them"):format(arg[0]))
+  end,
+}

@@ -1,0 +1,146 @@
+local channel = require "moonclave.channel"
+local fail = require "moonclave.cli.cluster".fail
+local folders = require "moonclave.folders"
+local fsm = require "moonclave.fsm"
+local printer = require "moonclave.cli.printer"
+local tty = require "moonclave.tty"
+
+local TYPES = "noop, configuration, init, deploy, command, session, settings, skip, restore"
+
+local function time_of(ms) return os.date("!%Y-%m-%d %H:%M:%S", ms // 1000) .. (".%03d"):format(ms % 1000) end
+
+-- The files of the app in a payload; nil: the payload has no app.
+local function open_app(payload)
+  local bytes = type(payload) == "table" and payload.bundle
+  if type(bytes) ~= "string" or fsm.verify(bytes) ~= "ok" then return nil end
+  local files, hash = fsm.files(bytes)
+  return { hash = ("%016x"):format(hash), files = files }
+end
+
+local function json_of(entry)
+  if entry.damaged then return printer.json(entry) end
+  local app = open_app(entry.payload)
+  if app then entry.payload.bundle = app end
+  entry.payload = entry.payload == nil and channel.null or entry.payload
+  entry.time = time_of(entry.time_ms)
+  entry.servers, entry.outgoing, entry.raw = nil, nil, nil
+  return printer.json(entry)
+end
+
+local function text_of_app(app)
+  local files = printer.sorted_keys(app.files)
+  for i, path in ipairs(files) do files[i] = ("%s (%d bytes)"):format(path, #app.files[path]) end
+  return ("app %s { %s }"):format(app.hash, table.concat(files, ", "))
+end
+
+local function text_of_servers(entry)
+  local texts = {}
+  for i, server in ipairs(entry.servers) do
+    local words = { server.id, server.role, server.address or "-", table.unpack(server.labels) }
+    if server.priority ~= 0 then table.insert(words, 4, "priority " .. server.priority) end
+    texts[i] = table.concat(words, " ")
+  end
+  local also = entry.outgoing[1] and "; also needed: a majority of " .. table.concat(entry.outgoing, " ") or ""
+  return table.concat(texts, ", ") .. also
+end
+
+local function text_of_payload(entry, all)
+  local payload = entry.payload
+  if payload == nil then return "" end
+  if entry.raw then return ("(%d bytes that are not a value)"):format(#payload) end
+  if entry.servers then return text_of_servers(entry) end
+  if entry.type == "command" and payload.command then
+    return payload.command .. " " .. printer.line(payload.arguments, all)
+  end
+  if type(payload) ~= "table" or #payload > 0 then return printer.line(payload, all) end
+  local app, parts = open_app(payload), printer.sorted_keys(payload)
+  for i, key in ipairs(parts) do
+    parts[i] = ("%s = %s"):format(key, key == "bundle" and app and text_of_app(app) or
+      printer.line(payload[key], all or key == "settings"))
+  end
+  return table.concat(parts, ", ")
+end
+
+-- What an entry is about, without index, term, time and type.
+local function text_of(entry, all)
+  local text = text_of_payload(entry, all)
+  if entry.key then return ("%s  (key %s)"):format(text, entry.key) end
+  if entry.sequence ~= 0 then return ("%s  (session %d #%d)"):format(text, entry.session, entry.sequence) end
+  return entry.session ~= 0 and ("%s  (session %d)"):format(text, entry.session) or text
+end
+
+-- Is the entry selected by the flags? Damaged entries always are, since they might match.
+local function is_wanted(entry, options)
+  return entry.damaged or (not options.type or entry.type == options.type) and
+    (not options.term or entry.term == options.term) and
+    (not options.grep or (entry.type .. " " .. text_of(entry, true)):find(options.grep, 1, true) ~= nil)
+end
+
+local function print_head(about)
+  local owner, log, snapshot = "a node whose identity is damaged", "the log is empty", ""
+  if about.id then owner = ("node %s, cluster %s"):format(about.id, about.cluster) end
+  if about.last_entry then log = ("entries %d to %d"):format(about.first_entry, about.last_entry) end
+  if about.snapshot then snapshot = ("; snapshot at %d, term %d"):format(about.snapshot.index, about.snapshot.term) end
+  io.write("-- ", owner, ": ", log, snapshot, "\n")
+end
+
+local function line_of(entry, width, all)
+  local index = (" "):rep(width - #tostring(entry.index)) .. entry.index
+  if entry.damaged then return ("%s  damaged: %s"):format(index, entry.damaged) end
+  local time = entry.time_ms > 0 and time_of(entry.time_ms) or "-" .. (" "):rep(22)
+  return (("%s  t%d  %s  %-13s  %s"):format(index, entry.term, time, entry.type, text_of(entry, all)):gsub(" +$", ""))
+end
+
+return {
+  summary = "print the log of a stopped node",
+  usage = "DATA [--last N] [--type command] [--term T] [--grep TEXT] [flags]",
+  help = [[
+Prints one line for each log entry of a stopped node: index, term, the leader's clock (UTC), type, and
+content. DATA is the node's data folder; nothing in it is changed. Entries that a snapshot covers may be
+gone. The folder of one node does not tell whether its newest entries are committed.
+
+  moonclave log data/n1 --last 20
+  moonclave log data/n1 --type command --grep '"greeting"' --json
+]],
+  arguments = { "DATA" }, needs = 1,
+  flags = {
+    { "first", "only the first N of them", value = "N", least = 1, most = math.maxinteger, default = math.maxinteger },
+    { "last", "only the last N of them", value = "N", least = 1, most = math.maxinteger },
+    { "from", "entries from this index on", value = "INDEX", least = 1, most = math.maxinteger, default = 1 },
+    { "to", "entries up to this index", value = "INDEX", least = 1, most = math.maxinteger, default = math.maxinteger },
+    { "type", "entries of this type: command, configuration, session ...", value = "TYPE" },
+    { "term", "entries of this term", value = "T", least = 1, most = math.maxinteger },
+    { "grep", "entries that contain this text, as --all prints them", value = "TEXT" },
+    { "all", "print long values in full at a terminal, too" },
+    { "json", "one JSON object a line" },
+  },
+  line_of = line_of, -- for replay
+  run = function(options)
+    if options.last and options.first < math.maxinteger then
+      fail("usage", "--first and --last cannot be combined: --from and --to give a range")
+    end
+    if options.type and not (", " .. TYPES .. ", "):find(", " .. options.type .. ", ", 1, true) then
+      fail("usage", "--type %s: the types are %s", options.type:sub(1, 40), TYPES)
+    end
+    local folder <close> = folders.open(options[1])
+    local about, from, shown, damaged = folder:about(), options.from, 0, 0
+    if options.last then
+      folder:entries(from, options.to, function(entry)
+        if is_wanted(entry, options) then from, shown = entry.index, shown + 1 end
+        return shown == options.last
+      end, true)
+      shown = 0
+    end
+    local all = options.all or not tty.isatty(1)
+    if not options.json then print_head(about) end
+    folder:entries(from, options.to, function(entry)
+      if not is_wanted(entry, options) then return false end
+      shown, damaged = shown + 1, damaged + (entry.damaged and 1 or 0)
+      io.write(options.json and json_of(entry) or line_of(entry, #tostring(about.last_entry), all), "\n")
+      return shown == options.first
+    end)
+    if damaged > 0 then
+      fail("corrupt", "%d of these entries are damaged: see `%s doctor %s`", damaged, arg[0], options[1])
+    end
+  end,
+}

@@ -1,0 +1,139 @@
+-- The board and the rules are made from the tables of metrics and alerts in guide/monitoring.md.
+-- spec/node/metrics_spec.lua holds the table of metrics equal to what a node serves.
+local flags = require "moonclave.cli.shell.flags"
+local json = require "moonclave.cli.printer".json
+
+-- The cells of each row of the table under a heading.
+local function rows_of(heading)
+  local page, rows = require "moonclave.library".read "moonclave/guide/monitoring.md", {}
+  for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
+    local cells = {}
+    for cell in line:gmatch " ([^|]*) |" do cells[#cells + 1] = cell end
+    rows[#rows + 1] = cells
+  end
+  return rows
+end
+
+-- Limits each metric of an expression to the series that match.
+local function scoped(expression, matcher)
+  return (expression:gsub("([%w_]+)({?)", function(name, brace)
+    if name == "up" or name:find "^moonclave_" then return name .. "{" .. matcher .. (brace == "" and "}" or ",") end
+  end))
+end
+
+-- ---- the rules ----
+
+local RULE = [[
+      - alert: Moonclave%s
+        expr: %s
+        for: %s
+        labels:
+          severity: %s
+        annotations:
+          summary: %s]]
+
+local function alerts(job)
+  local parts = { "groups:\n  - name: " .. json(job) .. "\n    rules:" }
+  for _, row in ipairs(rows_of "Alerts") do
+    local name, severity, expression, lasts, advice = table.unpack(row)
+    parts[#parts + 1] = RULE:format(name, scoped(expression:sub(2, -2), "job=" .. json(job)), lasts, severity,
+      json(advice))
+  end
+  return table.concat(parts, "\n")
+end
+
+-- ---- the board ----
+
+local SOURCE = { type = "prometheus", uid = "${source}" }
+local FIGURES = { -- title, expression, unit, legend
+  { "Leader", 'moonclave_info and on (instance) moonclave_role{role="leader"} == 1', "none", "{{id}}" },
+  { "Nodes ready", "sum(moonclave_ready)", "none" },
+  { "Voters", "max(moonclave_voters)", "none" },
+  { "Entries applied", "max(rate(moonclave_entries_applied_total[$__rate_interval]))", "ops" },
+  { "Elections in the last hour", "max(moonclave_term - min_over_time(moonclave_term[1h]))", "none" },
+  { "State", "max(moonclave_state_bytes)", "bytes" },
+}
+local OVERVIEW = "`proposals_total` `proposal_duration_seconds` `disk_persist_duration_seconds` " ..
+  "`peer_lag_entries{peer}` `http_responses_total{code}` `process_resident_memory_bytes`"
+local UNITS = { -- the first that matches
+  { "_bytes_total$", "Bps" }, { "_seconds_total$", "percentunit" }, { "_total$", "cps" }, { "_bytes", "bytes" },
+  { "_seconds$", "s" }, { "", "none" },
+}
+
+local function target(id, expression, legend)
+  return { refId = id, expr = scoped(expression, 'job="$job"'), legendFormat = legend }
+end
+
+local function panel(kind, title, unit, targets)
+  return { type = kind, title = title, datasource = SOURCE, targets = targets,
+    fieldConfig = { defaults = { unit = unit }, overrides = {} } }
+end
+
+-- A metric's name tells its type and its unit.
+local function graph(name, labels)
+  local metric, legend, targets = "moonclave_" .. name, "{{instance}}" .. labels:gsub(",?(%l+)", " {{%1}}"), {}
+  if name:find "_duration_seconds$" then
+    for i, percent in ipairs { 50, 99 } do
+      local quantile = ("histogram_quantile(0.%d, rate(%s_bucket[$__rate_interval]))"):format(percent, metric)
+      targets[i] = target("p" .. percent, quantile, legend .. " p" .. percent)
+    end
+  else
+    targets[1] = target("A", name:find "_total$" and ("rate(%s[$__rate_interval])"):format(metric) or metric, legend)
+  end
+  local title = name:gsub("_seconds$", ""):gsub("_total$", " per second"):gsub("_", " "):gsub("^.", string.upper)
+  for _, unit in ipairs(UNITS) do
+    if name:find(unit[1]) then return panel("timeseries", title, unit[2], targets) end
+  end
+end
+
+local function board(job)
+  local panels, count = {}, 0
+  local function put(list, one, x, y, w, h)
+    count = count + 1
+    list[#list + 1], one.id, one.gridPos = one, count, { x = x, y = y, w = w, h = h }
+  end
+  local function put_graphs(list, names, y)
+    local i = 0
+    for name, labels in names:gmatch "`([%l_]+){?([%l,]*)}?`" do
+      put(list, graph(name, labels), i % 3 * 8, y + i // 3 * 8, 8, 8)
+      i = i + 1
+    end
+  end
+  for i, row in ipairs(FIGURES) do
+    local figure = panel("stat", row[1], row[3], { target("A", row[2], row[4]) })
+    figure.targets[1].instant, figure.options = true, { colorMode = "none", textMode = row[4] and "name" or "value" }
+    put(panels, figure, (i - 1) * 4, 0, 4, 4)
+  end
+  put_graphs(panels, OVERVIEW, 4)
+  for i, row in ipairs(rows_of "Metrics") do
+    local group = { type = "row", title = row[1], collapsed = true, panels = {} }
+    put(panels, group, 0, 19 + i, 24, 1)
+    put_graphs(group.panels, row[2], 20 + i)
+  end
+  return json { title = "Moonclave", uid = "moonclave", schemaVersion = 39, refresh = "30s", graphTooltip = 1,
+    time = { from = "now-1h", to = "now" }, panels = panels, templating = { list = {
+      { name = "source", label = "Data source", type = "datasource", query = "prometheus" },
+      { name = "job", label = "Cluster", type = "query", datasource = SOURCE, refresh = 2,
+        query = "label_values(moonclave_info, job)", current = { text = job, value = job } },
+    } } }
+end
+
+return {
+  summary = "print alert rules for Prometheus, or a board for Grafana",
+  usage = "alerts | board [--job NAME]",
+  help = [[
+`alerts` prints a rule file for Prometheus. `board` prints a dashboard to import into Grafana: an overview, and a graph
+of every metric. Both expect one Prometheus job for each cluster. Neither needs a running node.
+
+  moonclave monitor alerts > moonclave.rules.yml
+  moonclave monitor board > moonclave.json
+]],
+  arguments = { "WHAT" },
+  flags = { { "job", "the job_name of the cluster in Prometheus (moonclave)", value = "NAME", default = "moonclave" } },
+  run = function(options)
+    local make = ({ alerts = alerts, board = board })[options[1]]
+    if not make then flags.usage("say what to print: `%s monitor alerts`, or `board`", arg[0]) end
+    if not options.job:find "^[%w_./-]+$" then flags.usage "--job: use only letters, digits and _ . / -" end
+    return nil, make(options.job)
+  end,
+}

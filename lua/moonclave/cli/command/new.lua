@@ -1,0 +1,95 @@
+local flags = require "moonclave.cli.shell.flags"
+local program = require "moonclave.program"
+
+-- Templates in moonclave/new, and their names in the app. The templates have no dot in front, so that they are visible.
+local FILES = {
+  { "README.txt", "README.md" }, { "fsm.lua", "fsm.lua" }, { "api.lua", "api.lua" }, { "sim.lua", "sim.lua" },
+  { "app_spec.lua", "spec/app_spec.lua" }, { "busted.lua", ".busted" }, { "luacheckrc.txt", ".luacheckrc" },
+  { "editorconfig.txt", ".editorconfig" }, { "luarc.txt", ".luarc.json" },
+}
+
+-- Modules whose annotations go into .types. The folder is hidden, so it is not a part of the deployed app.
+local TYPES = {
+  "meta.fsm", "meta.api", "meta.cluster", "meta.http", "meta.policy", "meta.sim",
+  "sim", "sim.app", "sim.cluster", "sim.random", "linearizable.model",
+}
+
+local function fail(text, ...) error({ code = "io_error", message = text:format(...) }, 0) end
+
+local function make_folder(path)
+  local made, why, exists = program.make_folder(path)
+  if exists then flags.usage("%s exists already: choose another name, or remove it", path) end
+  if not made then fail("%s cannot be created: %s", path, why) end
+end
+
+local function make_file(path, text)
+  local file, why = io.open(path, "wb")
+  local written
+  if file then written, why = file:write(text) end
+  if written then written, why = file:close() elseif file then file:close() end
+  if not written then fail("%s cannot be written: %s", path, why:match "[^:]+$":gsub("^ ", "")) end
+end
+
+-- A module without its code: the annotations, and the tables and functions that they describe.
+local function declarations(module, text)
+  if text:find "^%-%-%-@meta" then return text end
+  local parts = { ("---@meta moonclave.%s\nlocal M = {}"):format(module) }
+  local notes = ""
+  for line in text:gmatch "(.-)\n" do
+    if line:find "^%-%-%-" then
+      notes = notes .. line .. "\n"
+    elseif notes ~= "" then
+      local head = line:match "^function [%w_.:]+%b()"
+      local code = head and head .. " end" or line:match "^local [%w_]+ = {}" or line:match "^$"
+      parts[#parts + 1], notes = code and notes .. code, ""
+    end
+  end
+  return table.concat(parts, "\n\n") .. "\n\nreturn M\n"
+end
+
+local function make_files(path, name)
+  local library = require "moonclave.library"
+  make_folder(path .. "/spec")
+  for _, row in ipairs(FILES) do
+    make_file(path .. "/" .. row[2], (library.read("moonclave/cli/new/" .. row[1]):gsub("@NAME@", name)))
+  end
+  make_folder(path .. "/.types")
+  for _, module in ipairs(TYPES) do
+    local text = library.read(("moonclave/%s.lua"):format(module:gsub("%.", "/")))
+    make_file(("%s/.types/%s.lua"):format(path, module:gsub("%.", "_")), declarations(module, text))
+  end
+end
+
+return {
+  summary = "create a new app",
+  usage = "NAME",
+  help = [[
+Creates the folder NAME with a small, working app: fsm.lua (the replicated state machine), api.lua (its HTTP routes),
+sim.lua (what simulated clients ask, and which answers are right), a spec, and a README.md that explains how to run
+everything. NAME may be a path; its last part names the app: 1 to 64 letters, digits, - and _, starting with a letter.
+Existing files are never overwritten. With .luarc.json and .types, an editor that uses lua-language-server completes
+and checks Moonclave's functions.
+
+  moonclave new shop
+  moonclave dev shop
+]],
+  arguments = { "NAME" }, needs = 1,
+  run = function(options)
+    local path = options[1]
+    local name = path:match "[^/]*$"
+    if #name > 64 or not name:find "^%a[%w_-]*$" then
+      flags.usage('"%s": a name is 1 to 64 letters, digits, - and _, and begins with a letter, as in shop', path)
+    end
+    make_folder(path)
+    local done, err = pcall(make_files, path, name)
+    if not done then -- all or nothing: removes an incomplete app, for example after the disk was full
+      require "moonclave.cli.shell.setup".remove(path)
+      error(err, 0)
+    end
+    local lines = { "created " .. path .. ":" }
+    for i, row in ipairs(FILES) do lines[i + 1] = ("  %s/%s"):format(path, row[2]) end
+    lines[#lines + 1] = ("  %s/.types/"):format(path)
+    lines[#lines + 1] = ("Next: %s dev %s    (its README.md explains more)"):format(arg[0], path)
+    return nil, table.concat(lines, "\n")
+  end,
+}

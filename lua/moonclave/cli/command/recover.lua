@@ -1,0 +1,137 @@
+-- Recovers one survivor, not several: their logs may differ, and whichever led would decide what is kept. The other
+-- survivors join again with empty folders.
+local fail = require "moonclave.cli.cluster".fail
+local folders = require "moonclave.folders"
+local view = require "moonclave.cli.shell.folder"
+
+-- Raises why the folder cannot be recovered.
+local function check(folder, about, id)
+  local path = about.folder
+  for _, finding in ipairs(folder:check()) do
+    if not view.TOLERATED[finding.part] then
+      fail("corrupt", "%s: the data is damaged: see `%s doctor %s`. Recover another survivor, or use a backup", path,
+        arg[0], path)
+    end
+  end
+  if id and id ~= about.id then fail("usage", "%s: this folder belongs to %s, not to %s", path, about.id, id) end
+  if about.cluster == view.BLANK then
+    fail("unavailable", "%s: %s was never a member: there is nothing to recover", path, about.id)
+  end
+  if view.drifted(about) then
+    fail("conflict", "%s: the state of %s has drifted, and a node cannot repair itself alone. Recover another " ..
+      "survivor, or delete %s/drifted to accept this state", path, about.id, path)
+  end
+  local own = view.own(about)
+  if not own then
+    fail("unavailable", "%s: the newest configuration in its log does not name %s: that node was removed",
+      path, about.id)
+  end
+  if own.role == "voter" and view.voters(about) == 1 and not about.outgoing[1] then
+    fail("unavailable", "%s: %s is the only voter: start it, and it will elect itself", path, about.id)
+  end
+end
+
+-- Raises if another survivor has the later last entry. As in an election (§5.4.1), that one has all committed entries.
+local function compare(about, path)
+  local other <close> = folders.open(path)
+  local its = other:about()
+  if its.cluster ~= about.cluster then
+    fail("foreign", "%s: the folder is damaged or from another cluster: it cannot be compared", its.folder)
+  end
+  if its.last_term > about.last_term or its.last_term == about.last_term and its.last_index > about.last_index then
+    fail("conflict", "%s has more: its last entry is %d of term %d, here it is %d of term %d: recover that one",
+      its.folder, its.last_index, its.last_term, about.last_index, about.last_term)
+  end
+  print(("%s: %s ends with entry %d of term %d: not later than %s"):format(its.folder, its.id, its.last_index,
+    its.last_term, about.id))
+end
+
+local CONSEQUENCES = [[
+
+$id becomes the only member of a cluster that continues from this folder.
+  kept  everything in its log, up to entry $index of term $term. All of it counts as committed from then on, including
+        entries that never reached a majority and were never acknowledged
+  lost  what only $lost had acknowledged; this folder does not show whether there was anything
+$compare  gone  $gone: never start them on their folders again. They are refused from now on, but a majority
+        of the former cluster, if it came back, would continue without this node
+  undo  a copy of the folder is kept; until $id is started, you can put the copy back
+]]
+
+local COMPARE = [[
+        Other survivors? `$program doctor` shows the last entry of each: take the one with the
+        highest (term, index), or give their folders with --compare.
+]]
+
+local function explain(about, others, compared)
+  local ids = {}
+  for i, server in ipairs(others) do ids[i] = server.id end
+  print(view.describe(about))
+  print((CONSEQUENCES:gsub("$compare", compared and "" or COMPARE):gsub("$(%a+)", { id = about.id, program = arg[0],
+    index = about.last_index, term = about.last_term, lost = table.concat(ids, " and "),
+    gone = table.concat(ids, ", ") })))
+end
+
+local function confirm(id)
+  io.write(("To continue, type the node's id (%s): "):format(id))
+  io.stdout:flush()
+  local line = io.read()
+  if not line then print() end
+  if line ~= id then fail("usage", "not done: nothing was changed") end
+end
+
+local function say_what_to_do(about, others, done)
+  local program, own, number = arg[0], view.own(about), 0
+  local function step(text, ...)
+    number = number + 1
+    print(("  %d. %s "):format(number, program) .. text:format(...))
+  end
+  local address = own.address or "HOST:PORT"
+  print(("%s is recovered: entry %d of term %d makes it the only member of cluster %s\nwhat to do:"):format(about.id,
+    done.index, done.term, done.cluster))
+  step("start --id %s --addr %s --data %s   (and its other flags)", about.id, address, about.folder)
+  step("snapshot --addr %s   (others then join from it)", address)
+  for _, server in ipairs(others) do
+    if server.address then
+      step("start --join %s --id %s --addr %s --data DIR   (an empty one; or a new server)", address, server.id,
+        server.address)
+    end
+  end
+  print(("To undo it, as long as %s was not started: rm -r %s && mv %s %s"):format(about.id, about.folder, done.copy,
+    about.folder))
+end
+
+return {
+  summary = "restart the cluster from one node after a majority is lost",
+  usage = "DATA [--compare OTHER_DATA,...] [--id ID] [--yes]",
+  help = [[
+Use this only if so many nodes are lost for good that no majority is left. DATA is the data folder of a
+survivor, which must be stopped. It becomes the only member of a new cluster that continues from its log. All
+of that log counts as committed from then on; what only the lost nodes had acknowledged is gone.
+
+If there are several survivors, take the one whose last entry has the highest (term, index): `moonclave
+doctor` shows it. The others join again with an empty folder. A copy of the original folder is kept beside it.
+
+The lost nodes must not come back. They are refused from then on, but a majority of the former cluster, if it
+came back, would continue without this node.
+
+  moonclave recover data/n1 --compare /mnt/n4/data
+]],
+  arguments = { "DATA" }, needs = 1,
+  flags = {
+    { "compare", "folders of other survivors: refuse if one of them has more", value = "DATA,..." },
+    { "id", "refuse if the folder belongs to another node", value = "ID" },
+    { "yes", "do not ask for confirmation" },
+  },
+  run = function(options)
+    local folder <close> = folders.open(options[1])
+    local about, others = folder:about(), {}
+    check(folder, about, options.id)
+    for path in (options.compare or ""):gmatch "[^,]+" do compare(about, path) end
+    for _, server in ipairs(about.servers) do
+      if server.id ~= about.id then others[#others + 1] = server end
+    end
+    explain(about, others, options.compare)
+    if not options.yes then confirm(about.id) end
+    say_what_to_do(about, others, folder:recover())
+  end,
+}

@@ -1,0 +1,60 @@
+local flags = require "moonclave.cli.shell.flags"
+
+local ANSWER_S = 5.0
+
+-- Raises if a member has applied the entry: then the entry does not crash every node, and that member would have to
+-- stop.
+local function ask_members(cluster, index, force)
+  local unknown = 0
+  for _, member in ipairs(cluster:call "members") do
+    local status, err = cluster.client:call("status", nil, { address = member.address, timeout = ANSWER_S })
+    if not status then
+      io.stderr:write(("%s cannot be asked: %s\n"):format(member.id, err.message))
+      unknown = unknown + 1
+    elseif status.applied_index >= index then
+      cluster.fail("conflict", "not done: %s has applied entry %d, so it does not crash every node: " ..
+        "`%s transfer %s`, and give the nodes that crashed more memory", member.id, index, arg[0], member.id)
+    end
+  end
+  if unknown == 0 or force then return end
+  cluster.fail("unavailable", "not done: a member that has applied the entry would have to stop, and %d could not " ..
+    "be asked: start them, or add --force", unknown)
+end
+
+return {
+  summary = "skip an entry that crashes every node",
+  usage = "INDEX [--addr HOST:PORT] [--force] [flags]",
+  help = [[
+A node that has crashed twice in a row while applying the same entry keeps running, but stops applying entries.
+`moonclave status` and its log name the entry. If the node lacks memory, give it more and restart it: it tries once
+more. If the entry crashes every node, use this command: the entry then counts as a failed command (command_failed) on
+all nodes, and the state stays as it was. Only a leader that has itself stopped at the entry accepts this. If a member
+has applied the entry, nothing is skipped: transfer leadership to that member. Timers that are due at the
+entry end without running, periodic ones too; the log names them.
+
+  moonclave skip 4711 --addr 127.0.0.1:5001
+]],
+  connects = true,
+  arguments = { "INDEX" },
+  needs = 1,
+  flags = {
+    { "force", "even if some members do not answer" },
+    { "json", "print the answer as JSON; needs --yes" },
+    { "yes", "do not ask for confirmation" },
+  },
+  check = function(options)
+    options.index = options[1]:find "^%d+$" and math.tointeger(tonumber(options[1]))
+    if not options.index or options.index == 0 then
+      flags.usage("%s: INDEX is an entry's index: a number, at least 1", options[1])
+    end
+  end,
+  run = function(options, cluster)
+    local index = options.index
+    ask_members(cluster, index, options.force)
+    if not options.yes then
+      cluster:confirm(("entry %d will never be applied, on any node. (`%s log DATA --from %d --to %d` shows the " ..
+        "entry, on a stopped node.)"):format(index, arg[0], index, index))
+    end
+    return cluster:order("skip", { index = index }), ("entry %d is skipped"):format(index)
+  end,
+}

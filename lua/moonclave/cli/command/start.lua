@@ -1,0 +1,212 @@
+local channel = require "moonclave.channel"
+local config = require "moonclave.cli.shell.config"
+local flags = require "moonclave.cli.shell.flags"
+local program = require "moonclave.program"
+
+local usage = flags.usage
+
+local PEERS_MAX = 64
+
+-- ---- the config file ----
+
+-- A value of the file as text, as on the command line; nil or false: not a valid value.
+local function text_of(value)
+  if type(value) ~= "table" then
+    return (type(value) == "string" or math.type(value) == "integer" or type(value) == "boolean") and tostring(value)
+  end
+  for _, text in ipairs(value) do
+    if type(text) ~= "string" then return nil end
+  end
+  return #value > 0 and table.concat(value, ",")
+end
+
+local function set_from_file(command, options, name, value)
+  if type(name) ~= "string" then usage "must return a table of names, not a list" end
+  if name == "app_config" then
+    local packed, bytes = pcall(channel.pack, value)
+    if not packed then usage("app_config%s", bytes) end
+    options.app_config = bytes
+    return
+  end
+  local text = text_of(value)
+  if not text then usage("%s: must be a string, a whole number, a boolean or a list of strings", name) end
+  if name == "app" then options[1] = text else flags.set("start", command, options, name, text) end
+end
+
+-- The options in the file.
+local function read_file(command, path)
+  local options = { settings = {} }
+  for name, value in pairs(config.read(path)) do
+    local done, err = pcall(set_from_file, command, options, name, value)
+    if not done then
+      if err.message then err.message = path .. ": " .. err.message end
+      error(err, 0)
+    end
+  end
+  return options
+end
+
+-- The settings of the file, then those of the command line, which override them: { name, value, on the command line? }.
+local function list_settings(file, given)
+  local settings, values = {}, {}
+  for _, from in ipairs { file, given } do
+    for name, value in pairs(from) do
+      values[name], settings[#settings + 1] = value, { name, value, from == given }
+    end
+  end
+  flags.check_settings(values)
+  return settings
+end
+
+-- ---- checks ----
+
+local function check_address(flag, address)
+  if address and not program.address(address) then
+    usage("%s %.80s: an address is HOST:PORT, as in 127.0.0.1:5001", flag, address)
+  end
+end
+
+-- Splits a list of addresses, separated by commas, each with or without ID= before it.
+local function split_list(flag, text)
+  local list = {}
+  for place in (text and text .. "," or ""):gmatch "([^,]*)," do
+    if #list == PEERS_MAX then usage("%s: more than %d", flag, PEERS_MAX) end
+    check_address(flag, place:match "=(.*)" or place)
+    list[#list + 1] = place
+  end
+  return list
+end
+
+local function check_own(options)
+  if not options.id then usage "--id is missing: name this node, as in --id n1" end
+  if #options.id > 64 or not options.id:find "^[%w_.-]+$" then
+    usage("--id %s: must be 1 to 64 letters, digits, - _ .", options.id)
+  end
+  if not options.addr then usage "--addr is missing: where to listen, as in --addr 127.0.0.1:5001" end
+  for _, flag in ipairs { "addr", "advertise", "http", "redis" } do check_address("--" .. flag, options[flag]) end
+end
+
+-- Is the address reachable only from this machine? An address that cannot be resolved is reported elsewhere.
+local function is_local(address)
+  for _, place in ipairs(channel.resolve(address) or {}) do
+    if not place:find "^127%." and not place:find "^%[::1%]" then return false end
+  end
+  return true
+end
+
+-- A node that other machines can reach requires a secret.
+local function check_reach(options)
+  local advertised = options.advertise or options.addr
+  if advertised:find "^0%.0%.0%.0:" or advertised:find "^%[::%]:" then
+    usage("%s stands for all addresses of this machine, and no other node can connect to it: add --advertise "
+      .. "HOST:PORT, the address at which others reach this node", advertised)
+  end
+  if options.secret_file or options.insecure then return end
+  for _, flag in ipairs { "addr", "http", "redis" } do
+    if options[flag] and not is_local(options[flag]) then
+      usage("other machines can reach --%s %s, and without a secret they could take over the cluster. Make one, and "
+        .. "start each node with it:\n  %s secret > cluster.secret\n  %s start ... --secret-file cluster.secret\n"
+        .. "(--insecure starts without one, for networks where you trust everybody.)", flag, options[flag], arg[0],
+        arg[0])
+    end
+  end
+end
+
+local function read_origins(options)
+  local list = {}
+  for origin in (options.http_origins or ""):gmatch "[^,]+" do
+    if not origin:find "^https?://[^/]+$" then
+      usage("--http-origins %s: an origin is a scheme and a host, as in https://shop.example", origin)
+    end
+    list[#list + 1] = origin
+  end
+  return list
+end
+
+local function read_labels(options)
+  if not options.label then return nil end
+  if not options.join then
+    usage "--label goes with --join; a first member gets its labels from POST /v1/admin/labels"
+  end
+  return channel.pack(require "moonclave.cli.shell.labels".read("--label", options.label))
+end
+
+local start = {
+  summary = "run one node",
+  usage = "[APP] --id ID --addr HOST:PORT (--peers A,B,C | --join A,B,C) [flags]",
+  help = [[
+Runs one node of a cluster until SIGTERM or Ctrl-C. APP is a folder with fsm.lua, or a .lua file;
+without one it is the key-value example. A blank cluster begins when every node of --peers has
+answered with the same list. Later starts need only --id and --addr: the rest is in the data folder.
+When most nodes have new addresses, --peers tells each of them where to find the others.
+With --join a blank node joins a running cluster. It gets the app from the log.
+
+  moonclave start examples/kv --id n1 --addr 127.0.0.1:5001 --http-port 9091 --data data/n1 \
+      --peers n1=127.0.0.1:5001,n2=127.0.0.1:5002,n3=127.0.0.1:5003
+  moonclave start --config node.lua
+  moonclave start --join 127.0.0.1:5001 --id n4 --addr 127.0.0.1:5004 --http-port 9094 --data data/n4
+
+A config file has the same names, with _ for -. `peers` may be a list, `app` names the app, and
+`app_config` is passed to its init:
+
+  return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, app = "examples/kv" }
+]],
+  arguments = { "APP" },
+  flags = {
+    { "id", "this node's name: 1 to 64 letters, digits, - _ .", value = "ID" },
+    { "addr", "address for other nodes and RPC clients", value = "HOST:PORT" },
+    { "advertise", "address announced to others, if it differs (--addr)", value = "HOST:PORT" },
+    { "peers", "all nodes of a new cluster, this one included: HOST:PORT or ID=HOST:PORT", value = "A,B,C" },
+    { "join", "members of a running cluster that a blank node joins: HOST:PORT", value = "A,B,C" },
+    { "label", "with --join: labels of this node, as in zone=a", value = "NAME=TEXT,..." },
+    { "http-port", "port for HTTP, on the host of --addr", value = "PORT", least = 1, most = 65535 },
+    { "http", "address for HTTP, if the host differs", value = "HOST:PORT" },
+    { "redis-port", "port for Redis clients, on the host of --addr", value = "PORT", least = 1, most = 65535 },
+    { "redis", "address for Redis clients, if the host differs", value = "HOST:PORT" },
+    { "data", "data folder (./data/ID)", value = "DIR" },
+    { "config", "a Lua file that returns a table of these flags", value = "FILE" },
+    { "secret-file", "the cluster's secret, from `moonclave secret`", value = "FILE" },
+    { "tls-cert", "TLS for the HTTP and Redis ports: a certificate, PEM; read again when it changes", value = "FILE" },
+    { "tls-key", "... and its private key, PEM", value = "FILE" },
+    { "http-origins", "allow web pages from these sites, as in https://shop.example", value = "A,B,C" },
+    { "api-user", "run api.lua as this user, who cannot read the data or the secret", value = "NAME" },
+    { "insecure", "give full control to every client, even from other machines" },
+    { "log-level", "debug, info, warn or error (info)", value = "LEVEL",
+      one_of = { "debug", "info", "warn", "error" } },
+    { "log-json", "write the log as JSON objects, one per line" },
+    { "stop-with-stdin", "stop when standard input ends" },
+  },
+  settings = true,
+}
+
+-- Returns the options for running the node in C: struct node_options of src/node/node.h, read in src/cli/start.c.
+function start.run(options)
+  local file = options.config and read_file(start, options.config) or { settings = {} }
+  local given = options.settings
+  for name, value in pairs(file) do
+    if options[name] == nil then options[name] = value end
+  end
+  check_own(options)
+  local peers, join = split_list("--peers", options.peers), split_list("--join", options.join)
+  if options.peers and options.join then
+    usage "--peers starts a new cluster, --join joins one: give one of them"
+  end
+  options.secret_file = options.secret_file or os.getenv "MOONCLAVE_SECRET_FILE"
+  for _, door in ipairs { "http", "redis" } do
+    local port = options[door .. "_port"]
+    options[door] = options[door] or port and options.addr:match "^(.*:)" .. port
+  end
+  if (options.tls_cert == nil) ~= (options.tls_key == nil) then usage "--tls-cert and --tls-key go together" end
+  check_reach(options)
+  return nil, nil, 0, { start = {
+    id = options.id, address = options.addr, advertise = options.advertise or options.addr, peers = peers, join = join,
+    labels = read_labels(options), settings = list_settings(file.settings, given),
+    http = options.http, secret_file = options.secret_file, tls_cert = options.tls_cert, tls_key = options.tls_key,
+    redis = options.redis, insecure = options.insecure and not options.secret_file,
+    data = options.data or "./data/" .. options.id, app = options[1] or not options.join and "examples/kv" or nil,
+    origins = read_origins(options), config = options.app_config, log_level = options.log_level,
+    log_json = options.log_json, stop_with_stdin = options.stop_with_stdin, api_user = options.api_user,
+  } }
+end
+
+return start

@@ -1,0 +1,96 @@
+local view = require "moonclave.cli.shell.view"
+
+local LEADER_S = 2.0
+
+local function about_cluster(status)
+  local leader = (status.leader or "") == "" and ("no leader is known to %s"):format(status.id) or
+    ("leader %s (%s)"):format(status.leader, status.leader_address)
+  return ("cluster %s: %s, term %d, commit %d"):format(status.cluster or "", leader, status.term or 0,
+    status.commit_index or 0)
+end
+
+local function add_latency(lines, status, leader)
+  local latency = view.latency(leader)
+  if (status.leader or "") ~= "" and latency then lines[#lines + 1] = "commits of the last seconds: " .. latency end
+end
+
+-- The snapshot of the node that was asked.
+local function add_snapshot(lines, status)
+  local snapshot = status.snapshot or {}
+  local has_one = (snapshot.index or 0) > 0
+  local text = has_one and ("%s: snapshot at index %d, %d bytes; its log begins at %d"):format(status.id,
+    snapshot.index, snapshot.size, status.first_index) or ""
+  if snapshot.taking then
+    text = text .. (has_one and "; taking a new snapshot now" or status.id .. " takes a snapshot now")
+  end
+  if text ~= "" then lines[#lines + 1] = text end
+end
+
+local function add_timers(lines, status)
+  local timers = status.timers
+  if not timers or timers.pending + timers.expiring + timers.failed == 0 then return end
+  lines[#lines + 1] = ("timers: %d pending, %d failed; keys that will expire: %d%s"):format(timers.pending,
+    timers.failed, timers.expiring, timers.next_ms and os.date("!; next at %F %T UTC", timers.next_ms // 1000) or "")
+end
+
+local function add_tasks(lines, leader)
+  for _, task in ipairs(leader.tasks or {}) do
+    lines[#lines + 1] = ("task %s: %s%s"):format(task.name, task.state,
+      task.error and (" (errors: %d; the last: %s)"):format(task.failures, task.error) or "")
+  end
+end
+
+local function add_warnings(lines, status)
+  local function warn(holds, text, ...)
+    if holds then lines[#lines + 1] = status.id .. text:format(...) end
+  end
+  local app, policy = status.app or {}, status.policy or {}
+  warn(status.role == "blank", " waits until every node of its --peers has answered, or one of --join lets it in: " ..
+    "start them")
+  warn((app.error or "") ~= "", " cannot run the app: %s", app.error)
+  warn((status.standing or "sound") ~= "sound", " does not serve from its state: %s (`%s health`)", status.standing,
+    arg[0])
+  warn((status.halted_at or 0) > 0, " has stopped applying entries: it crashed twice on entry %d (`%s help skip`)",
+    status.halted_at, arg[0])
+  warn((status.deploying_at or 0) > 0, " is upgrading the app (entry %d): requests wait until it is done",
+    status.deploying_at)
+  warn((policy.problem or "") ~= "", ": the membership policy fails, and nothing is changed: %s", policy.problem)
+  warn(status.disk_full, " has a full disk: free some space, and it resumes by itself")
+  warn(status.wiped, " has lost its data: remove it, then let it join again")
+  warn(status.insecure, " was started with --insecure: every client that reaches it has full control")
+  warn(status.stopping, " is stopping")
+end
+
+return {
+  summary = "show the leader, the members and their progress",
+  usage = "[--addr HOST:PORT] [--json]",
+  help = [[
+Asks one node about its cluster. Prints the leader, term and commit index; how long commits took in the last seconds
+(p50: half of them were faster); the node's snapshot; and a row for each member. match: the index up to which the
+member's log is on disk. lag: how many entries it is behind. contact: the time since the leader last heard from it.
+Only the leader knows these three. Each task of api.lua has a line: running, done, or failed and about to start again.
+
+  moonclave status --addr 127.0.0.1:5002
+  moonclave status --json
+]],
+  connects = true,
+  flags = { { "json", "one JSON object: {status, members}" } },
+  run = function(_, cluster)
+    local status = cluster:call "status"
+    local members, leader = cluster:call "members", nil
+    if (status.leader or "") ~= "" and status.leader ~= status.id and (status.leader_address or "") ~= "" then
+      -- If the leader cannot be reached, the first node's own answer is used, which has less in it.
+      local there = { address = status.leader_address, timeout = LEADER_S }
+      local richer = cluster.client:call("members", nil, there)
+      members, leader = richer or members, richer and cluster.client:call("status", nil, there)
+    end
+    local lines = { about_cluster(status) }
+    add_latency(lines, status, leader or status)
+    add_snapshot(lines, status)
+    add_timers(lines, status)
+    add_tasks(lines, leader or status)
+    add_warnings(lines, status)
+    lines[#lines + 1] = view.members(members)
+    return { status = status, members = members }, table.concat(lines, "\n")
+  end,
+}

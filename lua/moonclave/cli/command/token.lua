@@ -1,0 +1,42 @@
+local flags = require "moonclave.cli.shell.flags"
+local proof = require "moonclave.client.credentials"
+
+return {
+  summary = "make an access token for a client",
+  usage = "--name NAME [--role ROLE] [--days N] | --revoke NAME [flags]",
+  help = [[
+Prints a token that grants a role on any node of the cluster. Clients send it in the header `Authorization: Bearer
+TOKEN`. Commands and the Lua client take it from MOONCLAVE_TOKEN. Nothing is stored: anyone with the secret file can
+make tokens, even while no node is running.
+
+  moonclave token --name grafana --role read --days 90 --secret-file cluster.secret
+  moonclave token --revoke grafana --secret-file cluster.secret
+  curl -H "Authorization: Bearer $TOKEN" http://10.0.0.1:9091/v1/status
+
+Roles, each with the rights of those before it: read (queries, status, metrics), write (commands), operate (members,
+leadership, snapshots, backups, settings), admin (deploy, restore, skip).
+
+--revoke waits until every member refuses the name. If one does not confirm that within 5 s, the exit code is 1.
+]],
+  connects = true,
+  flags = {
+    { "days", "how long the token is valid (90)", value = "N", least = 1, most = 36500, default = 90 },
+    { "name", "who uses the token: letters, digits, - and _", value = "NAME" },
+    { "revoke", "refuse all tokens with that name from now on", value = "NAME" },
+    { "role", "what the token allows (read)", value = "ROLE", one_of = { "read", "write", "operate", "admin" },
+      default = "read" },
+  },
+  check = function(options)
+    if options.revoke then return nil end
+    local path = proof.secret_file
+    if not options.name then flags.usage "--name is missing: who uses the token?" end
+    if not path then flags.usage "--secret-file is missing: a token is made from the cluster's secret" end
+    local token, code, text = require "moonclave.secret".token(path, options.role, options.name,
+      os.time() + options.days * 86400)
+    if not token then error({ code = code, message = text }, 0) end
+    return token, token
+  end,
+  run = function(options, cluster)
+    return cluster:revoke(options.revoke), "all nodes refuse tokens of " .. options.revoke
+  end,
+}

@@ -1,0 +1,139 @@
+local channel = require "moonclave.channel"
+local cluster = require "moonclave.cli.cluster"
+local flags = require "moonclave.cli.shell.flags"
+local nodes = require "moonclave.cli.top.nodes"
+local screens = require "moonclave.cli.top.screen"
+local terminal = require "moonclave.cli.shell.terminal"
+local tty = require "moonclave.tty"
+
+local ANSWER_S = 60 -- for a question's y
+
+-- ---- questions, in the last line ----
+
+-- Reads a line; nil: cancelled. The cluster is not asked meanwhile.
+local function ask_line(top, question)
+  local answer = ""
+  while true do
+    top.screen:draw(top, question .. answer .. "_")
+    local key, why = top.screen:key(1)
+    if key == "\27" or why == "ended" then return nil end
+    if key == "\r" or key == "\n" then return answer ~= "" and answer or nil end
+    if key == "\127" or key == "\b" then answer = answer:sub(1, -2) end
+    if key and key:find "^[ -~]$" then answer = answer .. key end
+  end
+end
+
+local function ask_yes(top, question)
+  local key, why
+  repeat
+    top.screen:draw(top, question)
+    key, why = top.screen:key(ANSWER_S)
+  until why ~= "resized"
+  return key == "y" or key == "Y"
+end
+
+-- ---- operations ----
+
+local function tell(top, text)
+  top.message = text
+  top.screen:draw(top)
+end
+
+-- Ctrl-C ends the waiting.
+local function order(top, doing, id, give)
+  tell(top, ("%s %s ..."):format(doing, id))
+  local done, err = tty.guard(give)
+  if err == tty.interrupted then err = "stopped waiting; it may still be done" end
+  tell(top, ("%s %s: %s"):format(doing, id, done and "done" or type(err) == "table" and err.message or err))
+end
+
+-- The consequence of losing the selected member's vote; empty if it does not vote.
+local function a_voter_less(top)
+  local stay, answer, chosen = 0, 0, top.nodes[top.selected]
+  if chosen.member.role ~= "voter" then return "" end
+  for _, node in ipairs(top.nodes) do
+    if node ~= chosen and node.member.role == "voter" then
+      stay, answer = stay + 1, answer + (node.status and 1 or 0)
+    end
+  end
+  return ("%d voter%s stay%s, %d answer%s, %d must "):format(stay, stay == 1 and "" or "s", stay == 1 and "s" or "",
+    answer, answer == 1 and "s" or "", stay // 2 + 1)
+end
+
+local ORDERS = {
+  t = { "hand leadership to", cluster.transfer }, p = { "make a voter of", cluster.promote },
+  d = { "make a learner of", cluster.demote, a_voter_less }, x = { "remove", cluster.remove, a_voter_less },
+}
+
+local function order_chosen(top, doing, give, meaning)
+  local id = top.nodes[top.selected].id
+  if not ask_yes(top, ("%s %s? %s[y/N] "):format(doing, id, meaning and meaning(top) or "")) then return end
+  order(top, doing, id, function() give(top.cluster, id) end)
+end
+
+local function add(top)
+  local answer = ask_line(top, "add (ID HOST:PORT of a node started with --join): ")
+  if not answer then return end
+  local id, address = answer:match "^(%S+) (.+)$"
+  if not id then return tell(top, "not done: type ID HOST:PORT, as in n4 127.0.0.1:5004") end
+  order(top, "add", id, function() top.cluster:add { id = id, address = address } end)
+end
+
+local STEPS = { k = -1, ["\27[A"] = -1, ["\27OA"] = -1, j = 1, ["\27[B"] = 1, ["\27OB"] = 1 }
+
+local function obey(top, key)
+  top.message = nil
+  if STEPS[key] then top.selected = math.max(1, math.min(top.selected + STEPS[key], #top.nodes)) end
+  if ORDERS[key] then order_chosen(top, table.unpack(ORDERS[key])) end
+  if key == "a" then add(top) end
+end
+
+local function watch(top, interval)
+  local due = channel.clock() + interval
+  while true do
+    top.screen:draw(top)
+    local key, why = top.screen:key(due - channel.clock())
+    if key == "q" or why == "ended" then return end
+    if key then
+      obey(top, key)
+    elseif not why then
+      top:ask()
+      due = channel.clock() + interval
+    end
+  end
+end
+
+return {
+  summary = "watch the cluster in a live, full-screen view",
+  usage = "[--addr HOST:PORT] [--interval MS]",
+  help = [[
+Asks every member once a second and shows the leader, the term and the elections since `top` started; commits per
+second, and how long commits took in the last seconds (p50: half of them were faster; p99: 99 of 100); and for each
+member its log as a bar (# committed, + not yet committed, . missing), how many entries it is behind, what it writes to
+disk, and its response time. For the selected member it also shows snapshot, memory and processor use.
+
+Keys: arrows (or j, k) select a member; t hands leadership to it, p makes it a voter, d a learner, x removes it, a adds
+a node; q quits. Each action asks first, and tells you how many voters would be left and how many respond. If the
+output is not a terminal, use `moonclave status`. NO_COLOR is respected.
+
+  moonclave top --addr 127.0.0.1:5002
+]],
+  flags = {
+    { "addr", "addresses of nodes; asks the first that answers (127.0.0.1:5001)", value = "HOST:PORT,...",
+      default = "127.0.0.1:5001" },
+    { "interval", "time between updates (1000)", value = "MS", least = 100, most = 60000, default = 1000 },
+    flags.SECRET, flags.CONFIG,
+  },
+  run = function(options)
+    local connected <close> = terminal.connect { addr = options.addr, timeout = 0, yes = true }
+    connected.deadline = nil -- each operation has its own
+    local top = nodes.new(connected)
+    function connected.print(_, text) tell(top, text) end
+    function connected.wait_text(_, text) if text then tell(top, text) end end
+    top:ask()
+    local screen <close> = screens.open()
+    if not screen then cluster.fail("usage", "stdout and stdin must be a terminal: use `%s status`", arg[0]) end
+    top.screen = screen
+    watch(top, options.interval / 1000)
+  end,
+}

@@ -1,0 +1,175 @@
+-- Tries the new version of an app on a copy of the cluster's state, in this process: with the same code as on the
+-- nodes, and with the cluster's settings. Then it repeats the last commands of the log, since a version whose code does
+-- not fit the state may load without errors, and then fail in every write.
+local channel = require "moonclave.channel"
+local fail = require "moonclave.cli.cluster".fail
+local fsm = require "moonclave.fsm"
+
+local M = {}
+
+local STEP_BYTES = 1 << 20
+local TRY_S = 5.0 -- how long to try commands
+
+-- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
+local function check(what, code, ...)
+  if code == "internal" then fail(code, "not enough memory for the state here: use --no-dry-run") end
+  if code ~= "ok" then fail(code, "%s%s", what, (...)) end
+  return ...
+end
+
+local function lines_of(text)
+  local lines = {}
+  for line in text:gmatch "[^\n]+" do lines[#lines + 1] = line end
+  return lines
+end
+
+-- ---- the state ----
+
+-- Calls take(bytes) for each piece of the machine's state. Returns the state's hash.
+local function each_piece(machine, take)
+  local hash = machine:snapshot_begin()
+  repeat
+    local bytes, more = machine:snapshot_step(STEP_BYTES)
+    take(bytes)
+  until not more
+  machine:snapshot_end()
+  return hash
+end
+
+-- A machine with the cluster's app and the state that `each(take)` gives; and the size of the state.
+local function restored(app, settings, each)
+  local machine, size = fsm.new(settings), 0
+  check("the cluster's app does not load in this program: ", machine:restore_begin(app.bundle, app.init))
+  local hash = each(function(bytes)
+    size = size + #bytes
+    check("", machine:restore_feed(bytes))
+  end)
+  check("", machine:restore_finish(app.last, hash))
+  return machine, size
+end
+
+-- ---- commands ----
+
+-- Converts an unsigned 64-bit number, which arrives as a float if it is large.
+local function integer(number) return math.tointeger(number) or math.tointeger(number - 2.0 ^ 64) end
+
+-- Applies the log's commands, and calls note(i, name, code, reply) for each, until that returns true. Each call in a
+-- batch of the Redis port counts as a command.
+local function apply_each(machine, log, last, note)
+  local count = 0
+  local function apply(entry, name, arguments, call)
+    local code, reply, bytes = machine:apply(entry, name, arguments)
+    if code == "internal" then check("", code) end
+    local inner = call and code == "ok" and fsm.batch_replies(bytes)[1]
+    if inner then code, reply = inner.code, inner.answer end
+    count = count + 1
+    return note(count, call and call[1] or name, code, reply)
+  end
+  for i, logged in ipairs(log) do
+    local _, time, seed, session, command = table.unpack(logged)
+    local entry = { index = last.index + i, term = last.term, fence_offset = last.fence_offset, time = time,
+      seed = integer(seed), session = integer(session) }
+    local name, arguments = command[1], command[2]
+    if name == fsm.BATCH and type(arguments) == "table" then
+      for at = 2, #arguments do
+        local call = arguments[at]
+        if type(call) == "table" and call[1] and apply(entry, name, { arguments[1], call }, call) then return end
+      end
+    elseif apply(entry, name, arguments) then
+      return
+    end
+  end
+end
+
+-- Tries the log's commands on both machines. log: the answer of the RPC method log/commands. Both states already
+-- include these commands, so a command that both refuse now has not failed. Returns a list of { name, tried, before,
+-- after = how many failed, error = the first error }, with the totals in the same fields.
+local function try_commands(old, new, log, last)
+  local list, refused, deadline = { tried = 0, before = 0, after = 0 }, {}, channel.clock() + TRY_S
+  apply_each(new, log, last, function(i, name, code, reply)
+    local one = list[name]
+    if not one then
+      one = { name = name, tried = 0, before = 0, after = 0 }
+      list[#list + 1], list[name] = one, one
+    end
+    list.tried, one.tried, refused[i] = i, one.tried + 1, code == "rejected"
+    if code ~= "ok" then
+      one.after = one.after + 1
+      if not one.error or not one.raised and not refused[i] then one.error = reply.message end
+      one.raised = one.raised or not refused[i]
+    end
+    return channel.clock() > deadline
+  end)
+  local function sum(field)
+    list[field] = 0
+    for _, one in ipairs(list) do list[field] = list[field] + one[field] end
+    return list[field]
+  end
+  if sum "after" == 0 then return list end
+  apply_each(old, log, last, function(i, name, code)
+    local one = list[name]
+    if code == "rejected" then
+      one.after = one.after - (refused[i] and 1 or 0)
+    elseif code ~= "ok" then
+      one.before = one.before + 1
+    end
+    return i == list.tried
+  end)
+  sum "after"
+  sum "before"
+  return list
+end
+
+-- ---- all of it ----
+
+-- reader, about: a backup (see backups.lua); log: see above. Returns { had_app, from, to, took_ms, logged = lines }. If
+-- the cluster would refuse the version, also refused and traceback = lines. Otherwise before, after = the names that
+-- both versions serve, changes = of the states (src/bindings/changes.h), bytes_before, bytes_after, commands.
+function M.run(reader, about, bundle, log)
+  local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
+  local old, new = fsm.new(about.settings), fsm.new(about.settings)
+  trial.had_app = not app.error -- if the old app does not load, the new one starts with its first state
+  if trial.had_app then
+    old, trial.bytes_before = restored(app, about.settings, function(take) return reader:state(take) end)
+    reader:close()
+    new = restored(app, about.settings, function(take) return each_piece(old, take) end)
+    new:logged()
+  end
+  -- The real index, time and seed of the deploy's entry are not known yet.
+  local now_ms, began = os.time() * 1000, channel.clock()
+  local entry = { index = about.index + 1, term = about.term, fence_offset = app.fence_offset,
+    time = math.max(now_ms, about.time_ms), seed = now_ms }
+  local code, text
+  if trial.had_app then
+    code, text, trial.from, trial.to = new:upgrade(bundle, entry)
+  else
+    code, text = new:load(bundle, app.config, entry)
+  end
+  trial.took_ms, trial.logged = math.floor((channel.clock() - began) * 1e6) / 1000, lines_of(new:logged())
+  if code == "internal" then check("", code) end
+  if code ~= "ok" then
+    local frames = new:traceback()
+    trial.refused, trial.traceback = text, frames ~= "" and frames ~= "[C]: in ?" and lines_of(frames) or nil
+    return trial
+  end
+  trial.before, trial.after, trial.changes = old:names(), new:names(), old:changes(new)
+  each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
+  trial.commands = try_commands(old, new, trial.had_app and log or {}, entry)
+  return trial
+end
+
+-- A command that worked before and always fails with the new version; nil: none. Commands that the new version does not
+-- have were removed on purpose.
+function M.broken(trial)
+  local there, worst = {}, nil
+  for _, name in ipairs(trial.after.commands) do there[name] = true end
+  for _, one in ipairs(trial.commands) do
+    if there[one.name] and one.after == one.tried and one.before < one.tried and
+      (not worst or one.tried > worst.tried) then
+      worst = one
+    end
+  end
+  return worst
+end
+
+return M

@@ -1,0 +1,111 @@
+-- Notices that an app was saved, deploys it, and checks it.
+--
+-- The files are read again and again, not watched: so renames, new folders and shared folders of virtual machines need
+-- no care. A child process deploys and checks, because api.lua and sim.lua may hang or crash while they load.
+local channel = require "moonclave.channel"
+local fsm = require "moonclave.fsm"
+local workers = require "moonclave.workers"
+
+local reload = {}
+reload.__index = reload
+
+local PAUSE_S, SLOW_S = 0.1, 3
+local ENTRIES = 300 -- that a check replays
+
+-- `bundle` is the app as last saved; nil if it cannot be read. `running` is the cluster's.
+function reload.new(app, show) return setmetatable({ app = app, show = show, read_at = 0 }, reload) end
+
+-- Has the app changed? Two reads in a row must agree, since an editor may be half way through a save.
+function reload:is_saved()
+  local began = channel.clock()
+  if began < self.read_at then return false end
+  local bundle, _, problem = fsm.bundle(self.app)
+  local sim <close> = io.open(self.app:find "%.lua$" and self.app:gsub("lua$", "sim.lua") or self.app .. "/sim.lua")
+  local read, before = (bundle or problem) .. (sim and sim:read "a" or ""), self.read
+  self.read, self.read_at = read, began + math.min(PAUSE_S + 10 * (channel.clock() - began), 2)
+  if read ~= before or read == self.saved then return false end
+  self.saved, self.bundle = read, bundle
+  if not bundle then self.show:say("error", problem) end
+  return bundle ~= nil
+end
+
+-- ---- in the child ----
+
+local function summary(report)
+  local files, version, state = {}, report.version or {}, report.state
+  for i, file in ipairs(report.files) do
+    files[i] = file.change == "changed" and file.path or ("%s (%s)"):format(file.path, file.change)
+  end
+  return ("%s; %s%s"):format(table.concat(files, ", "),
+    version.from ~= version.to and ("version %d -> %d, "):format(version.from, version.to) or "",
+    state.added + state.removed + state.changed == 0 and "state kept" or
+    ("state migrated: %d added, %d removed, %d changed"):format(state.added, state.removed, state.changed))
+end
+
+local function deploy(options)
+  local cluster <close> = require "moonclave.cli.shell.terminal".connect(options)
+  return require "moonclave.cli.command.deploy".run(options, cluster)
+end
+
+function reload:work(addresses, send)
+  local options = { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
+  local done, result = pcall(deploy, options)
+  if not done and result.code == "conflict" then done, result = pcall(deploy, options) end -- with the save before
+  if not done then
+    local why = (result.message or result):gsub("^.-nothing was sent: ", ""):gsub(": nodes that cannot load .*", "")
+    return send("refused " .. why:gsub(" %-%-force sends.*", ""):gsub("\nstack traceback:.*", ""))
+  end
+  send(result.same and "same " or "reloaded " .. summary(result))
+  local flags = { app = self.app, entries = ENTRIES, seed = 1 }
+  for _, one in ipairs((require "moonclave.cli.check.command".find(self.bundle, flags))) do
+    local place = one.line > 0 and one.file .. ":" .. one.line or one.file
+    if not one.note then send(("finding %s: %s [%s]"):format(place, one.text, one.rule)) end
+  end
+end
+
+-- ---- in the parent ----
+
+function reload:cancel()
+  if self.child then self.child:kill() end
+  self.child, self.deploying = nil, false
+end
+
+function reload:start(addresses)
+  self:cancel()
+  self.sent, self.deploying, self.slow_at = self.bundle, true, channel.clock() + SLOW_S
+  self.child = workers.start(function(send) self:work(addresses, send) end)
+end
+
+function reload:hear(kind, text)
+  if kind == "finding" then return self.show:problem("warning", text, self.sent) end
+  if kind == "refused" then
+    self.show:problem("error", text, self.sent)
+    self.show:say("waiting", "the old version keeps running")
+  else
+    self.running = self.sent
+    if kind == "reloaded" then self.show:say(kind, text) end
+    if kind == "same" and self.refused then self.show:say("ready", "the files match the running version again") end
+  end
+  self.deploying, self.refused = false, kind == "refused"
+end
+
+-- Shows what the child has found since the last call.
+function reload:listen()
+  local child = self.child
+  if not child then return end
+  workers.wait({ child }, 0)
+  for message in child.take, child do self:hear(message:match "^(%l+) (.*)$") end
+  if self.deploying and channel.clock() > self.slow_at then
+    self.slow_at = math.huge
+    self.show:say("waiting", "the new version is still loading: save another one to cancel it")
+  end
+  local ending = child:ended()
+  if not ending then return end
+  if self.deploying or ending.status ~= 0 then
+    self:hear(self.deploying and "refused" or "finding", ("the app ended the process that tried it (%s) %s"):format(
+      ending.signal and "signal " .. ending.signal or "exit code " .. ending.status, ending.noise))
+  end
+  self.child = nil
+end
+
+return reload

@@ -1,0 +1,139 @@
+-- The topics of the guide (moonclave/guide/TOPIC.md), their sections, and the search in them.
+local markdown = require "moonclave.cli.docs.markdown"
+
+local M = {}
+
+-- In the order of reading.
+local NAMES = {
+  "tutorial", "install", "apps", "developing", "reference", "http", "clients", "redis", "operating", "page",
+  "backup", "monitoring", "security", "design",
+}
+
+-- Only the program has the guide. In another Lua interpreter there are no topics.
+local function read(name)
+  local there, library = pcall(require, "moonclave.library")
+  return there and name:find "^%a+$" and library.read("moonclave/guide/" .. name .. ".md")
+end
+
+-- { name, title, summary } of each topic. The summary is the page's first sentence.
+function M.topics()
+  local topics = {}
+  for _, name in ipairs(NAMES) do
+    local title, first = (read(name) or ""):match "^# (.-)\n\n(.-\n)\n"
+    if title then
+      local summary = markdown.plain((first:gsub("\n", " "))):gsub("%. .*", ".")
+      topics[#topics + 1] = { name = name, title = markdown.plain(title), summary = summary }
+    end
+  end
+  return topics
+end
+
+-- The heading at `from`, and the blocks up to the next heading of at most `level`.
+local function section(blocks, from, level)
+  local to = from
+  while blocks[to + 1] and (blocks[to + 1].level or 7) > level do to = to + 1 end
+  return table.move(blocks, from, to, 1, {})
+end
+
+-- The blocks of "TOPIC", "guide/TOPIC" or "TOPIC/ANCHOR"; nil: there is no such place.
+function M.blocks(place)
+  local name, anchor = place:gsub("^guide/", ""):match "^([^/#]*).?(.*)$"
+  local source = read(name)
+  if not source then return nil end
+  local blocks = markdown.parse(source)
+  if anchor == "" then return blocks end
+  for i, block in ipairs(blocks) do
+    if block.anchor == anchor then return section(blocks, i, block.level) end
+  end
+end
+
+-- The common questions: a heading and a list.
+function M.questions() return M.blocks "README/how-do-i-" end
+
+-- The reference's entries for a name, such as "expire", "ctx.after" or just "after"; nil: there is none.
+function M.entries(name)
+  local blocks, found = M.blocks "reference" or {}, {}
+  for i, block in ipairs(blocks) do
+    if block.level == 3 and (block.text == name or block.text:match "[%w_]+$" == name) then
+      for _, part in ipairs(section(blocks, i, 3)) do found[#found + 1] = part end
+    end
+  end
+  return found[1] and found
+end
+
+-- Where a link leads: "topic" and [TOPIC][#ANCHOR], "web" and an address, or "source" and a
+-- path in the source tree.
+function M.target(link)
+  if link:find "^https?://" then return "web", link end
+  if link:find "^#" or link:find "^%l+%.md" then return "topic", (link:gsub("%.md", "")) end
+  local path, ups = "lua/moonclave/guide/" .. link:gsub("#.*", ""), 1
+  while ups > 0 do path, ups = path:gsub("%w+/%.%./", "", 1) end
+  return "source", path
+end
+
+-- ---- the search ----
+
+local function text_of(value)
+  if type(value) == "string" then return value end
+  local parts = { value.text }
+  for _, part in ipairs(value.lines or value.rows or value.items or value.blocks or value) do
+    parts[#parts + 1] = text_of(part)
+  end
+  return table.concat(parts, " ")
+end
+
+-- How often the rarest of the patterns occurs.
+local function hits(value, patterns)
+  local text, least = text_of(value):lower(), math.huge
+  for _, pattern in ipairs(patterns) do least = math.min(least, select(2, text:gsub(pattern, ""))) end
+  return least
+end
+
+-- "expire" also finds "expiry", and "servers" finds "server".
+local function patterns_of(words)
+  local patterns = {}
+  for word in words:lower():gmatch "%S+" do
+    local stem = #word > 5 and word:gsub("ing$", ""):gsub("e?s?$", "", 1) or word
+    if not (" a an the how to what do does i is mean means "):find(" " .. word .. " ", 1, true) then
+      patterns[#patterns + 1] = (stem:find "^%w" and "%f[%w]" or "") .. stem:gsub("%p", "%%%0")
+        .. (stem:find "%d$" and "%f[%D]" or "")
+    end
+  end
+  return patterns
+end
+
+-- Keeps only the matching rows of a table that has some.
+local function narrow(block, patterns)
+  local rows = {}
+  for i, row in ipairs(block.rows or {}) do
+    if i == 1 or hits(row, patterns) > 0 then rows[#rows + 1] = row end
+  end
+  if rows[2] then block.rows = rows end
+end
+
+-- The sections that have all the words, best first: { place, blocks }. A heading that is the words counts most, then
+-- the answer to a common question, then a heading that has the words.
+function M.search(words)
+  local patterns, found, answers = patterns_of(words), {}, {}
+  for question, name, anchor in text_of(M.questions()):gmatch "(%b[])%((%l+)%.md#(.-)%)" do
+    answers[name .. "/" .. anchor] = hits(question, patterns) > 0
+  end
+  for _, topic in ipairs(patterns[1] and M.topics() or {}) do
+    local all = M.blocks(topic.name)
+    for i, heading in ipairs(all) do
+      local blocks = heading.level and section(all, i, 6)
+      local count = blocks and hits(blocks, patterns) or 0
+      local place = blocks and topic.name .. "/" .. heading.anchor
+      if count > 0 or answers[place] then
+        local titled = hits(heading, patterns) > 0
+        local rank = heading.text:lower() == words:lower() and 3 or answers[place] and 2 or titled and 1 or 0
+        for _, block in ipairs(titled and {} or blocks) do narrow(block, patterns) end
+        found[#found + 1] = { place = place, blocks = blocks, score = rank * 1000 + count - #found / 1000 }
+      end
+    end
+  end
+  table.sort(found, function(a, b) return a.score > b.score end)
+  return found
+end
+
+return M

@@ -1,0 +1,135 @@
+-- Blocks of the guide as text for a terminal. Code is never wrapped, so that it can be copied.
+local guide = require "moonclave.cli.docs.guide"
+local markdown = require "moonclave.cli.docs.markdown"
+
+local M = {}
+
+local COLUMN_MIN = 18 -- a table that would need narrower columns is shown as a list
+
+local function width_of(text) return utf8.len((text:gsub("\27%[%d+m", ""))) end
+
+-- Each word has its own colour codes, so that lines can break anywhere.
+local function paint(colours, code, text)
+  return colours and text:gsub("%S+", "\27[" .. code .. "m%0\27[0m") or text
+end
+
+local function wrap(text, width)
+  local lines, used = {}, math.huge
+  for word in text:gmatch "%S+" do
+    used = used + 1 + width_of(word)
+    if used <= width then
+      lines[#lines] = lines[#lines] .. " " .. word
+    else
+      lines[#lines + 1], used = word, width_of(word)
+    end
+  end
+  return lines
+end
+
+local function hang(head, text) return head .. text:gsub("\n([^\n])", "\n" .. (" "):rep(#head) .. "%1") end
+
+-- `text` after `head`, wrapped and indented.
+function M.entry(head, text, width) return hang(head, table.concat(wrap(text, width - #head), "\n")) end
+
+-- A link, for readers who cannot click.
+function M.link(text, link)
+  local kind, target = guide.target(link)
+  if kind == "topic" then target = "help " .. (target:find "#" and target:gsub("#", "/") or "guide/" .. target) end
+  return (link:find "^#" or text:find(target, 1, true)) and text or ("%s (%s)"):format(text, target)
+end
+
+local function inline(source, colours)
+  return markdown.inline(source, {
+    code = function(text) return colours and paint(colours, 36, text) or "`" .. text .. "`" end,
+    strong = function(text) return paint(colours, 1, text) end,
+    link = M.link, image = M.link,
+  })
+end
+
+-- ---- tables ----
+
+-- Narrows the widest column until the table fits; nil: it does not fit.
+local function widths_of(rows, width)
+  local widths, least, total = {}, {}, -2
+  for i in ipairs(rows[1]) do
+    widths[i], least[i] = 0, COLUMN_MIN
+    for _, row in ipairs(rows) do
+      widths[i] = math.max(widths[i], width_of(row[i]))
+      for word in row[i]:gmatch "%S+" do least[i] = math.max(least[i], width_of(word)) end
+    end
+    total = total + widths[i] + 2
+  end
+  for _ = width + 1, total do
+    local widest
+    for i, its in ipairs(widths) do
+      if its > least[i] and its > (widths[widest] or 0) then widest = i end
+    end
+    if not widest then return nil end
+    widths[widest] = widths[widest] - 1
+  end
+  return widths
+end
+
+local function add_row(lines, row, widths)
+  local before, column = #lines, 0
+  for i, cell in ipairs(row) do
+    for n, part in ipairs(wrap(cell, widths[i])) do
+      local line = lines[before + n] or ""
+      lines[before + n] = line .. (" "):rep(column - width_of(line)) .. part
+    end
+    column = column + widths[i] + 2
+  end
+end
+
+local function add_record(lines, row, head, width)
+  for i, cell in ipairs(row) do
+    local label = i > 1 and head[i] ~= "" and head[i] .. ": " or ""
+    if cell ~= "" then lines[#lines + 1] = M.entry(i == 1 and "- " or "  ", label .. cell, width) end
+  end
+end
+
+-- ---- blocks ----
+
+local show = {}
+
+function show.table(block, width, colours)
+  local rows, lines, rule = {}, {}, {}
+  for n, row in ipairs(block.rows) do
+    rows[n] = {}
+    for i in ipairs(block.rows[1]) do rows[n][i] = inline(row[i] or "", colours) end
+  end
+  local widths = widths_of(rows, width)
+  if widths then
+    for i, its in ipairs(widths) do rule[i] = paint(colours, 2, ("-"):rep(its)) end
+    table.insert(rows, 2, rule)
+    for _, row in ipairs(rows) do add_row(lines, row, widths) end
+  else
+    for n = 2, #rows do add_record(lines, rows[n], rows[1], width) end
+  end
+  return table.concat(lines, "\n")
+end
+
+function show.heading(block, width, colours)
+  return paint(colours, 1, M.entry(("#"):rep(block.level) .. " ", markdown.plain(block.text), width))
+end
+
+function show.paragraph(block, width, colours) return M.entry("", inline(block.text, colours), width) end
+function show.code(block) return hang("    ", table.concat(block.lines, "\n")) end
+function show.quote(block, width, colours) return hang("  ", M.render(block.blocks, width - 2, colours)) end
+
+function show.list(block, width, colours)
+  local items = {}
+  for i, item in ipairs(block.items) do
+    local head = block.start and block.start + i - 1 .. ". " or "- "
+    items[i] = hang(head, M.render(item, width - #head, colours))
+  end
+  return table.concat(items, "\n")
+end
+
+function M.render(blocks, width, colours)
+  local parts = {}
+  for i, block in ipairs(blocks) do parts[i] = show[block.kind](block, width, colours) end
+  return table.concat(parts, "\n\n")
+end
+
+return M

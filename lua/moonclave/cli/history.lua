@@ -1,0 +1,83 @@
+-- A node's history: a base snapshot and the entries after it (src/node/disk/retention.h), fetched or from a backup.
+-- Its bytes are HEAD, the base's data, and the encoded entries (src/raft/entry.h).
+--
+-- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, and the node's `state_hash` at `last`.
+local fail = require "moonclave.cli.cluster".fail
+local folders = require "moonclave.folders"
+local replicas = require "moonclave.replica"
+
+local HEAD = "<i8i8c16s4i8" -- index, last, state_hash, the base's meta, the size of its data
+local ENTRY_HEAD, SKIP = 72, 7
+local PIECE_S = 60.0
+
+local M = {}
+M.__index = M
+
+function M.decode(bytes)
+  local sound, index, last, state_hash, meta, size, at = pcall(string.unpack, HEAD, bytes)
+  if not sound or size < 0 or size > #bytes then fail("corrupt", "the head of the history is damaged") end
+  return setmetatable({ bytes = bytes, index = index, last = last, state_hash = state_hash, meta = meta, base_at = at,
+    log_at = at + size }, M)
+end
+
+-- `node`: a cluster with one fixed node.
+function M.fetch(node)
+  local opened = node:call("backup/history", nil, PIECE_S)
+  local pieces = { HEAD:pack(opened.index, opened.last, opened.state_hash, opened.meta, opened.size) }
+  repeat
+    pieces[#pieces + 1] = node:call("backup/read", nil, PIECE_S)
+  until pieces[#pieces] == ""
+  return M.decode(table.concat(pieces))
+end
+
+-- Iterates over the entries: index, bytes.
+function M:each()
+  local at, index = self.log_at, self.index
+  return function()
+    if index >= self.last then return end
+    if at + ENTRY_HEAD - 1 > #self.bytes then fail("corrupt", "the history ends after entry %d", index) end
+    local from = at
+    at, index = at + ENTRY_HEAD + string.unpack("<I4", self.bytes, at + 4), index + 1
+    return index, self.bytes:sub(from, at - 1)
+  end
+end
+
+-- This and the next are like those of a folder (src/bindings/folders.c).
+function M:snapshot()
+  if self.index == 0 then return 0 end
+  return self.index, self.meta, { self.bytes:sub(self.base_at, self.log_at - 1) }
+end
+
+function M:entries(first, last, take)
+  for index, bytes in self:each() do
+    if index > last or index >= first and take(folders.entry(bytes)) then return end
+  end
+end
+
+-- The entries up to `last`, as text.
+function M:range(last)
+  return self.index < last and ("entries %d to %d"):format(self.index + 1, last) or "no entries"
+end
+
+-- The state after that entry, as Lua tables. The first call replays all entries, to compare the result with the node's.
+function M:state(wanted)
+  local replica, _, meta, pieces = replicas.new(), self:snapshot()
+  if meta then replica:restore(meta, pieces) end
+  for _, bytes in self:each() do
+    if bytes:byte(2) == SKIP then replica:skip(bytes) end
+  end
+  local state = wanted == self.index and replica:get {}
+  for index, bytes in self:each() do
+    if state and self.checked then break end
+    replica:apply(bytes)
+    if index == wanted then state = replica:get {} end
+  end
+  if not self.checked and replica:hash() ~= self.state_hash then
+    fail("corrupt", "the replayed state at index %d has the hash %s, and the node's has %s: ask another node",
+      self.last, replica:hash(), self.state_hash)
+  end
+  self.checked = true
+  return state
+end
+
+return M

@@ -1,0 +1,339 @@
+-- The cluster's functions in the REPL's environment. They raise errors of the client library: tables with code and
+-- message.
+local backups = require "moonclave.cli.backups"
+local channel = require "moonclave.channel"
+local cluster = require "moonclave.cli.cluster"
+local help = require "moonclave.cli.repl.help"
+local history = require "moonclave.cli.history"
+local check_options = require("moonclave.sim.names").check
+local printer = require "moonclave.cli.printer"
+local view = require "moonclave.cli.shell.view"
+
+local M = {}
+
+local ANSWER_S = 1.0
+local HEALTH_COLUMNS = { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
+
+local fail = cluster.fail
+
+local function check_id(name, id)
+  if type(id) ~= "string" or id == "" then
+    fail("usage", '%s takes a server\'s id, as in %s "n4"', name, name)
+  end
+  return id
+end
+
+-- ---- health ----
+
+-- Adds the problems that a node reports, by the id of the node that has them.
+local function add_problems(says, health)
+  for _, problem in ipairs(health.problems or {}) do
+    local id = problem.id or health.id
+    says[id] = says[id] or {}
+    if not says[id][problem.code] then
+      says[id][problem.code] = true
+      table.insert(says[id], problem.text)
+    end
+  end
+end
+
+-- Asks every member. Returns a row for each, and the leader's summary (nil: no leader answers).
+function M.health(session, members)
+  local rows, says, furthest, addresses, note = {}, {}, 0, {}, nil
+  for i, member in ipairs(members) do addresses[i] = member.address end
+  local answers = session.client:ask_each(addresses, "status", ANSWER_S)
+  local healths = session.client:ask_each(addresses, "health", ANSWER_S)
+  for i, member in ipairs(members) do
+    local row = { id = member.id, address = member.address, role = member.role, ready = false }
+    local status, health = answers[i].result, healths[i].result
+    if status then
+      row.state, row.ready, row.term, row.applied = status.role, status.ready, status.term, status.applied_index
+      furthest = math.max(furthest, status.applied_index)
+    else
+      row.state = "gone"
+      says[member.id] = { answers[i].err.message:sub(#member.address + 3) } -- "127.0.0.1:5004: Connection refused"
+    end
+    if status and health then
+      add_problems(says, health)
+      note = health.leads and health.text or note
+    end
+    rows[i] = row
+  end
+  for _, row in ipairs(rows) do
+    row.behind = row.applied and furthest - row.applied
+    row.says = says[row.id] and table.concat(says[row.id], "; ") or nil
+  end
+  return rows, note
+end
+
+-- ---- settings ----
+
+local CONFIG_COLUMNS = { "name", "value", "default", "scope", "source" }
+
+local function config_rows(answer)
+  local rows = {}
+  for name, setting in pairs(answer.settings) do
+    local source = setting.source == "changed" and setting.index and "index " .. setting.index or setting.source
+    rows[#rows + 1] = { name = name, value = setting.value, default = setting.default, scope = setting.scope,
+      source = source }
+  end
+  table.sort(rows, function(a, b)
+    if a.scope ~= b.scope then return a.scope < b.scope end
+    return a.name < b.name
+  end)
+  return rows
+end
+
+-- "trailing_entries becomes 5000 on n1 only, until it restarts". The node itself refuses unknown settings.
+local function consequence_of_config(changes, answer)
+  local lines, names = {}, {}
+  for name in pairs(changes) do names[#names + 1] = tostring(name) end
+  table.sort(names)
+  for i, name in ipairs(names) do
+    local setting = answer.settings[name] or {}
+    lines[i] = ("%s becomes %s %s"):format(name, printer.lua(changes[name]), setting.scope == "node" and
+      ("on %s only, until it restarts"):format(answer.id) or "in the whole cluster")
+  end
+  return table.concat(lines, "\n")
+end
+
+-- "05:20:55.717 n2  leader  { term = 3 }"
+local function event_line(session, event)
+  if session.look.format == "json" or session.look.format == "lua" then return session:render(event) end
+  local ms = event.time_ms
+  local time = ms and ("%s.%03d"):format(os.date("%H:%M:%S", ms // 1000), ms % 1000) or "-"
+  return ("%s %-4s %-14s %s"):format(time, event.node or "-", event.type, printer.lua(event.data, {
+    colours = session.look.colours, width = math.huge, whole = session.look.whole,
+  }))
+end
+
+-- ---- commands of the program ----
+
+-- Runs a command and prints its text; with options.json, returns its answer instead.
+local function run_command(session, name, options)
+  local command = require("moonclave.cli.command." .. name)
+  command.check(options)
+  local answer, text = command.run(options, session)
+  if options.json then return answer end
+  if text then session:print(text) end
+end
+
+-- ---- the past ----
+
+-- The session keeps the history that it has fetched, so that it stays available when the node moves on.
+local function state_at(session, index)
+  local node, past = backups.one_node(session), session.past
+  local status = node:call "status"
+  local origin = status.cluster .. status.id
+  if not past or past.origin ~= origin or index < math.max(past.index, 1) or index > past.last then
+    past = history.fetch(node)
+  end
+  local first = math.max(past.index, 1)
+  if index < first or index > past.last then
+    fail("not_found", "%s has no state at index %d: choose an index from %d to %d", status.id, index, first, past.last)
+  end
+  collectgarbage() -- Lua does not see how large the last call's replica is
+  local state = past:state(index)
+  session.past, past.origin = past, origin
+  return state
+end
+
+-- ---- the functions ----
+
+-- Puts the functions into `env`. session: see session.lua.
+function M.install(session, env)
+  function env.status() return session:ask_leader "status" end
+
+  function env.members()
+    local list = session:ask_leader "members"
+    local _, columns = view.member_rows(list)
+    session:hint(list, { rows = view.member_rows, columns = columns })
+    return list
+  end
+
+  function env.leader()
+    for _, member in ipairs(session:ask_leader "members") do
+      if member.state == "leader" then return member.id, member.address end
+    end
+  end
+
+  function env.health()
+    local rows, note = M.health(session, session:call "members")
+    local remarks = {}
+    for _, row in ipairs(rows) do
+      if row.says then remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says) end
+    end
+    session:hint(rows, { columns = HEALTH_COLUMNS, note = note, remarks = remarks })
+    return rows
+  end
+
+  function env.add(server)
+    if type(server) ~= "table" or type(server.id) ~= "string" then
+      fail("usage", 'add takes a server, as in add{ id = "n4", address = "127.0.0.1:5004" }%s', env.command.add and
+        "; the app's own is command.add{ ... }" or env.query.add and "; the app's own is query.add{ ... }" or "")
+    end
+    return session:add(server)
+  end
+
+  for _, name in ipairs { "remove", "promote", "demote" } do
+    env[name] = function(id, options)
+      check_options(name, options, {}, 0)
+      return session[name](session, check_id(name, id))
+    end
+  end
+
+  function env.voters(ids, options)
+    check_options("voters", options, {}, 0)
+    if type(ids) ~= "table" or #ids == 0 then
+      fail("usage", 'voters takes a list of ids, as in voters{ "n1", "n4" }')
+    end
+    for _, id in ipairs(ids) do check_id("voters", id) end
+    return session:set_voters(ids)
+  end
+
+  function env.transfer(id) return session:transfer(id and check_id("transfer", id)) end
+
+  function env.choose(id)
+    session:confirm(("the state of %s will replace every state that differs"):format(check_id("choose", id)))
+    return session:order("choose", { id = id })
+  end
+
+  function env.priority(id, number) return session:priority(check_id("priority", id), number) end
+
+  function env.snapshot() return session:snapshot() end
+
+  function env.config(changes)
+    if changes == nil then
+      local answer = session:call "config"
+      session:hint(answer, { rows = config_rows, columns = CONFIG_COLUMNS })
+      return answer
+    end
+    if type(changes) ~= "table" or next(changes) == nil then
+      fail("usage", "config takes a table, as in config{ session_timeout_ms = 7200000 }")
+    end
+    local answer = session:ask_leader "config"
+    session:confirm(consequence_of_config(changes, answer))
+    return session:on(answer.id, function() return session:order("config", changes) end)
+  end
+
+  function env.events(count)
+    local next_event = session.client:events { node = session.target }
+    for _ = 1, count or math.maxinteger do
+      local event, err = next_event()
+      if not event then session.explain_call(err, "events") end
+      session:print(event_line(session, event))
+    end
+  end
+
+  function env.live(name, arguments, count)
+    if type(name) ~= "string" then fail("usage", "live takes a query, as in live top{ n = 10 }") end
+    local next_result = session.client:live(name, arguments, { node = session.target })
+    for _ = 1, count or math.maxinteger do
+      local result, err = next_result()
+      session:print(session:render(err and { error = err } or result))
+      io.stdout:flush()
+    end
+  end
+
+  function env.deploy(app, options)
+    if type(app) ~= "string" then fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"') end
+    check_options("deploy", options, { "dry_run" }, 0)
+    local dry = options and options.dry_run
+    if not dry and not session.ask_person then
+      session:confirm("all nodes will switch to the app in " .. app)
+    end
+    local json = session.look.format == "json" and (dry or session.yes)
+    local answer = run_command(session, "deploy", { app, dry_run = dry, yes = session.yes, json = json })
+    if not dry then session:ask_app { timeout = 2.0 } end
+    if answer then return answer end
+  end
+
+  function env.backup(file, options)
+    if type(file) ~= "string" then fail("usage", 'backup takes the name of a file, as in backup "kv.backup"') end
+    check_options("backup", options, { "history" }, 0)
+    return run_command(session, "backup", { file, json = session.look.format == "json",
+      history = options and options.history })
+  end
+
+  function env.at(index, ...)
+    if type(index) == "table" and ... then return require("moonclave.fsm").ranges.at(index, ...) end
+    if type(index) == "number" and math.tointeger(index) then return state_at(session, math.tointeger(index)) end
+    fail("usage", "at takes an index of the log, as in at(120)")
+  end
+
+  function env.on(id, what)
+    check_id("on", id)
+    return session:on(id, what)
+  end
+
+  function env.all(what)
+    local results = {}
+    for _, member in ipairs(session:call "members") do
+      local ok, result = session:try(function() return session:on(member.id, what) end)
+      results[member.id] = ok and result or (not ok and { error = tostring(result) }) or nil
+    end
+    return results
+  end
+
+  function env.call(method, params) return session:call(method, params) end
+
+  function env.admin(action, arguments) return session:order(action, arguments) end
+
+  function env.inside(text) return session:inside(text) end
+
+  env.sleep = cluster.sleep
+
+  env.null = channel.null
+
+  function env.json(value) return printer.json(value, session.look) end
+
+  function env.show(value) return session:render(value, { colours = false }) end
+
+  function env.help(name)
+    if name == nil then return session:print(help.overview(session:app(), session.look.width)) end
+    local text = help.topic(tostring(name), session:app(), session.look.width)
+    if not text then fail("not_found", 'there is no help about "%s": help() lists all topics', tostring(name)) end
+    session:print(text)
+  end
+end
+
+-- ---- the app's own ----
+
+-- The app's functions take one table. Anything else would be ignored, and a name without quotes would be nil: so both
+-- are errors.
+local function check_call(app, kind, name, ...)
+  local arguments, options = ...
+  local fields, given = help.fields(app, kind, name), select("#", ...)
+  local wrong = #fields > 0 and given > 0 and (type(arguments) ~= "table" or arguments[1] ~= nil)
+  if not wrong and (options == nil or type(options) == "table") and given <= 2 then return end
+  local value = arguments ~= nil and type(arguments) ~= "table" and options == nil and printer.lua(arguments) or nil
+  fail("usage", "%s takes one table: %s", name, help.call(app, name, value))
+end
+
+-- Adds a function for each command and query, in the tables `command` and `query`, and as a global if the name is free.
+function M.install_app(session, env, app)
+  local taken = session.taken
+  for name in pairs(session.app_names or {}) do
+    if not taken[name] then env[name] = nil end
+  end
+  env.command, env.query, session.app_names = {}, {}, {}
+  for _, name in ipairs(app.queries) do
+    env.query[name] = function(...)
+      check_call(app, "query", name, ...)
+      return session:query(name, ...)
+    end
+    session.app_names[name] = true
+  end
+  for _, name in ipairs(app.commands) do
+    env.command[name] = function(...)
+      check_call(app, "command", name, ...)
+      return session:command(name, ...)
+    end
+    session.app_names[name] = true
+  end
+  for name in pairs(session.app_names) do
+    if not taken[name] then env[name] = env.command[name] or env.query[name] end
+  end
+end
+
+return M

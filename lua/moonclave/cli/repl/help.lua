@@ -1,0 +1,220 @@
+-- The help texts: a row for each function and command of the REPL. Help for the app's commands and queries comes from
+-- the node.
+local M = {}
+
+-- { name, how to call it, one line, details (or nil), examples (or nil) }
+M.functions = {
+  { "status", "status()", "show the status of the leader, or of the node chosen with `\\use`",
+    "Role, term, indexes, snapshot, sessions, app: see `moonclave help status`.",
+    { "status().term", 'on("n2", status).applied_index' } },
+  { "members", "members()", "list the members: who leads, who lags",
+    "match: the index up to which a member's log is on disk. lag: how many entries it is behind. contact: the time " ..
+    "since the leader last heard from it. Only the leader knows these.", { "members()", "#members()" } },
+  { "leader", "leader()", "return the leader's id and address", nil, { "on(leader(), status)" } },
+  { "health", "health()", "ask every member whether it is ready, and for its progress", nil,
+    { "health()", "\\watch 1 health()" } },
+  { "add", 'add{ id = "n4", address = "127.0.0.1:5004" }', "add a server",
+    "Start the server with --join and an empty data folder. It joins as a learner and votes once it has caught up; " ..
+    "with learner = true it stays a learner. A server started with --join also asks to be added by itself.",
+    { 'add{ id = "n4", address = "127.0.0.1:5004" }',
+      'add{ id = "n4", address = "127.0.0.1:5004", learner = true }' } },
+  { "remove", 'remove "n4"', "remove a server; asks first", "The server stops once it learns of this.",
+    { 'remove "n4"' } },
+  { "promote", 'promote "n4"', "make a learner a voter", "Waits until the server has caught up and votes.",
+    { 'promote "n4"' } },
+  { "demote", 'demote "n4"', "make a voter a learner; asks first", nil, { 'demote "n4"' } },
+  { "voters", 'voters{ "n1", "n4", "n5" }', "make exactly these servers the voters, in one step; asks first",
+    "The step is a joint configuration: until it is done, decisions need the old majority and the new one.",
+    { 'voters{ "n1", "n4", "n5" }' } },
+  { "transfer", 'transfer "n2"', "hand leadership over", "Without a name: to the server that is most up to date.",
+    { 'transfer "n2"', "transfer()" } },
+  { "choose", 'choose "n2"', "pick the right state when nodes disagree",
+    "Only when no majority agrees. Every node with another state takes that server's.", { 'choose "n2"' } },
+  { "priority", 'priority("n2", 5)', "set which server should lead: the one with the highest priority", nil,
+    { 'priority("n2", 5)' } },
+  { "snapshot", "snapshot()", "take a snapshot now, on the leader or the node chosen with `\\use`",
+    "Use it before a restart, to make the restart faster.", { "snapshot()", 'on("n2", snapshot)', "all(snapshot)" } },
+  { "config", "config()", "show the settings; config{ NAME = value } changes them, and asks first",
+    "Cluster settings change on every node, through the log. A node's own settings change only on the leader, or on " ..
+    "the node chosen with `\\use`, until it restarts.",
+    { "config()", "config().settings.command_steps_max", "config{ command_steps_max = 1000000 }",
+      'on("n2", function() return config{ trailing_entries = 5000 } end)' } },
+  { "events", "events()", "show events as they happen, until Ctrl-C; events(5) ends after five", nil,
+    { "events()", "events(5)" } },
+  { "live", "live QUERY{ ... }", "show a query's result whenever it changes, until Ctrl-C",
+    'Write live get{ key = "a" }. As a function, live takes a name, arguments, and the number of results to show.',
+    { 'live("get", { key = "a" }, 5)' } },
+  { "deploy", 'deploy "APP"', "deploy a new version of the app; shows what would change, and asks first",
+    "The new version is first tried on a copy of the state. If the cluster would refuse it, nothing is sent. " ..
+    "dry_run = true only shows the changes. See `moonclave help deploy`.",
+    { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' } },
+  { "backup", 'backup "FILE"', "write the cluster's state to a file", "See `moonclave help backup`.",
+    { 'backup "kv.backup"', 'backup("kv.backup", { history = true })' } },
+  { "at", "at(INDEX)", "return the state as it was after that entry of the log",
+    "Fetches the recent history of the leader, or of the node chosen with `\\use`, and replays it here. The result " ..
+    "is a copy in plain tables. This needs the same role as a backup. With a table, at(t, n) returns its nth key " ..
+    "and value; range, count, rank, key and unkey also work as in fsm.lua.",
+    { "at(120).items.a", "old = at(status().applied_index - 10)" } },
+  { "on", 'on("n2", status)', "run a function or an expression on one node",
+    "Commands still go through the log. Queries are linearizable; with { consistency = \"stale\" } they read what " ..
+    "this node has.",
+    { 'on("n2", status)', "on(\"n3\", 'get({ key = \"a\" }, { consistency = \"stale\" })')" } },
+  { "all", "all(status)", "run a function or an expression on every member; results by id", nil,
+    { "all(status)", "all 'status().applied_index'" } },
+  { "command", "command.NAME{ ... }", "call a command of the app whose name has another meaning here", nil,
+    { 'command.put{ key = "a", value = "1" }' } },
+  { "query", "query.NAME{ ... }", "the same for a query of the app", nil, { 'query.get{ key = "a" }' } },
+  { "call", 'call("METHOD", params)', "call any RPC method", nil, { 'call("status")' } },
+  { "admin", 'admin("ACTION", { ... })', "call any admin action",
+    'help "http/actions" lists the actions.', { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' } },
+  { "inside", 'inside "count(state.items)"', "run Lua on a node whose control socket is attached",
+    "The node runs it for a limited time, with a read-only view of its state. `state` is the root; pairs, #, " ..
+    "range(t, { from=, to=, after=, prefix=, limit=, reverse= }), count(t [, range]), at(t, n) and rank(t, k) " ..
+    "work on its tables; key(...), unkey(s), status() and members() are " ..
+    "available. Large results are cut.",
+    { "\\attach data/n1", "state.items.a", "count(state.items)", "\\detach" } },
+  { "sleep", "sleep(SECONDS)", "wait; Ctrl-C ends it", nil, { "sleep(0.5)" } },
+  { "json", "json(value)", "return a value as JSON text", nil, { "json(status())" } },
+  { "show", "show(value)", "return a value as text, as it is printed here", nil, { "print(show(members()))" } },
+  { "help", 'help "transfer"', "explain a function, a command of the app, or a \\command",
+    "Also explains what a script may call, such as expire or cluster.propose, and shows the topics of the guide.",
+    { "help()", 'help "transfer"', 'help "ctx.after"', 'help "\\\\watch"' } },
+}
+
+M.commands = {
+  { "all", "\\all [EXPR]", "run this expression, or everything from now on, on every member (`\\use` ends that)", nil,
+    { "\\all status().applied_index" } },
+  { "attach", "\\attach ADDR | PATH", "connect to another cluster; or run Lua on a node, by its data folder",
+    nil, { "\\attach 127.0.0.1:5001", "\\attach data/n1" } },
+  { "detach", "\\detach", "stop running Lua on the node" },
+  { "format", "\\format table|lua|json", "set how results are shown", nil, { "\\format json" } },
+  { "help", "\\help", "show this help" },
+  { "history", "\\history [N]", "list the last inputs" },
+  { "quit", "\\quit", "end the session, as Ctrl-D, exit and quit do" },
+  { "time", "\\time", "turn the display of times on or off" },
+  { "use", "\\use [ID]", "send everything to this node; without an id, to the leader again", nil, { "\\use n2" } },
+  { "watch", "\\watch [SECONDS] EXPR", "repeat an expression until Enter or Ctrl-C", nil,
+    { "\\watch 1 members()" } },
+}
+
+function M.row(rows, name)
+  for _, row in ipairs(rows) do
+    if row[1] == name then return row end
+  end
+end
+
+local CALLS = 24 -- the width of the column that shows how to call something
+
+-- Wraps text to lines of at most `width`; all but the first begin with `margin`.
+function M.wrap(text, width, margin)
+  local lines, line = {}, nil
+  for word in text:gmatch "%S+" do
+    local longer = line and line .. " " .. word or word
+    if line and (utf8.len(longer) or #longer) > width then
+      lines[#lines + 1] = line
+      longer = word
+    end
+    line = longer
+  end
+  lines[#lines + 1] = line
+  return table.concat(lines, "\n" .. (margin or ""))
+end
+
+local wrap = M.wrap
+
+-- "  call   text", with the text in its own column.
+local function entry(call, text, width, column)
+  local head, margin = "  " .. call, (" "):rep(column)
+  local gap = #head < column and margin:sub(#head + 1) or "\n" .. margin
+  return head .. gap .. wrap(text, width - column, margin)
+end
+
+local function list(lines, rows, width)
+  for _, row in ipairs(rows) do lines[#lines + 1] = entry(row[2], row[3], width, CALLS + 3) end
+end
+
+-- The list of all topics. app: the answer of RPC `app`, or nil. width: the screen's.
+function M.overview(app, width)
+  width = width or 100
+  local lines = {
+    wrap("Lua, with functions for the cluster. An expression needs no `return`. _ is the last result; _1, _2 ... " ..
+      "are all results.", width),
+    "",
+  }
+  list(lines, M.functions, width)
+  if app then
+    lines[#lines + 1] = "\nThe app's own functions; each takes one table:"
+    for _, kind in ipairs { "commands", "queries" } do
+      if #app[kind] > 0 then lines[#lines + 1] = entry(kind .. ":", table.concat(app[kind], ", "), width, 12) end
+    end
+  end
+  lines[#lines + 1] = ""
+  list(lines, M.commands, width)
+  lines[#lines + 1] = "\n" .. wrap('help "transfer" explains one of them. Tab completes, Ctrl-R searches the ' ..
+    "history, Ctrl-C cancels, Ctrl-D or exit ends the session. An input can have several lines; it ends when it is " ..
+    "complete, or with an empty line.", width)
+  return table.concat(lines, "\n")
+end
+
+-- The fields that a command or query of the app takes, as far as its source tells.
+function M.fields(app, kind, name)
+  return app.arguments and app.arguments[kind] and app.arguments[kind][name] or {}
+end
+
+-- How to call the app's command or query `name`, with the types that fsm.arguments declares, and its kind, "command" or
+-- "query"; nil: there is none. `value`: to show as the value, if there is only one field.
+function M.call(app, name, value)
+  for _, kind in ipairs { "command", "query" } do
+    for _, one in ipairs(app and (kind == "command" and app.commands or app.queries) or {}) do
+      if one == name then
+        local fields = M.fields(app, kind, name)
+        if #fields == 0 then return name .. "{}", kind end
+        local types, parts = app.types and app.types[name] or {}, {}
+        for i, field in ipairs(fields) do
+          parts[i] = ("%s = %s"):format(field, #fields == 1 and value or types[field] or "...")
+        end
+        return ("%s{ %s }"):format(name, table.concat(parts, ", ")), kind
+      end
+    end
+  end
+end
+
+local function app_topic(app, name)
+  local call, kind = M.call(app, name)
+  if not call then return nil end
+  local lines = { ("%s    a %s of the app"):format(call, kind) }
+  local about = app.about and app.about[kind] and app.about[kind][name]
+  if about and about ~= "" then lines[#lines + 1] = about end
+  return table.concat(lines, "\n")
+end
+
+-- What a script may call, or a topic of the guide.
+local function from_guide(name, width)
+  local guide = require "moonclave.cli.docs.guide"
+  local blocks = guide.blocks(name) or guide.entries(name)
+  return blocks and require "moonclave.cli.docs.text".render(blocks, width or 100)
+end
+
+-- The help for one topic; nil: there is none. The backslash of a command may be left out.
+function M.topic(name, app, width)
+  local row = name:sub(1, 1) ~= "\\" and M.row(M.functions, name)
+  local own = not row and app and app_topic(app, name)
+  if own then return own end
+  row = row or M.row(M.commands, (name:gsub("^\\", "")))
+  if not row then return from_guide(name, width) end
+  local lines = { row[2] .. "    " .. row[3] }
+  if row[4] then lines[#lines + 1] = wrap(row[4], width or 100) end
+  for i, example in ipairs(row[5] or {}) do lines[#lines + 1] = (i == 1 and "\n" or "") .. "  " .. example end
+  return table.concat(lines, "\n")
+end
+
+function M.topics(app)
+  local names = {}
+  for _, row in ipairs(M.functions) do names[#names + 1] = row[1] end
+  for _, list_of in ipairs { app and app.commands or {}, app and app.queries or {} } do
+    for _, name in ipairs(list_of) do names[#names + 1] = name end
+  end
+  return names
+end
+
+return M

@@ -1,0 +1,48 @@
+-- Understands what new users type before they know that this is Lua: `exit`, `status`, `?`, `put a 1`. If the meaning
+-- is clear, it is done; otherwise the error says how to write it.
+local errors = require "moonclave.client.errors"
+local help = require "moonclave.cli.repl.help"
+local reader = require "moonclave.cli.repl.reader"
+
+local M = {}
+
+local ENDS = { exit = true, quit = true, q = true }
+
+-- Does this input end the session? Not if the name is a variable or a command of the app.
+function M.ends(environment, text)
+  local before, word, call = text:match "^%s*([.:]?)(%a+)%s*([()]*)%s*;?%s*$"
+  return word ~= nil and ENDS[word] and (call == "" or call == "()") and (before ~= "" or environment[word] == nil)
+end
+
+local function say(text, ...) error(errors.of { code = "usage", message = text:format(...) }, 0) end
+
+local function needs_nothing(row) return row[2] == row[1] .. "()" or row[1] == "help" end
+
+
+-- The text to run. Raises an error that says how to write it, if that cannot be guessed.
+function M.meant(session, text)
+  local environment, asked = session.environment, text:match "^%s*%?%s*(.-)%s*$"
+  if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
+  local name, rest = text:match "^%s*([%a_][%w_]*)%s*(.-)%s*$"
+  if not name or session.is_inside then return text end
+  local row, known = help.row(help.functions, name), type(environment[name]) == "function"
+  if rest == "" and known and (row or session.app_names[name]) then
+    if row and needs_nothing(row) then return name .. "()" end
+    return ("help(%q)"):format(name)
+  end
+  if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
+  local query, arguments = rest:match "^([%a_][%w_]*)%s*(.*)$"
+  if name == "live" and query then
+    arguments = arguments:match "^%((.*)%)$" or arguments
+    return ("live(%q, %s)"):format(query, arguments == "" and "nil" or arguments)
+  end
+  if name == "help" then return ("help(%q)"):format(rest) end
+  local command = help.row(help.commands, name)
+  if command and not known then say("%s is a command that begins with a backslash: %s", name, command[2]) end
+  if known and (row or session.app_names[name]) then
+    say("write %s", row and row[2] or help.call(session:app(), name) or name .. "{ ... }")
+  end
+  return text
+end
+
+return M

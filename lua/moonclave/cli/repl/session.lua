@@ -1,0 +1,294 @@
+-- A session of the REPL: a cluster (../cluster.lua) with the environment for the user's inputs, and their results. It
+-- works without a terminal: the functions that ask and print are given to it.
+--
+--   session.new { client, addresses, look, print, ask, yes } -> session
+--   session:evaluate(text) -> true, results (packed) | false, problem { err, line }
+--   session:render(value, look) -> text
+--
+-- Inputs run in this process, and reach the cluster through functions (cluster.lua). If session.is_inside is set, they
+-- run on the node whose control socket is attached (session.socket).
+local channel = require "moonclave.channel"
+local cluster = require "moonclave.cli.cluster"
+local errors = require "moonclave.client.errors"
+local functions = require "moonclave.cli.repl.cluster"
+local help = require "moonclave.cli.repl.help"
+local names = require "moonclave.sim.names"
+local newcomer = require "moonclave.cli.repl.hints"
+local printer = require "moonclave.cli.printer"
+local program = require "moonclave.program"
+local reader = require "moonclave.cli.repl.reader"
+
+local session = setmetatable({}, { __index = cluster })
+session.__index = session
+
+local RESULTS_KEPT = 100
+local SOURCES_KEPT = 1000
+local APP_AGAIN_S = 5.0
+local INSIDE_S = 90.0 -- the node limits processor time, which can take much longer on a busy machine
+local CUT = "the result is not complete: a node returns only plain data, with up to 10000 keys and 8 levels of the " ..
+  "state in 4 MiB, and prints up to 64 KiB. Read a part with range(), or the whole state with at(INDEX), where " ..
+  "INDEX is the number that status().applied_index shows"
+
+local function new_environment()
+  local env = { _VERSION = _VERSION }
+  for _, name in ipairs { "assert", "error", "getmetatable", "ipairs", "load", "next", "pairs", "pcall", "rawequal",
+    "rawget", "rawlen", "rawset", "require", "select", "setmetatable", "tonumber", "tostring", "type", "xpcall" } do
+    env[name] = _G[name]
+  end
+  for _, name in ipairs { "coroutine", "debug", "io", "math", "os", "package", "string", "table", "utf8" } do
+    env[name] = _G[name]
+  end
+  env._G = env
+  return setmetatable(env, { __index = require("moonclave.fsm").ranges }) -- an app's `rank` or `count` comes first
+end
+
+-- options: client; addresses; program: the program's name for messages that show a shell command; print(text);
+-- ask(question) -> boolean, or nil if there is no terminal; yes: do not ask; look: as for printer.show.
+function session.new(options)
+  local self = setmetatable({
+    client = options.client, addresses = options.addresses, look = options.look or {}, print_line = options.print,
+    ask_person = options.ask, yes = options.yes, program_name = options.program or "moonclave",
+    count = 0, inputs = 0, sources = {}, app_names = {},
+    hints = setmetatable({}, { __mode = "k" }),
+  }, session)
+  self.tag = ("repl-%08x%08x-"):format(math.floor(channel.random() * 2 ^ 32), math.floor(channel.random() * 2 ^ 32))
+  self.commands_sent = 0
+  local env = new_environment()
+  self.environment = env
+  env.print = function(...)
+    local parts = table.pack(...)
+    for i = 1, parts.n do parts[i] = type(parts[i]) == "string" and parts[i] or self:render(parts[i]) end
+    self:print(table.concat(parts, "\t"))
+  end
+  functions.install(self, env)
+  self.taken = {}
+  for name in pairs(env) do self.taken[name] = true end
+  for _, name in ipairs { "command", "query" } do
+    env[name], self.taken[name] = {}, true
+  end
+  return self
+end
+
+function session:print(text) self.print_line(text) end
+function session.wait_text() end
+function session:hint(value, hint) self.hints[value] = hint end
+
+-- ---- the cluster ----
+
+local function raise(err) error(errors.of(err), 0) end
+
+function session:ask_leader(method, always)
+  if self.is_inside then return self:call(method) end
+  return cluster.ask_leader(self, method, always)
+end
+
+-- Sends a command with a new idempotency key, so that it is done once, however often it is sent.
+function session:command(name, arguments, options)
+  self.commands_sent = self.commands_sent + 1
+  local given = { key = self.tag .. self.commands_sent }
+  for key, value in pairs(options or {}) do given[key] = value end
+  local result, err
+  if self.target then
+    result, err = self.client:call("command/" .. name, { arguments or {}, given },
+      { node = self.target, again = true, timeout = given.timeout })
+  else
+    result, err = self.client:propose(name, arguments, given)
+  end
+  if err then raise(err) end
+  return result
+end
+
+function session:query(name, arguments, options)
+  local given = { node = self.target }
+  for key, value in pairs(options or {}) do given[key] = value end
+  local result, err = self.client:query(name, arguments, given)
+  if err then raise(err) end
+  return result
+end
+
+-- The app's commands and queries, from a node; nil: not known. Installs functions for them.
+function session:app()
+  local now = channel.clock()
+  if self.app_known and (now - self.app_at < APP_AGAIN_S or self.is_inside) then return self.app_known end
+  if self.app_at and now - self.app_at < APP_AGAIN_S then return self.app_known end
+  return self:ask_app { timeout = 2.0, again = true }
+end
+
+-- The same, but always asks a node: for a new app. options: the call's.
+function session:ask_app(options)
+  self.app_at = channel.clock()
+  local app = self.client:call("app", nil, options)
+  if app then
+    self.app_known = app
+    functions.install_app(self, self.environment, app)
+  end
+  return self.app_known
+end
+
+-- Runs `what`, a function or an expression as text, with all calls going to this node.
+function session:on(id, what)
+  local f = what
+  if type(what) == "string" then
+    local problem
+    f, problem = reader.compile(newcomer.meant(self, what), self.environment)
+    if not f then raise { code = "usage", message = problem } end
+  elseif type(what) ~= "function" then
+    raise { code = "usage", message = "on takes a function or a text, as in on(\"n2\", status)" }
+  end
+  local before = self.target
+  self.target = id
+  local results = table.pack(pcall(f))
+  self.target = before
+  if not results[1] then error(results[2], 0) end
+  return table.unpack(results, 2, results.n)
+end
+
+-- Like pcall, but passes on Ctrl-C.
+function session:try(f)
+  local ok, result = pcall(f)
+  if not ok and self.is_interrupt and self.is_interrupt(result) then error(result, 0) end
+  return ok, result
+end
+
+-- Asks before something that cannot be undone; raises unless the user agrees.
+function session:confirm(what)
+  if self.yes then return end
+  local answer
+  if self.ask_person then answer = self.ask_person(what) end
+  if answer then return end
+  if answer == nil then
+    raise { code = "unconfirmed", message = what .. ". Cannot ask without a terminal: add -y to confirm" }
+  end
+  raise { code = "unconfirmed", message = "not done" }
+end
+
+-- ---- on a node ----
+
+-- Runs Lua on the node whose control socket is attached. Returns its results; raises its errors.
+function session:inside(text)
+  if not self.socket then
+    raise { code = "unavailable",
+      message = "no control socket is attached: \\attach DATA_FOLDER, on the node's own machine" }
+  end
+  local result, err = self.client:call("console/eval", { text }, { address = self.socket, timeout = INSIDE_S })
+  if err and err.code == "script_error" and err.rejected == nil then -- raised as if it had happened here
+    local message = tostring(err.message)
+    error(self.is_inside and message:gsub("^input:", ("input %d:"):format(self.inputs)) or message, 0)
+  end
+  if err then raise(err) end
+  if result.output and result.output ~= "" then self:print((result.output:gsub("\n$", ""))) end
+  local must_be_whole = self.look.whole or self.look.format == "json"
+  if result.cut and must_be_whole then raise { code = "too_large", message = CUT } end
+  if result.cut then self.was_cut = true end
+  return table.unpack(result.values, 1, result.count)
+end
+
+-- ---- evaluation ----
+
+local function remember(self, value)
+  self.count = self.count + 1
+  self.environment["_" .. self.count] = value
+  self.environment._ = value
+  self.environment["_" .. (self.count - RESULTS_KEPT)] = nil
+end
+
+-- Adds the input and the line in which an error happened, for errors that do not say so.
+local function handler(err)
+  for level = 2, 50 do
+    local info = debug.getinfo(level, "Sl")
+    if not info then break end
+    local input = info.source:match "^=input (%d+)$"
+    if input and info.currentline > 0 then
+      return { err = err, input = math.tointeger(tonumber(input)), line = info.currentline }
+    end
+  end
+  return { err = err }
+end
+
+-- Runs an input. Returns true and the results, packed; or false and { err, input, line } (the place, if it is known).
+function session:evaluate(text)
+  self.was_cut = false
+  self.inputs = self.inputs + 1
+  local number = self.inputs
+  self.sources[number], self.sources[number - SOURCES_KEPT] = text, nil
+  local f, inside = self.inside, self.is_inside and not text:find "^%s*at%s*%(%s*%d" -- a node replays nothing
+  if not inside then
+    self:app()
+    local whole, problem = pcall(newcomer.meant, self, text)
+    if not whole then return false, { err = problem } end
+    f, problem = reader.compile(problem, self.environment, number)
+    if not f then return false, { err = problem } end
+  end
+  local results = table.pack(xpcall(f, handler, inside and self or nil, inside and text or nil))
+  if not results[1] then return false, results[2] end
+  if results.n > 1 and results[2] ~= nil then remember(self, results[2]) end
+  return true, table.pack(table.unpack(results, 2, results.n))
+end
+
+-- ---- texts ----
+
+-- A table with its note above and its remarks below.
+local function framed(text, hint, width)
+  local lines = { text }
+  if hint.note then table.insert(lines, 1, help.wrap(hint.note, width)) end
+  for _, remark in ipairs(hint.remarks or {}) do lines[#lines + 1] = help.wrap(remark, width, "  ") end
+  return table.concat(lines, "\n")
+end
+
+function session:render(value, look)
+  local used = setmetatable(look or {}, { __index = self.look })
+  if used.format ~= "json" and used.format ~= "lua" and type(value) == "table" then
+    local hint = self.hints[value]
+    if hint then
+      local text = printer.columns(hint.rows and hint.rows(value) or value,
+        { columns = hint.columns, colours = used.colours, width = used.width })
+      if text then return framed(text, hint, used.width or math.huge) end
+    end
+  end
+  return printer.show(value, used)
+end
+
+
+-- The text of a problem, and its place: the input and the line.
+local function place_of(problem)
+  local err = problem.err
+  if type(err) ~= "table" then
+    local message, input, line = reader.place(tostring(err))
+    if input then return message, input, line end
+    return message, problem.input, problem.line
+  end
+  local message = err.code == nil and printer.lua(err) or tostring(err)
+  local first = type(err.traceback) == "string" and
+    (err.traceback:match "[^\n]*fsm[^\n]*" or err.traceback:match "[^\n]+")
+  if first and not message:find(first, 1, true) then message = message .. "\n  " .. first:gsub("^%s+", "") end
+  return message, problem.input, problem.line
+end
+
+-- Describes a problem: the text for people, and the line of the input (or of an earlier one) in which it happened.
+function session:explain(problem)
+  local message, input, number = place_of(problem)
+  local name = message:match "attempt to call a nil value %(global '([%w_]+)'%)"
+  local meant = name and program.nearest(name, names.of(self.environment))
+  if meant then message = message .. ": did you mean " .. meant .. "?" end
+  local source = self.sources[input]
+  local line = source and number and reader.line(source, number)
+  if not line then return message end
+  return message, { input = input, number = number, text = line, current = input == self.inputs }
+end
+
+-- Describes a problem as a table, for JSON.
+function session:error_fields(problem)
+  local err = problem.err
+  local fields = {}
+  if type(err) == "table" and err.code ~= nil then
+    for key, value in pairs(err) do fields[key] = value end
+    fields.message = fields.message or tostring(err.code)
+  else
+    fields.code, fields.message = "lua_error", (self:explain(problem))
+  end
+  local _, place = self:explain(problem)
+  fields.line = place and place.number or nil
+  return fields
+end
+
+return session

@@ -1,0 +1,174 @@
+-- The nodes of `moonclave cluster`, as child processes: starts them, shows their logs, opens a prompt when all are
+-- ready, and stops them. Each node stops when its standard input ends. That is a pipe from this process, so no node
+-- survives this process, even if it is killed.
+local channel = require "moonclave.channel"
+local moonclave = require "moonclave"
+local program = require "moonclave.program"
+local tty = require "moonclave.tty"
+local workers = require "moonclave.workers"
+
+local M = {}
+
+local TURN_S = 0.1       -- between two checks whether the nodes are ready
+local ASK_S = 1.0        -- for a node's answer
+local KILL_AFTER_S = 5.0 -- added to the nodes' own stop_timeout_ms
+local SIGINT, SIGTERM = 2, 15
+
+---@class moonclave.cli.shell.children
+---@field nodes { id: string, address: string, words: string[] }[]  words: of `moonclave start`, its name first
+---@field stop_s number     how long a node may take to stop
+---@field ready fun()       called when all nodes are ready
+---@field prompt boolean    open a REPL then; when the REPL ends, the nodes stop
+---@field log string        the file for the nodes' logs while there is a REPL
+---@field secret_file? string
+---@field print? fun(self, number: integer, line: string)  takes the lines of the logs, in place of the terminal
+---@field tick? fun(self)   called in each turn while the cluster runs
+---@field asked? integer    afterwards: the signal that asked this process to end
+local children = {}
+children.__index = children
+
+local function complain(text, ...)
+  io.stdout:flush()
+  io.stderr:write("moonclave: cluster: ", text:format(...), "\n")
+  return 1
+end
+
+-- ---- ending ----
+
+function children:each(method)
+  for _, node in ipairs(self.nodes) do
+    if not node.over then node.worker[method](node.worker) end
+  end
+end
+
+function children:stop()
+  if self.kill_at then return end
+  self.kill_at = channel.clock() + self.stop_s + KILL_AFTER_S
+  if self.repl then self.repl:terminate() end
+  self:each "terminate"
+end
+
+-- The command that starts the node again.
+local function command_line(node)
+  local words = { program.path() }
+  for i = 2, #node.words do
+    local word = node.words[i]
+    local plain = not word:find "[^%w_./,:=@%%+-]"
+    if word ~= "--stop-with-stdin" then words[#words + 1] = plain and word or "'" .. word .. "'" end
+  end
+  return table.concat(words, " ")
+end
+
+function children:explain(node, ending)
+  if self.kill_at and (ending.status == 0 or ending.signal == SIGTERM) then return end -- it was told to stop
+  local how = ending.signal and "by signal " .. ending.signal or "with exit code " .. ending.status
+  if self.kill_at then
+    self.status = complain("%s ended %s", node.id, how)
+  elseif not self.all_ready then
+    self.status = complain("%s ended %s before all nodes were ready: its log above says why", node.id, how)
+    self:stop()
+  else
+    if not self.repl then self.status = 1 end
+    io.stdout:flush()
+    local out = self.output or io.stderr
+    out:write(("%s ended %s; to start it again, type in another terminal:\n  %s\n"):format(node.id, how,
+      command_line(node)))
+    out:flush()
+  end
+end
+
+-- ---- the logs ----
+
+function children:print(number, line)
+  local id = self.nodes[number].id
+  local head = self.colour and not self.output and ("\27[%dm%s |\27[0m "):format(31 + number % 6, id) or id .. " | "
+  if not (self.output or io.stdout):write(head, line, "\n") then self:stop() end -- the output was closed
+end
+
+function children:listen(number)
+  local node = self.nodes[number]
+  local ending = node.worker:ended()
+  local text = (node.rest or "") .. node.worker:printed()
+  for line in text:gmatch "([^\n]*)\n" do self:print(number, line) end
+  node.rest = text:match "[^\n]*$"
+  if ending and node.rest ~= "" then self:print(number, node.rest) end
+  if not (self.output or io.stdout):flush() then self:stop() end
+  if not ending then return end
+  node.over = true
+  self.running = self.running - 1
+  self:explain(node, ending)
+end
+
+-- ---- waiting until all are ready ----
+
+local function is_ready(node, secret_file)
+  local client <close> = moonclave.connect { addresses = { node.address }, timeout = ASK_S, session = false,
+    secret_file = secret_file }
+  local status = client and client:call("status", nil, { address = node.address, timeout = ASK_S })
+  return status and status.ready
+end
+
+function children:await()
+  for _, node in ipairs(self.nodes) do
+    node.ready = node.ready or is_ready(node, self.secret_file)
+    if not node.ready then return end
+  end
+  self.all_ready = true
+  self.ready()
+  if not self.prompt then return end
+  local addresses = {}
+  for i, node in ipairs(self.nodes) do addresses[i] = node.address end
+  self.repl = workers.run(program.path(), { arg[0], "repl", table.concat(addresses, ","),
+    self.secret_file and "--secret-file=" .. self.secret_file or nil }, true)
+  self.output = io.open(self.log, "a")
+end
+
+-- ---- the loop ----
+
+function children:turn()
+  local asked, all = workers.asked(), { self.repl }
+  self.asked = asked or self.asked
+  if asked and self.kill_at then
+    self:each "kill" -- asked twice
+  elseif asked and not (self.repl and asked == SIGINT) then -- the REPL handles Ctrl-C itself
+    self:stop()
+  end
+  for number, node in ipairs(self.nodes) do
+    if not node.over then
+      all[#all + 1] = node.worker
+      self:listen(number)
+    end
+  end
+  local ending = self.repl and self.repl:ended()
+  if ending then
+    self.repl = nil
+    if ending.status ~= 0 and not self.kill_at then self.status = 1 end
+    self:stop()
+  end
+  if not self.all_ready and not self.kill_at then self:await() end
+  if self.tick and self.all_ready and not self.kill_at then self:tick() end
+  if self.running == 0 and not self.kill_at then
+    self.status, self.kill_at = complain "all nodes have ended", math.huge
+  elseif self.running > 0 and self.kill_at and channel.clock() > self.kill_at then
+    self.status, self.kill_at = complain "killing the nodes that did not stop in time", math.huge
+    self:each "kill"
+  end
+  workers.wait(all, TURN_S)
+end
+
+-- Runs the nodes until all have ended. They are stopped by Ctrl-C, SIGTERM or the end of the REPL, or when one ends
+-- before all are ready.
+---@param plan moonclave.cli.shell.children
+---@return integer status  the exit code
+function M.run(plan)
+  local self = setmetatable(plan, children)
+  local no_colour = os.getenv "NO_COLOR" or ""
+  self.colour, self.status, self.running = tty.isatty(1) and no_colour == "", 0, #self.nodes
+  self.asked = workers.asked()
+  if self.asked then return 0 end
+  for _, node in ipairs(self.nodes) do node.worker = workers.run(program.path(), node.words) end
+  while self.running > 0 or self.repl do self:turn() end
+  return self.status
+end
+
+return M

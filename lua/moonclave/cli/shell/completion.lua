@@ -1,0 +1,201 @@
+-- Creates completion scripts for bash and zsh from the commands' tables. A value is completed by its name in the help
+-- (FILE, DIR, APP ...), or from its list of words, so new commands need no change here.
+local commands = require "moonclave.cli.shell.commands"
+local help = require "moonclave.cli.shell.help"
+local program = require "moonclave.program"
+
+local M = {}
+
+-- name in the help -> { kind for bash's `_moonclave_offer`, action for zsh's `_arguments` }
+local KINDS = {
+  APP = { "app", "_files" }, FILE = { "file", "_files" }, PATH = { "file", "_files" }, DIR = { "folder", "_files -/" },
+  DATA = { "folder", "_files -/" },
+  LEVEL = { "debug info warn error", "(debug info warn error)" },
+}
+local ANY = { "any", " " }
+
+local function kind_of(name, words)
+  if name == "TOPIC" then words = { table.concat(commands.names(), " "), table.unpack(help.topic_names()) } end
+  words = words and table.concat(words, " ")
+  return words and { words, "(" .. words .. ")" } or KINDS[name] or ANY
+end
+
+-- The flags of a command, and its settings: { name, help, value = }.
+local function flags_of(command)
+  local rows = {}
+  for _, row in ipairs(command.flags or {}) do
+    if not row.hidden then rows[#rows + 1] = row end
+  end
+  for _, row in ipairs(command.settings and program.settings() or {}) do
+    rows[#rows + 1] = { row.name, row.help, value = "N" }
+  end
+  return rows
+end
+
+local function dashed(name) return "--" .. name:gsub("_", "-") end
+
+-- An argument in lower case is a word to type, not a placeholder.
+local function is_word(argument) return argument:find "^%l" ~= nil end
+
+-- ---- bash ----
+
+local BASH = [[
+# Completion of moonclave for bash: made by `moonclave help --completion bash`.
+
+_moonclave_commands() {
+    echo '%s'
+}
+_moonclave_flags() { # COMMAND
+    case $1 in
+%s    esac
+}
+_moonclave_value() { # COMMAND FLAG: the kind of its value, or none
+    case "$1 $2" in
+%s    '* --help') echo none ;;
+    *) echo any ;;
+    esac
+}
+_moonclave_argument() { # COMMAND NUMBER
+    case "$1 $2" in
+%s    *) echo any ;;
+    esac
+}
+]]
+
+-- Readline splits words at `:` and `=`, so the function joins them first.
+local BASH_TAIL = [=[
+
+# _moonclave_offer KIND CURRENT: sets the possible completions
+_moonclave_offer() {
+    case $1 in
+    any) ;;
+    none) mapfile -t COMPREPLY < <(compgen -W 'true false' -- "$2") ;;
+    file) mapfile -t COMPREPLY < <(compgen -f -- "$2") && compopt -o filenames 2>/dev/null ;;
+    folder) mapfile -t COMPREPLY < <(compgen -d -- "$2") && compopt -o filenames 2>/dev/null ;;
+    app)
+        mapfile -t COMPREPLY < <(compgen -d -- "$2"; compgen -f -X '!*.lua' -- "$2")
+        compopt -o filenames 2>/dev/null
+        ;;
+    *) mapfile -t COMPREPLY < <(compgen -W "$1" -- "$2") ;;
+    esac
+}
+
+_moonclave() {
+    local words=() glue= i current command flag= number=0
+    for ((i = 0; i <= COMP_CWORD; i++)); do
+        if [[ $i -gt 0 && ( -n $glue || ${COMP_WORDS[i]} == [:=]* ) ]]; then
+            words[${#words[@]} - 1]+=${COMP_WORDS[i]}
+            [[ ${COMP_WORDS[i]} == [:=]* ]] && glue=yes || glue=
+        else
+            words+=("${COMP_WORDS[i]}") glue=
+        fi
+    done
+    COMPREPLY=()
+    current=${words[${#words[@]} - 1]}
+    if [[ ${#words[@]} -le 2 ]]; then
+        _moonclave_offer "$(_moonclave_commands) --help --version" "$current"
+        return
+    fi
+    command=${words[1]}
+    for ((i = 2; i < ${#words[@]} - 1; i++)); do
+        case ${words[i]} in
+        --) number=$((number + ${#words[@]} - 2 - i)) flag=-- i=${#words[@]} ;;
+        -*=*) ;;
+        -?*)
+            if [[ $(_moonclave_value "$command" "${words[i]}") != none ]]; then
+                flag=${words[i]}
+                i=$((i + 1))
+                [[ $i -eq $((${#words[@]} - 1)) ]] || flag=
+            fi
+            ;;
+        *) number=$((number + 1)) ;;
+        esac
+    done
+    if [[ $flag == --* && $flag != -- ]]; then
+        _moonclave_offer "$(_moonclave_value "$command" "$flag")" "$current"
+    elif [[ $current == --*=* && -z $flag ]]; then
+        _moonclave_offer "$(_moonclave_value "$command" "${current%%=*}")" "${current#*=}"
+    elif [[ $current == -* && -z $flag ]]; then
+        _moonclave_offer "$(_moonclave_flags "$command") --help" "$current"
+    else
+        _moonclave_offer "$(_moonclave_argument "$command" $((number + 1)))" "$current"
+    fi
+}
+complete -F _moonclave moonclave]=]
+
+local function bash()
+  local all, values, arguments = {}, {}, {}
+  for _, name in ipairs(commands.names()) do
+    local command, names = commands.load(name), {}
+    for i, row in ipairs(flags_of(command)) do
+      names[i] = dashed(row[1])
+      local kind = row.value and kind_of(row.value, row.one_of)[1] or "none"
+      if kind ~= "any" then values[#values + 1] = ("    '%s %s') echo '%s' ;;\n"):format(name, names[i], kind) end
+    end
+    if names[1] then all[#all + 1] = ("    %s) echo '%s' ;;\n"):format(name, table.concat(names, " ")) end
+    for i, argument in ipairs(command.arguments or {}) do
+      local kind = is_word(argument) and argument or kind_of(argument)[1]
+      if kind ~= "any" then arguments[#arguments + 1] = ("    '%s %d') echo '%s' ;;\n"):format(name, i, kind) end
+    end
+  end
+  return BASH:format(table.concat(commands.names(), " "), table.concat(all), table.concat(values),
+    table.concat(arguments)) .. BASH_TAIL
+end
+
+-- ---- zsh ----
+
+local ZSH = [[
+#compdef moonclave
+# Completion of moonclave for zsh: made by `moonclave help --completion zsh`.
+
+_moonclave() {
+    local context state state_descr line
+    typeset -A opt_args
+    local -a commands=(
+%s    )
+    _arguments -C '1:command:->command' '*::argument:->rest' '--help[list the commands]' && return
+    case $state in
+    command) _describe command commands ;;
+    rest)
+        case $words[1] in
+%s        esac
+        ;;
+    esac
+}
+
+if [ "$funcstack[1]" = _moonclave ]; then
+    _moonclave "$@"
+else
+    compdef _moonclave moonclave
+fi]]
+
+-- Escapes text for '...' and for the brackets of an option.
+local function quoted(text) return (text:gsub("[%[%]:\\']", { ["'"] = "'\\''" , ["["] = "\\[", ["]"] = "\\]",
+  [":"] = "\\:", ["\\"] = "\\\\" })) end
+
+local function zsh()
+  local list, cases = {}, {}
+  for _, name in ipairs(commands.names()) do
+    local command, parts = commands.load(name), {}
+    list[#list + 1] = ("        '%s:%s'\n"):format(name, quoted(command.summary))
+    for _, row in ipairs(flags_of(command)) do
+      local value = row.value and (":%s:%s"):format(quoted(row.value), kind_of(row.value, row.one_of)[2]) or ""
+      parts[#parts + 1] = ("'%s%s[%s]%s'"):format(dashed(row[1]), row.value and "=" or "", quoted(row[2]), value)
+    end
+    for i, argument in ipairs(command.arguments or {}) do
+      local action = is_word(argument) and "(" .. argument .. ")" or kind_of(argument)[2]
+      local bare, several = argument:gsub("%.%.%.$", "")
+      parts[#parts + 1] = ("'%s:%s:%s'"):format(several == 1 and "*" or i, quoted(bare), action)
+    end
+    parts[#parts + 1] = "'--help[show the help]' ;;\n"
+    cases[#cases + 1] = ("        %s) _arguments \\\n            %s"):format(name,
+      table.concat(parts, " \\\n            "))
+  end
+  return ZSH:format(table.concat(list), table.concat(cases))
+end
+
+function M.script(shell)
+  return shell == "bash" and bash() or zsh()
+end
+
+return M

@@ -1,0 +1,52 @@
+-- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs once, with string,
+-- table, math and os.getenv, and its steps are limited.
+local errors = require "moonclave.client.errors"
+local proof = require "moonclave.client.credentials"
+
+local M = {}
+
+local STEPS_MAX, STEPS_PER_CALL = 10000000, 100000 -- a file that needs more probably has an endless loop
+local BASE = { "assert", "error", "getmetatable", "ipairs", "next", "pairs", "pcall", "rawequal", "rawget", "rawlen",
+  "rawset", "select", "setmetatable", "tonumber", "tostring", "type", "xpcall", "_VERSION" }
+
+local function environment()
+  local globals = { os = { getenv = os.getenv } }
+  for _, name in ipairs(BASE) do globals[name] = _G[name] end
+  for _, name in ipairs { "string", "table", "math" } do
+    globals[name] = {}
+    for key, value in pairs(_G[name]) do globals[name][key] = value end
+  end
+  globals._G = globals
+  return globals
+end
+
+local function run(path)
+  local steps = 0
+  local chunk, problem = loadfile(path, "t", environment())
+  if not chunk then error(problem, 0) end
+  debug.sethook(function()
+    steps = steps + STEPS_PER_CALL
+    if steps > STEPS_MAX then error(path .. " runs for too long: is there an endless loop?", 0) end
+  end, "", STEPS_PER_CALL)
+  local answer = chunk()
+  if type(answer) ~= "table" then error(("%s must return a table, it returned %s"):format(path, type(answer)), 0) end
+  return answer
+end
+
+-- Returns the file's table. Errors name the file and the line.
+function M.read(path)
+  local file, why = io.open(path)
+  if not file then error(errors.new("not_found", "cannot read the config file " .. why), 0) end
+  local text = file:read "a" or ""
+  file:close()
+  local done, answer = pcall(run, path)
+  debug.sethook()
+  if not done and (proof.holds_secret(text) or proof.redact(text) ~= text) then -- Lua's message may quote any part
+    answer = ("%s holds a secret, a token or a private key, so Lua's message is not shown: a config file returns a "
+      .. "table, and names the secret's file in secret_file"):format(path)
+  end
+  if not done then error(errors.new("script_error", "the config file is not valid: " .. tostring(answer)), 0) end
+  return answer
+end
+
+return M

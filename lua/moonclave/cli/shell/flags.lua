@@ -1,0 +1,159 @@
+-- Parses a command line by the command's table of flags: --name VALUE or --name=VALUE. Names may have `_` for `-`. `--`
+-- ends the flags. Everything else is an argument.
+--
+-- A flag is { "force", "what it does" }, which is true or false; or { "timeout", "how long to wait (60)",
+-- value = "SECONDS" }, which takes a text. With `least` and `most` the value is a whole number; with `one_of` it is a
+-- word of that list. `default`: the value if the flag is not given. `short = "e"`: -e is the same. `list`: the flag may
+-- be repeated, and its value is a list. `missing`: the error if there is no value. `hidden`: not shown in the help.
+local errors = require "moonclave.client.errors"
+local program = require "moonclave.program"
+
+local M = {}
+
+local NAME_MAX = 64
+
+-- Of every command that talks to nodes (client/proof.lua).
+M.SECRET = { "secret-file", "the cluster's secret (MOONCLAVE_SECRET_FILE)", value = "FILE" }
+M.CONFIG = { "config", "a node's config file: use its secret_file and its address", value = "FILE" }
+
+function M.usage(text, ...) error(errors.new("usage", text:format(...)), 0) end
+
+local usage = M.usage
+
+local function plain(name) return (name:gsub("_", "-")) end
+
+-- The flag's row; nil: the command has no such flag.
+local function find(command, name)
+  for _, row in ipairs(command.flags or {}) do
+    if plain(row[1]) == plain(name) then return row end
+  end
+end
+
+local function is_setting(command, name)
+  if not command.settings then return false end
+  for _, row in ipairs(program.settings()) do
+    if plain(row.name) == plain(name) then return true end
+  end
+end
+
+local function unknown(name, command, flag)
+  local names = {}
+  for i, row in ipairs(command.flags or {}) do names[i] = row[1] end
+  for _, row in ipairs(command.settings and program.settings() or {}) do names[#names + 1] = row.name end
+  local bare = flag:gsub("^%-+", "")
+  local meant = program.nearest(bare:match "^[^=]*", names)
+  if bare == flag then flag = "--" .. flag end
+  if meant then usage("there is no flag %s: did you mean --%s?", flag:sub(1, NAME_MAX + 2), plain(meant)) end
+  usage("there is no flag %s: see `%s help %s`", flag:sub(1, NAME_MAX + 2), arg[0], name)
+end
+
+local function value_of(row, text)
+  if not row.value then
+    if text == nil or text == "true" then return true end
+    if text == "false" then return false end
+    usage("--%s=%s: must be true or false, or have no value", row[1], text)
+  end
+  for _, word in ipairs(row.one_of or {}) do
+    if word == text then return text end
+  end
+  if row.one_of then usage("--%s %s: must be %s", row[1], text:sub(1, 32), table.concat(row.one_of, " or ")) end
+  if not row.least then return text end
+  local number = text:find "^%d+$" and math.tointeger(tonumber(text))
+  if not number then usage("--%s %s: not a whole number", row[1], text) end
+  if number < row.least or number > row.most then
+    usage("--%s %s: must be %d to %d", row[1], text, row.least, row.most)
+  end
+  return number
+end
+
+-- Sets one flag in the options; text: its value, nil if none was given. Settings go into options.settings.
+function M.set(name, command, options, flag, text)
+  local row, setting = find(command, flag), nil
+  if not row then setting = is_setting(command, flag) end
+  if not row and not setting then unknown(name, command, flag) end
+  if text == nil and row and row.missing then usage("%s", row.missing) end
+  if text == nil and (setting or row.value) then
+    usage("--%s needs a value: --%s %s", flag, flag, setting and "VALUE" or row.value)
+  end
+  if setting then
+    local value, problem = program.setting(flag, text)
+    if not value then error(errors.new("usage", problem), 0) end
+    options.settings[flag:gsub("-", "_")] = value
+    return
+  end
+  local key, value = row[1]:gsub("-", "_"), value_of(row, text)
+  if row.list then
+    options[key] = options[key] or {}
+    table.insert(options[key], value)
+  else
+    options[key] = value
+  end
+end
+
+-- Raises if settings (name -> value) that are valid alone do not fit together.
+function M.check_settings(values)
+  local sound, problem = program.check(values)
+  if not sound then error(errors.new("usage", problem), 0) end
+end
+
+local function short(command, letter)
+  for _, row in ipairs(command.flags or {}) do
+    if row.short == letter or (row[1] == "yes" and letter == "y") then return row end
+  end
+end
+
+-- Takes the secret and the address from a node's config file, unless flags have given them.
+local function read_config(options)
+  local file = {}
+  for name, value in pairs(require "moonclave.cli.shell.config".read(options.config)) do
+    file[plain(tostring(name))] = tostring(value)
+  end
+  local address = file.advertise or file.addr
+  if options.http then -- of bench
+    address = file.http or address and file["http-port"] and address:gsub("%d+$", "") .. file["http-port"]
+  end
+  options.addr, options.secret_file = options.addr or address, options.secret_file or file["secret-file"]
+end
+
+-- words: everything after the command's name. Returns the options: flags by name, with `_`, and arguments by number.
+function M.parse(name, command, words)
+  local options, over = command.settings and { settings = {} } or {}, false
+  local at, count, arguments = 1, 0, command.arguments or {}
+  local most = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge or #arguments
+  while at <= #words do
+    local word = words[at]
+    if not over and word == "--" then
+      over = true
+    elseif not over and word:find "^%-." then
+      local flag, value = word:match "^%-%-([^=]+)=?(.*)$"
+      local row = word:find "^%-%a$" and short(command, word:sub(2)) or nil
+      if row then flag = row[1] elseif not flag or #flag > NAME_MAX then unknown(name, command, word) end
+      if row or not word:find("=", 1, true) then value = nil end
+      row = find(command, flag)
+      local takes = row and row.value
+      if not row then takes = is_setting(command, flag) end
+      if takes and value == nil and at < #words then
+        at = at + 1
+        value = words[at]
+      end
+      M.set(name, command, options, flag, value)
+    elseif count < most then
+      count = count + 1
+      options[count] = word
+    else
+      usage('unexpected argument "%s": see `%s help %s`', word, arg[0], name)
+    end
+    at = at + 1
+  end
+  if options.config and find(command, "config") == M.CONFIG then read_config(options) end
+  for _, row in ipairs(command.flags or {}) do
+    local key = row[1]:gsub("-", "_")
+    if options[key] == nil then options[key] = row.default end
+  end
+  for i = count + 1, command.needs or 0 do
+    usage("%s is missing: %s %s %s", arguments[i]:gsub("%.%.%.$", ""), arg[0], name, command.usage)
+  end
+  return options
+end
+
+return M

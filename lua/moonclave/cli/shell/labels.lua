@@ -1,0 +1,36 @@
+-- Parses labels: NAME=TEXT.
+local cluster = require "moonclave.cli.cluster"
+local moonclave = require "moonclave"
+
+local M = {}
+
+local LABELS_MAX = 16
+
+-- The value "zone=a,rack=7" of a flag as a map; an empty map for nil.
+function M.read(flag, text)
+  local labels, count = moonclave.object {}, 0
+  for pair in (text or ""):gmatch "[^,]+" do
+    local name, value = pair:match "^([^=]+)=(.*)$"
+    count = count + 1
+    if not name or count > LABELS_MAX then
+      cluster.fail("usage", "%s %s: labels are NAME=TEXT, separated by commas, at most %d", flag, text, LABELS_MAX)
+    end
+    labels[name] = value
+  end
+  return labels
+end
+
+-- A list of NAME=TEXT as a map; NAME= gives null, which removes the label.
+function M.change(pairs_given)
+  local labels = {}
+  for _, pair in ipairs(pairs_given) do
+    local name, value = pair:match "^([^=]+)=(.*)$"
+    if not name then
+      cluster.fail("usage", '"%s" is not NAME=TEXT, nor NAME= to remove a label', pair)
+    end
+    labels[name] = value ~= "" and value or moonclave.null
+  end
+  return labels
+end
+
+return M

@@ -1,0 +1,95 @@
+-- Prepares a cluster on this machine, for `cluster` and `dev`: the app, ports, a folder, the nodes' command lines.
+local fsm = require "moonclave.fsm"
+local program = require "moonclave.program"
+
+local fail = require "moonclave.cli.cluster".fail
+
+local M = {}
+
+-- ---- the app ----
+
+-- Loads the app, so that an error is shown once, not by each node. Returns the names of its commands and queries, and
+-- whether it serves /kv/KEY.
+function M.read_app(path, options)
+  if not path then return {}, true end
+  local bundle, code, problem = fsm.bundle(path)
+  if not bundle then fail(code, "%s", problem) end
+  local machine = fsm.new(options.settings)
+  code, problem = machine:load(bundle, {}, { index = 1, term = 1 })
+  if code ~= "ok" and not options.config then -- init may need what is in the config: then the nodes report errors
+    fail(code, "the app %s is not valid: %s", path, problem)
+  end
+  local api = fsm.files(bundle)["api.lua"] or ""
+  return code == "ok" and machine:names() or {}, api:find('"PUT /kv/:key"', 1, true) ~= nil
+end
+
+-- ---- ports and folders ----
+
+-- Chooses free ports. A default port that is in use is replaced. A port from a flag is not, and neither are the ports
+-- of existing data: it has them in its configuration.
+function M.choose_ports(options)
+  local wanted, chosen = {}, {}
+  for i = 1, options.nodes do
+    wanted[#wanted + 1] = { flag = "port", port = (options.port or 5001) + i - 1, given = options.port }
+    wanted[#wanted + 1] = { flag = "http-port", port = (options.http_port or 9091) + i - 1, given = options.http_port }
+  end
+  for i, one in ipairs(wanted) do chosen[i] = one.port end
+  for i, found in ipairs(program.ports(chosen)) do
+    local one, node = wanted[i], (i + 1) // 2
+    local port, why = table.unpack(found)
+    if why and (one.given or options.data) then
+      fail("unavailable", "n%d cannot listen on 127.0.0.1:%d: %s: give another --%s", node, one.port, why, one.flag)
+    elseif why then
+      print(("port %d is taken: n%d uses %d for --%s"):format(one.port, node, port, one.flag))
+    end
+    chosen[i] = port
+  end
+  local ports, http_ports = {}, {}
+  for i = 1, options.nodes do ports[i], http_ports[i] = chosen[2 * i - 1], chosen[2 * i] end
+  return ports, http_ports
+end
+
+-- Deletes a file, or a folder with its contents; links are not followed.
+function M.remove(path)
+  if os.remove(path) then return end
+  for _, name in ipairs(program.folder(path) or {}) do
+    if name ~= "." and name ~= ".." then M.remove(path .. "/" .. name) end
+  end
+  os.remove(path)
+end
+
+local temporary = { is_temporary = true, __close = function(folder) M.remove(folder.path) end }
+temporary.__index = temporary
+
+-- The data folder, for a variable with <close>: a temporary folder is then deleted.
+function M.make_folder(path)
+  if path then
+    local made, why, is_there = program.make_folder(path)
+    if not made and not (is_there and program.folder(path)) then
+      fail("io_error", "%s: the folder cannot be created: %s", path, is_there and "Not a directory" or why)
+    end
+    return setmetatable({ path = path }, { __close = function() end })
+  end
+  local made, why = program.temporary_folder "cluster"
+  if not made then fail("io_error", "%s: set TMPDIR, or give --data", why) end
+  return setmetatable({ path = made }, temporary)
+end
+
+function M.plan_nodes(options, folder, ports, http_ports)
+  local nodes, peers = {}, {}
+  for i, port in ipairs(ports) do peers[i] = ("n%d=127.0.0.1:%d"):format(i, port) end
+  for i, port in ipairs(ports) do
+    local id, address = "n" .. i, "127.0.0.1:" .. port
+    local words = { "moonclave", "start", "--id=" .. id, "--addr=" .. address, "--http-port=" .. http_ports[i],
+      "--peers=" .. table.concat(peers, ","), "--data=" .. folder .. "/" .. id, "--stop-with-stdin" }
+    if options[1] then table.insert(words, 3, options[1]) end
+    if options.redis_port then words[#words + 1] = "--redis-port=" .. options.redis_port + i - 1 end
+    if options.log_level then words[#words + 1] = "--log-level=" .. options.log_level end
+    if options.config then words[#words + 1] = "--config=" .. options.config end
+    for name, value in pairs(options.settings) do words[#words + 1] = ("--%s=%d"):format(name, value) end
+    nodes[i] = { id = id, address = address, words = words }
+  end
+  return nodes
+end
+
+return M

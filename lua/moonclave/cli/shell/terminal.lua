@@ -1,0 +1,85 @@
+-- The cluster of a command in a shell: connects to one of the addresses in --addr, and asks the user for confirmation
+-- if there is a terminal.
+local channel = require "moonclave.channel"
+local cluster = require "moonclave.cli.cluster"
+local errors = require "moonclave.client.errors"
+local moonclave = require "moonclave"
+local tty = require "moonclave.tty"
+
+local terminal = setmetatable({}, { __index = cluster })
+terminal.__index = terminal
+
+local CONNECT_S, CONNECT_S_ALONE = 2.0, 5.0 -- for an answer; longer if there is only one address
+
+local fail = cluster.fail
+
+function terminal:print(text)
+  if not self.json then io.stderr:write(text, "\n") end
+end
+
+function terminal:wait_text(text)
+  if self.json or not tty.isatty(2) or not (text or self.waits) then return end
+  self.waits = text
+  io.stderr:write("\r", text or "", "\27[K")
+end
+
+function terminal:confirm(what)
+  local asks = not self.json and tty.isatty(0)
+  if not self.yes and not asks then fail("usage", "not done: %s; add --yes to confirm", what) end
+  self:print(what)
+  if self.yes then return end
+  io.stdout:flush()
+  io.stderr:write "go on? [y/N] "
+  if not (io.read() or ""):find "^[yY]" then fail("usage", "not done") end
+end
+
+terminal.__close = function(self) self.client:close() end
+
+-- Connects to one node. nil, why: it does not answer.
+local function open(address, seconds)
+  if not address:find "^.+:%d+$" then
+    fail("usage", "%s: an address is HOST:PORT, as in 127.0.0.1:5001", address)
+  end
+  local client, err = moonclave.connect { addresses = { address }, timeout = seconds, session = false }
+  if client then return client end
+  if err.code == "unauthorized" then
+    fail(err.code, "%s asks for the cluster's secret: add --secret-file FILE, or set MOONCLAVE_SECRET_FILE", address)
+  end
+  local why = err.message:match "^no node answers %((.*)%)$" or err.message
+  return nil, why:sub(1, #address + 2) == address .. ": " and why:sub(#address + 3) or why
+end
+
+-- Connects to the first node that answers. A node that has not joined a cluster is used only if no other answers.
+local function open_any(addresses)
+  local spare, place
+  local places = {}
+  for i, address in ipairs(addresses) do
+    local client, why = open(address, addresses[2] and CONNECT_S or CONNECT_S_ALONE)
+    if client and (#addresses == 1 or client:leader()) then return client, address end
+    if client and spare then client:close() end
+    if client and not spare then spare, place = client, address end
+    places[i] = ("%s (%s)"):format(address, why)
+  end
+  if spare then return spare, place end
+  local all = table.concat(places, ", ")
+  local nobody = places[2] and ("none of %d addresses answers: %s"):format(#places, all) or
+    all:gsub(" %(", ": no node answers (", 1)
+  local err = errors.new("unavailable", nobody .. ": is a node running there? --addr HOST:PORT names another")
+  err.places = all
+  error(err, 0)
+end
+
+-- For the parts of a command that need no cluster.
+function terminal.alone(options) return setmetatable({ json = options.json }, terminal) end
+
+-- options: the command's, with addr, json, timeout and, if it has the flag, yes.
+function terminal.connect(options)
+  local addresses = {}
+  for address in options.addr:gmatch "[^,%s]+" do addresses[#addresses + 1] = address end
+  if not addresses[1] then fail("usage", "--addr: no address given") end
+  local client, address = open_any(addresses)
+  return setmetatable({ client = client, address = address, addresses = addresses, json = options.json,
+    yes = options.yes, program_name = arg[0], deadline = channel.clock() + options.timeout }, terminal)
+end
+
+return terminal

@@ -1,0 +1,47 @@
+-- Texts that several commands show: the table of members, and how long commits take.
+local printer = require "moonclave.cli.printer"
+
+local M = {}
+
+M.MEMBER_COLUMNS = { "id", "address", "role", "state", "match", "lag", "contact" }
+
+local SILENT_MS = 3000 -- a busy member may pause for less
+
+local function labels_of(member)
+  local labels = {}
+  for name, text in pairs(member.labels or {}) do labels[#labels + 1] = name .. "=" .. text end
+  table.sort(labels)
+  return labels[1] and table.concat(labels, ",")
+end
+
+-- The rows and columns of the table. There is a column for labels only if a member has labels.
+function M.member_rows(members)
+  local rows, columns = {}, { table.unpack(M.MEMBER_COLUMNS) }
+  for i, member in ipairs(members) do
+    local row = setmetatable({ labels = labels_of(member),
+      contact = member.contact_ms and ("%d ms"):format(member.contact_ms) }, { __index = member })
+    if member.heard == false and (member.contact_ms or math.huge) >= SILENT_MS then row.state = "silent" end
+    if row.labels then columns[#M.MEMBER_COLUMNS + 1] = "labels" end
+    rows[i] = row
+  end
+  return rows, columns
+end
+
+function M.members(members)
+  local rows, columns = M.member_rows(members)
+  return printer.columns(rows, { columns = columns })
+end
+
+local function milliseconds(us)
+  if us < 10000 then return ("%.1f ms"):format(us / 1e3) end
+  if us < 1000000 then return ("%.0f ms"):format(us / 1e3) end
+  return ("%.1f s"):format(us / 1e6)
+end
+
+-- "p50 1.2 ms, p99 4.1 ms", from a leader's status: how long commits took in the last seconds; nil: no commits.
+function M.latency(status)
+  local latency = status.commit_latency
+  return latency and ("p50 %s, p99 %s"):format(milliseconds(latency.p50_us), milliseconds(latency.p99_us))
+end
+
+return M

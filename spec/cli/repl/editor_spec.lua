@@ -1,0 +1,93 @@
+-- The REPL's line editor alone, in a terminal: keys are sent, and what the editor returns is printed in quotes.
+local cluster = require "support.cluster"
+local screens = require "support.screen"
+
+local PROGRAM = [[
+local editor = require "moonclave.cli.repl.editor"
+local history = { "one", "two words", "for\n  three\nend" }
+local line = editor.new({
+  prompt = function() return "\27[1m>\27[0m " end,
+  finished = function(text) return not text:find "^do" or text:find "end$" ~= nil end,
+  complete = function(text, at)
+    if text:sub(1, at) == "ab" then return 1, "bc", nil end
+    return 0, "", "abc  abd\n"
+  end,
+  idle = function() return 1 end,
+}, history)
+for number = 1, math.huge do
+  local text, why = line:read()
+  io.write(("%d: %q"):format(number, text or why)) -- the editor begins a new line itself
+  if why == "end" or why == "ended" then break end
+end
+]]
+
+-- Runs the test with a function that types text, or keys by tmux's names, and Enter: it returns what the editor does.
+local function edit(test)
+  cluster.run(function()
+    local sanitizers = "LD_PRELOAD=" .. (os.getenv "LD_PRELOAD" or "")
+    local screen <close> = screens.open({ "env", sanitizers, "lua5.4", "-e", PROGRAM }, { columns = 20, rows = 8 })
+    local number = 0
+    screen:expect "^>$"
+    test(screen, function(...)
+      for _, key in ipairs { ... } do
+        if key:find "^[CM]%-." or key:find "^%u%u?%l+$" then screen:keys(key) else screen:type(key) end
+      end
+      screen:keys "Enter"
+      number = number + 1
+      local pattern = ('\n%d: "(.*)"\n>$'):format(number)
+      return (screen:expect(pattern):match(pattern):gsub("\n", "")) -- the terminal has broken it
+    end)
+  end)
+end
+
+describe("the line editor", function()
+  it("moves and deletes by characters, words and lines, and inserts what was deleted", function()
+    edit(function(_, typed)
+      assert.equal("xab日", typed("ab日", "C-a", "x"))
+      assert.equal("aöc", typed("abc", "Left", "BSpace", "ö"))
+      assert.equal("ONE two x", typed("one two three", "M-b", "C-k", "x", "C-a", "M-u"))
+      assert.equal("b a", typed("a b", "C-w", "BSpace", "BSpace", "C-y", " a"))
+      assert.equal("ab", typed("ba", "C-t"))
+      assert.equal("acb!", typed("abc", "Left", "C-t", "!"))
+      assert.equal("acb", typed("ab", "Escape", "Left", "C-z", "c"))
+      assert.equal("x", typed("gone", "C-u", "x"))
+      assert.equal("a\\9b", typed("a", "C-v", "Tab", "b"))
+      assert.equal("cb", typed("a b", "Home", "M-f", "C-u", "a b", "Home", "M-d", "Delete", "c"))
+    end)
+  end)
+
+  it("goes through the history and searches it, and comes back to what was being typed", function()
+    edit(function(_, typed)
+      assert.equal("draft!", typed("draft", "Up", "C-p", "Down", "C-n", "C-n", "!"))
+      assert.equal("one", typed("C-r", "o", "C-r", "C-r"))
+      assert.equal("two words", typed("C-r", "o", "C-r", "C-r", "C-s"))
+      assert.equal("mine", typed("mine", "C-r", "one", "C-g"))
+    end)
+  end)
+
+  it("completes, and shows what there is below the input", function()
+    edit(function(screen, typed)
+      screen:keys "Tab"
+      screen:expect "^>\nabc  abd\n>$"
+      assert.equal("abc", typed("ab", "Tab"))
+    end)
+  end)
+
+  it("shows inputs that are longer than a line, and higher than the screen", function()
+    edit(function(screen, typed)
+      assert.equal(("x"):rep(17) .. "yz", typed(("x"):rep(17), "y", "z"))
+      screen:type(("日"):rep(12))
+      screen:expect("\n> " .. ("日"):rep(9) .. "\n" .. ("日"):rep(3) .. "$")
+      screen:keys "C-u"
+      screen:type "do\n1\n2\n3\n4\n5\n6\n7\n8"
+      screen:expect "^1\n2\n3\n4\n5\n6\n7\n8$"
+      for _ = 1, 8 do screen:keys "Up" end
+      screen:expect "^> do\n1\n2\n3\n4\n5\n6\n7$"
+      screen:keys "C-c"
+      screen:expect '2: "cancelled"\n>$'
+      screen:keys "C-d"
+      assert.equal(0, screen:ended())
+      screen:expect '\n> 3: "end"'
+    end)
+  end)
+end)
