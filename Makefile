@@ -65,7 +65,9 @@ PROGRAM_SRC  := $(CORE_SRC) $(sort $(shell find $(PROGRAM_DIRS:%=$(SOURCE)/%) -n
 CORE_OBJ     := $(CORE_SRC:$(SOURCE)/%.c=$(BUILD)/%.o)
 PROGRAM_OBJ  := $(PROGRAM_SRC:$(SOURCE)/%.c=$(BUILD)/%.o)
 ARCHIVE      := $(BUILD)/libmoonclave.a
-# C modules that Lua programs require: each is a file of its own, and linked into the program.
+# C modules that Lua programs require. Each file at the top of src/bindings is one, and is also linked into the program.
+# What the modules share is in the subfolders, and goes into the archive.
+SHARED_OBJ   := $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/bindings/*/*.c))
 MODULES      := $(patsubst src/bindings/%.c,$(BUILD)/lua/moonclave/%.so,$(wildcard src/bindings/*.c))
 # ... and that only specs require. Their simulator has a workload of its own.
 NATIVES      := $(patsubst spec/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard spec/native/*.c)) $(BUILD)/spec/moonclave/simcore.so
@@ -145,9 +147,9 @@ $(BUILD)/spec/fuzz: spec/fuzz/fuzz.c $(filter-out %/main.o,$(PROGRAM_OBJ)) $(BUI
 # The load generator has sockets on libuv.
 $(BUILD)/lua/moonclave/load.so: $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/net/*.c))
 
-$(ARCHIVE): $(CORE_OBJ)
+$(ARCHIVE): $(CORE_OBJ) $(SHARED_OBJ)
 	@rm -f $@
-	ar rcs $@ $(CORE_OBJ)
+	ar rcs $@ $^
 
 $(BUILD)/%.o: $(SOURCE)/%.c
 	@mkdir -p $(@D)

@@ -1,9 +1,9 @@
--- A whole app in one process, without a cluster: its api in a control VM, wired to its fsm; requests go to and fro as
+-- A whole app in one process, without a cluster: its api in an API VM, wired to its fsm; requests go to and fro as
 -- JSON and bytes, as clients see them. What a real cluster adds is time and failure: `fail_next` plays those.
 local base = require "native.base"
 local fsm = require "native.machine"
 local http = require "native.http"
-local node_of = require "script.control_support"
+local node_of = require "script.api.support"
 
 local M = {}
 M.__index = M
@@ -13,7 +13,7 @@ function M.new(path, config)
   local bundle = assert(fsm.bundle(path))
   local code, text = app.machine:load(bundle, config or {}, { index = 1, term = 1 })
   assert(code == "ok", text)
-  assert(app.node.control:load(bundle, base.pack(config or {})))
+  assert(app.node.vm:load(bundle, base.pack(config or {})))
   return app
 end
 
@@ -35,7 +35,7 @@ function M:serve()
       code, _, bytes = self.machine:query(request.name, request.arguments)
       self.consistency = request.consistency
     end
-    self.node.control:reply(request.ticket, code, bytes)
+    self.node.vm:reply(request.ticket, code, bytes)
   end
 end
 

@@ -5,7 +5,7 @@
  *   resp_job, rpc_job          jobs for moonclave.load
  *   processor_seconds(pid)     user and system time of a process, with all its threads
  */
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "net/load.h"
 
 #include <arpa/inet.h>

@@ -19,7 +19,7 @@
  * meta); chunk_read: token, bytes; chunk_written: token, offset; snapshot_installed,
  * snapshot_failed: token. A durable without `base` has a log that begins after its snapshot.
  */
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "native/core_status.h"
 #include "native/entry_table.h"
 #include "native/message_table.h"

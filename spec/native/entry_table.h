@@ -2,7 +2,7 @@
 #ifndef MOONCLAVE_NATIVE_ENTRY_TABLE_H
 #define MOONCLAVE_NATIVE_ENTRY_TABLE_H
 
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "raft/entry.h"
 
 #define ENTRY_FIELD(field) \

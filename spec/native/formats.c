@@ -6,7 +6,7 @@
  * error's code and its text.
  */
 #include "host/replica/system.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "native/entry_table.h"
 #include "native/snapshot_table.h"
 #include "raft/configuration.h"

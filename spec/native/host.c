@@ -10,7 +10,7 @@
 #include "base/memory.h"
 #include "host/host.h"
 #include "host/replica/divergence.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "native/values.h"
 #include "native/host_measures.h"
 #include "native/host_world.h"

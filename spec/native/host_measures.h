@@ -5,7 +5,7 @@
 #define MOONCLAVE_NATIVE_HOST_MEASURES_H
 
 #include "host/host.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 
 /* host:load(): the fields of struct host_load by their names */
 static inline int push_load(lua_State *L, const struct host *host)

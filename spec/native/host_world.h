@@ -6,7 +6,7 @@
 #define MOONCLAVE_NATIVE_HOST_WORLD_H
 
 #include "host/host.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "native/snapshot_table.h"
 #include "raft/entry.h"
 #include "protocol/wire/wire.h"

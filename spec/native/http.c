@@ -6,7 +6,7 @@
 #include "base/uri.h"
 #include "protocol/http/http.h"
 #include "protocol/http/json.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 
 #include <lualib.h>
 

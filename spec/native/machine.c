@@ -1,7 +1,7 @@
 /*
  * native.machine: moonclave.fsm and what only specs ask of a state machine. Its objects get more methods.
  */
-#include "bindings/machine.h"
+#include "bindings/common/machine.h"
 
 #include "script/bundle.h"
 
@@ -11,7 +11,7 @@ static int check(lua_State *L)
     struct settings settings;
     struct error error;
     lua_settop(L, 3);
-    check_settings(L, 3, &settings);
+    read_settings(L, 3, &settings);
     struct slice config = push_encoded(L, 2);
     return push_error(L, fsm_check(check_slice(L, 1), config, &settings, &error), &error);
 }
@@ -20,7 +20,7 @@ static int machine_configure(lua_State *L)
 {
     struct box *box = to_box(L, 1);
     struct settings settings;
-    check_settings(L, 2, &settings);
+    read_settings(L, 2, &settings);
     box->machine.configure(box->fsm, &settings);
     return 0;
 }
@@ -103,7 +103,7 @@ static int machine_stage_begin(lua_State *L)
     struct settings settings;
     struct error error;
     lua_settop(L, 4);
-    check_settings(L, 4, &settings);
+    read_settings(L, 4, &settings);
     return push_error(L, box->machine.stage_begin(box->fsm, &settings, &entry, check_slice(L, 2), &error), &error);
 }
 

@@ -2,7 +2,7 @@
 #ifndef MOONCLAVE_NATIVE_MESSAGE_TABLE_H
 #define MOONCLAVE_NATIVE_MESSAGE_TABLE_H
 
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "native/entry_table.h"
 #include "native/snapshot_table.h"
 #include "raft/types.h"

@@ -11,7 +11,7 @@
 #include "secure/secret.h"
 #include "secure/tls.h"
 
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 
 #include <string.h>
 

@@ -14,7 +14,7 @@
  */
 #include "base/types/request.h"
 #include "host/replica/sessions.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "native/sessions_bytes.h"
 
 #include <string.h>

@@ -2,7 +2,7 @@
 #ifndef MOONCLAVE_NATIVE_SNAPSHOT_TABLE_H
 #define MOONCLAVE_NATIVE_SNAPSHOT_TABLE_H
 
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "raft/snapshot_meta.h"
 
 #define META_FIELD(field) \

@@ -12,7 +12,7 @@
  *   table:tag(new) -> old           a table that was packed has lost its tag
  *   process_us()                    processor time of this process
  */
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "script/tree.h"
 #include "state/ranks.h"
 #include "script/values.h"

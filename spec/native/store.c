@@ -8,7 +8,7 @@
  *   store.inspect(folder)                         what is wrong there: a list of {part=, code=, index=, offset=, text=}
  * What fails returns nil, the error's code and its text.
  */
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "native/entry_table.h"
 #include "native/snapshot_table.h"
 #include "sim/disk/vfs_lossy.h"

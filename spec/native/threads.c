@@ -19,7 +19,7 @@
  * What fails returns nil, the error's code and its text.
  */
 #include "base/memory.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "native/snapshot_table.h"
 #include "node/memory_limit.h"
 #include "node/disk/snapshot_thread.h"

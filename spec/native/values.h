@@ -8,7 +8,7 @@
 #define MOONCLAVE_NATIVE_VALUES_H
 
 #include "base/msgpack/mp.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 
 #include <stdlib.h>
 

@@ -1,6 +1,6 @@
 /* native.verdict: host/requests/health_report.h, from bytes to bytes. */
 #include "host/requests/health_report.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 
 /* verdict(report, {code=, id=, text=, disables=, note=}, ...): reads the report, adds the problems, and returns the
  * bytes of the verdict; nothing if it is not a report. */

@@ -1,5 +1,5 @@
 -- The reference of the guide names what scripts really have: no more and no less.
-local control = require "script.control_support"
+local api_node = require "script.api.support"
 local fsm = require "script.fsm_support"
 local reference = require "moonclave.cli.docs.reference"
 local shell = require "support.shell"
@@ -83,7 +83,7 @@ describe("the reference", function()
   end)
 
   it("has everything that a handler gets besides Lua", function()
-    local node = control.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
+    local node = api_node.new('return { routes = { ["GET /"] = function(request) ' .. WALK .. [[
       walk("cluster.", require "moonclave.cluster")
       walk("http.", require "moonclave.http")
       walk("request.", request)

@@ -22,9 +22,9 @@
  * Functions that fail return nil, the error's code and its text.
  */
 #include "base/hash.h"
-#include "bindings/machine.h"
+#include "bindings/common/machine.h"
 #include "bindings/modules.h"
-#include "bindings/trees.h"
+#include "bindings/common/trees.h"
 #include "raft/configuration.h"
 #include "raft/snapshot_meta.h"
 #include "script/bundle.h"

@@ -27,7 +27,7 @@
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "raft/configuration.h"
 #include "script/values.h"

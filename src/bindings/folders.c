@@ -29,9 +29,9 @@
  */
 #include "base/memory.h"
 #include "host/host.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
-#include "bindings/trees.h"
+#include "bindings/common/trees.h"
 #include "raft/configuration.h"
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"

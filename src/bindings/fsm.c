@@ -3,8 +3,8 @@
  * until `logged` is called. `ranges` has the functions of script/ranges.h, for plain tables.
  */
 #include "base/types/batch.h"
-#include "bindings/changes.h"
-#include "bindings/machine.h"
+#include "bindings/common/changes.h"
+#include "bindings/common/machine.h"
 #include "bindings/modules.h"
 #include "script/bundle.h"
 #include "script/ranges.h"
@@ -86,7 +86,7 @@ static int new_machine(lua_State *L)
 {
     struct settings settings;
     lua_settop(L, 1);
-    check_settings(L, 1, &settings);
+    read_settings(L, 1, &settings);
     struct box *box = lua_newuserdatauv(L, sizeof *box, 0);
     memset(box, 0, sizeof *box);
     box->fsm = fsm_new(&settings, keep_line, &box->logged);

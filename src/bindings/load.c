@@ -13,7 +13,7 @@
  * A state is { connected, filled, jobs, why, server, refused, foreign, put = figures, get = figures, errors =
  * { { code, count }, ... } }, figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
  */
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "net/load.h"
 #include "protocol/wire/rpc.h"

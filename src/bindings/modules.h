@@ -4,10 +4,11 @@
 
 struct lua_State;
 
+/* clang-format off */
 #define MODULE_TABLE(X) \
-    X(archive) \
-    X(channel) X(control) X(folders) X(fsm) X(load) X(policyvm) X(program) X(replica) X(secret) X(simcore) X(tty) \
-        X(workers)
+    X(apivm) X(archive) X(channel) X(folders) X(fsm) X(load) X(policyvm) X(program) X(replica) X(secret) X(simcore) \
+    X(tty) X(workers)
+/* clang-format on */
 
 #define X(name) __attribute__((visibility("default"))) int luaopen_moonclave_##name(struct lua_State *L);
 MODULE_TABLE(X)

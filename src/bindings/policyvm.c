@@ -6,7 +6,7 @@
  *   vm:decide(view) -> actions, both as bytes; or nil, code, text
  *   check(bundle) -> true; or nil, code, text
  */
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "script/policy.h"
 

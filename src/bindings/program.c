@@ -21,7 +21,7 @@
 #include "base/guess.h"
 #include "base/types/settings.h"
 #include "host/requests/health_report.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "raft/configuration.h"
 #include "script/library.h"

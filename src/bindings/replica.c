@@ -16,7 +16,7 @@
  */
 #include "host/replica/replica.h"
 
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"

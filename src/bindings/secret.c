@@ -6,7 +6,7 @@
  *   token(path, role, name, until) -> text    a token from the first secret of the file; until: seconds since 1970.
  *                                         nil, code, text if there is no such secret, role or name
  */
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "secure/secret.h"
 

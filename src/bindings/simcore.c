@@ -14,14 +14,18 @@
  * app (a path), bundle (bytes); next_bundle (bytes, deployed at some moment, when deployed(time, what) is called);
  * kinds, calm (bits), faults, asks (ascending lists): what is left out, or with only_faults, only_asks what is kept;
  * trace (true: result.trace has the lines; a path: they are written there at once, and stay if an assert ends the run);
- * moment(time, step, kind, ...) gets what happens (sim_moment.h); struck(number, kind, time, what). A workload:
+ * moment(time, step, kind, ...) gets what happens (sim/moments.c); struck(number, kind, time, what). A workload:
  *   next(client, random) -> nil, or kind, name, arguments, consistency, timeout_ms
  *   ended(operation), applied(number, index), state(index, state) -> true or false, why; state_every
  * If one of these functions raises an error, run and advance raise it.
  */
-#include "protocol/http/json.h"
+#include "base/memory.h"
 #include "bindings/modules.h"
-#include "bindings/sim_box.h"
+#include "bindings/sim/simulation.h"
+#include "protocol/http/json.h"
+#include "script/values.h"
+
+#include <string.h>
 
 /* ---- results ---- */
 

@@ -12,7 +12,7 @@
  *   width(code) -> columns           that the terminal shows this character in
  *   guard(f, ...)                    like pcall, but Ctrl-C raises the value `interrupted` in f
  */
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 
 #include <errno.h>

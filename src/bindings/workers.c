@@ -18,7 +18,7 @@
  * kept. A message is its length (4 bytes, little-endian) and its bytes.
  */
 #include "base/buffer.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 
 #include <errno.h>

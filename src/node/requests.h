@@ -16,7 +16,7 @@ enum ticket_kind {
     TICKET_HTTP,        /* owner: a web connection, waiting for a command or query */
     TICKET_RELAY,       /* owner: a web connection, waiting for the command of cluster.relay */
     TICKET_EXCHANGE,    /* owner: a job of workers.c */
-    TICKET_CONTROL,     /* owner: a worker; id: the control VM's own number */
+    TICKET_CONTROL,     /* owner: a worker; id: the API VM's own number */
     TICKET_BACKUP,      /* owner: a backup that waits for its snapshot */
     TICKET_LIVE,        /* owner: a listener of live.c */
     TICKET_EVENTS,      /* owner: a client that waits for events; id: its message id */

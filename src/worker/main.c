@@ -1,5 +1,5 @@
 /*
- * `moonclave worker`: the process that runs one version of api.lua. The control VM's ports are messages to the node
+ * `moonclave worker`: the process that runs one version of api.lua. The API VM's ports are messages to the node
  * (link.h), which are sent together at the end of a turn. Writes may block, because the node always reads.
  *
  * A stall, a crash or a lack of memory ends the worker. Each of them stops a script at an arbitrary point, so the data
@@ -36,7 +36,7 @@ static struct {
     uv_timer_t alarm; /* ends the loop's sleep */
     uv_prepare_t turn;
     struct link_page *page;
-    struct control *control;
+    struct api *api;
     struct fetcher *fetcher;               /* null until the first HTTP request */
     struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
     struct sleeper *sleepers[BUCKETS];     /* by ticket */
@@ -81,7 +81,7 @@ static void say(enum link_type type, uint64_t number, struct slice first, struct
     link_write(&self.out, (struct link_head){type, 0, self.page->running, number}, first, second);
 }
 
-/* ---- the control VM's ports ---- */
+/* ---- the API VM's ports ---- */
 
 static void submit(void *context, uint64_t ticket, const struct request *request)
 {
@@ -153,7 +153,7 @@ static void wake(uv_timer_t *timer)
 {
     const struct sleeper *sleeper = timer->data;
     beat();
-    control_reply(self.control, sleeper->ticket, &(struct reply){.body = slice_text("\xc0")});
+    api_reply(self.api, sleeper->ticket, &(struct reply){.body = slice_text("\xc0")});
     end_sleep(sleeper->ticket);
 }
 
@@ -175,7 +175,7 @@ static void fetched(void *context, uint64_t ticket, const struct reply *reply)
 {
     (void)context;
     beat();
-    control_reply(self.control, ticket, reply);
+    api_reply(self.api, ticket, reply);
 }
 
 static enum error_code fetch(void *context, uint64_t ticket, struct slice options, struct error *error)
@@ -221,11 +221,11 @@ static void interrupted(int number)
 {
     static uint64_t asked, times;
     if (gettid() != getpid()) return;
-    if (self.control == NULL || self.page->beat == 0 || self.page->stalled != self.page->beat) return;
+    if (self.api == NULL || self.page->beat == 0 || self.page->stalled != self.page->beat) return;
     times = asked == self.page->beat ? times + 1 : 1;
     asked = self.page->beat;
     if (times == 3) end(number);
-    control_interrupt(self.control, "stalled");
+    api_interrupt(self.api, "stalled");
 }
 
 static void catch_signals(void)
@@ -262,7 +262,7 @@ static void load(struct slice body)
     struct link_setup setup = {0};
     struct error error;
     link_take(&body, &setup, sizeof setup);
-    const struct control_ports ports = {
+    const struct api_ports ports = {
         .submit = submit,
         .relay = relay,
         .respond = respond,
@@ -280,10 +280,10 @@ static void load(struct slice body)
     struct slice bundle = slice_of(body.data, setup.bundle_size);
     struct slice names = slice_of(bundle.data + bundle.size, setup.names_size);
     struct slice config = slice_of(names.data + names.size, body.size - bundle.size - names.size);
-    self.control = control_new(&ports);
+    self.api = api_new(&ports);
     enum error_code code = confine(&setup, &error);
-    if (code == ERROR_OK) code = control_load(self.control, bundle, config, names, &error);
-    if (code == ERROR_OK) control_outline(self.control, &self.scratch);
+    if (code == ERROR_OK) code = api_load(self.api, bundle, config, names, &error);
+    if (code == ERROR_OK) api_outline(self.api, &self.scratch);
     say(LINK_LOADED, code, code == ERROR_OK ? buffer_slice(&self.scratch) : slice_text(error.text), NOTHING);
 }
 
@@ -293,16 +293,16 @@ static void serve(const struct link_head *head, struct slice body)
     uint64_t begun = self.page->begun & ~LINK_CLOSED;
     if (!atomic_compare_exchange_strong(&self.page->begun, &begun, begun + 1)) return; /* another worker gets it */
     link_read_request(body, &request);
-    if (!control_serve(self.control, head->exchange, &request.http, head->number, &(bool){false}))
+    if (!api_serve(self.api, head->exchange, &request.http, head->number, &(bool){false}))
         respond(NULL, head->exchange, &(struct http_response){.status = 404}); /* its routes differ by process */
 }
 
 static void stop(void)
 {
-    struct control *control = self.control;
+    struct api *api = self.api;
     flush();
-    self.control = NULL;
-    control_free(control);
+    self.api = NULL;
+    api_free(api);
     fflush(NULL);
     end(0);
 }
@@ -313,17 +313,17 @@ static void obey(const struct link_head *head, struct slice body)
     switch (head->type) {
     case LINK_LOAD: load(body); break;
     case LINK_SERVE: serve(head, body); break;
-    case LINK_CANCEL: control_cancel(self.control, head->exchange); break;
-    case LINK_EVENT: control_event(self.control, body); break;
+    case LINK_CANCEL: api_cancel(self.api, head->exchange); break;
+    case LINK_EVENT: api_event(self.api, body); break;
     case LINK_STOP: stop(); break;
     case LINK_LEAD:
-        control_lead(self.control, head->number);
+        api_lead(self.api, head->number);
         if (head->number == 0) say(LINK_LEAD, 0, NOTHING, NOTHING);
         break;
     case LINK_REPLY:
         link_take(&body, &reply, sizeof reply);
         reply.body = body;
-        control_reply(self.control, head->number, &reply);
+        api_reply(self.api, head->number, &reply);
         break;
     }
 }
@@ -372,7 +372,7 @@ static void turn(uv_prepare_t *prepare)
     int wait_ms = -1, descriptor = -1;
     do {
         beat();
-        if (self.control != NULL) wait_ms = control_turn(self.control, &descriptor);
+        if (self.api != NULL) wait_ms = api_turn(self.api, &descriptor);
     } while (obey_all());
     if (descriptor >= 0 && self.luv.loop == NULL) uv_poll_init(&self.loop, &self.luv, descriptor);
     if (self.luv.loop != NULL && (descriptor >= 0) != uv_is_active((uv_handle_t *)&self.luv))

@@ -4,7 +4,7 @@
 --    "strings":[...], "rows":[[dt, ds, kind, ...], ...]}
 --
 -- A row is a moment of the run (src/sim/moment.h): how much later it is than the row before, in time and in steps, its
--- place in `kinds`, and the values that its format names (src/bindings/sim_moment.h). `time` and `step` are where the rows
+-- place in `kinds`, and the values that its format names (src/bindings/sim/moments.c). `time` and `step` are where the rows
 -- begin. A text is its place in `strings`; -1 means no node, or no text.
 --
 -- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. Before them stand rows that say

@@ -100,19 +100,19 @@ static struct exchange *exchange_by_ticket(const struct exchanges *exchanges, ui
 /* ---- an exchange's life ---- */
 
 /* The exchange ends before its answer is given, because the answer may lead to the next request. */
-static void finish(struct control *control, struct exchange *exchange)
+static void finish(struct api *api, struct exchange *exchange)
 {
-    struct buffer body = control->scratch;
+    struct buffer body = api->scratch;
     struct response_headers headers;
     struct http_response response;
-    control->scratch = (struct buffer){0};
-    const struct exchange ended = exchange_remove(&control->exchanges, exchange);
+    api->scratch = (struct buffer){0};
+    const struct exchange ended = exchange_remove(&api->exchanges, exchange);
     response_read(ended.thread.L, &body, &headers, &response);
-    if (!ended.relayed) control->ports.respond(control->ports.context, ended.id, &response);
+    if (!ended.relayed) api->ports.respond(api->ports.context, ended.id, &response);
     vm_give_thread(ended.vm, ended.thread);
     leave(ended.vm);
-    buffer_deinit(&control->scratch);
-    control->scratch = body;
+    buffer_deinit(&api->scratch);
+    api->scratch = body;
 }
 
 /* Logs one line: "GET /kv/:key: api.lua:12: ... | stack traceback: | api.lua:12: in ...". The error is on top of the
@@ -121,14 +121,14 @@ static void log_failure(struct exchange *exchange, bool interrupted)
 {
     struct vm *vm = exchange->vm;
     lua_State *L = vm->L;
-    const char *text = interrupted ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->control->ports.budget_ms)
+    const char *text = interrupted ? lua_pushfstring(L, VM_INTERRUPTED, (int)vm->api->ports.budget_ms)
                                    : vm_error_text(vm, exchange->thread.L);
     luaL_traceback(L, exchange->thread.L, text, 0);
-    control_log_failure(L, exchange->route->pattern);
+    api_log_failure(L, exchange->route->pattern);
     lua_settop(L, 0);
 }
 
-static void respond_error(struct control *control, uint64_t id, enum error_code code, const char *message)
+static void respond_error(struct api *api, uint64_t id, enum error_code code, const char *message)
 {
     struct buffer body = {0};
     struct mp_map map = mp_map_begin(&body);
@@ -138,15 +138,15 @@ static void respond_error(struct control *control, uint64_t id, enum error_code 
         .kind = HTTP_BODY_VALUE,
         .body = buffer_slice(&body),
     };
-    control->ports.respond(control->ports.context, id, &response);
+    api->ports.respond(api->ports.context, id, &response);
     buffer_deinit(&body);
 }
 
 /* Ends an exchange without an answer; returns its id. */
-static uint64_t abandon(struct control *control, struct exchange *exchange, bool interrupted)
+static uint64_t abandon(struct api *api, struct exchange *exchange, bool interrupted)
 {
-    const struct exchange ended = exchange_remove(&control->exchanges, exchange);
-    if (ended.ticket && control->ports.forget) control->ports.forget(control->ports.context, ended.ticket);
+    const struct exchange ended = exchange_remove(&api->exchanges, exchange);
+    if (ended.ticket && api->ports.forget) api->ports.forget(api->ports.context, ended.ticket);
     vm_close_thread(ended.vm, ended.thread, interrupted);
     leave(ended.vm);
     return ended.id;
@@ -154,37 +154,37 @@ static uint64_t abandon(struct control *control, struct exchange *exchange, bool
 
 /* The client gets error{ code = ..., status = ..., message = ... }, also from assert(cluster.query ...). After any
  * other error the client learns only that the handler failed: paths and code are for the log. */
-static void fail(struct control *control, struct exchange *exchange)
+static void fail(struct api *api, struct exchange *exchange)
 {
     bool interrupted = exchange->vm->exhausted;
     struct buffer body = {0};
     struct http_response refusal;
     bool refused = !interrupted && refusal_read(exchange->vm, exchange->thread.L, &body, &refusal);
     if (!refused) log_failure(exchange, interrupted);
-    uint64_t id = abandon(control, exchange, interrupted);
+    uint64_t id = abandon(api, exchange, interrupted);
     if (refused)
-        control->ports.respond(control->ports.context, id, &refusal);
+        api->ports.respond(api->ports.context, id, &refusal);
     else
-        respond_error(control, id, ERROR_INTERNAL, "the handler failed: the node's log says where and why");
+        respond_error(api, id, ERROR_INTERNAL, "the handler failed: the node's log says where and why");
     buffer_deinit(&body);
 }
 
 /* Resumes the exchange's thread with the values on top of its stack. */
-static void run(struct control *control, struct exchange *exchange, int values)
+static void run(struct api *api, struct exchange *exchange, int values)
 {
     struct vm *vm = exchange->vm;
     lua_State *L = exchange->thread.L;
     int results;
-    control->running = exchange;
-    if (control->ports.runs) control->ports.runs(control->ports.context, exchange->id, exchange->route->pattern);
-    vm_enter(vm, control->ports.budget_ms);
+    api->running = exchange;
+    if (api->ports.runs) api->ports.runs(api->ports.context, exchange->id, exchange->route->pattern);
+    vm_enter(vm, api->ports.budget_ms);
     int status = lua_resume(L, vm->L, values, &results);
     vm_leave(vm);
-    if (status == LUA_ERRMEM && control->ports.fault) vm_fault(L, "ran out of memory (api_memory_max)");
-    if (control->ports.runs) control->ports.runs(control->ports.context, 0, "");
-    control->running = NULL;
+    if (status == LUA_ERRMEM && api->ports.fault) vm_fault(L, "ran out of memory (api_memory_max)");
+    if (api->ports.runs) api->ports.runs(api->ports.context, 0, "");
+    api->running = NULL;
     if (vm->exhausted) {
-        fail(control, exchange);
+        fail(api, exchange);
         return;
     }
     if (status == LUA_YIELD && results == 1 && vm_is_wait(L, -1) && exchange->ticket) {
@@ -193,9 +193,9 @@ static void run(struct control *control, struct exchange *exchange, int values)
     }
     if (status == LUA_OK) {
         if (exchange->term != 0)
-            abandon(control, exchange, false);
+            abandon(api, exchange, false);
         else
-            finish(control, exchange);
+            finish(api, exchange);
         return;
     }
     if (status == LUA_YIELD && results == 0 && vm->has_luv) {
@@ -209,14 +209,14 @@ static void run(struct control *control, struct exchange *exchange, int values)
     }
     if (status == LUA_YIELD && exchange->term != 0) { /* any other yield of a task is sleep(0) */
         lua_pop(L, results);
-        control->ports.sleep(control->ports.context, exchange_wait(&control->exchanges, exchange), 0);
+        api->ports.sleep(api->ports.context, exchange_wait(&api->exchanges, exchange), 0);
         return;
     }
     if (status == LUA_YIELD) {
         lua_pop(L, results);
         lua_pushliteral(L, "a handler waits in cluster.propose and cluster.query, not by yielding");
     }
-    fail(control, exchange);
+    fail(api, exchange);
 }
 
 int exchange_unpark(lua_State *L)
@@ -229,7 +229,7 @@ int exchange_unpark(lua_State *L)
     lua_rawget(L, -2);
     struct exchange *exchange = lua_touserdata(L, -1);
     lua_pop(L, 2);
-    if (L != vm->L || vm->control->running) return luaL_error(L, "only a callback of luv can resume a handler");
+    if (L != vm->L || vm->api->running) return luaL_error(L, "only a callback of luv can resume a handler");
     if (vm->retired || exchange->thread.L != thread || !exchange->parked || !lua_checkstack(thread, values)) {
         lua_pushboolean(L, false);
         lua_pushliteral(L, "the handler does not wait in coroutine.yield");
@@ -237,101 +237,100 @@ int exchange_unpark(lua_State *L)
     }
     exchange->parked = false;
     lua_xmove(L, thread, values);
-    run(vm->control, exchange, values);
-    vm_enter(vm, vm->control->ports.budget_ms); /* the callback goes on */
+    run(vm->api, exchange, values);
+    vm_enter(vm, vm->api->ports.budget_ms); /* the callback goes on */
     lua_pushboolean(L, true);
     return 1;
 }
 
 /* ---- what the node calls ---- */
 
-struct control *control_new(const struct control_ports *ports)
+struct api *api_new(const struct api_ports *ports)
 {
-    struct control *control = memory_zero(1, sizeof *control);
-    control->ports = *ports;
-    return control;
+    struct api *api = memory_zero(1, sizeof *api);
+    api->ports = *ports;
+    return api;
 }
 
-void control_free(struct control *control)
+void api_free(struct api *api)
 {
-    if (!control) return;
-    struct exchange **slots = control->exchanges.slots;
-    for (uint32_t i = 0; i < control->exchanges.count; i++) {
-        if (slots[i]->vm) abandon(control, slots[i], false);
+    if (!api) return;
+    struct exchange **slots = api->exchanges.slots;
+    for (uint32_t i = 0; i < api->exchanges.count; i++) {
+        if (slots[i]->vm) abandon(api, slots[i], false);
         memory_free(slots[i]);
     }
     memory_free(slots);
-    if (control->vm) retire(control->vm);
-    buffer_deinit(&control->scratch);
-    memory_free(control);
+    if (api->vm) retire(api->vm);
+    buffer_deinit(&api->scratch);
+    memory_free(api);
 }
 
-enum error_code control_load(struct control *control, struct slice bundle, struct slice config, struct slice names,
-                             struct error *error)
+enum error_code api_load(struct api *api, struct slice bundle, struct slice config, struct slice names,
+                         struct error *error)
 {
-    assert(!control->running);
-    struct vm *vm = NULL, *before = control->vm;
+    assert(!api->running);
+    struct vm *vm = NULL, *before = api->vm;
     struct slice unused;
     if (bundle_file(bundle, "api.lua", &unused)) {
-        vm = vm_new(control, bundle, config, names, error);
+        vm = vm_new(api, bundle, config, names, error);
         if (!vm) return ERROR_SCRIPT;
     }
-    control->vm = vm;
+    api->vm = vm;
     if (before) retire(before);
     return ERROR_OK;
 }
 
-bool control_serve(struct control *control, uint64_t id, const struct http_request *request, size_t literals,
-                   bool *path_known)
+bool api_serve(struct api *api, uint64_t id, const struct http_request *request, size_t literals, bool *path_known)
 {
-    assert(!control->running);
-    struct vm *vm = control->vm;
+    assert(!api->running);
+    struct vm *vm = api->vm;
     struct slice params[ROUTE_SEGMENTS_MAX];
     *path_known = false;
     if (!vm) return false;
     const struct route *route = routes_match(&vm->routes, request->method, request->path, literals, params, path_known);
     if (!route) return false;
     struct thread thread = vm_take_thread(vm);
-    struct exchange *exchange = exchange_add(&control->exchanges, id);
+    struct exchange *exchange = exchange_add(&api->exchanges, id);
     struct error error = {.text = "the path or the query has a broken escape (%XX)"};
     if (request_push(vm, thread.L, route, request, params) || retries_init(&exchange->retries, request, &error)) {
-        exchange_remove(&control->exchanges, exchange);
+        exchange_remove(&api->exchanges, exchange);
         vm_give_thread(vm, thread);
-        respond_error(control, id, ERROR_BAD_REQUEST, error.text);
+        respond_error(api, id, ERROR_BAD_REQUEST, error.text);
         return true;
     }
     exchange->vm = vm;
     exchange->thread = thread;
     exchange->route = route;
     vm->exchanges++;
-    run(control, exchange, 2);
+    run(api, exchange, 2);
     return true;
 }
 
-void control_reply(struct control *control, uint64_t ticket, const struct reply *reply)
+void api_reply(struct api *api, uint64_t ticket, const struct reply *reply)
 {
-    assert(!control->running);
-    struct exchange *exchange = exchange_by_ticket(&control->exchanges, ticket);
+    assert(!api->running);
+    struct exchange *exchange = exchange_by_ticket(&api->exchanges, ticket);
     if (!exchange) return; /* it was cancelled */
     exchange->ticket = 0;
     retries_reply(&exchange->retries, reply);
-    run(control, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->relays));
+    run(api, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->relays));
 }
 
-void control_cancel(struct control *control, uint64_t id)
+void api_cancel(struct api *api, uint64_t id)
 {
-    assert(!control->running);
-    struct exchange *exchange = exchange_by_id(&control->exchanges, id);
-    if (exchange) abandon(control, exchange, false);
+    assert(!api->running);
+    struct exchange *exchange = exchange_by_id(&api->exchanges, id);
+    if (exchange) abandon(api, exchange, false);
 }
 
-void control_lead(struct control *control, uint64_t term)
+void api_lead(struct api *api, uint64_t term)
 {
-    struct vm *vm = control->vm;
+    struct vm *vm = api->vm;
     size_t count = vm != NULL ? vm->tasks.count : 0;
-    for (size_t i = 0; i < count; i++) control_cancel(control, UINT64_MAX - i);
+    for (size_t i = 0; i < count; i++) api_cancel(api, UINT64_MAX - i);
     for (size_t i = 0; i < count && term != 0; i++) {
-        struct exchange *exchange = exchange_add(&control->exchanges, UINT64_MAX - i);
+        struct exchange *exchange = exchange_add(&api->exchanges, UINT64_MAX - i);
         exchange->vm = vm;
         exchange->thread = vm_take_thread(vm);
         exchange->route = &vm->tasks.list[i];
@@ -340,29 +339,29 @@ void control_lead(struct control *control, uint64_t term)
         vm->exchanges++;
         lua_rawgeti(exchange->thread.L, LUA_REGISTRYINDEX, exchange->route->handler);
         lua_pushinteger(exchange->thread.L, (lua_Integer)term);
-        run(control, exchange, 1);
+        run(api, exchange, 1);
     }
 }
 
-void control_event(struct control *control, struct slice event)
+void api_event(struct api *api, struct slice event)
 {
-    assert(!control->running);
-    if (control->vm != NULL && control->vm->on_event != LUA_REFNIL) vm_event(control->vm, event);
+    assert(!api->running);
+    if (api->vm != NULL && api->vm->on_event != LUA_REFNIL) vm_event(api->vm, event);
 }
 
-void control_log(struct control *control, enum log_level level, const char *text)
+void api_log(struct api *api, enum log_level level, const char *text)
 {
-    control->ports.log(control->ports.context, level, text);
+    api->ports.log(api->ports.context, level, text);
 }
 
-void control_log_values(lua_State *L, enum log_level level)
+void api_log_values(lua_State *L, enum log_level level)
 {
-    control_log(vm_of(L)->control, level, value_join(L, NULL));
+    api_log(vm_of(L)->api, level, value_join(L, NULL));
 }
 
-void control_log_failure(lua_State *L, const char *what)
+void api_log_failure(lua_State *L, const char *what)
 {
     lua_pushfstring(L, "%s failed: %s", what, lua_tostring(L, -1));
     luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | ");
-    control_log(vm_of(L)->control, LOG_LEVEL_ERROR, luaL_gsub(L, lua_tostring(L, -1), "\n", " | "));
+    api_log(vm_of(L)->api, LOG_LEVEL_ERROR, luaL_gsub(L, lua_tostring(L, -1), "\n", " | "));
 }

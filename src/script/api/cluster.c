@@ -37,7 +37,7 @@ static const struct question propose_in_session = {"propose", REQUEST_COMMAND, "
 
 static void check_waiting(lua_State *L, const char *name)
 {
-    if (vm_of(L)->control->running && lua_isyieldable(L)) return;
+    if (vm_of(L)->api->running && lua_isyieldable(L)) return;
     luaL_error(L, "cluster.%s waits: it can only be called while a request is handled or a task runs", name);
 }
 
@@ -101,7 +101,7 @@ static uint64_t integer_option(lua_State *L, const char *name)
  */
 static bool read_once(lua_State *L, const struct question *question, struct request *request)
 {
-    struct retries *retries = &vm_of(L)->control->running->retries;
+    struct retries *retries = &vm_of(L)->api->running->retries;
     int type = LUA_TNIL;
     if (!lua_isnil(L, 3)) {
         request->session = integer_option(L, "session");
@@ -130,26 +130,26 @@ static bool read_once(lua_State *L, const struct question *question, struct requ
 static bool ends_handler(lua_State *L)
 {
     lua_Debug frame;
-    return L == vm_of(L)->control->running->thread.L && !lua_getstack(L, 3, &frame);
+    return L == vm_of(L)->api->running->thread.L && !lua_getstack(L, 3, &frame);
 }
 
 /* Passes the request to the host and yields. The values of the reply become the results of the function. */
 static int submit(lua_State *L, struct request *request, const char *name, bool relays)
 {
-    struct control *control = vm_of(L)->control;
+    struct api *api = vm_of(L)->api;
     check_waiting(L, name);
     bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
-    if (request->term == 0 && !reads) request->term = control->running->term;
-    if (relays && control->ports.relay != NULL && ends_handler(L)) {
-        control->running->relayed = true;
-        control->ports.relay(control->ports.context, request);
+    if (request->term == 0 && !reads) request->term = api->running->term;
+    if (relays && api->ports.relay != NULL && ends_handler(L)) {
+        api->running->relayed = true;
+        api->ports.relay(api->ports.context, request);
         lua_pushinteger(L, 200);
         return 1;
     }
-    control->running->relays = relays;
-    retries_await(&control->running->retries, request);
-    uint64_t ticket = exchange_wait(&control->exchanges, control->running);
-    control->ports.submit(control->ports.context, ticket, request);
+    api->running->relays = relays;
+    retries_await(&api->running->retries, request);
+    uint64_t ticket = exchange_wait(&api->exchanges, api->running);
+    api->ports.submit(api->ports.context, ticket, request);
     return vm_wait(L);
 }
 
@@ -177,7 +177,7 @@ static int ask(lua_State *L)
     check_waiting(L, question->name);
     if (!lua_isnil(L, 3)) check_names(L, question);
     if (!read_options(L, &request)) return failed(L, question->relays);
-    struct buffer *body = &vm_of(L)->control->scratch;
+    struct buffer *body = &vm_of(L)->api->scratch;
     buffer_clear(body);
     mp_write_array(body, 2);
     mp_write_string(body, value_text(L, 1));
@@ -280,24 +280,24 @@ static int http_status(lua_State *L)
 
 int cluster_sleep(lua_State *L)
 {
-    struct control *control = vm_of(L)->control;
+    struct api *api = vm_of(L)->api;
     lua_Number ms = luaL_checknumber(L, 1);
     luaL_argcheck(L, ms >= 0 && ms < 1e15, 1, "milliseconds, from 0");
-    if (!control->running || !lua_isyieldable(L) || !control->ports.sleep)
+    if (!api->running || !lua_isyieldable(L) || !api->ports.sleep)
         return luaL_error(L, "sleep waits: it can only be called in a handler or a task");
-    control->running->relays = false;
-    uint64_t ticket = exchange_wait(&control->exchanges, control->running);
-    control->ports.sleep(control->ports.context, ticket, (uint64_t)ceil(ms));
+    api->running->relays = false;
+    uint64_t ticket = exchange_wait(&api->exchanges, api->running);
+    api->ports.sleep(api->ports.context, ticket, (uint64_t)ceil(ms));
     return vm_wait(L);
 }
 
 /* status(), members(), config() -> the same as GET /v1/status ... The upvalue is the name. */
 static int tell(lua_State *L)
 {
-    struct control *control = vm_of(L)->control;
-    buffer_clear(&control->scratch);
-    control->ports.tell(control->ports.context, lua_tostring(L, lua_upvalueindex(1)), &control->scratch);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&control->scratch));
+    struct api *api = vm_of(L)->api;
+    buffer_clear(&api->scratch);
+    api->ports.tell(api->ports.context, lua_tostring(L, lua_upvalueindex(1)), &api->scratch);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
     if (!value_push(L, &reader)) return luaL_error(L, "the node gave no answer");
     return 1;
 }
@@ -308,7 +308,7 @@ static int write_log(lua_State *L)
     static const char *const names[] = {"debug", "info", "warn", "error", NULL};
     enum log_level level = (enum log_level)luaL_checkoption(L, 1, NULL, names);
     lua_remove(L, 1);
-    control_log_values(L, level);
+    api_log_values(L, level);
     return 0;
 }
 
@@ -318,7 +318,7 @@ static int write_log(lua_State *L)
 static int manage(lua_State *L)
 {
     static const char *const names[] = {"open", "renew", "close", NULL};
-    struct buffer *body = &vm_of(L)->control->scratch;
+    struct buffer *body = &vm_of(L)->api->scratch;
     enum session_action action = (enum session_action)luaL_checkoption(L, 1, NULL, names);
     struct request request = {
         .kind = REQUEST_SESSION,
@@ -377,7 +377,7 @@ static void session_open(lua_State *L)
 /* poll(name, arguments, tag, wait_ms) -> the host's reply; or nil, err */
 static int poll_live(lua_State *L)
 {
-    struct buffer *body = &vm_of(L)->control->scratch;
+    struct buffer *body = &vm_of(L)->api->scratch;
     buffer_clear(body);
     mp_write_array(body, 2);
     mp_write_string(body, value_text(L, 1));

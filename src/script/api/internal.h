@@ -1,16 +1,16 @@
 /*
- * Shared by the files of the control VM:
+ * Shared by the files of the API VM:
  *
- *   control.c           serving: an exchange's life from control_serve to its one answer
- *   control_vm.c        one loaded app: its Lua state, budgets, require, threads
- *   control_modules.c   modules in C
- *   control_routes.c    which route matches a request; outlines
- *   control_request.c   the request as a handler sees it, and what it returns
- *   control_cluster.c   moonclave.cluster
- *   control_retries.c   the commands of a handler under the Idempotency-Key of its request
- *   control_tasks.c     api.tasks and moonclave.http
+ *   api.c           serving: an exchange's life from api_serve to its one answer
+ *   vm.c        one loaded app: its Lua state, budgets, require, threads
+ *   modules.c   modules in C
+ *   routes.c    which route matches a request; outlines
+ *   request.c   the request as a handler sees it, and what it returns
+ *   cluster.c   moonclave.cluster
+ *   retries.c   the commands of a handler under the Idempotency-Key of its request
+ *   tasks.c     api.tasks and moonclave.http
  *
- * Each control_load makes a new Lua state, so that nothing of an older version is left in a newer one. Handlers finish
+ * Each api_load makes a new Lua state, so that nothing of an older version is left in a newer one. Handlers finish
  * in the state that they began in; it is closed after the last of them.
  */
 #ifndef MOONCLAVE_SCRIPT_API_INTERNAL_H
@@ -23,14 +23,14 @@
 
 #include <stdint.h>
 
-#define CONTROL_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
-#define CONTROL_HEADERS_MAX    64   /* in a response */
-#define IDLE_THREADS_MAX       64
-#define SPARE_SIZES            32 /* of blocks that are kept for reuse: 8, 24, 40 ... bytes, as malloc rounds */
-#define EXCHANGE_BUCKETS       1024
-#define PARKED                 "moonclave.parked" /* in the registry: thread -> exchange, of handlers that ever were */
-#define RESULT_METATABLE       "result of cluster.relay" /* a userdata: one msgpack value */
-#define VM_INTERRUPTED         "interrupted: it computed for more than %d ms without waiting"
+#define API_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
+#define API_HEADERS_MAX    64   /* in a response */
+#define IDLE_THREADS_MAX   64
+#define SPARE_SIZES        32 /* of blocks that are kept for reuse: 8, 24, 40 ... bytes, as malloc rounds */
+#define EXCHANGE_BUCKETS   1024
+#define PARKED             "moonclave.parked" /* in the registry: thread -> exchange, of handlers that ever were */
+#define RESULT_METATABLE   "result of cluster.relay" /* a userdata: one msgpack value */
+#define VM_INTERRUPTED     "interrupted: it computed for more than %d ms without waiting"
 
 /*
  * The routes of an api.lua: "GET /kv/:key", "PUT /files/:owner/:name". A last segment that begins with an asterisk
@@ -66,7 +66,7 @@ struct thread {
 };
 
 struct vm {
-    struct control *control;
+    struct api *api;
     lua_State *L;
     struct routes routes;
     struct routes tasks;  /* each has only a pattern, "task NAME", and a handler */
@@ -89,7 +89,7 @@ struct vm {
     struct heap heap;           /* limited while scripts run */
 };
 
-/* What makes the commands of a handler safe to retry: see control_retries.c. */
+/* What makes the commands of a handler safe to retry: see retries.c. */
 struct retries {
     uint64_t owner;            /* of the client's sessions and keys */
     char key[REQUEST_KEY_MAX]; /* the request's Idempotency-Key */
@@ -125,8 +125,8 @@ struct exchanges {
     uint64_t waits;
 };
 
-struct control {
-    struct control_ports ports;
+struct api {
+    struct api_ports ports;
     struct vm *vm; /* null: no api.lua */
     struct exchanges exchanges;
     struct vm *entered; /* in which a script runs; null: none */
@@ -140,20 +140,19 @@ static inline struct vm *vm_of(lua_State *L)
     return *(struct vm **)lua_getextraspace(L);
 }
 
-/* ---- control.c ---- */
+/* ---- api.c ---- */
 uint64_t exchange_wait(struct exchanges *exchanges, struct exchange *exchange); /* gives it a new ticket */
 /* unpark(thread, ...) -> resumes a parked handler, like coroutine.resume */
 int exchange_unpark(lua_State *L);
-void control_log(struct control *control, enum log_level level, const char *text);
+void api_log(struct api *api, enum log_level level, const char *text);
 /* Logs all values on the stack in one line, as print would show them. */
-void control_log_values(lua_State *L, enum log_level level);
+void api_log_values(lua_State *L, enum log_level level);
 /* Logs "WHAT failed: " and the traceback on top in one line. Leaves values on the stack. */
-void control_log_failure(lua_State *L, const char *what);
+void api_log_failure(lua_State *L, const char *what);
 
-/* ---- control_vm.c ---- */
+/* ---- vm.c ---- */
 /* Loads api.lua and calls its start(config). Null: SCRIPT. */
-struct vm *vm_new(struct control *control, struct slice bundle, struct slice config, struct slice names,
-                  struct error *error);
+struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names, struct error *error);
 void vm_stop(struct vm *vm);                      /* calls api.stop(); logs its errors */
 void vm_event(struct vm *vm, struct slice event); /* the same for api.on_event(event) */
 void vm_free(struct vm *vm);
@@ -169,21 +168,21 @@ bool vm_is_wait(lua_State *L, int index); /* is it the value that vm_wait yields
 /* Takes the error from the top of `from` and pushes it on the VM's stack as text. */
 const char *vm_error_text(struct vm *vm, lua_State *from);
 
-/* ---- control_modules.c ---- */
+/* ---- modules.c ---- */
 /* Changes package.searchers at `searchers`: modules in C are opened on the main thread, and stay loaded. */
 void modules_open(lua_State *L, int searchers);
 
-/* ---- control_routes.c ---- */
+/* ---- routes.c ---- */
 void routes_deinit(struct routes *routes);
 void routes_add(struct routes *routes, const char *pattern, int handler); /* copies the pattern, which is valid */
 void routes_sort(struct routes *routes);                                  /* into the order of matching */
 
 /* The route for a request, or null. GET routes also serve HEAD, unless a HEAD route matches. params[i] is the part of
- * the path for the route's i-th parameter (or rest), not decoded. *path_known, `literals`: see control_serve. */
+ * the path for the route's i-th parameter (or rest), not decoded. *path_known, `literals`: see api_serve. */
 const struct route *routes_match(const struct routes *routes, struct slice method, struct slice path, size_t literals,
                                  struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
 
-/* ---- control_retries.c ---- */
+/* ---- retries.c ---- */
 /* `retries` is zero. BAD_REQUEST: the request's Idempotency-Key is not valid. */
 enum error_code retries_init(struct retries *retries, const struct http_request *request, struct error *error);
 /* Puts a command, whose body is set, under the request's key. There must be one. */
@@ -193,11 +192,11 @@ void retries_await(struct retries *retries, const struct request *request);
 /* The handler is resumed with this reply, from the cluster or from elsewhere. */
 void retries_reply(struct retries *retries, const struct reply *reply);
 
-/* ---- control_tasks.c ---- */
+/* ---- tasks.c ---- */
 void tasks_open(lua_State *L);      /* pushes the function that takes api.tasks */
 int http_client_open(lua_State *L); /* pushes the module */
 
-/* ---- control_request.c ---- */
+/* ---- request.c ---- */
 int request_json(lua_State *L);  /* request:json() */
 void request_open(lua_State *L); /* once for each Lua state */
 /* Pushes a function and its two arguments for a thread to run. BAD_REQUEST: a broken escape. */
@@ -208,12 +207,12 @@ enum error_code request_push(struct vm *vm, lua_State *L, const struct route *ro
 bool refusal_read(struct vm *vm, lua_State *from, struct buffer *body, struct http_response *response);
 /* Reads the values that a handler returned; the response borrows from the thread and from `body`. */
 struct response_headers {
-    struct http_header list[CONTROL_HEADERS_MAX];
+    struct http_header list[API_HEADERS_MAX];
 };
 void response_read(lua_State *L, const struct buffer *body, struct response_headers *headers,
                    struct http_response *response);
 
-/* ---- control_cluster.c ---- */
+/* ---- cluster.c ---- */
 int cluster_sleep(lua_State *L); /* sleep(ms) */
 int cluster_open(lua_State *L);  /* pushes the module */
 /* Pushes the values that propose, query or relay return for this reply; returns how many. */

@@ -43,7 +43,7 @@ static int call_back(lua_State *L, int arguments, int results, int flags)
         lua_remove(L, first);
         return lua_gettop(L) - first + 1;
     }
-    control_log_failure(L, "a callback of luv");
+    api_log_failure(L, "a callback of luv");
     lua_settop(L, first - 1);
     return -status;
 }
@@ -100,13 +100,13 @@ static int turn(lua_State *L)
     return 2;
 }
 
-int control_turn(struct control *control, int *descriptor)
+int api_turn(struct api *api, int *descriptor)
 {
-    struct vm *vm = control->vm;
+    struct vm *vm = api->vm;
     int wait_ms = *descriptor = -1;
     if (vm == NULL || !vm->has_luv) return wait_ms;
     lua_pushcfunction(vm->L, turn);
-    vm_enter(vm, control->ports.budget_ms);
+    vm_enter(vm, api->ports.budget_ms);
     if (lua_pcall(vm->L, 0, 2, 0) == LUA_OK && lua_isinteger(vm->L, -1)) {
         wait_ms = (int)lua_tointeger(vm->L, -2);
         *descriptor = (int)lua_tointeger(vm->L, -1);

@@ -24,7 +24,7 @@ static void add_header(lua_State *L, int flat, int name, int value)
     if (!lua_isstring(L, value))
         luaL_error(L, "the header %s must be a string, not a %s", lua_tostring(L, name), luaL_typename(L, value));
     lua_Integer count = (lua_Integer)lua_rawlen(L, flat);
-    if (count >= CONTROL_HEADERS_MAX * 2) luaL_error(L, "more than %d headers", CONTROL_HEADERS_MAX);
+    if (count >= API_HEADERS_MAX * 2) luaL_error(L, "more than %d headers", API_HEADERS_MAX);
     lua_pushvalue(L, name);
     lua_rawseti(L, flat, count + 1);
     lua_pushvalue(L, value);
@@ -70,7 +70,7 @@ static int handled(lua_State *L, int status, lua_KContext context)
 {
     (void)status;
     (void)context;
-    struct buffer *scratch = &vm_of(L)->control->scratch;
+    struct buffer *scratch = &vm_of(L)->api->scratch;
     for (int i = lua_gettop(L); i > 3; i--) {
         if (!lua_isnil(L, i)) return luaL_error(L, "a handler returns status, body, headers, and not %d values", i);
     }
@@ -156,7 +156,7 @@ void response_read(lua_State *L, const struct buffer *body, struct response_head
 /* request:json() -> value; or nil, err */
 int request_json(lua_State *L)
 {
-    struct control *control = vm_of(L)->control;
+    struct api *api = vm_of(L)->api;
     luaL_checktype(L, 1, LUA_TTABLE);
     if (lua_getfield(L, 1, "body") != LUA_TSTRING) return luaL_error(L, "request.body is not a string");
     struct slice body = value_text(L, -1);
@@ -164,10 +164,10 @@ int request_json(lua_State *L)
     struct slice type = {0};
     if (lua_getfield(L, 1, "headers") == LUA_TTABLE && lua_getfield(L, -1, "content-type") == LUA_TSTRING)
         type = value_text(L, -1);
-    buffer_clear(&control->scratch);
+    buffer_clear(&api->scratch);
     enum error_code code = http_check_charset(type, &error);
-    if (code == ERROR_OK) code = control->ports.json_decode(body, &control->scratch, &error);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&control->scratch));
+    if (code == ERROR_OK) code = api->ports.json_decode(body, &api->scratch, &error);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
     if (code == ERROR_OK && value_push_arguments(L, &reader) && !lua_isnil(L, -1)) return 1;
     const char *text = lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
     lua_pushnil(L);
@@ -193,7 +193,7 @@ static void set_string(lua_State *L, const char *name, struct slice value)
 
 static enum error_code push_params(struct vm *vm, lua_State *L, const struct route *route, const struct slice *params)
 {
-    struct buffer *decoded = &vm->control->scratch;
+    struct buffer *decoded = &vm->api->scratch;
     lua_newtable(L);
     for (size_t i = 0; i < route->segment_count; i++) {
         const struct segment *segment = &route->segments[i];
@@ -213,7 +213,7 @@ static enum error_code push_query(struct vm *vm, lua_State *L, struct slice quer
         lua_newtable(L);
         return ERROR_OK;
     }
-    struct buffer *decoded = &vm->control->scratch;
+    struct buffer *decoded = &vm->api->scratch;
     buffer_clear(decoded);
     if (uri_query_to_value(query, decoded)) return ERROR_BAD_REQUEST;
     struct mp_reader reader = mp_reader_of(buffer_slice(decoded));

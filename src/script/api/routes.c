@@ -138,9 +138,9 @@ struct outline {
     struct routes routes;
 };
 
-void control_outline(const struct control *control, struct buffer *out)
+void api_outline(const struct api *api, struct buffer *out)
 {
-    const struct vm *vm = control->vm;
+    const struct vm *vm = api->vm;
     mp_write_raw(out, buffer_slice(&vm->access));
     mp_write_boolean(out, vm->on_event != LUA_REFNIL);
     for (size_t i = 0; i < vm->routes.count; i++) {

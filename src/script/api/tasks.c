@@ -9,7 +9,7 @@
 
 static struct slice encode_argument(lua_State *L)
 {
-    struct buffer *scratch = &vm_of(L)->control->scratch;
+    struct buffer *scratch = &vm_of(L)->api->scratch;
     buffer_clear(scratch);
     value_encode(L, 1, scratch);
     return buffer_slice(scratch);
@@ -27,7 +27,7 @@ static int add(lua_State *L)
 
 static int report(lua_State *L)
 {
-    const struct control_ports *ports = &vm_of(L)->control->ports;
+    const struct api_ports *ports = &vm_of(L)->api->ports;
     ports->tasks(ports->context, encode_argument(L));
     return 0;
 }
@@ -43,18 +43,18 @@ void tasks_open(lua_State *L)
 /* fetch(options) -> the reply; or nil, text */
 static int fetch(lua_State *L)
 {
-    struct control *control = vm_of(L)->control;
+    struct api *api = vm_of(L)->api;
     struct error error;
-    if (!control->running || !lua_isyieldable(L) || !control->ports.fetch) {
+    if (!api->running || !lua_isyieldable(L) || !api->ports.fetch) {
         luaL_where(L, 2);
         lua_pushfstring(L, "%shttp.request waits: it can only be called in a handler or a task", lua_tostring(L, -1));
         return lua_error(L);
     }
     struct slice options = encode_argument(L);
-    control->running->relays = false;
-    uint64_t ticket = exchange_wait(&control->exchanges, control->running);
-    if (control->ports.fetch(control->ports.context, ticket, options, &error) == ERROR_OK) return vm_wait(L);
-    control->running->ticket = 0;
+    api->running->relays = false;
+    uint64_t ticket = exchange_wait(&api->exchanges, api->running);
+    if (api->ports.fetch(api->ports.context, ticket, options, &error) == ERROR_OK) return vm_wait(L);
+    api->running->ticket = 0;
     lua_pushnil(L);
     lua_pushstring(L, error.text);
     return 2;

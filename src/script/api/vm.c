@@ -56,7 +56,7 @@ void vm_enter(struct vm *vm, unsigned budget_ms)
     vm->heap.limited = true;
     vm->exhausted = false;
     vm->fault = NULL;
-    vm->control->entered = vm;
+    vm->api->entered = vm;
     vm->started_ns = 0;
     vm->budget_ns = (uint64_t)budget_ms * 1000000;
 }
@@ -64,7 +64,7 @@ void vm_enter(struct vm *vm, unsigned budget_ms)
 void vm_leave(struct vm *vm)
 {
     vm->heap.limited = false;
-    vm->control->entered = NULL;
+    vm->api->entered = NULL;
 }
 
 void vm_fault(lua_State *L, const char *what)
@@ -74,7 +74,7 @@ void vm_fault(lua_State *L, const char *what)
     lua_checkstack(L, LUA_MINSTACK);
     luaL_traceback(L, L, what, 0);
     const char *line = luaL_gsub(L, luaL_gsub(L, lua_tostring(L, -1), "\n\t", " | "), "\n", " | ");
-    vm->control->ports.fault(vm->control->ports.context, line);
+    vm->api->ports.fault(vm->api->ports.context, line);
     abort();
 }
 
@@ -96,12 +96,12 @@ static void look_at_clock(lua_State *L, lua_Debug *where)
         luaL_error(L, VM_INTERRUPTED, (int)(vm->budget_ns / 1000000));
 }
 
-void control_interrupt(struct control *control, const char *what)
+void api_interrupt(struct api *api, const char *what)
 {
-    struct vm *vm = control->entered;
+    struct vm *vm = api->entered;
     if (vm == NULL) return;
     vm->fault = what;
-    lua_sethook(control->running != NULL ? control->running->thread.L : vm->L, look_at_clock, LUA_MASKCOUNT, 1);
+    lua_sethook(api->running != NULL ? api->running->thread.L : vm->L, look_at_clock, LUA_MASKCOUNT, 1);
 }
 
 /* ---- threads ---- */
@@ -110,7 +110,7 @@ struct thread vm_take_thread(struct vm *vm)
 {
     if (vm->idle_count > 0) return vm->idle[--vm->idle_count];
     struct thread thread = {.L = lua_newthread(vm->L)};
-    if (vm->control->ports.budget_ms == 0) lua_sethook(thread.L, NULL, 0, 0); /* a hook slows every instruction */
+    if (vm->api->ports.budget_ms == 0) lua_sethook(thread.L, NULL, 0, 0); /* a hook slows every instruction */
     thread.reference = luaL_ref(vm->L, LUA_REGISTRYINDEX);
     return thread;
 }
@@ -129,13 +129,13 @@ void vm_give_thread(struct vm *vm, struct thread thread)
 void vm_close_thread(struct vm *vm, struct thread thread, bool interrupted)
 {
     if (!interrupted) {
-        vm_enter(vm, vm->control->ports.budget_ms);
+        vm_enter(vm, vm->api->ports.budget_ms);
         bool cancelled = lua_status(thread.L) == LUA_YIELD;
         int status = lua_resetthread(thread.L);
         vm_leave(vm);
         if (cancelled && status != LUA_OK) {
             vm_error_text(vm, thread.L);
-            control_log_failure(vm->L, "a __close of a cancelled handler or task");
+            api_log_failure(vm->L, "a __close of a cancelled handler or task");
             lua_settop(vm->L, 0);
         }
     }
@@ -217,7 +217,7 @@ static int is_wait(lua_State *L)
     return 1;
 }
 
-/* control_interrupt does not know the script's own coroutines, so they always have the hook. */
+/* api_interrupt does not know the script's own coroutines, so they always have the hook. */
 static int watch(lua_State *L)
 {
     lua_sethook(lua_tothread(L, 1), look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
@@ -227,7 +227,7 @@ static int watch(lua_State *L)
 /* print writes to the node's log. */
 static int print(lua_State *L)
 {
-    control_log_values(L, LOG_LEVEL_INFO);
+    api_log_values(L, LOG_LEVEL_INFO);
     return 0;
 }
 
@@ -283,12 +283,11 @@ static void open_libraries(lua_State *L)
 
 /* ---- an app's life ---- */
 
-struct vm *vm_new(struct control *control, struct slice bundle, struct slice config, struct slice names,
-                  struct error *error)
+struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, struct slice names, struct error *error)
 {
     struct vm *vm = memory_zero(1, sizeof *vm);
-    vm->control = control;
-    vm->heap.max = control->ports.memory_max;
+    vm->api = api;
+    vm->heap.max = api->ports.memory_max;
     buffer_append_slice(&vm->bundle, bundle);
     vm->L = lua_newstate(allocate, vm);
     *(struct vm **)lua_getextraspace(vm->L) = vm;
@@ -300,7 +299,7 @@ struct vm *vm_new(struct control *control, struct slice bundle, struct slice con
     lua_pushcfunction(L, load_app);
     lua_pushlightuserdata(L, &config);
     lua_pushlightuserdata(L, &names);
-    vm_enter(vm, CONTROL_LOAD_BUDGET_MS);
+    vm_enter(vm, API_LOAD_BUDGET_MS);
     int status = lua_pcall(L, 2, 0, 1);
     vm_leave(vm);
     if (status != LUA_OK) {
@@ -320,7 +319,7 @@ static void run_hook(struct vm *vm, int arguments, unsigned budget_ms, const cha
     int status = lua_pcall(L, arguments, 0, -2 - arguments);
     vm_leave(vm);
     if (status != LUA_OK)
-        control_log(vm->control, LOG_LEVEL_ERROR, lua_pushfstring(L, "api.%s() failed: %s", name, lua_tostring(L, -1)));
+        api_log(vm->api, LOG_LEVEL_ERROR, lua_pushfstring(L, "api.%s() failed: %s", name, lua_tostring(L, -1)));
     lua_settop(L, 0);
 }
 
@@ -329,7 +328,7 @@ void vm_stop(struct vm *vm)
     if (vm->stop == LUA_REFNIL) return;
     lua_pushcfunction(vm->L, to_text);
     lua_rawgeti(vm->L, LUA_REGISTRYINDEX, vm->stop);
-    run_hook(vm, 0, CONTROL_LOAD_BUDGET_MS, "stop");
+    run_hook(vm, 0, API_LOAD_BUDGET_MS, "stop");
 }
 
 /* In protected mode, with the bytes. */
@@ -347,7 +346,7 @@ void vm_event(struct vm *vm, struct slice event)
     lua_pushcfunction(vm->L, to_text);
     lua_pushcfunction(vm->L, give_event);
     lua_pushlightuserdata(vm->L, &event);
-    run_hook(vm, 1, vm->control->ports.budget_ms, "on_event");
+    run_hook(vm, 1, vm->api->ports.budget_ms, "on_event");
 }
 
 void vm_free(struct vm *vm)

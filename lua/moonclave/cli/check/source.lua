@@ -1,7 +1,7 @@
 -- Checks an app's source: compiles each file and applies the rules; and loads api.lua and policy.lua. For `moonclave
 -- check` and `moonclave deploy`.
 local channel = require "moonclave.channel"
-local control = require "moonclave.control"
+local apivm = require "moonclave.apivm"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.sim.names"
 local policyvm = require "moonclave.policyvm"
@@ -99,10 +99,10 @@ local nothing = function() end
 ---@param bundle string
 ---@param config string      msgpack
 ---@param served? table     the names of the app's commands and queries, from machine:names(); nil: not known
----@param ports table        functions for api.lua meanwhile (log and others), as moonclave.control takes them
+---@param ports table        functions for api.lua meanwhile (log and others), as moonclave.apivm takes them
 ---@param problem fun(file: string, why: string)  called for a file that does not load
 function M.load_scripts(bundle, config, served, ports, problem)
-  local host = control.new(setmetatable(ports, { __index = function() return nothing end }))
+  local host = apivm.new(setmetatable(ports, { __index = function() return nothing end }))
   local fine, _, why = host:load(bundle, config, served and channel.pack(served))
   host:close()
   if not fine then problem("api.lua", why) end

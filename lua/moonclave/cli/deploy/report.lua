@@ -19,7 +19,7 @@ local function cut(text)
   return text:sub(1, (utf8.len(text) and utf8.offset(text, 0, SHOWN_MOST + 1) or SHOWN_MOST + 1) - 1) .. " ..."
 end
 
--- One value of a difference between two states (src/bindings/changes.h); nil: there is no such value.
+-- One value of a difference between two states (src/bindings/common/changes.h); nil: there is no such value.
 local function shown(one, name)
   local keys = one[name .. "_keys"]
   if keys then return ("{ %d keys }"):format(keys) end

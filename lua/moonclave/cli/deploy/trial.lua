@@ -124,7 +124,7 @@ end
 
 -- reader, about: a backup (see backups.lua); log: see above. Returns { had_app, from, to, took_ms, logged = lines }. If
 -- the cluster would refuse the version, also refused and traceback = lines. Otherwise before, after = the names that
--- both versions serve, changes = of the states (src/bindings/changes.h), bytes_before, bytes_after, commands.
+-- both versions serve, changes = of the states (src/bindings/common/changes.h), bytes_before, bytes_after, commands.
 function M.run(reader, about, bundle, log)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings), fsm.new(about.settings)

@@ -1,7 +1,7 @@
 -- api.lua's ways of having a command done once: the request's Idempotency-Key, keys of its own, sessions.
 local base = require "native.base"
 local sessions = require "native.sessions"
-local support = require "script.control_support"
+local support = require "script.api.support"
 
 local HEAD = [[
 local cluster = require "moonclave.cluster" local shared
@@ -259,7 +259,7 @@ describe("cluster.session", function()
     assert.are.equal(3, #node.waiting)
     assert.are.equal("overloaded", node.answers[requests[4]].value.code)
     local second = table.remove(node.waiting, 2)
-    node.control:reply(second.ticket, "ok", base.pack(2))
+    node.vm:reply(second.ticket, "ok", base.pack(2))
     local more = node:request "POST /shared" -- 1 is still under way: 4 would push its reply out
     assert.are.equal("overloaded", node.answers[more].value.code)
     assert.are.same({ "command", 42, 1, "add" }, step(node, 1))
@@ -277,7 +277,7 @@ describe("cluster.session", function()
     for _ = 1, 10 do
       local request = node:request "POST /shared"
       assert.is_nil(node.answers[request])
-      node.control:cancel(request)
+      node.vm:cancel(request)
     end
     node:request "POST /shared"
     local last = node.waiting[#node.waiting]

@@ -6,14 +6,10 @@
  * RECORD_MAX plain values, two or more levels below the root. So `items.k1` is one item with all its fields, and so is
  * each key of a flat `settings`.
  */
-#ifndef MOONCLAVE_BINDINGS_CHANGES_H
-#define MOONCLAVE_BINDINGS_CHANGES_H
+#include "bindings/common/changes.h"
 
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "script/values.h"
-#include "state/state.h"
-
-#include <stdio.h>
 
 #define RECORD_MAX   8
 #define RECORD_DEPTH 3 /* the root's is 1 */
@@ -158,9 +154,7 @@ static void compare_tables(struct comparing *comparing, const struct state_table
     }
 }
 
-/* Pushes { added, removed, changed = numbers of items, first = list of { change, path = keys, before, after }, more }.
- * A new or removed table is one element of the list. Neither state may be in a transaction. */
-static int push_changes(lua_State *L, const struct state *before, const struct state *after)
+int push_changes(lua_State *L, const struct state *before, const struct state *after)
 {
     struct comparing comparing = {.L = L};
     lua_createtable(L, 0, CHANGES + 2);
@@ -171,5 +165,3 @@ static int push_changes(lua_State *L, const struct state *before, const struct s
     set_boolean(L, "more", comparing.shown > SHOWN_MOST);
     return 1;
 }
-
-#endif

@@ -1,6 +1,6 @@
 -- A handler that sets a global raises, unless api.lua lists the global.
 local shell = require "support.shell"
-local support = require "script.control_support"
+local support = require "script.api.support"
 
 describe("a global", function()
   local node

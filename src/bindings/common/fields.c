@@ -1,21 +1,9 @@
 /*
- * What the Lua modules share: types of objects, and reading and writing the fields of tables. Unsigned numbers of 64
- * bits appear in Lua as integers with the same bits.
+ * Helpers that move arguments, results and the fields of tables between C and Lua. See fields.h.
  */
-#ifndef MOONCLAVE_BINDINGS_FIELDS_H
-#define MOONCLAVE_BINDINGS_FIELDS_H
+#include "bindings/common/fields.h"
 
-#include "base/buffer.h"
-#include "base/error.h"
-#include "base/fields.h"
-
-#include <inttypes.h>
-#include <lauxlib.h>
-#include <lua.h>
-#include <stdio.h>
-
-/* Defines a type of userdata with these methods, among them `__gc`. */
-static inline void define_type(lua_State *L, const char *name, const luaL_Reg *methods)
+void define_type(lua_State *L, const char *name, const luaL_Reg *methods)
 {
     luaL_newmetatable(L, name);
     luaL_setfuncs(L, methods, 0);
@@ -24,37 +12,33 @@ static inline void define_type(lua_State *L, const char *name, const luaL_Reg *m
     lua_pop(L, 1);
 }
 
-/* The bytes of a string argument; valid while it is on the stack. */
-static inline struct slice check_slice(lua_State *L, int argument)
+struct slice check_slice(lua_State *L, int argument)
 {
     size_t size;
     const char *bytes = luaL_checklstring(L, argument, &size);
     return slice_of(bytes, size);
 }
 
-static inline void push_slice(lua_State *L, struct slice slice)
+void push_slice(lua_State *L, struct slice slice)
 {
     lua_pushlstring(L, slice.size ? (const char *)slice.data : "", slice.size);
 }
 
-/* Pushes the bytes of the buffer, and frees it. */
-static inline int push_buffer(lua_State *L, struct buffer *buffer)
+int push_buffer(lua_State *L, struct buffer *buffer)
 {
     push_slice(L, buffer_slice(buffer));
     buffer_deinit(buffer);
     return 1;
 }
 
-/* nil and the reason */
-static inline int push_reason(lua_State *L, const char *reason)
+int push_reason(lua_State *L, const char *reason)
 {
     lua_pushnil(L);
     lua_pushstring(L, reason);
     return 2;
 }
 
-/* nil, "corrupt", "entry 7: its checksum does not match" */
-static inline int push_failure(lua_State *L, const struct error *error)
+int push_failure(lua_State *L, const struct error *error)
 {
     lua_pushnil(L);
     lua_pushstring(L, error_name(error->code));
@@ -62,8 +46,7 @@ static inline int push_failure(lua_State *L, const struct error *error)
     return 3;
 }
 
-/* The number in a field, or 0. */
-static inline uint64_t field_u64(lua_State *L, int table, const char *name)
+uint64_t field_u64(lua_State *L, int table, const char *name)
 {
     lua_getfield(L, table, name);
     uint64_t value = lua_isnil(L, -1) ? 0 : (uint64_t)luaL_checkinteger(L, -1);
@@ -71,7 +54,7 @@ static inline uint64_t field_u64(lua_State *L, int table, const char *name)
     return value;
 }
 
-static inline bool field_boolean(lua_State *L, int table, const char *name)
+bool field_boolean(lua_State *L, int table, const char *name)
 {
     lua_getfield(L, table, name);
     bool value = lua_toboolean(L, -1);
@@ -79,8 +62,7 @@ static inline bool field_boolean(lua_State *L, int table, const char *name)
     return value;
 }
 
-/* The bytes in a field, or none; valid while the table holds them. */
-static inline struct slice field_slice(lua_State *L, int table, const char *name)
+struct slice field_slice(lua_State *L, int table, const char *name)
 {
     lua_getfield(L, table, name);
     struct slice value = {0};
@@ -89,7 +71,7 @@ static inline struct slice field_slice(lua_State *L, int table, const char *name
     return value;
 }
 
-static inline const char *field_text(lua_State *L, int table, const char *name)
+const char *field_text(lua_State *L, int table, const char *name)
 {
     lua_getfield(L, table, name);
     const char *value = lua_isnil(L, -1) ? "" : luaL_checkstring(L, -1);
@@ -97,50 +79,45 @@ static inline const char *field_text(lua_State *L, int table, const char *name)
     return value;
 }
 
-/* Copies the text in a field; raises an error if it does not fit. */
-static inline void field_copy_text(lua_State *L, int table, const char *name, char *out, size_t capacity)
+void field_copy_text(lua_State *L, int table, const char *name, char *out, size_t capacity)
 {
     struct slice value = field_slice(L, table, name);
     if (value.size >= capacity) luaL_error(L, "%s is too long", name);
     for (size_t i = 0; i < capacity; i++) out[i] = i < value.size ? (char)value.data[i] : 0;
 }
 
-static inline void set_u64(lua_State *L, const char *name, uint64_t value)
+void set_u64(lua_State *L, const char *name, uint64_t value)
 {
     lua_pushinteger(L, (lua_Integer)value);
     lua_setfield(L, -2, name);
 }
 
-static inline void set_boolean(lua_State *L, const char *name, bool value)
+void set_boolean(lua_State *L, const char *name, bool value)
 {
     lua_pushboolean(L, value);
     lua_setfield(L, -2, name);
 }
 
-static inline void set_slice(lua_State *L, const char *name, struct slice value)
+void set_slice(lua_State *L, const char *name, struct slice value)
 {
     push_slice(L, value);
     lua_setfield(L, -2, name);
 }
 
-static inline void set_text(lua_State *L, const char *name, const char *value)
+void set_text(lua_State *L, const char *name, const char *value)
 {
     lua_pushstring(L, value);
     lua_setfield(L, -2, name);
 }
 
-/* Hashes and clusters as 16 hexadecimal digits, as in a node's status. */
-static inline void set_hex(lua_State *L, const char *name, uint64_t value)
+void set_hex(lua_State *L, const char *name, uint64_t value)
 {
     char text[17];
     snprintf(text, sizeof text, "%016" PRIx64, value);
     set_text(L, name, text);
 }
 
-/* ---- structs by their rows (base/fields.h); the caller reads and writes fields of kind FIELD_PART ---- */
-
-/* Reads the fields of a table. Bytes are valid while the table holds them. */
-static inline void check_fields(lua_State *L, int table, const struct field *field, void *object)
+void check_fields(lua_State *L, int table, const struct field *field, void *object)
 {
     for (; field->name != NULL; field++) {
         void *at = (char *)object + field->offset;
@@ -155,8 +132,7 @@ static inline void check_fields(lua_State *L, int table, const struct field *fie
     }
 }
 
-/* Sets the fields of the table on top. */
-static inline void push_fields(lua_State *L, const struct field *field, const void *object)
+void push_fields(lua_State *L, const struct field *field, const void *object)
 {
     for (; field->name != NULL; field++) {
         const void *at = (const char *)object + field->offset;
@@ -170,5 +146,3 @@ static inline void push_fields(lua_State *L, const struct field *field, const vo
             set_slice(L, field->name, *(const struct slice *)at);
     }
 }
-
-#endif

@@ -1,13 +1,8 @@
 /*
- * The moments of a simulated run (sim/moment.h) as values for lua/moonclave/sim/record.lua. Only simcore.c includes it.
+ * The moments of a simulated run (sim/moment.h) as values for lua/moonclave/sim/record.lua.
  */
-#ifndef MOONCLAVE_BINDINGS_SIM_MOMENT_H
-#define MOONCLAVE_BINDINGS_SIM_MOMENT_H
-
-#include "base/fields.h"
-#include "bindings/fields.h"
+#include "bindings/sim/simulation.h"
 #include "raft/types.h"
-#include "sim/sim.h"
 
 #define MOMENT_VALUES_MAX 40 /* more than a moment has */
 
@@ -122,7 +117,7 @@ static void push_cut(lua_State *L, const struct sim_moment *moment)
     }
 }
 
-static void push_body_text(lua_State *L, struct slice body)
+void push_body_text(lua_State *L, struct slice body)
 {
     struct buffer words = {0};
     sim_body_text(body, &words);
@@ -150,8 +145,7 @@ static void push_part(lua_State *L, const struct sim_moment *moment, char letter
     }
 }
 
-/* Pushes time, step, kind and the values of its format. */
-static void push_moment(lua_State *L, const struct sim_moment *moment)
+void push_moment(lua_State *L, const struct sim_moment *moment)
 {
     luaL_checkstack(L, MOMENT_VALUES_MAX, "a moment");
     push_number(L, moment->at_us);
@@ -160,8 +154,7 @@ static void push_moment(lua_State *L, const struct sim_moment *moment)
     for (const char *letter = moment_formats[moment->kind]; *letter; letter++) push_part(L, moment, *letter);
 }
 
-/* moments() -> kinds = list of { name, format }, types of messages = list of names */
-static int push_moment_names(lua_State *L)
+int push_moment_names(lua_State *L)
 {
     static const char *const types[] = {
 #define X(name, number, text) [number] = text,
@@ -184,5 +177,3 @@ static int push_moment_names(lua_State *L)
     }
     return 2;
 }
-
-#endif

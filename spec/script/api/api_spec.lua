@@ -1,5 +1,5 @@
 -- Handlers: what they see, how they wait, what they answer, and what happens to those that misbehave.
-local node_of = require "script.control_support"
+local node_of = require "script.api.support"
 
 local PRELUDE = [[
 local cluster = require "moonclave.cluster"
@@ -59,7 +59,7 @@ describe("a handler", function()
     local node = handling "return 200, request.headers.accept"
     local answer
     node.exchange = 1
-    node.control:serve(1, { method = "POST", path = "/x", query = "", body = "", headers = {
+    node.vm:serve(1, { method = "POST", path = "/x", query = "", body = "", headers = {
       { name = "accept", value = "a" }, { name = "other", value = "x" }, { name = "accept", value = "b" },
     } })
     answer = node.answers[1]
@@ -290,7 +290,7 @@ describe("relay", function()
     local exchange, bytes = node:request "POST /x", "\x82\xa1b\1\xa1a\2" -- encoding would sort the keys
     local asked = table.remove(node.waiting)
     assert.same({ "put", { 1 } }, { asked.name, asked.arguments })
-    node.control:reply(asked.ticket, "ok", bytes)
+    node.vm:reply(asked.ticket, "ok", bytes)
     node:reply { etag = "7" }
     local answer = node.answers[exchange]
     assert.same({ 200, "value", bytes, "7" }, { answer.status, answer.kind, answer.body, answer.headers.etag })
@@ -459,12 +459,12 @@ describe("a client that has gone", function()
         return 200
       end]]
     local gone, stays = node:request("POST /x"), node:request("POST /x")
-    node.control:cancel(gone)
+    node.vm:cancel(gone)
     assert.same({ "info: closed" }, node.lines)
     node:reply(1)
     assert.equal(1, #node.waiting, "the reply came for nobody")
     assert.equal("one", node.waiting[1].name)
-    node.control:cancel(gone)
+    node.vm:cancel(gone)
     node:reply(1)
     node:reply(2)
     assert.equal(200, node.answers[stays].status)
@@ -476,7 +476,7 @@ describe("a client that has gone", function()
     local begun = {}
     for i = 1, 10000 do begun[i] = node:request("POST /x/" .. i) end
     for i = 1, 10000 do
-      if i % 3 == 0 then node.control:cancel(begun[i]) end
+      if i % 3 == 0 then node.vm:cancel(begun[i]) end
     end
     local waiting = node.waiting
     node.waiting = {}

@@ -1,46 +1,18 @@
 /*
- * A part of simcore.c: a box is a simulated cluster as a Lua object. The object's user values hold the options table,
- * whose functions the simulator calls, and the app's bundle, so that an unused box is collected even if its functions
- * refer to it.
- *
- * Callbacks run inside calls of the box's methods, which keep the box at stack index 1. An error in a callback must not
- * jump through the simulator. It is caught, the simulation goes on without further callbacks, and the method raises the
- * error at its end.
+ * Reads the options of a simulation from a Lua table, and calls the functions among them for the simulator.
  */
-#ifndef MOONCLAVE_BINDINGS_SIM_BOX_H
-#define MOONCLAVE_BINDINGS_SIM_BOX_H
-
 #include "base/memory.h"
-#include "bindings/fields.h"
-#include "bindings/sim_moment.h"
+#include "bindings/sim/simulation.h"
 #include "script/bundle.h"
 #include "script/values.h"
 #include "sim/own.h"
-#include "sim/sim.h"
 
-#include <stdio.h>
 #include <string.h>
-
-#define SIM_BOX "moonclave.sim.box"
-
-enum { BOX_OPTIONS = 1, BOX_BUNDLE, BOX_FAILURE, BOX_VALUES = BOX_FAILURE };
-
-struct box {
-    struct sim *sim; /* null: finished */
-    lua_State *L;    /* of the running method; null: no callbacks */
-    bool failed;     /* a callback has raised an error: BOX_FAILURE */
-    struct sim_options options;
-    struct sim_workload workload;
-    uint32_t *faults, *asks; /* owned */
-    struct buffer ask;       /* the body being asked */
-    struct buffer lines;     /* of the trace */
-    FILE *file;              /* of the trace, instead of `lines` */
-};
 
 /* ---- callbacks ---- */
 
 /* Runs `call` with the box's options at index 1 and `arguments` at 2. false: this or an earlier callback failed. */
-static inline bool box_protected(struct box *box, lua_CFunction call, void *arguments)
+static bool box_protected(struct box *box, lua_CFunction call, void *arguments)
 {
     lua_State *L = box->L;
     if (!L || box->failed) return false;
@@ -62,14 +34,13 @@ struct box_next {
     bool asks;
 };
 
-static inline enum consistency box_consistency(lua_State *L, int at)
+static enum consistency box_consistency(lua_State *L, int at)
 {
     static const char *const names[] = {"linearizable", "lease", "stale", NULL};
     return (enum consistency)luaL_checkoption(L, at, "linearizable", names);
 }
 
-/* kind, name, arguments [, consistency [, timeout_ms]] from index `at` on, as a request. */
-static inline void box_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask)
+void box_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask)
 {
     static const char *const kinds[] = {"command", "query", NULL};
     lua_settop(L, at + 4);
@@ -88,7 +59,7 @@ static inline void box_check_ask(lua_State *L, int at, struct buffer *body, stru
     ask->body = buffer_slice(body);
 }
 
-static inline int box_call_next(lua_State *L)
+static int box_call_next(lua_State *L)
 {
     struct box_next *next = lua_touserdata(L, 2);
     lua_getfield(L, 1, "next");
@@ -101,21 +72,21 @@ static inline int box_call_next(lua_State *L)
     return 0;
 }
 
-static inline bool box_next(void *context, unsigned client, uint64_t random, struct sim_ask *ask)
+static bool box_next(void *context, unsigned client, uint64_t random, struct sim_ask *ask)
 {
     struct box *box = context;
     struct box_next next = {.client = client, .random = random, .ask = ask, .body = &box->ask};
     return box_protected(box, box_call_next, &next) && next.asks;
 }
 
-static inline void set_value(lua_State *L, const char *name, struct slice bytes)
+void set_value(lua_State *L, const char *name, struct slice bytes)
 {
     struct mp_reader reader = mp_reader_of(bytes);
     if (!value_push_data(L, &reader)) luaL_error(L, "%s is not a value", name);
     lua_setfield(L, -2, name);
 }
 
-static inline void box_push_operation(lua_State *L, const struct sim_operation *operation)
+static void box_push_operation(lua_State *L, const struct sim_operation *operation)
 {
     static const char *const outcomes[] = {"unknown", "ok", "failed", "unknown"}; /* by enum sim_outcome */
     static const char *const consistencies[] = {"linearizable", "lease", "stale"};
@@ -142,7 +113,7 @@ static inline void box_push_operation(lua_State *L, const struct sim_operation *
         set_u64(L, "index", operation->index);
 }
 
-static inline int box_call_ended(lua_State *L)
+static int box_call_ended(lua_State *L)
 {
     lua_getfield(L, 1, "ended");
     if (lua_isnil(L, -1)) return 0;
@@ -151,7 +122,7 @@ static inline int box_call_ended(lua_State *L)
     return 0;
 }
 
-static inline void box_ended(void *context, const struct sim_operation *operation)
+static void box_ended(void *context, const struct sim_operation *operation)
 {
     box_protected(context, box_call_ended, (void *)(uintptr_t)operation);
 }
@@ -166,7 +137,7 @@ struct box_news {
     } words[4];
 };
 
-static inline int box_call_news(lua_State *L)
+static int box_call_news(lua_State *L)
 {
     const struct box_news *news = lua_touserdata(L, 2);
     lua_getfield(L, 1, news->name);
@@ -180,7 +151,7 @@ static inline int box_call_news(lua_State *L)
     return 0;
 }
 
-static inline void box_applied(void *context, uint64_t number, uint64_t index, uint64_t time_ms)
+static void box_applied(void *context, uint64_t number, uint64_t index, uint64_t time_ms)
 {
     struct box_news news = {"applied", 3, {{NULL, number}, {NULL, index}, {NULL, time_ms}}};
     box_protected(context, box_call_news, &news);
@@ -195,7 +166,7 @@ struct box_state {
 };
 
 /* state(index, state) -> true, or false and why */
-static inline int box_call_state(lua_State *L)
+static int box_call_state(lua_State *L)
 {
     struct box_state *call = lua_touserdata(L, 2);
     struct mp_reader reader = mp_reader_of(call->state);
@@ -208,25 +179,25 @@ static inline int box_call_state(lua_State *L)
     return 0;
 }
 
-static inline bool box_state(void *context, uint64_t index, struct slice state, char *why, size_t why_size)
+static bool box_state(void *context, uint64_t index, struct slice state, char *why, size_t why_size)
 {
     struct box_state call = {.index = index, .state = state, .why = why, .why_size = why_size, .holds = true};
     return !box_protected(context, box_call_state, &call) || call.holds;
 }
 
-static inline void box_struck(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what)
+static void box_struck(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what)
 {
     struct box_news news = {"struck", 4, {{NULL, number}, {kind, 0}, {NULL, at_us}, {what, 0}}};
     box_protected(context, box_call_news, &news);
 }
 
-static inline void box_deployed(void *context, uint64_t at_us, const char *what)
+static void box_deployed(void *context, uint64_t at_us, const char *what)
 {
     struct box_news news = {"deployed", 2, {{NULL, at_us}, {what, 0}}};
     box_protected(context, box_call_news, &news);
 }
 
-static inline int box_call_moment(lua_State *L)
+static int box_call_moment(lua_State *L)
 {
     lua_getfield(L, 1, "moment");
     push_moment(L, lua_touserdata(L, 2));
@@ -234,12 +205,12 @@ static inline int box_call_moment(lua_State *L)
     return 0;
 }
 
-static inline void box_moment(void *context, const struct sim_moment *moment)
+static void box_moment(void *context, const struct sim_moment *moment)
 {
     box_protected(context, box_call_moment, (void *)(uintptr_t)moment);
 }
 
-static inline void box_trace(void *context, const char *line)
+static void box_trace(void *context, const char *line)
 {
     struct box *box = context;
     if (box->file) {
@@ -254,7 +225,7 @@ static inline void box_trace(void *context, const char *line)
 /* ---- options ---- */
 
 /* A list of numbers from the options; owned by the caller. */
-static inline uint32_t *box_numbers(lua_State *L, int table, const char *name, size_t *count)
+static uint32_t *box_numbers(lua_State *L, int table, const char *name, size_t *count)
 {
     uint32_t *numbers = NULL;
     *count = 0;
@@ -271,14 +242,14 @@ static inline uint32_t *box_numbers(lua_State *L, int table, const char *name, s
     return numbers;
 }
 
-static inline bool box_has(lua_State *L, int table, const char *name)
+static bool box_has(lua_State *L, int table, const char *name)
 {
     bool has = lua_getfield(L, table, name) != LUA_TNIL;
     lua_pop(L, 1);
     return has;
 }
 
-static inline void box_read_workload(lua_State *L, struct box *box)
+static void box_read_workload(lua_State *L, struct box *box)
 {
     bool manual = box->options.manual;
     if (!box_has(L, 2, "next") && !manual) return;
@@ -293,7 +264,7 @@ static inline void box_read_workload(lua_State *L, struct box *box)
     box->options.workload = &box->workload;
 }
 
-static inline void box_read_numbers(lua_State *L, struct sim_options *options)
+static void box_read_numbers(lua_State *L, struct sim_options *options)
 {
 #define ROW(name, member) \
     { \
@@ -332,7 +303,7 @@ static inline void box_read_numbers(lua_State *L, struct sim_options *options)
 }
 
 /* The app's bundle: given as bytes, or read from a path. */
-static inline void box_read_app(lua_State *L, struct box *box)
+static void box_read_app(lua_State *L, struct box *box)
 {
     struct slice bundle = field_slice(L, 2, "bundle");
     const char *app = field_text(L, 2, "app");
@@ -353,7 +324,7 @@ static inline void box_read_app(lua_State *L, struct box *box)
     lua_setiuservalue(L, 1, BOX_BUNDLE);
 }
 
-static inline void box_read_trace(lua_State *L, struct box *box)
+static void box_read_trace(lua_State *L, struct box *box)
 {
     lua_getfield(L, 2, "trace");
     if (lua_toboolean(L, -1)) {
@@ -365,8 +336,7 @@ static inline void box_read_trace(lua_State *L, struct box *box)
     lua_pop(L, 1);
 }
 
-/* The box is at index 1, its options at 2. */
-static inline void box_read_options(lua_State *L, struct box *box)
+void box_read_options(lua_State *L, struct box *box)
 {
     struct sim_options *options = &box->options;
     box_read_numbers(L, options);
@@ -391,5 +361,3 @@ static inline void box_read_options(lua_State *L, struct box *box)
     }
     box_read_trace(L, box);
 }
-
-#endif

@@ -1,18 +1,18 @@
 /*
- * moonclave.control: the control VM for `moonclave check` and specs. The caller acts as the node: it provides the ports
- * as functions, and the replies. Values are msgpack bytes. An error in a port is raised once the control VM has
+ * moonclave.apivm: the API VM for `moonclave check` and specs. The caller acts as the node: it provides the ports
+ * as functions, and the replies. Values are msgpack bytes. An error in a port is raised once the API VM has
  * returned.
  */
 #include "script/api/api.h"
 
 #include "protocol/http/json.h"
-#include "bindings/fields.h"
+#include "bindings/common/fields.h"
 #include "bindings/modules.h"
 
-#define CONTROL_METATABLE "moonclave.control"
+#define FIXTURE "moonclave.apivm"
 
 struct fixture {
-    struct control *control;
+    struct api *api;
     lua_State *L; /* of the last call: the ports are called in it */
     int ports;    /* reference to the table of functions */
     int failure;  /* reference to the error of a port, or LUA_NOREF */
@@ -20,8 +20,8 @@ struct fixture {
 
 static struct fixture *check_fixture(lua_State *L)
 {
-    struct fixture *fixture = luaL_checkudata(L, 1, CONTROL_METATABLE);
-    luaL_argcheck(L, fixture->control != NULL, 1, "closed");
+    struct fixture *fixture = luaL_checkudata(L, 1, FIXTURE);
+    luaL_argcheck(L, fixture->api != NULL, 1, "closed");
     fixture->L = L;
     return fixture;
 }
@@ -123,33 +123,33 @@ static void write_log(void *context, enum log_level level, const char *text)
 
 /* ---- the calls ---- */
 
-static int control_open(lua_State *L)
+static int new_fixture(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
     struct fixture *fixture = lua_newuserdatauv(L, sizeof *fixture, 0);
     *fixture = (struct fixture){.L = L, .failure = LUA_NOREF};
-    luaL_setmetatable(L, CONTROL_METATABLE);
+    luaL_setmetatable(L, FIXTURE);
     lua_pushvalue(L, 1);
     fixture->ports = luaL_ref(L, LUA_REGISTRYINDEX);
-    const struct control_ports ports = {.context = fixture,
-                                        .submit = submit,
-                                        .respond = respond,
-                                        .tell = tell,
-                                        .json_decode = json_to_data,
-                                        .log = write_log,
-                                        .budget_ms = 50,
-                                        .memory_max = (size_t)1 << 30};
-    fixture->control = control_new(&ports);
+    const struct api_ports ports = {.context = fixture,
+                                    .submit = submit,
+                                    .respond = respond,
+                                    .tell = tell,
+                                    .json_decode = json_to_data,
+                                    .log = write_log,
+                                    .budget_ms = 50,
+                                    .memory_max = (size_t)1 << 30};
+    fixture->api = api_new(&ports);
     return 1;
 }
 
-static int control_close(lua_State *L)
+static int close_fixture(lua_State *L)
 {
-    struct fixture *fixture = luaL_checkudata(L, 1, CONTROL_METATABLE);
-    if (!fixture->control) return 0;
+    struct fixture *fixture = luaL_checkudata(L, 1, FIXTURE);
+    if (!fixture->api) return 0;
     fixture->L = L;
-    control_free(fixture->control);
-    fixture->control = NULL;
+    api_free(fixture->api);
+    fixture->api = NULL;
     luaL_unref(L, LUA_REGISTRYINDEX, fixture->ports);
     return leave(L, fixture, 0);
 }
@@ -162,7 +162,7 @@ static int load(lua_State *L)
     if (!lua_isnoneornil(L, 3)) config = check_slice(L, 3);
     if (!lua_isnoneornil(L, 4)) names = check_slice(L, 4);
     struct error error;
-    enum error_code code = control_load(fixture->control, check_slice(L, 2), config, names, &error);
+    enum error_code code = api_load(fixture->api, check_slice(L, 2), config, names, &error);
     if (fixture->failure != LUA_NOREF) return leave(L, fixture, 0);
     if (code) return push_failure(L, &error);
     lua_pushboolean(L, true);
@@ -195,7 +195,7 @@ static int serve(lua_State *L)
         lua_settop(L, 4);
     }
     bool path_known;
-    bool served = control_serve(fixture->control, (uint64_t)luaL_checkinteger(L, 2), &request, literals, &path_known);
+    bool served = api_serve(fixture->api, (uint64_t)luaL_checkinteger(L, 2), &request, literals, &path_known);
     lua_pushboolean(L, served);
     lua_pushboolean(L, path_known);
     return leave(L, fixture, 2);
@@ -208,25 +208,25 @@ static int reply(lua_State *L)
     struct slice name = check_slice(L, 3);
     struct reply answer = {.body = check_slice(L, 4)};
     luaL_argcheck(L, error_from_name((const char *)name.data, name.size, &answer.code), 3, "no such code");
-    control_reply(fixture->control, (uint64_t)luaL_checkinteger(L, 2), &answer);
+    api_reply(fixture->api, (uint64_t)luaL_checkinteger(L, 2), &answer);
     return leave(L, fixture, 0);
 }
 
 static int cancel(lua_State *L)
 {
     struct fixture *fixture = check_fixture(L);
-    control_cancel(fixture->control, (uint64_t)luaL_checkinteger(L, 2));
+    api_cancel(fixture->api, (uint64_t)luaL_checkinteger(L, 2));
     return leave(L, fixture, 0);
 }
 
-int luaopen_moonclave_control(lua_State *L)
+int luaopen_moonclave_apivm(lua_State *L)
 {
     static const luaL_Reg methods[] = {
         {"load", load},           {"serve", serve},        {"reply", reply}, {"cancel", cancel},
-        {"close", control_close}, {"__gc", control_close}, {NULL, NULL},
+        {"close", close_fixture}, {"__gc", close_fixture}, {NULL, NULL},
     };
-    static const luaL_Reg functions[] = {{"new", control_open}, {NULL, NULL}};
-    define_type(L, CONTROL_METATABLE, methods);
+    static const luaL_Reg functions[] = {{"new", new_fixture}, {NULL, NULL}};
+    define_type(L, FIXTURE, methods);
     luaL_newlib(L, functions);
     return 1;
 }

@@ -1,6 +1,6 @@
--- The node as the control VM sees it, played by a spec: requests are collected, replies given when the spec says so.
+-- The node as the API VM sees it, played by a spec: requests are collected, replies given when the spec says so.
 local base = require "native.base"
-local control = require "moonclave.control"
+local apivm = require "moonclave.apivm"
 
 local M = {}
 M.__index = M
@@ -9,10 +9,10 @@ function M.bundle(files)
   return base.pack { version = 1, hash = 0, files = base.object(files) }
 end
 
--- A control VM that serves `api` (the text of api.lua, or a table of files). Nothing is loaded without one.
+-- An API VM that serves `api` (the text of api.lua, or a table of files). Nothing is loaded without one.
 function M.new(api, config)
   local node = setmetatable({ waiting = {}, answers = {}, lines = {}, exchange = 0 }, M)
-  node.control = control.new {
+  node.vm = apivm.new {
     submit = function(ticket, request)
       local body = base.unpack(request.body)
       request.name, request.arguments, request.ticket = body[1], body[2], ticket
@@ -36,7 +36,7 @@ end
 function M:load(api, config)
   local files = type(api) == "table" and api or { ["api.lua"] = api }
   files["fsm.lua"] = files["fsm.lua"] or "return {}"
-  return self.control:load(M.bundle(files), base.pack(config))
+  return self.vm:load(M.bundle(files), base.pack(config))
 end
 
 -- Begins a request: "GET /path?query". Returns its number, or nil and whether the path is known.
@@ -46,7 +46,7 @@ function M:request(line, body, headers, own)
   local list = {}
   for name, value in pairs(headers or {}) do list[#list + 1] = { name = name, value = value } end
   self.exchange = self.exchange + 1
-  local served, path_known = self.control:serve(self.exchange,
+  local served, path_known = self.vm:serve(self.exchange,
     { method = method, path = path, query = query, body = body or "", headers = list, address = own and own.address,
       literals = own and own.literals })
   if not served then return nil, path_known end
@@ -62,7 +62,7 @@ end
 -- Replies to the request that has waited longest.
 function M:reply(value, code)
   local request = assert(table.remove(self.waiting, 1), "nothing waits")
-  self.control:reply(request.ticket, code or "ok", base.pack(value))
+  self.vm:reply(request.ticket, code or "ok", base.pack(value))
   return request
 end
 
@@ -72,6 +72,6 @@ function M:logged(text)
   end
 end
 
-function M:close() self.control:close() end
+function M:close() self.vm:close() end
 
 return M

@@ -1,6 +1,6 @@
 -- Which handler a request goes to.
 local expect = require "support.expect"
-local node_of = require "script.control_support"
+local node_of = require "script.api.support"
 
 -- An app whose handlers all answer with their own pattern and parameters.
 local function serving(patterns)

@@ -1,44 +1,29 @@
 /*
- * The three trees of a snapshot or a backup (host/replica/restore.c), checked while they are read: each is canonical,
- * and has the hash given in the meta or in the tree before it. The whole state is in memory then.
+ * Reads and checks the three trees of a snapshot, one after the other. See trees.h.
  */
-#ifndef MOONCLAVE_BINDINGS_TREES_H
-#define MOONCLAVE_BINDINGS_TREES_H
+#include "bindings/common/trees.h"
 
-#include "host/replica/system.h"
-#include "raft/types.h"
-#include "state/state.h"
-
-struct trees {
-    const struct raft_snapshot_meta *meta; /* borrowed */
-    enum { TREES_SYSTEM, TREES_SESSIONS, TREES_STATE, TREES_END } stage;
-    struct state_restore *tree; /* of the stage */
-    struct system system;
-    struct system_restored restored;
-    struct state *state; /* empty if the app did not load */
-};
-
-static inline void trees_init(struct trees *trees, const struct raft_snapshot_meta *meta)
+void trees_init(struct trees *trees, const struct raft_snapshot_meta *meta)
 {
     *trees = (struct trees){.meta = meta, .tree = state_restore_begin(), .state = state_new()};
     system_init(&trees->system);
 }
 
-static inline void trees_deinit(struct trees *trees)
+void trees_deinit(struct trees *trees)
 {
     state_restore_free(trees->tree);
     state_free(trees->state);
     system_deinit(&trees->system);
 }
 
-static inline enum error_code trees_fail(const struct trees *trees, const struct error *why, struct error *error)
+static enum error_code trees_fail(const struct trees *trees, const struct error *why, struct error *error)
 {
     static const char *const names[] = {"the system's tree", "the sessions", "the app's state", "its end"};
     return error_set(error, why->code, "%s: %.400s", names[trees->stage], why->text);
 }
 
 /* Checks a tree that is complete, and begins the next one. */
-static inline enum error_code trees_turn(struct trees *trees, struct error *error)
+static enum error_code trees_turn(struct trees *trees, struct error *error)
 {
     struct system *system = &trees->system;
     struct settings settings;
@@ -61,8 +46,7 @@ static inline enum error_code trees_turn(struct trees *trees, struct error *erro
     return ERROR_OK;
 }
 
-/* Takes bytes in pieces of any size. CORRUPT or VERSION: the text says which tree is wrong, and why. */
-static inline enum error_code trees_feed(struct trees *trees, struct slice bytes, struct error *error)
+enum error_code trees_feed(struct trees *trees, struct slice bytes, struct error *error)
 {
     enum error_code code = ERROR_OK;
     struct error why;
@@ -76,11 +60,8 @@ static inline enum error_code trees_feed(struct trees *trees, struct slice bytes
     return code == ERROR_OK ? code : trees_fail(trees, &why, error);
 }
 
-/* After the last byte: CORRUPT if a tree is not complete. */
-static inline enum error_code trees_finish(const struct trees *trees, struct error *error)
+enum error_code trees_finish(const struct trees *trees, struct error *error)
 {
     const struct error why = {ERROR_CORRUPT, "it ends in the middle"};
     return trees->stage == TREES_END ? ERROR_OK : trees_fail(trees, &why, error);
 }
-
-#endif

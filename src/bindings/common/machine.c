@@ -1,24 +1,9 @@
 /*
- * A state machine as a Lua object, for fsm.c and for the methods that specs add (spec/native/machine.c). Arguments and
- * replies are Lua values, and go through msgpack as they do in a node.
+ * The arguments and results of a state machine's methods. See machine.h.
  */
-#ifndef MOONCLAVE_BINDINGS_MACHINE_H
-#define MOONCLAVE_BINDINGS_MACHINE_H
+#include "bindings/common/machine.h"
 
-#include "base/types/machine.h"
-#include "bindings/fields.h"
-#include "script/fsm/fsm.h"
-#include "script/values.h"
-
-#define MACHINE "moonclave.fsm.machine"
-
-struct box {
-    struct fsm *fsm;
-    struct machine machine;
-    struct buffer logged;
-};
-
-static const struct field machine_entry_fields[] = {
+const struct field machine_entry_fields[] = {
     {"index", FIELD_PLAIN(struct machine_entry, index)},
     {"term", FIELD_PLAIN(struct machine_entry, term)},
     {"time", FIELD_PLAIN(struct machine_entry, time_ms)},
@@ -29,20 +14,19 @@ static const struct field machine_entry_fields[] = {
     {0},
 };
 
-static inline struct machine_entry check_entry(lua_State *L, int at)
+struct machine_entry check_entry(lua_State *L, int at)
 {
     struct machine_entry entry = {.index = 1, .term = 1};
     if (lua_istable(L, at)) check_fields(L, at, machine_entry_fields, &entry);
     return entry;
 }
 
-static inline struct box *to_box(lua_State *L, int at)
+struct box *to_box(lua_State *L, int at)
 {
     return luaL_checkudata(L, at, MACHINE);
 }
 
-/* Settings as in a new cluster, changed by the table {name = value} if there is one. */
-static inline void check_settings(lua_State *L, int at, struct settings *settings)
+void read_settings(lua_State *L, int at, struct settings *settings)
 {
     settings_init(settings);
     if (!lua_istable(L, at)) return;
@@ -53,15 +37,14 @@ static inline void check_settings(lua_State *L, int at, struct settings *setting
     }
 }
 
-static inline int push_error(lua_State *L, enum error_code code, const struct error *error)
+int push_error(lua_State *L, enum error_code code, const struct error *error)
 {
     lua_pushstring(L, error_name(code));
     lua_pushstring(L, code ? error->text : NULL);
     return 2;
 }
 
-/* Pushes the bytes of the value at `at`. */
-static inline struct slice push_encoded(lua_State *L, int at)
+struct slice push_encoded(lua_State *L, int at)
 {
     struct buffer bytes = {0};
     value_encode(L, at, &bytes);
@@ -69,7 +52,7 @@ static inline struct slice push_encoded(lua_State *L, int at)
     return check_slice(L, -1);
 }
 
-static inline int push_reply(lua_State *L, enum error_code code, struct buffer *reply)
+int push_reply(lua_State *L, enum error_code code, struct buffer *reply)
 {
     struct mp_reader reader = mp_reader_of(buffer_slice(reply));
     lua_pushstring(L, error_name(code));
@@ -78,8 +61,7 @@ static inline int push_reply(lua_State *L, enum error_code code, struct buffer *
     return 3;
 }
 
-/* Pushes the body of a request, from the name at `at` and the arguments after it, if there are any. */
-static inline struct slice check_body(lua_State *L, int at)
+struct slice check_body(lua_State *L, int at)
 {
     lua_createtable(L, 2, 0);
     lua_pushvalue(L, at);
@@ -91,13 +73,10 @@ static inline struct slice check_body(lua_State *L, int at)
     return push_encoded(L, lua_gettop(L));
 }
 
-static inline int push_upgrade(lua_State *L, enum error_code code, const struct error *error,
-                               const struct machine_versions *versions)
+int push_upgrade(lua_State *L, enum error_code code, const struct error *error, const struct machine_versions *versions)
 {
     push_error(L, code, error);
     lua_pushinteger(L, versions->from);
     lua_pushinteger(L, versions->to);
     return 4;
 }
-
-#endif

@@ -1,0 +1,41 @@
+/*
+ * A state machine as a Lua object, for fsm.c and for the methods that specs add (spec/native/machine.c). Arguments and
+ * replies are Lua values, and go through msgpack as they do in a node.
+ */
+#ifndef MOONCLAVE_BINDINGS_COMMON_MACHINE_H
+#define MOONCLAVE_BINDINGS_COMMON_MACHINE_H
+
+#include "base/types/machine.h"
+#include "bindings/common/fields.h"
+#include "script/fsm/fsm.h"
+#include "script/values.h"
+
+#define MACHINE "moonclave.fsm.machine"
+
+struct box {
+    struct fsm *fsm;
+    struct machine machine;
+    struct buffer logged;
+};
+
+extern const struct field machine_entry_fields[];
+
+struct box *to_box(lua_State *L, int at);
+/* Reads an entry from a table. Without a table, the entry has index 1 and term 1. */
+struct machine_entry check_entry(lua_State *L, int at);
+/* Sets the settings of a new cluster, and then those of the table {name = value}, if there is one. */
+void read_settings(lua_State *L, int at, struct settings *settings);
+/* Pushes and returns the body of a request. Its name is at `at`, and its arguments, if any, come next. */
+struct slice check_body(lua_State *L, int at);
+/* Pushes and returns the msgpack bytes of the value at `at`. */
+struct slice push_encoded(lua_State *L, int at);
+
+/* Pushes the name of the code, and the error's text or nil. */
+int push_error(lua_State *L, enum error_code code, const struct error *error);
+/* Pushes the name of the code, the reply as a value, and the reply's bytes. Frees the buffer. */
+int push_reply(lua_State *L, enum error_code code, struct buffer *reply);
+/* Pushes the results of push_error, the old version and the new version. */
+int push_upgrade(lua_State *L, enum error_code code, const struct error *error,
+                 const struct machine_versions *versions);
+
+#endif

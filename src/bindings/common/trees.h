@@ -1,0 +1,28 @@
+/*
+ * The three trees of a snapshot or a backup (host/replica/restore.c), checked while they are read: each is canonical,
+ * and has the hash given in the meta or in the tree before it. The whole state is in memory then.
+ */
+#ifndef MOONCLAVE_BINDINGS_COMMON_TREES_H
+#define MOONCLAVE_BINDINGS_COMMON_TREES_H
+
+#include "host/replica/system.h"
+#include "raft/types.h"
+#include "state/state.h"
+
+struct trees {
+    const struct raft_snapshot_meta *meta; /* borrowed */
+    enum { TREES_SYSTEM, TREES_SESSIONS, TREES_STATE, TREES_END } stage;
+    struct state_restore *tree; /* of the stage */
+    struct system system;
+    struct system_restored restored;
+    struct state *state; /* empty if the app did not load */
+};
+
+void trees_init(struct trees *trees, const struct raft_snapshot_meta *meta);
+void trees_deinit(struct trees *trees);
+/* Takes bytes in pieces of any size. Fails with CORRUPT or VERSION; the text says which tree is wrong, and why. */
+enum error_code trees_feed(struct trees *trees, struct slice bytes, struct error *error);
+/* Must follow the last byte. Fails with CORRUPT if a tree is not complete. */
+enum error_code trees_finish(const struct trees *trees, struct error *error);
+
+#endif
