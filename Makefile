@@ -71,7 +71,7 @@ SHARED_OBJ   := $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/bindings/*/*.c))
 MODULES      := $(patsubst src/bindings/%.c,$(BUILD)/lua/moonclave/%.so,$(wildcard src/bindings/*.c))
 # ... and that only specs require. Their simulator has a workload of its own.
 NATIVES      := $(patsubst spec/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard spec/native/*.c)) $(BUILD)/spec/moonclave/simcore.so
-OWN_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/own/*.c))
+SIM_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/sim/*.c))
 # Compiled into the program as they are: the Lua library, and the app for nodes that are started without one. The folders
 # are in the list because their times change when a file is removed.
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
@@ -131,7 +131,7 @@ $(BUILD)/spec/native/%.so: $(BUILD)/native/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
-$(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(OWN_OBJ) $(ARCHIVE)
+$(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(SIM_OBJ) $(ARCHIVE)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
@@ -159,7 +159,7 @@ $(BUILD)/native/%.o: spec/native/%.c
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -Ispec -MMD -MP -c -o $@ $<
 
--include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/http_client.d $(OWN_OBJ:.o=.d) $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
+-include $(PROGRAM_OBJ:.o=.d) $(BUILD)/static/http_client.d $(SIM_OBJ:.o=.d) $(NATIVES:$(BUILD)/spec/%.so=$(BUILD)/%.d)
 
 clean:
 	rm -rf $(BUILD)

@@ -25,15 +25,15 @@ local M = {}
 ---@field duration? number    virtual seconds with faults; default: random
 ---@field steps? integer      ends the run after so many core steps, without checking progress
 ---@field app? string         a folder or file; its sim.lua defines what clients ask. Only the simulator's own specs run
----                            without an app (src/sim/own.h), or with a machine; the next options marked * are for them
+---                            without an app (src/sim/extension.h), or with a machine; the next options marked * are for them
 ---@field deploy? string      the app's next version, deployed at some moment of the run
 ---@field replay? string      what to leave out of the run, as printed after a failure
----@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/native/own/workload.c
+---@field machine? "c"|"lua"  * "lua": the app follows the contract of spec/native/sim/workload.c
 ---@field outcome_only? boolean  check only what clients and disks could notice
 ---@field poison? boolean    * a command crashes every node that applies it, until it is skipped (only without an app)
 ---@field restores? boolean  * operators restore backups through the log, too
 ---@field copies? boolean    * the data folders of a majority are replaced by older copies, which ends the run
----@field drift? boolean     nodes compare their states, and some drift; default: in a fifth of the seeds without an app
+---@field divergence? boolean     nodes compare their states, and some drift; default: in a fifth of the seeds without an app
 ---@field late? boolean      * half of the messages between nodes are late
 ---@field deploys? boolean   * operators deploy other versions of the app: always or never; default: random
 ---@field disk? "model"|"sqlite"  a model of the store (default, fast), or the real store on the lossy VFS
@@ -66,7 +66,7 @@ M.null = core.null
 
 local known = {}
 for name in ("seed nodes duration steps machine app deploy replay disk policy outcome_only poison " ..
-  "restores copies late drift deploys trace record record_rows"):gmatch "%S+" do
+  "restores copies late divergence deploys trace record record_rows"):gmatch "%S+" do
   known[name] = true
 end
 
@@ -83,7 +83,7 @@ local function run_app(options)
   if options.duration then trim.us = math.floor(options.duration * 1000000) end
   local page = page_of(options)
   local result = require("moonclave.sim.seed").run(app, {
-    seed = options.seed or 1, trim = trim, disk = options.disk, steps = options.steps, drift = options.drift,
+    seed = options.seed or 1, trim = trim, disk = options.disk, steps = options.steps, divergence = options.divergence,
     trace = not page and options.trace or nil, record = options.record or page and true,
     record_rows = options.record_rows,
   })
@@ -129,7 +129,7 @@ function M.run(options)
     restores = options.restores,
     copies = options.copies,
     late = options.late,
-    drift = options.drift,
+    divergence = options.divergence,
     deploys = options.deploys,
     app = options.app,
     trace = not page and options.trace or nil,
@@ -147,7 +147,7 @@ function M.states() return core.states() end
 function M.replay_command(options)
   local fields = {}
   local names = "seed nodes duration steps machine app outcome_only poison " ..
-    "restores copies late drift deploys disk policy"
+    "restores copies late divergence deploys disk policy"
   for name in names:gmatch "%S+" do
     if options[name] ~= nil then fields[#fields + 1] = ("%s = %q"):format(name, options[name]) end
   end

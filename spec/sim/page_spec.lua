@@ -1,7 +1,7 @@
 -- The record of a run says what happened and changes nothing; the page made of it stands alone, and no text gets out of
 -- its place there.
 local base = require "native.base"
-local core = require "moonclave.simcore"
+local body = require "moonclave.sim.body"
 local http = require "native.http"
 local page = require "moonclave.sim.page"
 local search = require "sim.search"
@@ -204,15 +204,15 @@ describe("a record", function()
 end)
 
 describe("a request in words", function()
-  local function words(value) return core.body_text((base.pack(value))) end
+  local function words(value) return body.text((base.pack(value))) end
 
   it("reads as a call", function()
     assert.are.equal("put key=a value=1", words { "put", { key = "a", value = 1 } })
-    assert.are.equal("clear", core.body_text(base.pack "clear"))
+    assert.are.equal("clear", body.text(base.pack "clear"))
     assert.are.equal("clear []", words { "clear", {} })
     assert.are.equal("open", words { "open" }) -- as a session is asked for
     assert.are.equal("renew 128", words { "renew", 128 })
-    assert.are.equal("clear", core.body_text "\x92\xa5clear\x80")
+    assert.are.equal("clear", body.text "\x92\xa5clear\x80")
     assert.are.equal("count=2 index=9", words { count = 2, index = 9 })
     assert.are.equal([[put key="a b" value={x=[1 2]}]], words { "put", { key = "a b", value = { x = { 1, 2 } } } })
   end)
@@ -225,8 +225,8 @@ describe("a request in words", function()
     local deep = {}
     for _ = 1, 15 do deep = { deep } end
     assert.is_true(#words { "put", deep } < 60)
-    assert.are.equal("?", core.body_text "\xc1")
-    assert.are.equal("", core.body_text "")
+    assert.are.equal("?", body.text "\xc1")
+    assert.are.equal("", body.text "")
   end)
 end)
 

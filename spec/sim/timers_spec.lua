@@ -122,7 +122,7 @@ end)
 describe("timers under all faults", function()
   it("do not run twice or early, are not lost, and no query goes back in time", function()
     local seeds = math.max(search.budget() // 80, 1)
-    local found = search.seeds { first = 1, last = seeds, app = "spec/sim/timed", drift = true }
+    local found = search.seeds { first = 1, last = seeds, app = "spec/sim/timed", divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
   end)
 end)

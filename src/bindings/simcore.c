@@ -6,7 +6,6 @@
  *   new(options) -> box, to be advanced and, if `manual`, driven by hand
  *   states() -> the cells of the tables of states: name -> can today's code reach it?
  *   faults(), calms() -> lists of names: name i is bit i - 1 of the options kinds and calm
- *   body_text(msgpack) -> a request or reply in a few words
  *   moments() -> what `moment` gets: list of { name, format } by kind, and the names of the messages' types
  *   pack(value) -> bytes; unpack(bytes) -> value; json(value) -> text
  *
@@ -421,12 +420,6 @@ static int calms(lua_State *L)
     return push_names(L, sim_calm_name);
 }
 
-static int body_text(lua_State *L)
-{
-    push_body_text(L, check_slice(L, 1));
-    return 1;
-}
-
 static int pack(lua_State *L)
 {
     struct buffer out = {0};
@@ -482,16 +475,9 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"run", run},
-        {"new", box_new},
-        {"states", states},
-        {"faults", faults},
-        {"calms", calms},
-        {"pack", pack},
-        {"unpack", unpack},
-        {"json", json},
-        {"body_text", body_text},
-        {"moments", push_moment_names},
+        {"run", run},       {"new", box_new}, {"states", states},
+        {"faults", faults}, {"calms", calms}, {"pack", pack},
+        {"unpack", unpack}, {"json", json},   {"moments", push_moment_names},
         {NULL, NULL},
     };
     define_type(L, SIM_BOX, methods);

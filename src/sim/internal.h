@@ -13,7 +13,7 @@
 #include "sim/world/clients.h"
 #include "sim/faults/deploys.h"
 #include "sim/faults/operators.h"
-#include "sim/own.h"
+#include "sim/extension.h"
 #include "sim/record.h"
 #include "sim/faults/settings.h"
 #include "sim/checks/snapshots.h"
@@ -637,8 +637,8 @@ struct sim {
     struct sim_clocks clocks;
     struct sim_drift drift;
     bool lawless; /* disks went back to former copies: the rules of Raft are off, and so are their checks */
-    const struct sim_own *own; /* null: an app's workload is used */
-    void *kept;                /* memory of the own workload */
+    const struct sim_extension *own; /* null: an app's workload is used */
+    void *kept;                      /* memory of the own workload */
     struct sim_ledger ledger;
     struct sim_recorder recorder;
     struct buffer bundle;

@@ -96,7 +96,7 @@ struct sim_moment {
     uint64_t values[3];
     uint64_t until_us;
     const char *text;
-    struct slice body; /* msgpack: sim_body_text makes words of it */
+    struct slice body; /* msgpack */
     const struct raft_message *message;
     const struct sim_node_state *state, *before;
     const struct sim_moment_request *request;
@@ -104,8 +104,5 @@ struct sim_moment {
 };
 
 const char *sim_moment_name(enum sim_moment_kind kind);
-
-/* A request or reply in a few words, as valid UTF-8 without control characters: put key=a value=1. */
-void sim_body_text(struct slice body, struct buffer *out);
 
 #endif

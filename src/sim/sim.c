@@ -19,7 +19,7 @@ static void sim_begin(struct sim *sim)
     sim->result = &sim->outcome;
     sim->outcome = (struct sim_result){.ok = true};
     sim->blobs_before = blob_count();
-    sim->own = options->workload ? NULL : sim_own;
+    sim->own = options->workload ? NULL : sim_extension;
     assert(sim->own || options->workload);
     world_init(&sim->world, options->seed);
     plan_draw(sim);

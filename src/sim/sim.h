@@ -145,7 +145,7 @@ struct sim_options {
     void *deployed_context;
     bool restores;       /* operators also restore backups; only with the own workload */
     bool copies;         /* the data folders of a majority are replaced by former copies, which ends the run (own.h) */
-    bool drift;          /* nodes compare their states, and some drift (drift.c); false: drawn */
+    bool divergence;     /* nodes compare their states, and some drift (drift.c); false: drawn */
     bool late;           /* half of the messages between nodes are late, so that elections meet many old ones */
     bool manual;         /* no faults, clients or phases: everything comes from the calls below */
     uint64_t steps_max;  /* the run ends after so many core steps, without a verdict on progress; 0: never */

@@ -66,7 +66,18 @@ end
 
 -- ---- the page ----
 
-local function verdict(result)
+local SCRIPTS = { "model.js", "describe.js", "lanes.js", "strips.js", "panel.js", "input.js" }
+
+-- Returns a file of moonclave/web/trace: from the program, or in any other Lua from the folder of this library.
+local function read(name)
+  local in_program, library = pcall(require, "moonclave.library")
+  if in_program then return assert(library.read("moonclave/web/trace/" .. name), name) end
+  local folder = debug.getinfo(1, "S").source:match "^@(.*)sim/page%.lua$"
+  local file <close> = assert(io.open(folder .. "web/trace/" .. name, "rb"))
+  return file:read "a"
+end
+
+local function outcome(result)
   local violation = result.violation
   if not violation then
     local word = result.cut and "cut, no violation" or "holds"
@@ -131,27 +142,22 @@ function M.html(result, options)
     error("the result has no record: run it with sim.run { record = true }", 2)
   end
   local title = options.title or "simulated run"
+  local scripts = {}
+  for i, name in ipairs(SCRIPTS) do scripts[i] = read(name) end
   local parts = {
     TITLE = escape(title),
     NAME = escape(("%s, seed %d: %s"):format(title, result.seed,
       result.violation and result.violation.invariant or "holds")),
-    STYLE = (require "moonclave.sim.page.style"),
-    VERDICT = verdict(result),
+    STYLE = read "style.css",
+    OUTCOME = outcome(result),
     FACTS = facts(result),
     FAILING = failing_step(result),
     REPLAY = replay(options),
     ABOUT = about(result, options),
     RECORD = result.record,
-    SCRIPT = table.concat({
-      require "moonclave.sim.page.model",
-      require "moonclave.sim.page.words",
-      require "moonclave.sim.page.lanes",
-      require "moonclave.sim.page.strips",
-      require "moonclave.sim.page.panel",
-      (require "moonclave.sim.page.control"),
-    }, "\n"),
+    SCRIPT = table.concat(scripts, "\n"),
   }
-  return (require("moonclave.sim.page.body"):gsub("{{(%u+)}}", parts))
+  return (read("index.html"):gsub("{{(%u+)}}", parts))
 end
 
 -- Writes the page to a file.

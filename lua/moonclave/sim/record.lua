@@ -9,6 +9,7 @@
 --
 -- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. Before them stand rows that say
 -- how things were at that time.
+local bodies = require "moonclave.sim.body"
 local core = require "moonclave.simcore"
 
 local M = {}
@@ -17,12 +18,14 @@ local ROWS_MAX = 200000
 local NODES, STATE_FIELDS = 7, 12 -- of src/sim/moment.h
 
 local kinds, types = core.moments()
-local kind_of, texts_of = {}, {} -- the kinds' places by their names; where their rows have texts
+-- The kinds' numbers by name; the columns of their rows that have texts; the column that has a msgpack body.
+local kind_of, texts_of, body_of = {}, {}, {}
 for i, kind in ipairs(kinds) do
   local texts, at = {}, 3
   for letter in kind[2]:gmatch "." do
     at = at + (letter == "R" and 5 or letter == "M" and 2 or 1)
     if letter:find "[tyM]" then texts[#texts + 1] = at end
+    if letter == "y" then body_of[i - 1] = at end
   end
   kind_of[kind[1]], texts_of[i - 1] = i - 1, texts
 end
@@ -106,6 +109,7 @@ end
 function record:moment(time, step, kind, ...)
   if #self.newer - self.newer.preface >= self.half_max then self:turn_over() end
   local half, row = self.newer, { time - self.time, step - self.step, kind, ... }
+  if body_of[kind] then row[body_of[kind]] = bodies.text(row[body_of[kind]]) end
   for _, at in ipairs(texts_of[kind]) do
     if type(row[at]) == "string" then row[at] = self:place(row[at]) end -- most messages have a number there
   end

@@ -11,7 +11,7 @@ local M = {}
 ---@field trim? moonclave.sim.trim
 ---@field disk? "model"|"sqlite"
 ---@field trace? boolean|string
----@field drift? boolean
+---@field divergence? boolean
 ---@field steps? integer
 ---@field record? boolean  result.record: what the page shows
 ---@field record_rows? integer
@@ -59,7 +59,7 @@ function M.run(app, options)
   local workload = workloads.new(app:scenario())
   local given = {
     seed = options.seed, bundle = app.bundle, disk = options.disk, trace = options.trace,
-    steps = options.steps, next_bundle = app.next_bundle, drift = options.drift,
+    steps = options.steps, next_bundle = app.next_bundle, divergence = options.divergence,
   }
   local deployed = {}
   function given.deployed(time_us, what)

@@ -7,7 +7,7 @@
 #define MOMENT_VALUES_MAX 40 /* more than a moment has */
 
 /* The values of each kind: n node, p peer, # number, a b c values, h the first value as half a hash, u until_us,
- * t text, y the body in words; M message, S changes of a state, R request, C cut connections: see the functions
+ * t text, y the msgpack body; M message, S changes of a state, R request, C cut connections: see the functions
  * below. */
 static const char *const moment_formats[MOMENT_KINDS] = {
     [MOMENT_start] = "n#ab",   [MOMENT_stop] = "n#",       [MOMENT_stopped] = "n#",    [MOMENT_crash] = "n#t",
@@ -117,13 +117,6 @@ static void push_cut(lua_State *L, const struct sim_moment *moment)
     }
 }
 
-void push_body_text(lua_State *L, struct slice body)
-{
-    struct buffer words = {0};
-    sim_body_text(body, &words);
-    push_buffer(L, &words);
-}
-
 static void push_part(lua_State *L, const struct sim_moment *moment, char letter)
 {
     unsigned node = letter == 'n' ? moment->node : moment->peer;
@@ -137,7 +130,7 @@ static void push_part(lua_State *L, const struct sim_moment *moment, char letter
     case 'h': push_half_hash(L, moment->values[0]); break;
     case 'u': push_number(L, moment->until_us); break;
     case 't': lua_pushstring(L, moment->text ? moment->text : ""); break;
-    case 'y': push_body_text(L, moment->body); break;
+    case 'y': push_slice(L, moment->body); break;
     case 'M': push_message(L, moment); break;
     case 'S': push_state_changes(L, moment); break;
     case 'R': push_request(L, moment->request); break;

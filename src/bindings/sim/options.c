@@ -5,7 +5,7 @@
 #include "bindings/sim/simulation.h"
 #include "script/bundle.h"
 #include "script/values.h"
-#include "sim/own.h"
+#include "sim/extension.h"
 
 #include <string.h>
 
@@ -281,7 +281,7 @@ static void box_read_numbers(lua_State *L, struct sim_options *options)
         ROW("poison", poison),
         ROW("copies", copies),
         ROW("late", late),
-        ROW("drift", drift),
+        ROW("divergence", divergence),
         ROW("manual", manual),
         ROW("restores", restores),
         ROW("kinds", trim.kinds),
@@ -350,7 +350,7 @@ void box_read_options(lua_State *L, struct box *box)
     options->trim.faults = box->faults;
     options->trim.asks = box->asks;
     box_read_workload(L, box);
-    if (!options->workload && !sim_own) luaL_error(L, "an app is missing: app = \"examples/kv\"");
+    if (!options->workload && !sim_extension) luaL_error(L, "an app is missing: app = \"examples/kv\"");
     if (box_has(L, 2, "struck")) {
         options->struck = box_struck;
         options->struck_context = box;

@@ -42,6 +42,5 @@ void set_value(lua_State *L, const char *name, struct slice bytes);
 void push_moment(lua_State *L, const struct sim_moment *moment);
 /* moments() -> list of { name, format } by kind, list of the names of message types */
 int push_moment_names(lua_State *L);
-void push_body_text(lua_State *L, struct slice body); /* Pushes a request or a reply in a few words. */
 
 #endif

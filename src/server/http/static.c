@@ -1,6 +1,6 @@
 /*
- * What a browser reads: the node's page (lua/moonclave/page) and the guide (lua/moonclave/guide). These files are the
- * same in every copy of the program, so they need no token.
+ * What a browser reads: the node's page (lua/moonclave/web/node) and the guide (lua/moonclave/guide). These files are
+ * the same in every copy of the program, so they need no token.
  *
  * Lua turns a topic of the guide into HTML when it is first asked for. That happens on a thread of libuv's pool, so
  * the loop never waits for it. The process keeps the result.
@@ -20,7 +20,7 @@
 static const struct site {
     const char *path, *folder;
     size_t literals;
-} sites[] = {{"/ui/docs", "guide", 1}, {"/ui", "page", 1}, {"/docs", "guide", 0}, {"", "page", 0}};
+} sites[] = {{"/ui/docs", "guide", 1}, {"/ui", "web/node", 1}, {"/docs", "guide", 0}, {"", "web/node", 0}};
 
 static const char *const types[][2] = {
     {".html", HTML},

@@ -112,7 +112,7 @@ static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64
 enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply,
                              raft_index *shown)
 {
-    const struct sim_own *own = node->sim->own;
+    const struct sim_extension *own = node->sim->own;
     if (own && own->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
     if (!is_by_machine(reply->code) || judge_is_busy(node->sim, reply)) {
         judge_error(node, op, reply);

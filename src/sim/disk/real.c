@@ -39,7 +39,7 @@ void real_free(struct sim_real *real)
     real_forget_doubt(real);
     vfs_lossy_free(real->vfs);
     memory_free(real);
-    vfs_lossy_chance(NULL);
+    vfs_lossy_seed_sqlite(NULL);
 }
 
 /* ---- a start ---- */
@@ -340,7 +340,7 @@ bool real_begin(struct sim_node *node, bool faults)
     struct error error;
     real->failed = real->hurt = false;
     real->sealed = rot_sealed(real);
-    vfs_lossy_chance(real->vfs);
+    vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = store_open(&options, &real->open, &error);
     trace_event(sim, TRACE_STORE, node->number, (uint64_t)code, vfs_lossy_counts(real->vfs).calls);
     trace_mix(sim, vfs_lossy_counts(real->vfs).reads);
@@ -405,7 +405,7 @@ static enum error_code read_entries(struct sim_node *node, const struct sim_disk
     const struct sim_log *log = &node->disk.log;
     struct store_entries found;
     struct error error;
-    vfs_lossy_chance(real->vfs);
+    vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = store_read(real->open, op->first, op->last, op->bytes_max, &found, &error);
     code = real_failing(node, code, &error);
     if (code != ERROR_OK) return code;
@@ -430,7 +430,7 @@ static enum error_code give(struct sim_node *node, const struct sim_disk_op *ops
     struct error error;
     enum error_code code;
     bool had_failed = real->failed;
-    vfs_lossy_chance(real->vfs);
+    vfs_lossy_seed_sqlite(real->vfs);
     if (ops->kind == DISK_BOOTSTRAP) {
         struct slice configuration = slice_of(ops->configuration->data, ops->configuration->size);
         code = store_bootstrap(real->open, configuration, ops->cluster, &error);
@@ -516,7 +516,7 @@ enum error_code real_tidy(struct sim_node *node)
     struct error error;
     if (real->failed) return ERROR_OK; /* the failure has been reported */
     uint64_t before = store_counters(real->open).checkpoints;
-    vfs_lossy_chance(real->vfs);
+    vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = real_failing(node, store_tidy(real->open, &error), &error);
     node->sim->result->coverage.store_checkpoints += store_counters(real->open).checkpoints - before;
     if (code != ERROR_OK || !chance(node->sim, STREAM_DISK, MARK_SYNCS)) return code;
@@ -588,7 +588,7 @@ void real_crash(struct sim_node *node, size_t keep)
     if (alive && !node->stopped && chance(sim, STREAM_DISK, 600)) die_midway(node, disk->refusing ? disk->count : keep);
     if (alive && node->stopped) {
         if (chance(sim, STREAM_DISK, 300)) arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 40));
-        vfs_lossy_chance(real->vfs);
+        vfs_lossy_seed_sqlite(real->vfs);
         store_close(real->open);
         real->open = NULL;
     }

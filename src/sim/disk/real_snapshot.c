@@ -45,7 +45,7 @@ enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_
     struct error error = {0};
     if (!real->open) return ERROR_IO;
     real_prepare(node, job->kind == HOST_SNAPSHOT_READ);
-    vfs_lossy_chance(real->vfs);
+    vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = do_job(real, job, told, &error);
     if (code == ERROR_NOT_FOUND || code == ERROR_UNAVAILABLE) {
         violate(node->sim, node, "store_contract", "what is there of snapshots is not there: %s", error.text);

@@ -272,7 +272,7 @@ struct vfs_lossy *vfs_lossy_new(const char *name, uint64_t seed)
 }
 
 /* After a call for zero bytes, SQLite asks the default VFS for a new seed. */
-void vfs_lossy_chance(struct vfs_lossy *disk)
+void vfs_lossy_seed_sqlite(struct vfs_lossy *disk)
 {
     char first;
     sqlite3_vfs *usual = sqlite3_vfs_find(NULL);

@@ -67,6 +67,6 @@ bool vfs_lossy_damage(struct vfs_lossy *disk, const char *name, uint64_t at, str
 /* SQLite's own random numbers (salts, nonces) come from one stream for the whole process, seeded by the default VFS.
  * Called before a call of the store, this seeds them from this disk, so that what is written depends on nothing else.
  * Null: from the system again. */
-void vfs_lossy_chance(struct vfs_lossy *disk);
+void vfs_lossy_seed_sqlite(struct vfs_lossy *disk);
 
 #endif

@@ -1,5 +1,5 @@
 /*
- * Other versions of the app, deployed during the run: by an operator of the own workload (spec/native/own), or with
+ * Other versions of the app, deployed during the run: by an operator of the own workload (spec/native/sim), or with
  * options.next an app's next version, once, at a drawn moment, repeated until it runs. If the cluster refuses that
  * one, it is a violation.
  *

@@ -19,7 +19,7 @@ void drift_draw(struct sim *sim)
 {
     const struct sim_options *options = &sim->options;
     bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload && !options->copies && !options->manual;
-    sim->plan.settings.compare_states = drawn || options->drift;
+    sim->plan.settings.compare_states = drawn || options->divergence;
     sim->drift.strikes = (unsigned)draw(sim, STREAM_DRIFT, STRIKES_MAX + 1);
 }
 

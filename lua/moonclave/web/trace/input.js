@@ -1,5 +1,5 @@
--- The page's script, last part: pointer, wheel, keys, the URL's fragment, the legend; starts everything.
-return [==[
+// The page's script, last part: pointer, wheel, keys, the URL's fragment, the legend; starts everything.
+
 // ---- moving ----
 function show(t0, t1) {
   let wide = Math.max(MINIMUM, Math.min(t1 - t0, (END - BEGIN) * 1.04));
@@ -390,4 +390,3 @@ refilter();
   else if (violationRow >= 0) lookAt(violationRow);
   else goTo(firstRow(), { quiet: true });
 })();
-]==]

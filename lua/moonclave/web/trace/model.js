@@ -1,5 +1,5 @@
--- The page's script, first part: reads the record (lua/moonclave/sim/record.lua) into data for the other parts.
-return [==[
+// The page's script, first part: reads the record (lua/moonclave/sim/record.lua) into data for the other parts.
+
 // ---- the record ----
 const $ = (id) => document.getElementById(id);
 const about = JSON.parse($("about").textContent);
@@ -256,4 +256,3 @@ function rowOfStep(step) {
   return Math.min(below(stepAt, step), COUNT - 1);
 }
 const rowOfTime = (t) => Math.min(below(at, t), COUNT - 1);
-]==]

@@ -1,5 +1,5 @@
--- The page's script: the strips above and below the lanes: time, phases, faults, clients, and the map of the whole run.
-return [==[
+// The page's script: the strips above and below the lanes: time, phases, faults, clients, and the map of the whole run.
+
 // ---- time and phases ----
 function drawAxis() {
   const wide = view.t1 - view.t0;
@@ -274,4 +274,3 @@ function redraw() {
   due = true;
   requestAnimationFrame(() => { due = false; draw(); });
 }
-]==]

@@ -7,7 +7,7 @@
  *
  * Every value is unique, so a reply says exactly which commands the machine has seen, and no search is needed.
  */
-#include "native/own/own.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"

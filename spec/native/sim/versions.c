@@ -7,7 +7,7 @@
  * result gets another version number and a migrate that rewrites the whole state. The first line is not broken, so
  * that line numbers stay the same.
  */
-#include "native/own/own.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "script/bundle.h"

@@ -1,5 +1,5 @@
--- The page's script: describes every event in words, and groups events for the filters.
-return [==[
+// The page's script: describes every event in words, and groups events for the filters.
+
 // ---- words ----
 const seconds = (t) => (t / 1e6).toFixed(6);
 const grouped = (n) => String(Math.round(n)).replace(/\B(?=(\d{3})+$)/g, ",");
@@ -128,4 +128,3 @@ for (let i = 0; i < COUNT; i++) {
   }
   groupOf[i] = groupNumber.get(group);
 }
-]==]

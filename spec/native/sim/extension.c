@@ -1,5 +1,6 @@
-/* Fills the table of sim/own.h. This file is linked in front of the simulator, and replaces src/sim/own.c. */
-#include "native/own/own.h"
+/* Fills the table of sim/extension.h. This file is linked in front of the simulator, and replaces src/sim/extension.c.
+ */
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -42,7 +43,7 @@ static void end(struct sim *sim)
     memory_free(sim->kept);
 }
 
-static const struct sim_own own = {
+static const struct sim_extension own = {
     .prepare = prepare,
     .begin = begin,
     .event = on_event,
@@ -73,4 +74,4 @@ static const struct sim_own own = {
     .restore_watch = restores_watch,
 };
 
-const struct sim_own *const sim_own = &own;
+const struct sim_extension *const sim_extension = &own;

@@ -6,7 +6,7 @@
  * gives wrong answers. It also mixes into the chain a number drawn when it was loaded, as an app does with `local
  * drawn = math.random()` at its top.
  */
-#include "native/own/own.h"
+#include "native/sim/extension.h"
 
 #include "base/hash.h"
 #include "base/memory.h"

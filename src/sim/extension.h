@@ -1,12 +1,12 @@
 /*
  * The port for the simulator's own workload. The program has none, and runs an app's workload. The specs bring one
- * (spec/native/own): a small machine in C, versions of it to deploy, clients that retry with sessions and keys,
+ * (spec/native/sim): a small machine in C, versions of it to deploy, clients that retry with sessions and keys,
  * backups to restore, and faults that only specs need.
  *
  * It serves runs without an app's workload, and may use all of internal.h. Its memory of a run is sim->kept.
  */
-#ifndef MOONCLAVE_SIM_OWN_H
-#define MOONCLAVE_SIM_OWN_H
+#ifndef MOONCLAVE_SIM_EXTENSION_H
+#define MOONCLAVE_SIM_EXTENSION_H
 
 #include "base/types/machine.h"
 #include "raft/types.h"
@@ -16,7 +16,7 @@ struct host_deaths;
 struct sim_op;
 struct sim_version;
 
-struct sim_own {
+struct sim_extension {
     void (*prepare)(struct sim *sim); /* before there are nodes: the rest of the plan, and the bundles */
     void (*begin)(struct sim *sim);   /* the safety phase begins */
     void (*event)(struct sim *sim, struct sim_event *event); /* EVENT_OWN */
@@ -70,6 +70,6 @@ struct sim_own {
 
 #define SIM_SKIPS ((uint64_t)3 << 62)
 
-extern const struct sim_own *const sim_own; /* null: none is linked in */
+extern const struct sim_extension *const sim_extension; /* null: none is linked in */
 
 #endif

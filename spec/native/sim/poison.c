@@ -9,7 +9,7 @@
  *   a node dies of it at most twice in a row, unless a power cut has damaged its page
  *   a skip of any other entry is refused
  */
-#include "native/own/own.h"
+#include "native/sim/extension.h"
 
 #include "base/msgpack/mp.h"
 

@@ -7,7 +7,7 @@
  *   loss_named       a node that has committed entries which the leader lacks refuses to follow it (it stops after
  *                    every start), and the leader reports the loss
  */
-#include "native/own/own.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "sim/disk/disk.h"

@@ -11,7 +11,7 @@
  * Their answers are judged like those of any client (judge.c), where an operation lasts from its first attempt to its
  * answer, and by the rules of sessions and keys (once.c).
  */
-#include "native/own/own.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"

@@ -1,5 +1,5 @@
--- The page's script: the view, the layout, and the lanes: processes, roles and terms, logs, messages.
-return [==[
+// The page's script: the view, the layout, and the lanes: processes, roles and terms, logs, messages.
+
 // ---- the view: the visible time, and the cursor ----
 const view = { t0: BEGIN, t1: END, row: 0, pointer: null, picked: null };
 const canvas = $("lanes"), ink = canvas.getContext("2d");
@@ -388,4 +388,3 @@ function drawPicked(flight) {
   drawFlights([flight], color(hue), width + 1.2, flight.lost, 1, true);
   ink.restore();
 }
-]==]

@@ -1,5 +1,5 @@
--- The page's script: the side panel: all states at the cursor, the list of events, filters, search, the schedule.
-return [==[
+// The page's script: the side panel: all states at the cursor, the list of events, filters, search, the schedule.
+
 // ---- elements ----
 function element(tag, attributes = {}, ...children) {
   const made = document.createElement(tag);
@@ -185,4 +185,3 @@ for (const item of about.schedule || []) {
     ? element("button", { type: "button", onclick: () => goTo(row) }, ...inner) : element("div", {}, ...inner)));
 }
 $("plan").hidden = !about.schedule;
-]==]

@@ -8,7 +8,7 @@
  * Two checks do not need these rules: an operation is applied once (clients.c), and nothing is applied in a session
  * that is closed or has expired.
  */
-#include "native/own/own.h"
+#include "native/sim/extension.h"
 
 #include "base/hash.h"
 #include "base/memory.h"

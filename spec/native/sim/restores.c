@@ -7,7 +7,7 @@
  * continues from there (workload.c judges answers accordingly); sessions end (once.c). Until then, and after an
  * aborted restore, nothing has changed. That all nodes agree after every entry is checked in invariants.c.
  */
-#include "native/own/own.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
