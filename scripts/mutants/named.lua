@@ -35,7 +35,7 @@ return {
   { "every_storms", "a periodic timer makes up for each time that it has missed",
     "uint64_t next_ms = `now_ms` + period_ms", "ON ? timer->due_ms + period_ms : ..." },
   { "expiry_outlives", "a key that is assigned keeps its expiry",
-    "`expiry_leave(fsm, table, key);` state_put(fsm->state, table, key, value);", "if (!ON) ..." },
+    "`expiry_detach(fsm, table, key);` state_put(fsm->state, table, key, value);", "if (!ON) ..." },
   { "expired_read", "a query does not wait for what is due",
     "host->apply->timers.due_ms <= least_ms", "!ON && ..." },
   { "old_time_read", "a query sees the time of the last entry",

@@ -102,7 +102,7 @@ describe("deploy", function()
   it("shows a table whose JSON type changes, and warns of lost expiries", function()
     local fsm, report = require "moonclave.fsm", require "moonclave.cli.deploy.report"
     local function machine(body)
-      local made = require("script.fsm_support").machine(("return { commands = { run = function(state) %s end } }")
+      local made = require("script.fsm.support").machine(("return { commands = { run = function(state) %s end } }")
         :format(body))
       made:apply({ index = 2 }, "run")
       return made

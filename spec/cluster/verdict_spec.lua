@@ -1,4 +1,4 @@
--- One verdict on every node, on real processes. spec/script/fsm_verdict_spec.lua sweeps all limits in one process.
+-- One verdict on every node, on real processes. spec/script/sandbox/determinism_spec.lua sweeps all limits in one process.
 local cluster = require "support.cluster"
 
 local APP = [[

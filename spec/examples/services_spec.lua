@@ -1,5 +1,5 @@
 -- What locks, bank, leaderboard and queue promise, in simulated clusters on virtual time.
-local machines = require "script.fsm_support"
+local machines = require "script.fsm.support"
 local read_file = require "support.cluster".read_file
 local sim = require "moonclave.sim"
 

@@ -129,7 +129,7 @@ static int table_put_record(lua_State *L)
         if (count == STATE_FIELDS_MAX) return table_put(L);
         fields[count++] = (struct state_field){check_key(L, -2), tree_value(L, -1)};
     }
-    struct state_table *record = state_build_record(fields, count, value_mark_of(L, 3) == VALUE_OBJECT);
+    struct state_table *record = state_build_record(fields, count, value_tag_of(L, 3) == VALUE_OBJECT);
     if (!record) return table_put(L);
     bool done = state_put(tree_of(L, 1), to_table(L, 1), check_key(L, 2), state_of_table(record));
     if (!done) state_discard(record);

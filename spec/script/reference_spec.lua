@@ -1,6 +1,6 @@
 -- The reference of the guide names what scripts really have: no more and no less.
 local api_node = require "script.api.support"
-local fsm = require "script.fsm_support"
+local fsm = require "script.fsm.support"
 local reference = require "moonclave.cli.docs.reference"
 local shell = require "support.shell"
 

@@ -168,12 +168,12 @@ bool value_is_storable(lua_State *L, int index)
     static const char *const events[] = {"__newindex", "__eq", "__tostring"};
     if (!lua_getmetatable(L, index)) return true;
     lua_pop(L, 1);
-    enum value_mark mark = value_mark_of(L, index);
-    if (mark == VALUE_UNMARKED || mark == VALUE_METATABLE) return false;
+    enum value_tag mark = value_tag_of(L, index);
+    if (mark == VALUE_UNTAGGED || mark == VALUE_METATABLE) return false;
     return value_is_plain(L, index) && !has_any_event(L, index, events);
 }
 
-static void push_mark(lua_State *L, enum value_mark mark)
+static void push_mark(lua_State *L, enum value_tag mark)
 {
     if (lua_rawgetp(L, LUA_REGISTRYINDEX, &mark_names[mark]) == LUA_TTABLE) return;
     lua_pop(L, 1);
@@ -186,32 +186,32 @@ static void push_mark(lua_State *L, enum value_mark mark)
     lua_rawsetp(L, LUA_REGISTRYINDEX, &mark_names[mark]);
 }
 
-void value_open_marks(lua_State *L)
+void value_open_tags(lua_State *L)
 {
-    for (enum value_mark mark = VALUE_OBJECT; mark <= VALUE_METATABLE; mark++) {
+    for (enum value_tag mark = VALUE_OBJECT; mark <= VALUE_METATABLE; mark++) {
         push_mark(L, mark);
         lua_pop(L, 1);
     }
 }
 
-void value_set_mark(lua_State *L, int index, enum value_mark mark)
+void value_set_tag(lua_State *L, int index, enum value_tag mark)
 {
     index = lua_absindex(L, index);
     push_mark(L, mark);
     lua_setmetatable(L, index);
 }
 
-enum value_mark value_mark_of(lua_State *L, int index)
+enum value_tag value_tag_of(lua_State *L, int index)
 {
-    if (!lua_istable(L, index) || luaL_getmetafield(L, index, "__jsontype") == LUA_TNIL) return VALUE_UNMARKED;
+    if (!lua_istable(L, index) || luaL_getmetafield(L, index, "__jsontype") == LUA_TNIL) return VALUE_UNTAGGED;
     const char *name = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
-    enum value_mark mark = VALUE_METATABLE;
-    while (mark > VALUE_UNMARKED && strcmp(name, mark_names[mark]) != 0) mark--;
+    enum value_tag mark = VALUE_METATABLE;
+    while (mark > VALUE_UNTAGGED && strcmp(name, mark_names[mark]) != 0) mark--;
     lua_pop(L, 1);
     return mark;
 }
 
-bool value_has_own_mark(lua_State *L, int index)
+bool value_has_own_tag(lua_State *L, int index)
 {
     if (!lua_getmetatable(L, index)) return false;
     bool own = lua_rawgetp(L, -1, mark_names) != LUA_TNIL;
@@ -219,7 +219,7 @@ bool value_has_own_mark(lua_State *L, int index)
     return own;
 }
 
-int value_mark_argument(lua_State *L, enum value_mark mark)
+int value_tag_argument(lua_State *L, enum value_tag mark)
 {
     lua_settop(L, 1);
     if (lua_isnil(L, 1)) {
@@ -227,20 +227,20 @@ int value_mark_argument(lua_State *L, enum value_mark mark)
         lua_replace(L, 1);
     }
     luaL_checktype(L, 1, LUA_TTABLE);
-    if (lua_getmetatable(L, 1) && !value_has_own_mark(L, 1)) return luaL_error(L, "the table has a metatable already");
-    value_set_mark(L, 1, mark);
+    if (lua_getmetatable(L, 1) && !value_has_own_tag(L, 1)) return luaL_error(L, "the table has a metatable already");
+    value_set_tag(L, 1, mark);
     lua_settop(L, 1);
     return 1;
 }
 
 static int object(lua_State *L)
 {
-    return value_mark_argument(L, VALUE_OBJECT);
+    return value_tag_argument(L, VALUE_OBJECT);
 }
 
 static int array(lua_State *L)
 {
-    return value_mark_argument(L, VALUE_ARRAY);
+    return value_tag_argument(L, VALUE_ARRAY);
 }
 
 void value_push_array_function(lua_State *L)
@@ -275,7 +275,7 @@ static bool push_array(lua_State *L, struct mp_reader *reader, uint32_t count, i
             return false;
         lua_rawseti(L, -2, i);
     }
-    if (count == 0) value_set_mark(L, -1, VALUE_ARRAY);
+    if (count == 0) value_set_tag(L, -1, VALUE_ARRAY);
     return true;
 }
 
@@ -295,7 +295,7 @@ static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int
             return false;
         lua_rawset(L, -3);
     }
-    if (!has_name) value_set_mark(L, -1, VALUE_OBJECT);
+    if (!has_name) value_set_tag(L, -1, VALUE_OBJECT);
     return true;
 }
 
@@ -501,7 +501,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
     if (rules->accepts && !rules->accepts(L, index)) {
         if (rules->foreign && rules->foreign(L, index, encoder->out, depth)) return;
         refuse(encoder, where, "%s is not plain data",
-               value_mark_of(L, index) == VALUE_METATABLE ? "a metatable" : "a table with a metatable");
+               value_tag_of(L, index) == VALUE_METATABLE ? "a metatable" : "a table with a metatable");
     }
     if (encode_record(encoder, index, depth, where)) return;
     lua_Integer count = 0, last = 0;
@@ -516,7 +516,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
         if (key > last) last = key;
     }
     if (count > UINT32_MAX) refuse(encoder, where, "a table of over 2^32 keys is too large", NULL);
-    enum value_mark mark = value_mark_of(L, index);
+    enum value_tag mark = value_tag_of(L, index);
     if (array && last == count && mark != VALUE_OBJECT && !(mark == VALUE_UNDECIDED && count == 0))
         encode_array(encoder, index, count, depth, where);
     else

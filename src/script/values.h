@@ -60,13 +60,13 @@ bool value_is_storable(lua_State *L, int index);
 /* A mark is a metatable whose field __jsontype says what a table is. The library dkjson uses the same field for objects
  * and arrays. VALUE_UNDECIDED is for the copy of an undecided table of the state, which is an object while it is empty.
  * VALUE_METATABLE is for tables that serve as metatables, which cannot be stored. */
-enum value_mark { VALUE_UNMARKED, VALUE_OBJECT, VALUE_ARRAY, VALUE_UNDECIDED, VALUE_METATABLE };
-void value_open_marks(lua_State *L); /* Creates the metatables now, which otherwise happens at their first use. */
-enum value_mark value_mark_of(lua_State *L, int index);
-bool value_has_own_mark(lua_State *L, int index);                   /* Was its metatable set by value_set_mark? */
-void value_set_mark(lua_State *L, int index, enum value_mark mark); /* Replaces the metatable of a table. */
+enum value_tag { VALUE_UNTAGGED, VALUE_OBJECT, VALUE_ARRAY, VALUE_UNDECIDED, VALUE_METATABLE };
+void value_open_tags(lua_State *L); /* Creates the metatables now, which otherwise happens at their first use. */
+enum value_tag value_tag_of(lua_State *L, int index);
+bool value_has_own_tag(lua_State *L, int index);                  /* Was its metatable set by value_set_tag? */
+void value_set_tag(lua_State *L, int index, enum value_tag mark); /* Replaces the metatable of a table. */
 /* The body of a Lua function that marks its argument, or a new table for nil, and returns it. Raises. */
-int value_mark_argument(lua_State *L, enum value_mark mark);
+int value_tag_argument(lua_State *L, enum value_tag mark);
 void value_push_object_function(lua_State *L); /* Pushes moonclave.object, which is such a function. */
 void value_push_array_function(lua_State *L);  /* Pushes moonclave.array. */
 

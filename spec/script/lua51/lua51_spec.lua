@@ -1,5 +1,5 @@
 -- moonclave.lua51 with hostile scripts. spec/redis compares what ordinary scripts compute with a real Redis.
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 local APP = [[
 local lua51 = require "moonclave.lua51"

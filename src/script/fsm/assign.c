@@ -52,7 +52,7 @@ static bool takes(struct builder *builder, uint64_t bytes)
 }
 
 /* Null, and nothing is spent: not a record, or too many steps. Costs the same steps as build_keys. */
-static struct state_table *build_record(struct builder *builder, int at, enum value_mark mark)
+static struct state_table *build_record(struct builder *builder, int at, enum value_tag mark)
 {
     lua_State *L = builder->L;
     struct state_field fields[STATE_FIELDS_MAX];
@@ -74,7 +74,7 @@ static struct state_table *build_record(struct builder *builder, int at, enum va
     return record;
 }
 
-static struct state_table *build_keys(struct builder *builder, int at, enum value_mark mark, unsigned room)
+static struct state_table *build_keys(struct builder *builder, int at, enum value_tag mark, unsigned room)
 {
     lua_State *L = builder->L;
     struct state_table *table = state_build(mark == VALUE_OBJECT);
@@ -104,7 +104,7 @@ static struct state_table *build(struct builder *builder, int at, unsigned room)
     if (room == 0 || !lua_checkstack(L, STACK_SLOTS)) return NULL;
     if (fsm_is_handle(L, at)) return state_build(true);
     if (!lua_istable(L, at) || !value_is_storable(L, at)) return NULL;
-    enum value_mark mark = value_mark_of(L, at);
+    enum value_tag mark = value_tag_of(L, at);
     struct state_table *table = build_record(builder, at, mark);
     if (!table) table = build_keys(builder, at, mark, room);
     if (!table || takes(builder, state_weight(table))) return table;
@@ -172,7 +172,7 @@ static void put(lua_State *L, struct state_table *table, struct state_key key, s
     struct fsm *fsm = fsm_of(L);
     uint64_t before = state_written(fsm->state);
     if (value.type != STATE_NIL && starts_list(fsm, table, key)) state_make_array(fsm->state, table);
-    expiry_leave(fsm, table, key);
+    expiry_detach(fsm, table, key);
     state_put(fsm->state, table, key, value);
     fsm_charge_written(L, before);
 }

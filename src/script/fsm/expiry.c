@@ -159,7 +159,7 @@ static void set_aside(struct fsm *fsm, const struct state_table *table)
     fsm->carried.size = from;
 }
 
-void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state_key key)
+void expiry_detach(struct fsm *fsm, const struct state_table *table, struct state_key key)
 {
     if (!expiry_exists(fsm)) return;
     struct state_value gone = state_get(table, key);
@@ -168,13 +168,13 @@ void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state
     if (gone.type == STATE_TABLE) set_aside(fsm, gone.table);
 }
 
-void expiry_leave_root(struct fsm *fsm)
+void expiry_detach_root(struct fsm *fsm)
 {
     buffer_clear(&fsm->path);
     if (expiry_exists(fsm)) set_aside(fsm, state_root(fsm->state));
 }
 
-void expiry_depart(struct fsm *fsm, const struct state_table *table)
+void expiry_copy_from(struct fsm *fsm, const struct state_table *table)
 {
     buffer_clear(&fsm->carried);
     if (!expiry_exists(fsm)) return;
@@ -193,7 +193,7 @@ static void plant_charged(lua_State *L, const uint32_t *places, uint32_t count)
     fsm_charge_written(L, before);
 }
 
-void expiry_arrive(lua_State *L, const struct state_table *table)
+void expiry_copy_to(lua_State *L, const struct state_table *table)
 {
     if (fsm_of(L)->carried.size == 0) return;
     find_path(fsm_of(L), table, NULL);
@@ -214,14 +214,14 @@ void expiry_permute(lua_State *L, const struct state_table *table, const uint32_
 }
 
 /* An expiry ends with its key, so the key exists. */
-void expiry_happen(struct fsm *fsm, struct slice path)
+void expiry_fire(struct fsm *fsm, struct slice path)
 {
     struct mp_reader keys = mp_reader_of(path);
     struct state_table *table = state_root(fsm->state);
     struct state_key key = read_key(&keys);
     for (; !mp_at_end(&keys); key = read_key(&keys)) table = state_get_table(table, key);
     assert(state_get(table, key).type != STATE_NIL);
-    expiry_leave(fsm, table, key);
+    expiry_detach(fsm, table, key);
     state_put(fsm->state, table, key, state_nil());
 }
 

@@ -6,7 +6,7 @@
 #include "script/fsm/internal.h"
 
 #include "base/msgpack/mp.h"
-#include "script/sandbox/census.h"
+#include "script/sandbox/write_guards/census.h"
 #include "script/values.h"
 #include "state/readers.h"
 

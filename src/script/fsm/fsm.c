@@ -13,7 +13,7 @@
 #include "base/types/request.h"
 #include "script/bundle.h"
 #include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/census.h"
+#include "script/sandbox/write_guards/census.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"
 #include "state/readers.h"
@@ -129,11 +129,11 @@ struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, 
     fsm->log = log;
     fsm->log_context = log_context;
     open_fsm(fsm);
-    fsm_limit(fsm, settings);
+    fsm_set_limits(fsm, settings);
     return fsm;
 }
 
-struct fsm *fsm_new_beside(const struct fsm *fsm)
+struct fsm *fsm_new_like(const struct fsm *fsm)
 {
     struct fsm *beside = fsm_new(&fsm->settings, fsm->log, fsm->log_context);
     beside->budget.fail_in = fsm->budget.fail_in;
@@ -175,7 +175,7 @@ void fsm_reset(struct fsm *fsm)
     const struct fsm before = *fsm;
     close_fsm(fsm);
     open_fsm(fsm);
-    fsm_limit(fsm, &before.settings);
+    fsm_set_limits(fsm, &before.settings);
     fsm->budget.exhausted = before.budget.exhausted;
     fsm->budget.fail_in = before.budget.fail_in;
     fsm->handle_count = 0;
@@ -192,7 +192,7 @@ bool fsm_exhausted(const struct fsm *fsm)
     return fsm->budget.exhausted;
 }
 
-void fsm_limit(struct fsm *fsm, const struct settings *settings)
+void fsm_set_limits(struct fsm *fsm, const struct settings *settings)
 {
     fsm->settings = *settings;
     fsm->budget.steps_max = settings->command_steps_max;
@@ -354,7 +354,7 @@ static void begin_entry(struct fsm *fsm, const struct machine_entry *entry)
 
 static void machine_configure(void *context, const struct settings *settings)
 {
-    fsm_limit(context, settings);
+    fsm_set_limits(context, settings);
 }
 
 static enum error_code machine_load(void *context, const struct machine_entry *entry, struct slice bundle,
@@ -450,14 +450,14 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
     else
         state_commit(fsm->state);
     if (fsm->published.size > 0) fsm_end_published(fsm, code == ERROR_OK);
-    state_pack(fsm->state, RECORDS_SPARED);
+    state_pack(fsm->state, RECORDS_UNPACKED);
     return code;
 }
 
 enum error_code fsm_call_query(struct fsm_call *call)
 {
     enum error_code code = answer(call, FSM_QUERY);
-    state_pack(call->fsm->state, RECORDS_SPARED);
+    state_pack(call->fsm->state, RECORDS_UNPACKED);
     return code;
 }
 

@@ -124,10 +124,10 @@ struct fsm_call {
 /* Makes a protected call. COMMAND_FAILED, and INTERNAL when the system has no memory, leave the error on top of the Lua
  * stack, for fsm_failure_text. Otherwise returns call->code. */
 enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call *call, enum fsm_mode mode);
-enum error_code fsm_run_ended(struct fsm *fsm, int status);       /* the second part of fsm_run, after the call */
-struct fsm *fsm_new_beside(const struct fsm *fsm);                /* a new one with the same log and limits */
-void fsm_limit(struct fsm *fsm, const struct settings *settings); /* the budget of commands from now on */
-#define RECORDS_SPARED 64 /* for state_pack: a record that every command changes is seldom packed */
+enum error_code fsm_run_ended(struct fsm *fsm, int status);            /* the second part of fsm_run, after the call */
+struct fsm *fsm_new_like(const struct fsm *fsm);                       /* a new one with the same log and limits */
+void fsm_set_limits(struct fsm *fsm, const struct settings *settings); /* the budget of commands from now on */
+#define RECORDS_UNPACKED 64 /* for state_pack: a record that every command changes is seldom packed */
 /* One command in its own transaction. `before`: as for fsm_is_full. */
 enum error_code fsm_apply(struct fsm *fsm, const struct machine_entry *entry, struct slice body, uint64_t before,
                           struct buffer *reply);
@@ -254,14 +254,14 @@ static inline void put_sorted(uint8_t *at, uint64_t number) /* big-endian */
 int fsm_expire(lua_State *L);
 int fsm_expires(lua_State *L);
 /* These two end expiries before a key changes, or the root is replaced. Those within a table stay with that table. */
-void expiry_leave(struct fsm *fsm, const struct state_table *table, struct state_key key);
-void expiry_leave_root(struct fsm *fsm);
-/* These two pass on the expiries within a table. Call expiry_depart before the table is moved or copied, and
- * expiry_arrive with the table or its copy at the new place. expiry_arrive raises. */
-void expiry_depart(struct fsm *fsm, const struct state_table *table);
-void expiry_arrive(lua_State *L, const struct state_table *table);
+void expiry_detach(struct fsm *fsm, const struct state_table *table, struct state_key key);
+void expiry_detach_root(struct fsm *fsm);
+/* These two pass on the expiries within a table. Call expiry_copy_from before the table is moved or copied, and
+ * expiry_copy_to with the table or its copy at the new place. expiry_copy_to raises. */
+void expiry_copy_from(struct fsm *fsm, const struct state_table *table);
+void expiry_copy_to(lua_State *L, const struct state_table *table);
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count); /* raises */
-void expiry_happen(struct fsm *fsm, struct slice path); /* removes the key, in a transaction */
+void expiry_fire(struct fsm *fsm, struct slice path); /* removes the key, in a transaction */
 
 /* ---- sandbox*.c ---- */
 void sandbox_open(struct fsm *fsm);   /* sets up the globals and libraries */

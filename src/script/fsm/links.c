@@ -46,11 +46,11 @@ static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
     struct state_table *parent = fsm_handle_of(fsm, state_parent(link->table, &key))->table;
     if (state_depth(parent) + state_height(table) > VALUE_DEPTH_MAX) return false;
     uint64_t before = state_written(fsm->state);
-    expiry_depart(fsm, table);
+    expiry_copy_from(fsm, table);
     if (!state_table_alive(parent) || !state_table_returns(table)) table = copy_within_limits(L, table);
     state_put(fsm->state, parent, key, state_of_table(table));
     fsm_charge_written(L, before);
-    expiry_arrive(L, table);
+    expiry_copy_to(L, table);
     return true;
 }
 
@@ -111,13 +111,13 @@ void fsm_replace_root(lua_State *L, int at)
         luaL_error(L, "the new state is nested too deep, or within itself");
     uint64_t before = state_written(fsm->state);
     struct state_table *root = source ? copy_within_limits(L, source) : fsm_build(L, at, 1);
-    expiry_leave_root(fsm);
+    expiry_detach_root(fsm);
     state_put_root(fsm->state, root);
     fsm_charge_written(L, before);
     if (source) {
         fsm_add_handle(fsm, root);
-        expiry_depart(fsm, source);
-        expiry_arrive(L, root);
+        expiry_copy_from(fsm, source);
+        expiry_copy_to(L, root);
     } else {
         fsm_adopt(L, at, root);
     }

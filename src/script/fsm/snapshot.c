@@ -49,9 +49,9 @@ enum error_code fsm_restore_begin(void *context, const struct machine_entry *ent
     struct settings none = limits;
     none.command_steps_max = INT64_MAX;
     none.command_memory_max = none.block_bytes_max = SIZE_MAX;
-    fsm_limit(fsm, &none);
+    fsm_set_limits(fsm, &none);
     enum error_code code = fsm_load(fsm, entry, bundle, NULL, error);
-    fsm_limit(fsm, &limits);
+    fsm_set_limits(fsm, &limits);
     if (code == ERROR_OK) fsm->restore = state_restore_begin();
     return code;
 }
@@ -143,7 +143,7 @@ static enum error_code stage_take(void *context, const struct settings *settings
     state_observe(fsm->replaced, NULL);
     fsm->state = state_new();
     fsm_reset(fsm);
-    fsm_limit(fsm, settings);
+    fsm_set_limits(fsm, settings);
     code = fsm_load(fsm, entry, bundle, NULL, error);
     assert(code == ERROR_OK || code == ERROR_INTERNAL); /* it did load in stage_begin */
     state_free(fsm->state);

@@ -57,9 +57,9 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
     int hint = count < 65536 ? (int)count : 65536;
     lua_createtable(L, count == (uint64_t)length ? hint : 0, count == (uint64_t)length ? 0 : hint);
     if (state_is_undecided(table))
-        value_set_mark(L, -1, VALUE_UNDECIDED);
+        value_set_tag(L, -1, VALUE_UNDECIDED);
     else if (object || count == 0)
-        value_set_mark(L, -1, object ? VALUE_OBJECT : VALUE_ARRAY);
+        value_set_tag(L, -1, object ? VALUE_OBJECT : VALUE_ARRAY);
     struct state_cursor cursor;
     struct state_key key;
     struct state_value value;
@@ -96,8 +96,8 @@ static void copy_value(lua_State *L, int at, int depth)
     }
     check_depth(L, depth);
     push_table_like(L, at);
-    enum value_mark mark = value_mark_of(L, at);
-    if (mark != VALUE_UNMARKED && mark != VALUE_METATABLE) value_set_mark(L, -1, mark);
+    enum value_tag mark = value_tag_of(L, at);
+    if (mark != VALUE_UNTAGGED && mark != VALUE_METATABLE) value_set_tag(L, -1, mark);
     int copy = lua_gettop(L);
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
         budget_charge(L, 4);

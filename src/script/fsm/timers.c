@@ -233,10 +233,10 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     if (value.type == STATE_STRING)
         spend(fsm, key.string, value.string, skip ? MACHINE_NEVER : entry->time_ms, timer);
     else
-        expiry_happen(fsm, slice_of(key.string.data + 9, key.string.size - 9));
+        expiry_fire(fsm, slice_of(key.string.data + 9, key.string.size - 9));
     state_commit(fsm->state);
     if (timer->id == 0) {
-        state_pack(fsm->state, RECORDS_SPARED);
+        state_pack(fsm->state, RECORDS_UNPACKED);
         return ERROR_OK;
     }
     if (skip) {

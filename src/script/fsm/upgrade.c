@@ -110,7 +110,7 @@ static void give_back(struct fsm_upgrade *upgrade)
     budget->L = upgrade->main;
     budget->sliced = false;
     budget->whose = "command";
-    fsm_limit(upgrade->next, &upgrade->next->settings);
+    fsm_set_limits(upgrade->next, &upgrade->next->settings);
 }
 
 /* The error, if any, is on top of the coroutine's stack. */
@@ -189,7 +189,7 @@ static void change_places(struct fsm *fsm, struct fsm *next)
 static enum error_code load_beside(const struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                                    struct fsm **loaded, struct error *error)
 {
-    struct fsm *beside = *loaded = fsm_new_beside(fsm);
+    struct fsm *beside = *loaded = fsm_new_like(fsm);
     bool again = loaded == &fsm->upgrade->fresh;
     if (again) beside->log = NULL;
     enum error_code code = fsm_load(beside, entry, bundle, NULL, error);

@@ -5,7 +5,7 @@
 #include "script/fsm/internal.h"
 
 #include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/census.h"
+#include "script/sandbox/write_guards/census.h"
 #include "script/library.h"
 #include "script/lua51/lua51.h"
 #include "script/sandbox/metatables.h"
@@ -315,7 +315,7 @@ static int base_getmetatable(lua_State *L)
 {
     luaL_checkany(L, 1);
     bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* frozen.c gives numbers a metatable */
-    if (hidden || fsm_is_handle(L, 1) || value_has_own_mark(L, 1) || !lua_getmetatable(L, 1))
+    if (hidden || fsm_is_handle(L, 1) || value_has_own_tag(L, 1) || !lua_getmetatable(L, 1))
         lua_pushnil(L);
     else
         luaL_getmetafield(L, 1, "__metatable");

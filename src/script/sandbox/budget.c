@@ -2,7 +2,7 @@
 #include "script/sandbox/budget.h"
 
 #include "base/memory.h"
-#include "script/sandbox/census.h"
+#include "script/sandbox/write_guards/census.h"
 
 #include <lauxlib.h>
 #include <math.h>

@@ -228,13 +228,13 @@ static void replace_string_metatable(lua_State *L, int string_library)
 /* moonclave.object(t) and moonclave.array(t). The upvalue is the mark. */
 static int mark_table(lua_State *L)
 {
-    enum value_mark mark = (enum value_mark)lua_tointeger(L, lua_upvalueindex(1));
+    enum value_tag mark = (enum value_tag)lua_tointeger(L, lua_upvalueindex(1));
     if (fsm_is_handle(L, 1)) return luaL_error(L, "this table is in the state already: mark a copy(t), and store that");
-    if (value_mark_of(L, 1) != mark) frozen_check_raw(L, 1);
-    return value_mark_argument(L, mark);
+    if (value_tag_of(L, 1) != mark) frozen_check_raw(L, 1);
+    return value_tag_argument(L, mark);
 }
 
-static void add_mark_function(lua_State *L, const char *name, enum value_mark mark)
+static void add_mark_function(lua_State *L, const char *name, enum value_tag mark)
 {
     lua_pushinteger(L, mark);
     lua_pushcclosure(L, mark_table, 1);
@@ -270,7 +270,7 @@ static void add_libraries(lua_State *L)
     add_guarded(L, "string");
 
     lua_newtable(L);
-    value_open_marks(L);
+    value_open_tags(L);
     add_mark_function(L, "object", VALUE_OBJECT);
     add_mark_function(L, "array", VALUE_ARRAY);
     value_push_null(L);

@@ -53,7 +53,7 @@ static void remember(lua_State *L, int at)
 {
     if (frozen_has(L, lua_topointer(L, at))) return;
     int top = lua_gettop(L);
-    if (!lua_getmetatable(L, at) || value_has_own_mark(L, at)) value_set_mark(L, at, VALUE_METATABLE);
+    if (!lua_getmetatable(L, at) || value_has_own_tag(L, at)) value_set_tag(L, at, VALUE_METATABLE);
     push_set(L);
     lua_pushvalue(L, at);
     lua_pushboolean(L, true);
@@ -95,7 +95,7 @@ int metatables_set(lua_State *L)
     lua_settop(L, 2);
     if (lua_istable(L, 2)) admit(L, 2);
     if (lua_isnil(L, 2) && metatables_has(L, 1))
-        value_set_mark(L, 1, VALUE_METATABLE);
+        value_set_tag(L, 1, VALUE_METATABLE);
     else
         lua_setmetatable(L, 1);
     lua_settop(L, 1);

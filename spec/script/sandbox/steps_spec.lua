@@ -1,5 +1,5 @@
 -- How steps are counted: by Lua's hook, and by charges before the instructions that can take much memory.
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 local function options(steps) return { settings = { command_steps_max = steps } } end
 

@@ -8,8 +8,8 @@
  *
  * No weight is more than Lua allocates for that thing. So a VM that uses little memory needs no census.
  */
-#ifndef MOONCLAVE_SCRIPT_SANDBOX_CENSUS_H
-#define MOONCLAVE_SCRIPT_SANDBOX_CENSUS_H
+#ifndef MOONCLAVE_SCRIPT_SANDBOX_WRITE_GUARDS_CENSUS_H
+#define MOONCLAVE_SCRIPT_SANDBOX_WRITE_GUARDS_CENSUS_H
 
 #include <lua.h>
 #include <stdbool.h>

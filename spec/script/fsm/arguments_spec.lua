@@ -1,6 +1,6 @@
 -- fsm.arguments: what an app says of the arguments of its commands and queries holds for whatever door they come by.
 local fsm = require "native.machine"
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 local SOURCE = [[
 local function echo(_, arguments) return arguments end

@@ -1,6 +1,6 @@
 -- Within a command, tables of the state behave as tables do in Lua.
 local fsm = require "moonclave.fsm"
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 
 -- Returns the state that a command leaves.
@@ -213,7 +213,7 @@ describe("random commands", function()
   end
 
   it("give the same results and data on the state as on plain Lua tables, or an error", function()
-    local file <close> = assert(io.open(package.searchpath("script.alias_program", package.path)))
+    local file <close> = assert(io.open(package.searchpath("script.fsm.alias_program", package.path)))
     local files = { ["program.lua"] = file:read "a", ["fsm.lua"] = [[
       local program = require "program"
       return { commands = {
@@ -221,7 +221,7 @@ describe("random commands", function()
         fail = function(state, seed) program(state, seed, copy) return nil, "no" end,
         clear = function(state) for key in pairs(state) do state[key] = nil end end,
       } }]] }
-    local program, machine, model = require "script.alias_program", support.machine(files), {}
+    local program, machine, model = require "script.fsm.alias_program", support.machine(files), {}
     local cycles, transient, step = 0, 0, nil
     for seed = 1, COMMANDS do
       local where, hash, changed = "seed " .. seed, machine:hash(), copy(model)

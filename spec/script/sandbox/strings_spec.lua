@@ -1,5 +1,5 @@
 -- The string functions that are our own, against those of the Lua that runs this spec.
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 -- One machine evaluates expressions on values that it is given.
 local machine = support.machine [[

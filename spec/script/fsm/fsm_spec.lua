@@ -1,5 +1,5 @@
 local fsm = require "native.machine"
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 local kv = [[
 local fsm = { version = 1, commands = {}, queries = {} }

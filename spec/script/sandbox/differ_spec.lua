@@ -1,5 +1,5 @@
 -- The part of scripts/differ that needs no download.
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 local function output(command)
   local pipe <close> = io.popen(command)

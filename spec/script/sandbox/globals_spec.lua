@@ -1,4 +1,4 @@
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 
 describe("what a state machine does not have", function()

@@ -1,4 +1,4 @@
--- A random command that aliases, nests, moves, swaps, sorts and deletes tables. fsm_alias_spec.lua runs this same file
+-- A random command that aliases, nests, moves, swaps, sorts and deletes tables. alias_spec.lua runs this same file
 -- in a state machine and in plain Lua. The command avoids only what Lua leaves undefined: the order of pairs, and the
 -- length of a table with holes.
 local KEYS = { "a", "b", "c", 1, 2, 3 }

@@ -1,7 +1,7 @@
 -- Numbers and texts that must not depend on the processor, the C library or Lua's release.
 local fsm = require "native.machine"
 local policyvm = require "moonclave.policyvm"
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 local value, failure = support.value, support.failure
 local INF, NAN = math.huge, 0 / 0

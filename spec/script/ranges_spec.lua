@@ -1,6 +1,6 @@
 -- range, count, at, rank, key and unkey. spec/state has positions in large tables, after rollbacks and restores.
 local ranges = require("moonclave.fsm").ranges
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 local key, unkey, random = ranges.key, ranges.unkey, math.random
 

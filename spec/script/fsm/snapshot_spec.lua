@@ -1,6 +1,6 @@
 -- A state machine's state as bytes while it goes on, and a machine made out of them.
 local fsm = require "native.machine"
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 local APP = [[
 local fsm = { commands = {}, queries = {} }

@@ -1,4 +1,4 @@
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 local fsm = require "native.machine"
 
 local small = { command_steps_max = 1000000, command_memory_max = 8 * 1024 * 1024, block_bytes_max = 1024 * 1024 }

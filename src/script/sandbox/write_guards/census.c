@@ -1,5 +1,5 @@
 /* How much a running command holds. See census.h. */
-#include "script/sandbox/census.h"
+#include "script/sandbox/write_guards/census.h"
 
 #include "base/hash.h"
 #include "script/sandbox/write_guards/bytecode.h"

@@ -1,5 +1,5 @@
 local printer = require "moonclave.cli.printer"
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 local value, failure = support.value, support.failure
 
 describe("a table of the state", function()

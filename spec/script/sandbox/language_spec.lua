@@ -1,5 +1,5 @@
 -- Corners of the language that commands are written in, one row for each.
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 local app = [[
 local found = require "found"

@@ -1,6 +1,6 @@
 -- No state outside the state (frozen.c), and repairs of compiled code (bytecode.c).
 local fsm = require "native.machine"
-local support = require "script.fsm_support"
+local support = require "script.fsm.support"
 
 describe("what an app makes while it loads", function()
   local BEFORE = "local list, empty, class = { 3, 1, 2 }, {}, { n = 7 } class.__index = class G = {} " ..
