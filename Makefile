@@ -20,7 +20,7 @@ MUTANTS  ?=
 SOURCE   ?= src
 OPTIMIZE ?= -O2
 VERSION  ?= 0.2.0
-COMMIT   ?= $(shell scripts/packaging/commit)
+COMMIT   ?= $(shell scripts/package/commit)
 
 # ---- what the code needs: found by pkg-config, or in folders that are named here (a rock names them) ----
 INCLUDE_DIRS ?=
@@ -48,11 +48,11 @@ ifneq ($(SANITIZE),)
 override CFLAGS  += -fsanitize=address,undefined -fno-sanitize-recover=undefined
 override LDFLAGS += -fsanitize=address,undefined
 endif
-# MUTANTS=1 builds a copy in which any of the named mutants can be switched on (scripts/mutants/README.md).
+# MUTANTS=1 builds a copy in which any of the named mutants can be switched on (scripts/verify/mutants/README.md).
 ifneq ($(MUTANTS),)
 SOURCE := $(BUILD)/src
-override CFLAGS += -include scripts/mutants/mutant.h -Wno-misleading-indentation
-ifneq ($(shell lua5.4 scripts/mutants/generate.lua --named $(BUILD) && echo made),made)
+override CFLAGS += -include scripts/verify/mutants/mutant.h -Wno-misleading-indentation
+ifneq ($(shell lua5.4 scripts/verify/mutants/generate.lua --named $(BUILD) && echo made),made)
 $(error the mutants do not fit src: see above)
 endif
 endif
@@ -77,7 +77,8 @@ SIM_OBJ      := $(patsubst spec/%.c,$(BUILD)/%.o,$(wildcard spec/native/sim/*.c)
 EMBEDDED     := $(sort $(shell find lua/moonclave examples/kv ! -name README.md ! -path examples/kv/sim.lua) \
                   lua/moonclave/guide/README.md)
 
-.PHONY: all program modules natives release static test asan mutants fuzz bench bench-client bench-failover bench-jobs bench-level bench-live bench-redis bench-scale bench-snapshots compare-redis soak lint clean help install uninstall program
+.PHONY: all program modules natives release static check test asan mutants fuzz bench compare-redis compare-lua soak \
+        reference format lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
 # What is installed: the contents of a rock.
@@ -166,77 +167,76 @@ clean:
 
 # ---- for people ----
 release:
-	./scripts/release
+	./scripts/package/release
+
+# The specs that start no node, and 100 simulated seeds.
+QUICK_SPECS = $(wildcard $(addprefix spec/,base formats host protocol raft script secure state)) \
+              spec/layers_spec.lua spec/sim/seeds_spec.lua
+check:
+	@MOONCLAVE_SEEDS=100 BUILD=$(BUILD) ./scripts/test $(QUICK_SPECS)
 
 test:
-	./scripts/test
+	@BUILD=$(BUILD) ./scripts/test
 
 # Every spec under AddressSanitizer and UndefinedBehaviorSanitizer.
 asan:
-	BUILD=$(BUILD)-asan SANITIZE=1 ./scripts/test
+	@BUILD=$(BUILD)-asan SANITIZE=1 ./scripts/test --all
 
-# Every guard of src/raft and src/host switched off in turn: something must notice (scripts/mutants/README.md).
-# MUTANTS_OPTIONS='--named', '--only raft/election', '--survivors' ...
+# Switches off each condition of src/raft and src/host in turn (scripts/verify/mutants/README.md).
 mutants:
-	lua5.4 scripts/mutants/run.lua --build $(BUILD) $(MUTANTS_OPTIONS)
+	lua5.4 scripts/verify/mutants/run.lua --build $(BUILD) $(ARGS)
 
-# BENCH='...': arguments for the script (scripts/bench/README.md).
-BENCH_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
-            MOONCLAVE_BUILD=$(BUILD) lua5.4
-bench: all $(BUILD)/spec/native/bench.so $(BUILD)/spec/native/crash.so
-	@./scripts/deps --bench
-	@$(BENCH_LUA) scripts/bench/targets.lua $(BENCH)
+# Runs scripts/bench/$(WHAT).lua (scripts/bench/README.md).
+WHAT ?= targets
+RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
+          MOONCLAVE_BUILD=$(BUILD) lua5.4
+bench: all natives
+	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
+	@./scripts/deps $(if $(filter targets live redis jobs,$(WHAT)),--bench)
+	@ulimit -n 4096; $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
 
-bench-live: all $(BUILD)/spec/native/bench.so
-	@./scripts/deps --bench
-	@ulimit -n 4096; $(BENCH_LUA) scripts/bench/live.lua $(BENCH)
-
-bench-redis bench-jobs: all $(BUILD)/spec/native/bench.so
-	@./scripts/deps --bench
-	@$(BENCH_LUA) scripts/bench/$(@:bench-%=%).lua $(BENCH)
-
-bench-scale: all $(BUILD)/spec/native/bench.so
-	@$(BENCH_LUA) scripts/bench/scale.lua $(BENCH)
-
-bench-client bench-failover bench-level bench-snapshots: all
-	$(BENCH_LUA) scripts/$@.lua $(BENCH)
-
-# COMPARE='REQUESTS FIRST_SEED' (scripts/redis/README.md)
+# ARGS='REQUESTS FIRST_SEED' (scripts/verify/redis-diff/README.md)
 compare-redis: all
 	@./scripts/deps --test
-	$(BENCH_LUA) scripts/redis/run.lua $(COMPARE)
+	$(RUN_LUA) scripts/verify/redis-diff/run.lua $(ARGS)
 
 # Each target of spec/fuzz for a given time: make fuzz MINUTES=60
 fuzz:
 	./scripts/deps --fuzz
 	$(MAKE) BUILD=$(BUILD)/fuzz CC=clang SANITIZE=1 OPTIMIZE='-O1 -fsanitize=fuzzer-no-link' $(BUILD)/fuzz/spec/fuzz \
 	    FUZZER="-u LLVMFuzzerRunDriver $$(clang -print-file-name=libclang_rt.fuzzer_no_main-$$(uname -m).a) -lstdc++"
-	BUILD=$(BUILD)/fuzz ./scripts/fuzz $(MINUTES)
+	BUILD=$(BUILD)/fuzz ./scripts/verify/fuzz $(MINUTES)
 
-# Random scripts on two releases of Lua (scripts/differ/README.md).
+# Random scripts on two releases of Lua (scripts/verify/lua-diff/README.md).
 PROGRAMS ?= 1000000
-.PHONY: differ
-differ: $(BUILD)/lua/moonclave/fsm.so $(BUILD)/spec/native/machine.so
-	BUILD=$(BUILD) ./scripts/differ/run sandbox $(PROGRAMS)
+compare-lua: $(BUILD)/lua/moonclave/fsm.so $(BUILD)/spec/native/machine.so
+	BUILD=$(BUILD) ./scripts/verify/lua-diff/run sandbox $(PROGRAMS)
 
 # Simulated clusters for a given time: make soak MINUTES=60
 MINUTES ?= 10
 soak: natives
-	BUILD=$(BUILD) ./scripts/soak $(MINUTES)
+	BUILD=$(BUILD) ./scripts/verify/soak $(MINUTES)
 
-.PHONY: reference
 reference:
 	cd lua && lua5.4 -e 'io.write(dofile("moonclave/cli/docs/reference.lua").page "moonclave/meta")' >moonclave/guide/reference.md
 
-lint:
-	luacheck --quiet lua spec examples
+C_FILES = $(shell find src spec scripts -name '*.[ch]')
+format:
+	@clang-format -i $(C_FILES)
+
+lint: lint-lua lint-c lint-format
+lint-lua:
+	luacheck --quiet lua spec scripts examples
+lint-c:
 	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec \
 	    --suppress=missingIncludeSystem --error-exitcode=1 src spec/native
+lint-format:
+	@clang-format --dry-run --Werror $(C_FILES)
 
-# scripts/packaging/install knows what goes where; a folder that is set to nothing gets nothing.
+# scripts/package/install knows what goes where; a folder that is set to nothing gets nothing.
 PUT = BUILD='$(BUILD)' DESTDIR='$(DESTDIR)' BINDIR='$(BINDIR)' LUADIR='$(LUADIR)' \
       LIBDIR='$(LIBDIR)' EXAMPLES='$(EXAMPLES)' DOCDIR='$(DOCDIR)' MANDIR='$(MANDIR)' BASHDIR='$(BASHDIR)' \
-      ZSHDIR='$(ZSHDIR)' UNITDIR='$(UNITDIR)' LIST='$(LIST)' MODULES='$(notdir $(MODULES))' ./scripts/packaging/install
+      ZSHDIR='$(ZSHDIR)' UNITDIR='$(UNITDIR)' LIST='$(LIST)' MODULES='$(notdir $(MODULES))' ./scripts/package/install
 
 install: program
 	@$(PUT) put
@@ -245,26 +245,25 @@ uninstall:
 	@$(PUT) remove
 
 help:
-	@echo 'make            the program ($(BUILD)/moonclave) and the Lua modules'
-	@echo 'make natives    the Lua modules that only specs need (spec/native)'
-	@echo 'make test       builds and runs every spec (scripts/test)'
-	@echo 'make asan       the same under AddressSanitizer and UndefinedBehaviorSanitizer'
-	@echo 'make mutants    switches every guard of src/raft and src/host off in turn: some seed or spec must notice'
-	@echo 'make bench      speed, memory, restarts and failover, beside etcd and Redis; BENCH=--help'
-	@echo 'make bench-live   live queries beside watches of etcd and subscriptions of Redis'
-	@echo 'make bench-redis  examples/redis beside one Redis: SET, GET, pipelines and BullMQ'
-	@echo 'make bench-jobs   100,000 BullMQ jobs while leaders are killed, beside Redis with Sentinel: what is lost'
-	@echo 'make bench-scale  cost and memory as items, values, nodes and connections grow'
-	@echo 'make bench-failover, bench-snapshots, bench-level  writes during failover; snapshot cost; long-run resource use'
-	@echo 'make bench-client  the cost of the client library, compared with the load generator'
-	@echo 'make fuzz       libFuzzer on HTTP, RPC, frames and hellos for MINUTES=$(MINUTES) (spec/fuzz/README.md)'
-	@echo 'make compare-redis  the same requests to examples/redis and a real Redis; writes its COMMANDS.md'
-	@echo 'make differ     random scripts in the sandbox, on two releases of Lua: no outcome may differ'
-	@echo 'make soak       simulated clusters for MINUTES=$(MINUTES), on the disk model and on the real store'
-	@echo 'make reference  the reference of the guide, after a change in lua/moonclave/meta'
-	@echo 'make lint       luacheck and cppcheck'
-	@echo 'make static     one program that needs no packages: $(BUILD)/static/moonclave'
-	@echo 'make release    archives, rockspec and that program in build/release, each tested (scripts/release)'
-	@echo 'make install    PREFIX=$(PREFIX) DESTDIR=$(DESTDIR); make uninstall removes the installed files'
-	@echo 'make clean      removes $(BUILD)'
-	@echo 'Settings: BUILD=dir CC=clang OPTIMIZE=-O3 SANITIZE=1 MUTANTS=1'
+	@echo 'Build'
+	@echo '  make                the program ($(BUILD)/moonclave) and the Lua modules'
+	@echo '  make natives        the Lua modules that only specs need'
+	@echo '  make static         one program that needs no packages: $(BUILD)/static/moonclave'
+	@echo '  make install        install under PREFIX=$(PREFIX); make uninstall removes the files'
+	@echo '  make release        archives, packages and the rockspec in build/release, each tested'
+	@echo '  make clean          remove $(BUILD)'
+	@echo 'Change'
+	@echo '  make check          the specs that start no node, and 100 simulated seeds: under a minute'
+	@echo '  make test           every feature on real processes (./scripts/test)'
+	@echo '  make format         format the C with clang-format'
+	@echo '  make lint           luacheck, cppcheck, and a check of the format'
+	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/meta'
+	@echo 'Verify (scripts/README.md)'
+	@echo '  make asan           all specs under AddressSanitizer and UndefinedBehaviorSanitizer'
+	@echo '  make soak           simulated clusters for MINUTES=$(MINUTES)'
+	@echo '  make fuzz           libFuzzer on each protocol for MINUTES=$(MINUTES)'
+	@echo '  make mutants        switch off each condition of src/raft and src/host: a seed or a spec must fail'
+	@echo '  make compare-redis  send the same requests to examples/redis and to a real Redis'
+	@echo '  make compare-lua    run random scripts in the sandbox on two releases of Lua'
+	@echo '  make bench          measure beside etcd and Redis; WHAT= chooses another benchmark'
+	@echo 'Variables: BUILD=dir CC=clang OPTIMIZE=-O3 SANITIZE=1 MUTANTS=1 ARGS="arguments for the script"'

@@ -1,7 +1,7 @@
 rockspec_format = "3.0"
 package = "moonclave"
 version = "scm-1"
--- The checkout that this file lies in; a release has an archive instead (scripts/release).
+-- The checkout that this file lies in; a release has an archive instead (scripts/package/release).
 source = {
   url = "git+file://.",
 }
@@ -58,5 +58,5 @@ build = {
 }
 test = {
   type = "command",
-  command = "make all natives && busted --lua=lua5.4",
+  command = "make all natives && busted --lua=lua5.4 --exclude-tags=extra",
 }

@@ -1,4 +1,4 @@
--- `make bench-jobs`: BullMQ's jobs while leaders are killed, on examples/redis and on Redis with Sentinel (README.md).
+-- `make bench WHAT=jobs`: BullMQ's jobs while leaders are killed, on examples/redis and on Redis with Sentinel (README.md).
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.kit"
 local shell = require "support.shell"
@@ -69,7 +69,7 @@ end
 
 -- A restarted node runs the scripts since its last snapshot again. Early snapshots keep that short.
 local function moonclave()
-  local c <close> = systems.door { flags = kit.split("--snapshot-log-bytes=4194304," .. options.flags) }
+  local c <close> = systems.redis_app { flags = kit.split("--snapshot-log-bytes=4194304," .. options.flags) }
   local failovers = 0
   function c.servers(number) return ("moonclave:%d:%d"):format(c.redis_port, number % 3) end
   function c.failovers() return failovers end

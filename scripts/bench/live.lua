@@ -1,4 +1,4 @@
--- `make bench-live`: live queries beside etcd's watches and Redis' publish/subscribe (README.md).
+-- `make bench WHAT=live`: live queries beside etcd's watches and Redis' publish/subscribe (README.md).
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.kit"
 local listen = require "scripts.bench.listeners"

@@ -1,4 +1,4 @@
--- `make bench-redis`: examples/redis beside one Redis that syncs every write, and its targets (README.md).
+-- `make bench WHAT=redis`: examples/redis beside one Redis that syncs every write, and its targets (README.md).
 local kit = require "scripts.bench.kit"
 local shell = require "support.shell"
 local systems = require "scripts.bench.systems"
@@ -28,8 +28,8 @@ end
 local function section(name, title, target, prepare, measure)
   return { name, function()
     local redis <close> = systems.redis()
-    local spread <close> = systems.door { flags = kit.split(options.flags) }
-    local single <close> = systems.door { flags = kit.split(options.flags), nodes = 1 }
+    local spread <close> = systems.redis_app { flags = kit.split(options.flags) }
+    local single <close> = systems.redis_app { flags = kit.split(options.flags), nodes = 1 }
     local leader = setmetatable({ name = "leader", title = "3 nodes, at the leader", only_leader = true },
       { __index = spread })
     redis.name, redis.title = "redis", "Redis"

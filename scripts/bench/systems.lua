@@ -17,10 +17,11 @@ local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
 
--- options: nodes, flags, secret, app (default: the built-in kv), redis.
+-- options: nodes, flags, secret, app (default: the built-in kv), redis, program (default: this build).
 function M.moonclave(options)
   local c = cluster.new { nodes = options.nodes, app = options.app or false, patient = true, redis = options.redis,
-    flags = { table.unpack(options.flags) } }
+    flags = { table.unpack(options.flags) },
+    wrap = options.program and function(_, _, _, arguments) return options.program, arguments end }
   if options.secret then
     local path = c.folder .. "/secret"
     cluster.write_file(path, secret.make())
@@ -35,6 +36,15 @@ function M.moonclave(options)
   c.write, c.acknowledgement = { "PUT", "/kv/a", "1" }, "revision"
   function c.requests(key, value) return rpc("put", { key = key, value = value }), rpc("get", { key = key }) end
   return c
+end
+
+-- Makes the load go through the handlers of examples/kv/api.lua, over HTTP.
+function M.use_handlers(c)
+  c.over_http = true
+  function c.requests(key, value)
+    local head = " /kv/" .. key .. " HTTP/1.1\r\nhost: 127.0.0.1\r\n"
+    return ("PUT%scontent-length: %d\r\n\r\n%s"):format(head, #value, value), "GET" .. head .. "\r\n"
+  end
 end
 
 local function varint(n) return n < 128 and string.char(n) or string.char(n & 127 | 128) .. varint(n >> 7) end
@@ -96,9 +106,10 @@ end
 
 local function set_and_get(key, value) return resp("SET", key, value), resp("GET", key) end
 
--- Moonclave with examples/redis. options: nodes, flags.
-function M.door(options)
-  local c = M.moonclave { nodes = options.nodes, flags = options.flags, app = "examples/redis", redis = true }
+-- Moonclave with examples/redis. options: nodes, flags, program.
+function M.redis_app(options)
+  local c = M.moonclave { nodes = options.nodes, flags = options.flags, app = "examples/redis", redis = true,
+    program = options.program }
   c.protocol, c.requests = native.resp, set_and_get
   return c
 end

@@ -205,13 +205,7 @@ end
 local function handlers()
   local group <close> = start "now"
   fill(group, KEYS, SIZE)
-  for _, c in ipairs(group) do
-    c.over_http = true
-    function c.requests(key, value)
-      local head = " /kv/" .. key .. " HTTP/1.1\r\nhost: 127.0.0.1\r\n"
-      return ("PUT%scontent-length: %d\r\n\r\n%s"):format(head, #value, value), "GET" .. head .. "\r\n"
-    end
-  end
+  for _, c in ipairs(group) do systems.use_handlers(c) end
   for _, clients in ipairs { 1, 64, 256 } do
     for _, verb in ipairs { "PUT", "GET" } do
       local title = ("%s through a handler, %d client%s"):format(verb, clients, clients > 1 and "s" or "")

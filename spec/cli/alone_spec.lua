@@ -1,5 +1,5 @@
 -- One file is all that the program needs: copied alone into an empty folder it does everything. That of `make static`
--- (scripts/release tries it with MOONCLAVE_BUILD=build/static) needs no library either: the folder is its root then,
+-- (scripts/package/release tries it with MOONCLAVE_BUILD=build/static) needs no library either: the folder is its root then,
 -- where the system lets its users have one.
 local cluster = require "support.cluster"
 local expect = require "support.expect"

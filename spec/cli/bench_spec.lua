@@ -10,7 +10,7 @@ local function run(script, folder, more)
     shell.quote(folder), script == "jobs" and "--kills=1" or "--rounds=1", more)
 end
 
-describe("the benchmarks", function()
+describe("the benchmarks #extra", function()
   it("compare every section with its target, draw the plot, and leave no data", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("targets", folder, ("--kills=1 --without=etcd,redis --plot=%s"):format(

@@ -187,12 +187,12 @@ describe("the guide's commands install", function()
   end
 
   cluster.it("one file", function()
-    expect.exit(0, cluster.execute("env", { "BUILD=" .. shell.build, "scripts/packaging/package", "tar", home.path },
+    expect.exit(0, cluster.execute("env", { "BUILD=" .. shell.build, "scripts/package/package", "tar", home.path },
       { limit_ms = 120000 }))
     for _, start in ipairs { "tar", "install", "~/.local/bin/moonclave" } do types(start) end
   end)
 
-  -- The other packages are slow to make. scripts/release has them, and names their folder.
+  -- The other packages are slow to make. scripts/package/release has them, and names their folder.
   if not os.getenv "MOONCLAVE_RELEASE" then return end
 
   cluster.it("the .deb, of which apt only resolves the dependencies", function()
@@ -213,7 +213,7 @@ describe("the commit of `moonclave --version`", function()
   it("is right in a clone, a changed clone and an archive, and is never that of a repository around it", function()
     local folder <close> = shell.folder()
     local function run(line) return shell.must("cd '%s' && %s", folder.path, line) end
-    shell.must("cp scripts/packaging/commit scripts/packaging/.gitattributes '%s'", folder.path)
+    shell.must("cp scripts/package/commit scripts/package/.gitattributes '%s'", folder.path)
     run "git init -q && git add . && git -c user.name=a -c user.email=a@localhost commit -qm one"
     local commit = run "git rev-parse HEAD":sub(1, 8)
     assert.equal(commit .. "\n", run "./commit")

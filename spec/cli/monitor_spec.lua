@@ -56,14 +56,14 @@ describe("moonclave monitor", function()
     return expect.exit(0, shell.run("cd '%s' && env -u LD_PRELOAD promtool %s rules input.yml", folder.path, verb))
   end
 
-  it("has alerts that each fire for their own fault, and stay quiet through a restart", function()
+  it("has alerts that each fire for their own fault, and stay quiet through a restart #extra", function()
     local tests = { scene() }
     for alert in rules:gmatch "alert: Moonclave(%a+)" do tests[#tests + 1] = scene(alert) end
     assert.equal(17, #tests)
     promtool("test", { rule_files = { "rules.yml" }, tests = tests })
   end)
 
-  it("has a board whose expressions parse", function()
+  it("has a board whose expressions parse #extra", function()
     local list = {}
     for expression in board:gmatch '"expr":"(.-[^\\])"' do
       list[#list + 1] = { record = "r" .. #list, expr = expression:gsub("\\", ""):gsub("%$__rate_interval", "1m") }

@@ -1,5 +1,5 @@
 -- The rock: what its rockspec says is true of the source, and it puts down what `make install` does. A whole build by
--- luarocks takes minutes: scripts/release --check goes that round.
+-- luarocks takes minutes: scripts/package/release --check goes that round.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -159,23 +159,24 @@ describe("the rock", function()
   end)
 end)
 
-describe("scripts/release", function()
+describe("scripts/package/release", function()
   it("refuses words that it does not know", function()
-    local code, text = shell.run "./scripts/release --upload"
-    assert.same({ 1, "scripts/release: usage: scripts/release [--check] [--url URL]\n" }, { code, text })
+    local code, text = shell.run "./scripts/package/release --upload"
+    assert.same({ 1, "scripts/package/release: usage: scripts/package/release [--check] [--url URL]\n" },
+      { code, text })
   end)
 
   it("leaves a tree that is not clean, and one whose version is taken, alone", function()
     local folder <close> = shell.folder()
     local git = "git -c user.name=a -c user.email=a@localhost -c init.defaultBranch=main"
-    shell.must("cd '%s' && mkdir scripts", folder.path)
-    shell.must("cp scripts/release '%s/scripts' && cp Makefile %s '%s'", folder.path, path, folder.path)
+    shell.must("cd '%s' && mkdir -p scripts/package", folder.path)
+    shell.must("cp scripts/package/release '%s/scripts/package' && cp Makefile %s '%s'", folder.path, path, folder.path)
     shell.must("cd '%s' && %s init -q && git add . && %s commit -qm one && echo >more", folder.path, git, git)
-    local text = expect.exit(1, shell.run("cd '%s' && ./scripts/release --check", folder.path))
-    assert.matches("scripts/release: the tree is not clean: commit first", text, 1, true)
+    local text = expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
+    assert.matches("scripts/package/release: the tree is not clean: commit first", text, 1, true)
     local tag = "v" .. shell.read "Makefile":match "\nVERSION +%?= (%S+)"
     shell.must("cd '%s' && %s tag %s && git add . && %s commit -qm two", folder.path, git, tag, git)
-    text = expect.exit(1, shell.run("cd '%s' && ./scripts/release --check", folder.path))
+    text = expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
     assert.matches(tag .. " is tagged already, at another commit: raise VERSION in the Makefile", text, 1, true)
   end)
 end)

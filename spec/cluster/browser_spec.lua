@@ -99,7 +99,7 @@ local function visit(host, rebound)
     deployed = c:http("n1", "GET", "/taken").status == 200 }
 end
 
-describe("a page in Chromium", function()
+describe("a page in Chromium #extra", function()
   local function case(name, wanted, host, rebound)
     it(name, function()
       if not chromium.exists() then return pending "there is no chromium, or only a snap" end

@@ -6,7 +6,7 @@ local shell = require "support.shell"
 local shim = require "support.shim"
 local yaml = require "lyaml"
 
-local function read(file) return table.unpack(yaml.load(shell.read("scripts/packaging/" .. file), { all = true })) end
+local function read(file) return table.unpack(yaml.load(shell.read("examples/deploy/" .. file), { all = true })) end
 
 -- nodes: { name (in DNS), image, line (its command), secret (a path), volume (a path) }
 -- typed: how the guide's commands for this cluster begin. They run without `docker compose exec` and `kubectl exec`.

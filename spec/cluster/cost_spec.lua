@@ -60,7 +60,7 @@ local why_not = (os.getenv "SANITIZE" or "") ~= "" and "valgrind cannot run a pr
   or uv.os_uname().machine ~= "x86_64" and "the figures are for x86-64"
 if why_not then return pending("the cost of requests (" .. why_not .. ")") end
 
-describe("the cost of requests", function()
+describe("the cost of requests #extra", function()
   cluster.it("stays within its band", function()
     local c <close> = callgrind.cluster()
     callgrind.start(c)

@@ -71,7 +71,7 @@ describe("GET /v1/overview", function()
   end)
 end)
 
-describe("the page", function()
+describe("the page #extra", function()
   if not browser.exists() then return pending "there is no chromium, or only a snap" end
 
   cluster.it("serves an operator while the leader is killed, and then its own node", function()

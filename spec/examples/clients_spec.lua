@@ -29,7 +29,7 @@ local function lossy_proxy(port, instead)
   return proxy
 end
 
-describe("clients in other languages", function()
+describe("clients in other languages #extra", function()
   local folder
 
   local function run(command)

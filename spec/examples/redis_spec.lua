@@ -1,13 +1,13 @@
 -- examples/redis beside a real Redis; and what a comparison cannot show: expiry, scans under change, waiting, costs.
-package.path = "scripts/?.lua;" .. package.path
+package.path = "scripts/verify/?.lua;" .. package.path
 
 local base = require "native.base"
 local cluster = require "support.cluster"
-local compare = require "redis.compare"
-local first_difference = require "redis.judge"
+local compare = require "redis-diff.compare"
+local first_difference = require "redis-diff.judge"
 local fsm = require "native.machine"
 local pair_support = require "redis.pair_support"
-local report = require "redis.report"
+local report = require "redis-diff.report"
 local resp = require "support.resp"
 
 local function words(line)

@@ -1,5 +1,5 @@
 -- Edges of the formats: the longest, the equal, the last byte that is not allowed. Each was a guard that nothing else
--- missed (scripts/mutants).
+-- missed (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"

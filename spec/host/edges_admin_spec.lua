@@ -1,5 +1,5 @@
 -- Edges of what operators ask for: bytes that are not an order, unreadable arguments, servers in a state that the
--- order did not expect. Most were a guard that nothing else missed (scripts/mutants).
+-- order did not expect. Most were a guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"

@@ -1,5 +1,5 @@
 -- Edges of a backup: what asks for one, and whom it waits for. Most were a guard that nothing else missed
--- (scripts/mutants).
+-- (scripts/verify/mutants).
 local base = require "native.base"
 local merged = require "support.merged"
 local support = require "host.snapshot_support"

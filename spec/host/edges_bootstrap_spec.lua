@@ -1,5 +1,5 @@
 -- Edges of joining: whom a blank node asks to be let in, what it makes of the answers, and when it gives up. Most were
--- a guard that nothing else missed (scripts/mutants).
+-- a guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local done = require("host.members_support").done
 local world = require "host.world"

@@ -1,5 +1,5 @@
 -- Who else is spoken with: guests, servers that an operator expects, those who were removed. Each was a guard that
--- nothing else missed (scripts/mutants).
+-- nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"

@@ -1,5 +1,5 @@
 -- Edges of what comes from outside: hellos, refusals, what a leader says; and when a node is ready. Each was a guard
--- that nothing else missed (scripts/mutants).
+-- that nothing else missed (scripts/verify/mutants).
 local world = require "host.world"
 local cluster = world.cluster
 

@@ -1,5 +1,5 @@
 -- Edges of the end: what a node does, and does no more, once it stops or has given up. Each was a guard that nothing
--- else missed (scripts/mutants).
+-- else missed (scripts/verify/mutants).
 local formats = require "native.formats"
 local wire = require "native.wire"
 local world = require "host.world"

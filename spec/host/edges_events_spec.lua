@@ -1,5 +1,5 @@
 -- Edges of what a node tells and measures: servers that fall silent, roles, members, snapshots, how long commits take
--- and how long nobody leads; and of the status. Most were a guard that nothing else missed (scripts/mutants).
+-- and how long nobody leads; and of the status. Most were a guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local world = require "host.world"
 

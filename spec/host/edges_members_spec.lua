@@ -1,5 +1,5 @@
 -- Edges of who is who: whom the transport is told of, what a hello is worth, and when a node believes that it was
--- removed. Most were a guard that nothing else missed (scripts/mutants).
+-- removed. Most were a guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local done = require("host.members_support").done
 local formats = require "native.formats"

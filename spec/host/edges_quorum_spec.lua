@@ -1,4 +1,4 @@
--- Which servers count: for a commit, for a change of members, and as the next leader. Single guards (scripts/mutants).
+-- Which servers count: for a commit, for a change of members, and as the next leader. Single guards (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local members = require "host.members_support"

@@ -1,5 +1,5 @@
 -- Edges of requests: limits to the unit, what is asked once and not again, what is left alone. Each was a guard that
--- nothing else missed (scripts/mutants).
+-- nothing else missed (scripts/verify/mutants).
 local world = require "host.world"
 local cluster, lone = world.cluster, world.lone
 

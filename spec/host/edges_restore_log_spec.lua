@@ -1,5 +1,5 @@
 -- Edges of a restore through the log: what is a step, what ends a restore, and what ends the node. Most were a guard
--- that nothing else missed (scripts/mutants).
+-- that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local merged = require "support.merged"

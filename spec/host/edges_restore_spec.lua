@@ -1,5 +1,5 @@
 -- Edges of restoring: what is read, what is believed, and what becomes of those who waited. Most were a guard that
--- nothing else missed (scripts/mutants).
+-- nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local state = require "native.state"
 local sessions = require "native.sessions"

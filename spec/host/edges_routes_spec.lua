@@ -1,5 +1,5 @@
 -- Edges of where requests go: what is refused at the door, who answers a query, what is sent again and until when.
--- Each was a guard that nothing else missed (scripts/mutants).
+-- Each was a guard that nothing else missed (scripts/verify/mutants).
 local merged = require "support.merged"
 local sessions = require "native.sessions"
 local world = require "host.world"

@@ -1,5 +1,5 @@
 -- Edges of sessions and keys: limits to the byte, windows and acknowledgements that meet, and bytes of which a single
--- thing is wrong. Each was a guard that nothing else missed (scripts/mutants).
+-- thing is wrong. Each was a guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local sessions = require "native.sessions"
 

@@ -1,5 +1,5 @@
 -- Edges of settings: what is a change and what is not, what is said of each, and what a change that is refused, or is
--- none, leaves alone. Each was a guard that nothing else missed (scripts/mutants).
+-- none, leaves alone. Each was a guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local merged = require "support.merged"
 local world = require "host.world"

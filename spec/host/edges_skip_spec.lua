@@ -1,5 +1,5 @@
 -- Edges of skipping: what is a SKIP, which ones a node knows of, who may ask for one, and what is said. Most were a
--- guard that nothing else missed (scripts/mutants).
+-- guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local support = require "host.snapshot_support"

@@ -1,5 +1,5 @@
 -- Edges of taking snapshots: when exactly one is due, how much is under way, what is told to whom. Most were a guard
--- that nothing else missed (scripts/mutants).
+-- that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local merged = require "support.merged"
 local sessions = require "native.sessions"

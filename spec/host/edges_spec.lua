@@ -1,5 +1,5 @@
 -- Edges: limits to the unit, what is done once and not again, what is left alone. Each was a guard that nothing else
--- missed (scripts/mutants).
+-- missed (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local world = require "host.world"

@@ -1,5 +1,5 @@
 -- Edges of the beginning: lists of peers, hellos, data folders. Each was a guard that nothing else missed
--- (scripts/mutants).
+-- (scripts/verify/mutants).
 local base = require "native.base"
 local merged = require "support.merged"
 local world = require "host.world"

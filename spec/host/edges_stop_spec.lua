@@ -1,5 +1,5 @@
 -- Edges of stopping: handing over where nobody can take over, times that are up, and what those who wait are told. Most
--- were a guard that nothing else missed (scripts/mutants).
+-- were a guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local wire = require "native.wire"

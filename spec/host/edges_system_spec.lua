@@ -1,5 +1,5 @@
 -- Edges of what is replicated beside the app's state, and of what a node keeps in mind of others while the
--- configuration changes. Each was a guard that nothing else missed (scripts/mutants).
+-- configuration changes. Each was a guard that nothing else missed (scripts/verify/mutants).
 local base = require "native.base"
 local formats = require "native.formats"
 local world = require "host.world"

@@ -1,4 +1,4 @@
--- What requests and snapshots wait for, and for how long. Single guards (scripts/mutants).
+-- What requests and snapshots wait for, and for how long. Single guards (scripts/verify/mutants).
 local deaths = require "host.deaths_support"
 local policy = require "host.policy_support"
 local support = require "host.snapshot_support"

@@ -1,5 +1,5 @@
 -- Edges of what a node watches: limits to the microsecond, when it wakes for them, what is told once and what not at
--- all. Most were a guard that nothing else missed (scripts/mutants).
+-- all. Most were a guard that nothing else missed (scripts/verify/mutants).
 local world = require "host.world"
 
 -- A node alone whose core has next to nothing to do: what it wakes for is what it watches.

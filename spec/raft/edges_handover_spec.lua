@@ -1,5 +1,5 @@
 -- Edges of handing leadership over: who is chosen, when the order goes out, who follows it, when it is offered. Each
--- was a guard that nothing else missed (scripts/mutants).
+-- was a guard that nothing else missed (scripts/verify/mutants).
 local Cluster = require "support.raft_cluster"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 

@@ -1,5 +1,5 @@
 -- Edges of membership: who has caught up, who is stuck, who is gone and for how long, which changes are one step. Each
--- was a guard that nothing else missed (scripts/mutants).
+-- was a guard that nothing else missed (scripts/verify/mutants).
 local Cluster = require "support.raft_cluster"
 local formats = require "native.formats"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT

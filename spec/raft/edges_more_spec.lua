@@ -1,5 +1,5 @@
 -- More edges of the core: what is done once, what is left alone, what is early. Each was a guard that nothing else
--- missed (scripts/mutants).
+-- missed (scripts/verify/mutants).
 local Cluster = require "support.raft_cluster"
 local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT

@@ -1,4 +1,4 @@
--- Leases, committed entries, stalled disks, and servers that lose their vote. Single guards (scripts/mutants).
+-- Leases, committed entries, stalled disks, and servers that lose their vote. Single guards (scripts/verify/mutants).
 local Cluster = require "support.raft_cluster"
 local scene = require "support.raft_snapshot_scene"
 local scenes = require "support.raft_scenes"

@@ -1,5 +1,5 @@
 -- Edges of reads, of leases, and of the word that voters give: what is too old, what is on time, what is not asked.
--- Each was a guard that nothing else missed (scripts/mutants).
+-- Each was a guard that nothing else missed (scripts/verify/mutants).
 local Cluster = require "support.raft_cluster"
 local scenes = require "support.raft_scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT

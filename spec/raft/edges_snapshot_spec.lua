@@ -1,5 +1,5 @@
 -- Edges of snapshots at the leader, and of what they leave of a log. Each was a guard that nothing else missed
--- (scripts/mutants).
+-- (scripts/verify/mutants).
 local Cluster = require "support.raft_cluster"
 local core = require "native.core"
 local merged = require "support.merged"

@@ -1,5 +1,5 @@
 -- Edges: limits to the unit, equal ones, the first and the last. Each of these was a guard that nothing else missed
--- (scripts/mutants).
+-- (scripts/verify/mutants).
 local Cluster = require "support.raft_cluster"
 local core = require "native.core"
 local scenes = require "support.raft_scenes"

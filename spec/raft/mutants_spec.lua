@@ -1,5 +1,5 @@
 -- The stories of the bugs, told to a build in which their guard is off: there each must fail, or proves nothing. Each
--- of the 39 must have a mutant that is killed and has its number in scripts/mutants/named.lua.
+-- of the 39 must have a mutant that is killed and has its number in scripts/verify/mutants/named.lua.
 -- Needs a build with MUTANTS=1: scripts/test makes one and names it in MOONCLAVE_MUTANTS_BUILD.
 local bugs = require "raft.bugs.all"
 
@@ -65,7 +65,7 @@ end
 -- By name: the numbers that its row names, as a set; empty for a guard of ours.
 local function known_mutants()
   local known = {}
-  for _, mutant in ipairs(dofile "scripts/mutants/named.lua") do
+  for _, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do
     local name, bug = mutant[1], mutant[2]
     known[name] = {}
     for number in (bug:match "^([%d, ]+):" or ""):gmatch "%d+" do known[name][math.tointeger(number)] = true end
@@ -73,7 +73,7 @@ local function known_mutants()
   return known
 end
 
-describe("a guard that is off", function()
+describe("a guard that is off #extra", function()
   if not build then
     pending "is noticed by its story (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
     return

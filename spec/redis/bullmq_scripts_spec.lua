@@ -31,7 +31,7 @@ local function assert_same(pair, command, after)
     printable(table.concat(after or command, " ", 3)), near(theirs), near(ours)), 0)
 end
 
-describe("BullMQ's scripts", function()
+describe("BullMQ's scripts #extra", function()
   cluster.it("leave the same replies and keys as on Redis, but for the order in JSON objects", function()
     local pair <close> = pair_support.start()
     local file = pair.folder .. "/commands"

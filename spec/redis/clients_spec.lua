@@ -119,21 +119,21 @@ describe("while leaders are killed", function()
     { "BullMQ", "bullmq" }, { "bee-queue", "bee-queue" }, { "redlock", "redlock" },
     { "rate-limiter-flexible", "rate-limiter-flexible" }, { "connect-redis", "connect-redis" },
   } do
-    cluster.it(row[1] .. " gets the right results", function()
+    cluster.it(row[1] .. " gets the right results #extra", function()
       local c <close> = start()
       local process <close> = nodejs(c, row[2], row[3])
       survive(c, process)
     end)
   end
 
-  cluster.it("Python's redis gets the right results", function()
+  cluster.it("Python's redis gets the right results #extra", function()
     local c <close> = start()
     local process <close> = owned(cluster.process("/usr/bin/python3",
       { FOLDER .. "python.py", tostring(c.redis_port) }))
     survive(c, process)
   end)
 
-  cluster.it("Socket.IO's servers on three nodes find each other, and go on without the one whose node dies", function()
+  cluster.it("Socket.IO's servers on three nodes find each other, and go on when a node dies #extra", function()
     local c <close> = start()
     local process <close> = nodejs(c, "socket.io")
     wait_for(process, "working\n")
@@ -141,7 +141,7 @@ describe("while leaders are killed", function()
     assert.equal("working\npassed\n", finish(process))
   end)
 
-  cluster.it("clients of the killed node go on at another, and find every acknowledged write", function()
+  cluster.it("clients of the killed node go on at another, and find every acknowledged write #extra", function()
     local c <close> = start()
     local process <close> = nodejs(c, "moving")
     wait_for(process, "working\n")

@@ -37,7 +37,7 @@ local function hashes_of(build, options)
   return lines
 end
 
-describe("a seed", function()
+describe("a seed #extra", function()
   for build in variants:gmatch "%S+" do
     local name = build:match "[^/]+$"
     it("gives the same run in the build " .. name, function()

@@ -16,7 +16,7 @@ local function all(options)
   return found.sums
 end
 
-describe("operators who deploy", function()
+describe("operators who deploy #seeds", function()
   it("never break an invariant: sound versions, stale ones, the same again, and some that fail", function()
     local sums = all { first = 1, last = SEEDS, jobs = 2 }
     print(("    %d seeds: %d asked for, %d done, %d ran already, %d stale, %d failed, %d in snapshots"):format(SEEDS,
@@ -109,7 +109,7 @@ return {
   },
 }]]
 
-describe("an app's next version", function()
+describe("an app's next version #seeds", function()
   local folder
   before_each(function()
     folder = support.folder()

@@ -4,7 +4,6 @@
 local search = require "sim.search"
 local sim = require "moonclave.sim"
 
--- About 15 s of processor time; fewer where seeds are asked for, or under sanitizers.
 local SEEDS = math.max(20, search.budget() * 3 // 20)
 
 local function complain(found)
@@ -18,7 +17,7 @@ local function complain(found)
   return table.concat(lines, "\n")
 end
 
-describe("clusters on the real store", function()
+describe("clusters on the real store #seeds", function()
   it("keep every invariant, and their stores what they have said", function()
     local found = search.seeds { first = 1, last = SEEDS, jobs = 2, disk = "sqlite" }
     assert.are.equal(0, #found.violations, complain(found))
@@ -53,7 +52,7 @@ describe("clusters on the real store", function()
 end)
 
 -- Each is src/store with one guard off; the seeds that the store survives must show it.
-describe("a broken store", function()
+describe("a broken store #extra", function()
   local cpath = search.mutants_cpath()
   if not cpath then
     pending "dies within 300 seeds (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
@@ -71,7 +70,7 @@ describe("a broken store", function()
   end
 end)
 
-describe("faults", function()
+describe("faults #seeds", function()
   -- What one fault alone brings about: all the others are left out of the seeds.
   local function met(options, counters)
     options.first, options.last = 1, options.last or 150

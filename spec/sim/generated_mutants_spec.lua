@@ -1,7 +1,7 @@
 -- The generator for `make mutants`, on a small program: without a number its copy does what the program does, with
 -- any number it does something else, and it knows what is not a guard.
-local c = dofile "scripts/mutants/c.lua"
-local patch = dofile "scripts/mutants/patch.lua"
+local c = dofile "scripts/verify/mutants/c.lua"
+local patch = dofile "scripts/verify/mutants/patch.lua"
 local shell = require "support.shell"
 
 local PROGRAM = [[
@@ -54,8 +54,8 @@ describe("the generator of mutants", function()
 
   setup(function()
     assert(os.execute(("mkdir -p %s/base"):format(folder)))
-    write(folder .. "/base/mutant_points.h", read "scripts/mutants/points.h")
-    write(folder .. "/points.c", ("#define MUTANT_POINTS %d\n"):format(#mutants + 1) .. read "scripts/mutants/points.c")
+    write(folder .. "/base/mutant_points.h", read "scripts/verify/mutants/points.h")
+    write(folder .. "/points.c", ("#define MUTANT_POINTS %d\n"):format(#mutants + 1) .. read "scripts/verify/mutants/points.c")
     plain, copy = built("plain", PROGRAM), built("copy", text, folder .. "/points.c")
   end)
   teardown(function() os.execute("rm -rf " .. folder) end)

@@ -1,4 +1,4 @@
--- What the seeds of some mutants need to have, as options of sim.run: for mutants_spec.lua and scripts/mutants/run.lua.
+-- What the seeds of some mutants need to have, as options of sim.run: for mutants_spec.lua and scripts/verify/mutants/run.lua.
 local TIMED = { app = "spec/sim/timed" }
 
 return {

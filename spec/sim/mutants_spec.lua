@@ -82,14 +82,14 @@ local function kill(cpath, mutant, outcome_only)
   return first and ("seed %d %s"):format(first.seed or 0, first.invariant)
 end
 
-describe("mutants", function()
+describe("mutants #extra", function()
   local cpath = search.mutants_cpath()
   if not cpath then
     pending "die within their seeds (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
     return
   end
   local names = {}
-  for i, mutant in ipairs(dofile "scripts/mutants/named.lua") do names[i] = mutant[1] end
+  for i, mutant in ipairs(dofile "scripts/verify/mutants/named.lua") do names[i] = mutant[1] end
 
   it("are all named, those of the numbered bugs among them", function()
     local known = {}

@@ -343,7 +343,7 @@ describe("the page's script", function()
     end
   end)
 
-  it("is a script, where there is something that can tell", function()
+  it("is a script, where there is something that can tell #extra", function()
     if not os.execute "node --version >/dev/null 2>&1" then return pending "there is no node here" end
     local path = os.tmpname()
     local file = assert(io.open(path .. ".js", "wb"))
@@ -356,7 +356,7 @@ describe("the page's script", function()
   end)
 end)
 
-describe("the record of a mutant", function()
+describe("the record of a mutant #extra", function()
   it("holds its violation", function()
     local cpath = search.mutants_cpath()
     if not cpath then return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)" end

@@ -38,7 +38,7 @@ describe("a seed", function()
     assert.are.same(here(5), elsewhere(package.cpath, 5))
   end)
 
-  it("gives the same run in the build with mutants while none is on", function()
+  it("gives the same run in the build with mutants while none is on #extra", function()
     local cpath = search.mutants_cpath()
     if not cpath then return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)" end
     assert.are.same(here(10), elsewhere(cpath, 10))

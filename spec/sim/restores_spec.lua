@@ -21,7 +21,7 @@ local function all(options)
   return found.sums
 end
 
-describe("operators who restore backups", function()
+describe("operators who restore backups #seeds", function()
   it("never break an invariant: nodes are killed, cut off and started again in the middle", function()
     local sums = all { first = 1, last = SEEDS, jobs = 2, restores = true }
     print(("    %d seeds: %d restores begun, %d done, %d given up, %d refused for damage"):format(SEEDS,

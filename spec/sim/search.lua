@@ -68,11 +68,12 @@ function M.mutants_cpath()
   return file and cpath .. ";;" or nil
 end
 
--- How many seeds the specs run: MOONCLAVE_SEEDS, else 2,000; a tenth of that under sanitizers, which are much slower.
+-- How many seeds the specs run: MOONCLAVE_SEEDS, or 200. `scripts/test --all` runs the specs that are tagged
+-- #seeds again with 2,000.
 function M.budget()
   local given = os.getenv "MOONCLAVE_SEEDS"
   if given then return assert(math.tointeger(given), "MOONCLAVE_SEEDS is a number") end
-  return (os.getenv "SANITIZE" or "") == "" and 2000 or 200
+  return 200
 end
 
 return M

@@ -14,7 +14,7 @@ local function complain(found, options)
   return ("%d of the seeds failed:\n%s"):format(#found.violations, table.concat(lines, "\n"))
 end
 
-describe("simulated clusters", function()
+describe("simulated clusters #seeds", function()
   it("keep every invariant, make progress once healed, and agree in the end, over all seeds", function()
     local count = search.budget()
     local options = { first = 1, last = count, jobs = 2 }

@@ -119,7 +119,7 @@ describe("time in a cluster", function()
   end)
 end)
 
-describe("timers under all faults", function()
+describe("timers under all faults #seeds", function()
   it("do not run twice or early, are not lost, and no query goes back in time", function()
     local seeds = math.max(search.budget() // 80, 1)
     local found = search.seeds { first = 1, last = seeds, app = "spec/sim/timed", divergence = true }

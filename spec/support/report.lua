@@ -25,7 +25,7 @@ return function(options)
   end
 
   function handler.fileEnd(element)
-    out(string.format("%-48s %4d tests  %3d failed  %6.1f s\n", element.name, file_tests, file_failures,
+    out(string.format("%-56s %4d tests  %3d failed  %6.1f s\n", element.name, file_tests, file_failures,
       clock() - file_began))
     return nil, true
   end
@@ -44,6 +44,9 @@ return function(options)
   function handler.suiteEnd()
     for _, failure in ipairs(handler.failures) do describe("FAILED", failure) end
     for _, failure in ipairs(handler.errors) do describe("ERROR", failure) end
+    for _, pending in ipairs(handler.pendings) do
+      out("skipped: ", pending.name or "?", type(pending.message) == "string" and ": " .. pending.message or "", "\n")
+    end
     local path = os.getenv "MOONCLAVE_COUNTS"
     if path then
       local file = assert(io.open(path, "w"))

@@ -1,6 +1,6 @@
 -- The stories of the bugs: gathered from the files of this folder, told by bugs_spec.lua, and by mutants_spec.lua to
 -- builds in which a guard is off. A story is { number =, title =, mutants =, tell = }: the number that the bug has in
--- the design (none: a guard of ours), and the mutants of scripts/mutants/named.lua that must make it fail.
+-- the design (none: a guard of ours), and the mutants of scripts/verify/mutants/named.lua that must make it fail.
 --
 -- A file of stories returns function(bug), which calls bug(number, title, mutants, tell) for each. Those whose guard
 -- stands above or below the core are told there: over the host's world, over the store on a disk that forgets.

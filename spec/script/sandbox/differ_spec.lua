@@ -1,4 +1,4 @@
--- The part of scripts/differ that needs no download.
+-- The part of scripts/verify/lua-diff that needs no download.
 local support = require "script.fsm.support"
 
 local function output(command)
@@ -7,10 +7,10 @@ local function output(command)
 end
 
 describe("random programs", function()
-  -- After a change to the grammar: run the same command with build/differ/lua/bin/lua, as scripts/differ/run does.
+  -- After a change to the grammar: run the same command with build/differ/lua/bin/lua, as scripts/verify/lua-diff/run does.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
     assert.equal("3828664578 977672\n",
-      output 'LUA_PATH="scripts/?.lua;$LUA_PATH" lua5.4 scripts/differ/side.lua sandbox 5000 | cksum')
+      output 'LUA_PATH="scripts/verify/?.lua;$LUA_PATH" lua5.4 scripts/verify/lua-diff/side.lua sandbox 5000 | cksum')
   end)
 
   -- A script cannot list a library, so it tries every name that the sandbox's source has in quotes.
@@ -27,7 +27,7 @@ describe("random programs", function()
       end
       return found]], { arguments = names })
     assert.is_true(#found > 70)
-    local generate, texts = dofile "scripts/differ/generate.lua", { "setmetatable(" } -- object() in side.lua calls it
+    local generate, texts = dofile "scripts/verify/lua-diff/generate.lua", { "setmetatable(" } -- object() in side.lua calls it
     for seed = 1, 5000 do texts[#texts + 1] = generate(seed) end
     local all = table.concat(texts)
     for _, name in ipairs(found) do assert(all:find("%f[%w]" .. name .. "[(,]"), "no program uses " .. name) end
