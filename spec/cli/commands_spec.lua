@@ -242,7 +242,7 @@ describe("a change of voters", function()
 
   cluster.it("is asked of a member, not of a node that hangs or has not joined yet", function()
     local blank <close> = fake_node(function(method)
-      return method == "members" and {} or { id = "n9", role = "blank", leader = "" }
+      return method == "members" and {} or { id = "n9", role = "uninitialized", leader = "" }
     end)
     local node <close> = fake_node(function(method)
       if method == "members" then return members "" end
@@ -362,7 +362,7 @@ node-2  127.0.0.1:15002  voter  follower     39    3    12 ms
   cluster.it("says that there is no leader", function()
     local node <close> = fake_node(function(method)
       return method == "members" and {}
-        or { id = "n3", leader = "", term = 0, commit_index = 0, cluster = "", role = "blank" }
+        or { id = "n3", leader = "", term = 0, commit_index = 0, cluster = "", role = "uninitialized" }
     end)
     local text = expect.exit(0, run("status", "--addr", node.address))
     assert.is_truthy(text:find("no leader is known to n3", 1, true), text)

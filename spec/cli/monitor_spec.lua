@@ -24,7 +24,7 @@ local SERIES = {
   { "peer_clock_off_seconds", "-1x20", ClockOff = "-3x20" },
   { "state_bytes", "70x20", StateNearlyFull = "90x20" },
   { "state_bytes_max", "0x9 100x10" },
-  { "state_drifts_total", "1x9 0x10", StateDrifted = "0x9 1x10" },
+  { "state_divergences_total", "1x9 0x10", StateDiverged = "0x9 1x10" },
   { "api_worker_faults_total", "3x20", WorkerFaults = "3x15 4x4" },
   { "timers_failed_total", "3x20", TimersFail = "3x15 4x4" },
   { "process_open_fds", "700x20", FewFilesLeft = "900x20" },

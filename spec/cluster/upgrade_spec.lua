@@ -64,7 +64,7 @@ describe("a cluster", function()
       cluster.eventually(name .. " has caught up", function() return own "last" == "last" end)
       for _, key in ipairs(acknowledged) do assert.equal(key, own(key)) end
       client:close()
-      assert.not_matches("drift", c:log(name))
+      assert.not_matches("divergence", c:log(name))
     end
   end)
 end)

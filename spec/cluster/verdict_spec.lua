@@ -60,6 +60,6 @@ describe("a command near command_memory_max", function()
     end
     assert.is_true(fill(fits, followers))
     assert.is_false(fill(fails, { leader }))
-    for name in pairs(c.nodes) do assert.not_matches("drifted", c:log(name)) end
+    for name in pairs(c.nodes) do assert.not_matches("diverged", c:log(name)) end
   end)
 end)

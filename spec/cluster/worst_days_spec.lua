@@ -95,7 +95,7 @@ describe("on a worst day", function()
     local leader = c:leader(slow)
     load:enough(40) -- while it stands
     local stalled_ms, over_ms
-    for _, event in ipairs(events(c, slow, "slow_disk,handover,role")) do
+    for _, event in ipairs(events(c, slow, "slow_disk,transfer,role")) do
       if event.type == "slow_disk" and not stalled_ms then stalled_ms = event.time_ms - event.data.longest_ms end
       if event.type == "role" and stalled_ms and not over_ms and event.data.role == "follower" then
         over_ms = event.time_ms
@@ -104,7 +104,7 @@ describe("on a worst day", function()
     assert.is_true(stalled_ms and over_ms and over_ms - stalled_ms <= 2 * ELECTION_MS,
       ("%s ms"):format(over_ms and over_ms - (stalled_ms or 0)))
     assert.matches("transferring leadership", c:log(slow))
-    assert.is_true(number(c:status(slow), "handovers") >= 1)
+    assert.is_true(number(c:status(slow), "transfers") >= 1)
     expect.exit(1, health(c, leader))
     shim.set(c, slow, {})
     catches_up(c, slow, c:leader())

@@ -35,7 +35,7 @@ function M:serve()
       code, _, bytes = self.machine:query(request.name, request.arguments)
       self.consistency = request.consistency
     end
-    self.node.vm:reply(request.ticket, code, bytes)
+    self.node.vm:reply(request.request_id, code, bytes)
   end
 end
 

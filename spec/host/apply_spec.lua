@@ -179,16 +179,16 @@ describe("committed entries", function()
   it("are applied in slices of a turn", function()
     local w <close> = world.lone { apply_slice_us = 100 }
     w.n1.on_apply = function() w.now = w.now + 30 end
-    local tickets = {}
-    for i = 1, 10 do tickets[i] = w.n1:submit("c" .. i) end
+    local request_ids = {}
+    for i = 1, 10 do request_ids[i] = w.n1:submit("c" .. i) end
     w.n1.host:turn()
     w.n1:flush()
     assert.is_true(w.n1.host:turn())
     assert.are.equal(0, #w.n1.machine.commands) -- messages and writes leave first
     assert.is_true(w.n1.host:turn())
     assert.are.equal(4, #w.n1.machine.commands) -- 120 us
-    assert.are.equal("ok done 4 c4", w.n1:answer(tickets[4]))
-    assert.is_nil(w.n1:answer(tickets[5]))
+    assert.are.equal("ok done 4 c4", w.n1:answer(request_ids[4]))
+    assert.is_nil(w.n1:answer(request_ids[5]))
     assert.is_true(w.n1.host:turn())
     assert.are.equal(4, #w.n1.machine.commands) -- ... and before each further slice
     assert.is_true(w.n1.host:turn())
@@ -267,7 +267,7 @@ describe("a machine that gets no memory", function()
     local w <close> = world.lone()
     commands(w, 2)
     local index = w.n1.host:applied()
-    local ticket = ask(w.n1)
+    local request_id = ask(w.n1)
     local later = w.n1:submit "after it"
     for _ = 1, 5 do
       if w.n1.fatal then break end
@@ -276,7 +276,7 @@ describe("a machine that gets no memory", function()
     end
     assert.are.equal("internal", w.n1.fatal.code)
     assert.is_truthy(w.n1.fatal.text:find "no memory for the state machine at index %d+: this node stops")
-    assert.is_nil(w.n1:answer(ticket))
+    assert.is_nil(w.n1:answer(request_id))
     assert.is_nil(w.n1:answer(later))
     assert.are.equal(index, (w.n1.host:applied()))
     assert.is_false(w.n1.host:turn())

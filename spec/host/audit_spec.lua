@@ -1,8 +1,8 @@
 -- A node checks the contents of its state against the hash.
-local support = require "host.drift_support"
-local cluster, standing = support.cluster, support.standing
+local support = require "host.divergence_support"
+local cluster, consistency = support.cluster, support.consistency
 
-local function audits(node) return node.host:drift().audits end
+local function audits(node) return node.host:divergence().audits end
 
 describe("an audit", function()
   it("runs in one stretch, then pauses for three heartbeats and 20 ms a slice", function()
@@ -11,7 +11,7 @@ describe("an audit", function()
     w:advance(400)
     local before = audits(node)
     w:advance(2000)
-    assert.same({ 5, 0, "sound" }, { audits(node) - before, audits(w.n1), standing(node) })
+    assert.same({ 5, 0, "consistent" }, { audits(node) - before, audits(w.n1), consistency(node) })
   end)
 
   it("does not begin during a snapshot or a stop", function()
@@ -30,8 +30,8 @@ describe("an audit", function()
     local w <close>, node = cluster "n2"
     node.machine.damaged = 77
     w:advance(1000)
-    assert.equal("by damaged memory, found after entry 5", node:told_of "drift"[1].cause)
-    assert.same({ "sound", 77 }, { standing(node), node.evidence.state_hash })
+    assert.equal("by damaged memory, found after entry 5", node:told_of "divergence"[1].cause)
+    assert.same({ "consistent", 77 }, { consistency(node), node.evidence.state_hash })
   end)
 
   it("ends the only voter if it finds damage", function()
@@ -49,7 +49,7 @@ describe("an audit", function()
     w:isolate "n3"
     w:advance(500)
     assert.is_true(#support.notes(w.n3, "least") > 2) -- it keeps asking, though it does not compare
-    assert.same({ "drifted" }, { standing(w.n3), w.n3.disk.snapshot, w.n3.disk.standing })
-    assert.equal("sound", standing(w.n3:restart()))
+    assert.same({ "diverged" }, { consistency(w.n3), w.n3.disk.snapshot, w.n3.disk.consistency })
+    assert.equal("consistent", consistency(w.n3:restart()))
   end)
 end)

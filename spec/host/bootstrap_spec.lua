@@ -277,7 +277,7 @@ describe("a wiped node", function()
       w:advance(10000)
       assert.is_nil(w.n1.fatal)
       assert.are.equal("unavailable", w.n1:answer(t))
-      assert.are.equal("blank", w.n1.host:status().role)
+      assert.are.equal("uninitialized", w.n1.host:status().role)
       assert.are.equal(full, w.n1.disk.cluster == 0)
     end
   end)

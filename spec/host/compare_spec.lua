@@ -1,7 +1,7 @@
 -- How a node compares its state with the others', and what it does with requests while it has doubts.
-local support = require "host.drift_support"
+local support = require "host.divergence_support"
 local cluster, say, answer, last = support.cluster, support.say, support.answer, support.last
-local standing, write, WRONG = support.standing, support.write, support.WRONG
+local consistency, write, WRONG = support.consistency, support.write, support.WRONG
 local RIGHT = 6
 
 local function question(node) return last(node, "round") end
@@ -50,7 +50,7 @@ describe("a node that is asked for its hash", function()
     support.outvote(node)
     node.notes = {}
     assert.same({ 5 }, reply(node, 5, WRONG))
-    assert.same({ 1, 0, 1 }, { question(node).drifted, question(node).round, #support.notes(node, "round", "n3") })
+    assert.same({ 1, 0, 1 }, { question(node).diverged, question(node).round, #support.notes(node, "round", "n3") })
   end)
 
   it("does not answer while it restores a state", function()
@@ -59,7 +59,7 @@ describe("a node that is asked for its hash", function()
     support.outvote(node)
     w:advance(200)
     node:work(#node.jobs)
-    assert.same({ "repaired", {} }, { standing(node), reply(node, 5) })
+    assert.same({ "repaired", {} }, { consistency(node), reply(node, 5) })
   end)
 
   it("knows none from before the snapshot that it started from", function()
@@ -106,14 +106,15 @@ describe("a question", function()
       if beat == 11 then answer(node, "n1", RIGHT) end
       say(node, "n3", { round = 0 })
       w:advance(100)
-      assert.same({ beat < 10, beat == 11 and 5 or 0 }, { question(node).round == round, node.host:drift().agreed })
+      assert.same({ beat < 10, beat == 11 and 5 or 0 },
+        { question(node).round == round, node.host:divergence().agreed })
     end
   end)
 
-  it("is asked anew each heartbeat, without waiting for a voter that has drifted", function()
+  it("is asked anew each heartbeat, without waiting for a voter that has diverged", function()
     local w <close>, node = cluster "n2"
     w:isolate "n2"
-    say(node, "n3", { drifted = 1 })
+    say(node, "n3", { diverged = 1 })
     for _ = 1, 3 do
       local round = question(node).round
       w:advance(100)
@@ -124,7 +125,7 @@ describe("a question", function()
   it("of a disputed node is about its newest state", function()
     local w <close>, node = cluster "n2"
     answer(node, "n3", WRONG, { round = 1, index = 4, hash = WRONG })
-    assert.same({ "disputed", 5 }, { standing(w.n2), question(node).index })
+    assert.same({ "disputed", 5 }, { consistency(w.n2), question(node).index })
   end)
 
   it("is not answered by an old note, a node without the hash, or a stranger", function()
@@ -138,7 +139,7 @@ describe("a question", function()
     answer(node, "n3", WRONG, { answers = old })
     answer(node, "n1")
     w:advance(1000)
-    assert.same({}, node:told_of "drift")
+    assert.same({}, node:told_of "divergence")
   end)
 end)
 
@@ -149,45 +150,46 @@ describe("a node with another hash than a voter", function()
     answer(node, "n3", WRONG)
     say(node, "n3", { answer = WRONG })
     w:advance(1000)
-    assert.same({}, node:told_of "drift")
+    assert.same({}, node:told_of "divergence")
   end)
 
   for cause, trail in pairs {
     ["at entry 5"] = { 5, 77 }, ["at entry 4"] = { 77, 4, 0 }, ["at or before entry 4"] = { 77 },
     ["at or before entry 1"] = { 77, 77, 77, 77, 77 }, ["at or before entry 5"] = 5,
   } do
-    it("is outvoted, and has drifted " .. cause, function()
+    it("is outvoted, and has diverged " .. cause, function()
       local _ <close>, node = cluster "n2"
       node.muted = true
       support.outvote(node, { trail = trail })
-      assert.same({ { standing = "drifted", cause = cause, index = tonumber(cause:match "%d+") } },
-        node:told_of "drift")
-      assert.same({ "drifted", 1 }, { node.disk.standing, node:logged "^error the state drifted" })
+      assert.same({ { consistency = "diverged", cause = cause, index = tonumber(cause:match "%d+") } },
+        node:told_of "divergence")
+      assert.same({ "diverged", 1 }, { node.disk.consistency, node:logged "^error the state diverged" })
     end)
   end
 
   it("is disputed without a majority, until that voter agrees or knows that it is wrong", function()
-    for _, ending in ipairs { { answer = RIGHT }, { drifted = 1 } } do
+    for _, ending in ipairs { { answer = RIGHT }, { diverged = 1 } } do
       local w <close>, node = cluster("n2", { nodes = 4 })
       answer(node, "n3", WRONG, { trail = { 77, 4 } })
       answer(node, "n3")
       w:advance(700)
-      assert.same({ "disputed", false }, { node.disk.standing, node.host:ready() })
+      assert.same({ "disputed", false }, { node.disk.consistency, node.host:ready() })
       answer(node, "n3", nil, ending)
       answer(node, "n3")
       w:advance(100)
-      assert.same({ { standing = "disputed", index = 4 }, { standing = "sound", index = 4 } }, node:told_of "drift")
-      assert.same({ "sound", 1 }, { node.disk.standing, node:logged "^info no majority disputes" })
+      assert.same({ { consistency = "disputed", index = 4 }, { consistency = "consistent", index = 4 } },
+        node:told_of "divergence")
+      assert.same({ "consistent", 1 }, { node.disk.consistency, node:logged "^info no majority disputes" })
     end
   end)
 
-  it("does not answer a forwarded command as a leader that has drifted", function()
+  it("does not answer a forwarded command as a leader that has diverged", function()
     local w <close>, node = cluster "n1"
     w:isolate "n1"
     support.outvote(node)
     node.host:forwarded(w.n3:identity(), 77, { kind = "command", body = "x", timeout_ms = 1000 })
     node:turn()
-    assert.same({}, w:take(function(p) return p.ticket == 77 end))
+    assert.same({}, w:take(function(p) return p.request_id == 77 end))
   end)
 
   it("is not outvoted by answers to different questions", function()
@@ -195,7 +197,7 @@ describe("a node with another hash than a voter", function()
     answer(node, "n3", WRONG)
     answer(node, "n1", WRONG)
     answer(node, "n3")
-    assert.same({ { standing = "disputed", index = 5 } }, node:told_of "drift")
+    assert.same({ { consistency = "disputed", index = 5 } }, node:told_of "divergence")
   end)
 
   it("is not outvoted during a change of membership", function()
@@ -203,10 +205,10 @@ describe("a node with another hash than a voter", function()
     w:isolate "n1"
     node:order("demote", { id = "n3", force = true })
     support.outvote(node)
-    assert.equal("disputed", standing(node))
+    assert.equal("disputed", consistency(node))
   end)
 
-  it("counts voters that agree and voters that have drifted to end a dispute from before its start", function()
+  it("counts voters that agree and voters that have diverged to end a dispute from before its start", function()
     local w <close>, node = cluster("n2", { nodes = 5 })
     answer(node, "n3", WRONG)
     node:restart()
@@ -214,23 +216,23 @@ describe("a node with another hash than a voter", function()
     w:advance(500)
     answer(node, "n3", WRONG, { trail = { 77, 4 } })
     w:advance(100)
-    say(node, "n3", { drifted = 1 })
+    say(node, "n3", { diverged = 1 })
     answer(node, "n4", RIGHT)
     w:advance(100)
-    assert.same({ { standing = "sound", index = 4 } }, node:told_of "drift")
+    assert.same({ { consistency = "consistent", index = 4 } }, node:told_of "divergence")
   end)
 
   it("stays disputed over a restart, until a majority has spoken or it compares no more", function()
-    for _, ending in ipairs { { answer = RIGHT }, { drifted = 1 }, false } do
+    for _, ending in ipairs { { answer = RIGHT }, { diverged = 1 }, false } do
       local w <close>, node = cluster "n2"
       answer(node, "n3", WRONG)
       node:restart()
       w:connect_all()
       w:advance(500)
-      assert.equal("disputed", standing(node))
+      assert.equal("disputed", consistency(node))
       if ending then answer(node, "n3", nil, ending) else node:restart { settings = { compare_states = 0 } } end
       w:advance(100)
-      assert.equal("sound", standing(node))
+      assert.equal("consistent", consistency(node))
     end
   end)
 end)
@@ -238,13 +240,13 @@ end)
 describe("what a member says of itself", function()
   it("is known while it is heard", function()
     local w <close>, node = cluster "n2"
-    say(node, "n1", { drifted = 0 })
-    for _, id in ipairs { "n2", "n3" } do say(node, id, { drifted = 1 }) end
-    assert.same({ drifted = true, lua_release = "5.4.4" }, node.host:said "n3")
-    assert.is_false(node.host:said "n1".drifted)
-    assert.same({ { drifted = false }, { drifted = false } }, { node.host:said "n2", node.host:said "n9" })
+    say(node, "n1", { diverged = 0 })
+    for _, id in ipairs { "n2", "n3" } do say(node, id, { diverged = 1 }) end
+    assert.same({ diverged = true, lua_release = "5.4.4" }, node.host:said "n3")
+    assert.is_false(node.host:said "n1".diverged)
+    assert.same({ { diverged = false }, { diverged = false } }, { node.host:said "n2", node.host:said "n9" })
     w:advance(500)
-    assert.is_false(node.host:said "n3".drifted)
+    assert.is_false(node.host:said "n3".diverged)
   end)
 end)
 
@@ -260,8 +262,8 @@ describe("an operator's choice", function()
     node.world:advance(100)
     answer(node, "n3", WRONG)
     assert.equal("conflict", choose(node, "n2"))
-    say(node, "n2", { drifted = 1 })
-    assert.same({ "conflict", "ok", "drifted" }, { choose(node, "n2"), choose(node, "n3"), node.disk.standing })
+    say(node, "n2", { diverged = 1 })
+    assert.same({ "conflict", "ok", "diverged" }, { choose(node, "n2"), choose(node, "n3"), node.disk.consistency })
   end)
 
   it("is passed on, and cannot be changed, for two election timeouts", function()
@@ -270,12 +272,12 @@ describe("an operator's choice", function()
     say(node, "n2", { round = 0 })
     assert.same({ "ok", "ok", "conflict" }, { choose(node, "n2"), choose(node, "n2"), choose(node, "n1") })
     w:advance(1900)
-    assert.same({ "n2", "disputed" }, { question(node).chosen, standing(node) })
+    assert.same({ "n2", "disputed" }, { question(node).chosen, consistency(node) })
     w:advance(100)
     assert.is_nil(question(node).chosen)
     assert.equal("ok", choose(node, "n1"))
     w:advance(100)
-    assert.equal("sound", standing(node))
+    assert.equal("consistent", consistency(node))
   end)
 
   it("is followed only by a disputed node", function()
@@ -283,10 +285,10 @@ describe("an operator's choice", function()
     node.muted = true
     say(node, "n1", { round = 0 })
     answer(node, "n3", WRONG, { chosen = "n3" })
-    assert.equal("sound", standing(node))
+    assert.equal("consistent", consistency(node))
     w:advance(500)
     say(node, "n1", { chosen = "n3" })
-    assert.equal("drifted", standing(node))
+    assert.equal("diverged", consistency(node))
   end)
 end)
 
@@ -303,7 +305,7 @@ describe("a node that does not trust its state", function()
     assert.equal("ok", node:order("config", { state_bytes_max = 1 << 30 }))
   end)
 
-  it("forwards its clients' requests once it has drifted, except stale queries and snapshots", function()
+  it("forwards its clients' requests once it has diverged, except stale queries and snapshots", function()
     local w <close>, node = cluster "n2"
     node.muted, node.held = true, true
     local snapshot = node:admin "snapshot"
@@ -315,7 +317,7 @@ describe("a node that does not trust its state", function()
     assert.equal("ok answer 4 q", node:request("q", { kind = "query" }))
     node.host:forwarded(w.n3:identity(), 77, { kind = "command", body = "x", timeout_ms = 1000 })
     node:turn()
-    assert.equal("not_leader", w:take(function(p) return p.ticket == 77 end)[1].code)
+    assert.equal("not_leader", w:take(function(p) return p.request_id == 77 end)[1].code)
     node.held = false
     w.n1:order("transfer", { id = "n2" })
     assert.same({ "leader", 1 }, { w.n1.role, w.n1.term })
@@ -341,12 +343,12 @@ describe("a node that does not trust its state", function()
     assert.equal(8, w.n2.disk.snapshot.index)
   end)
 
-  it("hands the lead to a voter that is heard and has not drifted", function()
+  it("hands the lead to a voter that is heard and has not diverged", function()
     for seed = 1, 4 do
       local w <close>, node = cluster("n1", { nodes = 5, n1 = { seed = seed } })
       node:order("demote", { id = "n4" })
       answer(node, "n5", WRONG)
-      say(node, "n3", { drifted = 1 })
+      say(node, "n3", { diverged = 1 })
       say(node, "n4", { chosen = "n5" })
       assert.equal("leader", w.n5.role)
     end

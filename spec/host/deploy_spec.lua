@@ -1,6 +1,6 @@
 -- Another version of the app, at one index on all nodes: done everywhere or refused everywhere, whatever happens.
 local base = require "native.base"
-local deaths = require "host.deaths_support"
+local deaths = require "host.crash_support"
 local formats = require "native.formats"
 local support = require "host.snapshot_support"
 local world = require "host.world"
@@ -20,10 +20,10 @@ end
 
 -- What the deploying client is told: code, body.
 local function deploy(w, node, bundle, replaces)
-  local ticket = node:admin("deploy", { bundle = bundle, replaces = replaces })
+  local request_id = node:admin("deploy", { bundle = bundle, replaces = replaces })
   w:settle()
   w:advance(300)
-  return node:told(ticket)
+  return node:told(request_id)
 end
 
 local function app(node) return node.host:status().app end
@@ -39,10 +39,10 @@ local function same_everywhere(w)
 end
 
 local function write(w, node, text)
-  local ticket = node:submit(text)
+  local request_id = node:submit(text)
   w:settle()
   w:advance(150)
-  return node:answer(ticket)
+  return node:answer(request_id)
 end
 
 describe("a deploy", function()
@@ -188,10 +188,10 @@ describe("a deploy", function()
     local w <close> = cluster(1)
     w.n1:order "snapshot"
     local found = w.n1.disk.snapshots[w.n1.disk.snapshot.index]
-    local ticket = w.n1:submit(base.pack { "restore",
+    local request_id = w.n1:submit(base.pack { "restore",
       { "begin", 7, w.n1.disk.cluster, formats.meta_encode(found.meta) } }, { kind = "admin" })
     w:settle()
-    local _, begun = w.n1:told(ticket)
+    local _, begun = w.n1:told(request_id)
     local code, body = deploy(w, w.n1, "version 2")
     assert.equal("conflict", code)
     assert.is_truthy(body.message:find("restore --abort", 1, true), body.message)
@@ -266,9 +266,9 @@ describe("a deploy that a node dies of", function()
       assert.equal(index, node.host:status().halted_at)
       if node.role == "leader" then leader = node end
     end
-    local ticket = leader:admin("skip", { index = index })
+    local request_id = leader:admin("skip", { index = index })
     w:advance(300)
-    assert.same({ "ok", { skipped = index } }, { leader:told(ticket) })
+    assert.same({ "ok", { skipped = index } }, { leader:told(request_id) })
     w:advance(300)
     for _, node in ipairs(w.nodes) do
       assert.same(before, app(node))
@@ -319,10 +319,10 @@ describe("a deploy that takes many turns", function()
 
   -- The node is in the middle of it: k slices are done.
   local function halfway(w, node, k, us)
-    local ticket = w.n1:admin("deploy", { bundle = BUNDLE, replaces = hash_of(FIRST) })
+    local request_id = w.n1:admin("deploy", { bundle = BUNDLE, replaces = hash_of(FIRST) })
     local steps = counted(node, us or 0)
     for _ = 1, 1000 do
-      if steps() >= k then return ticket, steps end
+      if steps() >= k then return request_id, steps end
       once(w)
       w.now = w.now + 1000
       for _, other in ipairs(w.nodes) do
@@ -336,7 +336,7 @@ describe("a deploy that takes many turns", function()
     local w <close> = cluster()
     write(w, w.n1, "a")
     local before = w.n1.host:status()
-    local ticket, steps = halfway(w, w.n1, 3)
+    local request_id, steps = halfway(w, w.n1, 3)
     local status = w.n1.host:status()
     assert.same({ before.applied_index, before.state_hash, before.app },
       { status.applied_index, status.state_hash, status.app })
@@ -345,14 +345,14 @@ describe("a deploy that takes many turns", function()
     local command, stale, query = w.n1:submit "b", w.n1:query("x", { stale = true }), w.n1:query "y"
     for _ = 1, 10 do once(w) end
     assert.equal(13, steps()) -- one slice a turn: there is no clock for more
-    assert.same({}, { w.n1.replies[ticket], w.n1.replies[command], w.n1.replies[stale], w.n1.replies[query] })
+    assert.same({}, { w.n1.replies[request_id], w.n1.replies[command], w.n1.replies[stale], w.n1.replies[query] })
     status = w.n1.host:status()
     assert.is_true(status.commit_index > before.commit_index + 1)
     assert.equal(before.applied_index, status.applied_index)
     w:settle()
     w:advance(300)
     assert.equal(50, steps())
-    assert.equal("ok", (w.n1:told(ticket)))
+    assert.equal("ok", (w.n1:told(request_id)))
     assert.equal("ok done 2 b", w.n1:answer(command))
     assert.equal("ok answer 2 x", w.n1:answer(stale))
     assert.equal("ok answer 2 y", w.n1:answer(query))
@@ -365,12 +365,12 @@ describe("a deploy that takes many turns", function()
     w:bootstrap()
     w:elect "n1"
     w:settle()
-    local ticket, steps = halfway(w, w.n1, 1, 100)
+    local request_id, steps = halfway(w, w.n1, 1, 100)
     local done = steps()
     for _ = 1, 2 do w.n1.host:turn() end -- messages and writes leave in the first
     assert.equal(done + 5, steps())
     w:settle()
-    assert.equal("ok", (w.n1:told(ticket)))
+    assert.equal("ok", (w.n1:told(request_id)))
   end)
 
   it("is told in the status", function()
@@ -441,13 +441,13 @@ describe("a deploy that takes many turns", function()
     local asked = w.n1:admin "snapshot"
     w.n1.host:turn()
     assert.is_truthy(w.n1.machine.writing)
-    local ticket = halfway(w, w.n1, 2)
+    local request_id = halfway(w, w.n1, 2)
     local writing, size = w.n1.machine.writing, #w.n1.jobs
     for _ = 1, 10 do once(w) end
     assert.is_truthy(writing)
     assert.same({ writing, size }, { w.n1.machine.writing, #w.n1.jobs })
     w:settle()
-    assert.same({ "ok", "ok" }, { (w.n1:told(ticket)), (w.n1:told(asked)) })
+    assert.same({ "ok", "ok" }, { (w.n1:told(request_id)), (w.n1:told(asked)) })
     local index = w.n1.disk.snapshot.index
     assert.is_true(index < app(w.n1).version) -- it is of before
     w.n1:restart()
@@ -500,9 +500,9 @@ describe("a deploy that takes many turns", function()
     w:advance(5000)
     local leader = w.n1.role == "leader" and w.n1 or w.n2
     assert.equal(index, leader.host:status().halted_at)
-    local ticket = leader:admin("skip", { index = index })
+    local request_id = leader:admin("skip", { index = index })
     w:advance(300)
-    assert.equal("ok", (leader:told(ticket)))
+    assert.equal("ok", (leader:told(request_id)))
     local done = steps()
     w:connect_all()
     w:advance(3000)

@@ -36,14 +36,14 @@ describe("a backup", function()
       [base.pack(base.object { backup = 1 })] = "bad_request",
       [base.pack { "backup", base.object {}, 1 }] = "bad_request", [""] = "bad_request", ["\xc1"] = "bad_request",
     } do
-      local ticket = ask(w.n1, { body = body })
+      local request_id = ask(w.n1, { body = body })
       w:settle()
-      assert.equal(code, w.n1:answer(ticket))
+      assert.equal(code, w.n1:answer(request_id))
     end
     assert.is_nil(w.n1.disk.snapshot)
-    local ticket = ask(w.n1)
+    local request_id = ask(w.n1)
     w:settle()
-    local _, body = w.n1:told(ticket)
+    local _, body = w.n1:told(request_id)
     assert.equal(w.n1.disk.snapshot.size, body.size)
   end)
 
@@ -51,7 +51,7 @@ describe("a backup", function()
     local w <close> = cluster()
     w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = ASKED })
     w.n1:turn()
-    local reply = w:take(function(p) return p.kind == "forward_reply" and p.ticket == 4711 end)[1]
+    local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
     assert.equal("no_such_command", reply.code)
     w:settle()
     assert.is_nil(w.n1.disk.snapshot)

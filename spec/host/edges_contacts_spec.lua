@@ -34,13 +34,13 @@ end
 -- What `node` answers to a request of somebody outside; nil: nothing.
 local function asks(node, identity, kind)
   local w = node.world
-  w.ticket = w.ticket + 1
-  local ticket = w.ticket
+  w.request_id = w.request_id + 1
+  local request_id = w.request_id
   local body = base.pack { "join", base.object { id = identity.id, address = "127.0.0.1:6001", incarnation = 7 } }
   node.host:forwarded({ id = identity.id, incarnation = identity.incarnation or 7, cluster = identity.cluster or 0 },
-    ticket, { kind = kind or "admin", timeout_ms = 1000, body = body })
+    request_id, { kind = kind or "admin", timeout_ms = 1000, body = body })
   node:turn()
-  local answers = w:take(function(p) return p.kind == "forward_reply" and p.ticket == ticket end)
+  local answers = w:take(function(p) return p.kind == "forward_reply" and p.request_id == request_id end)
   return answers[1] and answers[1].code
 end
 

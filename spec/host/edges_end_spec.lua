@@ -49,6 +49,7 @@ describe("a node that has given up", function()
     h:forwarded(n2, 1, { kind = "command", body = "x" })
     h:forward_reply(n2, 1, "ok", "")
     h:receive_state_note(n2, "\x80")
+    h:receive_clock_request(n2)
     h:peer_lost "n2"
     h:cancel(1)
     h:stop()

@@ -7,9 +7,9 @@ local ELECTION_US = 1000000
 
 -- n1 has heard everybody this moment: answers it.
 local function all_heard(w)
-  local ticket = w.n1:query "q"
+  local request_id = w.n1:query "q"
   w:settle()
-  assert(w.n1:answer(ticket):match "^ok")
+  assert(w.n1:answer(request_id):match "^ok")
   return w.now
 end
 

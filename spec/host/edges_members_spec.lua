@@ -347,7 +347,7 @@ describe("a node that is removed", function()
     assert(w.n1.host:receive_hello(blank)) -- late: it is from before n2 became a member
     assert.is_nil(w.n1.host:receive_hello(w.n2.host:hello()))
     w.n1:flush() -- it stores what it began with, and takes no part: it is wiped
-    assert.equal("blank", w.n1.host:status().role)
+    assert.equal("uninitialized", w.n1.host:status().role)
     local said = w.n2.host:hello()
     said.cluster = w.n1:identity().cluster
     assert.is_true(said.member_until > 0)

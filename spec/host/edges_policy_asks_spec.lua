@@ -30,7 +30,7 @@ local function silent()
   local asked = { reviews = 0, cases = 0 }
   return asked, function(view, node)
     local kind = view.server and "case" or "review"
-    asked[kind] = status(node).asked -- tickets count from 1 on, as the questions do
+    asked[kind] = status(node).asked -- request ids count from 1 on, as the questions do
     asked[kind .. "s"] = asked[kind .. "s"] + 1
     return false
   end
@@ -102,13 +102,13 @@ describe("a policy", function()
   it("is neither asked nor active at a leader that stops, however long that takes", function()
     local asked, policy = silent()
     local w <close> = cluster(policy, { nodes = 1 })
-    local ticket = next_review(w, asked)
+    local request_id = next_review(w, asked)
     assert.is_true(status(w.n1).active)
     w.n1.held = true
     w.n1:submit "x"
     w.n1:turn()
     w.n1.host:stop()
-    w.n1.host:policy_decided(ticket, base.pack { { "evict", "n9" } })
+    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
     assert.equal(0, status(w.n1).refused)
     w.n1:turn()
     assert.is_false(status(w.n1).active)
@@ -139,11 +139,11 @@ describe("an answer about all servers", function()
   it("is heard once, and from the node that was asked last", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
-    local ticket = next_review(w, asked)
+    local request_id = next_review(w, asked)
     local answer = base.pack { { "evict", "n9" } }
-    w.n1.host:policy_decided(ticket, answer)
+    w.n1.host:policy_decided(request_id, answer)
     assert.equal(1, status(w.n1).refused)
-    w.n1.host:policy_decided(ticket, answer)
+    w.n1.host:policy_decided(request_id, answer)
     w.n1.host:policy_decided(0, answer) -- none is awaited: not that of no question either
     assert.equal(1, status(w.n1).refused)
   end)
@@ -159,52 +159,52 @@ describe("an answer about all servers", function()
   it("counts for nothing where another leads since, also before the node has come to think of it", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
-    local ticket = next_review(w, asked)
+    local request_id = next_review(w, asked)
     w.now = w.now + 1500000 -- nobody has heard n1 for so long
     elect_at_once(w, "n2")
     w.n2:turn()
     w:deliver_all(function(p) return p.to == "n1" end)
     assert.is_false(w.n1.host:is_leader())
-    w.n1.host:policy_decided(ticket, base.pack { { "evict", "n9" } })
-    w.n1.host:policy_decided(ticket, "no list")
+    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
+    w.n1.host:policy_decided(request_id, "no list")
     assert.same({ 0, 0 }, { status(w.n1).refused, status(w.n1).failed })
   end)
 
   it("counts for nothing where it is about a former reign of the same leader", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
-    local ticket = next_review(w, asked)
+    local request_id = next_review(w, asked)
     w:elect "n2"
     w:advance(200)
     w.now = w.now + 1500000
     elect_at_once(w, "n1")
-    w.n1.host:policy_decided(ticket, base.pack { { "evict", "n9" } })
+    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
     assert.equal(0, status(w.n1).refused)
     w:settle()
-    w.n1.host:policy_decided(ticket, base.pack { { "evict", "n9" } })
+    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n9" } })
     assert.equal(0, status(w.n1).refused)
   end)
 
-  it("counts for nothing while a change or a handover is under way that it does not know of", function()
+  it("counts for nothing while a change or a transfer is under way that it does not know of", function()
     local asked, policy = silent()
     local w <close> = cluster(policy)
     local nobody = base.pack { { "evict", "n9" } }
-    local ticket = next_review(w, asked)
+    local request_id = next_review(w, asked)
     w.n2.held, w.n3.held = true, true
     add(w, "n4", { timeout_ms = 500 })
     w.n1:admin("priority", { id = "n1", priority = 3 })
     w.n1:turn()
-    w.n1.host:policy_decided(ticket, nobody)
+    w.n1.host:policy_decided(request_id, nobody)
     assert.equal(0, status(w.n1).refused)
     w.n2.held, w.n3.held = false, false
     w:advance(1000)
-    ticket = next_review(w, asked)
+    request_id = next_review(w, asked)
     w.n2.held = true
     w.n1:submit "x"
     w:settle()
     w.n1:admin("transfer", { id = "n2" })
     w.n1:turn()
-    w.n1.host:policy_decided(ticket, nobody)
+    w.n1.host:policy_decided(request_id, nobody)
     assert.is_true(w.n1.host:is_leader())
     assert.equal(0, status(w.n1).refused)
   end)
@@ -309,20 +309,20 @@ describe("an answer about who wants to be let in", function()
   end)
 
   it("that comes too late is nobody's", function()
-    local tickets = {}
+    local request_ids = {}
     local w <close> = cluster(function(view, node)
-      if view.server then tickets[view.server.id] = status(node).asked end
+      if view.server then request_ids[view.server.id] = status(node).asked end
       return not view.server and {}
     end)
     add(w, "n4", { timeout_ms = 300 })
     w:settle()
     add(w, "n5", { timeout_ms = 300 })
     w:settle()
-    local late = { tickets.n4, tickets.n5 }
+    local late = { request_ids.n4, request_ids.n5 }
     w:advance(4500)
     add(w, "n6")
     w:settle()
-    for _, ticket in ipairs(late) do w.n1.host:policy_decided(ticket, base.pack { { "admit", "voter" } }) end
+    for _, request_id in ipairs(late) do w.n1.host:policy_decided(request_id, base.pack { { "admit", "voter" } }) end
     assert.equal(0, status(w.n1).done)
     w:advance(500)
     assert.equal("n1 n2 n3", ids(w.n1))

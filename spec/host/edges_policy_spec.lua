@@ -143,9 +143,9 @@ describe("who wants to be let in", function()
 
   it("is told a long reason as far as it goes", function()
     local w <close> = cluster(function(view) return view.server and { { "refuse", ("r"):rep(2000) } } or {} end)
-    local ticket = add(w, "n4")
+    local request_id = add(w, "n4")
     w:advance(500)
-    local code, body = w.n1:told(ticket)
+    local code, body = w.n1:told(request_id)
     assert.are.equal("refused", code)
     assert.are.equal("the membership policy refuses n4: " .. ("r"):rep(400), body.message)
   end)
@@ -155,9 +155,9 @@ describe("who wants to be let in", function()
       {}, { { "admit", "learner" }, { "admit", "learner" } }, { { "admit", "leader" } }, { { "promote", "n2" } },
     } do
       local w <close> = cluster(function(view) return view.server and answer or {} end)
-      local ticket = add(w, "n4")
+      local request_id = add(w, "n4")
       w:advance(500)
-      local code, body = w.n1:told(ticket)
+      local code, body = w.n1:told(request_id)
       assert.are.equal("unavailable", code)
       local text = "the membership policy has failed, so nobody is let in: it is to admit or to refuse"
       assert.is_truthy(body.message:find(text, 1, true), body.message)

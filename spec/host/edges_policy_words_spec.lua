@@ -285,11 +285,11 @@ describe("a word", function()
     local before = status(w.n1).done -- it was let in
     says.review = false
     look(w, says)
-    local ticket = status(w.n1).asked
+    local request_id = status(w.n1).asked
     w:isolate "n4"
     w:advance(930)
     w.now = w.now + 80000 -- by now n4 is silent for too long: the core looks at the clock again
-    w.n1.host:policy_decided(ticket, base.pack { { "promote", "n4" } })
+    w.n1.host:policy_decided(request_id, base.pack { { "promote", "n4" } })
     assert.same({ 0, before, "" }, { status(w.n1).refused, status(w.n1).done, status(w.n1).done_last })
     w:heal "n4"
     w:advance(4500)
@@ -324,9 +324,9 @@ describe("a word", function()
       join(w, "n4")
       says.review = false
       look(w, says)
-      local ticket = status(w.n1).asked
+      local request_id = status(w.n1).asked
       w.now = w.now + 3000000
-      w.n1.host:policy_decided(ticket, base.pack { { word:match "%a+", word:match "%w+$" } })
+      w.n1.host:policy_decided(request_id, base.pack { { word:match "%a+", word:match "%w+$" } })
       assert.same({ 1, word .. ": " .. reason }, { status(w.n1).refused, status(w.n1).refusal })
       assert.equal("n1 voter, n2 voter, n3 voter, n4 learner", roles(w.n1))
     end)
@@ -337,9 +337,9 @@ describe("a word", function()
     join(w, "n4")
     says.review = false
     look(w, says)
-    local ticket = status(w.n1).asked
+    local request_id = status(w.n1).asked
     w.now = w.now + 3000000
-    w.n1.host:policy_decided(ticket, base.pack { { "evict", "n4" } })
+    w.n1.host:policy_decided(request_id, base.pack { { "evict", "n4" } })
     assert.same({ 0, "evict n4" }, { status(w.n1).refused, status(w.n1).done_last })
     w:settle()
     assert.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))

@@ -13,10 +13,10 @@ describe("a node with the id of a former server", function()
     local w <close> = world.cluster()
     w:isolate "n2"
     assert(w:hello("n3", "n1", { incarnation = 7, member_until = 1000 }))
-    local ticket = w.n1:submit "x"
+    local request_id = w.n1:submit "x"
     w:advance(200)
     assert.same({ 3, 2 }, { #w.n3.disk.entries, w.n1.host:status().commit_index })
-    assert.is_nil(w.n1:answer(ticket))
+    assert.is_nil(w.n1:answer(request_id))
   end)
 
   it("inherits nothing from it, even if a follower learns of both changes at once", function()
@@ -65,12 +65,12 @@ describe("a change that leaves no majority that answers", function()
   it("is refused after exactly an election timeout", function()
     local w <close> = world.cluster()
     w:lose("n1", "n3")
-    local ticket = w.n1:admin("remove", { id = "n2" })
+    local request_id = w.n1:admin("remove", { id = "n2" })
     w:advance(999)
-    assert.is_nil(w.n1:answer(ticket))
+    assert.is_nil(w.n1:answer(request_id))
     w:pass(1)
     w.n1:turn()
-    assert.equal("refused", w.n1:answer(ticket))
+    assert.equal("refused", w.n1:answer(request_id))
   end)
 
   it("is proposed if it takes no vote away", function()
@@ -169,7 +169,8 @@ describe("a member that hears no leader", function()
     local asked, told = forwards(w), w.n2.peers_told
     assert.same({ 1, "n3" }, { #asked, asked[1].to })
     for _, address in ipairs { "nonsense", "127.0.0.1:6001", "127.0.0.1:6001" } do
-      w.n2.host:forward_reply(w.n3:identity(), asked[1].ticket, "not_leader", base.pack { leader_address = address })
+      w.n2.host:forward_reply(w.n3:identity(), asked[1].request_id, "not_leader",
+        base.pack { leader_address = address })
     end
     assert.same({ told + 1, "127.0.0.1:6001" }, { w.n2.peers_told, w.n2.peers[3].address })
   end)

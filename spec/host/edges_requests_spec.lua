@@ -85,8 +85,8 @@ end)
 
 describe("a limit", function()
   local half = ("x"):rep(2048 - 72) -- and an entry's header
-  local function names(w, ticket, limit)
-    local _, err = w.n1:told(ticket)
+  local function names(w, request_id, limit)
+    local _, err = w.n1:told(request_id)
     assert.truthy(err.message:find(limit, 1, true), err.message)
   end
 
@@ -114,14 +114,14 @@ describe("a limit", function()
 
   it("of uncommitted bytes is met by what fills it to the byte", function()
     local w <close> = with { uncommitted_bytes_max = 4096 }
-    local tickets = {}
-    for i = 1, 3 do tickets[i] = w.n1:submit(half) end
+    local request_ids = {}
+    for i = 1, 3 do request_ids[i] = w.n1:submit(half) end
     local batches = w.n1:counters().propose_steps
     w.n1:turn()
     assert.equal(batches + 1, w.n1:counters().propose_steps)
     assert.same({ nil, nil, "overloaded" },
-      { w.n1:answer(tickets[1]), w.n1:answer(tickets[2]), w.n1:answer(tickets[3]) })
-    names(w, tickets[3], "uncommitted_bytes_max is 4KiB")
+      { w.n1:answer(request_ids[1]), w.n1:answer(request_ids[2]), w.n1:answer(request_ids[3]) })
+    names(w, request_ids[3], "uncommitted_bytes_max is 4KiB")
     assert.equal(4096, w.n1.host:status().uncommitted_bytes)
     w:settle()
     local one = w.n1:submit(half)
@@ -188,12 +188,12 @@ describe("requests with one deadline", function()
   it("are told in the order in which they came", function()
     local w <close> = world.new { nodes = 3 }
     w:bootstrap()
-    local tickets = {}
-    for i = 1, 9 do tickets[i] = w.n1:submit("x", { timeout_ms = 10 }) end
+    local request_ids = {}
+    for i = 1, 9 do request_ids[i] = w.n1:submit("x", { timeout_ms = 10 }) end
     w.n1:turn()
     w.now = w.now + 10000
     w.n1:turn()
-    assert.same(tickets, w.n1.reply_order)
+    assert.same(request_ids, w.n1.reply_order)
   end)
 end)
 
@@ -284,7 +284,7 @@ describe("what is with the leader", function()
   it("and could not be done now is asked again a heartbeat later, no matter who says hello meanwhile", function()
     local w = asked()
     local packet = w:take(function(p) return p.kind == "forward" end)[1]
-    w.n2.host:forward_reply(w.n1:identity(), packet.ticket, "unavailable", "")
+    w.n2.host:forward_reply(w.n1:identity(), packet.request_id, "unavailable", "")
     w.n2:turn()
     assert(w.n2.host:receive_hello(w.n3.host:hello()))
     w.n2:turn()

@@ -67,9 +67,9 @@ end
 
 -- What n1 was told of one step, whose bytes these are: code, body.
 local function raw(w, bytes)
-  local ticket = w.n1:submit("\x92" .. base.pack "restore" .. bytes, { kind = "admin", timeout_ms = 60000 })
+  local request_id = w.n1:submit("\x92" .. base.pack "restore" .. bytes, { kind = "admin", timeout_ms = 60000 })
   w:settle()
-  return w.n1:told(ticket)
+  return w.n1:told(request_id)
 end
 
 local function step(w, ...) return raw(w, base.pack { ... }) end
@@ -309,10 +309,10 @@ describe("what comes in", function()
       function(what) return with_sessions(what, function(root) root:put("version", 99) end) end,
     } do
       local w <close> = lone()
-      local ticket = w.n1:submit(base.pack { "restore", { "begin", 7, 1, formats.meta_encode(edit(sound).meta) } },
+      local request_id = w.n1:submit(base.pack { "restore", { "begin", 7, 1, formats.meta_encode(edit(sound).meta) } },
         { kind = "admin" })
       w:settle()
-      local _, body = w.n1:told(ticket)
+      local _, body = w.n1:told(request_id)
       w.n1:submit(base.pack { "restore", { "chunk", body.id, 0, edit(sound).bytes } }, { kind = "admin" })
       w:settle()
       assert.equal("version", w.n1.fatal.code)

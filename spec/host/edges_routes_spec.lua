@@ -12,9 +12,9 @@ local function keyed(text, timeout_ms)
 end
 
 local function open(w, node)
-  local ticket = w[node]:submit(sessions.body "open", { kind = "session" })
+  local request_id = w[node]:submit(sessions.body "open", { kind = "session" })
   w:settle()
-  return require("native.base").unpack(w[node].replies[ticket].body).session
+  return require("native.base").unpack(w[node].replies[request_id].body).session
 end
 
 describe("a sequence", function()
@@ -156,7 +156,7 @@ describe("a leader that says it does not know in time", function()
     local o = merged({ kind = kind, timeout_ms = 60000 }, options)
     local t = w.n2:submit("x", o)
     w.n2:turn()
-    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, "timeout", "")
+    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, "timeout", "")
     w.n2:turn()
     local answer = w.n2:answer(t)
     w:settle()
@@ -185,7 +185,7 @@ describe("a leader that has no room now", function()
     for _, full in ipairs { "overloaded", "disk_full" } do
       local w <close> = cluster()
       local function refuse(code)
-        w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, code, "")
+        w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, code, "")
         w.n2:turn()
       end
       local t = w.n2:submit("x", keyed "key")

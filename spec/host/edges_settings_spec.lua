@@ -9,9 +9,9 @@ local function cluster(settings, nodes) return world.cluster { nodes = nodes, se
 -- An action of these bytes: code, message, and all of the answer.
 local function ask(w, node, body, options)
   local o = merged({ kind = "admin" }, options)
-  local ticket = w[node]:submit(body, o)
+  local request_id = w[node]:submit(body, o)
   w:settle()
-  local code, answer = w[node]:told(ticket)
+  local code, answer = w[node]:told(request_id)
   return code, type(answer) == "table" and answer.message or nil, answer
 end
 
@@ -24,7 +24,7 @@ local function passed_on(w, arguments)
   w.n1.host:forwarded(w.n2:identity(), 77, { kind = "admin", timeout_ms = 5000,
     body = "\x92" .. base.pack "config" .. arguments })
   w.n1:turn()
-  local reply = w:take(function(p) return p.kind == "forward_reply" and p.ticket == 77 end)[1]
+  local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
   return reply.code, (base.unpack(reply.body)).message
 end
 
@@ -53,9 +53,9 @@ describe("an action", function()
       assert.equal(("ok done %d %s"):format(before + 1, body), node:request(body, { timeout_ms = 60000 }))
       assert.equal(100000, setting(node, "waiting_max").value)
     end
-    local ticket = w.n2:query(body)
+    local request_id = w.n2:query(body)
     w:settle()
-    assert.matches("^ok answer", w.n2:answer(ticket))
+    assert.matches("^ok answer", w.n2:answer(request_id))
   end)
 end)
 

@@ -147,13 +147,13 @@ describe("a SKIP that was on its way to the disk", function()
     w:advance(3000)
     assert.is_nil(w.n1.fatal)
     assert.equal(w.n2.host:status().last_index, w.n1.host:status().last_index)
-    local ticket = w.n2:admin("transfer", { id = "n1" })
+    local request_id = w.n2:admin("transfer", { id = "n1" })
     w:advance(300)
-    assert.equal("ok", (w.n2:told(ticket)))
+    assert.equal("ok", (w.n2:told(request_id)))
     -- It would say that it is being skipped already, if it had kept the first.
-    ticket = w.n1:admin("skip", { index = index })
+    request_id = w.n1:admin("skip", { index = index })
     w.n1:turn()
-    assert.is_nil(w.n1:told(ticket))
+    assert.is_nil(w.n1:told(request_id))
   end)
 end)
 
@@ -230,16 +230,16 @@ describe("asking for a SKIP", function()
     local w <close> = lone("c1", "c2")
     local index = halts(w)
     w.n1:restart()
-    local ticket
+    local request_id
     for _ = 1, 10 do -- what is to be applied is not read yet
       w.n1:fire_timer()
       w.n1:persist()
       if w.n1.host:is_leader() and #w.n1.log_reads > 0 then break end
     end
     assert.equal(0, w.n1.host:status().halted_at)
-    ticket = w.n1:admin("skip", { index = index })
+    request_id = w.n1:admin("skip", { index = index })
     w.n1:turn()
-    local code, body = w.n1:told(ticket)
+    local code, body = w.n1:told(request_id)
     assert.equal("conflict", code)
     assert.matches("has applied up to 0 and goes on", body.message, 1, true)
     w:settle()

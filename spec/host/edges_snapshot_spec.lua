@@ -23,9 +23,9 @@ end
 local function large()
   local w = lone()
   write(w, 60, 8000)
-  local ticket = w.n1:admin "snapshot"
+  local request_id = w.n1:admin "snapshot"
   w.n1:turn()
-  return w, ticket
+  return w, request_id
 end
 
 describe("a snapshot being taken", function()
@@ -120,9 +120,9 @@ describe("a snapshot being taken", function()
   end)
 
   it("says why it is not", function()
-    local w, ticket = large()
+    local w, request_id = large()
     done(w.n1, jobs(w.n1, "begin")[1], { code = "unavailable" })
-    local code, body = w.n1:told(ticket)
+    local code, body = w.n1:told(request_id)
     assert.equal("unavailable", code)
     assert.matches("too many snapshots", body.message)
     local again = w.n1:admin "snapshot"
@@ -175,9 +175,9 @@ describe("a snapshot being taken", function()
     assert.same(open, w.n1.host:status().sessions)
     assert.equal(41, open.keys)
     session, sequence = sessions.key "key 7"
-    local ticket = w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
+    local request_id = w.n1:submit("put", { kind = "keyed", session = session, sequence = sequence })
     w:settle()
-    assert.equal(("r"):rep(8000), w.n1.replies[ticket].body)
+    assert.equal(("r"):rep(8000), w.n1.replies[request_id].body)
   end)
 
   it("is not one's own to ask of others, and no command of the app's is taken for it", function()
@@ -191,13 +191,13 @@ describe("a snapshot being taken", function()
       [base.pack { 7, base.object {} }] = "bad_request", [base.pack "snapshot"] = "bad_request",
       [base.pack { "snapshot", base.object {}, 1 }] = "bad_request",
     } do
-      local ticket = w.n2:submit(body, { kind = "admin" })
+      local request_id = w.n2:submit(body, { kind = "admin" })
       w:settle()
-      assert.equal(code, w.n2.replies[ticket].code)
+      assert.equal(code, w.n2.replies[request_id].code)
     end
     w.n1.host:forwarded(w.n2:identity(), 4711, { kind = "admin", body = asked })
     w.n1:turn()
-    local reply = w:take(function(p) return p.kind == "forward_reply" and p.ticket == 4711 end)[1]
+    local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 4711 end)[1]
     assert.equal("no_such_command", reply.code)
     for _, node in ipairs(w.nodes) do assert.is_nil(node.disk.snapshot) end
   end)
@@ -209,13 +209,13 @@ describe("a snapshot being taken", function()
     write(w, 3)
     w.n1:restart()
     w.n1.held = true
-    local ticket = w.n1:admin "snapshot"
+    local request_id = w.n1:admin "snapshot"
     w.n1:turn()
-    assert.is_nil(w.n1:told(ticket))
+    assert.is_nil(w.n1:told(request_id))
     assert.equal(0, #jobs(w.n1, "begin"))
     w.n1.held = false
     w:settle()
-    assert.equal("ok", (w.n1:told(ticket)))
+    assert.equal("ok", (w.n1:told(request_id)))
     local v <close> = world.new { nodes = 3 }
     v:bootstrap()
     local early = v.n1:admin "snapshot"

@@ -1,5 +1,5 @@
 -- What requests and snapshots wait for, and for how long. Single guards (scripts/verify/mutants).
-local deaths = require "host.deaths_support"
+local deaths = require "host.crash_support"
 local policy = require "host.policy_support"
 local support = require "host.snapshot_support"
 local world = require "host.world"
@@ -36,26 +36,26 @@ describe("a follower that installs a snapshot", function()
 
   it("neither takes a snapshot nor answers a request for one until the state is complete", function()
     local w <close> = installing()
-    local ticket = w.n3:admin "snapshot"
+    local request_id = w.n3:admin "snapshot"
     repeat
       w.n3:turn()
-      assert.same({ 0 }, { jobs(w.n3, "begin"), w.n3:answer(ticket) })
+      assert.same({ 0 }, { jobs(w.n3, "begin"), w.n3:answer(request_id) })
       w.n3:work(1)
       local status = w.n3.host:status()
       assert.equal(status.snapshot.restoring and 0 or 30000, status.state_bytes)
     until not status.snapshot.restoring
     w.n3:turn()
-    assert.equal("ok", (w.n3:told(ticket)))
+    assert.equal("ok", (w.n3:told(request_id)))
   end)
 
   it("keeps the queries left from an earlier turn until the state is complete", function()
     local w <close> = installing()
     w.n3.on_query = function() w:pass(1) end
     w.n3:query("first", { stale = true })
-    local ticket = w.n3:query("second", { stale = true })
+    local request_id = w.n3:query("second", { stale = true })
     w.n3.host:turn()
     while w.n3:work(1) do w.n3:turn() end
-    assert.equal("ok answer 30 second", w.n3:answer(ticket))
+    assert.equal("ok answer 30 second", w.n3:answer(request_id))
   end)
 end)
 
@@ -85,9 +85,9 @@ describe("a snapshot", function()
   it("has four writes pending at most, and asks for another turn only if it can write", function()
     local w <close> = support.lone()
     support.write(w, 7, 60000)
-    local ticket = w.n1:admin "snapshot"
+    local request_id = w.n1:admin "snapshot"
     w.n1.host:turn()
-    w.n1.host:cancel(ticket) -- it continues without the request
+    w.n1.host:cancel(request_id) -- it continues without the request
     for _, row in ipairs { { "write", 4 }, { "finish", 1 } } do
       for _ = 1, 20 do
         local more = w.n1.host:turn()
@@ -119,12 +119,12 @@ describe("a node whose disk does not answer", function()
     deaths.again(w, w.n2, { apply_slice_us = 1000 })
     w.n2.held, w.n2.on_query = true, function() w:pass(1000) end
     w.n2:query "first"
-    local ticket = w.n2:query "second"
+    local request_id = w.n2:query "second"
     w.n2:turn()
     w:deliver_all()
     w.n1:submit "x"
     w:settle()
-    assert.equal("ok answer 0 second", w.n2:answer(ticket))
+    assert.equal("ok answer 0 second", w.n2:answer(request_id))
   end)
 
   it("keeps its commands and queries while it leads", function()
@@ -165,12 +165,12 @@ describe("a follower with a full disk", function()
   it("waits for the answer to a query that it has forwarded", function()
     local w <close> = full()
     w:pass(950)
-    local ticket = w.n2:query "q"
+    local request_id = w.n2:query "q"
     w.n2:turn()
     w:pass(50)
     w.n2:turn()
     w:settle()
-    assert.equal("ok answer 1 q", w.n2:answer(ticket))
+    assert.equal("ok answer 1 q", w.n2:answer(request_id))
   end)
 end)
 
@@ -180,11 +180,11 @@ describe("a new leader that does not know the time yet", function()
     w.n2.clock_ms = 3600000
     policy.elect_at_once(w, "n2")
     w.n2:query "q"
-    local command, ticket = w.n2:submit "x", w.n2:admin("deploy", { bundle = "version 2" })
+    local command, request_id = w.n2:submit "x", w.n2:admin("deploy", { bundle = "version 2" })
     w.n2:turn()
     assert.same({ 1, 0 }, { w.n2:counters().read_rounds, w.n2:counters().proposals })
     w:settle()
-    assert.same({ "ok done 1 x", "ok" }, { w.n2:answer(command), (w.n2:told(ticket)) })
+    assert.same({ "ok done 1 x", "ok" }, { w.n2:answer(command), (w.n2:told(request_id)) })
     assert.near(3600000, w.n2.host:status().clock_off_ms, 1000)
     assert.same({ 1, 0 }, { w.n2:logged "leads in term", w.n3:logged "leads in term" })
   end)
@@ -211,11 +211,11 @@ describe("a halted node", function()
     w.n3.held = true
     w.n1:submit "x"
     w:settle()
-    local ticket = w.n3:query "q"
+    local request_id = w.n3:query "q"
     w:settle()
     w.n3.held = false
     w:advance(200)
-    assert.same({ false, "unavailable" }, { w.n3.host:ready(), w.n3:answer(ticket) })
+    assert.same({ false, "unavailable" }, { w.n3.host:ready(), w.n3:answer(request_id) })
   end)
 
   it("refuses a query at once", function()
@@ -223,8 +223,8 @@ describe("a halted node", function()
     w.n1:submit "exhaust"
     w:settle()
     deaths.die_twice(w)
-    local ticket = w.n1:query "q"
+    local request_id = w.n1:query "q"
     w.n1:turn()
-    assert.same({ 0, "unavailable" }, { w.n1:counters().read_rounds, w.n1:answer(ticket) })
+    assert.same({ 0, "unavailable" }, { w.n1:counters().read_rounds, w.n1:answer(request_id) })
   end)
 end)

@@ -192,10 +192,10 @@ describe("a leader whose disk stands", function()
     w:advance(950)
     w.now = since + 999999
     w.n1:turn()
-    assert.same({ 0, {} }, { w.n1:counters().handovers, w.n1:told_of "handover" })
+    assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:told_of "transfer" })
     w.now = since + 1000000
     w.n1:turn()
-    assert.same({ 1, { { reason = "slow_disk" } } }, { w.n1:counters().handovers, w.n1:told_of "handover" })
+    assert.same({ 1, { { reason = "slow_disk" } } }, { w.n1:counters().transfers, w.n1:told_of "transfer" })
   end)
 
   it("asks for a successor once a heartbeat", function()
@@ -211,7 +211,7 @@ describe("a leader whose disk stands", function()
     assert.same({ 0, 1, 1, 1, 2, 2, 3 }, { turn_at(999999), turn_at(1000000), turn_at(1000000), turn_at(1099999),
       turn_at(1100000), turn_at(1100001), turn_at(1200000) })
     assert.same({ 0, {}, 0 },
-      { w.n1:counters().handovers, w.n1:told_of "handover", w.n1:logged "transferring leadership" })
+      { w.n1:counters().transfers, w.n1:told_of "transfer", w.n1:logged "transferring leadership" })
   end)
 
   it("tries again four election timeouts after one who did not take it", function()
@@ -220,12 +220,12 @@ describe("a leader whose disk stands", function()
     w.deliver = function(self, p) return p.name ~= "timeout_now" and deliver(self, p) end
     local since = stand(w)
     w:advance(1100)
-    assert.same({ 1, true }, { w.n1:counters().handovers, w.n1.host:is_leader() })
+    assert.same({ 1, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
     w:advance(3800)
-    assert.same({ 1, true }, { w.n1:counters().handovers, w.n1.host:is_leader() })
+    assert.same({ 1, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
     w:advance(300)
-    assert.same({ 2, true }, { w.n1:counters().handovers, w.n1.host:is_leader() })
-    assert.equal(2, #w.n1:told_of "handover")
+    assert.same({ 2, true }, { w.n1:counters().transfers, w.n1.host:is_leader() })
+    assert.equal(2, #w.n1:told_of "transfer")
     assert.equal(5200000, w.now - since)
   end)
 
@@ -238,7 +238,7 @@ describe("a leader whose disk stands", function()
     w:advance(1100) -- stopping has given up
     w.n2.held, w.n3.held = nil, nil
     w:advance(1000)
-    assert.same({ 0, {} }, { w.n1:counters().handovers, w.n1:told_of "handover" })
+    assert.same({ 0, {} }, { w.n1:counters().transfers, w.n1:told_of "transfer" })
   end)
 end)
 

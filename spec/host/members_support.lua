@@ -27,9 +27,9 @@ function M.roles(node)
 end
 
 -- What is answered, which may take a while.
-function M.done(w, node, ticket)
+function M.done(w, node, request_id)
   for _ = 1, 100 do
-    if node:told(ticket) then return node:told(ticket) end
+    if node:told(request_id) then return node:told(request_id) end
     w:advance(50)
   end
   error("no answer", 2)

@@ -88,9 +88,9 @@ describe("what a policy is shown", function()
     local w <close> = cluster(policy)
     newcomer(w, "n4")
     w:connect_all()
-    local ticket = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", labels = { zone = "b", rack = "7" } })
+    local request_id = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", labels = { zone = "b", rack = "7" } })
     w:connect_all()
-    assert.are.equal("ok", (done(w, w.n1, ticket)))
+    assert.are.equal("ok", (done(w, w.n1, request_id)))
     assert.are.same({ zone = "b", rack = "7" }, says.server.labels)
     assert.are.same({ "n4", "127.0.0.1:5004", "learner", false },
       { says.server.id, says.server.address, says.server.role, says.server.promotable })
@@ -258,14 +258,15 @@ describe("a request that had to wait", function()
     local _, policy = said()
     local w <close> = cluster(policy)
     newcomer(w, "n4")
-    local ticket = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004" }) -- waits for its hello, and the policy
+    -- waits for its hello, and the policy
+    local request_id = w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004" })
     w:settle()
     w.n2.held, w.n3.held = true, true -- their disks do nothing for a while: several heartbeats
     w:connect_all()
     w:advance(700)
-    assert.is_nil(w.n1:told(ticket))
+    assert.is_nil(w.n1:told(request_id))
     w.n2.held, w.n3.held = false, false
-    local code, body = done(w, w.n1, ticket)
+    local code, body = done(w, w.n1, request_id)
     assert.are.equal("ok", code, body.message)
   end)
 end)
@@ -423,9 +424,9 @@ describe("a policy that", function()
     w.n1.host:policy_decided(999, require("native.base").pack { { "evict", "n3" } })
     w:advance(500)
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n1))
-    local ticket = policy_status(w.n1).asked
+    local request_id = policy_status(w.n1).asked
     w:elect "n2"
-    w.n1.host:policy_decided(ticket, require("native.base").pack { { "evict", "n3" } })
+    w.n1.host:policy_decided(request_id, require("native.base").pack { { "evict", "n3" } })
     w:advance(1000)
     assert.are.equal("n1 voter, n2 voter, n3 voter", roles(w.n2))
   end)

@@ -15,8 +15,8 @@ describe("commands of one turn", function()
   it("become one proposal, one write and one append for each follower", function()
     local w <close> = world.elected()
     w:advance(50)
-    local before, tickets = w.n1:counters(), {}
-    for i = 1, 64 do tickets[i] = w.n1:submit("c" .. i) end
+    local before, request_ids = w.n1:counters(), {}
+    for i = 1, 64 do request_ids[i] = w.n1:submit("c" .. i) end
     assert.are.same({}, w.n1.replies)
     w.n1.host:turn()
     local after = w.n1:counters()
@@ -25,7 +25,7 @@ describe("commands of one turn", function()
     assert.are.equal(2, after.append_messages - before.append_messages)
     assert.are.equal(1, #w.n1.writes)
     w:settle()
-    for i = 1, 64 do assert.are.equal(("ok done %d c%d"):format(i, i), w.n1:answer(tickets[i])) end
+    for i = 1, 64 do assert.are.equal(("ok done %d c%d"):format(i, i), w.n1:answer(request_ids[i])) end
   end)
 
   it("are answered with what the state machine said, refusals too", function()
@@ -64,11 +64,11 @@ describe("commands of one turn", function()
 
   it("of any size keep their bytes", function()
     local w <close> = single()
-    local tickets, sizes = {}, { 0, 1, 100, 4096, 4097, 16384, 16385, 200000, 3, 4000, 4000, 4000, 4000, 4000 }
-    for i, size in ipairs(sizes) do tickets[i] = w.n1:submit(string.char(64 + i):rep(size)) end
+    local request_ids, sizes = {}, { 0, 1, 100, 4096, 4097, 16384, 16385, 200000, 3, 4000, 4000, 4000, 4000, 4000 }
+    for i, size in ipairs(sizes) do request_ids[i] = w.n1:submit(string.char(64 + i):rep(size)) end
     w:settle()
     for i, size in ipairs(sizes) do
-      assert.are.equal(("ok done %d %s"):format(i, string.char(64 + i):rep(size)), w.n1:answer(tickets[i]))
+      assert.are.equal(("ok done %d %s"):format(i, string.char(64 + i):rep(size)), w.n1:answer(request_ids[i]))
     end
   end)
 end)
@@ -78,18 +78,18 @@ describe("too much", function()
     local w <close> = world.elected { settings = { uncommitted_bytes_max = 4096 } }
     w:isolate "n2"
     w:isolate "n3"
-    local tickets = {}
-    for i = 1, 10 do tickets[i] = w.n1:submit(("x"):rep(928)) end -- 1,000 bytes each with the header
+    local request_ids = {}
+    for i = 1, 10 do request_ids[i] = w.n1:submit(("x"):rep(928)) end -- 1,000 bytes each with the header
     w.n1:turn()
-    for i = 1, 4 do assert.is_nil(w.n1:answer(tickets[i])) end
-    for i = 5, 10 do assert.are.equal("overloaded", w.n1:answer(tickets[i])) end
+    for i = 1, 4 do assert.is_nil(w.n1:answer(request_ids[i])) end
+    for i = 5, 10 do assert.are.equal("overloaded", w.n1:answer(request_ids[i])) end
     local late = w.n1:submit(("x"):rep(928))
     w.n1:turn()
     assert.are.equal("overloaded", w.n1:answer(late))
     w:heal "n2"
     w:heal "n3"
     w:advance(500)
-    for i = 1, 4 do assert.is_truthy(w.n1:answer(tickets[i]):match "^ok") end
+    for i = 1, 4 do assert.is_truthy(w.n1:answer(request_ids[i]):match "^ok") end
     assert.are.equal(4, #w.n1.machine.commands)
     assert.is_truthy(w.n1:request(("x"):rep(928)):match "^ok")
   end)
@@ -115,24 +115,24 @@ describe("too much", function()
   it("waiting is refused, by number", function()
     local w <close> = world.elected { settings = { waiting_max = 3 } }
     w:isolate "n1"
-    local tickets = {}
-    for i = 1, 5 do tickets[i] = w.n1:submit "x" end
+    local request_ids = {}
+    for i = 1, 5 do request_ids[i] = w.n1:submit "x" end
     w.n1:turn()
-    for i = 1, 3 do assert.is_nil(w.n1:answer(tickets[i])) end
-    for i = 4, 5 do assert.are.equal("overloaded", w.n1:answer(tickets[i])) end
+    for i = 1, 3 do assert.is_nil(w.n1:answer(request_ids[i])) end
+    for i = 4, 5 do assert.are.equal("overloaded", w.n1:answer(request_ids[i])) end
     assert.are.equal(3, w.n1.host:status().waiting)
     w:heal "n1"
     w:advance(300)
-    for i = 1, 3 do assert.is_truthy(w.n1:answer(tickets[i]):match "^ok") end
+    for i = 1, 3 do assert.is_truthy(w.n1:answer(request_ids[i]):match "^ok") end
     assert.are.equal(0, w.n1.host:status().waiting)
   end)
 
   it("waiting is refused, by bytes, and forgotten when answered", function()
     local w <close> = single { settings = { waiting_bytes_max = 65536 } }
-    local tickets = {}
-    for i = 1, 3 do tickets[i] = w.n1:submit(("x"):rep(30000)) end
+    local request_ids = {}
+    for i = 1, 3 do request_ids[i] = w.n1:submit(("x"):rep(30000)) end
     w.n1.host:turn()
-    assert.are.equal("overloaded", w.n1:answer(tickets[3]))
+    assert.are.equal("overloaded", w.n1:answer(request_ids[3]))
     assert.are.equal(60000, w.n1.host:status().waiting_bytes)
     w:settle()
     assert.are.equal(0, w.n1.host:status().waiting_bytes)
@@ -152,7 +152,7 @@ describe("a command in the log", function()
       assert.are.equal("timeout", w.n1:answer(t))
       w:heal "n1"
       w:advance(500)
-      assert.are.equal("x", w.n1.machine.commands[1].body) -- the world answers each ticket at most once
+      assert.are.equal("x", w.n1.machine.commands[1].body) -- the world answers each request id at most once
     end)
 
   it("has the default timeout when the client names none", function()
@@ -253,11 +253,11 @@ describe("the deadlines of many", function()
     for i = 1, 200 do
       local ms = (i * 7919) % 500 + 1
       local t = w.n1:submit("x", { timeout_ms = ms })
-      asked[#asked + 1] = { ticket = t, ms = ms }
+      asked[#asked + 1] = { request_id = t, ms = ms }
     end
     w.n1:turn()
     for i = 1, 200, 3 do
-      w.n1.host:cancel(asked[i].ticket)
+      w.n1.host:cancel(asked[i].request_id)
       asked[i].cancelled = true
     end
     local began = w.now
@@ -266,7 +266,7 @@ describe("the deadlines of many", function()
       for _, a in ipairs(asked) do
         local over = began + a.ms * 1000 <= w.now
         local expected = not a.cancelled and over and "timeout" or nil
-        assert.are.equal(expected, w.n1:answer(a.ticket), a.ms .. " at " .. step)
+        assert.are.equal(expected, w.n1:answer(a.request_id), a.ms .. " at " .. step)
       end
     end
     assert.are.same({}, due)

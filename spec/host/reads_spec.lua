@@ -4,13 +4,13 @@ local world = require "host.world"
 describe("queries of one turn", function()
   it("share one round", function()
     local w <close> = world.elected()
-    local before, tickets = w.n1:counters(), {}
-    for i = 1, 64 do tickets[i] = w.n1:query("q" .. i) end
+    local before, request_ids = w.n1:counters(), {}
+    for i = 1, 64 do request_ids[i] = w.n1:query("q" .. i) end
     w:settle()
     local after = w.n1:counters()
     assert.are.equal(64, after.reads - before.reads)
     assert.are.equal(1, after.read_rounds - before.read_rounds)
-    for i = 1, 64 do assert.are.equal("ok answer 0 q" .. i, w.n1:answer(tickets[i])) end
+    for i = 1, 64 do assert.are.equal("ok answer 0 q" .. i, w.n1:answer(request_ids[i])) end
   end)
 
   it("are not answered before a majority has confirmed the leader", function()
@@ -118,8 +118,8 @@ describe("many queries", function()
       ran = ran + 1
       w.now = w.now + 30
     end
-    local tickets = {}
-    for i = 1, 20 do tickets[i] = w.n1:query("q" .. i) end
+    local request_ids = {}
+    for i = 1, 20 do request_ids[i] = w.n1:query("q" .. i) end
     w.n1:turn()
     w:deliver_all(function(p) return p.from == "n1" end)
     w.n2:turn()
@@ -128,6 +128,6 @@ describe("many queries", function()
     assert.are.equal(4, ran) -- 120 us
     w:settle()
     assert.are.equal(20, ran)
-    for i = 1, 20 do assert.is_truthy(w.n1:answer(tickets[i]):match("q" .. i .. "$")) end
+    for i = 1, 20 do assert.is_truthy(w.n1:answer(request_ids[i]):match("q" .. i .. "$")) end
   end)
 end)

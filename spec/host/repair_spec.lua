@@ -1,14 +1,14 @@
 -- A node with a wrong state fetches the leader's snapshot.
 local base = require "native.base"
 local merged = require "support.merged"
-local support = require "host.drift_support"
+local support = require "host.divergence_support"
 local cluster, say, last, notes = support.cluster, support.say, support.last, support.notes
-local standing, outvote, write = support.standing, support.outvote, support.write
+local consistency, outvote, write = support.consistency, support.outvote, support.write
 
 describe("a repair", function()
-  it("replaces the state, and names the key unless the node is discreet", function()
-    for _, discreet in ipairs { false, true } do
-      local w <close>, node = cluster("n2", { n2 = { discreet = discreet } })
+  it("replaces the state, and names the key unless the node is redact_state", function()
+    for _, redact_state in ipairs { false, true } do
+      local w <close>, node = cluster("n2", { n2 = { redact_state = redact_state } })
       -- The machine's bytes begin with their length. As msgpack, these lengths are the arrays [0] and [1].
       w.n1.machine.commands = { { body = ("r"):rep(0x91 - 12) } }
       node.machine.commands = { { body = ("w"):rep(0x191 - 12) } }
@@ -17,9 +17,9 @@ describe("a repair", function()
       assert.same(w.n1.machine.commands, node.machine.commands)
       assert.matches("www$", node.evidence.state)
       assert.equal(1, node:logged "1 is 1 here and 0 on n1")
-      local shown = discreet and {} or { key = "1", ours = "1", theirs = "0" }
-      assert.same({ merged({ standing = "repaired", index = 5 }, shown), { standing = "sound", index = 5 } },
-        { table.unpack(node:told_of "drift", 2) })
+      local shown = redact_state and {} or { key = "1", ours = "1", theirs = "0" }
+      assert.same({ merged({ consistency = "repaired", index = 5 }, shown), { consistency = "consistent", index = 5 } },
+        { table.unpack(node:told_of "divergence", 2) })
     end
   end)
 
@@ -44,7 +44,7 @@ describe("a repair", function()
   it("reports no answers on a node that has given none", function()
     local _ <close>, node = cluster "n2"
     outvote(node)
-    assert.same({ 1, 0 }, { node:logged "the state drifted at", node:logged "this node answered" })
+    assert.same({ 1, 0 }, { node:logged "the state diverged at", node:logged "this node answered" })
   end)
 
   it("gets a newer snapshot than the node's own, also from an idle leader", function()
@@ -52,7 +52,7 @@ describe("a repair", function()
     node:order "snapshot"
     outvote(node)
     w:advance(600)
-    assert.same({ "sound", 6, 6 }, { standing(node), node.disk.snapshot.index, #node.disk.entries })
+    assert.same({ "consistent", 6, 6 }, { consistency(node), node.disk.snapshot.index, #node.disk.entries })
     assert.equal(1, node:logged "it has the right value again")
   end)
 
@@ -67,7 +67,7 @@ describe("a repair", function()
     w:heal "n2"
     w:connect_all()
     w:advance(300)
-    assert.same({ "drifted", "n1", {} }, { standing(node), node.leader, notes(node, "least") })
+    assert.same({ "diverged", "n1", {} }, { consistency(node), node.leader, notes(node, "least") })
   end)
 
   it("waits twice as long after each relapse within 600 election timeouts", function()
@@ -90,7 +90,7 @@ describe("a repair", function()
       end
       assert.is_table(last(node, "least"))
       w:advance(1000)
-      assert.equal("sound", standing(node))
+      assert.equal("consistent", consistency(node))
     end
   end)
 end)
@@ -129,7 +129,7 @@ describe("a node that fetches a snapshot", function()
     assert.same({ 4, 6 }, { #node.jobs, (node.host:applied()) })
     node.held = false
     w:advance(300)
-    assert.same({ "sound", 7 }, { standing(node), (node.host:applied()) })
+    assert.same({ "consistent", 7 }, { consistency(node), (node.host:applied()) })
   end)
 
   it("begins again after ten election timeouts without a piece", function()
@@ -161,9 +161,9 @@ describe("a node that fetches a snapshot", function()
     it("begins again when " .. name, function()
       local w <close>, node = fetching()
       happen(w)
-      assert.same({ "drifted" }, { standing(node), node.disk.taking })
+      assert.same({ "diverged" }, { consistency(node), node.disk.taking })
       w:advance(2000)
-      assert.equal("sound", standing(node))
+      assert.equal("consistent", consistency(node))
     end)
   end
 
@@ -178,7 +178,7 @@ describe("a node that fetches a snapshot", function()
     w.n1:order("transfer", { id = "n3" })
     node.held = false
     w:advance(300)
-    assert.same({ "sound", 5 }, { standing(node), node.disk.snapshot.index })
+    assert.same({ "consistent", 5 }, { consistency(node), node.disk.snapshot.index })
   end)
 
   it("saves nothing when it stops, and goes on after a start once it knows a leader", function()
@@ -189,10 +189,10 @@ describe("a node that fetches a snapshot", function()
     node.notes, w.n1.muted = {}, false
     node:restart()
     w:advance(100)
-    assert.same({ "drifted" }, { standing(node), last(node, "least") })
+    assert.same({ "diverged" }, { consistency(node), last(node, "least") })
     w:connect_all()
     w:advance(600)
-    assert.equal("sound", standing(node))
+    assert.equal("consistent", consistency(node))
   end)
 end)
 

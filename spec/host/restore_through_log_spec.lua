@@ -23,10 +23,10 @@ end
 
 -- One step, asked of a node; what it was told: code, body.
 local function step(w, node, ...)
-  local ticket = node:submit(base.pack { "restore", { ... } }, { kind = "admin", timeout_ms = 60000 })
+  local request_id = node:submit(base.pack { "restore", { ... } }, { kind = "admin", timeout_ms = 60000 })
   w:settle()
   if #w.nodes > 1 then w:advance(150) end -- the others hear of the commit
-  return node:told(ticket)
+  return node:told(request_id)
 end
 
 local function begin(w, backup, node, nonce)
@@ -313,7 +313,7 @@ describe("in the middle of a restore", function()
     write(w, 3)
     local backup = backup_of(w)
     write(w, 60, 8000)
-    local ticket = w.n1:admin "snapshot"
+    local request_id = w.n1:admin "snapshot"
     w.n1:turn() -- it has begun, and no disk has done anything
     w.n1.host:submit(1000, { kind = "admin", timeout_ms = 60000,
       body = base.pack { "restore", { "begin", 7, 1, formats.meta_encode(backup.meta) } } })
@@ -326,9 +326,9 @@ describe("in the middle of a restore", function()
       w.n1:persist()
       assert.equal("ok", w.n1.replies[1000 + i].code)
     end
-    assert.is_nil(w.n1:told(ticket))
+    assert.is_nil(w.n1:told(request_id))
     w:settle()
-    local code, body = w.n1:told(ticket)
+    local code, body = w.n1:told(request_id)
     assert.equal("ok", code)
     assert.equal(w.n1.host:status().applied_index, body.index)
     w.n1:restart()
@@ -388,9 +388,9 @@ describe("what is restored", function()
       return w.n1:request(body, { session = session, sequence = sequence })
     end
     local function open()
-      local ticket = w.n1:submit(sessions.body "open", { kind = "session" })
+      local request_id = w.n1:submit(sessions.body "open", { kind = "session" })
       w:settle()
-      return select(2, w.n1:told(ticket)).session
+      return select(2, w.n1:told(request_id)).session
     end
     local old = open()
     in_session(old, 1, "put in old")
@@ -451,9 +451,9 @@ describe("what is restored", function()
       assert.is_true(node.host:status().app.loaded)
       assert.equal(5, node.settings.session_window) -- the host's owner is told
     end
-    local ticket = w.n1:submit(sessions.body "open", { kind = "session" })
+    local request_id = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()
-    assert.equal(5, select(2, w.n1:told(ticket)).window)
+    assert.equal(5, select(2, w.n1:told(request_id)).window)
     all_agree(w)
   end)
 
@@ -463,9 +463,9 @@ describe("what is restored", function()
     write(from, 3)
     local w <close> = lone()
     restore(w, backup_of(from))
-    local ticket = w.n1:submit(sessions.body "open", { kind = "session" })
+    local request_id = w.n1:submit(sessions.body "open", { kind = "session" })
     w:settle()
-    assert.equal(128, select(2, w.n1:told(ticket)).window)
+    assert.equal(128, select(2, w.n1:told(request_id)).window)
   end)
 
   it("changes the settings that are named at the commit, on all nodes, or not at all", function()

@@ -14,10 +14,10 @@ local function lead(w, id) -- and everybody hears of it
 end
 
 local function open(w, node)
-  local ticket = w[node]:submit(OPEN, { kind = "session" })
+  local request_id = w[node]:submit(OPEN, { kind = "session" })
   w:settle()
-  assert.are.equal("ok", w[node].replies[ticket].code)
-  return base.unpack(w[node].replies[ticket].body).session
+  assert.are.equal("ok", w[node].replies[request_id].code)
+  return base.unpack(w[node].replies[request_id].body).session
 end
 
 local function keyed(text, timeout_ms)
@@ -58,16 +58,17 @@ describe("a command in a session", function()
     local w <close> = cluster()
     local s = open(w, "n1")
     local steps = w.n1:counters().propose_steps
-    local tickets = {}
+    local request_ids = {}
     for i, what in ipairs { { 1, "x" }, { 2, "reject y" }, { 1, "x" }, { 2, "reject y" }, { 1, "z" } } do
-      tickets[i] = w.n1:submit(what[2], { session = s, sequence = what[1] })
+      request_ids[i] = w.n1:submit(what[2], { session = s, sequence = what[1] })
     end
     w:settle()
     assert.are.equal(1, w.n1:counters().propose_steps - steps)
     assert.are.same({ "ok done 1 x", "rejected", "ok done 1 x", "rejected", "reused" },
-      { w.n1:answer(tickets[1]), w.n1:answer(tickets[2]), w.n1:answer(tickets[3]), w.n1:answer(tickets[4]),
-        w.n1:answer(tickets[5]) })
-    assert.are.equal("rejected reject y", w.n1.replies[tickets[4]].body)
+      { w.n1:answer(request_ids[1]), w.n1:answer(request_ids[2]), w.n1:answer(request_ids[3]),
+        w.n1:answer(request_ids[4]),
+        w.n1:answer(request_ids[5]) })
+    assert.are.equal("rejected reject y", w.n1.replies[request_ids[4]].body)
     assert.are.equal(2, #w.n1.machine.commands)
   end)
 
@@ -203,7 +204,7 @@ end
 
 -- A command forwarded by n2 to n1, which does it with the others; then n1 dies, before n2 hears of it.
 local function done_but_not_told(w, options)
-  local ticket = w.n2:submit("x", options)
+  local request_id = w.n2:submit("x", options)
   w.n2:turn()
   w:deliver_all(function(p) return p.kind == "forward" end)
   w.n1:turn()
@@ -215,9 +216,9 @@ local function done_but_not_told(w, options)
     w.n3:persist()
   end
   w.n1:turn()
-  assert.is_nil(w.n2:answer(ticket))
+  assert.is_nil(w.n2:answer(request_id))
   w:kill "n1"
-  return ticket
+  return request_id
 end
 
 describe("a command that was forwarded to a leader that was lost", function()
@@ -227,10 +228,10 @@ describe("a command that was forwarded to a leader that was lost", function()
   } do
     it("is sent again to the next one, " .. name .. ": done once, the first reply", function()
       local w <close> = cluster()
-      local ticket = done_but_not_told(w, options_of(w))
+      local request_id = done_but_not_told(w, options_of(w))
       lead(w, "n3")
       w:settle()
-      assert.are.equal("ok done 1 x", w.n2:answer(ticket))
+      assert.are.equal("ok done 1 x", w.n2:answer(request_id))
       assert.are.equal(1, #w.n3.machine.commands)
       local commands = 0
       for _, bytes in ipairs(w.n3.disk.entries) do
@@ -243,14 +244,14 @@ describe("a command that was forwarded to a leader that was lost", function()
       local w <close> = cluster()
       local options = options_of(w)
       local before = w.n2:counters().forwards
-      local ticket = w.n2:submit("x", options)
+      local request_id = w.n2:submit("x", options)
       w.n2:turn()
       assert.are.equal(1, #w:take_forwards("n2")) -- and gone, without a word
       w:advance(999)
       assert.are.equal(0, #w:take_forwards("n2"))
-      assert.is_nil(w.n2:answer(ticket))
+      assert.is_nil(w.n2:answer(request_id))
       w:advance(2)
-      assert.are.equal("ok done 1 x", w.n2:answer(ticket))
+      assert.are.equal("ok done 1 x", w.n2:answer(request_id))
       assert.are.equal(2, w.n2:counters().forwards - before)
     end)
 
@@ -259,16 +260,16 @@ describe("a command that was forwarded to a leader that was lost", function()
       local options = options_of(w)
       options.timeout_ms = 16000
       local sent = lose_forwards(w)
-      local ticket = w.n2:submit("x", options)
+      local request_id = w.n2:submit("x", options)
       w:advance(17000)
       assert.are.same({ 0, 1000, 3000, 7000, 15000 }, sent)
-      assert.are.equal("timeout", w.n2:answer(ticket))
+      assert.are.equal("timeout", w.n2:answer(request_id))
     end)
   end
 
   it("is unknown at its deadline where no other leader was found, though it is parked then", function()
     local w <close> = cluster()
-    local ticket = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 5000 })
+    local request_id = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 5000 })
     local fresh = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 5000 })
     w.n2:turn()
     w:take()
@@ -277,7 +278,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     w:advance(2500)
     local parked = w.n2:submit("z", { session = 3, sequence = 3, timeout_ms = 5000 })
     w:advance(5100)
-    assert.are.equal("timeout", w.n2:answer(ticket))
+    assert.are.equal("timeout", w.n2:answer(request_id))
     assert.are.equal("timeout", w.n2:answer(fresh))
     assert.are.equal("unavailable", w.n2:answer(parked)) -- never sent: certainly not done
   end)
@@ -285,10 +286,10 @@ describe("a command that was forwarded to a leader that was lost", function()
   it("is unknown where its session is gone when it is sent again", function()
     local w <close> = cluster()
     local s = open(w, "n2")
-    local ticket = done_but_not_told(w, { session = s, sequence = 1, timeout_ms = 20000 })
+    local request_id = done_but_not_told(w, { session = s, sequence = 1, timeout_ms = 20000 })
     w.n2.host:status()
     lead(w, "n3")
-    assert.are.equal("ok done 1 x", w.n2:answer(ticket))
+    assert.are.equal("ok done 1 x", w.n2:answer(request_id))
     -- the same, but the session is closed before the retry gets there
     local second = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 20000 })
     w.n2:turn()
@@ -307,22 +308,22 @@ describe("a command that was forwarded to a leader that was lost", function()
   it("is not sent again under a key that may be forgotten by then", function()
     local w <close> = cluster { idempotency_timeout_ms = 3000 }
     local sent = lose_forwards(w)
-    local ticket = w.n2:submit("x", keyed("key", 20000))
+    local request_id = w.n2:submit("x", keyed("key", 20000))
     w:advance(21000)
-    assert.are.equal("timeout", w.n2:answer(ticket))
+    assert.are.equal("timeout", w.n2:answer(request_id))
     assert.are.same({ 0, 1000 }, sent) -- not at 3000: half of its time is over
   end)
 
   it("is not sent again under such a key where the leader refuses the second attempt, later", function()
     local w <close> = cluster { idempotency_timeout_ms = 3000 }
     local sent = lose_forwards(w)
-    local ticket = w.n2:submit("x", keyed("key", 4000))
+    local request_id = w.n2:submit("x", keyed("key", 4000))
     w:advance(1600)
     assert.are.same({ 0, 1000 }, sent)
     w.deliver = nil -- the way is free again, but the key may be forgotten before what is sent now gets there
-    w.n2.host:forward_reply(w.n1:identity(), w.forwarded.ticket, "unavailable", "")
+    w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "unavailable", "")
     w:advance(3000)
-    assert.are.equal("timeout", w.n2:answer(ticket))
+    assert.are.equal("timeout", w.n2:answer(request_id))
     assert.are.equal(2, w.n2:counters().forwards)
   end)
 
@@ -330,18 +331,18 @@ describe("a command that was forwarded to a leader that was lost", function()
     local w <close> = cluster()
     local s = open(w, "n2")
     local sent = lose_forwards(w)
-    local ticket = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
+    local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
     w:advance(1100)
     assert.are.same({ 0, 1000 }, sent)
     w.deliver = nil
-    w.n2.host:forward_reply(w.n1:identity(), w.forwarded.ticket, "overloaded", "")
+    w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "overloaded", "")
     w.n2:turn()
-    assert.is_nil(w.n2:answer(ticket)) -- the first attempt may be done
+    assert.is_nil(w.n2:answer(request_id)) -- the first attempt may be done
     w:advance(150)
-    assert.are.equal("ok done 1 y", w.n2:answer(ticket))
+    assert.are.equal("ok done 1 y", w.n2:answer(request_id))
     local fresh = w.n2:submit("z", { session = s, sequence = 3, timeout_ms = 4000 })
     w.n2:turn()
-    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, "overloaded", "")
+    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, "overloaded", "")
     w.n2:turn()
     assert.are.equal("overloaded", w.n2:answer(fresh)) -- nothing of it can have been done
   end)
@@ -351,30 +352,30 @@ describe("a command that was forwarded to a leader that was lost", function()
       local w <close> = cluster()
       local s = open(w, "n2")
       local sent = lose_forwards(w)
-      local ticket = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
+      local request_id = w.n2:submit("y", { session = s, sequence = 2, timeout_ms = 4000 })
       w:advance(1100)
       assert.are.same({ 0, 1000 }, sent)
       local refusal = base.pack { code = "no", status = status }
-      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.ticket, "rejected", refusal)
+      w.n2.host:forward_reply(w.n1:identity(), w.forwarded.request_id, "rejected", refusal)
       w.n2:turn()
-      assert.are.equal(answer, w.n2:answer(ticket))
+      assert.are.equal(answer, w.n2:answer(request_id))
     end
   end)
 
   it("is sent again when the leader lost sight of it", function()
     local w <close> = cluster()
-    local ticket = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 4000 })
+    local request_id = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 4000 })
     w.n2:turn()
-    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].ticket, "timeout", "")
+    w.n2.host:forward_reply(w.n1:identity(), w:take_forwards("n2")[1].request_id, "timeout", "")
     w.n2:turn()
-    assert.is_nil(w.n2:answer(ticket))
+    assert.is_nil(w.n2:answer(request_id))
     w:advance(150)
-    assert.are.equal("ok done 1 x", w.n2:answer(ticket))
+    assert.are.equal("ok done 1 x", w.n2:answer(request_id))
   end)
 
   it("is unknown when its own node stops while it looks for another leader", function()
     local w <close> = cluster()
-    local ticket = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 60000 })
+    local request_id = w.n2:submit("x", { session = open(w, "n2"), sequence = 1, timeout_ms = 60000 })
     local parked
     w.n2:turn()
     w:take()
@@ -383,7 +384,7 @@ describe("a command that was forwarded to a leader that was lost", function()
     parked = w.n2:submit("y", { session = 3, sequence = 2, timeout_ms = 60000 })
     w.n2.host:stop()
     w.n2:turn()
-    assert.are.equal("timeout", w.n2:answer(ticket))
+    assert.are.equal("timeout", w.n2:answer(request_id))
     assert.are.equal("shutting_down", w.n2:answer(parked))
   end)
 end)
@@ -397,7 +398,7 @@ describe("a command whose entry was superseded", function()
       local w <close> = cluster()
       local options = options_of(w)
       w:advance(150)
-      local ticket = w.n1:submit("x", options)
+      local request_id = w.n1:submit("x", options)
       w.n1:turn() -- proposed
       w:take() -- and lost
       w:isolate "n1"
@@ -405,7 +406,7 @@ describe("a command whose entry was superseded", function()
       w:heal "n1"
       w:advance(400)
       assert.are.equal("n3", w.n1.leader)
-      assert.are.equal("ok done 1 x", w.n1:answer(ticket))
+      assert.are.equal("ok done 1 x", w.n1:answer(request_id))
       assert.are.equal(1, #w.n3.machine.commands)
     end)
   end
@@ -415,11 +416,11 @@ describe("a key", function()
   it("is not a session to the app, and is forwarded as a key", function()
     local w <close> = cluster()
     local options = keyed "key"
-    local ticket = w.n2:submit("x", options)
+    local request_id = w.n2:submit("x", options)
     local again = w.n3:submit("x", options)
     local other = w.n3:submit("y", options)
     w:settle()
-    assert.are.equal("ok done 1 x", w.n2:answer(ticket))
+    assert.are.equal("ok done 1 x", w.n2:answer(request_id))
     assert.are.equal("ok done 1 x", w.n3:answer(again))
     assert.are.equal("reused", w.n3:answer(other))
     local entry = w.n1.machine.commands[1].entry
@@ -432,13 +433,14 @@ end)
 describe("a command with a term", function()
   -- Submits a plain command, one in a session and one under a key. Returns a function that gives their answers.
   local function submit_each(node, session, term)
-    local tickets = {}
+    local request_ids = {}
     for i, options in ipairs { {}, { session = session, sequence = 1 }, keyed "key" } do
       options.term, options.timeout_ms = term, 60000
-      tickets[i] = node:submit("x", options)
+      request_ids[i] = node:submit("x", options)
     end
     node.world:settle()
-    return function() return { node:answer(tickets[1]), node:answer(tickets[2]), node:answer(tickets[3]) } end
+    return function() return { node:answer(request_ids[1]), node:answer(request_ids[2]),
+      node:answer(request_ids[3]) } end
   end
   local DONE, REFUSED = { "ok done 1 x", "ok done 2 x", "ok done 3 x" }, { "not_leader", "not_leader", "not_leader" }
 

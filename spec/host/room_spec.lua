@@ -16,10 +16,10 @@ end
 local function setting(node) return node.host:config().settings.state_bytes_max end
 
 local function set(w, value)
-  local ticket = w.n1:admin("config", { state_bytes_max = value })
+  local request_id = w.n1:admin("config", { state_bytes_max = value })
   w:settle()
   w:advance(150)
-  return w.n1:told(ticket)
+  return w.n1:told(request_id)
 end
 
 describe("state_bytes_max of a new cluster", function()

@@ -11,10 +11,10 @@ local function cluster(settings, nodes) return world.cluster { nodes = nodes, se
 
 -- Asks `node` for the change and waits: code, body.
 local function set(w, node, values)
-  local ticket = w[node]:admin("config", values)
+  local request_id = w[node]:admin("config", values)
   w:settle()
-  local code, body = w[node]:told(ticket)
-  return code, body and (body.message or body.index or body.id), ticket
+  local code, body = w[node]:told(request_id)
+  return code, body and (body.message or body.index or body.id), request_id
 end
 
 local function refused(w, node, values, text)
@@ -97,11 +97,11 @@ describe("the cluster's settings", function()
       refused(w, node, { idempotency_timeout_ms = 86399999 }, "can only grow while the cluster runs")
       refused(w, node, { [("x"):rep(200)] = 1 }, "there is no setting xxx")
     end
-    local ticket = w.n1:submit(base.pack { "config", 5 }, { kind = "admin" })
+    local request_id = w.n1:submit(base.pack { "config", 5 }, { kind = "admin" })
     local list = w.n1:submit(base.pack { "config", { 1, 2 } }, { kind = "admin" })
     local twice = w.n1:submit("\x92\xA6config\x82\xABwaiting_max\x05\xABwaiting_max\x06", { kind = "admin" })
     w:settle()
-    assert.equal("bad_request", (w.n1:told(ticket)))
+    assert.equal("bad_request", (w.n1:told(request_id)))
     assert.equal("bad_request", (w.n1:told(list)))
     assert.matches("waiting_max is named twice", select(2, w.n1:told(twice)).message, 1, true)
   end)
@@ -156,7 +156,7 @@ describe("the cluster's settings", function()
     w.n1.host:forwarded(w.n2:identity(), 77, { kind = "admin", timeout_ms = 5000,
       body = base.pack { "config", base.object { waiting_max = 9 } } })
     w.n1:turn()
-    local reply = w:take(function(p) return p.kind == "forward_reply" and p.ticket == 77 end)[1]
+    local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
     assert.equal("bad_request", reply.code)
     assert.matches("ask that node itself", base.unpack(reply.body).message, 1, true)
     assert.equal(100000, value(w.n1, "waiting_max"))
@@ -234,9 +234,9 @@ end)
 describe("sessions", function()
   local OPEN = sessions.body "open"
   local function open(w)
-    local ticket = w.n1:submit(OPEN, { kind = "session" })
+    local request_id = w.n1:submit(OPEN, { kind = "session" })
     w:settle()
-    return (base.unpack(w.n1.replies[ticket].body) or {}).session
+    return (base.unpack(w.n1.replies[request_id].body) or {}).session
   end
   local function done(w, session, sequence)
     return w.n1:request("c" .. sequence, { session = session, sequence = sequence })
@@ -343,10 +343,10 @@ describe("a node's own setting", function()
     w.n1:order "snapshot"
     w.n1:restart()
     w.n1:turn() -- the first piece of the snapshot is asked for
-    local ticket = w.n1:admin("config", { waiting_max = 4321 })
+    local request_id = w.n1:admin("config", { waiting_max = 4321 })
     w.n1:turn()
     w:settle()
-    assert.equal("ok", (w.n1:told(ticket)))
+    assert.equal("ok", (w.n1:told(request_id)))
     assert.same({ 4321, 4321 }, { value(w.n1, "waiting_max"), w.n1.machine.settings.waiting_max })
   end)
 end)

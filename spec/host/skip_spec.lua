@@ -1,7 +1,7 @@
 -- Entries that a node dies of: it halts before one that was the death of two lives in a row, and such a command can be
 -- skipped, alike on every node.
 local base = require "native.base"
-local deaths = require "host.deaths_support"
+local deaths = require "host.crash_support"
 local formats = require "native.formats"
 local wire = require "native.wire"
 local world = require "host.world"
@@ -16,15 +16,15 @@ local function cluster(nodes)
   return w
 end
 
--- n1 proposes what every node dies of, and each dies twice of it. Its index, and the ticket of who asked.
+-- n1 proposes what every node dies of, and each dies twice of it. Its index, and the request id of who asked.
 local function poison(w, options)
-  local ticket = w.n1:submit("exhaust it", options)
+  local request_id = w.n1:submit("exhaust it", options)
   w:settle()
   w:advance(150)
   w:settle()
   local index = #w.n1.disk.entries
   assert.are.equal("exhaust it", formats.entry_decode(w.n1.disk.entries[index]).payload)
-  return index, ticket
+  return index, request_id
 end
 
 local function halted(node) return node.host:status().halted_at end
@@ -168,9 +168,9 @@ describe("skipping it", function()
     local n = leader(w)
     w:advance(300)
     for _, node in ipairs(w.nodes) do assert.are.equal(index, halted(node)) end
-    local ticket = n:admin("skip", { index = index })
+    local request_id = n:admin("skip", { index = index })
     w:advance(300)
-    assert.are.same({ "ok", { skipped = index } }, { n:told(ticket) })
+    assert.are.same({ "ok", { skipped = index } }, { n:told(request_id) })
     local after = n:submit "after"
     w:advance(300)
     assert.are.equal("ok done 3 after", n:answer(after))
@@ -189,9 +189,9 @@ describe("skipping it", function()
     die_twice(w)
     local n = leader(w)
     local other = n == w.n2 and w.n3 or w.n2
-    local ticket = other:admin("skip", { index = index })
+    local request_id = other:admin("skip", { index = index })
     w:advance(500)
-    assert.are.same({ "ok", { skipped = index } }, { other:told(ticket) })
+    assert.are.same({ "ok", { skipped = index } }, { other:told(request_id) })
     same_everywhere(w)
   end)
 
@@ -343,10 +343,10 @@ describe("a node that has SKIP in its log", function()
     w:advance(1500)
     assert.are.same({ index, index, 0 }, { halted(w.n1), halted(w.n2), halted(w.n3) })
     assert.is_true(w.n3.host:status().applied_index > index)
-    local ticket = n:admin("skip", { index = index })
+    local request_id = n:admin("skip", { index = index })
     w:settle()
     w:advance(300)
-    assert.are.same({ "ok", { skipped = index } }, { n:told(ticket) })
+    assert.are.same({ "ok", { skipped = index } }, { n:told(request_id) })
     assert.are.equal("corrupt", w.n3.fatal.code)
     assert.is_truthy(w.n3.fatal.text:find("the cluster skips entry " .. index, 1, true), w.n3.fatal.text)
     assert.is_truthy(w.n3.fatal.text:find("Start it again", 1, true), w.n3.fatal.text)

@@ -150,9 +150,9 @@ describe("a snapshot", function()
     w.n1.options.bundle = "BROKEN"
     w:bootstrap()
     w:elect "n1"
-    local ticket = ask(w.n1)
+    local request_id = ask(w.n1)
     w:settle()
-    assert.equal("ok", w.n1.replies[ticket].code)
+    assert.equal("ok", w.n1.replies[request_id].code)
     local app = w.n1.host:status().app
     w.n1:restart()
     w:elect "n1"
@@ -197,9 +197,9 @@ describe("a snapshot by hand", function()
   it("is answered with index and size, by this node itself", function()
     local w <close> = three()
     write(w, 3)
-    local ticket = ask(w.n2)
+    local request_id = ask(w.n2)
     w:settle()
-    local reply = w.n2.replies[ticket]
+    local reply = w.n2.replies[request_id]
     assert.equal("ok", reply.code)
     assert.same({ index = w.n2.disk.snapshot.index, size = w.n2.disk.snapshot.size }, base.unpack(reply.body))
     assert.is_nil(w.n1.disk.snapshot)
@@ -230,16 +230,16 @@ describe("a snapshot by hand", function()
   it("of a node that has nothing yet is refused", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
-    local ticket = ask(w.n1)
+    local request_id = ask(w.n1)
     w:settle()
-    assert.equal("unavailable", w.n1.replies[ticket].code)
+    assert.equal("unavailable", w.n1.replies[request_id].code)
   end)
 
   it("is told when there is no room, and tried again by itself", function()
     local w <close> = lone()
     write(w, 3)
     for _, where in ipairs { "begin", "write", "finish" } do
-      local ticket = ask(w.n1)
+      local request_id = ask(w.n1)
       w.n1:turn()
       while w.n1.jobs[1].kind ~= where do
         w.n1:work(1)
@@ -251,7 +251,7 @@ describe("a snapshot by hand", function()
         local late = w.n1.jobs[i]
         if late.token == refused.token then table.remove(w.n1.jobs, i) end
       end
-      assert.equal("disk_full", w.n1.replies[ticket].code)
+      assert.equal("disk_full", w.n1.replies[request_id].code)
       assert.is_false(w.n1.host:status().snapshot.taking)
       w:settle()
       assert.is_nil(w.n1.disk.snapshot)
@@ -266,7 +266,7 @@ describe("a snapshot by hand", function()
   it("is given up when the node stops, and those who wait are told", function()
     local w <close> = lone { snapshot_log_bytes = 1 << 30 }
     write(w, 60, 8000)
-    local ticket = ask(w.n1)
+    local request_id = ask(w.n1)
     w.n1:turn()
     assert.is_nil(job(w.n1, "finish")) -- no more than a few writes ahead of the disk
     w.n1.host:stop()
@@ -275,7 +275,7 @@ describe("a snapshot by hand", function()
     w:settle()
     w:advance(20000)
     assert.equal(1, w.n1.stopped)
-    assert.equal("shutting_down", w.n1.replies[ticket].code)
+    assert.equal("shutting_down", w.n1.replies[request_id].code)
     assert.is_nil(w.n1.disk.snapshot)
   end)
 end)
@@ -335,7 +335,7 @@ describe("a leader's snapshot", function()
     local w <close> = left_behind { snapshot_log_bytes = 2000, trailing_entries = 2, snapshot_chunk_bytes = 4096,
       snapshot_window = 2 }
     w.n3.held = true
-    local ticket = ask(w.n3)
+    local request_id = ask(w.n3)
     w.n3:turn()
     assert.is_true(w.n3.host:status().snapshot.taking)
     w:heal "n3"
@@ -350,7 +350,7 @@ describe("a leader's snapshot", function()
     w.n3.held = false
     for _ = 1, 20 do w:advance(100) end
     assert.equal(bodies(w.n1), bodies(w.n3))
-    assert.is_truthy(w.n3.replies[ticket])
+    assert.is_truthy(w.n3.replies[request_id])
   end)
 
   it("is offered again when the follower has no room for it", function()

@@ -7,7 +7,7 @@ describe("status", function()
     local w <close> = world.new { nodes = 2 }
     w.n1:start()
     local s = w.n1.host:status()
-    assert.are.same({ "blank", 0, "", "n1", false }, { s.role, s.term, s.leader, s.id, s.ready })
+    assert.are.same({ "uninitialized", 0, "", "n1", false }, { s.role, s.term, s.leader, s.id, s.ready })
     assert.are.equal("0000000000000000", s.cluster)
     assert.are.equal(0, #w.n1.host:members())
   end)

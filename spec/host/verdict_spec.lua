@@ -1,6 +1,6 @@
 -- The verdict on a cluster's health, from its servers and problems.
 local base = require "native.base"
-local verdict = require "native.verdict"
+local verdict = require "native.health_report"
 
 -- The report of the leader n1. A letter for each server: a good voter, a bad voter, a learner.
 local function report(letters, changes)

@@ -15,29 +15,29 @@ local function stalled()
   local w = world.cluster()
   w.n1.events = {}
   w.n1.held = true
-  local ticket = w.n1:submit("x", { timeout_ms = 60000 })
+  local request_id = w.n1:submit("x", { timeout_ms = 60000 })
   w:settle()
-  return w, ticket
+  return w, request_id
 end
 
 describe("a leader whose disk does not answer", function()
   it("hands leadership over after an election timeout, and what it had proposed is done", function()
-    local w <close>, ticket = stalled()
+    local w <close>, request_id = stalled()
     w:advance(ELECTION_MS - 10)
     assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, w.n1:counters().handovers)
+    assert.equal(0, w.n1:counters().transfers)
     w:advance(100)
     assert.is_false(w.n1.host:is_leader())
     local leader = w.n2.host:is_leader() and w.n2 or w.n3
     assert.is_true(leader.host:is_leader())
-    assert.same({ { reason = "slow_disk" } }, w.n1:told_of "handover")
-    assert.equal(1, w.n1:counters().handovers)
+    assert.same({ { reason = "slow_disk" } }, w.n1:told_of "transfer")
+    assert.equal(1, w.n1:counters().transfers)
     assert.equal(1, w.n1:logged "warn the disk has not responded for 1%d%d%d ms: transferring leadership")
     assert.equal(1, #leader.machine.commands) -- the entry was sent beside the write that stands
     local other = w.n1:submit("y", { timeout_ms = 60000 }) -- goes to the node that leads
     w:advance(200)
     assert.equal("ok done 2 y", w.n1:answer(other))
-    assert.equal("timeout", w.n1:answer(ticket)) -- it cannot see here what became of it, and says so at once
+    assert.equal("timeout", w.n1:answer(request_id)) -- it cannot see here what became of it, and says so at once
     w.n1.held = nil
     w:advance(200)
     assert.equal(leader.host:applied(), w.n1.host:applied())
@@ -60,15 +60,15 @@ describe("a leader whose disk does not answer", function()
     local w <close> = stalled()
     for _, name in ipairs { "n2", "n3" } do w[name].held = true end
     w:advance(2 * ELECTION_MS) -- who takes over would have to write its vote
-    assert.equal(1, w.n1:counters().handovers)
+    assert.equal(1, w.n1:counters().transfers)
     local leaders = 0
     for _, node in ipairs(w.nodes) do if node.host:is_leader() then leaders = leaders + 1 end end
     assert.is_true(leaders <= 1)
     for _, node in ipairs(w.nodes) do node.held = nil end
     w:advance(5 * ELECTION_MS)
-    local ticket = w.n1:submit("z", { timeout_ms = 60000 })
+    local request_id = w.n1:submit("z", { timeout_ms = 60000 })
     w:advance(500)
-    assert.is_truthy(w.n1:answer(ticket):match "^ok")
+    assert.is_truthy(w.n1:answer(request_id):match "^ok")
   end)
 
   it("says within slow_disk_ms that the disk is slow, and later that it is quick again: two events", function()
@@ -104,7 +104,7 @@ describe("a leader whose disk does not answer", function()
     end
     assert.is_true(#w.n1.writes > 10, #w.n1.writes) -- the oldest has waited for seconds
     assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, w.n1:counters().handovers)
+    assert.equal(0, w.n1:counters().transfers)
   end)
 
   it("does not when it is the only one", function()
@@ -113,7 +113,7 @@ describe("a leader whose disk does not answer", function()
     w.n1:submit("x", { timeout_ms = 60000 })
     w:advance(5 * ELECTION_MS)
     assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, w.n1:counters().handovers)
+    assert.equal(0, w.n1:counters().transfers)
   end)
 end)
 
@@ -138,7 +138,7 @@ describe("a leader whose writes take long", function()
     writes(w, 1, { "n1" })
     w:advance(100)
     assert.is_false(w.n1.host:is_leader())
-    assert.same({ { reason = "slow_disk" } }, w.n1:told_of "handover")
+    assert.same({ { reason = "slow_disk" } }, w.n1:told_of "transfer")
     assert.equal(1, w.n1:logged "warn the disk is much slower than that of n[23]: transferring leadership to it")
     local quick = w.n2.host:is_leader() and w.n2 or w.n3
     assert.is_true(quick.host:is_leader())
@@ -159,7 +159,7 @@ describe("a leader whose writes take long", function()
       writes(w, 1, {})
     end
     assert.is_true(w.n1.host:is_leader())
-    assert.equal(0, w.n1:counters().handovers)
+    assert.equal(0, w.n1:counters().transfers)
   end)
 end)
 
@@ -184,11 +184,11 @@ describe("a server whose disk does not answer", function()
     w.n1:submit "x"
     w:advance(ELECTION_MS + 200) -- n2 has had a write for so long
     local term = w.n1.term
-    local ticket = w.n1:admin("transfer", { id = "n2" })
+    local request_id = w.n1:admin("transfer", { id = "n2" })
     w:settle()
     w.n2.held = nil
     w:advance(3 * ELECTION_MS)
-    assert.equal("unavailable", w.n1:answer(ticket))
+    assert.equal("unavailable", w.n1:answer(request_id))
     assert.is_true(w.n1.host:is_leader())
     assert.equal(term, w.n1.term)
   end)
@@ -198,7 +198,7 @@ describe("a full disk", function()
   it("is handed over at once, and told when it begins and when it ends", function()
     local w <close> = world.cluster()
     w.n1.events = {}
-    local ticket = w.n1:submit("x", { timeout_ms = 60000 })
+    local request_id = w.n1:submit("x", { timeout_ms = 60000 })
     w.n1:turn()
     local now_us = w.now
     w.n1:refuse()
@@ -212,7 +212,7 @@ describe("a full disk", function()
     w.n1.held = nil
     w:advance(2000)
     assert.same({ {} }, w.n1:told_of "disk_room")
-    assert.is_truthy(w.n1:answer(ticket))
+    assert.is_truthy(w.n1:answer(request_id))
     assert.equal(w.n2.host:applied(), w.n1.host:applied())
   end)
 end)

@@ -4,7 +4,7 @@
 --   local w <close> = world.new { nodes = 3 }
 --   w:bootstrap()                  -- hellos all around, first configuration stored, nobody leads yet
 --   w:elect "n1"                   -- n1's timer fires until it leads; everything under way is carried out
---   local ticket = w.n1:submit "x" -- a command; w.n1.replies[ticket] is { code =, body = } once it is answered
+--   local request_id = w.n1:submit "x" -- a command; w.n1.replies[request_id] is { code =, body = } once it is answered
 --   w:settle()                     -- turns, writes and packets until there is nothing left to do
 local base = require "native.base"
 local formats = require "native.formats"
@@ -22,7 +22,7 @@ local M = { host = host }
 function M.new(options)
   options = options or {}
   local w = setmetatable({
-    now = 1000000, wall = 1700000000000, wire = {}, links = {}, nodes = {}, ticket = 0, options = options,
+    now = 1000000, wall = 1700000000000, wire = {}, links = {}, nodes = {}, request_id = 0, options = options,
     cut = {},
   }, World)
   w.peers = {}
@@ -198,10 +198,12 @@ local function ports_of(node)
     end,
     snapshot = function(job) node.jobs[#node.jobs + 1] = job end,
     send = function(to, frame, name) packet("message", to, { frame = frame, name = name }) end,
-    forward = function(to, ticket, request) packet("forward", to, { ticket = ticket, request = request }) end,
-    forward_reply = function(to, ticket, code, body)
-      packet("forward_reply", to, { ticket = ticket, code = code, body = body })
+    forward = function(to, request_id, request) packet("forward", to,
+      { request_id = request_id, request = request }) end,
+    forward_reply = function(to, request_id, code, body)
+      packet("forward_reply", to, { request_id = request_id, code = code, body = body })
     end,
+    send_clock_request = function(to) packet("clock_request", to, {}) end,
     send_state_note = function(to, note) packet("state_note", to, { note = note }) end,
     peers = function(peers)
       node.peers = peers
@@ -213,22 +215,22 @@ local function ports_of(node)
       if index == 0 and page.applying >= page.suspect then page.suspect, page.count = 0, 0 end
       page.applying = index
     end,
-    mark = not node.options.no_records and function(standing) node.disk.standing = standing end or nil,
+    mark = not node.options.no_records and function(consistency) node.disk.consistency = consistency end or nil,
     evidence = not node.options.no_records and function(evidence) node.evidence = evidence end or nil,
     timer = function(at) node.timer = at end,
-    reply = function(ticket, code, body)
+    reply = function(request_id, code, body)
       assert(not node.within_submit, "answered from within host_submit")
-      assert(node.asked[ticket], "an answer to nobody")
-      assert(not node.replies[ticket], "answered twice")
-      node.replies[ticket] = { code = code, body = body }
-      node.reply_order[#node.reply_order + 1] = ticket
+      assert(node.asked[request_id], "an answer to nobody")
+      assert(not node.replies[request_id], "answered twice")
+      node.replies[request_id] = { code = code, body = body }
+      node.reply_order[#node.reply_order + 1] = request_id
     end,
     role = function(role, term, leader) node.role, node.term, node.leader = role, term, leader end,
     loaded = function(bundle, config) node.loaded[#node.loaded + 1] = { bundle = bundle, config = config } end,
     settings = function(settings) node.settings = settings end,
     -- Only where the world has a policy: it decides in world:settle(), or it is asked for later.
-    policy = world.options.policy and function(ticket, view)
-      node.views[#node.views + 1] = { ticket = ticket, bytes = view, view = (base.unpack(view)) }
+    policy = world.options.policy and function(request_id, view)
+      node.views[#node.views + 1] = { request_id = request_id, bytes = view, view = (base.unpack(view)) }
     end or nil,
     stopped = function() node.stopped = node.stopped + 1 end,
     fatal = function(code, text) node.fatal = { code = code, text = text } end,
@@ -259,7 +261,7 @@ function Node:start(overrides)
   self.host = host.new {
     id = self.id, deadly = o.deadly or deadly, deaths = o.deaths or deaths,
     incarnation = self.disk.incarnation, cluster = self.disk.cluster,
-    first_configuration = self.disk.configuration, standing = self.disk.standing, discreet = o.discreet,
+    first_configuration = self.disk.configuration, consistency = self.disk.consistency, redact_state = o.redact_state,
     address = o.address, peers = not o.join and (o.peers or world.peers) or nil, join = o.join,
     labels = o.labels, bundle = o.bundle or "BUNDLE", config = o.config or "\xC0",
     lua_release = o.lua_release or "5.4.4", memory_bytes = o.memory_bytes,
@@ -378,7 +380,7 @@ function Node:decide()
   for _, asked in ipairs(views) do
     local actions, problem = self.world.options.policy(asked.view, self, asked.bytes)
     if type(actions) == "table" then actions = base.pack(actions) end
-    if actions or problem then self.host:policy_decided(asked.ticket, actions or "", problem) end
+    if actions or problem then self.host:policy_decided(asked.request_id, actions or "", problem) end
   end
   return #views > 0
 end
@@ -398,16 +400,16 @@ function Node:read_log(most)
   return #reads > 0
 end
 
--- A client's request; answers its ticket.
+-- A client's request; answers its request id.
 function Node:submit(body, options)
   local world = self.world
-  world.ticket = world.ticket + 1
+  world.request_id = world.request_id + 1
   local request = merged({ body = body, kind = "command" }, options)
-  self.asked[world.ticket] = true
+  self.asked[world.request_id] = true
   self.within_submit = true
-  self.host:submit(world.ticket, request)
+  self.host:submit(world.request_id, request)
   self.within_submit = false
-  return world.ticket
+  return world.request_id
 end
 
 function Node:query(body, options)
@@ -423,31 +425,31 @@ function Node:admin(action, arguments, options)
 end
 
 -- What was answered, as a value: code, body.
-function Node:told(ticket)
-  local reply = self.replies[ticket]
+function Node:told(request_id)
+  local reply = self.replies[request_id]
   if not reply then return nil end
   return reply.code, (base.unpack(reply.body))
 end
 
 -- What was answered: "ok done 1 x", "timeout"; nil: nothing yet.
-function Node:answer(ticket)
-  local reply = self.replies[ticket]
+function Node:answer(request_id)
+  local reply = self.replies[request_id]
   if not reply then return nil end
   return reply.code == "ok" and "ok " .. reply.body or reply.code
 end
 
 -- Submits a request and lets the world settle. Returns what `answer` does.
 function Node:request(body, options)
-  local ticket = self:submit(body, options)
+  local request_id = self:submit(body, options)
   self.world:settle()
-  return self:answer(ticket)
+  return self:answer(request_id)
 end
 
 -- The same for `admin`. Returns what `told` does.
 function Node:order(action, arguments, options)
-  local ticket = self:admin(action, arguments, options)
+  local request_id = self:admin(action, arguments, options)
   self.world:settle()
-  return self:told(ticket)
+  return self:told(request_id)
 end
 
 function Node:logged(pattern)
@@ -534,9 +536,11 @@ function World:deliver(p)
   if p.kind == "message" then
     assert(to.host:receive(identity, p.frame))
   elseif p.kind == "forward" then
-    to.host:forwarded(identity, p.ticket, p.request)
+    to.host:forwarded(identity, p.request_id, p.request)
   elseif p.kind == "forward_reply" then
-    to.host:forward_reply(identity, p.ticket, p.code, p.body)
+    to.host:forward_reply(identity, p.request_id, p.code, p.body)
+  elseif p.kind == "clock_request" then
+    to.host:receive_clock_request(identity)
   elseif identity then -- a state note may be sent before the hello is accepted
     to.host:receive_state_note(identity, p.note)
   end

@@ -105,21 +105,21 @@ static int new (lua_State *L)
         .seed = field_u64(L, 1, "seed"),
         .memory_bytes = field_u64(L, 1, "memory_bytes"),
         .apply_slice_us = (size_t)field_u64(L, 1, "apply_slice_us"),
-        .discreet = field_boolean(L, 1, "discreet"),
-        .deaths = {field_u64(L, 1, "deadly"), (unsigned)field_u64(L, 1, "deaths")},
+        .redact_state = field_boolean(L, 1, "redact_state"),
+        .crash_marker = {field_u64(L, 1, "deadly"), (unsigned)field_u64(L, 1, "deaths")},
         .identity.incarnation = field_u64(L, 1, "incarnation"),
         .identity.cluster = field_u64(L, 1, "cluster"),
     };
     field_copy_text(L, 1, "id", options.identity.id, sizeof options.identity.id);
-    lua_getfield(L, 1, "standing");
-    options.standing =
-        (enum host_standing)luaL_checkoption(L, -1, "sound", (const char *[]){"sound", "disputed", "drifted", NULL});
+    lua_getfield(L, 1, "consistency");
+    options.consistency = (enum host_consistency)luaL_checkoption(
+        L, -1, "consistent", (const char *[]){"consistent", "disputed", "diverged", NULL});
     options.peers = check_list(L, "peers", &options.peer_count);
     options.join = check_list(L, "join", &options.join_count);
     struct host_ports ports = world_ports;
     if (!has_function(L, "ports", "policy")) ports.policy = NULL;
-    if (!has_function(L, "ports", "mark")) ports.mark = NULL;
-    if (!has_function(L, "ports", "evidence")) ports.evidence = NULL;
+    if (!has_function(L, "ports", "mark")) ports.store_consistency = NULL;
+    if (!has_function(L, "ports", "evidence")) ports.dump_divergence = NULL;
     struct machine machine = world_machine;
     if (!has_function(L, "machine", "configure")) machine.configure = NULL;
     if (!has_function(L, "machine", "bytes")) machine.bytes = NULL;
@@ -427,7 +427,7 @@ static struct request check_request(lua_State *L, int table)
     };
 }
 
-/* host:forwarded(identity, ticket, request) */
+/* host:forwarded(identity, request_id, request) */
 static int forwarded(lua_State *L)
 {
     struct box *box = check_box(L);
@@ -437,13 +437,22 @@ static int forwarded(lua_State *L)
     return finish(box, 0);
 }
 
-/* host:forward_reply(identity, ticket, code, body) */
+/* host:forward_reply(identity, request_id, code, body) */
 static int forward_reply(lua_State *L)
 {
     struct box *box = check_box(L);
     struct identity from = check_identity(L, 2);
     struct reply reply = {check_code(L, 4), check_slice(L, 5)};
     host_forward_reply(box->host, &from, (uint64_t)luaL_checkinteger(L, 3), &reply);
+    return finish(box, 0);
+}
+
+/* host:receive_clock_request(identity) */
+static int receive_clock_request(lua_State *L)
+{
+    struct box *box = check_box(L);
+    struct identity from = check_identity(L, 2);
+    host_receive_clock_request(box->host, &from);
     return finish(box, 0);
 }
 
@@ -481,7 +490,7 @@ static int peer_reached(lua_State *L)
 
 /* ---- in: clients ---- */
 
-/* host:submit(ticket, {kind=, stale=, lease=, session=, sequence=, timeout_ms=, term=, body=}) */
+/* host:submit(request_id, {kind=, stale=, lease=, session=, sequence=, timeout_ms=, term=, body=}) */
 static int submit(lua_State *L)
 {
     struct box *box = check_box(L);
@@ -490,7 +499,7 @@ static int submit(lua_State *L)
     return finish(box, 0);
 }
 
-/* host:policy_decided(ticket, actions[, problem]): bytes, and a text where the policy has failed */
+/* host:policy_decided(request_id, actions[, problem]): bytes, and a text where the policy has failed */
 static int policy_decided(lua_State *L)
 {
     struct box *box = check_box(L);
@@ -574,8 +583,8 @@ static int clock_off(lua_State *L)
 static int place(lua_State *L)
 {
     struct box *box = check_box(L);
-    lua_pushstring(L, host_place(box->host, luaL_checkstring(L, 2)));
-    lua_pushstring(L, host_rival(box->host, luaL_checkstring(L, 2)));
+    lua_pushstring(L, host_member_address(box->host, luaL_checkstring(L, 2)));
+    lua_pushstring(L, host_duplicate_address(box->host, luaL_checkstring(L, 2)));
     return finish(box, 2);
 }
 
@@ -607,9 +616,9 @@ static int applied(lua_State *L)
     return finish(box, 3);
 }
 
-static int drift(lua_State *L)
+static int divergence(lua_State *L)
 {
-    const struct host_drift *told = host_drift(check_box(L)->host);
+    const struct host_divergence *told = host_divergence(check_box(L)->host);
     lua_createtable(L, 0, 2);
     set_u64(L, "agreed", told->agreed);
     set_u64(L, "audits", told->audits);
@@ -623,7 +632,7 @@ static int said(lua_State *L)
     const char *id = luaL_checkstring(L, 2);
     const struct platform *platform = host_platform(host, id);
     lua_createtable(L, 0, 2);
-    set_boolean(L, "drifted", host_member_drifted(host, id));
+    set_boolean(L, "diverged", host_member_diverged(host, id));
     if (platform != NULL) set_text(L, "lua_release", platform->lua);
     return 1;
 }
@@ -667,11 +676,12 @@ int luaopen_native_host(lua_State *L)
         {"cancel", cancel},
         {"forward_reply", forward_reply},
         {"receive_state_note", receive_state_note},
+        {"receive_clock_request", receive_clock_request},
         {"submit", submit},
         {"peer_lost", peer_lost},
         {"peer_gone", peer_gone},
         {"peer_reached", peer_reached},
-        {"drift", drift},
+        {"divergence", divergence},
         {"said", said},
         {"status", status},
         {"members", members},

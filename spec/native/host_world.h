@@ -160,11 +160,12 @@ static inline void port_send(void *context, const struct raft_message *message)
     call(context, 3, 0);
 }
 
-static inline void port_forward(void *context, const struct raft_id *to, uint64_t ticket, const struct request *request)
+static inline void port_forward(void *context, const struct raft_id *to, uint64_t request_id,
+                                const struct request *request)
 {
     lua_State *L = begin(context, PORTS, "forward");
     lua_pushstring(L, to->text);
-    lua_pushinteger(L, (lua_Integer)ticket);
+    lua_pushinteger(L, (lua_Integer)request_id);
     lua_createtable(L, 0, 6);
     static const char *const kinds[] = {"command", "query", "session", "keyed", "admin"};
     set_text(L, "kind", kinds[request->kind]);
@@ -186,14 +187,20 @@ static inline void push_reply(lua_State *L, const struct reply *reply)
     push_slice(L, reply->body);
 }
 
-static inline void port_forward_reply(void *context, const struct raft_id *to, uint64_t ticket,
+static inline void port_forward_reply(void *context, const struct raft_id *to, uint64_t request_id,
                                       const struct reply *reply)
 {
     lua_State *L = begin(context, PORTS, "forward_reply");
     lua_pushstring(L, to->text);
-    lua_pushinteger(L, (lua_Integer)ticket);
+    lua_pushinteger(L, (lua_Integer)request_id);
     push_reply(L, reply);
     call(context, 4, 0);
+}
+
+static inline void port_send_clock_request(void *context, const struct raft_id *to)
+{
+    lua_pushstring(begin(context, PORTS, "send_clock_request"), to->text);
+    call(context, 1, 0);
 }
 
 static inline void port_send_state_note(void *context, const struct raft_id *to, struct slice note)
@@ -224,13 +231,13 @@ static inline void port_applying(void *context, raft_index index)
     call(context, 1, 0);
 }
 
-static inline void port_mark(void *context, enum host_standing standing)
+static inline void port_mark(void *context, enum host_consistency consistency)
 {
-    lua_pushstring(begin(context, PORTS, "mark"), host_standing_name(standing));
+    lua_pushstring(begin(context, PORTS, "mark"), host_consistency_name(consistency));
     call(context, 1, 0);
 }
 
-static inline void port_evidence(void *context, const struct host_evidence *evidence)
+static inline void port_evidence(void *context, const struct host_divergence_dump *evidence)
 {
     lua_State *L = begin(context, PORTS, "evidence");
     lua_createtable(L, 0, 3);
@@ -247,10 +254,10 @@ static inline void port_timer(void *context, uint64_t at_us)
     call(context, 1, 0);
 }
 
-static inline void port_reply(void *context, uint64_t ticket, const struct reply *reply)
+static inline void port_reply(void *context, uint64_t request_id, const struct reply *reply)
 {
     lua_State *L = begin(context, PORTS, "reply");
-    lua_pushinteger(L, (lua_Integer)ticket);
+    lua_pushinteger(L, (lua_Integer)request_id);
     push_reply(L, reply);
     call(context, 3, 0);
 }
@@ -272,10 +279,10 @@ static inline void port_loaded(void *context, struct slice bundle, struct slice 
     call(context, 2, 0);
 }
 
-static inline void port_policy(void *context, uint64_t ticket, struct slice view)
+static inline void port_policy(void *context, uint64_t request_id, struct slice view)
 {
     lua_State *L = begin(context, PORTS, "policy");
-    lua_pushinteger(L, (lua_Integer)ticket);
+    lua_pushinteger(L, (lua_Integer)request_id);
     push_slice(L, view);
     call(context, 2, 0);
 }
@@ -577,11 +584,12 @@ static const struct host_ports world_ports = {
     .send = port_send,
     .forward = port_forward,
     .forward_reply = port_forward_reply,
+    .send_clock_request = port_send_clock_request,
     .send_state_note = port_send_state_note,
     .peers = port_peers,
     .applying = port_applying,
-    .mark = port_mark,
-    .evidence = port_evidence,
+    .store_consistency = port_mark,
+    .dump_divergence = port_evidence,
     .timer = port_timer,
     .reply = port_reply,
     .role = port_role,

@@ -51,7 +51,8 @@ describe("the reference", function()
 
   -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in the sandbox's source.
   it("has everything in the sandbox", function()
-    local words = set_of(shell.must "find src/script -name '*.c' -exec cat {} +", '"([%a_][%w_]*)"', set_of(STOCK, "[%w_]+"))
+    local words = set_of(shell.must "find src/script -name '*.c' -exec cat {} +", '"([%a_][%w_]*)"',
+      set_of(STOCK, "[%w_]+"))
     local real = fsm.value([[
       local found = {}
       local function try(prefix, t)

@@ -157,7 +157,7 @@ describe("a cluster by hand", function()
       assert.is_truthy(cluster:propose("put", { key = "b", value = tostring(i) }, { node = cluster:leader() }))
     end
     assert.equal("follower", cluster:status(old).role)
-    assert.equal(1, cluster:status(old).counters.handovers)
+    assert.equal(1, cluster:status(old).counters.transfers)
     assert.equal("unknown", op.outcome) -- it was done by the others, which a disk that stands does not show
     cluster:run(30)
     cluster:settle()

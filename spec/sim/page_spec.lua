@@ -131,7 +131,8 @@ describe("a record", function()
       local function never_sent(event) return forwarded(event) and event.text == "no connection" end
 
       assert.are.equal(met.messages, count(events, "send", function(event) return not event.forwarded end))
-      assert.are.equal(met.forwards + met.forward_replies + met.state_notes, count(events, "send", forwarded))
+      local others = met.forwards + met.forward_replies + met.state_notes + met.clock_requests
+      assert.are.equal(others, count(events, "send", forwarded))
       assert.are.equal(met.message_entries, entries)
       assert.are.equal(met.dropped, count(events, "lost", function(event) return not never_sent(event) end))
       assert.are.equal(met.duplicated, count(events, "double"))

@@ -47,9 +47,9 @@ describe("found by a seed", function()
     assert.is_true(sim.run({ seed = 201, policy = "script" }).ok)
   end)
 
-  it("an abandoned restore prevented snapshots in an idle cluster, so a drifted node was never repaired", function()
+  it("an abandoned restore prevented snapshots in an idle cluster, so a diverged node was never repaired", function()
     local result = sim.run { seed = 99, restores = true }
-    assert.is_true(result.ok and result.coverage.drifts_repaired > 0, sim.report(result))
+    assert.is_true(result.ok and result.coverage.divergences_repaired > 0, sim.report(result))
   end)
 
   it("a full disk refused a truncation decided in one term; it was tried again in a later one", function()

@@ -42,18 +42,18 @@ local golden = {
   { "hello_refused", { type = "hello_refused", code = 17, text = "another cluster" },
     [[12000000 41 00 0000 74db54c139503386
       9211af616e6f7468657220636c7573746572]] },
-  { "forward of a command", { type = "forward", ticket = 77, kind = 0, consistency = 0, session = 8, sequence = 9,
+  { "forward of a command", { type = "forward", request_id = 77, kind = 0, consistency = 0, session = 8, sequence = 9,
     timeout_ms = 5000, owner = 3, request_hash = 4, inputs_hash = 5, body = "\x92\xa3put\x92\x01\x02" },
     [[14000000 42 00 0000 68c9adb06cd097f0
       994d00000809cd138803040592a3707574920102]] },
-  { "forward of a query", { type = "forward", ticket = -1, kind = 1, consistency = 2, session = 0, sequence = 0,
+  { "forward of a query", { type = "forward", request_id = -1, kind = 1, consistency = 2, session = 0, sequence = 0,
     timeout_ms = 0, owner = 0, request_hash = 0, inputs_hash = 0, body = "\x92\xa3get\x90" },
     [[18000000 42 00 0000 4d432364b7bc4078
       99cfffffffffffffffff010200000000000092a367657490]] },
-  { "forward_reply", { type = "forward_reply", ticket = 77, code = 0, body = "\x81\xa1v\x05" },
+  { "forward_reply", { type = "forward_reply", request_id = 77, code = 0, body = "\x81\xa1v\x05" },
     [[07000000 43 00 0000 f55e35f7a882e607
       924d0081a17605]] },
-  { "forward_reply with an error", { type = "forward_reply", ticket = 78, code = 2,
+  { "forward_reply with an error", { type = "forward_reply", request_id = 78, code = 2,
     body = base.reply_error(2, "ask n3") },
     [[23000000 43 00 0000 133527497db9d8c7
       924e0282a4636f6465aa6e6f745f6c6561646572a76d657373616765a661736b206e33]] },
@@ -119,6 +119,9 @@ local golden = {
   { "overview_request", { type = "overview_request" },
     [[01000000 47 00 0000 30bf3f8bfb92da5a
       90]] },
+  { "clock_request", { type = "clock_request" },
+    [[01000000 49 00 0000 f65444056494ac69
+      90]] },
   { "overview_reply", { type = "overview_reply", view = "\x81\xa7samples\x90" },
     [[0d000000 48 00 0000 637da0a117b5b276
       91c40a81a773616d706c657390]] },
@@ -133,7 +136,7 @@ end
 local NUMBERS = { request_vote = 1, vote = 2, append = 3, append_result = 4, timeout_now = 8, install_snapshot = 9,
   snapshot_result = 10, read_index = 11, read_index_result = 12, hello = 64, hello_refused = 65,
   forward = 66, forward_reply = 67, subscriptions = 68, subscriptions_ack = 69, state_note = 70,
-  overview_request = 71, overview_reply = 72 }
+  overview_request = 71, overview_reply = 72, clock_request = 73 }
 
 -- A frame around a body, by the page in wire.h.
 local function framed(type, body, covered)
@@ -245,7 +248,7 @@ describe("a frame's limits", function()
   end)
 
   it("an unknown type is refused by its number", function()
-    for _, number in ipairs { 0, 5, 7, 13, 31, 63, 73, 255 } do
+    for _, number in ipairs { 0, 5, 7, 13, 31, 63, 74, 255 } do
       local text = expect.failure("version", wire.frame_size(string.pack("<I4BBI2I8", 1, number, 0, 0, 0), 1000))
       assert.matches("type " .. number .. " is not known", text, 1, true)
       assert.is_nil((wire.decode(framed(number, "\x90"))))

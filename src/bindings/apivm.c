@@ -56,16 +56,16 @@ static bool call_port(struct fixture *fixture, int arguments, int results)
     return false;
 }
 
-/* submit(ticket, {kind=, consistency=, timeout_ms=, session=, sequence=, owner=, request_hash=, inputs_hash=,
+/* submit(request_id, {kind=, consistency=, timeout_ms=, session=, sequence=, owner=, request_hash=, inputs_hash=,
  * body=}) */
-static void submit(void *context, uint64_t ticket, const struct request *request)
+static void submit(void *context, uint64_t request_id, const struct request *request)
 {
     static const char *const kinds[] = {"command", "query", "session", "keyed", "admin"};
     static const char *const levels[] = {"linearizable", "lease", "stale"};
     struct fixture *fixture = context;
     lua_State *L = fixture->L;
     push_port(fixture, "submit");
-    lua_pushinteger(L, (lua_Integer)ticket);
+    lua_pushinteger(L, (lua_Integer)request_id);
     lua_newtable(L);
     set_text(L, "kind", kinds[request->kind]);
     set_text(L, "consistency", levels[request->consistency]);
@@ -201,7 +201,7 @@ static int serve(lua_State *L)
     return leave(L, fixture, 2);
 }
 
-/* reply(ticket, code, body) */
+/* reply(request_id, code, body) */
 static int reply(lua_State *L)
 {
     struct fixture *fixture = check_fixture(L);

@@ -7,7 +7,7 @@
  *   check(values) -> true             of settings, name -> number; or nil and why they do not fit together
  *   address(text) -> host, port       of "127.0.0.1:5001" or "[::1]:5001"; nil: it is not an address
  *   event_types() -> names            of base/types/event.h
- *   judge(verdict) -> verdict         a node's report on its cluster, judged again (host/requests/health_report.h)
+ *   judge(report) -> report         a node's report on its cluster, judged again (host/requests/health_report.h)
  *   nearest(wrong, names) -> name     the name that a mistyped one is closest to; nil: none is close
  *   folder(path) -> names             of the files in it, sorted; or nil and why it cannot be read
  *   make_folder(path) -> true         or nil, the reason, does something with that name exist
@@ -119,14 +119,14 @@ static int event_types(lua_State *L)
 
 static int judge(lua_State *L)
 {
-    struct verdict *verdict = lua_newuserdatauv(L, sizeof *verdict, 0);
+    struct health_report *report = lua_newuserdatauv(L, sizeof *report, 0);
     struct buffer bytes = {0};
     value_encode(L, 1, &bytes);
-    bool read = verdict_read(buffer_slice(&bytes), verdict);
+    bool read = health_report_read(buffer_slice(&bytes), report);
     buffer_clear(&bytes);
     if (read) {
-        verdict_judge(verdict);
-        verdict_write(verdict, &bytes);
+        health_report_evaluate(report);
+        health_report_write(report, &bytes);
         struct mp_reader reader = mp_reader_of(buffer_slice(&bytes));
         value_push_data(L, &reader);
     }

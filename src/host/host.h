@@ -81,15 +81,15 @@ struct host_snapshot_report {
 };
 
 /* What the comparison of states has shown (README of this folder). Only a sound node answers from its state. */
-enum host_standing {
-    HOST_SOUND,
+enum host_consistency {
+    HOST_CONSISTENT,
     HOST_DISPUTED, /* a voter has another state, and no majority agrees */
-    HOST_DRIFTED,  /* the state is wrong */
+    HOST_DIVERGED, /* the state is wrong */
     HOST_REPAIRED, /* the state was replaced, and is not compared yet */
 };
 
 /* A wrong state that is about to be replaced. Borrowed for the call. */
-struct host_evidence {
+struct host_divergence_dump {
     struct raft_snapshot_meta meta;
     uint64_t cluster, time_ms, app_hash;
     struct buffer *state;  /* a snapshot's bytes; the port may take them */
@@ -113,30 +113,33 @@ struct host_ports {
      * once, and only at the process it was sent to, because a command must not be done twice. For a request that was
      * certainly not sent, the port may call host_forward_reply with UNAVAILABLE, later. */
     void (*send)(void *context, const struct raft_message *message); /* to message->to */
-    void (*forward)(void *context, const struct raft_id *to, uint64_t ticket, const struct request *request);
-    void (*forward_reply)(void *context, const struct raft_id *to, uint64_t ticket, const struct reply *reply);
+    void (*forward)(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request);
+    void (*forward_reply)(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply);
     /* `note`: a msgpack map that compares or repairs states, for the peer's host_receive_state_note. */
     void (*send_state_note)(void *context, const struct raft_id *to, struct slice note);
+    /* Asks the leader for a clock entry (requests/live.c). It arrives at host_receive_clock_request, without a reply.
+     */
+    void (*send_clock_request)(void *context, const struct raft_id *to);
     /* The peers to connect to; copied. Each call also means that host_hello may say something new (this node has become
      * a member, say): send it again on open connections. */
     void (*peers)(void *context, const struct host_peer *peers, size_t count);
 
     /* The machine is about to apply this entry; 0: it has returned. If the process dies, the last index reported here
-     * is the entry that killed it, and the next process passes it as host_options.deaths. Called for every command, so
-     * it must be cheap. Null: not recorded. */
+     * is the entry that killed it, and the next process passes it as host_options.crash_marker. Called for every
+     * command, so it must be cheap. Null: not recorded. */
     void (*applying)(void *context, raft_index index);
     /* The command of a timer has run, with this reply: for a replay. May be null. */
     void (*fired)(void *context, const struct machine_timer *timer, const struct reply *reply);
 
-    /* The standing of the state on the disk: SOUND, DISPUTED or DRIFTED. Durable on return: the next process passes it
-     * as host_options.standing. Both may be null. */
-    void (*mark)(void *context, enum host_standing standing);
-    void (*evidence)(void *context, const struct host_evidence *evidence);
+    /* The consistency of the state on the disk: SOUND, DISPUTED or DRIFTED. Durable on return: the next process passes
+     * it as host_options.consistency. Both may be null. */
+    void (*store_consistency)(void *context, enum host_consistency consistency);
+    void (*dump_divergence)(void *context, const struct host_divergence_dump *evidence);
 
     /* Call host_timer at that time. Replaces the last one; 0: none. */
     void (*timer)(void *context, uint64_t at_us);
     /* Exactly once for each host_submit, unless cancelled. */
-    void (*reply)(void *context, uint64_t ticket, const struct reply *reply);
+    void (*reply)(void *context, uint64_t request_id, const struct reply *reply);
     /* Role, term or leader has changed. */
     void (*role)(void *context, enum raft_role role, raft_term term, const struct raft_id *leader);
     /* The app has loaded, for the first time or in another version. */
@@ -144,7 +147,7 @@ struct host_ports {
     /* The leader asks the membership policy (members/policy.c; the README describes the view, which is copied). Answer
      * later, at most once, with host_policy_decided; without an answer the host asks again. Null: there is no
      * policy. */
-    void (*policy)(void *context, uint64_t ticket, struct slice view);
+    void (*policy)(void *context, uint64_t request_id, struct slice view);
     void (*stopped)(void *context); /* host_stop is complete */
     /* Some settings have changed; borrowed for the call. May be null. */
     void (*settings)(void *context, const struct settings *settings);
@@ -156,7 +159,7 @@ struct host_ports {
 };
 
 /* The entry that this node died of while it was applied, and how many times in a row. */
-struct host_deaths {
+struct host_crash_marker {
     raft_index index; /* 0: none */
     unsigned count;
 };
@@ -176,10 +179,10 @@ struct host_options {
     struct platform platform;
     uint64_t memory_bytes; /* that this node may use; 0: not known */
     uint64_t seed;         /* of all randomness in the host */
-    struct host_deaths deaths;
-    enum host_standing standing; /* as last told to ports.mark */
-    bool discreet;               /* keys and values of the state appear only in the log, not in events or host_drift */
-    size_t apply_slice_us;       /* time limit for applying in one turn; 0: none */
+    struct host_crash_marker crash_marker;
+    enum host_consistency consistency; /* as last told to ports.store_consistency */
+    bool redact_state;     /* keys and values of the state appear only in the log, not in events or host_divergence */
+    size_t apply_slice_us; /* time limit for applying in one turn; 0: none */
     const struct setting_sources *sources; /* where each setting came from. Null: every setting that is not the default
                                               came from a flag. Copied */
 };
@@ -217,25 +220,26 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
 void host_refused(struct host *host, const struct raft_id *by, enum error_code code, const char *text);
 /* Messages from a peer whose hello was accepted; `from` is the identity in that hello. */
 void host_receive(struct host *host, const struct identity *from, const struct raft_message *message);
-void host_forwarded(struct host *host, const struct identity *from, uint64_t ticket, const struct request *request);
-void host_forward_reply(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply);
+void host_forwarded(struct host *host, const struct identity *from, uint64_t request_id, const struct request *request);
+void host_forward_reply(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
 void host_receive_state_note(struct host *host, const struct identity *from, struct slice note);
+void host_receive_clock_request(struct host *host, const struct identity *from);
 void host_peer_lost(struct host *host, const struct raft_id *id); /* the connection to it broke */
 /* No connection to or from that node is left, and its address refuses a new one: its process seems to have ended. */
 void host_peer_gone(struct host *host, const struct raft_id *id);
 void host_peer_reached(struct host *host, const struct raft_id *id); /* a new connection to it takes messages */
 
 /* ---- clients ---- */
-/* Answered exactly once through ports.reply with this ticket, never from within this call. The caller chooses the
- * ticket, unique among waiting requests. Copies. */
-void host_submit(struct host *host, uint64_t ticket, const struct request *request);
-/* The request gets no reply; its command may still take effect. An unknown ticket is ignored. */
-void host_cancel(struct host *host, uint64_t ticket);
+/* Answered exactly once through ports.reply with this request_id, never from within this call. The caller chooses the
+ * request_id, unique among waiting requests. Copies. */
+void host_submit(struct host *host, uint64_t request_id, const struct request *request);
+/* The request gets no reply; its command may still take effect. An unknown request id is ignored. */
+void host_cancel(struct host *host, uint64_t request_id);
 
 /* ---- the membership policy ---- */
-/* The answer of the policy to the view with that ticket: a msgpack array of [verb, text] (README of this folder). The
- * host refuses unsafe actions. `problem`: the policy has failed, and nothing changes; else null. */
-void host_policy_decided(struct host *host, uint64_t ticket, struct slice actions, const struct error *problem);
+/* The answer of the policy to the view with that request id: a msgpack array of [verb, text] (README of this folder).
+ * The host refuses unsafe actions. `problem`: the policy has failed, and nothing changes; else null. */
+void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem);
 
 /* Tokens of this name are revoked in the cluster, as far as this node has applied its log. */
 bool host_revoked(const struct host *host, const char *name);
@@ -254,10 +258,10 @@ uint64_t host_fence_term(const struct host *host);
 /* The id of this node's cluster; 0: the node is blank. */
 uint64_t host_cluster(const struct host *host);
 /* The address of a member, from its hello or else from the configuration; "": not a member. Borrowed. */
-const char *host_place(const struct host *host, const char *id);
+const char *host_member_address(const struct host *host, const char *id);
 /* The address of another process that was refused in the last minute because it used the same id; null: none.
  * Borrowed. */
-const char *host_rival(const struct host *host, const char *id);
+const char *host_duplicate_address(const struct host *host, const char *id);
 /* What another member runs on, from its last hello; null: not known. Borrowed. */
 const struct platform *host_platform(struct host *host, const char *id);
 /* The entry at which this node has halted, because it died of it repeatedly (replica/skip.c); 0: it has not halted. */
@@ -312,8 +316,8 @@ struct host_undone {
     struct host_answer first; /* of them */
     bool certain;             /* the states parted at its entry: on the other nodes it had another effect */
 };
-struct host_drift {
-    enum host_standing standing;
+struct host_divergence {
+    enum host_consistency consistency;
     raft_index agreed; /* a majority last had this node's state at this index */
     raft_index index;  /* of the last difference */
     char cause[64];    /* "at entry 7" */
@@ -321,11 +325,11 @@ struct host_drift {
     struct host_undone undone;       /* by the last difference that had any */
     uint64_t audits, found, repairs; /* since the start */
 };
-const struct host_drift *host_drift(const struct host *host);
+const struct host_divergence *host_divergence(const struct host *host);
 #define HOST_UNDONE_TEXT_MAX 256
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]); /* "answered 'put' ..." */
-const char *host_standing_name(enum host_standing standing);
-bool host_member_drifted(const struct host *host, const char *id); /* another member says so of itself */
+const char *host_consistency_name(enum host_consistency consistency);
+bool host_member_diverged(const struct host *host, const char *id); /* another member says so of itself */
 
 /* How far the wall clock of member `id` is ahead of the clocks of a majority, in ms; with `id` null: how far the
  * replicated time is ahead. Where a majority allows a range of times, clocks are compared with the replicated time if
@@ -345,7 +349,7 @@ struct host_counters {
     uint64_t forwards;
     uint64_t timers_run, timers_failed, keys_expired, clock_entries;
     uint64_t steps;                     /* events given to the core */
-    uint64_t handovers;                 /* started because the disk was stalled or slow */
+    uint64_t transfers;                 /* started because the disk was stalled or slow */
     uint64_t slow_writes, slow_applies; /* slower than slow_disk_ms, slow_apply_ms */
     uint64_t policy_asked, policy_failed, policy_done, policy_refused; /* asked and failed: views; done and refused:
                                                                           actions */

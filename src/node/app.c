@@ -69,7 +69,7 @@ static void decide(void *context)
     memory_free(question);
 }
 
-void policy_ask(void *node, uint64_t ticket, struct slice view)
+void policy_ask(void *node, uint64_t request_id, struct slice view)
 {
-    node_later_bytes(node, decide, ticket, ERROR_OK, view);
+    node_later_bytes(node, decide, request_id, ERROR_OK, view);
 }

@@ -168,20 +168,20 @@ void app_open(struct node *node);
 void app_load(struct node *node); /* what ports.loaded has noted */
 void app_close(struct node *node);
 /* host_ports.policy: who may be a member; answered at the end of the turn. */
-void policy_ask(void *node, uint64_t ticket, struct slice view);
+void policy_ask(void *node, uint64_t request_id, struct slice view);
 
 /* ---- deaths.c: a page in the data folder that says which entry is being applied ---- */
 /* Opens or creates the page, and reports what earlier processes crashed on. On failure, logs the error, and the node
  * runs without the page. */
-struct host_deaths deaths_open(struct node *node);
+struct host_crash_marker deaths_open(struct node *node);
 void deaths_applying(void *node, raft_index index); /* host_ports.applying */
 /* After a graceful stop the next process may once more try an entry that this one has halted at. */
 void deaths_close(struct node *node);
 
 /* ---- evidence.c ---- */
-enum host_standing evidence_marked(const struct node *node);
-void evidence_mark(void *node, enum host_standing standing); /* these two are ports of the host */
-void evidence_keep(void *node, const struct host_evidence *evidence);
+enum host_consistency evidence_marked(const struct node *node);
+void evidence_mark(void *node, enum host_consistency consistency); /* these two are ports of the host */
+void evidence_keep(void *node, const struct host_divergence_dump *evidence);
 void evidence_wait(struct node *node); /* until the files are written */
 
 /* ---- door.c: the node's address, where nodes and RPC clients connect ---- */
@@ -280,8 +280,9 @@ void peers_close(struct node *node);
 /* For host_ports: peers (takes effect later), send, forward, forward_reply and send_state_note. */
 void peers_want(void *node, const struct host_peer *peers, size_t count);
 void peers_send(void *node, const struct raft_message *message);
-void peers_forward(void *node, const struct raft_id *to, uint64_t ticket, const struct request *request);
-void peers_forward_reply(void *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply);
+void peers_forward(void *node, const struct raft_id *to, uint64_t request_id, const struct request *request);
+void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_id, const struct reply *reply);
+void peers_send_clock_request(void *node, const struct raft_id *to);
 void peers_send_state_note(void *node, const struct raft_id *to, struct slice note);
 /* false: the frame was certainly not sent. */
 bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame);
@@ -313,9 +314,9 @@ void redis_peer_frame(struct node *node, const struct raft_id *from, const struc
 
 /* ---- platform.c ---- */
 
-struct verdict;
+struct health_report;
 struct platform platform_own(void);
 /* Adds a problem for each server that differs from this node in a way that matters. */
-void platform_compare(struct node *node, struct verdict *verdict);
+void platform_compare(struct node *node, struct health_report *report);
 
 #endif

@@ -289,9 +289,9 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .platform = platform_own(),
         .memory_bytes = allowance_memory(""),
         .seed = random_number(),
-        .deaths = deaths_open(node),
-        .standing = evidence_marked(node),
-        .discreet = options->secret_file != NULL,
+        .crash_marker = deaths_open(node),
+        .consistency = evidence_marked(node),
+        .redact_state = options->secret_file != NULL,
         .apply_slice_us = APPLY_SLICE_US,
         .sources = &options->sources,
     };

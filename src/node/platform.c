@@ -14,19 +14,19 @@ struct platform platform_own(void)
     return own;
 }
 
-void platform_compare(struct node *node, struct verdict *verdict)
+void platform_compare(struct node *node, struct health_report *report)
 {
     const struct platform own = platform_own();
-    for (size_t i = 0; i < verdict->server_count; i++) {
-        const char *id = verdict->servers[i].id;
+    for (size_t i = 0; i < report->server_count; i++) {
+        const char *id = report->servers[i].id;
         const struct platform *other = host_platform(node->host, id);
         if (other == NULL) continue;
         if (strcmp(other->lua, own.lua) != 0)
-            verdict_add_problem(verdict, "lua", id, false, false,
-                                "has Lua %s, %s has %s: budgets and error texts may differ; install one release",
-                                other->lua, verdict->id, own.lua);
+            health_report_add(report, "lua", id, false, false,
+                              "has Lua %s, %s has %s: budgets and error texts may differ; install one release",
+                              other->lua, report->id, own.lua);
         if (strcmp(other->version, own.version) != 0)
-            verdict_add_problem(verdict, "version", id, false, true, "runs %s, %s runs %s", other->version, verdict->id,
-                                own.version);
+            health_report_add(report, "version", id, false, true, "runs %s, %s runs %s", other->version, report->id,
+                              own.version);
     }
 }

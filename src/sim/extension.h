@@ -12,7 +12,7 @@
 #include "raft/types.h"
 #include "sim/sim.h"
 
-struct host_deaths;
+struct host_crash_marker;
 struct sim_op;
 struct sim_version;
 
@@ -36,7 +36,7 @@ struct sim_extension {
      * attempts under way, by place up to SIM_TICKETS (0: none there); the outcome of an attempt (`reply` null: there
      * is none). */
     uint64_t (*turn)(struct sim *sim, unsigned client, unsigned node);
-    uint64_t (*ticket)(const struct sim *sim, unsigned client, unsigned place);
+    uint64_t (*request_id)(const struct sim *sim, unsigned client, unsigned place);
     void (*settled)(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply);
 
     void (*wake)(struct sim *sim); /* ends the pauses, because there must be progress */
@@ -53,13 +53,14 @@ struct sim_extension {
     /* With the option `poison`: a command that kills each node that applies it, until an operator has it skipped. What
      * a node knows of former crashes when it starts; the entry that it is about to apply (0: done); its process has
      * ended. */
-    struct host_deaths (*deaths)(struct sim_node *node);
+    struct host_crash_marker (*deaths)(struct sim_node *node);
     void (*applying)(struct sim_node *node, raft_index index);
     void (*buried)(struct sim_node *node);
     bool (*deadly)(struct sim *sim); /* the leader may still die of it */
     /* true: that command was skipped, and a reply with this code says so. */
     bool (*judge_skipped)(struct sim_node *node, uint64_t number, enum error_code code);
-    void (*reply)(struct sim_node *node, uint64_t ticket, const struct reply *reply); /* tickets from SIM_SKIPS on */
+    void (*reply)(struct sim_node *node, uint64_t request_id,
+                  const struct reply *reply); /* request ids from SIM_SKIPS on */
 
     /* Backups restored through the log: orders with ACTION_RESTORE. */
     void (*restore_write)(const struct sim *sim, const struct sim_order *order, struct buffer *out);

@@ -56,7 +56,7 @@ struct policy_vm;
     X(SETTINGS, settings_on_order, false)   /* an operator changes settings */ \
     X(POLICY, policy_on_decided, true)      /* a membership policy answers */ \
     X(DEPLOY, deploys_on_event, false)      /* an app's next version is deployed */ \
-    X(STRAY, drift_on_event, false)         /* a state drifts, or an operator chooses one */ \
+    X(STRAY, divergence_on_event, false)         /* a state diverges, or an operator chooses one */ \
     X(CLOCKS, clocks_on_jump, false)        /* somebody sets wall clocks */
 /* clang-format on */
 
@@ -99,7 +99,7 @@ enum sim_stream {
     STREAM_CLOCKS,
     STREAM_LIVES, /* settings that differ from node to node */
     STREAM_COPIES,
-    STREAM_DRIFT,
+    STREAM_DIVERGENCE,
     STREAM_BLACKOUTS,
     STREAMS
 };
@@ -251,7 +251,7 @@ struct sim_disk {
     struct sim_log log;
     raft_index committed; /* as reported along with the writes */
     struct sim_snapshots snapshots;
-    enum host_standing standing; /* the host's mark */
+    enum host_consistency consistency; /* the host's mark */
     bool convicted; /* for the checks: the node has learned that its state is wrong, and may still have that state */
     /* of this lifetime */
     struct sim_disk_op *ops; /* a queue: head ... head + count */
@@ -319,8 +319,11 @@ struct sim_network {
 };
 
 void network_send(struct sim_node *node, const struct raft_message *message);
-void network_forward(struct sim_node *node, const struct raft_id *to, uint64_t ticket, const struct request *request);
-void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply);
+void network_forward(struct sim_node *node, const struct raft_id *to, uint64_t request_id,
+                     const struct request *request);
+void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint64_t request_id,
+                           const struct reply *reply);
+void network_send_clock_request(struct sim_node *node, const struct raft_id *to);
 void network_send_state_note(struct sim_node *node, const struct raft_id *to, struct slice note);
 void network_peers(struct sim_node *node, const struct host_peer *peers, size_t count);
 void network_packet_drop(void *packet);
@@ -351,7 +354,7 @@ struct sim_machine {
     struct sim_upgrade upgrade;
     raft_index applied; /* last index applied in this lifetime, or restored */
     bool restoring;
-    uint64_t skew, sum;        /* drift.c: what its hashes are off by; the hash of the open snapshot's contents */
+    uint64_t skew, sum;        /* divergence.c: what its hashes are off by; the hash of the open snapshot's contents */
     bool damaged;              /* its contents do not match its hash */
     uint64_t audits;           /* by its host, before the damage */
     uint64_t unseen_us;        /* since then the node could have noticed that; 0: not yet */
@@ -490,29 +493,30 @@ void clocks_begin(struct sim *sim);
 void clocks_set(struct sim_node *node, int64_t ahead_ms); /* its wall clock, relative to the right time */
 void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry); /* just made by this leader */
 
-/* ---- drift.c: replicas whose state goes wrong ---- */
+/* ---- divergence.c: replicas whose state goes wrong ---- */
 
 #define SIM_SKEW    UINT64_C(0x6472696674656421)
-#define SIM_CHOICES (UINT64_C(7) << 61) /* tickets; nobody reads their replies */
+#define SIM_CHOICES (UINT64_C(7) << 61) /* request ids; nobody reads their replies */
 
-struct sim_drift {
+struct sim_divergence {
     unsigned strikes; /* left */
-    uint64_t open_us; /* when drift_is_open was last true */
+    uint64_t open_us; /* when divergence_is_open was last true */
     uint64_t *taints; /* the state hashes of wrong snapshots */
     size_t taint_count, taint_capacity;
 };
 
-void drift_draw(struct sim *sim);
-void drift_begin(struct sim *sim);
-bool drift_taints(const struct sim *sim, uint64_t state_hash); /* is it that of a wrong snapshot? */
-bool drift_is_wrong(const struct sim_node *node);              /* the state in its memory */
-bool drift_is_open(struct sim *sim);       /* a state is wrong, or a node does not serve because of one */
-bool drift_settled(struct sim_node *node); /* of a healed member that has applied everything: it is right and serves */
-void drift_spoil(struct sim_node *node, struct buffer *reply);
-bool drift_may_send(struct sim_node *node, const struct raft_message *message);
-void drift_see_snapshot(struct sim_node *node, uint64_t state_hash); /* at its beginning */
-void drift_see_event(void *node, enum event_type type, struct slice data);
-void drift_see_node(struct sim_node *node);
+void divergence_draw(struct sim *sim);
+void divergence_begin(struct sim *sim);
+bool divergence_taints(const struct sim *sim, uint64_t state_hash); /* is it that of a wrong snapshot? */
+bool divergence_is_wrong(const struct sim_node *node);              /* the state in its memory */
+bool divergence_is_open(struct sim *sim); /* a state is wrong, or a node does not serve because of one */
+bool divergence_settled(
+    struct sim_node *node); /* of a healed member that has applied everything: it is right and serves */
+void divergence_spoil(struct sim_node *node, struct buffer *reply);
+bool divergence_may_send(struct sim_node *node, const struct raft_message *message);
+void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash); /* at its beginning */
+void divergence_see_event(void *node, enum event_type type, struct slice data);
+void divergence_see_node(struct sim_node *node);
 
 /* ---- faults.c ---- */
 
@@ -635,7 +639,7 @@ struct sim {
     struct sim_settings settings;
     struct sim_deploys deploys;
     struct sim_clocks clocks;
-    struct sim_drift drift;
+    struct sim_divergence divergence;
     bool lawless; /* disks went back to former copies: the rules of Raft are off, and so are their checks */
     const struct sim_extension *own; /* null: an app's workload is used */
     void *kept;                      /* memory of the own workload */
@@ -678,7 +682,7 @@ uint64_t sim_steps(const struct sim *sim);
 void policy_draw(struct sim *sim, bool operated);
 bool policy_is_own(const struct sim *sim); /* the app's own, which may refuse servers */
 void policy_end(struct sim *sim);
-void policy_note(struct sim_node *node, uint64_t ticket, struct slice view); /* copies */
+void policy_note(struct sim_node *node, uint64_t request_id, struct slice view); /* copies */
 
 /* ---- agreement.c ---- */
 

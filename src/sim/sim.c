@@ -39,7 +39,7 @@ static void sim_begin(struct sim *sim)
     if (sim->own) sim->own->begin(sim);
     deploys_begin(sim);
     clocks_begin(sim);
-    drift_begin(sim);
+    divergence_begin(sim);
     world_push(&sim->world, sim->plan.safety_us, EVENT_PHASE, 0);
 }
 
@@ -122,7 +122,7 @@ static void sim_end(struct sim *sim)
     policy_end(sim);
     if (sim->own) sim->own->end(sim);
     deploys_end(sim);
-    memory_free(sim->drift.taints);
+    memory_free(sim->divergence.taints);
     ledger_deinit(&sim->ledger);
     buffer_deinit(&sim->bundle);
     /* Another cluster may exist beside this one, and hold payloads. */
@@ -334,7 +334,7 @@ static bool is_blocked(struct sim *sim)
 static void go_on_with_majority(struct sim *sim, bool late)
 {
     uint64_t now_us = sim->world.now_us;
-    if (drift_is_open(sim)) { /* the majority may not agree, and its leader may have to go */
+    if (divergence_is_open(sim)) { /* the majority may not agree, and its leader may have to go */
         bool settled = now_us >= sim->clients.phase_us + 12 * sim->plan.slowest_us;
         if (settled && now_us >= sim->operators.settled_us) begin_convergence(sim);
     } else if (sim->clients.ok_since_phase == 0 || (sim->own && sim->own->deadly(sim))) {

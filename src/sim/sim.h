@@ -145,7 +145,7 @@ struct sim_options {
     void *deployed_context;
     bool restores;       /* operators also restore backups; only with the own workload */
     bool copies;         /* the data folders of a majority are replaced by former copies, which ends the run (own.h) */
-    bool divergence;     /* nodes compare their states, and some drift (drift.c); false: drawn */
+    bool divergence;     /* nodes compare their states, and some diverge (divergence.c); false: drawn */
     bool late;           /* half of the messages between nodes are late, so that elections meet many old ones */
     bool manual;         /* no faults, clients or phases: everything comes from the calls below */
     uint64_t steps_max;  /* the run ends after so many core steps, without a verdict on progress; 0: never */
@@ -166,7 +166,7 @@ struct sim_options {
     X(commands_ok) X(commands_failed) X(commands_unknown) X(queries_ok) X(queries_failed) X(cancelled) \
     X(messages) X(message_entries) X(dropped) X(duplicated) X(late) /* delayed beyond an election timeout */ \
     X(across_restarts)  /* messages that outlived their sender's or receiver's process */ \
-    X(forwards) X(forward_replies) X(state_notes) \
+    X(forwards) X(forward_replies) X(state_notes) X(clock_requests) \
     X(request_votes) X(pre_votes) X(votes_granted) X(votes_refused) X(appends) X(heartbeats) \
     X(append_ok) X(append_conflicts) \
     X(persists) X(persisted_entries) X(truncations) X(log_reads) X(refusals) X(snapshot_refusals) X(disk_errors) \
@@ -181,7 +181,7 @@ struct sim_options {
     X(snapshot_offers) X(chunks) X(chunks_lost) X(snapshots_resumed) /* part of it was there */ X(compactions) \
     X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ X(wrecks) /* nodes that stay down for that */ \
     X(clock_rates) X(clocks_set) /* to another day or year */ \
-    X(drifts) X(drifts_found) X(drifts_repaired) X(drifts_disputed) X(drifts_chosen) \
+    X(divergences) X(divergences_found) X(divergences_repaired) X(divergences_disputed) X(divergences_chosen) \
     X(moves) X(moves_all) /* to other addresses */ \
     X(poison_strikes) X(poison_deaths) X(poison_skips) X(poison_deploys) /* with the option `poison` only */ \
     X(retries) X(retries_answered) X(retries_past_leader) /* after the first leader has died */ \

@@ -5,7 +5,7 @@
 #include "server/http/connection.h"
 
 struct link_page;
-struct verdict;
+struct health_report;
 
 void workers_open(struct node *node);
 /* Tries node->bundle in a new worker. node->api_loading is set until node->outline or node->api_failed is. */
@@ -37,7 +37,7 @@ void tasks_cancel(struct node *node, struct worker *worker);
 bool tasks_ended(struct node *node, const struct worker *worker); /* after tasks_cancel */
 bool tasks_told(struct node *node, const struct worker *worker, struct slice state);
 void tasks_status(const struct node *node, struct buffer *out);
-void tasks_health(const struct node *node, struct verdict *verdict);
+void tasks_health(const struct node *node, struct health_report *report);
 
 void client_resume_all(struct node *node); /* clients.c: api.lua is no longer loading */
 

@@ -69,18 +69,18 @@ void tasks_status(const struct node *node, struct buffer *out)
 }
 
 /* Only a note once the task runs again. */
-void tasks_health(const struct node *node, struct verdict *verdict)
+void tasks_health(const struct node *node, struct health_report *report)
 {
     struct mp_reader rows = mp_reader_of(buffer_slice(&node->tasks.state));
     struct slice row, name, state, error;
     uint64_t failed_ms;
     if (!mp_read_array(&rows, &(uint32_t){0})) return;
     while (mp_skip(&rows, &row)) {
-        if (!mp_get_u64(row, "failed_ms", &failed_ms) || failed_ms + FAILURE_MS < verdict->wall_ms ||
+        if (!mp_get_u64(row, "failed_ms", &failed_ms) || failed_ms + FAILURE_MS < report->wall_ms ||
             !mp_get_string(row, "name", &name) || !mp_get_string(row, "state", &state) ||
             !mp_get_string(row, "error", &error))
             continue;
-        verdict_add_problem(verdict, "task", verdict->id, false, !slice_equal(state, slice_text("failed")),
-                            "had an error in task %.*s: %.*s", (int)name.size, name.data, (int)error.size, error.data);
+        health_report_add(report, "task", report->id, false, !slice_equal(state, slice_text("failed")),
+                          "had an error in task %.*s: %.*s", (int)name.size, name.data, (int)error.size, error.data);
     }
 }

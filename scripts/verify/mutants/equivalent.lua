@@ -36,7 +36,7 @@ return {
   ["host/replica/difference.c descend bound: order <= 0"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: index > trailing"] = EQUAL,
   ["host/replica/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
-  ["host/replica/replica.h snapshot_due bound: host->drift->loan.least > snapshots->index"] = SPEED,
+  ["host/replica/replica.h snapshot_due bound: host->divergence->loan.least > snapshots->index"] = SPEED,
   ["host/replica/apply.c hold never: apply->held_at > apply->held_capacity / 2"] = MEMORY,
   ["host/replica/apply.c let_go never: apply->held_count == 0"] = MEMORY,
   ["host/replica/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
@@ -154,7 +154,8 @@ return {
   ["host/replica/propose.c refuse remove: passes"] = "a leader with a full disk leads no more: it is want of room",
   ["host/replica/propose.c refuse remove: may_ask_again(host, waiter)"] =
     "who may not be asked again was parked earlier in this turn",
-  ["host/requests/reads.c ask never: !host_runs(host)"] = "queries gather with one who runs; one that stops has told them",
+  ["host/requests/reads.c ask never: !host_runs(host)"] =
+    "queries gather with one who runs; one that stops has told them",
   ["host/replica/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
   ["host/replica/sessions.c admit_in_session never: sessions->bytes < settings->session_bytes_max"] =
     "a shortcut: what would be let go of makes it no less true",
@@ -199,9 +200,11 @@ return {
   ["host/requests/status.c host_load bound: now_us > disk_us"] = EQUAL,
   ["host/requests/status.c host_load bound: now_us > none_us"] = EQUAL,
 
-  ["host/requests/health_report.c verdict_judge bound: verdict->voters_good > majority"] = EQUAL,
-  ["host/requests/health_report.c verdict_read remove: mp_skip(&reader, &item)"] = "mp_map_get has skipped the whole list",
-  ["host/requests/health_report.c verdict_read remove: mp_skip(&reader, &item) (2)"] = "mp_map_get has skipped the whole list",
+  ["host/requests/health_report.c health_report_evaluate bound: report->voters_good > majority"] = EQUAL,
+  ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item)"] =
+    "mp_map_get has skipped the whole list",
+  ["host/requests/health_report.c health_report_read remove: mp_skip(&reader, &item) (2)"] =
+    "mp_map_get has skipped the whole list",
   ["host/members/clocks.c right_us bound: time_us < clock->least_us"] = EQUAL,
   ["host/members/clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
   ["host/members/clocks.c clock_hear remove: host->role != RAFT_LEADER"] = AFRESH,

@@ -105,9 +105,9 @@ void once_end(struct sim *sim);
 
 enum sim_way { WAY_PLAIN, WAY_SESSION, WAY_KEYS };
 
-struct sim_call {    /* an operation, retried until it is answered */
-    uint64_t first;  /* its number, which is its first attempt's; 0: the place is free */
-    uint64_t ticket; /* of the attempt under way; 0: none */
+struct sim_call {        /* an operation, retried until it is answered */
+    uint64_t first;      /* its number, which is its first attempt's; 0: the place is free */
+    uint64_t request_id; /* of the attempt under way; 0: none */
     unsigned attempts;
     uint64_t session, sequence; /* or the hash of its key */
     unsigned place;             /* of its key */
@@ -135,7 +135,7 @@ struct sim_regular {
     uint64_t sequence; /* the last one used in it */
     bool has_key;      /* it has used a key, ... */
     unsigned place;    /* ... and this was the last one */
-    uint64_t errand;   /* ticket of a request to open, renew or close; 0: none */
+    uint64_t errand;   /* request id of a request to open, renew or close; 0: none */
     bool intrudes;     /* that request names the session of another owner */
     enum session_action action;
     struct sim_call calls[SIM_CALLS];
@@ -162,14 +162,14 @@ struct sim_poison {
     uint64_t number;  /* of the command; POISON_DEPLOY for a DEPLOY; 0: none yet */
     raft_index index; /* of its entry */
     uint64_t asked;   /* skips */
-    uint64_t bogus;   /* the ticket of the newest skip that must be refused */
+    uint64_t bogus;   /* the request id of the newest skip that must be refused */
     struct sim_page pages[SIM_NODES_MAX];
 };
 #define POISON_DEPLOY UINT64_MAX
 
 void poison_begin(struct sim *sim);
 void poison_on_event(struct sim *sim); /* operators look for halted nodes */
-struct host_deaths poison_deaths(struct sim_node *node);
+struct host_crash_marker poison_deaths(struct sim_node *node);
 void poison_applying(struct sim_node *node, raft_index index);
 void poison_buried(struct sim_node *node);
 /* The machine is about to apply the command of that number, or has just tried the DEPLOY. true: it must return
@@ -178,7 +178,7 @@ bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint
 bool poison_kills_deploy(struct sim_node *node, raft_index index);
 bool poison_deadly(struct sim *sim);
 bool poison_judge_skipped(struct sim_node *node, uint64_t number, enum error_code code);
-void poison_reply(struct sim_node *node, uint64_t ticket, const struct reply *reply);
+void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
 
 /* ---- copies.c: data folders that go back to a former copy ---- */
 

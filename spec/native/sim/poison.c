@@ -34,17 +34,17 @@ static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool b
 {
     struct sim_poison *poison = &own_of(sim)->poison;
     struct buffer body = {0};
-    uint64_t ticket = SIM_SKIPS + ++poison->asked;
+    uint64_t request_id = SIM_SKIPS + ++poison->asked;
     bool skipped = poison->number != 0 && poison->index == index;
     if (bogus && (index > sim->ledger.applied || skipped)) return;
-    if (bogus) poison->bogus = ticket;
+    if (bogus) poison->bogus = request_id;
     mp_write_array(&body, 2);
     mp_write_text(&body, "skip");
     struct mp_map map = mp_map_begin(&body);
     mp_put_u64(&map, "index", index);
     const struct request request = {.kind = REQUEST_ADMIN, .body = buffer_slice(&body)};
     node_enter(node);
-    host_submit(node->host, ticket, &request);
+    host_submit(node->host, request_id, &request);
     node_leave(node);
     buffer_deinit(&body);
 }
@@ -64,12 +64,12 @@ void poison_on_event(struct sim *sim)
     look_later(sim, sim->plan.election_us);
 }
 
-void poison_reply(struct sim_node *node, uint64_t ticket, const struct reply *reply)
+void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply)
 {
     struct sim *sim = node->sim;
-    trace_event(sim, TRACE_REPLY, node->number, ticket, (uint64_t)reply->code);
+    trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     if (reply->code != ERROR_OK) return;
-    if (ticket == own_of(sim)->poison.bogus)
+    if (request_id == own_of(sim)->poison.bogus)
         violate(sim, node, "skip_refused", "an entry that is applied is said to be skipped");
     if (own_of(sim)->poison.number == 0) violate(sim, node, "skip_refused", "a skip is done, and nothing was poisoned");
     COVER(sim, poison_skips);
@@ -82,16 +82,16 @@ static struct sim_page *page_of(const struct sim_node *node)
     return &own_of(node->sim)->poison.pages[node->number];
 }
 
-struct host_deaths poison_deaths(struct sim_node *node)
+struct host_crash_marker poison_deaths(struct sim_node *node)
 {
     struct sim_page *page = page_of(node);
-    if (!node->sim->options.poison) return (struct host_deaths){0};
+    if (!node->sim->options.poison) return (struct host_crash_marker){0};
     if (page->applying != 0) {
         page->count = page->suspect == page->applying ? page->count + 1 : 1;
         page->suspect = page->applying;
         page->applying = 0;
     }
-    return (struct host_deaths){page->suspect, page->count};
+    return (struct host_crash_marker){page->suspect, page->count};
 }
 
 void poison_applying(struct sim_node *node, raft_index index)

@@ -153,7 +153,7 @@ static enum error_code own_apply(void *context, const struct machine_entry *entr
         struct mp_map refusal = mp_map_begin(reply);
         mp_put_text(&refusal, "code", "rate_limited");
         mp_put_u64(&refusal, "status", 429);
-        mp_put_text(&refusal, "text", "try again"); /* last, because drift_spoil changes the last byte */
+        mp_put_text(&refusal, "text", "try again"); /* last, because divergence_spoil changes the last byte */
         return ERROR_REJECTED;
     }
     struct slot *slot = &machine->registers[key];

@@ -115,7 +115,7 @@ void regulars_end(struct sim *sim)
 uint64_t regulars_ticket(const struct sim *sim, unsigned client, unsigned place)
 {
     const struct sim_regular *regular = &own_of(sim)->regulars[client];
-    return place < SIM_CALLS ? regular->calls[place].ticket : regular->errand;
+    return place < SIM_CALLS ? regular->calls[place].request_id : regular->errand;
 }
 
 /* ---- asking ---- */
@@ -131,10 +131,10 @@ uint64_t regulars_turn(struct sim *sim, unsigned client, unsigned node)
     struct sim_call *idle = NULL, *waits = NULL;
     for (unsigned i = 0; i < SIM_CALLS; i++) {
         struct sim_call *call = &regular->calls[(begin + i) % SIM_CALLS];
-        if (call->first && !call->ticket && sim->world.now_us >= call->until_us) call_over(call);
+        if (call->first && !call->request_id && sim->world.now_us >= call->until_us) call_over(call);
         if (!call->first)
             idle = call;
-        else if (!call->ticket)
+        else if (!call->request_id)
             waits = call;
         busy += call->first != 0;
     }
@@ -265,11 +265,11 @@ static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call
         attempt.salt = (uint32_t)draw(sim, STREAM_ONCE, 3);
         if (chance(sim, STREAM_ONCE, BRANCHES)) attempt.provenance.inputs_hash |= UINT64_C(1) << 63;
     }
-    call->ticket = clients_send(sim, &ask, client, node, &attempt);
-    if (!call->first) call->first = call->ticket;
+    call->request_id = clients_send(sim, &ask, client, node, &attempt);
+    if (!call->first) call->first = call->request_id;
     if (call->attempts++ > 0) COVER(sim, retries);
     if (keyed && call->attempts == 1) COVER(sim, keys);
-    clients_dispatch(sim, call->ticket);
+    clients_dispatch(sim, call->request_id);
 }
 
 /* Short timeouts lead to unknown outcomes. */
@@ -292,9 +292,9 @@ void regulars_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome
         return;
     }
     struct sim_call *call = regular->calls;
-    while (call->ticket != number) call++;
+    while (call->request_id != number) call++;
     assert(call < regular->calls + SIM_CALLS);
-    call->ticket = 0;
+    call->request_id = 0;
     bool lost = reply && chance(sim, STREAM_ONCE, own_of(sim)->plan.swallows);
     if (lost) COVER(sim, swallowed);
     if (lost || outcome == OUTCOME_UNKNOWN) {

@@ -36,7 +36,7 @@ return function(bug)
     assert.is_true(w.n3.host:status().wiped)
     w:settle()
     w:advance(3000)
-    assert.same({ "blank", 0 }, { w.n3.host:status().role, w.n3.disk.cluster })
+    assert.same({ "uninitialized", 0 }, { w.n3.host:status().role, w.n3.disk.cluster })
   end)
 
   bug(39, "nobody was told of a follower that had lost what it acknowledged (at the host)",

@@ -290,7 +290,7 @@ describe("relay", function()
     local exchange, bytes = node:request "POST /x", "\x82\xa1b\1\xa1a\2" -- encoding would sort the keys
     local asked = table.remove(node.waiting)
     assert.same({ "put", { 1 } }, { asked.name, asked.arguments })
-    node.vm:reply(asked.ticket, "ok", bytes)
+    node.vm:reply(asked.request_id, "ok", bytes)
     node:reply { etag = "7" }
     local answer = node.answers[exchange]
     assert.same({ 200, "value", bytes, "7" }, { answer.status, answer.kind, answer.body, answer.headers.etag })

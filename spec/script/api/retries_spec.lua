@@ -259,7 +259,7 @@ describe("cluster.session", function()
     assert.are.equal(3, #node.waiting)
     assert.are.equal("overloaded", node.answers[requests[4]].value.code)
     local second = table.remove(node.waiting, 2)
-    node.vm:reply(second.ticket, "ok", base.pack(2))
+    node.vm:reply(second.request_id, "ok", base.pack(2))
     local more = node:request "POST /shared" -- 1 is still under way: 4 would push its reply out
     assert.are.equal("overloaded", node.answers[more].value.code)
     assert.are.same({ "command", 42, 1, "add" }, step(node, 1))

@@ -13,9 +13,9 @@ end
 function M.new(api, config)
   local node = setmetatable({ waiting = {}, answers = {}, lines = {}, exchange = 0 }, M)
   node.vm = apivm.new {
-    submit = function(ticket, request)
+    submit = function(request_id, request)
       local body = base.unpack(request.body)
-      request.name, request.arguments, request.ticket = body[1], body[2], ticket
+      request.name, request.arguments, request.request_id = body[1], body[2], request_id
       table.insert(node.waiting, request)
     end,
     respond = function(exchange, response)
@@ -62,7 +62,7 @@ end
 -- Replies to the request that has waited longest.
 function M:reply(value, code)
   local request = assert(table.remove(self.waiting, 1), "nothing waits")
-  self.vm:reply(request.ticket, code or "ok", base.pack(value))
+  self.vm:reply(request.request_id, code or "ok", base.pack(value))
   return request
 end
 

@@ -22,7 +22,7 @@
     X(TERM,                "term",                "a higher term is known: {leader, role, term}") \
     X(LEADER,              "leader",              "another leader is known, or none: {leader, role, term}") \
     X(CONFIGURATION,       "configuration",       "who is a member: {index, learners, voters}") \
-    X(HANDOVER,            "handover",            "this leader hands leadership over by itself: {reason}") \
+    X(TRANSFER,            "transfer",            "this leader transfers leadership by itself: {reason}") \
     X(SNAPSHOT_TAKEN,      "snapshot_taken",      "a snapshot of this node is complete: {index, size}") \
     X(SNAPSHOT_INSTALLING, "snapshot_installing", "a snapshot from the leader has arrived and replaces this node's state: {index, size}") \
     X(SNAPSHOT_INSTALLED,  "snapshot_installed",  "the replacement is complete: {index}") \
@@ -30,7 +30,7 @@
     X(PEER_HEARD,          "peer_regained",       "this leader hears from that server again: {id, silent_ms}") \
     X(SLOW_DISK,           "slow_disk",           "a write takes, or took, longer than slow_disk_ms; a second event follows once writes have been fast for a while: {count, longest_ms, slow}") \
     X(SLOW_APPLY,          "slow_apply",          "the same for applying an entry, with slow_apply_ms: {count, index, longest_ms, slow}") \
-    X(DRIFT,               "drift",               "this node's state is disputed, has drifted, is repaired, or is sound again: {cause, index, key, ours, standing, theirs}") \
+    X(DIVERGENCE,          "divergence",          "this node's state is disputed, has diverged, is repaired, or is consistent again: {cause, index, key, ours, consistency, theirs}") \
     X(WORKER_FAILED,       "worker_failed",       "a process that runs api.lua has stalled, crashed or not started: {id, pause_ms, reason}") \
     X(TIMER_FAILED,        "timer_failed",        "a timer's command has failed or refused; at most ten events a second: {code, command, due, index, message, timer}") \
     X(DISK_FULL,           "disk_full",           "a write was refused because the disk is full: {}") \

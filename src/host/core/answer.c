@@ -74,12 +74,12 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
         reply = (struct reply){code, buffer_slice(&host->scratch)};
     }
     if (waiter->remote) {
-        host->ports.forward_reply(host->ports.context, &waiter->peer, waiter->ticket, &reply);
+        host->ports.forward_reply(host->ports.context, &waiter->peer, waiter->request_id, &reply);
     } else {
         bool command = waiter->kind == REQUEST_COMMAND || waiter->kind == REQUEST_KEYED;
         if (command && reply.code == ERROR_OK)
             histogram_observe(&host->watch.timings.proposal, host->now_us - waiter->arrived_us);
-        host->ports.reply(host->ports.context, waiter->ticket, &reply);
+        host->ports.reply(host->ports.context, waiter->request_id, &reply);
     }
     waiter_free(&host->waiters, waiter);
 }

@@ -113,7 +113,7 @@ struct host {
 
     /* waiting requests */
     struct waiters waiters;
-    uint64_t ticket;        /* the last forward ticket used */
+    uint64_t request_id;    /* the last request id used */
     bool route_again;       /* leader, connection or app has changed: route parked requests again */
     struct error app_error; /* why the app does not run; code OK before INIT */
     bool ready;
@@ -129,7 +129,7 @@ struct host {
     struct batch *batch;
     struct clock *clock;
     struct deploy *deploy;
-    struct drift *drift;
+    struct divergence *divergence;
     struct restore *restore;
     struct skips *skips;
     struct snapshots *snapshots;

@@ -171,7 +171,7 @@ static void hand_over(struct host *host)
     if (code != ERROR_OK) return; /* no voter can take over, or a transfer is in progress */
     watch->hand_over_us = host->now_us + HANDOVER_FAILED_TIMEOUTS * timeout_us;
     watch->outpaced = 0;
-    host->counters.handovers++;
+    host->counters.transfers++;
     if (stalled) {
         host_log(host, LOG_LEVEL_WARN, "the disk has not responded for %" PRIu64 " ms: transferring leadership",
                  watch_disk_waits_us(host) / 1000);
@@ -181,7 +181,7 @@ static void hand_over(struct host *host)
     }
     struct mp_map data = begin(host);
     mp_put_text(&data, "reason", "slow_disk");
-    watch_tell(host, EVENT_HANDOVER);
+    watch_tell(host, EVENT_TRANSFER);
 }
 
 void watch_room(struct host *host, bool full)

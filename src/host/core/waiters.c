@@ -115,7 +115,7 @@ static void heap_remove(struct waiters *waiters, struct waiter *waiter)
 
 /* ---- tables: chained, keys may repeat ---- */
 
-/* Fibonacci hashing, because tickets and log indexes mostly ascend by one. */
+/* Fibonacci hashing, because request ids and log indexes mostly ascend by one. */
 static size_t slot_of(const struct waiter_index *index, uint64_t key)
 {
     return (size_t)((key * UINT64_C(0x9E3779B97F4A7C15)) >> 32) & (index->slot_count - 1);

@@ -3,7 +3,7 @@
  * request costs no allocation once the pool has grown.
  *
  * A waiter is in exactly one list, which its state names, and in the heap of deadlines. One table finds it by its
- * client's ticket, another by a number (a forward ticket, or the log index of its entry) while it has one.
+ * client's request_id, another by a number (a forward request_id, or the log index of its entry) while it has one.
  */
 #ifndef MOONCLAVE_HOST_CORE_WAITERS_H
 #define MOONCLAVE_HOST_CORE_WAITERS_H
@@ -22,14 +22,14 @@ enum waiter_state {
     WAITER_TRANSFER,  /* waits until another server leads */
     WAITER_SNAPSHOT,  /* waits for the snapshot at `number`; 0: the next one */
     WAITER_PROPOSED,  /* in the log at (number, term), not yet applied */
-    WAITER_FORWARDED, /* sent to the leader `peer` with the forward ticket `number` */
+    WAITER_FORWARDED, /* sent to the leader `peer` with the request id `number` */
     WAITER_READING,   /* in a read round */
     WAITER_WATCHING,  /* a live query, in the list of its view */
     WAITER_ANSWERED,  /* to be refused with `code` at the end of the turn */
     WAITER_STATES
 };
 
-enum waiter_table { WAITERS_BY_TICKET, WAITERS_BY_NUMBER, WAITER_TABLES };
+enum waiter_table { WAITERS_BY_REQUEST_ID, WAITERS_BY_NUMBER, WAITER_TABLES };
 
 struct waiter;
 
@@ -49,9 +49,9 @@ struct waiter {
     struct waiter_link links[WAITER_TABLES];
     enum waiter_state state;
     bool in_table[WAITER_TABLES];
-    bool remote;         /* forwarded by `peer` with its forward ticket `ticket` */
+    bool remote;         /* forwarded by `peer` with its request id `request id` */
     struct raft_id peer; /* the node that sent it, or the leader that it was sent to (never both) */
-    uint64_t ticket;
+    uint64_t request_id;
     uint64_t number;
     raft_term term; /* PROPOSED: of its entry; PARKED: in which the leader refused it, 0: none */
     uint64_t order; /* of arrival: breaks ties */

@@ -213,7 +213,7 @@ void place_refused(struct host *host, const char *text)
               text);
 }
 
-const char *host_rival(const struct host *host, const char *id)
+const char *host_duplicate_address(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
     bool lately = member != NULL && member->rival_us != 0 &&
@@ -221,7 +221,7 @@ const char *host_rival(const struct host *host, const char *id)
     return lately ? member->rival : NULL;
 }
 
-const char *host_place(const struct host *host, const char *id)
+const char *host_member_address(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
     return member != NULL ? member_place(member) : "";

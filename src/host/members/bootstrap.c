@@ -195,11 +195,11 @@ void bootstrap_ask_leader(struct host *host)
     mp_write_map(&body, 0);
     struct request request = {
         .kind = REQUEST_ADMIN, .timeout_ms = (uint32_t)host->settings.election_timeout_ms, .body = buffer_slice(&body)};
-    host->bootstrap->ticket = ++host->ticket;
+    host->bootstrap->request_id = ++host->request_id;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
         if (!member->met || is_self(host, member->id.text)) continue;
-        host->ports.forward(host->ports.context, &member->id, host->bootstrap->ticket, &request);
+        host->ports.forward(host->ports.context, &member->id, host->bootstrap->request_id, &request);
     }
     buffer_deinit(&body);
 }
@@ -248,9 +248,9 @@ static enum error_code meet(struct host *host, const struct hello *hello, struct
     struct raft_id from = raft_id_of(hello->identity.id);
     if (raft_id_none(&bootstrap->door) || leads) {
         bootstrap->door = from;
-        bootstrap->ticket = 0;
+        bootstrap->request_id = 0;
         bootstrap->ask_us = host_now(host);
-    } else if (bootstrap->ticket != 0 && !bootstrap->asked_again && raft_id_equal(&bootstrap->door, &from)) {
+    } else if (bootstrap->request_id != 0 && !bootstrap->asked_again && raft_id_equal(&bootstrap->door, &from)) {
         /* The member answers on its own connection, which may exist only now. Ask again only once: a member that does
          * not know yet that this node's id was freed reconnects repeatedly and never answers. */
         uint64_t soon_us = host_now(host) + host->settings.heartbeat_ms * 1000;
@@ -279,7 +279,7 @@ void bootstrap_turn(struct host *host)
     bool due =
         bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->door) && host->now_us >= bootstrap->ask_us;
     if (!due || host->stop.stage != STOP_NONE) return;
-    if (bootstrap->ticket != 0 && !bootstrap->ask_again) try_another(bootstrap);
+    if (bootstrap->request_id != 0 && !bootstrap->ask_again) try_another(bootstrap);
     bootstrap->asked_again = bootstrap->ask_again;
     bootstrap->ask_again = false;
     struct buffer body = {0};
@@ -292,9 +292,9 @@ void bootstrap_turn(struct host *host)
     if (bootstrap->labels.size > 0) mp_write_raw(mp_put(&map, "labels"), buffer_slice(&bootstrap->labels));
     uint64_t patience_ms = host->settings.election_timeout_ms * 4;
     struct request request = {.kind = REQUEST_ADMIN, .timeout_ms = (uint32_t)patience_ms, .body = buffer_slice(&body)};
-    bootstrap->ticket = ++host->ticket;
+    bootstrap->request_id = ++host->request_id;
     bootstrap->ask_us = host->now_us + patience_ms * 1000;
-    host->ports.forward(host->ports.context, &bootstrap->door, bootstrap->ticket, &request);
+    host->ports.forward(host->ports.context, &bootstrap->door, bootstrap->request_id, &request);
     buffer_deinit(&body);
 }
 
@@ -328,10 +328,10 @@ static bool follow_leader(struct host *host, struct slice body)
 }
 
 /* Temporary refusals are retried. Any other refusal ends the process with its reason. */
-bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply)
+bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply)
 {
     struct bootstrap *bootstrap = host->bootstrap;
-    if (ticket != bootstrap->ticket || ticket == 0) return false;
+    if (request_id != bootstrap->request_id || request_id == 0) return false;
     host->members_us = 0;
     if (bootstrap->stage == BOOTSTRAP_NONE) {
         look_for_leader(host, reply->body);
@@ -339,7 +339,7 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     }
     bool ours = bootstrap->stage == BOOTSTRAP_JOINING && strcmp(from->id, bootstrap->door.text) == 0;
     if (!ours) return true;
-    bootstrap->ticket = 0;
+    bootstrap->request_id = 0;
     if (reply->code == ERROR_OK) {
         uint64_t let_in;
         host_log(host, LOG_LEVEL_INFO, "%s has added this node", from->id);

@@ -6,8 +6,8 @@
  * never used again, so an answer from before a repair or a restart does not count. A member that lags answers when it
  * reaches the index; one that is ahead has kept the hash. A node that knows its state to be wrong gives no hash.
  *
- * The note: {answer?, answers?, chosen?, drifted, hash, index, round, trail?}. `answers` is the round that is answered.
- * `trail` comes with an answer that differs: the hashes before that index, newest first.
+ * The note: {answer?, answers?, chosen?, diverged, hash, index, round, trail?}. `answers` is the round that is
+ * answered. `trail` comes with an answer that differs: the hashes before that index, newest first.
  */
 #include "host/members/members.h"
 
@@ -21,33 +21,33 @@ static bool is_heard(const struct host *host, const struct member *member)
 
 static bool has_hash(const struct host *host, const struct member *member)
 {
-    return member->witness.answered == host->drift->round && member->witness.knows;
+    return member->witness.answered == host->divergence->round && member->witness.knows;
 }
 
-bool host_member_drifted(const struct host *host, const char *id)
+bool host_member_diverged(const struct host *host, const char *id)
 {
     const struct member *member = member_find(host, id);
-    return member != NULL && is_heard(host, member) && member->witness.drifted;
+    return member != NULL && is_heard(host, member) && member->witness.diverged;
 }
 
 /* ---- telling ---- */
 
 static void tell(struct host *host, const struct member *member)
 {
-    const struct drift *drift = host->drift;
+    const struct divergence *divergence = host->divergence;
     const struct witness *witness = &member->witness;
     uint64_t hash = 0;
     bool asks = witness->round != 0 && is_heard(host, member);
-    bool knows = asks && !state_drifted(host) && hash_at(host, witness->index, &hash);
+    bool knows = asks && !state_diverged(host) && hash_at(host, witness->index, &hash);
     bool reached = !restoring(host) && host->apply->applied >= witness->index;
     struct mp_map note = note_begin(host);
     if (knows) mp_put_u64(&note, "answer", hash);
     if (asks && reached) mp_put_u64(&note, "answers", witness->round);
-    if (host->now_us < drift->chosen_us) mp_put_text(&note, "chosen", drift->chosen.text);
-    mp_put_u64(&note, "drifted", state_drifted(host));
-    mp_put_u64(&note, "hash", drift->hash);
-    mp_put_u64(&note, "index", drift->asked);
-    mp_put_u64(&note, "round", drift->round);
+    if (host->now_us < divergence->chosen_us) mp_put_text(&note, "chosen", divergence->chosen.text);
+    mp_put_u64(&note, "diverged", state_diverged(host));
+    mp_put_u64(&note, "hash", divergence->hash);
+    mp_put_u64(&note, "index", divergence->asked);
+    mp_put_u64(&note, "round", divergence->round);
     if (knows && hash != witness->hash) {
         uint32_t count = 0;
         while (hash_at(host, witness->index - 1 - count, &hash)) count++;
@@ -60,16 +60,17 @@ static void tell(struct host *host, const struct member *member)
 /* Under load the question is about an index whose hash the others keep for long. */
 static void ask(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     raft_index applied = host->apply->applied, stride = applied - applied % HASH_STRIDE;
-    raft_index index = stride > drift->asked && stride >= drift->first ? stride : applied;
-    bool doubts = state_trusted(host) && drift->doubted > drift->told.agreed && drift->doubted != drift->asked;
-    if (doubts && hash_at(host, drift->doubted, &drift->hash)) index = drift->doubted;
-    drift->doubted = 0;
-    if (!hash_at(host, index, &drift->hash)) return;
-    drift->asked = index;
-    drift->round = ++host->ticket;
-    drift->round_us = host->now_us;
+    raft_index index = stride > divergence->asked && stride >= divergence->first ? stride : applied;
+    bool doubts = state_trusted(host) && divergence->doubted > divergence->told.agreed &&
+                  divergence->doubted != divergence->asked;
+    if (doubts && hash_at(host, divergence->doubted, &divergence->hash)) index = divergence->doubted;
+    divergence->doubted = 0;
+    if (!hash_at(host, index, &divergence->hash)) return;
+    divergence->asked = index;
+    divergence->round = ++host->request_id;
+    divergence->round_us = host->now_us;
 }
 
 /* ---- judging ---- */
@@ -83,7 +84,7 @@ static bool holds(void *context, const struct raft_id *id)
 {
     const struct tally *tally = context;
     const struct member *member = member_find(tally->host, id->text);
-    if (is_self(tally->host, id->text)) return tally->host->drift->hash == tally->hash;
+    if (is_self(tally->host, id->text)) return tally->host->divergence->hash == tally->hash;
     return member != NULL && has_hash(tally->host, member) && member->witness.answer == tally->hash;
 }
 
@@ -97,51 +98,51 @@ static bool has_spoken(void *context, const struct raft_id *id)
 {
     const struct host *host = context;
     const struct member *member = member_find(host, id->text);
-    return is_self(host, id->text) || (member != NULL && (has_hash(host, member) || member->witness.drifted));
+    return is_self(host, id->text) || (member != NULL && (has_hash(host, member) || member->witness.diverged));
 }
 
 static void forget_differences(struct host *host)
 {
-    host->drift->recalls = false;
+    host->divergence->recalls = false;
     for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].witness.differs = 0;
 }
 
 static void give_way(struct host *host, const struct member *member)
 {
-    drift_found(host, member->witness.differs, member->witness.exact);
+    divergence_found(host, member->witness.differs, member->witness.exact);
     forget_differences(host);
 }
 
 static void judge(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     raft_index disputed = 0;
     bool waits = false;
     raft_status(host->raft, &host->status);
     bool settled = !host->status.configuration_pending; /* else these voters may never be the cluster's */
-    bool agreed = majority_has(host, drift->hash);
+    bool agreed = majority_has(host, divergence->hash);
     if (agreed) forget_differences(host);
     for (size_t i = 0; i < host->roster->member_count; i++) {
         struct member *member = &host->roster->members[i];
         struct witness *witness = &member->witness;
-        if (witness->drifted || !raft_configuration_is_voter(host->status.configuration, &member->id)) continue;
+        if (witness->diverged || !raft_configuration_is_voter(host->status.configuration, &member->id)) continue;
         if (settled && witness->differs != 0 && has_hash(host, member) && majority_has(host, witness->answer)) {
             give_way(host, member);
             return;
         }
         if (witness->differs != 0) disputed = witness->differs;
-        if (witness->answered != drift->round && is_heard(host, member)) waits = true;
+        if (witness->answered != divergence->round && is_heard(host, member)) waits = true;
     }
-    if (!agreed && waits && host->now_us - drift->round_us < timeouts_us(host, 1)) return;
-    if (raft_quorum_has(host->status.configuration, has_spoken, host)) drift->recalls = false;
-    if (drift->recalls && disputed == 0) disputed = drift->asked;
-    drift->round = 0;
-    if (agreed) drift->told.agreed = drift->asked;
+    if (!agreed && waits && host->now_us - divergence->round_us < timeouts_us(host, 1)) return;
+    if (raft_quorum_has(host->status.configuration, has_spoken, host)) divergence->recalls = false;
+    if (divergence->recalls && disputed == 0) disputed = divergence->asked;
+    divergence->round = 0;
+    if (agreed) divergence->told.agreed = divergence->asked;
     if (disputed != 0)
-        drift->told.index = disputed;
-    else if (drift->asked > drift->undisputed)
-        drift->undisputed = drift->asked;
-    drift_stand(host, disputed != 0 ? HOST_DISPUTED : HOST_SOUND);
+        divergence->told.index = disputed;
+    else if (divergence->asked > divergence->undisputed)
+        divergence->undisputed = divergence->asked;
+    divergence_set_consistency(host, disputed != 0 ? HOST_DISPUTED : HOST_CONSISTENT);
 }
 
 /* ---- an operator's choice ---- */
@@ -149,7 +150,7 @@ static void judge(struct host *host)
 static void follow_choice(struct host *host, struct slice id)
 {
     if (slice_equal(id, slice_text(host->identity.id))) forget_differences(host); /* also with nodes that are down */
-    for (size_t i = 0; i < host->roster->member_count && host->drift->told.standing == HOST_DISPUTED; i++) {
+    for (size_t i = 0; i < host->roster->member_count && host->divergence->told.consistency == HOST_DISPUTED; i++) {
         const struct member *member = &host->roster->members[i];
         if (slice_equal(id, slice_text(member->id.text)) && member->witness.differs != 0) give_way(host, member);
     }
@@ -157,20 +158,20 @@ static void follow_choice(struct host *host, struct slice id)
 
 void compare_choose(struct host *host, struct waiter *waiter, const char *id)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     const struct member *member = member_find(host, id);
     if (member == NULL || !member->votes) {
         answer_error(host, waiter, ERROR_NOT_FOUND, "there is no such voter: `moonclave members` lists them");
-    } else if (drift->told.standing != HOST_DISPUTED) {
+    } else if (divergence->told.consistency != HOST_DISPUTED) {
         answer_error(host, waiter, ERROR_CONFLICT, "there is nothing to choose: the leader's state is not disputed");
-    } else if (host->now_us < drift->chosen_us && !raft_id_equal(&drift->chosen, &member->id)) {
+    } else if (host->now_us < divergence->chosen_us && !raft_id_equal(&divergence->chosen, &member->id)) {
         answer_error(host, waiter, ERROR_CONFLICT, "another node has just been chosen: see `moonclave health`");
-    } else if (!is_self(host, id) && (!is_heard(host, member) || member->witness.drifted)) {
+    } else if (!is_self(host, id) && (!is_heard(host, member) || member->witness.diverged)) {
         answer_error(host, waiter, ERROR_CONFLICT, "that node is silent, or its state is wrong: choose another one");
     } else {
         host_log(host, LOG_LEVEL_WARN, "an operator has chosen the state of %s", id);
-        drift->chosen = member->id;
-        drift->chosen_us = host->now_us + timeouts_us(host, 2);
+        divergence->chosen = member->id;
+        divergence->chosen_us = host->now_us + timeouts_us(host, 2);
         answer_text(host, waiter, "chosen", id);
         follow_choice(host, slice_text(member->id.text));
     }
@@ -184,7 +185,7 @@ static void trace_back(const struct host *host, struct witness *witness, struct 
     struct slice trail = {0};
     uint64_t ours, theirs;
     uint32_t count;
-    witness->differs = host->drift->asked;
+    witness->differs = host->divergence->asked;
     witness->exact = false;
     if (!mp_map_get(note, "trail", &trail)) return;
     struct mp_reader reader = mp_reader_of(trail);
@@ -197,7 +198,7 @@ static void trace_back(const struct host *host, struct witness *witness, struct 
 
 static void hear(struct host *host, struct member *member, struct slice note)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     struct witness *witness = &member->witness;
     struct slice chosen;
     uint64_t hash, before = witness->round;
@@ -205,21 +206,21 @@ static void hear(struct host *host, struct member *member, struct slice note)
     witness->round = note_number(note, "round");
     witness->index = note_number(note, "index");
     witness->hash = note_number(note, "hash");
-    witness->drifted = note_number(note, "drifted") != 0;
-    if (witness->drifted) witness->differs = witness->answered = 0;
-    if (drift->round != 0 && note_number(note, "answers") == drift->round) {
-        witness->answered = drift->round;
+    witness->diverged = note_number(note, "diverged") != 0;
+    if (witness->diverged) witness->differs = witness->answered = 0;
+    if (divergence->round != 0 && note_number(note, "answers") == divergence->round) {
+        witness->answered = divergence->round;
         witness->knows = mp_get_u64(note, "answer", &witness->answer);
-        if (witness->knows && witness->answer != drift->hash)
+        if (witness->knows && witness->answer != divergence->hash)
             trace_back(host, witness, note);
         else if (witness->knows)
             witness->differs = 0;
         if (witness->differs != 0) judge(host);
     }
     if (mp_get_string(note, "chosen", &chosen)) follow_choice(host, chosen);
-    bool fresh = witness->round != 0 && witness->round != before && !state_drifted(host);
+    bool fresh = witness->round != 0 && witness->round != before && !state_diverged(host);
     if (!fresh || !hash_at(host, witness->index, &hash) || hash == witness->hash) return;
-    drift->doubted = witness->index;
+    divergence->doubted = witness->index;
     tell(host, member); /* a difference does not wait for the heartbeat */
 }
 
@@ -246,7 +247,7 @@ static void hand_over(struct host *host)
     uint64_t fit = 0;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
-        if (!member->votes || !is_heard(host, member) || member->witness.drifted) continue;
+        if (!member->votes || !is_heard(host, member) || member->witness.diverged) continue;
         if (random_next(&host->random) % ++fit == 0) event.target = member->id;
     }
     host_step(host, &event);
@@ -254,25 +255,25 @@ static void hand_over(struct host *host)
 
 static void beat(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     const struct member *self = member_find(host, host->identity.id);
-    if (drift->round != 0 && comparing(host)) judge(host);
-    if (drift->round == 0 && comparing(host) && !state_drifted(host)) ask(host);
-    if (!comparing(host) && !state_drifted(host)) drift_stand(host, HOST_SOUND);
+    if (divergence->round != 0 && comparing(host)) judge(host);
+    if (divergence->round == 0 && comparing(host) && !state_diverged(host)) ask(host);
+    if (!comparing(host) && !state_diverged(host)) divergence_set_consistency(host, HOST_CONSISTENT);
     for (size_t i = 0; self != NULL && comparing(host) && i < host->roster->member_count; i++) {
         const struct member *member = &host->roster->members[i];
         if (member != self) tell(host, member);
     }
-    if (state_drifted(host) && host->role == RAFT_LEADER) hand_over(host);
-    drift->beat_us = retry_at(host);
+    if (state_diverged(host) && host->role == RAFT_LEADER) hand_over(host);
+    divergence->beat_us = retry_at(host);
 }
 
 bool compare_turn(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     if (!host_runs(host)) return false;
-    if (host->now_us >= drift->beat_us) beat(host);
-    bool more = host_runs(host) && (state_drifted(host) ? repair_turn(host) : audit_turn(host));
-    drift->wake_us = comparing(host) || !state_trusted(host) ? drift->beat_us : 0;
+    if (host->now_us >= divergence->beat_us) beat(host);
+    bool more = host_runs(host) && (state_diverged(host) ? repair_turn(host) : audit_turn(host));
+    divergence->wake_us = comparing(host) || !state_trusted(host) ? divergence->beat_us : 0;
     return more;
 }

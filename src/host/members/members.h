@@ -34,7 +34,7 @@ struct said {
 /* What a member says about its state (compare.c). */
 struct witness {
     uint64_t heard_us; /* its last note; 0: none */
-    bool drifted;
+    bool diverged;
     uint64_t round, hash; /* its question; round 0: none */
     raft_index index;
     uint64_t answered; /* the round of this node that it has answered last ... */
@@ -169,7 +169,7 @@ void clock_hear(struct host *host, const struct raft_message *message); /* an AP
 /* ---- compare.c ---- */
 static inline bool compare_due(const struct host *host)
 {
-    return host->now_us >= host->drift->beat_us || host->drift->auditing || state_drifted(host);
+    return host->now_us >= host->divergence->beat_us || host->divergence->auditing || state_diverged(host);
 }
 bool compare_turn(struct host *host); /* true: more to do */
 void compare_hear(struct host *host, const struct identity *from, struct slice note);
@@ -213,7 +213,7 @@ struct bootstrap {
     struct raft_id door;         /* JOINING: the member to ask; "": none has answered yet */
     uint64_t ask_us;             /* when to ask next */
     bool ask_again, asked_again; /* ask the same member again, once, because its answer may have been lost */
-    uint64_t ticket;             /* of the pending request; 0: none */
+    uint64_t request_id;         /* of the pending request; 0: none */
     uint64_t refused;            /* hash of the last temporary refusal, which is not logged again */
     struct buffer labels;        /* for this node */
     raft_term init_term;         /* in which this node proposed INIT; 0: never */
@@ -231,7 +231,7 @@ uint64_t bootstrap_wakes_us(const struct host *host); /* 0: no need */
 void bootstrap_turn(struct host *host);               /* asks to join when it is time */
 void bootstrap_ask_leader(struct host *host);         /* asks all members for the address of the leader */
 /* true: it was the answer to such a request. */
-bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply);
+bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
 
 /* ---- admin.c ---- */
 /* Changes that the leader makes by itself, without a waiting request. */
@@ -263,8 +263,8 @@ enum policy_verdict { POLICY_ASKED, POLICY_LEARNER, POLICY_VOTER, POLICY_REFUSED
 
 /* A server that asks to join, and the answer of the policy. */
 struct policy_case {
-    uint64_t hash;   /* of everything that the policy is told about it */
-    uint64_t ticket; /* 0: a free place */
+    uint64_t hash;       /* of everything that the policy is told about it */
+    uint64_t request_id; /* 0: a free place */
     uint64_t asked_us;
     enum policy_verdict verdict;
     struct error error; /* REFUSED, FAILED: why */
@@ -275,7 +275,7 @@ struct policy {
     uint64_t review_us;   /* when to ask about all servers next */
     uint64_t transfer_us; /* the policy may not transfer leadership before then */
     uint64_t tickets;     /* the last one used */
-    uint64_t ticket;      /* of the pending question about all servers; 0: none */
+    uint64_t request_id;  /* of the pending question about all servers; 0: none */
     uint64_t asked_us;
     struct policy_case cases[POLICY_CASES];
     uint64_t said[POLICY_SAID]; /* hashes of the last log messages, which are not repeated */
@@ -287,7 +287,7 @@ struct policy {
 
 bool policy_runs(const struct host *host); /* there is a policy, which decides who votes */
 void policy_turn(struct host *host);
-void policy_hear(struct host *host, uint64_t ticket, struct slice actions, const struct error *problem);
+void policy_hear(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem);
 uint64_t policy_wakes_us(const struct host *host);
 /* May this new server join? OK: as a learner, and *votes: it becomes a voter once it has caught up, without asking the
  * policy again. UNAVAILABLE: no answer yet, or (*failed) the policy has failed. REFUSED. Needs host->status. */

@@ -33,7 +33,7 @@ static void begin_reign(struct host *host)
     policy->leads = true;
     policy->review_us = host->now_us + host->settings.policy_interval_ms * 1000;
     policy->transfer_us = host->now_us + timeouts_us(host, SETTLE_TIMEOUTS);
-    policy->ticket = 0;
+    policy->request_id = 0;
     memset(policy->cases, 0, sizeof policy->cases);
     for (size_t i = 0; i < host->roster->member_count; i++) host->roster->members[i].healthy_us = 0;
 }
@@ -58,12 +58,12 @@ static bool can_ask(const struct host *host)
     return host->apply->app_loaded || host->app_error.code != ERROR_OK;
 }
 
-static void ask(struct host *host, uint64_t ticket, const struct raft_server *candidate)
+static void ask(struct host *host, uint64_t request_id, const struct raft_server *candidate)
 {
     struct buffer view = {0};
     policy_write_view(host, candidate, &view);
     host->counters.policy_asked++;
-    host->ports.policy(host->ports.context, ticket, buffer_slice(&view));
+    host->ports.policy(host->ports.context, request_id, buffer_slice(&view));
     buffer_deinit(&view);
 }
 
@@ -80,11 +80,11 @@ void policy_turn(struct host *host)
     policy->review_us = host->now_us + host->settings.policy_interval_ms * 1000;
     bool free = admin_may_edit(host);
     note_health(host);
-    bool waits = policy->ticket != 0 && host->now_us < policy->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS);
+    bool waits = policy->request_id != 0 && host->now_us < policy->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS);
     if (waits || !free || !can_ask(host)) return;
-    policy->ticket = ++policy->tickets;
+    policy->request_id = ++policy->tickets;
     policy->asked_us = host->now_us;
-    ask(host, policy->ticket, NULL);
+    ask(host, policy->request_id, NULL);
 }
 
 uint64_t policy_wakes_us(const struct host *host)
@@ -117,13 +117,13 @@ static struct policy_case *case_of(struct host *host, const struct raft_server *
     for (size_t i = 0; i < POLICY_CASES; i++) {
         struct policy_case *one = &policy->cases[i];
         /* Removes questions without an answer, and answers that nobody has used. */
-        if (host->now_us >= one->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS)) one->ticket = 0;
-        if (one->ticket != 0 && one->hash == hash) return one;
-        if (one->ticket == 0 && free == NULL) free = one;
+        if (host->now_us >= one->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS)) one->request_id = 0;
+        if (one->request_id != 0 && one->hash == hash) return one;
+        if (one->request_id == 0 && free == NULL) free = one;
     }
     if (free == NULL || !can_ask(host)) return NULL;
-    *free = (struct policy_case){.hash = hash, .ticket = ++policy->tickets, .asked_us = host->now_us};
-    ask(host, free->ticket, server);
+    *free = (struct policy_case){.hash = hash, .request_id = ++policy->tickets, .asked_us = host->now_us};
+    ask(host, free->request_id, server);
     return free;
 }
 
@@ -133,7 +133,7 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
     struct policy_case *one = host->policy->leads ? case_of(host, server) : NULL;
     if (one == NULL || one->verdict == POLICY_ASKED)
         return error_set(error, ERROR_UNAVAILABLE, "the membership policy has not answered yet");
-    one->ticket = 0; /* the answer is used once */
+    one->request_id = 0; /* the answer is used once */
     *votes = one->verdict == POLICY_VOTER;
     *failed = one->verdict == POLICY_FAILED;
     if (*failed)
@@ -219,19 +219,19 @@ static void hear_case(struct host *host, struct policy_case *one, struct slice a
     }
 }
 
-void policy_hear(struct host *host, uint64_t ticket, struct slice actions, const struct error *problem)
+void policy_hear(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem)
 {
     struct policy *policy = host->policy;
-    bool awaited = policy->leads && host->role == RAFT_LEADER && ticket != 0 && host->stop.stage == STOP_NONE;
+    bool awaited = policy->leads && host->role == RAFT_LEADER && request_id != 0 && host->stop.stage == STOP_NONE;
     if (!awaited) return;
-    if (ticket == policy->ticket) {
-        policy->ticket = 0;
+    if (request_id == policy->request_id) {
+        policy->request_id = 0;
         hear_review(host, actions, problem);
         return;
     }
     for (size_t i = 0; i < POLICY_CASES; i++) {
         struct policy_case *one = &policy->cases[i];
-        if (one->ticket != ticket || one->verdict != POLICY_ASKED) continue;
+        if (one->request_id != request_id || one->verdict != POLICY_ASKED) continue;
         hear_case(host, one, actions, problem);
         return;
     }

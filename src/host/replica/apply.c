@@ -329,7 +329,7 @@ static void applied(struct host *host, const struct raft_entry *entry, enum erro
     struct apply *apply = host->apply;
     uint64_t state_hash = apply->app_loaded ? host->machine.hash(host->machine.context) : 0;
     system_chain(host->system, entry->index, code, buffer_slice(&apply->reply), state_hash);
-    hash_keep(host->drift, entry->index, state_hash);
+    hash_keep(host->divergence, entry->index, state_hash);
     apply->term = entry->term;
     apply->applied = entry->index;
     if (apply->timers.firing) timers_end(host);
@@ -369,7 +369,7 @@ bool apply_run(struct host *host, uint64_t until_us)
     bool resumed = apply->timers.firing;
     if (timed && apply->applied < apply->committed) host_now(host);
     while (apply->applied < apply->committed && !over && !host->dead && !restoring(host) &&
-           host->stop.stage < STOP_DRAINING && apply->applied < host->drift->hold) {
+           host->stop.stage < STOP_DRAINING && apply->applied < host->divergence->hold) {
         const struct raft_entry *entry = next_entry(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         uint64_t began_us = host->now_us;

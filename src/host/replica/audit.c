@@ -18,32 +18,32 @@ uint64_t audit_sum(const struct host *host, uint64_t hash)
 
 void audit_abandon(struct host *host)
 {
-    struct drift *drift = host->drift;
-    if (!drift->auditing) return;
+    struct divergence *divergence = host->divergence;
+    if (!divergence->auditing) return;
     host->machine.snapshot_end(host->machine.context);
-    drift->auditing = false;
-    drift->audit_us =
-        host->now_us + drift->audit_slices * PAUSE_US + PAUSE_HEARTBEATS * host->settings.heartbeat_ms * 1000;
+    divergence->auditing = false;
+    divergence->audit_us =
+        host->now_us + divergence->audit_slices * PAUSE_US + PAUSE_HEARTBEATS * host->settings.heartbeat_ms * 1000;
 }
 
 bool audit_turn(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     if (midway(host)) return false;
-    if (!drift->auditing) {
+    if (!divergence->auditing) {
         bool free = host->apply->app_loaded && snapshots_rest(host) && host->stop.stage == STOP_NONE;
-        if (!free || !comparing(host) || host->now_us < drift->audit_us) return false;
-        drift->audit_hash = host->machine.snapshot_begin(host->machine.context);
-        drift->audit_slices = 0;
-        drift->auditing = true;
+        if (!free || !comparing(host) || host->now_us < divergence->audit_us) return false;
+        divergence->audit_hash = host->machine.snapshot_begin(host->machine.context);
+        divergence->audit_slices = 0;
+        divergence->auditing = true;
     }
     buffer_clear(&host->scratch);
     bool more = host->machine.snapshot_step(host->machine.context, SLICE_WORK, &host->scratch);
-    drift->audit_slices++;
+    divergence->audit_slices++;
     if (more) return true;
-    bool intact = audit_sum(host, drift->audit_hash) == drift->audit_hash;
+    bool intact = audit_sum(host, divergence->audit_hash) == divergence->audit_hash;
     audit_abandon(host);
-    drift->told.audits++;
-    if (!intact) drift_damaged(host);
+    divergence->told.audits++;
+    if (!intact) divergence_damaged(host);
     return false;
 }

@@ -47,7 +47,7 @@ static void route_stale(struct host *host, struct waiter *waiter)
     raft_index needed = apply->found < host->status.last_index ? apply->found : host->status.last_index;
     if (needed < waiter->least_index) needed = waiter->least_index;
     bool waited = host->now_us >= waiter->arrived_us + timeouts_us(host, LEADER_TIMEOUTS);
-    if (apply->applied >= needed || state_drifted(host))
+    if (apply->applied >= needed || state_diverged(host))
         snapshot_ask(host, waiter);
     else if (host->skips->halted || (waited && apply->applied == apply->committed))
         refuse_incomplete(host, waiter, needed);

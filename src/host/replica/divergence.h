@@ -1,6 +1,6 @@
 /*
- * A state that differs from the others. members/compare.c and audit.c find it, drift.c takes the node out of service,
- * and repair.c replaces the state. The README of the host has the rules.
+ * A state that differs from the others. members/compare.c and audit.c find it, divergence.c takes the node out of
+ * service, and repair.c replaces the state. The README of the host has the rules.
  *
  * Nodes tell each other about this in notes: msgpack maps, which may be lost. Notes leave through the port
  * send_state_note, and arrive at host_receive_state_note.
@@ -23,10 +23,10 @@ enum repair_stage {
     REPAIR_FETCHING, /* stores the leader's snapshot as its own */
 };
 
-struct drift {
-    struct host_drift told;
-    bool discreet;    /* only the log may show keys and values */
-    uint64_t wake_us; /* when there is work next; 0: never */
+struct divergence {
+    struct host_divergence told;
+    bool redact_state; /* only the log may show keys and values */
+    uint64_t wake_us;  /* when there is work next; 0: never */
 
     /* The state's hash after the entries from `first` on. */
     uint64_t hashes[HASHES_KEPT], strides[HASHES_KEPT];
@@ -74,11 +74,11 @@ struct drift {
 /* May this node answer from its state? */
 static inline bool state_trusted(const struct host *host)
 {
-    return host->drift->told.standing == HOST_SOUND;
+    return host->divergence->told.consistency == HOST_CONSISTENT;
 }
-static inline bool state_drifted(const struct host *host)
+static inline bool state_diverged(const struct host *host)
 {
-    return host->drift->told.standing == HOST_DRIFTED;
+    return host->divergence->told.consistency == HOST_DIVERGED;
 }
 static inline bool depends_on_state(unsigned entry_type)
 {
@@ -88,27 +88,29 @@ static inline bool comparing(const struct host *host)
 {
     return host->settings.compare_states != 0;
 }
-static inline void hash_keep(struct drift *drift, raft_index index, uint64_t hash)
+static inline void hash_keep(struct divergence *divergence, raft_index index, uint64_t hash)
 {
-    drift->hashes[index % HASHES_KEPT] = hash;
-    if (index % HASH_STRIDE == 0) drift->strides[index / HASH_STRIDE % HASHES_KEPT] = hash;
+    divergence->hashes[index % HASHES_KEPT] = hash;
+    if (index % HASH_STRIDE == 0) divergence->strides[index / HASH_STRIDE % HASHES_KEPT] = hash;
 }
 
-/* ---- drift.c ---- */
-void drift_init(struct host *host, const struct host_options *options);
+/* ---- divergence.c ---- */
+void divergence_init(struct host *host, const struct host_options *options);
 bool hash_at(const struct host *host, raft_index index, uint64_t *hash); /* false: not known */
 struct mp_map note_begin(struct host *host);
 void note_send(struct host *host, const struct raft_id *to);
-uint64_t note_number(struct slice note, const char *key);          /* 0: missing */
-void drift_stand(struct host *host, enum host_standing standing);  /* changes the standing, and reports that */
-void drift_found(struct host *host, raft_index index, bool exact); /* the state differs since that entry, or earlier */
-void drift_damaged(struct host *host);                             /* the contents of the state do not match its hash */
-void drift_refuse(struct host *host, struct waiter *waiter);
-bool drift_lets_send(const struct host *host, raft_index snapshot); /* may another node get that snapshot? */
+uint64_t note_number(struct slice note, const char *key); /* 0: missing */
+void divergence_set_consistency(struct host *host,
+                                enum host_consistency consistency); /* changes the consistency, and reports that */
+void divergence_found(struct host *host, raft_index index,
+                      bool exact);          /* the state differs since that entry, or earlier */
+void divergence_damaged(struct host *host); /* the contents of the state do not match its hash */
+void divergence_refuse(struct host *host, struct waiter *waiter);
+bool divergence_allows_send(const struct host *host, raft_index snapshot); /* may another node get that snapshot? */
 
 /* ---- undone.c ---- */
 void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code); /* a client got this reply */
-void undone_report(struct host *host, raft_index index, bool exact);                       /* as for drift_found */
+void undone_report(struct host *host, raft_index index, bool exact);                       /* as for divergence_found */
 
 /* ---- audit.c ---- */
 bool audit_turn(struct host *host);                         /* true: more to do */

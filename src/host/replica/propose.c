@@ -146,7 +146,7 @@ enum error_code propose_one(struct host *host, enum raft_entry_type type, struct
 void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type type, struct slice payload)
 {
     if (!state_trusted(host) && depends_on_state(type)) {
-        drift_refuse(host, waiter);
+        divergence_refuse(host, waiter);
         return;
     }
     enum error_code code = propose_one(host, type, payload);

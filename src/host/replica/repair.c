@@ -21,165 +21,167 @@
 
 void repair_lend(struct host *host, const struct raft_id *to, struct slice note)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     raft_index least = note_number(note, "least"), index = host->snapshots->index;
     uint64_t offset = note_number(note, "offset");
     if (host->role != RAFT_LEADER || !state_trusted(host) || host->stop.stage != STOP_NONE) return;
     if (index < least) {
-        drift->loan.least = least;
+        divergence->loan.least = least;
         raft_status(host->raft, &host->status);
         /* A restore prevents snapshots. If its operator has gone, it ends only when an entry advances the time. */
         bool held_up = host->staged->id != 0 && host->apply->applied == host->status.last_index;
         if (host->status.last_index < least || held_up) propose_one(host, RAFT_NOOP, slice_text(""));
         return;
     }
-    drift->loan.until_us = host->now_us + timeouts_us(host, 2);
-    if (drift->loan.reading || !drift_lets_send(host, index)) return;
-    drift->loan.reading = true;
-    drift->loan.to = *to;
-    drift->loan.index = index;
-    drift->loan.offset = offset < host->snapshots->size ? offset : 0;
+    divergence->loan.until_us = host->now_us + timeouts_us(host, 2);
+    if (divergence->loan.reading || !divergence_allows_send(host, index)) return;
+    divergence->loan.reading = true;
+    divergence->loan.to = *to;
+    divergence->loan.index = index;
+    divergence->loan.offset = offset < host->snapshots->size ? offset : 0;
     struct host_snapshot_job job = {.kind = HOST_SNAPSHOT_READ,
                                     .token = LEND_TOKEN,
                                     .meta = {.index = index},
-                                    .offset = drift->loan.offset,
+                                    .offset = divergence->loan.offset,
                                     .max_bytes = host->settings.snapshot_chunk_bytes};
     host->ports.snapshot(host->ports.context, &job);
 }
 
 void repair_read(struct host *host, const struct host_snapshot_report *report)
 {
-    struct drift *drift = host->drift;
-    drift->loan.reading = false;
-    if (report->code != ERROR_OK || drift->loan.index != host->snapshots->index || !state_trusted(host)) return;
+    struct divergence *divergence = host->divergence;
+    divergence->loan.reading = false;
+    if (report->code != ERROR_OK || divergence->loan.index != host->snapshots->index || !state_trusted(host)) return;
     struct mp_map note = note_begin(host);
     mp_write_string(mp_put(&note, "bytes"), report->bytes.bytes);
     mp_write_string(mp_put(&note, "meta"), buffer_slice(&host->snapshots->newest));
-    mp_put_u64(&note, "offset", drift->loan.offset);
-    note_send(host, &drift->loan.to);
+    mp_put_u64(&note, "offset", divergence->loan.offset);
+    note_send(host, &divergence->loan.to);
 }
 
 /* ---- the node that is repaired ---- */
 
 static void advance(struct host *host, enum repair_stage stage)
 {
-    struct drift *drift = host->drift;
-    drift->stage = stage;
-    drift->again_us = drift->moved_us = drift->wake_us = host->now_us;
+    struct divergence *divergence = host->divergence;
+    divergence->stage = stage;
+    divergence->again_us = divergence->moved_us = divergence->wake_us = host->now_us;
 }
 
 /* The store takes only a snapshot that is newer than all before it, and an abandoned one may have been finished. */
 static void begin(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     const struct snapshots *snapshots = host->snapshots;
     raft_index newest = snapshots->index > snapshots->meta.index ? snapshots->index : snapshots->meta.index;
-    drift->hold = host->apply->applied + midway(host);
-    if (drift->hold <= newest) drift->hold = newest + 1;
-    drift->source = host->leader;
-    drift->offset = 0;
+    divergence->hold = host->apply->applied + midway(host);
+    if (divergence->hold <= newest) divergence->hold = newest + 1;
+    divergence->source = host->leader;
+    divergence->offset = 0;
     advance(host, REPAIR_ASKING);
 }
 
 void repair_end(struct host *host)
 {
-    struct drift *drift = host->drift;
-    if (drift->stage == REPAIR_NONE) return;
-    drift->stage = REPAIR_NONE;
-    drift->hold = UINT64_MAX;
-    drift->again_us = host->now_us + timeouts_us(host, 1);
-    buffer_deinit(&drift->ours);
-    buffer_deinit(&drift->theirs);
+    struct divergence *divergence = host->divergence;
+    if (divergence->stage == REPAIR_NONE) return;
+    divergence->stage = REPAIR_NONE;
+    divergence->hold = UINT64_MAX;
+    divergence->again_us = host->now_us + timeouts_us(host, 1);
+    buffer_deinit(&divergence->ours);
+    buffer_deinit(&divergence->theirs);
 }
 
 static void ask(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     struct mp_map note = note_begin(host);
-    mp_put_u64(&note, "least", drift->hold);
-    mp_put_u64(&note, "offset", drift->offset);
-    note_send(host, &drift->source);
-    drift->again_us = retry_at(host) + (host->now_us - drift->moved_us) / 8;
+    mp_put_u64(&note, "least", divergence->hold);
+    mp_put_u64(&note, "offset", divergence->offset);
+    note_send(host, &divergence->source);
+    divergence->again_us = retry_at(host) + (host->now_us - divergence->moved_us) / 8;
 }
 
 bool repair_turn(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     bool led = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader) && host->stop.stage == STOP_NONE;
-    if (drift->stage == REPAIR_NONE) {
-        if (!led || !snapshots_rest(host) || host->now_us < drift->again_us) return false;
+    if (divergence->stage == REPAIR_NONE) {
+        if (!led || !snapshots_rest(host) || host->now_us < divergence->again_us) return false;
         begin(host);
     }
     if (host->snapshots->stage == SNAPSHOT_FINISHING) return false;
-    bool silent = host->now_us - drift->moved_us > timeouts_us(host, PATIENCE_TIMEOUTS);
-    if (!led || !raft_id_equal(&drift->source, &host->leader) || silent) {
+    bool silent = host->now_us - divergence->moved_us > timeouts_us(host, PATIENCE_TIMEOUTS);
+    if (!led || !raft_id_equal(&divergence->source, &host->leader) || silent) {
         snapshot_abandon(host);
         return true;
     }
-    if (drift->stage == REPAIR_REACHING && host->apply->applied == drift->hold) {
+    if (divergence->stage == REPAIR_REACHING && host->apply->applied == divergence->hold) {
         snapshot_open(host);
         advance(host, REPAIR_SAVING);
     }
-    if (drift->stage == REPAIR_SAVING) {
-        drift->moved_us = host->now_us;
-        if (!snapshot_encode(host, &drift->ours)) advance(host, REPAIR_FETCHING);
+    if (divergence->stage == REPAIR_SAVING) {
+        divergence->moved_us = host->now_us;
+        if (!snapshot_encode(host, &divergence->ours)) advance(host, REPAIR_FETCHING);
     }
-    if (host->now_us >= drift->again_us && snapshot_has_room(host)) ask(host); /* this also keeps the loan */
-    return drift->stage == REPAIR_SAVING;
+    if (host->now_us >= divergence->again_us && snapshot_has_room(host)) ask(host); /* this also keeps the loan */
+    return divergence->stage == REPAIR_SAVING;
 }
 
 static void testify(struct host *host)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     struct host_difference found;
-    if (difference_find(buffer_slice(&drift->ours), buffer_slice(&drift->theirs), &found)) {
-        host_log(host, LOG_LEVEL_ERROR, "the state drifted %s: after entry %" PRIu64 ", %s is %s here and %s on %s",
-                 drift->told.cause, drift->hold, found.key, found.ours, found.theirs, drift->source.text);
-        if (!drift->discreet) drift->told.difference = found;
+    if (difference_find(buffer_slice(&divergence->ours), buffer_slice(&divergence->theirs), &found)) {
+        host_log(host, LOG_LEVEL_ERROR, "the state diverged %s: after entry %" PRIu64 ", %s is %s here and %s on %s",
+                 divergence->told.cause, divergence->hold, found.key, found.ours, found.theirs,
+                 divergence->source.text);
+        if (!divergence->redact_state) divergence->told.difference = found;
     } else {
         host_log(host, LOG_LEVEL_WARN, "the key that differed is not known: %s",
-                 drift->theirs.size > 0 ? "it has the right value again" : "the state is too large to search");
+                 divergence->theirs.size > 0 ? "it has the right value again" : "the state is too large to search");
     }
-    struct host_evidence evidence = {host->snapshots->meta,  host->identity.cluster, host->system->clock_ms,
-                                     host->system->app_hash, &drift->ours,           buffer_slice(&drift->commands)};
-    evidence.meta.size = drift->ours.size;
-    if (host->ports.evidence != NULL) host->ports.evidence(host->ports.context, &evidence);
+    struct host_divergence_dump evidence = {host->snapshots->meta,  host->identity.cluster,
+                                            host->system->clock_ms, host->system->app_hash,
+                                            &divergence->ours,      buffer_slice(&divergence->commands)};
+    evidence.meta.size = divergence->ours.size;
+    if (host->ports.dump_divergence != NULL) host->ports.dump_divergence(host->ports.context, &evidence);
 }
 
 void repair_hear(struct host *host, const struct raft_id *from, struct slice note)
 {
-    struct drift *drift = host->drift;
+    struct divergence *divergence = host->divergence;
     struct raft_snapshot_meta meta;
     struct slice bytes, encoded;
-    if (!raft_id_equal(from, &drift->source) || !mp_get_string(note, "bytes", &bytes) ||
+    if (!raft_id_equal(from, &divergence->source) || !mp_get_string(note, "bytes", &bytes) ||
         !mp_get_string(note, "meta", &encoded) || raft_snapshot_meta_decode(encoded, &meta, NULL) != ERROR_OK)
         return;
-    if (meta.index < drift->hold || host->snapshots->stage == SNAPSHOT_FINISHING) return;
+    if (meta.index < divergence->hold || host->snapshots->stage == SNAPSHOT_FINISHING) return;
     meta.configuration = (struct slice){0};
-    if (drift->stage == REPAIR_ASKING) {
-        drift->meta = meta;
-        drift->hold = meta.index;
+    if (divergence->stage == REPAIR_ASKING) {
+        divergence->meta = meta;
+        divergence->hold = meta.index;
         advance(host, REPAIR_REACHING);
     }
-    if (drift->stage != REPAIR_FETCHING) return;
-    if (!raft_snapshot_meta_equal(&meta, &drift->meta)) { /* the leader has a newer snapshot by now */
+    if (divergence->stage != REPAIR_FETCHING) return;
+    if (!raft_snapshot_meta_equal(&meta, &divergence->meta)) { /* the leader has a newer snapshot by now */
         snapshot_abandon(host);
         return;
     }
-    if (note_number(note, "offset") != drift->offset || bytes.size > meta.size - drift->offset) return;
-    if (meta.size <= COMPARED_BYTES) buffer_append_slice(&drift->theirs, bytes);
-    drift->offset += bytes.size;
+    if (note_number(note, "offset") != divergence->offset || bytes.size > meta.size - divergence->offset) return;
+    if (meta.size <= COMPARED_BYTES) buffer_append_slice(&divergence->theirs, bytes);
+    divergence->offset += bytes.size;
     advance(host, REPAIR_FETCHING);
-    if (drift->offset == meta.size) testify(host);
-    snapshot_store(host, bytes, drift->offset == meta.size ? &meta : NULL);
+    if (divergence->offset == meta.size) testify(host);
+    snapshot_store(host, bytes, divergence->offset == meta.size ? &meta : NULL);
 }
 
 void repair_stored(struct host *host)
 {
-    struct drift *drift = host->drift;
-    drift->mended = drift->hold;
+    struct divergence *divergence = host->divergence;
+    divergence->mended = divergence->hold;
     repair_end(host);
     restore_begin(host, &host->snapshots->meta);
-    drift->told.repairs++;
-    drift_stand(host, HOST_REPAIRED);
+    divergence->told.repairs++;
+    divergence_set_consistency(host, HOST_REPAIRED);
 }

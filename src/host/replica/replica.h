@@ -153,7 +153,7 @@ struct skips {
     uint8_t deadly_type; /* set when halted */
 };
 
-void skips_init(struct host *host, const struct host_deaths *deaths);
+void skips_init(struct host *host, const struct host_crash_marker *deaths);
 void skips_deinit(struct host *host);
 void skips_remember(struct host *host, const struct raft_durable *durable);  /* at the start */
 void skips_persisted(struct host *host, const struct raft_persist *persist); /* when entries go to the disk */
@@ -299,7 +299,7 @@ static inline bool snapshot_due(const struct host *host)
     const struct snapshots *snapshots = host->snapshots;
     return snapshots->stage != SNAPSHOT_NONE || host->waiters.lists[WAITER_SNAPSHOT].count > 0 ||
            snapshots->long_deploy > snapshots->index || snapshots->log_bytes >= host->settings.snapshot_log_bytes ||
-           host->drift->loan.least > snapshots->index || snapshots->look_us != 0 ||
+           host->divergence->loan.least > snapshots->index || snapshots->look_us != 0 ||
            host->apply->applied >= snapshots->index + host->settings.snapshot_idle_entries;
 }
 

@@ -34,7 +34,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
 {
     struct restore *restore = host->restore;
     struct apply *apply = host->apply;
-    assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->drift->mended));
+    assert(meta->index > 0 && (meta->index >= apply->committed || meta->index == host->divergence->mended));
     restore_deinit(host);
     deploy_abandon(host);
     timers_end(host);
@@ -54,7 +54,7 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta)
     host->snapshots->size = meta->size;
     host->snapshots->log_bytes = 0;
     backup_noted(host, meta);
-    host->drift->round = 0; /* that question is about the former state */
+    host->divergence->round = 0; /* that question is about the former state */
     apply->app_loaded = false;
     host->app_error.code = ERROR_OK;
     apply->term = 0;
@@ -134,8 +134,8 @@ static void restored(struct host *host)
     restore->stage = RESTORE_NONE;
     apply->applied = apply->reported = restore->index;
     apply->term = restore->term;
-    host->drift->first = restore->index;
-    hash_keep(host->drift, restore->index, restore->state_hash);
+    host->divergence->first = restore->index;
+    hash_keep(host->divergence, restore->index, restore->state_hash);
     apply->log_chain = restore->chain;
     host->snapshots->newest_app = host->system->app_hash;
     host->snapshots->newest_ms = host->system->clock_ms;

@@ -32,7 +32,7 @@
 
 #define DEATHS_MAX 2
 
-void skips_init(struct host *host, const struct host_deaths *deaths)
+void skips_init(struct host *host, const struct host_crash_marker *deaths)
 {
     if (deaths->count >= DEATHS_MAX) host->skips->deadly = deaths->index;
 }

@@ -30,8 +30,8 @@
 /* Any node can take one. */
 void snapshot_ask(struct host *host, struct waiter *waiter)
 {
-    if (state_drifted(host)) {
-        drift_refuse(host, waiter);
+    if (state_diverged(host)) {
+        divergence_refuse(host, waiter);
     } else if (!host->system->initialised && !restoring(host)) {
         answer_error(host, waiter, ERROR_UNAVAILABLE, "there is nothing to save on this node yet");
     } else if (restore_is_staged(host)) {
@@ -105,7 +105,7 @@ static bool look_for_idle(struct host *host)
 static bool may_write(const struct host *host)
 {
     if (host->stop.stage == STOP_NONE) return host_runs(host);
-    if (state_drifted(host)) return false;
+    if (state_diverged(host)) return false;
     return !host->dead && host->now_us < host->stop.save_until_us && shortens_start(host) && !midway(host);
 }
 
@@ -114,8 +114,9 @@ static bool is_due(const struct host *host, bool idle)
     const struct snapshots *snapshots = host->snapshots;
     if (host->waiters.lists[WAITER_SNAPSHOT].count > 0) return true;
     if (host->now_us < snapshots->again_us) return false;
-    if (host->now_us < host->drift->loan.until_us) return false; /* another node is fetching the newest one */
-    if (host->drift->loan.least > snapshots->index && host->apply->applied >= host->drift->loan.least) return true;
+    if (host->now_us < host->divergence->loan.until_us) return false; /* another node is fetching the newest one */
+    if (host->divergence->loan.least > snapshots->index && host->apply->applied >= host->divergence->loan.least)
+        return true;
     if (snapshots->long_deploy > snapshots->index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
     uint64_t least = host->settings.snapshot_log_bytes;
@@ -208,7 +209,7 @@ static bool write_slice(struct host *host)
     bool more = step_part(host);
     uint64_t hash = snapshots->meta.state_hash;
     if (!more && snapshots->machine_open && audit_sum(host, hash) != hash) {
-        drift_damaged(host);
+        divergence_damaged(host);
         return false;
     }
     if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) || !more)
@@ -222,7 +223,7 @@ bool snapshot_turn(struct host *host)
 {
     struct snapshots *snapshots = host->snapshots;
     bool idle = look_for_idle(host);
-    if (state_drifted(host) && host->stop.stage == STOP_NONE) return false; /* repair.c writes the next snapshot */
+    if (state_diverged(host) && host->stop.stage == STOP_NONE) return false; /* repair.c writes the next snapshot */
     if (!may_write(host)) {
         host->stop.save_until_us = 0; /* for good: the disk may still finish what is abandoned */
         snapshot_abandon(host);
@@ -285,7 +286,7 @@ void snapshot_deinit(struct host *host)
     buffer_deinit(&snapshots->configuration);
     buffer_deinit(&snapshots->newest);
     buffer_deinit(&snapshots->incoming_configuration);
-    buffer_deinit(&host->drift->commands);
+    buffer_deinit(&host->divergence->commands);
     repair_end(host);
     restore_deinit(host);
 }
@@ -340,7 +341,8 @@ void snapshot_chunk(struct host *host, const struct raft_effect *effect)
         chunk.max_bytes = effect->chunk.max_bytes;
     else
         chunk.bytes = effect->chunk.bytes;
-    if (reads && !drift_lets_send(host, chunk.meta.index)) chunk.meta.index = UINT64_MAX; /* not found: tried again */
+    if (reads && !divergence_allows_send(host, chunk.meta.index))
+        chunk.meta.index = UINT64_MAX; /* not found: tried again */
     job(host, &chunk);
 }
 
@@ -465,7 +467,7 @@ static void own_reported(struct host *host, const struct host_snapshot_report *r
         snapshots->given--;
     } else if (report->kind == HOST_SNAPSHOT_FINISH) {
         taken(host, report->offset);
-        if (host->drift->stage == REPAIR_FETCHING && host_runs(host)) repair_stored(host);
+        if (host->divergence->stage == REPAIR_FETCHING && host_runs(host)) repair_stored(host);
     }
 }
 

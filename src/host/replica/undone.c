@@ -27,8 +27,8 @@ static struct slice name_of(const struct raft_entry *entry)
 
 void undone_note(struct host *host, const struct raft_entry *entry, enum error_code code)
 {
-    struct drift *drift = host->drift;
-    struct host_answer *answer = &drift->answers[drift->answer_count++ % ANSWERS_KEPT];
+    struct divergence *divergence = host->divergence;
+    struct host_answer *answer = &divergence->answers[divergence->answer_count++ % ANSWERS_KEPT];
     struct slice name = name_of(entry);
     size_t size = name.size < HOST_COMMAND_MAX ? name.size : HOST_COMMAND_MAX - 1;
     answer->index = entry->index;
@@ -42,22 +42,22 @@ void undone_note(struct host *host, const struct raft_entry *entry, enum error_c
  * does not report the same answers again. */
 void undone_report(struct host *host, raft_index index, bool exact)
 {
-    struct drift *drift = host->drift;
-    const raft_index since = exact ? index : drift->told.agreed + 1;
-    const uint64_t end = drift->answer_count;
+    struct divergence *divergence = host->divergence;
+    const raft_index since = exact ? index : divergence->told.agreed + 1;
+    const uint64_t end = divergence->answer_count;
     uint64_t first = end;
-    while (first > 0 && end - first < ANSWERS_KEPT && drift->answers[(first - 1) % ANSWERS_KEPT].index >= since)
+    while (first > 0 && end - first < ANSWERS_KEPT && divergence->answers[(first - 1) % ANSWERS_KEPT].index >= since)
         first--;
-    drift->answer_count = 0;
+    divergence->answer_count = 0;
     if (first == end) return;
-    struct host_undone *undone = &drift->told.undone;
+    struct host_undone *undone = &divergence->told.undone;
     char text[HOST_UNDONE_TEXT_MAX];
-    *undone = (struct host_undone){.count = end - first, .first = drift->answers[first % ANSWERS_KEPT]};
+    *undone = (struct host_undone){.count = end - first, .first = divergence->answers[first % ANSWERS_KEPT]};
     undone->certain = exact && undone->first.index == index;
     host_undone_text(undone, text);
     host_log(host, LOG_LEVEL_ERROR, "this node %s", text);
     for (uint64_t i = first + 1; i < end && i <= first + LOGGED_MAX; i++) {
-        const struct host_answer *answer = &drift->answers[i % ANSWERS_KEPT];
+        const struct host_answer *answer = &divergence->answers[i % ANSWERS_KEPT];
         host_log(host, LOG_LEVEL_WARN, "this node also answered '%s' at entry %" PRIu64 " with %s from the wrong state",
                  answer->command, answer->index, error_name(answer->code));
     }

@@ -1,11 +1,11 @@
 /*
- * A follower forwards commands and linearizable queries to the leader, with its own forward tickets.
+ * A follower forwards commands and linearizable queries to the leader, with its own request ids.
  *
  * A plain command is sent again only after a definite refusal. If the connection breaks or the leader is silent, the
  * command may have been proposed: it waits until its deadline, and the outcome is unknown. A command in a session or
  * under a key is done once even if it is proposed again, and a query has no effect, so these are sent again to the
- * present leader with a new ticket. From then on a command is uncertain: a refusal of one attempt is not the answer for
- * all.
+ * present leader with a new request id. From then on a command is uncertain: a refusal of one attempt is not the answer
+ * for all.
  */
 #include "host/requests/requests.h"
 
@@ -40,7 +40,7 @@ static void send_forward(struct host *host, struct waiter *waiter)
     waiter_move(&host->waiters, waiter, WAITER_FORWARDED);
     waiter->peer = host->leader;
     waiter->term = host->term;
-    waiter->number = ++host->ticket;
+    waiter->number = ++host->request_id;
     waiter_index_add(&host->waiters, WAITERS_BY_NUMBER, waiter->number, waiter);
     if (may_ask_again(host, waiter)) {
         unsigned doubled = waiter->kind == REQUEST_QUERY ? 0 : waiter->attempts;
@@ -78,9 +78,9 @@ static bool lost(const struct reply *reply, const struct waiter *waiter)
  * again. UNAVAILABLE: the leader was not reachable or could not do it now, so retry soon if there is time. Anything
  * else is the answer.
  */
-void forward_answered(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply)
+void forward_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply)
 {
-    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, ticket, WAITER_FORWARDED);
+    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, request_id, WAITER_FORWARDED);
     /* An answer to an earlier attempt, or a late one, finds no waiter. */
     if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
     if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {

@@ -1,4 +1,4 @@
-/* Verdicts: see verdict.h. The bytes are a map with sorted keys, like all answers. */
+/* Verdicts: see report.h. The bytes are a map with sorted keys, like all answers. */
 #include "host/requests/health_report.h"
 
 #include "base/msgpack/mp.h"
@@ -17,22 +17,22 @@ const char *health_name(enum health health)
     return names[health];
 }
 
-struct verdict_server *verdict_server(struct verdict *verdict, const char *id)
+struct health_server *health_report_server(struct health_report *report, const char *id)
 {
-    for (size_t i = 0; i < verdict->server_count; i++) {
-        if (strcmp(verdict->servers[i].id, id) == 0) return &verdict->servers[i];
+    for (size_t i = 0; i < report->server_count; i++) {
+        if (strcmp(report->servers[i].id, id) == 0) return &report->servers[i];
     }
     return NULL;
 }
 
-void verdict_add_problem(struct verdict *verdict, const char *code, const char *id, bool disables, bool notes,
-                         const char *format, ...)
+void health_report_add(struct health_report *report, const char *code, const char *id, bool disables, bool notes,
+                       const char *format, ...)
 {
-    struct verdict_server *server = verdict_server(verdict, id);
+    struct health_server *server = health_report_server(report, id);
     if (server != NULL && disables) server->good = false;
-    if (verdict->problem_count == VERDICT_PROBLEMS_MAX) return;
-    struct verdict_problem *problem = &verdict->problems[verdict->problem_count++];
-    *problem = (struct verdict_problem){.disables = disables, .notes = notes};
+    if (report->problem_count == HEALTH_PROBLEMS_MAX) return;
+    struct health_problem *problem = &report->problems[report->problem_count++];
+    *problem = (struct health_problem){.disables = disables, .notes = notes};
     snprintf(problem->code, sizeof problem->code, "%s", code);
     snprintf(problem->id, sizeof problem->id, "%s", id);
     va_list arguments;
@@ -45,12 +45,12 @@ void verdict_add_problem(struct verdict *verdict, const char *code, const char *
 
 /* The most important problem: first the reason why a server does not count, then its silence, then other problems, then
  * notes. */
-static const struct verdict_problem *first_reason(const struct verdict *verdict)
+static const struct health_problem *first_reason(const struct health_report *report)
 {
-    const struct verdict_problem *first = NULL;
+    const struct health_problem *first = NULL;
     int rank = 0;
-    for (size_t i = 0; i < verdict->problem_count; i++) {
-        const struct verdict_problem *problem = &verdict->problems[i];
+    for (size_t i = 0; i < report->problem_count; i++) {
+        const struct health_problem *problem = &report->problems[i];
         bool silence = strcmp(problem->code, "silent") == 0;
         int its = problem->disables ? (silence ? 3 : 4) : problem->notes ? 1 : 2;
         if (its > rank) first = problem;
@@ -59,61 +59,61 @@ static const struct verdict_problem *first_reason(const struct verdict *verdict)
     return first;
 }
 
-static void judge_text(struct verdict *verdict)
+static void judge_text(struct health_report *report)
 {
     struct buffer text = {0};
-    buffer_append_format(&text, "%s: ", health_name(verdict->health));
-    if (verdict->health == HEALTH_UNAVAILABLE && verdict->leader[0] != 0) {
+    buffer_append_format(&text, "%s: ", health_name(report->health));
+    if (report->health == HEALTH_UNAVAILABLE && report->leader[0] != 0) {
         buffer_append_text(&text, "the nodes disagree");
-    } else if (verdict->health == HEALTH_UNAVAILABLE) {
+    } else if (report->health == HEALTH_UNAVAILABLE) {
         buffer_append_text(&text, "no leader");
-        if (verdict->leaderless_ms > 0)
-            buffer_append_format(&text, " since %.1f s", (double)verdict->leaderless_ms / 1000);
-    } else if (!verdict->leads) {
-        buffer_append_format(&text, "as far as %s can tell; %s leads and knows more", verdict->id, verdict->leader);
+        if (report->leaderless_ms > 0)
+            buffer_append_format(&text, " since %.1f s", (double)report->leaderless_ms / 1000);
+    } else if (!report->leads) {
+        buffer_append_format(&text, "as far as %s can tell; %s leads and knows more", report->id, report->leader);
     } else {
-        buffer_append_format(&text, "%u of %u voters, ", verdict->voters_good, verdict->voters);
-        if (verdict->survives > 0)
-            buffer_append_format(&text, "survives the loss of %u", verdict->survives);
+        buffer_append_format(&text, "%u of %u voters, ", report->voters_good, report->voters);
+        if (report->survives > 0)
+            buffer_append_format(&text, "survives the loss of %u", report->survives);
         else
             buffer_append_format(&text, "no %sfailure can be survived",
-                                 verdict->voters_good < verdict->voters ? "further " : "");
+                                 report->voters_good < report->voters ? "further " : "");
     }
-    const struct verdict_problem *reason = first_reason(verdict);
+    const struct health_problem *reason = first_reason(report);
     if (reason != NULL) buffer_append_format(&text, ": %s%s%s", reason->id, reason->id[0] ? " " : "", reason->text);
-    if (verdict->problem_count > 1) buffer_append_format(&text, " (and %zu more)", verdict->problem_count - 1);
-    if (reason == NULL && verdict->leads && verdict->survives == 0)
+    if (report->problem_count > 1) buffer_append_format(&text, " (and %zu more)", report->problem_count - 1);
+    if (reason == NULL && report->leads && report->survives == 0)
         buffer_append_text(&text, ": three voters survive the loss of one");
-    snprintf(verdict->text, sizeof verdict->text, "%.*s", (int)text.size, (const char *)text.data);
+    snprintf(report->text, sizeof report->text, "%.*s", (int)text.size, (const char *)text.data);
     buffer_deinit(&text);
 }
 
 /* At most a minority of the voters may fail, less those that are not good already. */
-void verdict_judge(struct verdict *verdict)
+void health_report_evaluate(struct health_report *report)
 {
-    verdict->voters = verdict->voters_good = 0;
-    for (size_t i = 0; i < verdict->server_count; i++) {
-        if (!verdict->servers[i].votes) continue;
-        verdict->voters++;
-        verdict->voters_good += verdict->servers[i].good;
+    report->voters = report->voters_good = 0;
+    for (size_t i = 0; i < report->server_count; i++) {
+        if (!report->servers[i].votes) continue;
+        report->voters++;
+        report->voters_good += report->servers[i].good;
     }
-    unsigned majority = verdict->voters / 2 + 1;
-    verdict->survives = verdict->voters_good > majority ? verdict->voters_good - majority : 0;
-    bool whole = !verdict->leads || (verdict->voters_good == verdict->voters && verdict->survives > 0);
+    unsigned majority = report->voters / 2 + 1;
+    report->survives = report->voters_good > majority ? report->voters_good - majority : 0;
+    bool whole = !report->leads || (report->voters_good == report->voters && report->survives > 0);
     bool reasons = false;
-    for (size_t i = 0; i < verdict->problem_count; i++) reasons = reasons || !verdict->problems[i].notes;
-    verdict->health = verdict->leader[0] == 0 ? HEALTH_UNAVAILABLE : whole && !reasons ? HEALTH_OK : HEALTH_DEGRADED;
-    for (size_t i = 0; i < verdict->problem_count; i++) {
-        const struct verdict_problem *problem = &verdict->problems[i];
-        bool distrusted = strcmp(problem->code, "disputed") == 0 || strcmp(problem->code, "drifted") == 0;
-        if (distrusted && strcmp(problem->id, verdict->leader) == 0) verdict->health = HEALTH_UNAVAILABLE;
+    for (size_t i = 0; i < report->problem_count; i++) reasons = reasons || !report->problems[i].notes;
+    report->health = report->leader[0] == 0 ? HEALTH_UNAVAILABLE : whole && !reasons ? HEALTH_OK : HEALTH_DEGRADED;
+    for (size_t i = 0; i < report->problem_count; i++) {
+        const struct health_problem *problem = &report->problems[i];
+        bool distrusted = strcmp(problem->code, "disputed") == 0 || strcmp(problem->code, "diverged") == 0;
+        if (distrusted && strcmp(problem->id, report->leader) == 0) report->health = HEALTH_UNAVAILABLE;
     }
-    judge_text(verdict);
+    judge_text(report);
 }
 
 /* ---- bytes ---- */
 
-static void write_problem(const struct verdict_problem *problem, struct buffer *out)
+static void write_problem(const struct health_problem *problem, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "code", problem->code);
@@ -123,7 +123,7 @@ static void write_problem(const struct verdict_problem *problem, struct buffer *
     mp_put_text(&map, "text", problem->text);
 }
 
-static void write_server(const struct verdict_server *server, struct buffer *out)
+static void write_server(const struct health_server *server, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", server->address);
@@ -132,27 +132,27 @@ static void write_server(const struct verdict_server *server, struct buffer *out
     mp_put_boolean(&map, "votes", server->votes);
 }
 
-void verdict_write(const struct verdict *verdict, struct buffer *out)
+void health_report_write(const struct health_report *report, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
-    mp_put_text(&map, "id", verdict->id);
-    mp_put_text(&map, "leader", verdict->leader);
-    mp_put_text(&map, "leader_address", verdict->leader_address);
-    mp_put_u64(&map, "leaderless_ms", verdict->leaderless_ms);
-    mp_put_boolean(&map, "leads", verdict->leads);
-    mp_put_text(&map, "lua", verdict->lua);
-    mp_write_array(mp_put(&map, "problems"), (uint32_t)verdict->problem_count);
-    for (size_t i = 0; i < verdict->problem_count; i++) write_problem(&verdict->problems[i], out);
-    mp_write_array(mp_put(&map, "servers"), (uint32_t)verdict->server_count);
-    for (size_t i = 0; i < verdict->server_count; i++) write_server(&verdict->servers[i], out);
-    mp_put_text(&map, "state", health_name(verdict->health));
-    mp_put_known(&map, "survives", verdict->leads, verdict->survives); /* only the leader knows */
-    mp_put_text(&map, "text", verdict->text);
-    mp_put_text(&map, "version", verdict->version);
-    mp_put_u64(&map, "voters", verdict->voters);
-    mp_put_known(&map, "voters_good", verdict->leads, verdict->voters_good);
-    mp_put_u64(&map, "wall_ms", verdict->wall_ms);
-    mp_put_text(&map, "why", verdict->problem_count > 0 ? first_reason(verdict)->code : "");
+    mp_put_text(&map, "id", report->id);
+    mp_put_text(&map, "leader", report->leader);
+    mp_put_text(&map, "leader_address", report->leader_address);
+    mp_put_u64(&map, "leaderless_ms", report->leaderless_ms);
+    mp_put_boolean(&map, "leads", report->leads);
+    mp_put_text(&map, "lua", report->lua);
+    mp_write_array(mp_put(&map, "problems"), (uint32_t)report->problem_count);
+    for (size_t i = 0; i < report->problem_count; i++) write_problem(&report->problems[i], out);
+    mp_write_array(mp_put(&map, "servers"), (uint32_t)report->server_count);
+    for (size_t i = 0; i < report->server_count; i++) write_server(&report->servers[i], out);
+    mp_put_text(&map, "state", health_name(report->health));
+    mp_put_known(&map, "survives", report->leads, report->survives); /* only the leader knows */
+    mp_put_text(&map, "text", report->text);
+    mp_put_text(&map, "version", report->version);
+    mp_put_u64(&map, "voters", report->voters);
+    mp_put_known(&map, "voters_good", report->leads, report->voters_good);
+    mp_put_u64(&map, "wall_ms", report->wall_ms);
+    mp_put_text(&map, "why", report->problem_count > 0 ? first_reason(report)->code : "");
 }
 
 static bool read_boolean(struct slice map, const char *key)
@@ -182,34 +182,34 @@ static uint32_t list_of(struct slice map, const char *key, struct mp_reader *rea
     return mp_read_array(reader, &count) ? count : 0;
 }
 
-bool verdict_read(struct slice value, struct verdict *verdict)
+bool health_report_read(struct slice value, struct health_report *report)
 {
     struct mp_reader reader;
     struct slice item;
-    *verdict = (struct verdict){.leads = read_boolean(value, "leads")};
-    read_text(value, "id", verdict->id, sizeof verdict->id);
-    read_text(value, "leader", verdict->leader, sizeof verdict->leader);
-    read_text(value, "leader_address", verdict->leader_address, sizeof verdict->leader_address);
-    read_text(value, "lua", verdict->lua, sizeof verdict->lua);
-    read_text(value, "version", verdict->version, sizeof verdict->version);
-    verdict->leaderless_ms = read_number(value, "leaderless_ms");
-    verdict->wall_ms = read_number(value, "wall_ms");
+    *report = (struct health_report){.leads = read_boolean(value, "leads")};
+    read_text(value, "id", report->id, sizeof report->id);
+    read_text(value, "leader", report->leader, sizeof report->leader);
+    read_text(value, "leader_address", report->leader_address, sizeof report->leader_address);
+    read_text(value, "lua", report->lua, sizeof report->lua);
+    read_text(value, "version", report->version, sizeof report->version);
+    report->leaderless_ms = read_number(value, "leaderless_ms");
+    report->wall_ms = read_number(value, "wall_ms");
     uint32_t count = list_of(value, "servers", &reader);
-    for (; count > 0 && verdict->server_count < VERDICT_SERVERS_MAX && mp_skip(&reader, &item); count--) {
-        struct verdict_server *server = &verdict->servers[verdict->server_count++];
+    for (; count > 0 && report->server_count < HEALTH_SERVERS_MAX && mp_skip(&reader, &item); count--) {
+        struct health_server *server = &report->servers[report->server_count++];
         read_text(item, "id", server->id, sizeof server->id);
         read_text(item, "address", server->address, sizeof server->address);
         server->good = read_boolean(item, "good");
         server->votes = read_boolean(item, "votes");
     }
     count = list_of(value, "problems", &reader);
-    for (; count > 0 && verdict->problem_count < VERDICT_PROBLEMS_MAX && mp_skip(&reader, &item); count--) {
-        struct verdict_problem *problem = &verdict->problems[verdict->problem_count++];
+    for (; count > 0 && report->problem_count < HEALTH_PROBLEMS_MAX && mp_skip(&reader, &item); count--) {
+        struct health_problem *problem = &report->problems[report->problem_count++];
         read_text(item, "code", problem->code, sizeof problem->code);
         read_text(item, "id", problem->id, sizeof problem->id);
         read_text(item, "text", problem->text, sizeof problem->text);
         problem->disables = read_boolean(item, "disables");
         problem->notes = read_boolean(item, "note");
     }
-    return verdict->id[0] != 0;
+    return report->id[0] != 0;
 }

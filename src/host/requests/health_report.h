@@ -1,5 +1,5 @@
 /*
- * Can the cluster lose a server? The verdict follows from a list of servers and problems: what one node knows
+ * Can the cluster lose a server? The report follows from a list of servers and problems: what one node knows
  * (node/monitor/health.c), or the merged reports of several nodes (`moonclave health`).
  */
 #ifndef MOONCLAVE_HOST_REQUESTS_HEALTH_REPORT_H
@@ -8,9 +8,9 @@
 #include "base/buffer.h"
 #include "base/types/identity.h"
 
-#define VERDICT_SERVERS_MAX  128
-#define VERDICT_PROBLEMS_MAX 64
-#define VERDICT_TEXT_MAX     160
+#define HEALTH_SERVERS_MAX  128
+#define HEALTH_PROBLEMS_MAX 64
+#define HEALTH_TEXT_MAX     160
 
 enum health {
     HEALTH_OK,          /* all voters are good, and at least one may fail */
@@ -18,49 +18,49 @@ enum health {
     HEALTH_UNAVAILABLE, /* no leader is known, or its state is not trusted: no writes */
 };
 
-struct verdict_server {
+struct health_server {
     char id[ID_MAX + 1];
     char address[ADDRESS_MAX + 1];
     bool votes;
     bool good; /* reachable, up to date and able to write: counts towards a majority */
 };
 
-struct verdict_problem {
+struct health_problem {
     char code[24];
     char id[ID_MAX + 1]; /* the server; "": the cluster */
-    char text[VERDICT_TEXT_MAX];
+    char text[HEALTH_TEXT_MAX];
     bool disables; /* the server does not count as good */
     bool notes;    /* for information: the cluster is not degraded by it */
 };
 
-struct verdict {
+struct health_report {
     char id[ID_MAX + 1];     /* the reporting node */
     char leader[ID_MAX + 1]; /* "": none known */
     char leader_address[ADDRESS_MAX + 1];
     char lua[16], version[32];
     uint64_t wall_ms, leaderless_ms;
     bool leads; /* the reporting node leads; only the leader knows the state of the others */
-    struct verdict_server servers[VERDICT_SERVERS_MAX];
+    struct health_server servers[HEALTH_SERVERS_MAX];
     size_t server_count;
-    struct verdict_problem problems[VERDICT_PROBLEMS_MAX];
+    struct health_problem problems[HEALTH_PROBLEMS_MAX];
     size_t problem_count;
 
-    /* Filled in by verdict_judge. */
+    /* Filled in by health_report_evaluate. */
     enum health health;
     unsigned voters, voters_good;
     unsigned survives; /* how many more good voters may fail */
     char text[512];    /* one line */
 };
 
-struct verdict_server *verdict_server(struct verdict *verdict, const char *id); /* null: none */
-/* Ignored beyond VERDICT_PROBLEMS_MAX. `disables`: the server does not count as good. */
-void verdict_add_problem(struct verdict *verdict, const char *code, const char *id, bool disables, bool notes,
-                         const char *format, ...) __attribute__((format(printf, 6, 7)));
-void verdict_judge(struct verdict *verdict);
+struct health_server *health_report_server(struct health_report *report, const char *id); /* null: none */
+/* Ignored beyond HEALTH_PROBLEMS_MAX. `disables`: the server does not count as good. */
+void health_report_add(struct health_report *report, const char *code, const char *id, bool disables, bool notes,
+                       const char *format, ...) __attribute__((format(printf, 6, 7)));
+void health_report_evaluate(struct health_report *report);
 const char *health_name(enum health health); /* "healthy", "degraded", "unavailable" */
 
-/* To one msgpack map and back; false: not such a map. Reading leaves out the fields of verdict_judge. */
-void verdict_write(const struct verdict *verdict, struct buffer *out);
-bool verdict_read(struct slice value, struct verdict *verdict);
+/* To one msgpack map and back; false: not such a map. Reading leaves out the fields of health_report_evaluate. */
+void health_report_write(const struct health_report *report, struct buffer *out);
+bool health_report_read(struct slice value, struct health_report *report);
 
 #endif

@@ -11,8 +11,9 @@
 /* The state of all rooms, in one allocation. */
 #define PARTS \
     X(apply) \
-    X(batch) X(bootstrap) X(clock) X(deploy) X(front) X(policy) X(restore) X(roster) X(skips) X(snapshots) X(staged) \
-        X(system) X(drift)
+    X(batch) \
+    X(bootstrap) \
+    X(clock) X(deploy) X(front) X(policy) X(restore) X(roster) X(skips) X(snapshots) X(staged) X(system) X(divergence)
 struct whole {
     struct host host; /* first, so that host_free can free it */
 #define X(part) struct part part;
@@ -53,7 +54,7 @@ static void arm_timer(struct host *host)
     uint64_t at_us = sooner(host->members_wake_us, host->stop.deadline_us);
     if (due != NULL) at_us = sooner(at_us, due->wake_us);
     if (host_runs(host)) at_us = sooner(at_us, sooner(host->raft_deadline_us, watch_wakes_us(host)));
-    if (host_runs(host)) at_us = sooner(at_us, host->drift->wake_us);
+    if (host_runs(host)) at_us = sooner(at_us, host->divergence->wake_us);
     at_us = sooner(at_us, host->snapshots->look_us);
     at_us = sooner(at_us, host->front->due_us);
     if (host->front->live != NULL) at_us = sooner(at_us, live_wakes_us(host));
@@ -210,7 +211,7 @@ void host_receive(struct host *host, const struct identity *from, const struct r
 {
     if (!enter(host)) return;
     bool for_us = is_self(host, message->to.text) && strcmp(message->from.text, from->id) == 0;
-    if (message->type == RAFT_TIMEOUT_NOW && state_drifted(host)) for_us = false; /* this node does not take over */
+    if (message->type == RAFT_TIMEOUT_NOW && state_diverged(host)) for_us = false; /* this node does not take over */
     if (for_us && host_runs(host) && member_says(host, from, message->type)) {
         contact_heard(host, from->id);
         if (message->type == RAFT_READ_INDEX_RESULT) host->front->reads.told_ms = message->read_index_result.time_ms;
@@ -221,22 +222,22 @@ void host_receive(struct host *host, const struct identity *from, const struct r
     leave(host);
 }
 
-void host_forwarded(struct host *host, const struct identity *from, uint64_t ticket, const struct request *request)
+void host_forwarded(struct host *host, const struct identity *from, uint64_t request_id, const struct request *request)
 {
     if (!enter(host)) return;
     struct raft_id id = raft_id_of(from->id);
     if (member_speaks(host, from) || contact_may_ask(host, from, request)) {
         contact_heard(host, from->id);
-        if (request->body.size > 1 || !live_hear(host, request)) submit_admit(host, ticket, request, &id);
+        submit_admit(host, request_id, request, &id);
     }
     leave(host);
 }
 
-void host_forward_reply(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply)
+void host_forward_reply(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply)
 {
     if (!enter(host)) return;
     host_now(host); /* retries are timed from now, even if this node was idle */
-    if (!bootstrap_answered(host, from, ticket, reply)) forward_answered(host, from, ticket, reply);
+    if (!bootstrap_answered(host, from, request_id, reply)) forward_answered(host, from, request_id, reply);
     leave(host);
 }
 
@@ -245,6 +246,14 @@ void host_receive_state_note(struct host *host, const struct identity *from, str
     if (!enter(host)) return;
     host_now(host);
     compare_hear(host, from, note);
+    leave(host);
+}
+
+void host_receive_clock_request(struct host *host, const struct identity *from)
+{
+    if (!enter(host)) return;
+    host_now(host);
+    if (member_speaks(host, from)) live_propose_clock_entry(host);
     leave(host);
 }
 
@@ -282,17 +291,17 @@ void host_peer_reached(struct host *host, const struct raft_id *id)
 
 /* ---- clients ---- */
 
-void host_submit(struct host *host, uint64_t ticket, const struct request *request)
+void host_submit(struct host *host, uint64_t request_id, const struct request *request)
 {
     if (!enter(host)) return;
-    submit_admit(host, ticket, request, NULL);
+    submit_admit(host, request_id, request, NULL);
     leave(host);
 }
 
-void host_cancel(struct host *host, uint64_t ticket)
+void host_cancel(struct host *host, uint64_t request_id)
 {
     if (!enter(host)) return;
-    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_TICKET, ticket, WAITER_STATES);
+    struct waiter *waiter = waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
     if (waiter != NULL && waiter->state == WAITER_WATCHING)
         live_leave(host, waiter, false);
     else if (waiter != NULL)
@@ -300,12 +309,12 @@ void host_cancel(struct host *host, uint64_t ticket)
     leave(host);
 }
 
-void host_policy_decided(struct host *host, uint64_t ticket, struct slice actions, const struct error *problem)
+void host_policy_decided(struct host *host, uint64_t request_id, struct slice actions, const struct error *problem)
 {
     if (!enter(host)) return;
     host->members_us = 0;
     host_now(host);
-    policy_hear(host, ticket, actions, problem);
+    policy_hear(host, request_id, actions, problem);
     leave(host);
 }
 
@@ -342,13 +351,13 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->memory_bytes = options->memory_bytes;
     settings_begin(host, options->sources);
     random_init(&host->random, options->seed);
-    host->ticket = random_next(&host->random); /* so that answers to a former process find no waiter */
+    host->request_id = random_next(&host->random); /* so that answers to a former process find no waiter */
     host->life = hash_pair(options->seed, options->identity.incarnation) | 1;
     waiters_init(&host->waiters);
     system_init(host->system);
     host->apply->timers.due_ms = MACHINE_NEVER;
-    skips_init(host, &options->deaths);
-    drift_init(host, options);
+    skips_init(host, &options->crash_marker);
+    divergence_init(host, options);
     bootstrap_init(host, options);
     return host;
 }

@@ -200,9 +200,7 @@ static void catch_up(struct host *host)
 
 /* ---- the time ---- */
 
-#define TICK "\xc0" /* the body of a forwarded query that asks for a clock entry, and gets no answer */
-
-static void propose_tick(struct host *host)
+void live_propose_clock_entry(struct host *host)
 {
     uint64_t now_ms = clock_sure_ms(host);
     if (follows(host) && now_ms > host->system->clock_ms + SLACK_MS) propose_time(host, now_ms - SLACK_MS);
@@ -210,27 +208,18 @@ static void propose_tick(struct host *host)
 
 static void tick(struct host *host)
 {
-    const struct request request = {.kind = REQUEST_QUERY, .body = slice_text(TICK)};
     host->front->live->ticked_us = host->now_us;
     host->front->live->hurries = false;
     if (host->role == RAFT_LEADER)
-        propose_tick(host);
+        live_propose_clock_entry(host);
     else if (member_find(host, host->leader.text) != NULL && !is_self(host, host->leader.text))
-        host->ports.forward(host->ports.context, &host->leader, ++host->ticket, &request);
+        host->ports.send_clock_request(host->ports.context, &host->leader);
 }
 
 static uint64_t tick_us(const struct live *live) /* when to ask next; 0: never */
 {
     const struct view *view = live->queues[VIEW_TIMED].first;
     return view == NULL ? 0 : TICK_US + (view->since_us > live->ticked_us ? view->since_us : live->ticked_us);
-}
-
-bool live_hear(struct host *host, const struct request *request)
-{
-    if (request->kind != REQUEST_QUERY || !slice_equal(request->body, slice_text(TICK))) return false;
-    host_now(host);
-    propose_tick(host);
-    return true;
 }
 
 /* As in reads.c, a first result must not be behind the time. true: the view runs again after the next entry. */

@@ -226,7 +226,7 @@ bool reads_run(struct host *host, uint64_t until_us)
         if (round->answered && round->index <= host->apply->applied)
             more = run_list(host, &round->waiters, least_time(host, round), until_us);
     }
-    bool behind = host->role != RAFT_LEADER && (disk_stands(host) || state_drifted(host));
+    bool behind = host->role != RAFT_LEADER && (disk_stands(host) || state_diverged(host));
     if (host->skips->halted || behind) leave_unreachable(host);
     rounds_sweep(&host->front->reads);
     return more;

@@ -27,7 +27,7 @@ void live_admit(struct host *host, struct waiter *waiter); /* makes a LIVE reque
 void live_route(struct host *host, struct waiter *waiter);
 void live_join(struct host *host, struct waiter *waiter, uint64_t least_ms); /* where another query would run */
 void live_leave(struct host *host, struct waiter *waiter, bool answers);     /* WATCHING, and overdue or cancelled */
-bool live_hear(struct host *host, const struct request *request); /* true: a follower has asked for a clock entry */
+void live_propose_clock_entry(struct host *host); /* on the leader, unless the replicated time is recent */
 void live_close(struct host *host);
 size_t live_views(const struct host *host);
 /* Only while front->live is set: */
@@ -56,7 +56,7 @@ struct front {
 void effects_carry_out(struct host *host, const struct raft_effects *effects);
 
 /* ---- submit.c: arrivals, routing ---- */
-struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct request *request,
+struct waiter *submit_admit(struct host *host, uint64_t request_id, const struct request *request,
                             const struct raft_id *from); /* `from` null: a client of this node */
 void submit_disown(struct host *host);                   /* its own proposals, when a former leader cannot apply them */
 void submit_route(struct host *host);
@@ -65,7 +65,7 @@ void submit_tell(struct host *host); /* sends the noted refusals */
 
 /* ---- forward.c ---- */
 void forward_or_park(struct host *host, struct waiter *waiter);
-void forward_answered(struct host *host, const struct identity *from, uint64_t ticket, const struct reply *reply);
+void forward_answered(struct host *host, const struct identity *from, uint64_t request_id, const struct reply *reply);
 void forward_lost(struct host *host, const struct raft_id *id);
 void forward_reconsider(struct host *host); /* sends again what a former leader has not answered */
 

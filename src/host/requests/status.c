@@ -90,7 +90,6 @@ static void write_counters(const struct host_counters *counters, struct buffer *
     mp_put_u64(&map, "append_messages", counters->append_messages);
     mp_put_u64(&map, "applied", counters->applied);
     mp_put_u64(&map, "forwards", counters->forwards);
-    mp_put_u64(&map, "handovers", counters->handovers);
     mp_put_u64(&map, "live_runs", counters->live_runs);
     mp_put_u64(&map, "proposals", counters->proposals);
     mp_put_u64(&map, "propose_steps", counters->propose_steps);
@@ -99,6 +98,7 @@ static void write_counters(const struct host_counters *counters, struct buffer *
     mp_put_u64(&map, "slow_applies", counters->slow_applies);
     mp_put_u64(&map, "slow_writes", counters->slow_writes);
     mp_put_u64(&map, "steps", counters->steps);
+    mp_put_u64(&map, "transfers", counters->transfers);
 }
 
 /* On a leader: the state of replication to each peer. */
@@ -176,6 +176,7 @@ void host_status(const struct host *host, struct buffer *out)
     watch_write_commits(host, mp_put(&map, "commit_latency"));
     write_configuration(status.configuration, mp_put(&map, "configuration"));
     mp_put_u64(&map, "configuration_index", status.configuration_index);
+    mp_put_text(&map, "consistency", host_consistency_name(host->divergence->told.consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
     mp_put_u64(&map, "deploying_at", host->deploy->index);
     mp_put_boolean(&map, "disk_full", host->disk_full);
@@ -195,10 +196,9 @@ void host_status(const struct host *host, struct buffer *out)
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
     mp_put_boolean(&map, "ready", host_ready(host));
-    mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "blank");
+    mp_put_text(&map, "role", host->raft != NULL ? raft_role_name(host->role) : "uninitialized");
     write_sessions(&host->system->sessions, mp_put(&map, "sessions"));
     write_snapshot(host, &status, mp_put(&map, "snapshot"));
-    mp_put_text(&map, "standing", host_standing_name(host->drift->told.standing));
     mp_put_u64(&map, "state_bytes", bytes_held(host));
     mp_put_u64(&map, "state_bytes_max", host->settings.state_bytes_max);
     mp_put_hex(&map, "state_hash", host_applied(host).state_hash);

@@ -101,7 +101,7 @@ static struct raft_payload intake_copy(struct host *host, struct slice body)
     return (struct raft_payload){blob_take(host->front->intake), slice_of(at, body.size)};
 }
 
-struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct request *request,
+struct waiter *submit_admit(struct host *host, uint64_t request_id, const struct request *request,
                             const struct raft_id *from)
 {
     uint64_t timeout_ms = request->timeout_ms != 0 ? request->timeout_ms : host->settings.request_timeout_ms;
@@ -110,7 +110,7 @@ struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct req
     if (host->front->arrivals_us == 0) host->front->arrivals_us = host_now(host); /* the clock is read once per turn */
     struct waiter *waiter = waiter_new(&host->waiters, host->front->arrivals_us + timeout_ms * 1000);
     waiter->limit = limit;
-    waiter->ticket = ticket;
+    waiter->request_id = request_id;
     waiter->arrived_us = host->front->arrivals_us;
     waiter->kind = request->kind;
     waiter->consistency = request->consistency;
@@ -123,8 +123,8 @@ struct waiter *submit_admit(struct host *host, uint64_t ticket, const struct req
         waiter->peer = *from;
     } else {
         waiter->fence = request->term;
-        assert(waiter_index_find(&host->waiters, WAITERS_BY_TICKET, ticket, WAITER_STATES) == NULL);
-        waiter_index_add(&host->waiters, WAITERS_BY_TICKET, ticket, waiter);
+        assert(waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES) == NULL);
+        waiter_index_add(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, waiter);
     }
     const char *wrong = code == ERROR_OK ? malformed(request) : NULL;
     if (wrong != NULL) code = ERROR_BAD_REQUEST;
@@ -230,8 +230,8 @@ static bool route_own_order(struct host *host, struct waiter *waiter)
 static void route_distrusted(struct host *host, struct waiter *waiter)
 {
     bool stale = waiter->consistency == CONSISTENCY_STALE && waiter->kind == REQUEST_QUERY;
-    if (stale || host->drift->told.standing == HOST_DISPUTED)
-        drift_refuse(host, waiter);
+    if (stale || host->divergence->told.consistency == HOST_DISPUTED)
+        divergence_refuse(host, waiter);
     else if (waiter->remote && host->role != RAFT_LEADER)
         answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
     else

@@ -47,7 +47,7 @@ static int open_page(const char *path, struct error *error)
     return -1;
 }
 
-struct host_deaths deaths_open(struct node *node)
+struct host_crash_marker deaths_open(struct node *node)
 {
     size_t room = strlen(node->options->data) + sizeof "/applying";
     char *path = memory_alloc(room);
@@ -61,7 +61,7 @@ struct host_deaths deaths_open(struct node *node)
     if (page == MAP_FAILED) {
         log_write(LOG_LEVEL_WARN, "node", "%s: if an entry crashes this process, the next one will not know which",
                   error.text);
-        return (struct host_deaths){0};
+        return (struct host_crash_marker){0};
     }
     volatile uint64_t *at = node->deaths = page; /* each field is stored whole, and in the order written */
     if (at[AT_MAGIC] != MAGIC) {
@@ -76,8 +76,9 @@ struct host_deaths deaths_open(struct node *node)
         at[AT_COUNT] = before + 1;
         at[AT_APPLYING] = 0;
     }
-    if (at[AT_SUSPECT] == 0 || at[AT_COUNT] == 0) return (struct host_deaths){0};
-    return (struct host_deaths){.index = at[AT_SUSPECT], .count = at[AT_COUNT] > 1000 ? 1000 : (unsigned)at[AT_COUNT]};
+    if (at[AT_SUSPECT] == 0 || at[AT_COUNT] == 0) return (struct host_crash_marker){0};
+    return (struct host_crash_marker){.index = at[AT_SUSPECT],
+                                      .count = at[AT_COUNT] > 1000 ? 1000 : (unsigned)at[AT_COUNT]};
 }
 
 void deaths_applying(void *node, raft_index index)

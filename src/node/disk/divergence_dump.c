@@ -1,10 +1,10 @@
 /*
  * What a node keeps in its data folder about a state that differed (host/replica/divergence.h):
  *
- *   disputed, drifted         empty: the standing, for the next process
- *   drift-first.backup        the wrong state, as a backup; stays until an operator deletes it
- *   drift-first.json          the last commands in the log when the difference was found
- *   drift-last.backup, .json  the same for the newest of the later differences
+ *   disputed, diverged         empty: the consistency, for the next process
+ *   divergence-first.backup        the wrong state, as a backup; stays until an operator deletes it
+ *   divergence-first.json          the last commands in the log when the difference was found
+ *   divergence-last.backup, .json  the same for the newest of the later differences
  *
  * A thread writes the evidence, because it may be large. The repair does not depend on it.
  */
@@ -34,11 +34,11 @@ static const char *path_in(char path[PATH_MAX], const char *folder, const char *
     return path;
 }
 
-enum host_standing evidence_marked(const struct node *node)
+enum host_consistency evidence_marked(const struct node *node)
 {
     char path[PATH_MAX];
-    if (access(path_in(path, node->options->data, "drifted", ""), F_OK) == 0) return HOST_DRIFTED;
-    return access(path_in(path, node->options->data, "disputed", ""), F_OK) == 0 ? HOST_DISPUTED : HOST_SOUND;
+    if (access(path_in(path, node->options->data, "diverged", ""), F_OK) == 0) return HOST_DIVERGED;
+    return access(path_in(path, node->options->data, "disputed", ""), F_OK) == 0 ? HOST_DISPUTED : HOST_CONSISTENT;
 }
 
 static bool sync_path(const char *path, int flags)
@@ -50,21 +50,21 @@ static bool sync_path(const char *path, int flags)
 }
 
 /* A mark that outlives its deletion only costs another comparison or repair. */
-void evidence_mark(void *context, enum host_standing standing)
+void evidence_mark(void *context, enum host_consistency consistency)
 {
     const char *folder = ((struct node *)context)->options->data;
     char path[PATH_MAX];
-    path_in(path, folder, host_standing_name(standing), "");
-    if (standing != HOST_SOUND && !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY))) {
+    path_in(path, folder, host_consistency_name(consistency), "");
+    if (consistency != HOST_CONSISTENT && !(sync_path(path, O_WRONLY | O_CREAT) && sync_path(folder, O_RDONLY))) {
         struct error error;
         error_set(&error, ERROR_IO,
                   "its state differs from another node's, and the file `%s` cannot be written (%s): "
                   "repair the disk, and create that file in the data folder before the next start",
-                  host_standing_name(standing), strerror(errno));
+                  host_consistency_name(consistency), strerror(errno));
         node_fatal(context, &error);
     }
-    if (standing != HOST_DRIFTED) unlink(path_in(path, folder, "drifted", ""));
-    if (standing != HOST_DISPUTED) unlink(path_in(path, folder, "disputed", ""));
+    if (consistency != HOST_DIVERGED) unlink(path_in(path, folder, "diverged", ""));
+    if (consistency != HOST_DISPUTED) unlink(path_in(path, folder, "disputed", ""));
 }
 
 /* Writes `out`, then `state` as the blocks of a backup. */
@@ -82,7 +82,7 @@ static void write_file(struct evidence *evidence, const char *ending, struct buf
         backup_write(&evidence->writer, slice_of(state.data + at, size), out);
     }
     if (written && fsync(file) == 0) {
-        log_write(LOG_LEVEL_INFO, "node", "evidence of the drift is in %s", path);
+        log_write(LOG_LEVEL_INFO, "node", "evidence of the divergence is in %s", path);
     } else {
         log_write(LOG_LEVEL_WARN, "node", "%s cannot be written: is the disk full?", path);
         unlink(path);
@@ -107,7 +107,7 @@ void evidence_wait(struct node *node)
     node->evidence = NULL;
 }
 
-void evidence_keep(void *context, const struct host_evidence *given)
+void evidence_keep(void *context, const struct host_divergence_dump *given)
 {
     struct node *node = context;
     char path[PATH_MAX];
@@ -116,8 +116,8 @@ void evidence_keep(void *context, const struct host_evidence *given)
     evidence_wait(node);
     struct evidence *evidence = memory_zero(1, sizeof *evidence);
     evidence->folder = node->options->data;
-    bool first = access(path_in(path, evidence->folder, "drift-first", ".backup"), F_OK) != 0;
-    evidence->name = first ? "drift-first" : "drift-last";
+    bool first = access(path_in(path, evidence->folder, "divergence-first", ".backup"), F_OK) != 0;
+    evidence->name = first ? "divergence-first" : "divergence-last";
     evidence->state = *given->state;
     *given->state = (struct buffer){0};
     backup_write_begin(&evidence->writer, &head, &evidence->out);

@@ -36,29 +36,30 @@ static const struct {
     {"snapshot", "restoring", "restoring", "is restoring its state from a snapshot", true},
 };
 
-static void add_servers(struct verdict *verdict, const struct raft_configuration *configuration)
+static void add_servers(struct health_report *report, const struct raft_configuration *configuration)
 {
-    for (size_t i = 0; i < configuration->server_count && i < VERDICT_SERVERS_MAX; i++) {
+    for (size_t i = 0; i < configuration->server_count && i < HEALTH_SERVERS_MAX; i++) {
         const struct raft_server *server = &configuration->servers[i];
-        struct verdict_server *to = &verdict->servers[verdict->server_count++];
+        struct health_server *to = &report->servers[report->server_count++];
         memcpy(to->id, server->id.text, sizeof to->id);
         raft_server_address(server, "node", to->address);
         to->votes = raft_configuration_is_voter(configuration, &server->id);
         to->good = true;
     }
     if (raft_configuration_joint(configuration))
-        verdict_add_problem(verdict, "joint", "", false, true, "a change of several voters is under way");
+        health_report_add(report, "joint", "", false, true, "a change of several voters is under way");
 }
 
 /* The text under `key` in the map `in` of the status, if there is one: a problem of the cluster, with the code `in`. */
-static void add_text(struct verdict *verdict, struct slice status, const char *in, const char *key, const char *what)
+static void add_text(struct health_report *report, struct slice status, const char *in, const char *key,
+                     const char *what)
 {
     struct slice inner, value, text = {0};
     if (!mp_map_get(status, in, &inner) || !mp_map_get(inner, key, &value)) return;
     struct mp_reader reader = mp_reader_of(value);
     if (!mp_read_string(&reader, &text) || text.size == 0) return;
-    verdict_add_problem(verdict, in, "", false, false, "%s: %.*s", what, (int)(text.size < 120 ? text.size : 120),
-                        (const char *)text.data);
+    health_report_add(report, in, "", false, false, "%s: %.*s", what, (int)(text.size < 120 ? text.size : 120),
+                      (const char *)text.data);
 }
 
 /* True, or a number that is not 0. */
@@ -72,7 +73,7 @@ static bool is_so(struct slice value)
     return mp_read_u64(&reader, &number) && number != 0;
 }
 
-static void add_own_problems(struct node *node, struct verdict *verdict)
+static void add_own_problems(struct node *node, struct health_report *report)
 {
     struct buffer status = {0};
     struct slice inner, value;
@@ -81,135 +82,135 @@ static void add_own_problems(struct node *node, struct verdict *verdict)
         inner = buffer_slice(&status);
         if (own_rows[i].in != NULL && !mp_map_get(buffer_slice(&status), own_rows[i].in, &inner)) continue;
         if (!mp_map_get(inner, own_rows[i].key, &value) || !is_so(value)) continue;
-        verdict_add_problem(verdict, own_rows[i].code, verdict->id, own_rows[i].disables, false, "%s",
-                            own_rows[i].text);
+        health_report_add(report, own_rows[i].code, report->id, own_rows[i].disables, false, "%s", own_rows[i].text);
     }
     if (node->options->insecure)
-        verdict_add_problem(verdict, "insecure", verdict->id, false, false,
-                            "was started with --insecure: any client has full control");
+        health_report_add(report, "insecure", report->id, false, false,
+                          "was started with --insecure: any client has full control");
     if (node->exposed && (node->exposed = store_is_exposed(node->options->data)))
-        verdict_add_problem(verdict, "exposed", verdict->id, false, false,
-                            "has a data folder that other users can read: chmod 700 %.80s", node->options->data);
-    add_text(verdict, buffer_slice(&status), "app", "error", "the app does not load");
-    add_text(verdict, buffer_slice(&status), "policy", "problem", "the membership policy fails");
+        health_report_add(report, "exposed", report->id, false, false,
+                          "has a data folder that other users can read: chmod 700 %.80s", node->options->data);
+    add_text(report, buffer_slice(&status), "app", "error", "the app does not load");
+    add_text(report, buffer_slice(&status), "policy", "problem", "the membership policy fails");
     buffer_deinit(&status);
 }
 
-static void add_loss(struct node *node, struct verdict *verdict)
+static void add_loss(struct node *node, struct health_report *report)
 {
     const char *by;
     raft_index index = host_lost(node->host, &by);
     if (index == 0) return;
-    verdict_add_problem(verdict, "lost", verdict->id, false, false,
-                        "%s acknowledged entries that %s holds, up to %" PRIu64
-                        ": `moonclave doctor` on the data folder of %s says how to bring them back",
-                        verdict->leads ? "leads without" : "has led without", by, index, by);
+    health_report_add(report, "lost", report->id, false, false,
+                      "%s acknowledged entries that %s holds, up to %" PRIu64
+                      ": `moonclave doctor` on the data folder of %s says how to bring them back",
+                      report->leads ? "leads without" : "has led without", by, index, by);
 }
 
-static void add_dropped(struct node *node, struct verdict *verdict)
+static void add_dropped(struct node *node, struct health_report *report)
 {
     struct raft_status status;
     if (!host_raft(node->host)) return;
     raft_status(host_raft(node->host), &status);
     if (status.dropped.index == 0) return;
-    verdict_add_problem(verdict, "dropped", verdict->id, false, false,
-                        "may have lost the end of its log: if no leader is elected, start all voters");
+    health_report_add(report, "dropped", report->id, false, false,
+                      "may have lost the end of its log: if no leader is elected, start all voters");
 }
 
 /* A repaired difference stays as a note until the node restarts, because its cause may still be there. */
-static void add_drift(struct node *node, struct verdict *verdict)
+static void add_divergence(struct node *node, struct health_report *report)
 {
-    const struct host_drift *drift = host_drift(node->host);
-    const struct host_difference *found = &drift->difference;
-    if (drift->standing == HOST_DISPUTED)
-        verdict_add_problem(verdict, "disputed", verdict->id, true, false,
-                            "refuses requests: states differ at entry %" PRIu64 " and no majority agrees "
-                            "(`moonclave help choose`)",
-                            drift->index);
-    else if (drift->standing == HOST_DRIFTED && verdict->leads)
-        verdict_add_problem(verdict, "drifted", verdict->id, true, false,
-                            "drifted %s, and no sound voter has taken over (`moonclave help choose`)", drift->cause);
-    else if (drift->standing != HOST_SOUND)
-        verdict_add_problem(verdict, "drifted", verdict->id, true, false,
-                            "drifted %s: it does not serve until it is repaired", drift->cause);
+    const struct host_divergence *divergence = host_divergence(node->host);
+    const struct host_difference *found = &divergence->difference;
+    if (divergence->consistency == HOST_DISPUTED)
+        health_report_add(report, "disputed", report->id, true, false,
+                          "refuses requests: states differ at entry %" PRIu64 " and no majority agrees "
+                          "(`moonclave help choose`)",
+                          divergence->index);
+    else if (divergence->consistency == HOST_DIVERGED && report->leads)
+        health_report_add(report, "diverged", report->id, true, false,
+                          "diverged %s, and no consistent voter has taken over (`moonclave help choose`)",
+                          divergence->cause);
+    else if (divergence->consistency != HOST_CONSISTENT)
+        health_report_add(report, "diverged", report->id, true, false,
+                          "diverged %s: it does not serve until it is repaired", divergence->cause);
     else if (found->key[0] != 0)
-        verdict_add_problem(verdict, "repaired", verdict->id, false, true,
-                            "drifted %s, now repaired: %s was %s, not %s", drift->cause, found->key, found->ours,
-                            found->theirs);
-    else if (drift->repairs > 0)
-        verdict_add_problem(verdict, "repaired", verdict->id, false, true, "drifted %s, now repaired: see its log",
-                            drift->cause);
+        health_report_add(report, "repaired", report->id, false, true, "diverged %s, now repaired: %s was %s, not %s",
+                          divergence->cause, found->key, found->ours, found->theirs);
+    else if (divergence->repairs > 0)
+        health_report_add(report, "repaired", report->id, false, true, "diverged %s, now repaired: see its log",
+                          divergence->cause);
 }
 
 /* A client has a wrong answer, so this is more than a note. It stays until the node restarts. */
-static void add_undone(struct node *node, struct verdict *verdict)
+static void add_undone(struct node *node, struct health_report *report)
 {
-    const struct host_undone *undone = &host_drift(node->host)->undone;
+    const struct host_undone *undone = &host_divergence(node->host)->undone;
     char text[HOST_UNDONE_TEXT_MAX];
     if (undone->count == 0) return;
     host_undone_text(undone, text);
-    verdict_add_problem(verdict, "undone", verdict->id, false, false, "%s", text);
+    health_report_add(report, "undone", report->id, false, false, "%s", text);
 }
 
 /* Slow disk, slow scripts, and what this node is catching up with. */
 static void add_waits(struct node *node, const struct host_load *load, uint64_t installing_index,
-                      struct verdict *verdict)
+                      struct health_report *report)
 {
     uint64_t timeout_us = node->options->settings.election_timeout_ms * 1000;
     if (load->disk_waits_us >= timeout_us) {
-        verdict_add_problem(verdict, "disk_stalled", verdict->id, true, false,
-                            "has a disk that has not answered for %.1f s", (double)load->disk_waits_us / 1e6);
+        health_report_add(report, "disk_stalled", report->id, true, false,
+                          "has a disk that has not answered for %.1f s", (double)load->disk_waits_us / 1e6);
     } else if (load->disk_slow) {
-        verdict_add_problem(verdict, "slow_disk", verdict->id, false, false,
-                            "has a slow disk: writes take %" PRIu64 " ms or longer",
-                            node->options->settings.slow_disk_ms);
+        health_report_add(report, "slow_disk", report->id, false, false,
+                          "has a slow disk: writes take %" PRIu64 " ms or longer",
+                          node->options->settings.slow_disk_ms);
     }
     if (load->apply_slow)
-        verdict_add_problem(verdict, "slow_apply", verdict->id, false, false,
-                            "applies slowly: entries take %" PRIu64 " ms or longer",
-                            node->options->settings.slow_apply_ms);
+        health_report_add(report, "slow_apply", report->id, false, false,
+                          "applies slowly: entries take %" PRIu64 " ms or longer",
+                          node->options->settings.slow_apply_ms);
     if (load->apply_pending > PENDING_ENTRIES)
-        verdict_add_problem(verdict, "apply_pending", verdict->id, false, true, "has %" PRIu64 " entries to apply",
-                            load->apply_pending);
+        health_report_add(report, "apply_pending", report->id, false, true, "has %" PRIu64 " entries to apply",
+                          load->apply_pending);
     if (installing_index != 0)
-        verdict_add_problem(verdict, "installing", verdict->id, true, false,
-                            "is receiving the leader's snapshot at index %" PRIu64, installing_index);
+        health_report_add(report, "installing", report->id, true, false,
+                          "is receiving the leader's snapshot at index %" PRIu64, installing_index);
 }
 
 /* Servers whose address is not the configured one, and those that run twice. */
-static void add_places(struct node *node, struct verdict *verdict)
+static void add_places(struct node *node, struct health_report *report)
 {
-    for (size_t i = 0; i < verdict->server_count; i++) {
-        struct verdict_server *server = &verdict->servers[i];
-        const char *place = host_place(node->host, server->id), *rival = host_rival(node->host, server->id);
+    for (size_t i = 0; i < report->server_count; i++) {
+        struct health_server *server = &report->servers[i];
+        const char *place = host_member_address(node->host, server->id),
+                   *rival = host_duplicate_address(node->host, server->id);
         if (strcmp(place, server->address) != 0)
-            verdict_add_problem(verdict, "moved", server->id, false, true, "is at %.60s, the configuration says %.60s",
-                                place, server->address);
+            health_report_add(report, "moved", server->id, false, true, "is at %.60s, the configuration says %.60s",
+                              place, server->address);
         if (rival != NULL)
-            verdict_add_problem(verdict, "copied", server->id, false, false,
-                                "runs twice: another process with this id, at %.60s, was refused", rival);
+            health_report_add(report, "copied", server->id, false, false,
+                              "runs twice: another process with this id, at %.60s, was refused", rival);
         snprintf(server->address, sizeof server->address, "%s", place);
     }
 }
 
 /* The size of the state: its limit is the cluster's, the memory this node's. */
-static void add_room(const struct host_load *load, struct verdict *verdict)
+static void add_room(const struct host_load *load, struct health_report *report)
 {
     uint64_t kept = load->state_bytes + load->session_bytes + load->key_bytes, memory = load->memory_bytes;
     double taken = (double)load->state_bytes / MIB, most = (double)load->state_bytes_max / MIB;
     if (load->state_bytes_max > 0 && taken * 100 >= most * ROOM_WARNING)
-        verdict_add_problem(verdict, "state_bytes", "", false, false,
-                            "the state takes %.1f of %.1f MiB (state_bytes_max, %.0f%%)%s", taken, most,
-                            taken * 100 / most, taken < most ? "" : ": commands that add to it are refused");
+        health_report_add(report, "state_bytes", "", false, false,
+                          "the state takes %.1f of %.1f MiB (state_bytes_max, %.0f%%)%s", taken, most,
+                          taken * 100 / most, taken < most ? "" : ": commands that add to it are refused");
     if (memory > 0 && kept >= memory / 2)
-        verdict_add_problem(verdict, "memory", verdict->id, false, false,
-                            "has %.0f MiB of memory, and the state and kept replies take %.0f%s", (double)memory / MIB,
-                            (double)kept / MIB, load->state_bytes_max > 0 ? "" : ": set state_bytes_max");
+        health_report_add(report, "memory", report->id, false, false,
+                          "has %.0f MiB of memory, and the state and kept replies take %.0f%s", (double)memory / MIB,
+                          (double)kept / MIB, load->state_bytes_max > 0 ? "" : ": set state_bytes_max");
 }
 
 /* The worst problem of one server, as the leader sees it. */
 static void add_peer(struct node *node, const struct raft_status *status, const struct raft_peer_status *peer,
-                     struct verdict *verdict)
+                     struct health_report *report)
 {
     const char *id = peer->id.text;
     if (peer->standing == RAFT_STANDING_DEPARTED) return;
@@ -217,94 +218,93 @@ static void add_peer(struct node *node, const struct raft_status *status, const 
     uint64_t silent_us = now_us > peer->contact_us ? now_us - peer->contact_us : 0;
     uint64_t lag = status->last_index - peer->match;
     if (peer->forgot) {
-        verdict_add_problem(verdict, "forgot", id, true, false,
-                            "has lost entries that it acknowledged: remove it and let it join again");
+        health_report_add(report, "forgot", id, true, false,
+                          "has lost entries that it acknowledged: remove it and let it join again");
     } else if (peer->contact_us == 0) {
-        verdict_add_problem(verdict, "silent", id, true, false, "has not answered in this term");
+        health_report_add(report, "silent", id, true, false, "has not answered in this term");
     } else if (silent_us >= SILENT_TIMEOUTS * timeout_us) {
-        verdict_add_problem(verdict, "silent", id, true, false, "silent for %.1f s", (double)silent_us / 1e6);
-    } else if (host_member_drifted(node->host, id)) {
-        verdict_add_problem(verdict, "drifted", id, true, false, "has a wrong state and waits for its repair");
+        health_report_add(report, "silent", id, true, false, "silent for %.1f s", (double)silent_us / 1e6);
+    } else if (host_member_diverged(node->host, id)) {
+        health_report_add(report, "diverged", id, true, false, "has a wrong state and waits for its repair");
     } else if (peer->snapshot_index != 0) {
-        verdict_add_problem(verdict, "snapshot", id, true, false, "gets a snapshot: %" PRIu64 " of %" PRIu64 " bytes",
-                            peer->snapshot_offset, peer->snapshot_size);
+        health_report_add(report, "snapshot", id, true, false, "gets a snapshot: %" PRIu64 " of %" PRIu64 " bytes",
+                          peer->snapshot_offset, peer->snapshot_size);
     } else if (peer->stuck) {
-        verdict_add_problem(verdict, "stuck", id, true, false,
-                            "takes no entries: it is %" PRIu64 " behind (a full or slow disk?)", lag);
+        health_report_add(report, "stuck", id, true, false,
+                          "takes no entries: it is %" PRIu64 " behind (a full or slow disk?)", lag);
     } else if (!peer->caught_up && lag > 0) {
-        verdict_add_problem(verdict, "lag", id, true, false, "is %" PRIu64 " entries behind", lag);
+        health_report_add(report, "lag", id, true, false, "is %" PRIu64 " entries behind", lag);
     } else if (peer->standing == RAFT_STANDING_LEARNER) {
-        verdict_add_problem(verdict, "learner", id, false, true, "is a learner: it does not vote");
+        health_report_add(report, "learner", id, false, true, "is a learner: it does not vote");
     }
 }
 
 /* The wall clocks that the leader knows, and the replicated time. */
-static void add_clocks(struct node *node, struct verdict *verdict)
+static void add_clocks(struct node *node, struct health_report *report)
 {
     char text[48];
     int64_t off_ms;
-    for (size_t i = 0; i < verdict->server_count; i++) {
-        const char *id = verdict->servers[i].id;
+    for (size_t i = 0; i < report->server_count; i++) {
+        const char *id = report->servers[i].id;
         if (!host_clock_off(node->host, id, &off_ms) || llabs(off_ms) <= HOST_CLOCK_OFF_MS) continue;
         host_clock_text(off_ms, text, sizeof text);
-        verdict_add_problem(verdict, "clock", id, false, false,
-                            "has a clock that is %s: check its time synchronisation (NTP)", text);
+        health_report_add(report, "clock", id, false, false,
+                          "has a clock that is %s: check its time synchronisation (NTP)", text);
     }
     if (!host_clock_off(node->host, NULL, &off_ms) || llabs(off_ms) <= HOST_CLOCK_OFF_MS) return;
     host_clock_text(off_ms, text, sizeof text);
-    verdict_add_problem(verdict, "time", "", false, true, "the replicated time is %s: %s", text,
-                        off_ms > 0 ? "a majority's clocks were once ahead, and the replicated time never goes back"
-                                   : "it follows a majority's clocks once they have stayed there for a while");
+    health_report_add(report, "time", "", false, true, "the replicated time is %s: %s", text,
+                      off_ms > 0 ? "a majority's clocks were once ahead, and the replicated time never goes back"
+                                 : "it follows a majority's clocks once they have stayed there for a while");
 }
 
 /* Only a note once the worker is replaced. */
-static void add_workers(const struct node *node, struct verdict *verdict)
+static void add_workers(const struct node *node, struct health_report *report)
 {
     struct workers_report workers = workers_report(node);
     if (workers.fault != NULL)
-        verdict_add_problem(verdict, "worker", verdict->id, false,
-                            workers.serving >= workers.wanted && !node->api_failed, "had a worker that %s",
-                            workers.fault);
+        health_report_add(report, "worker", report->id, false, workers.serving >= workers.wanted && !node->api_failed,
+                          "had a worker that %s", workers.fault);
     else if (node->api_failed && node->options->settings.api_workers > 0)
-        verdict_add_problem(verdict, "worker", verdict->id, false, false, "cannot load api.lua: see its log");
+        health_report_add(report, "worker", report->id, false, false, "cannot load api.lua: see its log");
 }
 
 bool tell_health(struct node *node, struct buffer *out)
 {
-    struct verdict *verdict = memory_zero(1, sizeof *verdict);
+    struct health_report *report = memory_zero(1, sizeof *report);
     struct raft_status status = {0};
     const struct raft *raft = host_raft(node->host);
     if (raft != NULL) raft_status(raft, &status);
-    verdict->wall_ms = net_wall_ms();
-    verdict->leaderless_ms = host_load(node->host).leaderless_us / 1000;
-    verdict->leads = host_is_leader(node->host);
-    snprintf(verdict->id, sizeof verdict->id, "%s", node->options->id);
-    snprintf(verdict->leader, sizeof verdict->leader, "%s", status.leader.text);
-    snprintf(verdict->lua, sizeof verdict->lua, "%s", library_lua_release());
-    snprintf(verdict->version, sizeof verdict->version, "%s", MOONCLAVE_VERSION);
-    if (status.configuration != NULL) add_servers(verdict, status.configuration);
-    add_places(node, verdict);
-    const struct verdict_server *leader = verdict_server(verdict, verdict->leader);
-    if (leader != NULL) snprintf(verdict->leader_address, sizeof verdict->leader_address, "%s", leader->address);
+    report->wall_ms = net_wall_ms();
+    report->leaderless_ms = host_load(node->host).leaderless_us / 1000;
+    report->leads = host_is_leader(node->host);
+    snprintf(report->id, sizeof report->id, "%s", node->options->id);
+    snprintf(report->leader, sizeof report->leader, "%s", status.leader.text);
+    snprintf(report->lua, sizeof report->lua, "%s", library_lua_release());
+    snprintf(report->version, sizeof report->version, "%s", MOONCLAVE_VERSION);
+    if (status.configuration != NULL) add_servers(report, status.configuration);
+    add_places(node, report);
+    const struct health_server *leader = health_report_server(report, report->leader);
+    if (leader != NULL) snprintf(report->leader_address, sizeof report->leader_address, "%s", leader->address);
     if (raft == NULL)
-        verdict_add_problem(verdict, "blank", verdict->id, true, false,
-                            "is not a member yet: it waits for the other nodes of --peers, or to be let in");
-    add_own_problems(node, verdict);
-    add_workers(node, verdict);
-    tasks_health(node, verdict);
-    add_loss(node, verdict);
-    add_dropped(node, verdict);
-    add_drift(node, verdict);
-    add_undone(node, verdict);
+        health_report_add(report, "uninitialized", report->id, true, false,
+                          "is not a member yet: it waits for the other nodes of --peers, or to be let in");
+    add_own_problems(node, report);
+    add_workers(node, report);
+    tasks_health(node, report);
+    add_loss(node, report);
+    add_dropped(node, report);
+    add_divergence(node, report);
+    add_undone(node, report);
     const struct host_load load = host_load(node->host);
-    add_waits(node, &load, status.installing_index, verdict);
-    add_room(&load, verdict);
-    for (size_t i = 0; verdict->leads && i < status.peer_count; i++) add_peer(node, &status, &status.peers[i], verdict);
-    if (verdict->leads) add_clocks(node, verdict);
-    if (verdict->leads) platform_compare(node, verdict);
-    verdict_judge(verdict);
-    verdict_write(verdict, out);
-    bool serves = verdict->health != HEALTH_UNAVAILABLE;
-    memory_free(verdict);
+    add_waits(node, &load, status.installing_index, report);
+    add_room(&load, report);
+    for (size_t i = 0; report->leads && i < status.peer_count; i++) add_peer(node, &status, &status.peers[i], report);
+    if (report->leads) add_clocks(node, report);
+    if (report->leads) platform_compare(node, report);
+    health_report_evaluate(report);
+    health_report_write(report, out);
+    bool serves = report->health != HEALTH_UNAVAILABLE;
+    memory_free(report);
     return serves;
 }

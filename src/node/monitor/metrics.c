@@ -182,7 +182,7 @@ static void write_host(struct node *node, struct buffer *out)
     struct host_load load = host_load(node->host);
     struct host_counters host = host_counters(node->host);
     struct workers_report workers = workers_report(node);
-    const struct host_drift *drift = host_drift(node->host);
+    const struct host_divergence *divergence = host_divergence(node->host);
     const struct row rows[] = {
         {"ready", "1: it can serve requests", node->api_tried && !node->stopping && host_ready(node->host)},
         {"api_workers", "processes that serve api.lua", workers.serving},
@@ -213,18 +213,18 @@ static void write_host(struct node *node, struct buffer *out)
         {"append_entries_total", "in those", host.append_entries},
         {"forwards_total", "requests passed on to the leader", host.forwards},
         {"steps_total", "of the core", host.steps},
-        {"handovers_total", "of leadership, because the disk did not answer", host.handovers},
+        {"leadership_transfers_total", "of leadership, because the disk did not answer", host.transfers},
         {"slow_writes_total", "that took slow_disk_ms or longer", host.slow_writes},
         {"timers_run_total", "commands that timers have run here", host.timers_run},
         {"timers_failed_total", "those that failed or refused", host.timers_failed},
         {"keys_expired_total", "keys of the state that have expired here", host.keys_expired},
         {"clock_entries_total", "entries proposed here only for their time", host.clock_entries},
         {"slow_applies_total", "entries that took slow_apply_ms or longer", host.slow_applies},
-        {"state_trusted", "1 while this node answers from its state", drift->standing == HOST_SOUND},
-        {"state_agreed_index", "where a majority last had this node's state", drift->agreed},
-        {"state_audits_total", "checks of the state's contents against its hash", drift->audits},
-        {"state_drifts_total", "times that this node's state was found wrong", drift->found},
-        {"state_repairs_total", "times that it was replaced by the leader's", drift->repairs},
+        {"state_trusted", "1 while this node answers from its state", divergence->consistency == HOST_CONSISTENT},
+        {"state_agreed_index", "where a majority last had this node's state", divergence->agreed},
+        {"state_audits_total", "checks of the state's contents against its hash", divergence->audits},
+        {"state_divergences_total", "times that this node's state was found wrong", divergence->found},
+        {"state_repairs_total", "times that it was replaced by the leader's", divergence->repairs},
         {"disk_waits_seconds", "how long the disk has completed nothing while a write waits", load.disk_waits_us},
         {"leaderless_seconds", "how long it has known no leader", load.leaderless_us},
         {"replicated_clock_seconds", "the clock that state machines see", load.clock_ms * 1000},

@@ -94,11 +94,12 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     }
     switch (frame->type) {
     case WIRE_FORWARD:
-        host_forwarded(host, &incoming->from, frame->forward.ticket, &frame->forward.request);
+        host_forwarded(host, &incoming->from, frame->forward.request_id, &frame->forward.request);
         return true;
     case WIRE_FORWARD_REPLY:
-        host_forward_reply(host, &incoming->from, frame->forward_reply.ticket, &frame->forward_reply.reply);
+        host_forward_reply(host, &incoming->from, frame->forward_reply.request_id, &frame->forward_reply.reply);
         return true;
+    case WIRE_CLOCK_REQUEST: host_receive_clock_request(host, &incoming->from); return true;
     case WIRE_STATE_NOTE: host_receive_state_note(host, &incoming->from, frame->state_note.note); return true;
     case WIRE_OVERVIEW_REQUEST: overview_receive_request(incoming->node, incoming->from.id); return true;
     case WIRE_OVERVIEW_REPLY:

@@ -72,17 +72,22 @@ static void return_forward(void *context)
     memory_free(unsent);
 }
 
-void peers_forward(void *node, const struct raft_id *to, uint64_t ticket, const struct request *request)
+void peers_forward(void *node, const struct raft_id *to, uint64_t request_id, const struct request *request)
 {
-    const struct wire_frame frame = {.type = WIRE_FORWARD, .forward = {ticket, *request}};
+    const struct wire_frame frame = {.type = WIRE_FORWARD, .forward = {request_id, *request}};
     if (!peers_send_frame(node, to, &frame))
-        node_later_bytes(node, return_forward, ticket, ERROR_UNAVAILABLE, slice_text(to->text));
+        node_later_bytes(node, return_forward, request_id, ERROR_UNAVAILABLE, slice_text(to->text));
 }
 
 /* If the reply is not sent, the client will be told that the outcome is unknown. */
-void peers_forward_reply(void *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply)
+void peers_forward_reply(void *node, const struct raft_id *to, uint64_t request_id, const struct reply *reply)
 {
-    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_FORWARD_REPLY, .forward_reply = {ticket, *reply}});
+    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_FORWARD_REPLY, .forward_reply = {request_id, *reply}});
+}
+
+void peers_send_clock_request(void *node, const struct raft_id *to)
+{
+    (void)peers_send_frame(node, to, &(struct wire_frame){.type = WIRE_CLOCK_REQUEST});
 }
 
 void peers_send_state_note(void *node, const struct raft_id *to, struct slice note)

@@ -41,7 +41,7 @@ static const struct field control_fields[][18] =
             },
         [WIRE_FORWARD - WIRE_HELLO] =
             {
-                {.name = "ticket", PLAIN(forward.ticket)},
+                {.name = "request_id", PLAIN(forward.request_id)},
                 {.name = "kind", PLAIN(forward.request.kind), .most = REQUEST_ADMIN},
                 {.name = "consistency", PLAIN(forward.request.consistency), .most = CONSISTENCY_STALE},
                 {.name = "session", PLAIN(forward.request.session)},
@@ -54,7 +54,7 @@ static const struct field control_fields[][18] =
             },
         [WIRE_FORWARD_REPLY - WIRE_HELLO] =
             {
-                {.name = "ticket", PLAIN(forward_reply.ticket)},
+                {.name = "request_id", PLAIN(forward_reply.request_id)},
                 {.name = "code", PLAIN(forward_reply.reply.code)},
                 {.name = "body", AT(forward_reply.reply.body), .kind = FIELD_REST},
             },
@@ -73,6 +73,7 @@ static const struct field control_fields[][18] =
                 {.name = "note", PLAIN(state_note.note)},
             },
         [WIRE_OVERVIEW_REQUEST - WIRE_HELLO] = {{0}},
+        [WIRE_CLOCK_REQUEST - WIRE_HELLO] = {{0}},
         [WIRE_OVERVIEW_REPLY - WIRE_HELLO] =
             {
                 {.name = "view", PLAIN(overview_reply.view)},

@@ -59,7 +59,8 @@ enum wire_language wire_language_of(uint8_t first);
     X(SUBSCRIPTIONS_ACK, 69, "subscriptions_ack") \
     X(STATE_NOTE,        70, "state_note") \
     X(OVERVIEW_REQUEST,  71, "overview_request") \
-    X(OVERVIEW_REPLY,    72, "overview_reply")
+    X(OVERVIEW_REPLY,    72, "overview_reply") \
+    X(CLOCK_REQUEST,     73, "clock_request")
 /* clang-format on */
 
 enum wire_type {
@@ -79,11 +80,11 @@ struct wire_frame {
             struct slice text;
         } refused;
         struct {
-            uint64_t ticket;
+            uint64_t request_id;
             struct request request; /* body: one msgpack value, checked to be one */
         } forward;
         struct {
-            uint64_t ticket;
+            uint64_t request_id;
             struct reply reply; /* body: one msgpack value, checked to be one, or empty */
         } forward_reply;
         /* Which channels the Redis clients of the sender subscribe to (server/redis/pubsub_remote.c). */

@@ -1,6 +1,6 @@
 /*
  * Serves requests: a request that matches a route becomes a coroutine, which runs until it returns, fails, or waits for
- * a ticket. The reply to the ticket resumes it. Each exchange is answered once, or cancelled.
+ * a request id. The reply to the request id resumes it. Each exchange is answered once, or cancelled.
  */
 #include "script/api/internal.h"
 
@@ -32,8 +32,8 @@ static void retire(struct vm *vm)
 /* ---- exchanges ---- */
 
 /*
- * Finds exchanges by two numbers: the caller's id (in a hash table), and the ticket that the exchange waits for. A
- * ticket consists of the exchange's slot and a count that is never used again, so a late reply finds no exchange.
+ * Finds exchanges by two numbers: the caller's id (in a hash table), and the request id that the exchange waits for. A
+ * request id consists of the exchange's slot and a count that is never used again, so a late reply finds no exchange.
  */
 
 #define SLOT_BITS 24
@@ -85,16 +85,16 @@ static struct exchange exchange_remove(struct exchanges *exchanges, struct excha
 
 uint64_t exchange_wait(struct exchanges *exchanges, struct exchange *exchange)
 {
-    exchange->ticket = ++exchanges->waits << SLOT_BITS | exchange->slot;
-    return exchange->ticket;
+    exchange->request_id = ++exchanges->waits << SLOT_BITS | exchange->slot;
+    return exchange->request_id;
 }
 
-static struct exchange *exchange_by_ticket(const struct exchanges *exchanges, uint64_t ticket)
+static struct exchange *exchange_by_request_id(const struct exchanges *exchanges, uint64_t request_id)
 {
-    uint64_t slot = ticket & (((uint64_t)1 << SLOT_BITS) - 1);
+    uint64_t slot = request_id & (((uint64_t)1 << SLOT_BITS) - 1);
     if (slot >= exchanges->count) return NULL;
     struct exchange *exchange = exchanges->slots[slot];
-    return exchange->ticket == ticket ? exchange : NULL;
+    return exchange->request_id == request_id ? exchange : NULL;
 }
 
 /* ---- an exchange's life ---- */
@@ -146,7 +146,7 @@ static void respond_error(struct api *api, uint64_t id, enum error_code code, co
 static uint64_t abandon(struct api *api, struct exchange *exchange, bool interrupted)
 {
     const struct exchange ended = exchange_remove(&api->exchanges, exchange);
-    if (ended.ticket && api->ports.forget) api->ports.forget(api->ports.context, ended.ticket);
+    if (ended.request_id && api->ports.forget) api->ports.forget(api->ports.context, ended.request_id);
     vm_close_thread(ended.vm, ended.thread, interrupted);
     leave(ended.vm);
     return ended.id;
@@ -187,7 +187,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
         fail(api, exchange);
         return;
     }
-    if (status == LUA_YIELD && results == 1 && vm_is_wait(L, -1) && exchange->ticket) {
+    if (status == LUA_YIELD && results == 1 && vm_is_wait(L, -1) && exchange->request_id) {
         lua_pop(L, 1);
         return;
     }
@@ -307,12 +307,12 @@ bool api_serve(struct api *api, uint64_t id, const struct http_request *request,
     return true;
 }
 
-void api_reply(struct api *api, uint64_t ticket, const struct reply *reply)
+void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
 {
     assert(!api->running);
-    struct exchange *exchange = exchange_by_ticket(&api->exchanges, ticket);
+    struct exchange *exchange = exchange_by_request_id(&api->exchanges, request_id);
     if (!exchange) return; /* it was cancelled */
-    exchange->ticket = 0;
+    exchange->request_id = 0;
     retries_reply(&exchange->retries, reply);
     run(api, exchange, cluster_push_reply(exchange->thread.L, reply, exchange->relays));
 }

@@ -20,8 +20,8 @@ struct api;
 
 struct api_ports {
     void *context;
-    /* To the host, which answers later, through api_reply with this ticket. */
-    void (*submit)(void *context, uint64_t ticket, const struct request *request);
+    /* To the host, which answers later, through api_reply with this request id. */
+    void (*submit)(void *context, uint64_t request_id, const struct request *request);
     /* The one answer to an exchange that api_serve began; borrowed for the call. */
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
     void (*tell)(void *context, const char *what, struct buffer *out); /* "status", "members", "config": a value */
@@ -34,13 +34,13 @@ struct api_ports {
     /* The others may be null. */
     /* In place of submit and respond, for `return cluster.relay(...)`: the reply answers the running exchange. */
     void (*relay)(void *context, const struct request *request);
-    void (*sleep)(void *context, uint64_t ticket, uint64_t ms); /* answered like submit, with nil */
+    void (*sleep)(void *context, uint64_t request_id, uint64_t ms); /* answered like submit, with nil */
     /* The exchange's handler or task runs from now on; `name` is its route, or "task NAME". 0 and "": none does. */
     void (*runs)(void *context, uint64_t exchange, const char *name);
     /* Starts an HTTP request (worker/http_client.h). After OK it is answered like submit. */
-    enum error_code (*fetch)(void *context, uint64_t ticket, struct slice options, struct error *error);
-    void (*forget)(void *context, uint64_t ticket);   /* its handler or task was cancelled */
-    void (*tasks)(void *context, struct slice state); /* one msgpack value: `tasks` of the node's status */
+    enum error_code (*fetch)(void *context, uint64_t request_id, struct slice options, struct error *error);
+    void (*forget)(void *context, uint64_t request_id); /* its handler or task was cancelled */
+    void (*tasks)(void *context, struct slice state);   /* one msgpack value: `tasks` of the node's status */
     /* A script was stopped by api_interrupt, or has run out of memory: "stalled | stack traceback: ...". It must
      * not return, because the script may have left its data half changed. */
     void (*fault)(void *context, const char *text);
@@ -63,8 +63,8 @@ enum error_code api_load(struct api *api, struct slice bundle, struct slice conf
  * hide /metrics, which the node answers itself. */
 bool api_serve(struct api *api, uint64_t exchange, const struct http_request *request, size_t literals,
                bool *path_known);
-/* The host's answer to a ticket; ignored if the exchange was cancelled. */
-void api_reply(struct api *api, uint64_t ticket, const struct reply *reply);
+/* The host's answer to a request id; ignored if the exchange was cancelled. */
+void api_reply(struct api *api, uint64_t request_id, const struct reply *reply);
 /* The client has disconnected: ends the handler without an answer. */
 void api_cancel(struct api *api, uint64_t exchange);
 

@@ -148,8 +148,8 @@ static int submit(lua_State *L, struct request *request, const char *name, bool 
     }
     api->running->relays = relays;
     retries_await(&api->running->retries, request);
-    uint64_t ticket = exchange_wait(&api->exchanges, api->running);
-    api->ports.submit(api->ports.context, ticket, request);
+    uint64_t request_id = exchange_wait(&api->exchanges, api->running);
+    api->ports.submit(api->ports.context, request_id, request);
     return vm_wait(L);
 }
 
@@ -286,8 +286,8 @@ int cluster_sleep(lua_State *L)
     if (!api->running || !lua_isyieldable(L) || !api->ports.sleep)
         return luaL_error(L, "sleep waits: it can only be called in a handler or a task");
     api->running->relays = false;
-    uint64_t ticket = exchange_wait(&api->exchanges, api->running);
-    api->ports.sleep(api->ports.context, ticket, (uint64_t)ceil(ms));
+    uint64_t request_id = exchange_wait(&api->exchanges, api->running);
+    api->ports.sleep(api->ports.context, request_id, (uint64_t)ceil(ms));
     return vm_wait(L);
 }
 

@@ -102,8 +102,8 @@ struct retries {
 };
 
 struct exchange {
-    uint64_t id;     /* the caller's */
-    uint64_t ticket; /* it waits for this reply; 0: it runs, or is free */
+    uint64_t id;         /* the caller's */
+    uint64_t request_id; /* it waits for this reply; 0: it runs, or is free */
     struct vm *vm;
     struct thread thread;
     const struct route *route;
@@ -141,7 +141,7 @@ static inline struct vm *vm_of(lua_State *L)
 }
 
 /* ---- api.c ---- */
-uint64_t exchange_wait(struct exchanges *exchanges, struct exchange *exchange); /* gives it a new ticket */
+uint64_t exchange_wait(struct exchanges *exchanges, struct exchange *exchange); /* gives it a new request id */
 /* unpark(thread, ...) -> resumes a parked handler, like coroutine.resume */
 int exchange_unpark(lua_State *L);
 void api_log(struct api *api, enum log_level level, const char *text);

@@ -52,9 +52,9 @@ static int fetch(lua_State *L)
     }
     struct slice options = encode_argument(L);
     api->running->relays = false;
-    uint64_t ticket = exchange_wait(&api->exchanges, api->running);
-    if (api->ports.fetch(api->ports.context, ticket, options, &error) == ERROR_OK) return vm_wait(L);
-    api->running->ticket = 0;
+    uint64_t request_id = exchange_wait(&api->exchanges, api->running);
+    if (api->ports.fetch(api->ports.context, request_id, options, &error) == ERROR_OK) return vm_wait(L);
+    api->running->request_id = 0;
     lua_pushnil(L);
     lua_pushstring(L, error.text);
     return 2;

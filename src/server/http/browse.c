@@ -96,7 +96,7 @@ enum error_code browse_state(struct node *node, struct slice asked, struct buffe
 {
     const struct state *state = fsm_state(node->fsm);
     if (!node->loaded || state_is_open(state) || host_load(node->host).restoring ||
-        host_drift(node->host)->standing != HOST_SOUND)
+        host_divergence(node->host)->consistency != HOST_CONSISTENT)
         return error_set(error, ERROR_UNAVAILABLE, "this node is loading, migrating or repairing its state: try again");
     struct page page = {.table = state_root(state), .limit = LIMIT};
     struct mp_reader reader = mp_reader_of(asked);

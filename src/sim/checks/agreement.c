@@ -91,7 +91,7 @@ bool sim_agrees(struct sim *sim, bool all)
         if (!all && !node_up(node)) continue;
         if (!has_all(node, last, ticks(leader))) return missing(sim, node, "has not applied everything");
         if (all && ticks(leader) && !host_ready(node->host)) return missing(sim, node, "is not ready");
-        if (all && !drift_settled(&sim->nodes[n])) return missing(sim, node, "has a wrong or disputed state");
+        if (all && !divergence_settled(&sim->nodes[n])) return missing(sim, node, "has a wrong or disputed state");
         char address[ADDRESS_MAX + 1] = "";
         raft_server_address(server, "node", address);
         if (all && strcmp(address, node->address) != 0)

@@ -378,7 +378,7 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
     ledger_follow(node);
     check_settings(node, applied.index);
     check_running(node, applied.index);
-    if (drift_is_wrong(node)) return;
+    if (divergence_is_wrong(node)) return;
     struct sim_record *record = ledger_record(&sim->ledger, applied.index);
     if (record->host_chain == 0) {
         record->host_chain = applied.chain;
@@ -469,7 +469,7 @@ void check_node(struct sim_node *node)
     check_configuration(node, raft, &status);
     check_standing(node, raft, &status);
     check_transfer(node, &status);
-    drift_see_node(node);
+    divergence_see_node(node);
     cover_node(node, &status);
     if (status.role == RAFT_LEADER && (watch->role != RAFT_LEADER || watch->term != status.term))
         watch->led_us = node->sim->world.now_us;

@@ -144,7 +144,7 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
                 machine->inner.hash(machine->inner.context));
     machine->applied = entry->index;
     machine->time_ms = entry->time_ms;
-    drift_spoil(machine->node, reply);
+    divergence_spoil(machine->node, reply);
     return code;
 }
 
@@ -163,7 +163,7 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
         violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
     struct slice told = slice_of(reply->data + size, reply->size - size);
     if (!state_reading) clients_queried(machine->node, number, machine_reply_hash(code, told));
-    drift_spoil(machine->node, reply);
+    divergence_spoil(machine->node, reply);
     return code;
 }
 
@@ -216,7 +216,7 @@ static uint64_t watch_snapshot_begin(void *context)
     uint64_t hash = machine->inner.hash(machine->inner.context);
     if (machine->inner.snapshot_begin(machine->inner.context) != hash)
         violate(machine->node->sim, machine->node, "state_agrees", "begins a snapshot of another state than it has");
-    drift_see_snapshot(machine->node, hash ^ machine->skew);
+    divergence_see_snapshot(machine->node, hash ^ machine->skew);
     machine->sum ^= machine->inner.snapshot_sum ? hash : 0; /* the machine's own sum takes its place */
     return hash ^ machine->skew;
 }
@@ -265,7 +265,7 @@ static enum error_code watch_restore_finish(void *context, const struct machine_
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
-    machine->skew = drift_taints(sim, hash) ? SIM_SKEW : 0;
+    machine->skew = divergence_taints(sim, hash) ? SIM_SKEW : 0;
     machine->damaged = false;
     if (!machine->skew) machine->node->disk.convicted = false;
     enum error_code code = machine->inner.restore_finish(machine->inner.context, entry, hash ^ machine->skew, error);

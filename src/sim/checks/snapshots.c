@@ -25,7 +25,7 @@ static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *
 static void check_complete(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     const struct sim_record *record = ledger_record(&node->sim->ledger, meta->index);
-    if (drift_taints(node->sim, meta->state_hash)) return;
+    if (divergence_taints(node->sim, meta->state_hash)) return;
     if (record->host_chain == 0 || record->host_state == meta->state_hash) return;
     violate(node->sim, node, "snapshot_true", "says the state at %" PRIu64 " is %016" PRIx64 "; it was %016" PRIx64,
             meta->index, meta->state_hash, record->host_state);
@@ -71,7 +71,7 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
     case HOST_SNAPSHOT_BEGIN:
         check_begun(node, &job->meta);
         snapshots->taking = true;
-        snapshots->damaged = node->machine.damaged && host_drift(node->host)->standing != HOST_DRIFTED;
+        snapshots->damaged = node->machine.damaged && host_divergence(node->host)->consistency != HOST_DIVERGED;
         break;
     case HOST_SNAPSHOT_FINISH:
         snapshots->taking = false;
@@ -80,7 +80,8 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
                     "finishes its snapshot at %" PRIu64 ", and has installed the one at %" PRIu64, index,
                     snapshots->installing);
         }
-        if (snapshots->damaged) violate(node->sim, node, "drift_contained", "finishes a snapshot of a damaged state");
+        if (snapshots->damaged)
+            violate(node->sim, node, "divergence_contained", "finishes a snapshot of a damaged state");
         check_complete(node, &job->meta);
         break;
     case HOST_SNAPSHOT_ABORT: snapshots->taking = false; break;
@@ -151,7 +152,7 @@ void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta
     struct sim_ledger *ledger = &node->sim->ledger;
     const struct sim_taken *taken = ledger_taken(ledger, meta->index);
     check_true(node, meta);
-    if (drift_taints(node->sim, meta->state_hash)) return;
+    if (divergence_taints(node->sim, meta->state_hash)) return;
     if (!taken) {
         keep(ledger, meta, bytes);
         return;

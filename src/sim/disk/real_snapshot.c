@@ -55,12 +55,13 @@ enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_
     return real_failing(node, code, &error);
 }
 
-/* The ledger has no snapshots of drifted states: those are only in the model of the node's disk. Null: none. */
+/* The ledger has no snapshots of diverged states: those are only in the model of the node's disk. Null: none. */
 static const struct buffer *bytes_taken(const struct sim_node *node, raft_index index)
 {
     for (size_t i = 0; i < SIM_FILES; i++) {
         const struct sim_file *file = &node->disk.snapshots.files[i];
-        if (file->use == FILE_COMPLETE && file->meta.index == index && drift_taints(node->sim, file->meta.state_hash))
+        if (file->use == FILE_COMPLETE && file->meta.index == index &&
+            divergence_taints(node->sim, file->meta.state_hash))
             return &file->bytes;
     }
     const struct sim_taken *taken = ledger_taken(&node->sim->ledger, index);

@@ -242,7 +242,7 @@ static void follow(struct sim_node *node, struct host_snapshot_job *job, struct 
             told->bytes.blob = blob_new(file->bytes.data + job->offset, size);
             told->bytes.bytes = slice_of(told->bytes.blob->data, size);
         }
-        if (!drift_taints(sim, file->meta.state_hash))
+        if (!divergence_taints(sim, file->meta.state_hash))
             check_snapshot_bytes(node, job->meta.index, job->offset, told->bytes.bytes);
         break;
     case HOST_SNAPSHOT_RECEIVE: receive(node, job, told); break;

@@ -46,9 +46,9 @@ void order_give(struct sim *sim, const struct sim_order *given)
     world_push_to(&sim->nodes[order->node], delay, EVENT_SUBMIT, SIM_ORDERS + operators->count);
 }
 
-static struct sim_order *find(struct sim *sim, uint64_t ticket)
+static struct sim_order *find(struct sim *sim, uint64_t request_id)
 {
-    uint64_t number = ticket - SIM_ORDERS;
+    uint64_t number = request_id - SIM_ORDERS;
     return number > 0 && number <= sim->operators.count ? &sim->operators.orders[number - 1] : NULL;
 }
 
@@ -164,7 +164,7 @@ static void judge_snapshot(struct sim_node *node, struct sim_order *order, const
 {
     uint64_t index = 0, size = 0;
     bool told = mp_get_u64(reply->body, "index", &index) && mp_get_u64(reply->body, "size", &size);
-    if (drift_taints(node->sim, node->disk.snapshots.meta.state_hash)) return; /* the ledger has only right ones */
+    if (divergence_taints(node->sim, node->disk.snapshots.meta.state_hash)) return; /* the ledger has only right ones */
     order->taken_index = index;
     order->taken_size = size;
     const struct sim_taken *taken = told ? ledger_taken(&node->sim->ledger, index) : NULL;
@@ -246,12 +246,12 @@ static void judge(struct sim_node *node, struct sim_order *order, const struct r
         judge_change(node, order, reply);
 }
 
-void order_reply(struct sim_node *node, uint64_t ticket, const struct reply *reply)
+void order_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply)
 {
     struct sim *sim = node->sim;
-    struct sim_order *order = find(sim, ticket);
+    struct sim_order *order = find(sim, request_id);
     if (!order || order->outcome != OUTCOME_PENDING || order->node != node->number ||
-        order->lifetime != node->lifetime || !order->submitted || ticket == sim->clients.submitting) {
+        order->lifetime != node->lifetime || !order->submitted || request_id == sim->clients.submitting) {
         violate(sim, node, "answered_once",
                 "an answer to an operator's request: not asked here, not waiting, or from within");
         return;

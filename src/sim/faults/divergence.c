@@ -1,5 +1,5 @@
 /*
- * Replicas that drift, one at a time, and what must follow.
+ * Replicas that diverge, one at a time, and what must follow.
  *
  * The watched machine (machine.c) shows its host a wrong state, while the checks still see the right one. A state that
  * was computed differently has another hash, which its snapshots keep across restarts. A damaged state has the right
@@ -15,51 +15,52 @@
 #define STRIKES_MAX    4
 #define FOUND_TIMEOUTS 8 /* election timeouts, in a cluster that is otherwise in order */
 
-void drift_draw(struct sim *sim)
+void divergence_draw(struct sim *sim)
 {
     const struct sim_options *options = &sim->options;
     bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload && !options->copies && !options->manual;
     sim->plan.settings.compare_states = drawn || options->divergence;
-    sim->drift.strikes = (unsigned)draw(sim, STREAM_DRIFT, STRIKES_MAX + 1);
+    sim->divergence.strikes = (unsigned)draw(sim, STREAM_DIVERGENCE, STRIKES_MAX + 1);
 }
 
-void drift_begin(struct sim *sim)
+void divergence_begin(struct sim *sim)
 {
     if (sim->plan.settings.compare_states) world_push(&sim->world, sim->plan.election_us, EVENT_STRAY, 0);
 }
 
 /* ---- wrong states ---- */
 
-bool drift_taints(const struct sim *sim, uint64_t state_hash)
+bool divergence_taints(const struct sim *sim, uint64_t state_hash)
 {
-    for (size_t i = 0; i < sim->drift.taint_count; i++) {
-        if (sim->drift.taints[i] == state_hash) return true;
+    for (size_t i = 0; i < sim->divergence.taint_count; i++) {
+        if (sim->divergence.taints[i] == state_hash) return true;
     }
     return false;
 }
 
-void drift_see_snapshot(struct sim_node *node, uint64_t state_hash)
+void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash)
 {
-    struct sim_drift *drift = &node->sim->drift;
+    struct sim_divergence *divergence = &node->sim->divergence;
     node->machine.sum = state_hash ^ node->machine.damaged;
-    if (!node->machine.skew || drift_taints(node->sim, state_hash)) return;
-    drift->taints = memory_room(drift->taints, drift->taint_count, &drift->taint_capacity, sizeof *drift->taints);
-    drift->taints[drift->taint_count++] = state_hash;
+    if (!node->machine.skew || divergence_taints(node->sim, state_hash)) return;
+    divergence->taints = memory_room(divergence->taints, divergence->taint_count, &divergence->taint_capacity,
+                                     sizeof *divergence->taints);
+    divergence->taints[divergence->taint_count++] = state_hash;
 }
 
-bool drift_is_wrong(const struct sim_node *node)
+bool divergence_is_wrong(const struct sim_node *node)
 {
     return node->machine.skew || node->machine.damaged;
 }
 
 static bool is_known(const struct sim_node *node)
 {
-    return (node->disk.convicted && node->machine.skew) || host_drift(node->host)->standing != HOST_SOUND;
+    return (node->disk.convicted && node->machine.skew) || host_divergence(node->host)->consistency != HOST_CONSISTENT;
 }
 
-void drift_spoil(struct sim_node *node, struct buffer *reply)
+void divergence_spoil(struct sim_node *node, struct buffer *reply)
 {
-    if (drift_is_wrong(node) && is_known(node)) reply->data[reply->size - 1] ^= 1;
+    if (divergence_is_wrong(node) && is_known(node)) reply->data[reply->size - 1] ^= 1;
 }
 
 /* The node whose state is wrong in memory or on its disk, or that is not back in service; null: none. */
@@ -67,14 +68,15 @@ static struct sim_node *afflicted(struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
-        bool stored = node->disk.standing == HOST_DRIFTED || drift_taints(sim, node->disk.snapshots.meta.state_hash);
-        bool out = node->host && host_drift(node->host)->standing > HOST_DISPUTED;
-        if (!node->wiped && (stored || out || drift_is_wrong(node))) return node;
+        bool stored =
+            node->disk.consistency == HOST_DIVERGED || divergence_taints(sim, node->disk.snapshots.meta.state_hash);
+        bool out = node->host && host_divergence(node->host)->consistency > HOST_DISPUTED;
+        if (!node->wiped && (stored || out || divergence_is_wrong(node))) return node;
     }
     return NULL;
 }
 
-bool drift_is_open(struct sim *sim)
+bool divergence_is_open(struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (sim->nodes[n].host && is_known(&sim->nodes[n])) return true;
@@ -84,72 +86,72 @@ bool drift_is_open(struct sim *sim)
 
 /* ---- checks ---- */
 
-void drift_see_event(void *context, enum event_type type, struct slice data)
+void divergence_see_event(void *context, enum event_type type, struct slice data)
 {
     struct sim_node *node = context;
     struct sim *sim = node->sim;
     (void)data;
-    if (type != EVENT_DRIFT || node->dying) return;
-    enum host_standing standing = host_drift(node->host)->standing;
-    if (standing == HOST_DISPUTED) COVER(sim, drifts_disputed);
-    if (standing == HOST_REPAIRED) COVER(sim, drifts_repaired);
-    if (standing == HOST_DRIFTED) COVER(sim, drifts_found);
-    if (standing == HOST_DRIFTED && node->machine.skew) node->disk.convicted = true;
+    if (type != EVENT_DIVERGENCE || node->dying) return;
+    enum host_consistency consistency = host_divergence(node->host)->consistency;
+    if (consistency == HOST_DISPUTED) COVER(sim, divergences_disputed);
+    if (consistency == HOST_REPAIRED) COVER(sim, divergences_repaired);
+    if (consistency == HOST_DIVERGED) COVER(sim, divergences_found);
+    if (consistency == HOST_DIVERGED && node->machine.skew) node->disk.convicted = true;
     /* A restart may put the chosen node right before the others hear of it. They follow the operator all the same. */
-    bool ordered = sim->result->coverage.drifts_chosen > 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) ordered = ordered && !drift_is_wrong(&sim->nodes[n]);
-    if (standing == HOST_DRIFTED ? !drift_is_wrong(node) && !ordered : sim->result->coverage.drifts == 0)
-        violate(sim, node, "drift_true", "is %s, and its state is right", host_standing_name(standing));
+    bool ordered = sim->result->coverage.divergences_chosen > 0;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) ordered = ordered && !divergence_is_wrong(&sim->nodes[n]);
+    if (consistency == HOST_DIVERGED ? !divergence_is_wrong(node) && !ordered : sim->result->coverage.divergences == 0)
+        violate(sim, node, "divergence_true", "is %s, and its state is right", host_consistency_name(consistency));
 }
 
 /* A leader that has nobody to compare with cannot know that its snapshot is wrong. Such a snapshot is lost on the way,
  * because the checks know only one history. */
-bool drift_may_send(struct sim_node *node, const struct raft_message *message)
+bool divergence_may_send(struct sim_node *node, const struct raft_message *message)
 {
     const struct raft_install_snapshot *install = &message->install_snapshot;
-    if (message->type != RAFT_INSTALL_SNAPSHOT || !drift_taints(node->sim, install->meta.state_hash)) return true;
+    if (message->type != RAFT_INSTALL_SNAPSHOT || !divergence_taints(node->sim, install->meta.state_hash)) return true;
     if (install->chunk.bytes.size > 0 && is_known(node))
-        violate(node->sim, node, "drift_contained", "sends a snapshot of a state that it knows to differ");
+        violate(node->sim, node, "divergence_contained", "sends a snapshot of a state that it knows to differ");
     return false;
 }
 
-bool drift_settled(struct sim_node *node)
+bool divergence_settled(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    bool unseen = drift_is_wrong(node) && !is_known(node);
+    bool unseen = divergence_is_wrong(node) && !is_known(node);
     if (!unseen) return !is_known(node);
     if (node->machine.unseen_us == 0) node->machine.unseen_us = sim->world.now_us;
     if (sim->world.now_us - node->machine.unseen_us > FOUND_TIMEOUTS * sim->plan.slowest_us)
-        violate(sim, node, "drift_found", "has applied everything, and still serves from a wrong state");
+        violate(sim, node, "divergence_found", "has applied everything, and still serves from a wrong state");
     return false;
 }
 
 /* ---- the fault, and the operator ---- */
 
-static bool may_drift(const struct sim_node *node)
+static bool may_diverge(const struct sim_node *node)
 {
     return node_up(node) && node->machine.loaded && host_ready(node->host);
 }
 
 static void strike(struct sim *sim)
 {
-    bool leader = chance(sim, STREAM_DRIFT, 300);
-    struct sim_node *node = leader ? node_leading(sim) : node_draw(sim, STREAM_DRIFT, may_drift);
-    if (!node || !may_drift(node)) return;
-    sim->drift.strikes--;
-    node->machine.damaged = chance(sim, STREAM_DRIFT, 300);
+    bool leader = chance(sim, STREAM_DIVERGENCE, 300);
+    struct sim_node *node = leader ? node_leading(sim) : node_draw(sim, STREAM_DIVERGENCE, may_diverge);
+    if (!node || !may_diverge(node)) return;
+    sim->divergence.strikes--;
+    node->machine.damaged = chance(sim, STREAM_DIVERGENCE, 300);
     node->machine.skew = node->machine.damaged ? 0 : SIM_SKEW;
-    node->machine.audits = host_drift(node->host)->audits;
-    COVER(sim, drifts);
-    TRACE(sim, node, "its state %s", node->machine.damaged ? "is damaged" : "drifts");
-    drift_see_node(node);
+    node->machine.audits = host_divergence(node->host)->audits;
+    COVER(sim, divergences);
+    TRACE(sim, node, "its state %s", node->machine.damaged ? "is damaged" : "diverges");
+    divergence_see_node(node);
 }
 
 /* A voter of this node's configuration whose state is right, and that needs no snapshot from it; null: none. */
 static const struct sim_node *right_voter(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    unsigned first = (unsigned)draw(sim, STREAM_DRIFT, sim->plan.nodes);
+    unsigned first = (unsigned)draw(sim, STREAM_DIVERGENCE, sim->plan.nodes);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *other = &sim->nodes[(first + n) % sim->plan.nodes];
         const struct raft_server *server = configuration_names(node_status(node).configuration, other);
@@ -160,12 +162,12 @@ static const struct sim_node *right_voter(struct sim_node *node)
 }
 
 /* If operators have removed every other voter that had the data, only the wrong state is left. The run ends. */
-void drift_see_node(struct sim_node *node)
+void divergence_see_node(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    if (node->machine.damaged && !is_known(node) && host_drift(node->host)->audits > node->machine.audits + 1)
-        violate(sim, node, "drift_found", "has audited a damaged state, and still serves from it");
-    if (sim->result->coverage.drifts == 0 || node != afflicted(sim) || right_voter(node)) return;
+    if (node->machine.damaged && !is_known(node) && host_divergence(node->host)->audits > node->machine.audits + 1)
+        violate(sim, node, "divergence_found", "has audited a damaged state, and still serves from it");
+    if (sim->result->coverage.divergences == 0 || node != afflicted(sim) || right_voter(node)) return;
     sim->result->cut = sim->over = true;
 }
 
@@ -179,24 +181,25 @@ static void choose(struct sim_node *leader)
     struct mp_map arguments = mp_map_begin(&body);
     mp_put_text(&arguments, "id", chosen->id.text);
     node_enter(leader);
-    host_submit(leader->host, SIM_CHOICES + COVER(leader->sim, drifts_chosen),
+    host_submit(leader->host, SIM_CHOICES + COVER(leader->sim, divergences_chosen),
                 &(struct request){.kind = REQUEST_ADMIN, .body = buffer_slice(&body)});
     node_leave(leader);
     buffer_deinit(&body);
 }
 
-void drift_on_event(struct sim *sim, struct sim_event *event)
+void divergence_on_event(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *leader = node_leading(sim);
-    bool disputed = leader && !node_paused(leader) && host_drift(leader->host)->standing == HOST_DISPUTED;
+    bool disputed = leader && !node_paused(leader) && host_divergence(leader->host)->consistency == HOST_DISPUTED;
     (void)event;
-    if (drift_is_open(sim)) sim->drift.open_us = sim->world.now_us;
-    /* Notes about the last drift must have arrived, or they would speak for the next one, which has the same hashes. */
-    bool past = sim->world.now_us > sim->drift.open_us + sim->plan.late_most_us + 2 * sim->plan.slowest_us;
-    bool acts = chance(sim, STREAM_DRIFT, 200);
+    if (divergence_is_open(sim)) sim->divergence.open_us = sim->world.now_us;
+    /* Notes about the last divergence must have arrived, or they would speak for the next one, which has the same
+     * hashes. */
+    bool past = sim->world.now_us > sim->divergence.open_us + sim->plan.late_most_us + 2 * sim->plan.slowest_us;
+    bool acts = chance(sim, STREAM_DIVERGENCE, 200);
     if (acts && disputed)
         choose(leader);
-    else if (acts && past && sim->phase == PHASE_SAFETY && sim->drift.strikes > 0)
+    else if (acts && past && sim->phase == PHASE_SAFETY && sim->divergence.strikes > 0)
         strike(sim);
-    drift_begin(sim);
+    divergence_begin(sim);
 }

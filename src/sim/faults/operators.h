@@ -94,7 +94,7 @@ enum sim_action {
 };
 const char *action_name(enum sim_action action);
 
-struct sim_order { /* a REQUEST_ADMIN; its ticket is its place + 1 + SIM_ORDERS */
+struct sim_order { /* a REQUEST_ADMIN; its request id is its place + 1 + SIM_ORDERS */
     enum sim_action action;
     unsigned subject; /* the node it is about; NOBODY: none */
     uint32_t set;     /* SET: the voters, as bits */
@@ -142,7 +142,7 @@ void operators_retire(struct sim_node *node); /* removed and stopped: it gets an
 void order_give(struct sim *sim, const struct sim_order *order);
 void order_on_submit(struct sim *sim, struct sim_event *event);
 void order_on_overdue(struct sim *sim, struct sim_event *event);
-void order_reply(struct sim_node *node, uint64_t ticket, const struct reply *reply);
+void order_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
 void orders_node_died(struct sim_node *node);
 void orders_check_end(struct sim *sim);
 void orders_end(struct sim *sim);

@@ -6,7 +6,7 @@
  * command and every query belongs to one known operation, whatever the app, even where bodies are equal.
  *
  * Some clients have several requests under way and retry. Then an operation is several attempts, each a request with
- * its own ticket; what is known of the operation is kept with the first one.
+ * its own request id; what is known of the operation is kept with the first one.
  */
 #include "sim/internal.h"
 
@@ -320,15 +320,15 @@ static const char *kind_text(const struct sim_op *op)
                                          : "command";
 }
 
-void clients_submit(struct sim_node *node, uint64_t ticket, const struct request *request, uint64_t *due_us)
+void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request, uint64_t *due_us)
 {
     struct sim *sim = node->sim;
     uint64_t patience = (uint64_t)request->timeout_ms * 1100 + sim->plan.election_us + 100000;
     *due_us = node_clock_us(node) + patience;
-    world_push_to(node, patience, EVENT_OVERDUE, ticket);
+    world_push_to(node, patience, EVENT_OVERDUE, request_id);
     node_enter(node);
-    sim->clients.submitting = ticket;
-    host_submit(node->host, ticket, request);
+    sim->clients.submitting = request_id;
+    host_submit(node->host, request_id, request);
     sim->clients.submitting = 0;
 }
 
@@ -405,30 +405,30 @@ bool overdue_waits(struct sim *sim, const struct sim_event *event, uint64_t due_
 
 /* ---- what becomes of it ---- */
 
-void clients_reply(struct sim_node *node, uint64_t ticket, const struct reply *reply)
+void clients_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply)
 {
     struct sim *sim = node->sim;
-    if (ticket == SIM_LIVE + sim->clients.live.count) {
+    if (request_id == SIM_LIVE + sim->clients.live.count) {
         sim->clients.live.code = reply->code;
         buffer_append_slice(&sim->clients.live.reply, reply->body);
     }
-    if (ticket >= SIM_LIVE) return;
-    struct sim_op *op = clients_find(sim, ticket);
-    trace_event(sim, TRACE_REPLY, node->number, ticket, (uint64_t)reply->code);
+    if (request_id >= SIM_LIVE) return;
+    struct sim_op *op = clients_find(sim, request_id);
+    trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     trace_mix(sim, hash_bytes(reply->body.data, reply->body.size));
-    TRACE(sim, node, "answers %" PRIu64 ": %s", ticket, error_name(reply->code));
+    TRACE(sim, node, "answers %" PRIu64 ": %s", request_id, error_name(reply->code));
     record_moment(node, MOMENT_reply,
-                  (struct sim_moment){.number = ticket, .text = error_name(reply->code), .body = reply->body});
+                  (struct sim_moment){.number = request_id, .text = error_name(reply->code), .body = reply->body});
     if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number || op->lifetime != node->lifetime ||
-        !op->submitted || ticket == sim->clients.submitting) {
+        !op->submitted || request_id == sim->clients.submitting) {
         violate(sim, node, "answered_once", "an answer to %" PRIu64 ": not asked here, not waiting, or from within",
-                ticket);
+                request_id);
         return;
     }
     raft_index shown = 0;
-    enum sim_outcome outcome = judge_reply(node, op, ticket, reply, &shown);
+    enum sim_outcome outcome = judge_reply(node, op, request_id, reply, &shown);
     if (shown > sim->clients.floor) sim->clients.floor = shown;
-    settle(sim, ticket, outcome, reply, shown);
+    settle(sim, request_id, outcome, reply, shown);
 }
 
 static void lose(struct sim_node *node, uint64_t number)
@@ -447,7 +447,8 @@ void clients_node_died(struct sim_node *node)
     for (size_t i = 0; i < waiting; i++) {
         lose(node, sim->options.manual ? i + 1 : sim->clients.waits_for[i]);
         if (sim->options.manual || !sim->clients.regular[i]) continue;
-        for (unsigned place = 0; place < SIM_TICKETS; place++) lose(node, sim->own->ticket(sim, (unsigned)i, place));
+        for (unsigned place = 0; place < SIM_TICKETS; place++)
+            lose(node, sim->own->request_id(sim, (unsigned)i, place));
     }
 }
 

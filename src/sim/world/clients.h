@@ -53,7 +53,7 @@ struct sim_showing {
 };
 #define SIM_SHOWINGS 16 /* the newest ones: a query is retried when its leader is lost or silent */
 
-struct sim_op {       /* an attempt: ticket and number are its place in the array + 1 */
+struct sim_op {       /* an attempt: request id and number are its place in the array + 1 */
     uint32_t first;   /* the number of the operation, which is that of its first attempt */
     uint32_t hopeful; /* of an operation: attempts that have not definitely failed */
     enum request_kind kind;
@@ -82,7 +82,7 @@ struct sim_op {       /* an attempt: ticket and number are its place in the arra
     bool regular;   /* of a client that retries */
 };
 
-/* The test kit's live request: one at a time. Its tickets count up from SIM_LIVE. */
+/* The test kit's live request: one at a time. Its request ids count up from SIM_LIVE. */
 #define SIM_LIVE ((uint64_t)1 << 61)
 struct sim_live {
     uint64_t count;
@@ -101,12 +101,12 @@ struct sim_clients {
     bool quiet;                       /* no new requests */
     uint64_t ok_since_phase;          /* commands invoked and acknowledged in this phase */
     uint64_t phase_us;
-    uint64_t waits_for[SIM_CLIENTS_MAX]; /* each client's ticket; 0: none */
+    uint64_t waits_for[SIM_CLIENTS_MAX]; /* each client's request id; 0: none */
     uint64_t pending;                    /* operations with an unknown outcome */
-    uint64_t submitting;         /* the ticket being submitted, also of an order: no answer may come during that call */
-    uint64_t applied;            /* commands that took effect */
-    uint64_t drawn_key;          /* the own workload's: of the operation being made */
-    raft_index shown_at;         /* the applied index at the node whose query is being judged */
+    uint64_t submitting; /* the request id being submitted, also of an order: no answer may come during that call */
+    uint64_t applied;    /* commands that took effect */
+    uint64_t drawn_key;  /* the own workload's: of the operation being made */
+    raft_index shown_at; /* the applied index at the node whose query is being judged */
     uint64_t shown_ms, floor_ms; /* the time there; the latest time that was shown to a client */
     struct buffer body, state;
 };
@@ -119,9 +119,9 @@ void clients_deinit(struct sim *sim);
 uint64_t clients_ask(struct sim *sim, unsigned node, const struct sim_ask *ask); /* from the test kit */
 /* Hands a request to the host; the caller ends the call with node_leave. *due_us: the deadline on the node's own
  * clock. */
-void clients_submit(struct sim_node *node, uint64_t ticket, const struct request *request, uint64_t *due_us);
+void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request, uint64_t *due_us);
 bool overdue_waits(struct sim *sim, const struct sim_event *event, uint64_t due_us);
-void clients_reply(struct sim_node *node, uint64_t ticket, const struct reply *reply);
+void clients_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
 void clients_node_died(struct sim_node *node);
 void clients_check_end(struct sim *sim);
 /* A command takes effect for the first time, on this node. */

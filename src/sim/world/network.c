@@ -21,9 +21,11 @@
 #include <stdio.h>
 #include <string.h>
 
-enum packet_kind { PACKET_MESSAGE, PACKET_FORWARD, PACKET_REPLY, PACKET_STATE_NOTE };
-static const char *const packet_names[] = {
-    [PACKET_FORWARD] = "forward", [PACKET_REPLY] = "forward_reply", [PACKET_STATE_NOTE] = "state_note"};
+enum packet_kind { PACKET_MESSAGE, PACKET_FORWARD, PACKET_REPLY, PACKET_STATE_NOTE, PACKET_CLOCK_REQUEST };
+static const char *const packet_names[] = {[PACKET_FORWARD] = "forward",
+                                           [PACKET_REPLY] = "forward_reply",
+                                           [PACKET_STATE_NOTE] = "state_note",
+                                           [PACKET_CLOCK_REQUEST] = "clock_request"};
 
 struct sim_packet {
     unsigned references;
@@ -32,7 +34,7 @@ struct sim_packet {
     uint32_t from_lifetime, to_lifetime;
     uint64_t incarnation; /* of the sender */
     bool trickles;        /* delayed on the way to a stranded node: partitions no longer stop it */
-    uint64_t ticket;
+    uint64_t request_id;
     uint64_t number; /* in the record */
     struct request request;
     struct reply reply;
@@ -92,19 +94,19 @@ static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool 
         trace_message(sim, from, to, &packet->message, sent);
         return;
     }
-    if (packet->kind == PACKET_STATE_NOTE) {
+    if (packet->kind == PACKET_STATE_NOTE || packet->kind == PACKET_CLOCK_REQUEST) {
         trace_event(sim, TRACE_STATE_NOTE, from->number << 8 | to->number,
                     hash_bytes(packet->body.data, packet->body.size), sent);
-        TRACE(sim, sent ? from : to, "%s %s a state note", sent ? "sends to" : "receives from",
-              sent ? to->id.text : from->id.text);
+        TRACE(sim, sent ? from : to, "%s %s a %s", sent ? "sends to" : "receives from",
+              sent ? to->id.text : from->id.text, packet->kind == PACKET_STATE_NOTE ? "state note" : "clock request");
         return;
     }
     bool forward = packet->kind == PACKET_FORWARD;
-    trace_event(sim, forward ? TRACE_FORWARD : TRACE_FORWARD_REPLY, from->number << 8 | to->number, packet->ticket,
+    trace_event(sim, forward ? TRACE_FORWARD : TRACE_FORWARD_REPLY, from->number << 8 | to->number, packet->request_id,
                 sent);
     trace_mix(sim, hash_bytes(packet->body.data, packet->body.size));
-    TRACE(sim, sent ? from : to, "%s %s %s ticket %" PRIu64 ": %s", sent ? "sends to" : "receives from",
-          sent ? to->id.text : from->id.text, forward ? "forward" : "reply", packet->ticket,
+    TRACE(sim, sent ? from : to, "%s %s %s request id %" PRIu64 ": %s", sent ? "sends to" : "receives from",
+          sent ? to->id.text : from->id.text, forward ? "forward" : "reply", packet->request_id,
           forward ? (packet->request.kind == REQUEST_QUERY ? "query" : "command") : error_name(packet->reply.code));
 }
 
@@ -196,26 +198,35 @@ void network_send(struct sim_node *node, const struct raft_message *message)
     dispatch(sim, packet);
 }
 
-void network_forward(struct sim_node *node, const struct raft_id *to, uint64_t ticket, const struct request *request)
+void network_forward(struct sim_node *node, const struct raft_id *to, uint64_t request_id,
+                     const struct request *request)
 {
     COVER(node->sim, forwards);
     struct sim_packet *packet = packet_new(node, to, PACKET_FORWARD, 0, NULL);
     if (!packet) return;
-    packet->ticket = ticket;
+    packet->request_id = request_id;
     packet->request = *request;
     packet->request.body = keep(packet, request->body);
     dispatch(node->sim, packet);
 }
 
-void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint64_t ticket, const struct reply *reply)
+void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint64_t request_id,
+                           const struct reply *reply)
 {
     COVER(node->sim, forward_replies);
     struct sim_packet *packet = packet_new(node, to, PACKET_REPLY, 0, NULL);
     if (!packet) return;
-    packet->ticket = ticket;
+    packet->request_id = request_id;
     packet->reply = *reply;
     packet->reply.body = keep(packet, reply->body);
     dispatch(node->sim, packet);
+}
+
+void network_send_clock_request(struct sim_node *node, const struct raft_id *to)
+{
+    COVER(node->sim, clock_requests);
+    struct sim_packet *packet = packet_new(node, to, PACKET_CLOCK_REQUEST, 0, NULL);
+    if (packet) dispatch(node->sim, packet);
 }
 
 void network_send_state_note(struct sim_node *node, const struct raft_id *to, struct slice note)
@@ -320,8 +331,9 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
         check_told(node, &packet->message, term, stranger);
         check_received(node, &packet->message, &before);
         break;
-    case PACKET_FORWARD: host_forwarded(node->host, &from, packet->ticket, &packet->request); break;
-    case PACKET_REPLY: host_forward_reply(node->host, &from, packet->ticket, &packet->reply); break;
+    case PACKET_FORWARD: host_forwarded(node->host, &from, packet->request_id, &packet->request); break;
+    case PACKET_REPLY: host_forward_reply(node->host, &from, packet->request_id, &packet->reply); break;
+    case PACKET_CLOCK_REQUEST: host_receive_clock_request(node->host, &from); break;
     case PACKET_STATE_NOTE: host_receive_state_note(node->host, &from, buffer_slice(&packet->body)); break;
     }
     node_leave(node);

@@ -174,21 +174,27 @@ static void port_snapshot(void *context, const struct host_snapshot_job *job)
 static void port_send(void *context, const struct raft_message *message)
 {
     struct sim_node *node = port(context);
-    if (!node || !drift_may_send(node, message)) return;
+    if (!node || !divergence_may_send(node, message)) return;
     check_send(node, message);
     network_send(node, message);
 }
 
-static void port_forward(void *context, const struct raft_id *to, uint64_t ticket, const struct request *request)
+static void port_forward(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request)
 {
     struct sim_node *node = port(context);
-    if (node) network_forward(node, to, ticket, request);
+    if (node) network_forward(node, to, request_id, request);
 }
 
-static void port_forward_reply(void *context, const struct raft_id *to, uint64_t ticket, const struct reply *reply)
+static void port_forward_reply(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply)
 {
     struct sim_node *node = port(context);
-    if (node) network_forward_reply(node, to, ticket, reply);
+    if (node) network_forward_reply(node, to, request_id, reply);
+}
+
+static void port_send_clock_request(void *context, const struct raft_id *to)
+{
+    struct sim_node *node = port(context);
+    if (node) network_send_clock_request(node, to);
 }
 
 static void port_send_state_note(void *context, const struct raft_id *to, struct slice note)
@@ -209,10 +215,10 @@ static void port_applying(void *context, raft_index index)
     if (!node->dying) node->sim->own->applying(node, index);
 }
 
-static void port_mark(void *context, enum host_standing standing)
+static void port_mark(void *context, enum host_consistency consistency)
 {
     struct sim_node *node = port(context);
-    if (node) node->disk.standing = standing;
+    if (node) node->disk.consistency = consistency;
 }
 
 static void set_timer(struct sim_node *node)
@@ -233,16 +239,16 @@ static void port_timer(void *context, uint64_t at_us)
     if (at_us != 0) set_timer(node);
 }
 
-static void port_reply(void *context, uint64_t ticket, const struct reply *reply)
+static void port_reply(void *context, uint64_t request_id, const struct reply *reply)
 {
     struct sim_node *node = port(context);
-    if (!node || ticket >= SIM_CHOICES) return;
-    if (ticket >= SIM_SKIPS)
-        node->sim->own->reply(node, ticket, reply);
-    else if (ticket >= SIM_ORDERS)
-        order_reply(node, ticket, reply);
+    if (!node || request_id >= SIM_CHOICES) return;
+    if (request_id >= SIM_SKIPS)
+        node->sim->own->reply(node, request_id, reply);
+    else if (request_id >= SIM_ORDERS)
+        order_reply(node, request_id, reply);
     else
-        clients_reply(node, ticket, reply);
+        clients_reply(node, request_id, reply);
 }
 
 static void port_role(void *context, enum raft_role role, raft_term term, const struct raft_id *leader)
@@ -262,10 +268,10 @@ static void port_loaded(void *context, struct slice bundle, struct slice config)
     if (node) node->app = versions_find(node->sim, bundle);
 }
 
-static void port_policy(void *context, uint64_t ticket, struct slice view)
+static void port_policy(void *context, uint64_t request_id, struct slice view)
 {
     struct sim_node *node = port(context);
-    if (node) policy_note(node, ticket, view);
+    if (node) policy_note(node, request_id, view);
 }
 
 /* All writes are done, unless that takes longer than the stop timeout. A host that stops without being asked was
@@ -328,11 +334,12 @@ static void make_ports(struct sim_node *node, struct host_ports *ports)
         .send = port_send,
         .forward = port_forward,
         .forward_reply = port_forward_reply,
+        .send_clock_request = port_send_clock_request,
         .send_state_note = port_send_state_note,
         .peers = port_peers,
         .applying = node->sim->own ? port_applying : NULL,
-        .mark = port_mark,
-        .event = drift_see_event,
+        .store_consistency = port_mark,
+        .event = divergence_see_event,
         .timer = port_timer,
         .reply = port_reply,
         .role = port_role,
@@ -388,8 +395,8 @@ void node_on_start(struct sim *sim, struct sim_event *event)
                                    : (struct slice){0},
         .platform = {.lua = "5.4.4"},
         .seed = random_next(&sim->world.random[STREAM_NODES]),
-        .deaths = sim->own ? sim->own->deaths(node) : (struct host_deaths){0},
-        .standing = node->disk.standing,
+        .crash_marker = sim->own ? sim->own->deaths(node) : (struct host_crash_marker){0},
+        .consistency = node->disk.consistency,
         .apply_slice_us = (size_t)sim->plan.apply_slice_us,
     };
     memcpy(options.identity.id, node->id.text, sizeof options.identity.id);

@@ -276,7 +276,7 @@ void plan_draw(struct sim *sim)
     draw_sluggish(sim);
     draw_clocks(sim);
     calm_down(plan, sim->options.trim.calm);
-    drift_draw(sim);
+    divergence_draw(sim);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
 }
 

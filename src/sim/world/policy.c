@@ -27,7 +27,7 @@
 
 /* A view that waits for an answer. */
 struct sim_view {
-    uint64_t ticket;
+    uint64_t request_id;
     size_t size;
     uint8_t bytes[];
 };
@@ -81,13 +81,13 @@ void policy_end(struct sim *sim)
 
 /* ---- asked, and answered later ---- */
 
-void policy_note(struct sim_node *node, uint64_t ticket, struct slice view)
+void policy_note(struct sim_node *node, uint64_t request_id, struct slice view)
 {
     struct sim *sim = node->sim;
     struct sim_view *kept = memory_alloc(sizeof *kept + view.size);
-    *kept = (struct sim_view){.ticket = ticket, .size = view.size};
+    *kept = (struct sim_view){.request_id = request_id, .size = view.size};
     memcpy(kept->bytes, view.data, view.size);
-    trace_event(sim, TRACE_POLICY, node->number, ticket, hash_bytes(view.data, view.size));
+    trace_event(sim, TRACE_POLICY, node->number, request_id, hash_bytes(view.data, view.size));
     COVER(sim, policy_asked);
     uint64_t most = chance(sim, STREAM_POLICY, 100) ? 8 * sim->plan.election_us : sim->plan.election_us / 8;
     world_push_to(node, draw(sim, STREAM_POLICY, most + 1), EVENT_POLICY, 0)->data = kept;
@@ -264,10 +264,11 @@ void policy_on_decided(struct sim *sim, struct sim_event *event)
         return;
     }
     bool sound = decide(node, view, admission, &actions, &problem);
-    trace_event(sim, TRACE_POLICY, node->number, view->ticket, hash_bytes(actions.data, actions.size));
+    trace_event(sim, TRACE_POLICY, node->number, view->request_id, hash_bytes(actions.data, actions.size));
     look_before(node, &before);
     node_enter(node);
-    host_policy_decided(node->host, view->ticket, buffer_slice(&actions), problem.code != ERROR_OK ? &problem : NULL);
+    host_policy_decided(node->host, view->request_id, buffer_slice(&actions),
+                        problem.code != ERROR_OK ? &problem : NULL);
     judge(node, &before, !sound);
     node_leave(node);
     raft_configuration_deinit(&before.configuration);

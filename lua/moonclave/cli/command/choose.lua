@@ -7,8 +7,8 @@ majority agrees, the nodes refuse commands and queries. First start the voters t
 Otherwise look at each state, with `state` in `moonclave repl DATA` on each machine, and name the node that is right.
 Every node with another state saves it in its data folder and takes the chosen one. No entry of the log is lost.
 
-If `moonclave health` says that every voter has drifted, there is no state to choose. Restart a node whose memory was
-damaged: it rebuilds its state from its disk. A node that was outvoted has the file `drifted` in its data folder. As a
+If `moonclave health` says that every voter has diverged, there is no state to choose. Restart a node whose memory was
+damaged: it rebuilds its state from its disk. A node that was outvoted has the file `diverged` in its data folder. As a
 last resort, stop that node, delete the file and start the node: it then trusts its state again.
 
   moonclave choose n2

@@ -132,8 +132,8 @@ local function explain(case)
     say("until a leader has brought its log up to date, an election may need all voters")
   end
   if case.newer then say "part of the data is damaged or from a later release: this program cannot tell which" end
-  if not case.damaged and view.drifted(case.about) then
-    say("the state of %s has drifted: after a start, it does not serve until it has the leader's state", case.id)
+  if not case.damaged and view.diverged(case.about) then
+    say("the state of %s has diverged: after a start, it does not serve until it has the leader's state", case.id)
   end
   if case.lost_from then
     say("entries %d to %d are committed here, and %s leads without them: acknowledged data is lost there",

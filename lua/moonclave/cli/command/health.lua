@@ -8,43 +8,43 @@ local function ask(cluster, address)
 end
 
 -- Is this problem listed already? `code` nil: any problem because of which the server does not count.
-local function known(verdict, code, id)
-  for _, problem in ipairs(verdict.problems) do
+local function known(report, code, id)
+  for _, problem in ipairs(report.problems) do
     if problem.id == id and (problem.code == code or not code and problem.disables) then return true end
   end
 end
 
-local function add(verdict, problem)
-  if known(verdict, problem.code, problem.id) then return end
-  table.insert(verdict.problems, problem)
-  for _, server in ipairs(verdict.servers) do
+local function add(report, problem)
+  if known(report, problem.code, problem.id) then return end
+  table.insert(report.problems, problem)
+  for _, server in ipairs(report.servers) do
     if server.id == problem.id and problem.disables then server.good = false end
   end
 end
 
-local function silent(verdict, code, id, disables, text, err)
-  add(verdict, { code = code, id = id, disables = disables, text = text .. " (" .. err.message:sub(1, 100) .. ")" })
+local function silent(report, code, id, disables, text, err)
+  add(report, { code = code, id = id, disables = disables, text = text .. " (" .. err.message:sub(1, 100) .. ")" })
 end
 
 -- Asks the leader that the node names; if that one does not lead any more, it may name another.
-local function ask_leader(cluster, verdict)
+local function ask_leader(cluster, report)
   for _ = 1, 3 do
-    if verdict.leads or verdict.leader_address == "" then break end
-    local other, err = ask(cluster, verdict.leader_address)
+    if report.leads or report.leader_address == "" then break end
+    local other, err = ask(cluster, report.leader_address)
     if not other then
-      silent(verdict, "leader_silent", verdict.leader, false, "leads, and does not answer here", err)
+      silent(report, "leader_silent", report.leader, false, "leads, and does not answer here", err)
       break
     end
-    verdict = other
+    report = other
   end
-  return verdict
+  return report
 end
 
 -- Asks each member about its problems.
-local function ask_members(cluster, verdict)
+local function ask_members(cluster, report)
   local servers, addresses = {}, {}
-  for _, server in ipairs(verdict.servers) do
-    if server.id ~= verdict.id and server.address ~= "" then
+  for _, server in ipairs(report.servers) do
+    if server.id ~= report.id and server.address ~= "" then
       servers[#servers + 1], addresses[#addresses + 1] = server, server.address
     end
   end
@@ -52,10 +52,10 @@ local function ask_members(cluster, verdict)
     local server, other = servers[i], answer.result
     if other then
       for _, problem in ipairs(other.problems) do
-        if problem.id == server.id or problem.id == "" then add(verdict, problem) end
+        if problem.id == server.id or problem.id == "" then add(report, problem) end
       end
-    elseif not known(verdict, nil, server.id) then
-      silent(verdict, "no_answer", server.id, not verdict.leads, "does not answer here", answer.err)
+    elseif not known(report, nil, server.id) then
+      silent(report, "no_answer", server.id, not report.leads, "does not answer here", answer.err)
     end
   end
 end
@@ -77,13 +77,13 @@ wrong or disputed, or no node answers), 2 wrong usage.
     return { state = "unavailable", text = text }, text, STATUS.unavailable
   end,
   run = function(_, cluster)
-    local verdict = ask_leader(cluster, cluster:call "health")
-    ask_members(cluster, verdict)
-    verdict = program.judge(verdict)
-    local lines = { verdict.text }
-    for i, problem in ipairs(#verdict.problems > 1 and verdict.problems or {}) do
+    local report = ask_leader(cluster, cluster:call "health")
+    ask_members(cluster, report)
+    report = program.judge(report)
+    local lines = { report.text }
+    for i, problem in ipairs(#report.problems > 1 and report.problems or {}) do
       lines[i + 1] = ("  %s%s%s"):format(problem.id, problem.id ~= "" and " " or "", problem.text)
     end
-    return verdict, table.concat(lines, "\n"), STATUS[verdict.state]
+    return report, table.concat(lines, "\n"), STATUS[report.state]
   end,
 }

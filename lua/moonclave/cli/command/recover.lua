@@ -17,9 +17,9 @@ local function check(folder, about, id)
   if about.cluster == view.BLANK then
     fail("unavailable", "%s: %s was never a member: there is nothing to recover", path, about.id)
   end
-  if view.drifted(about) then
-    fail("conflict", "%s: the state of %s has drifted, and a node cannot repair itself alone. Recover another " ..
-      "survivor, or delete %s/drifted to accept this state", path, about.id, path)
+  if view.diverged(about) then
+    fail("conflict", "%s: the state of %s has diverged, and a node cannot repair itself alone. Recover another " ..
+      "survivor, or delete %s/diverged to accept this state", path, about.id, path)
   end
   local own = view.own(about)
   if not own then

@@ -45,10 +45,12 @@ local function add_warnings(lines, status)
     if holds then lines[#lines + 1] = status.id .. text:format(...) end
   end
   local app, policy = status.app or {}, status.policy or {}
-  warn(status.role == "blank", " waits until every node of its --peers has answered, or one of --join lets it in: " ..
+  warn(status.role == "uninitialized",
+    " waits until every node of its --peers has answered, or one of --join lets it in: " ..
     "start them")
   warn((app.error or "") ~= "", " cannot run the app: %s", app.error)
-  warn((status.standing or "sound") ~= "sound", " does not serve from its state: %s (`%s health`)", status.standing,
+  warn((status.consistency or "consistent") ~= "consistent", " does not serve from its state: %s (`%s health`)",
+    status.consistency,
     arg[0])
   warn((status.halted_at or 0) > 0, " has stopped applying entries: it crashed twice on entry %d (`%s help skip`)",
     status.halted_at, arg[0])

@@ -44,8 +44,8 @@ function M.describe(about)
 end
 
 -- Was the node's state found wrong, and not repaired before the node stopped?
-function M.drifted(about)
-  local mark <close> = io.open(about.folder .. "/drifted")
+function M.diverged(about)
+  local mark <close> = io.open(about.folder .. "/diverged")
   return mark ~= nil
 end
 

@@ -26,6 +26,7 @@ const MESSAGE_WORDS = {
     + " by snapshot", "refuses snapshot of " + m.index][m.status] + ", t" + m.term + ", attempt " + m.attempt,
   forward: () => "a client's request",
   forward_reply: () => "its reply",
+  clock_request: () => "a request for a clock entry",
   state_note: () => "a note that compares or repairs states",
 };
 const range = (from, to) => from === to ? "" + from : from + "\u2013" + to;

@@ -82,6 +82,6 @@ function M.outvote(node, more)
   node.world:settle()
 end
 
-function M.standing(node) return node.host:status().standing end
+function M.consistency(node) return node.host:status().consistency end
 
 return M

@@ -74,13 +74,13 @@ describe("a byte that changes in memory", function()
     assert.are.equal("1", post(c, leader, "count").body)
     answers(c, leader, "owner", '"NEEDLE-0"')
     if not overwrite(c, leader) then return pending "this system forbids writing to another process" end
-    logs(c, leader, "the state drifted by damaged memory")
+    logs(c, leader, "the state diverged by damaged memory")
     assert.are_not.equal('"NEEDLE-1"', stale(c, leader, "owner").body)
     answers(c, leader, "owner", '"NEEDLE-0"')
     has(c:log(leader), 'owner.name is "NEEDLE-1" here and "NEEDLE-0" on')
     has(c:http(leader, "GET", "/metrics").body, "state_repairs_total 1\n")
     assert.are.equal("2", post(c, leader, "count").body)
-    local evidence = c.nodes[leader].data .. "/drift-first"
+    local evidence = c.nodes[leader].data .. "/divergence-first"
     logs(c, leader, "is in " .. evidence .. ".backup")
     has(cluster.read_file(evidence .. ".backup"), "NEEDLE-1")
     has(cluster.read_file(evidence .. ".json"), '["count",')
@@ -112,21 +112,21 @@ describe("a node that computes differently", function()
       live = c:http("n2", "GET", "/v1/query/cost?wait=1s&after=" .. (live:match '"tag":"(.-)"' or "")).body
       return live:find '"result":8%.0', live
     end)
-    logs(c, "n2", "drift-first.backup")
+    logs(c, "n2", "divergence-first.backup")
     answers(c, "n2", "cost", "8.0")
-    local index = cluster.read_file(c.nodes.n2.data .. "/drift-first.json"):match "^%[%[(%d+),"
+    local index = cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
     has(c:http("n2", "GET", "/v1/health").body, "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0")
-    reader.quotes("operating", "the state drifted", c:log "n2")
-    assert.is_nil(io.open(c.nodes.n2.data .. "/drifted"))
-    for _, name in ipairs(c:others "n2") do assert.is_nil(c:log(name):find "the state drifted") end
+    reader.quotes("operating", "the state diverged", c:log "n2")
+    assert.is_nil(io.open(c.nodes.n2.data .. "/diverged"))
+    for _, name in ipairs(c:others "n2") do assert.is_nil(c:log(name):find "the state diverged") end
     has(select(2, run("choose", "n2", "--yes", "--addr", c:address "n1")), "there is nothing to choose")
 
     c:kill "n2" -- as if in the middle of the repair
-    cluster.write_file(c.nodes.n2.data .. "/drifted", "")
-    has(select(2, run("doctor", c.nodes.n2.data, "--alone")), "the state of n2 has drifted")
-    has(select(2, run("recover", c.nodes.n2.data, "--yes")), "/drifted to accept this state")
+    cluster.write_file(c.nodes.n2.data .. "/diverged", "")
+    has(select(2, run("doctor", c.nodes.n2.data, "--alone")), "the state of n2 has diverged")
+    has(select(2, run("recover", c.nodes.n2.data, "--yes")), "/diverged to accept this state")
     c:start "n2"
-    logs(c, "n2", "drift-last.backup")
+    logs(c, "n2", "divergence-last.backup")
     answers(c, "n2", "cost", "8.0")
   end)
 
@@ -137,9 +137,9 @@ describe("a node that computes differently", function()
       return c:leader() == "n2" or run("transfer", "n2", "--addr", c:address "n2") == 0
     end)
     assert.are.equal(200, post(c, "n2", "price", '{"x":4}').status)
-    logs(c, "n2", "drift-first.backup")
+    logs(c, "n2", "divergence-first.backup")
     answers(c, "n2", "cost", "8.0")
-    local index = cluster.read_file(c.nodes.n2.data .. "/drift-first.json"):match "^%[%[(%d+),"
+    local index = cluster.read_file(c.nodes.n2.data .. "/divergence-first.json"):match "^%[%[(%d+),"
     local told = "answered 'price' at entry " .. index .. " with ok, and the repair undoes that outcome"
     has(c:log "n2", told)
     reader.quotes("operating", "this node answered", c:log "n2")
@@ -152,7 +152,7 @@ describe("a node that computes differently", function()
   cluster.it("stops if it cannot record that on its disk", function()
     local c <close> = start(3, { n2 = "8.5" })
     c:start()
-    assert(os.execute(("ln -s missing/file %s/drifted"):format(c.nodes.n2.data)))
+    assert(os.execute(("ln -s missing/file %s/diverged"):format(c.nodes.n2.data)))
     post(c, "n1", "price", '{"x":4}')
     logs(c, "n2", "create that file in the data folder before the next start")
     assert.are.equal(74, (cluster.wait(c.nodes.n2.process)))
@@ -162,15 +162,15 @@ describe("a node that computes differently", function()
     local c <close> = start(1)
     c:start()
     c:kill "n1"
-    cluster.write_file(c.nodes.n1.data .. "/drifted", "")
+    cluster.write_file(c.nodes.n1.data .. "/diverged", "")
     c:launch "n1"
     cluster.eventually("health says why", function()
       local status, text = run("health", "--addr", c:address "n1")
-      return status == 3 and text:find "no sound voter has taken over", text
+      return status == 3 and text:find "no consistent voter has taken over", text
     end)
     assert.are.equal(503, c:http("n1", "GET", "/v1/health").status)
     c:kill "n1"
-    assert(os.remove(c.nodes.n1.data .. "/drifted"))
+    assert(os.remove(c.nodes.n1.data .. "/diverged"))
     c:start()
     assert.are.equal("1", post(c, "n1", "count").body)
   end)
@@ -187,7 +187,7 @@ describe("a node that computes differently", function()
     end
     c:kill "n3"
     c:launch "n3"
-    has(cluster.eventually("n3 answers", function() return c:status "n3" end), '"standing":"disputed"')
+    has(cluster.eventually("n3 answers", function() return c:status "n3" end), '"consistency":"disputed"')
     has(select(2, run("health", "--addr", c:address "n1")), "unavailable")
     has(select(2, run("choose", "n9", "--yes", "--addr", c:address "n1")), "no such voter")
     has(select(2, run("repl", c:address "n1", "-e", 'choose "n3"')), "add -y to confirm")
