@@ -37,7 +37,7 @@ local function run(per_commit)
       end
       preparing = preparing + os.clock() - prepared
       assert(s:persist{{entries = entries}})
-      assert(s:tidy())
+      assert(s:maintain())
       commits = commits + 1
     end
   until now() - started >= seconds
@@ -55,7 +55,7 @@ end
 print("   per    commits/s    entries/s    ms/commit   CPU us/entry   open s")
 for _, per_commit in ipairs{1, 10, 100, 1000} do run(per_commit) end
 
--- How long a vote waits while the log is trimmed after a snapshot: writes of one entry, each followed by store_tidy.
+-- How long a vote waits while the log is trimmed after a snapshot: single writes, each followed by store_maintain.
 local function trim(rows)
   local s = assert(store.open{folder = folder .. "/trim", id = "n1", incarnation = 1})
   local index, chain = 0, 0
@@ -73,19 +73,19 @@ local function trim(rows)
   end
   for _ = 1, rows, 1000 do
     persist(1000)
-    assert(s:tidy())
+    assert(s:maintain())
   end
   local function measure(what, count)
     local writes, waits = {}, {}
     for i = 1, count do
       writes[i] = persist(1)
       local began = store.now_us()
-      assert(s:tidy())
+      assert(s:maintain())
       waits[i] = store.now_us() - began
     end
     table.sort(writes)
     table.sort(waits)
-    local form = "%-28s %5d writes: p50 %5d us, p99 %6d us, most %6d us; tidy p50 %5d us, p99 %6d us, most %6d us"
+    local form = "%-28s %5d writes: p50 %5d us, p99 %6d us, most %6d us; maintain p50 %5d us, p99 %6d us, most %6d us"
     print(string.format(form, what, count, writes[count // 2], writes[count * 99 // 100], writes[count],
       waits[count // 2], waits[count * 99 // 100], waits[count]))
   end

@@ -284,7 +284,7 @@ describe("moonclave doctor", function()
     { "a page of the tree", function(f) flip(rows(f), 4096) end, { "database" } },
     { "the whole database", function(f) cluster.write_file(rows(f), "") end, { "database" }, keeps_wal = true },
     { "the database, gone", function(f) os.remove(rows(f)) end, { "database" }, keeps_wal = true },
-    { "the mark", function(f) flip(f .. "/acknowledged", 9) end, { "mark" }, sound = true },
+    { "the watermark", function(f) flip(f .. "/acknowledged", 9) end, { "watermark" }, sound = true },
   }
   for _, damage in ipairs(damages) do
     it("finds " .. damage[1], with_folder(function(folder)

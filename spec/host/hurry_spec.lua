@@ -1,4 +1,4 @@
--- What the transport tells about peers reaches the core (spec/raft/hurry_spec.lua).
+-- What the transport tells about peers reaches the core (spec/raft/early_election_spec.lua).
 local world = require "host.world"
 
 describe("a peer that refuses connections", function()

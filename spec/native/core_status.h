@@ -60,15 +60,15 @@ static inline const char *refusal_name(enum raft_refusal refusal)
     return names[refusal];
 }
 
-static inline const char *standing_name(enum raft_standing standing)
+static inline const char *membership_name(enum raft_membership membership)
 {
     static const char *const names[] = {
-        [RAFT_STANDING_VOTER] = "voter",
-        [RAFT_STANDING_LEARNER] = "learner",
-        [RAFT_STANDING_LEAVING] = "leaving",
-        [RAFT_STANDING_DEPARTED] = "departed",
+        [RAFT_MEMBERSHIP_VOTER] = "voter",
+        [RAFT_MEMBERSHIP_LEARNER] = "learner",
+        [RAFT_MEMBERSHIP_LEAVING] = "leaving",
+        [RAFT_MEMBERSHIP_DEPARTED] = "departed",
     };
-    return names[standing];
+    return names[membership];
 }
 
 static inline void push_peers(lua_State *L, const struct raft_status *status)
@@ -77,7 +77,7 @@ static inline void push_peers(lua_State *L, const struct raft_status *status)
     for (size_t i = 0; i < status->peer_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
         lua_createtable(L, 0, 14);
-        set_text(L, "standing", standing_name(peer->standing));
+        set_text(L, "membership", membership_name(peer->membership));
         set_u64(L, "rounds", peer->rounds);
         set_u64(L, "round_us", peer->round_us);
         set_boolean(L, "caught_up", peer->caught_up);

@@ -14,7 +14,6 @@
  */
 #include "bindings/common/fields.h"
 #include "script/tree.h"
-#include "state/ranks.h"
 #include "script/values.h"
 #include "state/state.h"
 
@@ -86,7 +85,7 @@ static struct state_value check_value(lua_State *L, int at, bool into_tree)
     case LUA_TLIGHTUSERDATA: return state_null();
     case LUA_TTABLE: return state_of_table(build_table(L, at));
     default:
-        if (into_tree && state_table_returns(to_table(L, at))) return state_of_table(to_table(L, at));
+        if (into_tree && state_table_may_return(to_table(L, at))) return state_of_table(to_table(L, at));
         return state_of_table(state_copy(to_table(L, at)));
     }
 }
@@ -116,7 +115,7 @@ static int table_put(lua_State *L)
     if (!state_is_open(state)) return luaL_error(L, "no transaction");
     struct state_value value = check_value(L, 3, state_table_alive(table));
     bool done = state_put(state, table, key, value);
-    if (!done && !state_table_returns(value.table)) state_discard(value.table);
+    if (!done && !state_table_may_return(value.table)) state_discard(value.table);
     lua_pushboolean(L, done);
     return 1;
 }

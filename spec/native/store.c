@@ -289,19 +289,20 @@ static int store_lua_persist(lua_State *L)
     return 1;
 }
 
-static int store_lua_tidy(lua_State *L)
+static int store_lua_maintain(lua_State *L)
 {
     struct error error;
-    if (store_tidy(check_store(L), &error)) return push_failure(L, &error);
+    if (store_maintain(check_store(L), &error)) return push_failure(L, &error);
     lua_pushboolean(L, true);
     return 1;
 }
 
-/* store:sync_mark([committed]) */
-static int store_lua_sync_mark(lua_State *L)
+/* store:sync_watermark([committed]) */
+static int store_lua_sync_watermark(lua_State *L)
 {
     struct error error;
-    if (store_sync_mark(check_store(L), (raft_index)luaL_optinteger(L, 2, 0), &error)) return push_failure(L, &error);
+    if (store_sync_watermark(check_store(L), (raft_index)luaL_optinteger(L, 2, 0), &error))
+        return push_failure(L, &error);
     lua_pushboolean(L, true);
     return 1;
 }
@@ -376,9 +377,9 @@ static int store_lua_compact(lua_State *L)
     return done(L, store_compact(check_store(L), index, &error), &error);
 }
 
-static int store_lua_is_tidy(lua_State *L)
+static int store_lua_is_maintained(lua_State *L)
 {
-    lua_pushboolean(L, store_is_tidy(check_store(L)));
+    lua_pushboolean(L, store_is_maintained(check_store(L)));
     return 1;
 }
 
@@ -517,13 +518,13 @@ static const luaL_Reg store_methods[] = {
     {"durable", store_lua_durable},
     {"bootstrap", store_lua_bootstrap},
     {"persist", store_lua_persist},
-    {"tidy", store_lua_tidy},
+    {"maintain", store_lua_maintain},
     {"read", store_lua_read},
     {"counters", store_lua_counters},
     {"adopt", store_lua_adopt},
     {"install", store_lua_install},
     {"compact", store_lua_compact},
-    {"is_tidy", store_lua_is_tidy},
+    {"is_maintained", store_lua_is_maintained},
     {"snapshot_begin", snapshot_begin},
     {"snapshot_write", snapshot_write},
     {"snapshot_finish", snapshot_finish},
@@ -535,7 +536,7 @@ static const luaL_Reg store_methods[] = {
     {"incoming_finish", incoming_finish},
     {"snapshots_forget", snapshots_forget},
     {"snapshot_discard", snapshot_discard},
-    {"sync_mark", store_lua_sync_mark},
+    {"sync_watermark", store_lua_sync_watermark},
     {NULL, NULL},
 };
 

@@ -140,11 +140,11 @@ describe("servers that are removed one after another", function()
     live(first_us + T)
     change(c, { "a", "b", "c" }, { "b", "c" })
     local second_us = c.now_us
-    assert.same({ "departed", "departed" }, { peer(c, "d").standing, peer(c, "e").standing })
+    assert.same({ "departed", "departed" }, { peer(c, "d").membership, peer(c, "e").membership })
     live(first_us + 4 * T - 1)
-    assert.same({ "departed", "departed" }, { peer(c, "d").standing, peer(c, "e").standing })
+    assert.same({ "departed", "departed" }, { peer(c, "d").membership, peer(c, "e").membership })
     live(first_us + 4 * T)
-    assert.equal("departed", peer(c, "d").standing)
+    assert.equal("departed", peer(c, "d").membership)
     assert.is_nil(peer(c, "e"))
     c:take "d"
     c:take "e"
@@ -160,7 +160,7 @@ describe("servers that are removed one after another", function()
   it("are not voters again before they have learnt, though they answer and lack nothing", function()
     local c = leader()
     change(c, { "a", "b", "c", "d" }, { "b", "c", "e" })
-    assert.same({ "departed", true }, { peer(c, "e").standing, peer(c, "e").caught_up })
+    assert.same({ "departed", true }, { peer(c, "e").membership, peer(c, "e").caught_up })
     local code, refusal = c.a:configure(FIVE)
     assert.same({ "unavailable", "not_caught_up" }, { code, refusal })
   end)
@@ -178,12 +178,12 @@ describe("a joint configuration", function()
   it("shows who is leaving, at the leader, until the next one", function()
     local c = leader({ voters = { "a", "b", "c" }, learners = { "d" } })
     assert.equal("ok", (c.a:configure({ voters = { "a", "b", "d" }, learners = { "e" } })))
-    local standings = {}
-    for id, status in pairs(c.a:status().peers) do standings[id] = status.standing end
-    assert.same({ b = "voter", c = "leaving", d = "voter", e = "learner" }, standings)
+    local memberships = {}
+    for id, status in pairs(c.a:status().peers) do memberships[id] = status.membership end
+    assert.same({ b = "voter", c = "leaving", d = "voter", e = "learner" }, memberships)
     c.a:persist()
     for _, id in ipairs { "b", "c", "d" } do c:ack(id, "a", 2) end
-    assert.equal("departed", peer(c, "c").standing)
+    assert.equal("departed", peer(c, "c").membership)
   end)
 
   it("is pending at a follower too, committed or not, until the next one is committed", function()

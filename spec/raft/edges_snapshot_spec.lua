@@ -461,7 +461,7 @@ describe("a server that was removed while a snapshot was on its way to it", func
     local until_us = c.now_us + 4 * T
     while c.now_us < until_us do
       for _, id in ipairs { "c", "d" } do c:ack(id, "a", 11) end
-      assert.equal("departed", peer(c, "b").standing)
+      assert.equal("departed", peer(c, "b").membership)
       c.a:timer_after(HEARTBEAT)
     end
     assert.is_nil(peer(c, "b"))

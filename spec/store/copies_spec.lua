@@ -15,7 +15,7 @@ local function lives()
       local hard_state = i == 12 and { term = term, vote = "n" .. term } or nil
       local writes = { { hard_state = hard_state, entries = support.entries(state, 1, { 30, 200 }) } }
       assert(s:persist(writes))
-      assert(s:tidy())
+      assert(s:maintain())
       state = support.after(state, writes)
     end
     local last = state.log[#state.log]
@@ -80,7 +80,7 @@ describe("a folder in which one file", function()
         for _, names in ipairs(groups) do
           try(image, names, change, what .. ", " .. ending .. ": " .. table.concat(names, " "))
         end
-        try(image, { support.MARK }, change, what .. ", " .. ending .. ": the mark")
+        try(image, { support.MARK }, change, what .. ", " .. ending .. ": the watermark")
       end
     end)
   end

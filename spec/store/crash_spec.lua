@@ -121,7 +121,7 @@ both("an I/O error at every call", function()
         local calls, _, syncs = disk:counts()
         for _, try in ipairs{
           function() return s:persist{{hard_state = {term = 99, vote = ""}}} end,
-          function() return s:tidy() end,
+          function() return s:maintain() end,
           function() return s:read(1, 5) end,
         } do
           local ok, again = try()
@@ -203,7 +203,7 @@ describe("an I/O error after the commit is durable", function()
   it("in a checkpoint is reported by the tidying, and the commits stay", function()
     local disk, s = prepared(1)
     local before = disk:counts()
-    assert(s:tidy())
+    assert(s:maintain())
     assert.are.equal(1, s:counters().checkpoints)
     local calls = disk:counts() - before
     assert.is_true(calls >= 10)
@@ -212,7 +212,7 @@ describe("an I/O error after the commit is durable", function()
       local state
       disk, s, state = prepared(call)
       disk:fail("error", call)
-      local ok, code = s:tidy()
+      local ok, code = s:maintain()
       assert.is_nil(ok, "call " .. call)
       assert.are.equal("io_error", code)
       check_durable(disk, s, state, "checkpoint call " .. call)
@@ -238,8 +238,8 @@ describe("an I/O error after the commit is durable", function()
       ok, state = persist_much(s, state)
       if ok then
         late = late + 1
-        local tidied, code = s:tidy()
-        assert.is_nil(tidied, "call " .. call)
+        local maintained, code = s:maintain()
+        assert.is_nil(maintained, "call " .. call)
         assert.are.equal("io_error", code)
         check_durable(disk, s, state, "persist call " .. call)
       else
@@ -249,7 +249,7 @@ describe("an I/O error after the commit is durable", function()
     assert.is_true(late >= 10 and late < calls)
   end)
 
-  it("in the mark is reported at once, and the commit stays", function()
+  it("in the watermark is reported at once, and the commit stays", function()
     local disk, s = prepared(1)
     local before = disk:counts()
     assert(s:persist{{hard_state = {term = 2, vote = "n1"}}})
@@ -257,27 +257,27 @@ describe("an I/O error after the commit is durable", function()
     s:close()
     local state
     disk, s, state = prepared(2)
-    disk:fail("error", calls) -- the mark comes last
+    disk:fail("error", calls) -- the watermark comes last
     local write = {hard_state = {term = 2, vote = "n1"}}
     local text = expect.failure("io_error", s:persist{write})
     assert.is_truthy(text:find(support.MARK, 1, true))
-    check_durable(disk, s, support.after(state, {write}), "mark")
+    check_durable(disk, s, support.after(state, {write}), "watermark")
   end)
 
   it("and a full disk in a checkpoint is not an error: the WAL waits", function()
     local disk, s = prepared(1)
     local before = disk:counts()
-    assert(s:tidy())
+    assert(s:maintain())
     local calls = disk:counts() - before
     s:close()
     for call = 1, calls do
       local state
       disk, s, state = prepared(call)
       disk:fail("full", call)
-      assert(s:tidy())
+      assert(s:maintain())
       local write = {entries = support.entries(state, 1, {100})}
       assert(s:persist{write})
-      assert(s:tidy())
+      assert(s:maintain())
       assert.are.equal(1, s:counters().checkpoints, "call " .. call)
       check_durable(disk, s, support.after(state, {write}), "full checkpoint call " .. call)
     end
@@ -346,7 +346,7 @@ both("a full disk at every write", function()
         refusals = refusals + 1
         if refusals % 20 == 0 then disk:quota(40000 + refusals * 600) end
       end
-      assert(s:tidy())
+      assert(s:maintain())
       if round % 50 == 0 then
         if round % 100 == 0 then disk:power_cut("some") else disk:kill() end
         s:close()

@@ -37,7 +37,7 @@ local function recycled_wal()
   state.cluster = 4711
   repeat
     persist{entries = support.entries(state, 1, {90, 300})}
-    assert(s:tidy())
+    assert(s:maintain())
   until s:counters().checkpoints == 1
   states = {}
   persist{hard_state = {term = 2, vote = "n2"}, entries = support.entries(state, 2, {30})}
@@ -109,7 +109,7 @@ describe("a damaged WAL", function()
     assert.is_truthy(text:find("offset " .. frames[3].at .. ":", 1, true), text)
   end)
 
-  it("is refused without a mark too, even in its last transaction, which may be a vote", function()
+  it("is refused without a watermark too, even in its last transaction, which may be a vote", function()
     local disk = support.disk(1)
     local unmarked = with(image, support.MARK, nil)
     for at = 0, frames[newest].stop - 1 do
@@ -163,11 +163,11 @@ describe("a damaged WAL", function()
     assert.is_truthy(text:find("older", 1, true))
   end)
 
-  it("with a damaged mark is believed as far as its own checksums go", function()
+  it("with a damaged watermark is believed as far as its own checksums go", function()
     local disk = support.disk(1)
-    local mark = image[support.MARK]
-    for at = 0, #mark - 1 do
-      local found, code = look(disk, with(image, support.MARK, flip(mark, at, 1 << at % 8)))
+    local watermark = image[support.MARK]
+    for at = 0, #watermark - 1 do
+      local found, code = look(disk, with(image, support.MARK, flip(watermark, at, 1 << at % 8)))
       assert(found, tostring(code))
       assert.is_nil(support.difference(found, last))
     end
@@ -246,7 +246,7 @@ describe("a damaged database file", function()
       local writes = {{entries = support.entries(state, 1, {40000})}}
       assert(s:persist(writes))
       state = support.after(state, writes)
-      assert(s:tidy())
+      assert(s:maintain())
     end
     assert.are.equal(100, #assert(s:read(1, 100)))
     local bytes = disk:image()[support.DATABASE]

@@ -27,7 +27,7 @@ local function flip(bytes, at, mask)
   return bytes:sub(1, at) .. string.char(bytes:byte(at + 1) ~ mask) .. bytes:sub(at + 2)
 end
 
--- Puts the files there, looks, and opens: both must say the same. The mark alone is a second witness.
+-- Puts the files there, looks, and opens: both must say the same. The watermark alone is a second witness.
 local function compare(folder, files, context)
   local function put()
     os.remove(folder .. "/lock")
@@ -39,7 +39,7 @@ local function compare(folder, files, context)
   put()
   local found, code, text = store.inspect(folder)
   local sound = found ~= nil
-  for _, finding in ipairs(found or {}) do sound = sound and finding.part == "mark" end
+  for _, finding in ipairs(found or {}) do sound = sound and finding.part == "watermark" end
   for _, name in ipairs(FILES) do
     local now = cluster.read_file(folder .. "/" .. name)
     assert.are.equal(files[name] or "", now, context .. ": " .. name .. " was changed")

@@ -1,5 +1,5 @@
 -- The journal: what goes into it, how it stays small, and that damage is never taken for a torn write. Crashes, errors
--- and full disks at every call: crash_spec.lua, lives_spec.lua, snapshot_spec.lua.
+-- and full disks at every call: crash_spec.lua, random_spec.lua, snapshot_spec.lua.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local store = require "native.store"
@@ -15,7 +15,7 @@ local function append(s, state, sizes)
   local entries = support.entries(state, 1, sizes)
   assert(s:persist { { entries = entries, committed = #state.log } })
   table.move(entries, 1, #entries, #state.log + 1, state.log)
-  repeat assert(s:tidy()) until s:is_tidy()
+  repeat assert(s:maintain()) until s:is_maintained()
 end
 
 -- A running store after so many batches.
@@ -197,7 +197,7 @@ describe("a damaged journal", function()
     end
   end)
 
-  it("is refused without a mark too, except in its last batch", function()
+  it("is refused without a watermark too, except in its last batch", function()
     for at = 0, 1535 do
       local last, code = last_of(with(with(image, support.MARK, nil), OPEN, flip(image[OPEN], at)))
       assert.are.equal(at < 1024 and "corrupt" or 7, last or code, at)
@@ -223,7 +223,7 @@ describe("a damaged journal", function()
     local its_disk, running = filled(8, { 200 })
     its_disk:write(CLOSED, flip(its_disk:image()[CLOSED], 700))
     assert.matches("journal-0: entry 3: offset 512", expect.failure("corrupt", running:read(1, 8)), 1, true)
-    expect.failure("corrupt", running:tidy())
+    expect.failure("corrupt", running:maintain())
     running:close()
   end)
 

@@ -17,7 +17,7 @@ local function append(s, state, term, sizes)
   local entries = support.entries(state, term, sizes)
   assert(s:persist { { entries = entries } })
   table.move(entries, 1, #entries, #state.log + 1, state.log)
-  repeat assert(s:tidy()) until s:is_tidy()
+  repeat assert(s:maintain()) until s:is_maintained()
 end
 
 -- The files after `act(s, state)` in term 3, and a power loss.
@@ -54,10 +54,10 @@ end
 
 local function zeroed(image) return with(image, SEGMENT, ("\0"):rep(#image[SEGMENT])) end
 
-describe("after a power loss, batches that the synced mark covers", function()
+describe("after a power loss, batches that the synced watermark covers", function()
   local image = after_power_loss(function(s, state)
     batches(s, state)
-    assert(s:sync_mark())
+    assert(s:sync_watermark())
   end)
 
   it("are refused for a flip of any byte: head, entries or padding", function()
@@ -75,12 +75,12 @@ describe("after a power loss, batches that the synced mark covers", function()
     expect.failure("corrupt", start(with(zeroed(image), support.MARK, image[support.MARK]:sub(1, 72))))
   end)
 
-  it("cost one sync of the mark, and none while nothing changes", function()
+  it("cost one sync of the watermark, and none while nothing changes", function()
     local its_disk, state = support.disk(1), support.blank()
     local s = assert(support.open(its_disk, OPTIONS))
     batches(s, state)
     local before = select(3, its_disk:counts())
-    for _ = 1, 3 do assert(s:sync_mark(5)) end
+    for _ = 1, 3 do assert(s:sync_watermark(5)) end
     assert.are.equal(before + 1, (select(3, its_disk:counts())))
     its_disk:power_cut "all"
     s:close()
@@ -90,7 +90,7 @@ describe("after a power loss, batches that the synced mark covers", function()
   end)
 end)
 
-describe("after a power loss, a last batch that is newer than the mark", function()
+describe("after a power loss, a last batch that is newer than the watermark", function()
   local image, state = after_power_loss(batches)
   local damaged = with(image, SEGMENT, flip(image[SEGMENT], 1500))
   local function left() return support.after(state, { { truncate_from = 4 } }) end
@@ -180,11 +180,12 @@ describe("after a power loss, the WAL's last transaction", function()
   end
 end)
 
-describe("a lost mark", function()
+describe("a lost watermark", function()
   local image, state = after_power_loss(batches)
-  local mark = image[support.MARK]:sub(1, 72) -- without the seal
+  local watermark = image[support.MARK]:sub(1, 72) -- without the seal
 
-  for what, bytes in pairs { deleted = false, emptied = "", cut = mark:sub(1, 40), damaged = flip(mark, 30) } do
+  local losses = { deleted = false, emptied = "", cut = watermark:sub(1, 40), damaged = flip(watermark, 30) }
+  for what, bytes in pairs(losses) do
     it("(" .. what .. ") is reported as an unknown loss, until an entry of a later term", function()
       local found, files = start(with(zeroed(image), support.MARK, bytes or nil))
       assert.are.same({ 1, 3, UNKNOWN }, found)

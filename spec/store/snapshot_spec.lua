@@ -64,7 +64,7 @@ local function make_story()
     step(function(s) return s:persist { { entries = entries, hard_state = hard_state } } end,
       function(new) entries = append(new, term, sizes) end)
   end
-  local function tidy() step(function(s) return s:tidy() end) end
+  local function maintain() step(function(s) return s:maintain() end) end
   local function take(size)
     local index = model.last
     local meta, bytes = meta_of(model, index), bytes_of(index, size)
@@ -110,22 +110,22 @@ local function make_story()
   persist(1, { 10, 20, 30, 400 }, { term = 1, vote = "n1" })
   take(170)
   compact(2)
-  tidy()
+  maintain()
   persist(1, { 10, 10, 10 })
   take(BLOCK * 2) -- ends with a block
   compact(7)
-  tidy()
+  maintain()
   persist(1, { 600, 5 })
   receive(20, 200)
-  tidy()
+  maintain()
   persist(9, { 3, 300 }, { term = 9, vote = "" })
   take(0) -- of an empty state
   persist(9, { 1 })
   compact(22)
   receive(23, 300) -- ends where the log does, and replaces it
-  tidy()
+  maintain()
   persist(9, { 1, 2, 3 })
-  tidy()
+  maintain()
   return steps
 end
 
@@ -215,7 +215,7 @@ support.both(describe, setup, teardown)("a story of snapshots", function()
       local ok, code, text = step.act(s)
       assert(ok, ("step %d: %s %s"):format(number, tostring(code), tostring(text)))
     end
-    assert.is_true(s:is_tidy())
+    assert.is_true(s:is_maintained())
     assert.equal(12, s:counters().trimmed) -- 1 to 9, and 21 to 23: every row that was there
     s:close()
     s = assert(open(disk))
@@ -561,7 +561,7 @@ describe("the log after a snapshot", function()
       local sizes = {}
       for i = 1, 100 do sizes[i] = 50 end
       assert(s:persist { { entries = append(model, 1, sizes) } })
-      assert(s:tidy())
+      assert(s:maintain())
     end
     local meta = meta_of(model, 2900)
     assert(s:snapshot_begin(meta))
@@ -571,15 +571,15 @@ describe("the log after a snapshot", function()
     assert.equal(0, #s:read(2700, 2800))
     assert.equal(2701, s:read(2701, 2701)[1].index)
     local slices = 0
-    while not s:is_tidy() do
+    while not s:is_maintained() do
       if slices == 2 then -- a restart in the middle goes on
         disk:power_cut "all"
         s:close()
         s = assert(open(disk, { page_size = 4096, checkpoint_pages = 200 }))
-        assert.is_false(s:is_tidy())
+        assert.is_false(s:is_maintained())
       end
       local before = s:counters().trimmed
-      assert(s:tidy())
+      assert(s:maintain())
       assert(s:counters().trimmed - before <= 500)
       assert(s:persist { { entries = append(model, 1, { 50 }) } })
       slices = slices + 1
@@ -598,7 +598,7 @@ describe("the log after a snapshot", function()
         local sizes = {}
         for i = 1, 20 do sizes[i] = 200 end
         assert(s:persist { { entries = append(model, 1, sizes) } })
-        assert(s:tidy())
+        assert(s:maintain())
       end
       local meta = meta_of(model, model.last)
       assert(s:snapshot_begin(meta))

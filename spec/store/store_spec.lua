@@ -224,7 +224,7 @@ describe("a store", function()
     local _, _, before = disk:counts()
     assert(s:persist(writes))
     local _, _, after = disk:counts()
-    assert.is_true(after - before <= 3) -- the WAL and the mark; the WAL's header too, the first time
+    assert.is_true(after - before <= 3) -- the WAL and the watermark; the WAL's header too, the first time
     local counters = s:counters()
     assert.are.equal(1, counters.commits)
     assert.are.equal(50, counters.writes)
@@ -238,7 +238,7 @@ describe("a store", function()
     s:close()
   end)
 
-  it("syncs the WAL and the mark once for a commit, and not at all for reading", function()
+  it("syncs the WAL and the watermark once for a commit, and not at all for reading", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk, {checkpoint_pages = 1000}))
     local state = support.blank()
@@ -266,7 +266,7 @@ describe("a store", function()
     assert(s:persist{})
     local write = {entries = support.entries(support.blank(), 1, {5000})}
     assert(s:persist{write})
-    assert(s:tidy())
+    assert(s:maintain())
     assert.are.equal(1, s:counters().checkpoints)
     assert(s:persist{{truncate_from = 2}}) -- there is no entry 2
     disk:power_cut("all")
@@ -315,8 +315,8 @@ describe("a store", function()
     s:close()
   end)
 
-  it("recycles its WAL: a thousand commits leave it short, tidied or not", function()
-    for _, tidy in ipairs{true, false} do
+  it("recycles its WAL: a thousand commits leave it short, maintained or not", function()
+    for _, maintain in ipairs{true, false} do
       local disk = support.disk(1)
       local s = assert(support.open(disk))
       local state, longest = support.blank(), 0
@@ -324,11 +324,11 @@ describe("a store", function()
         local write = {entries = support.entries(state, 1, {30})}
         assert(s:persist{write})
         state = support.after(state, {write})
-        if tidy then assert(s:tidy()) end
+        if maintain then assert(s:maintain()) end
         longest = math.max(longest, #disk:image()[support.WAL])
       end
-      assert.is_true(longest < (tidy and 20 or 50) * 536, "the WAL grew to " .. longest)
-      assert.is_true(s:counters().checkpoints >= (tidy and 50 or 20))
+      assert.is_true(longest < (maintain and 20 or 50) * 536, "the WAL grew to " .. longest)
+      assert.is_true(s:counters().checkpoints >= (maintain and 50 or 20))
       s:close()
     end
   end)
@@ -346,7 +346,7 @@ describe("a WAL that one great commit has stretched", function()
       return #disk:image()[support.WAL]
     end
     assert.is_true(persist(100000) > 100000)
-    assert(s:tidy())
+    assert(s:maintain())
     assert.is_true(persist(10) < 30000)
     disk:power_cut("some")
     s:close()
@@ -356,17 +356,17 @@ describe("a WAL that one great commit has stretched", function()
   end)
 end)
 
-describe("the bytes of the mark and of meta rows", function()
-  it("are these for a mark that says nothing yet", function()
+describe("the bytes of the watermark and of meta rows", function()
+  it("are these for a watermark that says nothing yet", function()
     local disk = support.disk(1)
     local s = assert(support.open(disk))
-    local function mark(stopped, checksum)
+    local function watermark(stopped, checksum)
       return "6d634131" .. ("00"):rep(16) .. stopped .. ("00"):rep(19) .. "b0c8ea12102128eb" .. ("00"):rep(16) ..
         checksum
     end
-    assert.are.equal(mark("00", "d38ac1eccace2202"), hex(disk:image()[support.MARK]))
+    assert.are.equal(watermark("00", "d38ac1eccace2202"), hex(disk:image()[support.MARK]))
     s:close()
-    assert.are.equal(mark("01", "bc3eecfe9d3a7912"), hex(disk:image()[support.MARK]))
+    assert.are.equal(watermark("01", "bc3eecfe9d3a7912"), hex(disk:image()[support.MARK]))
   end)
 
   it("are these for an identity", function()

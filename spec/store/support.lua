@@ -1,6 +1,6 @@
 -- What the store's specs share: a story of writes, what the disk must hold after each, and a check that it does.
 --
--- A step is {name, write} where write is what store:persist takes, or one of the words "tidy", "reopen", {"bootstrap"}.
+-- A step is {name, write} where write is what store:persist takes, or "maintain", "reopen", {"bootstrap"}.
 -- A state is what must be there: term, vote, cluster, and the log as a list of entries.
 local store = require "native.store"
 local formats = require "native.formats"
@@ -91,13 +91,13 @@ function M.story()
   persist{entries = M.entries(state, 1, {0})}
   for _ = 1, 4 do
     persist{entries = M.entries(state, 1, {40})}
-    add({tidy = true}, state)
+    add({maintain = true}, state)
   end
   local first = M.entries(state, 1, {700, 10})
   local between = M.after(state, {{entries = first}})
   persist({entries = first}, {hard_state = {term = 2, vote = ""}, entries = M.entries(between, 2, {5}, 1)})
   persist{truncate_from = 6, entries = M.entries(M.after(state, {{truncate_from = 6}}), 2, {60, 60})}
-  add({tidy = true}, state)
+  add({maintain = true}, state)
   persist{hard_state = {term = 3, vote = "n2"}}
   persist{entries = M.entries(state, 3, {3000})}
   add({reopen = true}, state)
@@ -105,7 +105,7 @@ function M.story()
   persist{truncate_from = 2, entries = M.entries(M.after(state, {{truncate_from = 2}}), 3, {20, 30, 40})}
   for _ = 1, 3 do
     persist{entries = M.entries(state, 3, {200})}
-    add({tidy = true}, state)
+    add({maintain = true}, state)
   end
   persist{hard_state = {term = 4, vote = "n3"}, entries = M.entries(state, 3, {9})}
   if not journal then return steps end
@@ -113,7 +113,7 @@ function M.story()
   for i = 1, 16 do
     persist{entries = M.entries(state, 4, i % 5 == 0 and {600, 500} or {1})}
     if i % 2 == 0 then persist{hard_state = {term = 4, vote = "n3"}, entries = M.entries(state, 4, {2})} end
-    add({tidy = true}, state)
+    add({maintain = true}, state)
   end
   add({reopen = true}, state)
   persist{truncate_from = #state.log - 2}
@@ -138,8 +138,8 @@ function M.play(disk, story, on_refused, from, changes)
         s, code, text = M.open(disk, changes)
       end
       ok = s ~= nil
-    elseif step.tidy then
-      ok, code, text = s:tidy()
+    elseif step.maintain then
+      ok, code, text = s:maintain()
     elseif step.bootstrap then
       ok, code, text = s:bootstrap(M.CONFIGURATION_BYTES, 4711)
     else

@@ -30,7 +30,7 @@
 #include "script/bundle.h"
 #include "script/values.h"
 #include "store/snapshot/backup.h"
-#include "store/inspect/copy.h"
+#include "store/store.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -356,7 +356,7 @@ static int keep(lua_State *L)
         partial = NULL;
         close(file->descriptor);
         file->descriptor = -1;
-        if (!store_sync_above(file->path)) return cannot_write(L, file->path);
+        if (!store_sync_parent(file->path)) return cannot_write(L, file->path);
     }
     lua_pushboolean(L, true);
     return 1;

@@ -36,7 +36,6 @@
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
 #include "script/values.h"
-#include "store/inspect/copy.h"
 #include "store/inspect/inspect.h"
 #include "store/store.h"
 

@@ -3,7 +3,7 @@
  * a running node, so sessions, settings, deploys and restores have the same outcomes. Entries are bytes (raft/entry.h).
  *
  *   new() -> replica
- *   place(parent, key) -> place       state/observer.h; without arguments the root's
+ *   place(parent, key) -> place       state/state.h; without arguments the root's
  *   replica:restore(meta, pieces)     Starts from a snapshot: its encoded meta, and a list of its bytes.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
  *   replica:apply(entry) -> outcome   { code, answer, bytes (of the answer), ran (the app was called), took_us,
@@ -22,7 +22,7 @@
 #include "raft/snapshot_meta.h"
 #include "script/fsm/fsm.h"
 #include "script/values.h"
-#include "state/observer.h"
+#include "state/state.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -278,7 +278,7 @@ static int place(lua_State *L)
 {
     bool root = lua_isnone(L, 1);
     struct state_key key = root ? state_key_integer(0) : check_key(L, 2);
-    lua_pushinteger(L, (lua_Integer)state_place((uint64_t)lua_tointeger(L, 1), root ? NULL : &key));
+    lua_pushinteger(L, (lua_Integer)state_path_hash((uint64_t)lua_tointeger(L, 1), root ? NULL : &key));
     return 1;
 }
 

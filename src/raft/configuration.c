@@ -136,9 +136,9 @@ raft_index raft_quorum_index(const struct raft_configuration *configuration,
                              raft_index (*value)(void *context, const struct raft_id *id), void *context)
 {
     size_t voters = 0, old_voters = configuration->outgoing_count;
-    size_t most = configuration->server_count + old_voters;
+    size_t capacity = configuration->server_count + old_voters;
     raft_index on_stack[VOTERS_ON_STACK];
-    raft_index *values = most > VOTERS_ON_STACK ? memory_alloc(most * sizeof *values) : on_stack;
+    raft_index *values = capacity > VOTERS_ON_STACK ? memory_alloc(capacity * sizeof *values) : on_stack;
     for (size_t i = 0; i < configuration->server_count; i++) {
         const struct raft_server *server = &configuration->servers[i];
         if (server->role == RAFT_VOTER) insert(values, voters++, value(context, &server->id));
@@ -231,22 +231,22 @@ static enum error_code parse_address(const char *text, char *host, uint16_t *por
 
 /* ---- changes of one server ---- */
 
-static void drop_server(struct raft_configuration *configuration, size_t place)
+static void drop_server(struct raft_configuration *configuration, size_t position)
 {
-    raft_server_deinit(&configuration->servers[place]);
+    raft_server_deinit(&configuration->servers[position]);
     configuration->server_count--;
-    memmove(&configuration->servers[place], &configuration->servers[place + 1],
-            (configuration->server_count - place) * sizeof *configuration->servers);
+    memmove(&configuration->servers[position], &configuration->servers[position + 1],
+            (configuration->server_count - position) * sizeof *configuration->servers);
 }
 
 struct raft_server *raft_configuration_insert(struct raft_configuration *configuration,
                                               const struct raft_server *server)
 {
-    size_t place = 0, count = configuration->server_count++;
-    while (place < count && strcmp(configuration->servers[place].id.text, server->id.text) < 0) place++;
+    size_t position = 0, count = configuration->server_count++;
+    while (position < count && strcmp(configuration->servers[position].id.text, server->id.text) < 0) position++;
     configuration->servers = memory_resize(configuration->servers, count + 1, sizeof *configuration->servers);
-    struct raft_server *copy = &configuration->servers[place];
-    memmove(copy + 1, copy, (count - place) * sizeof *copy);
+    struct raft_server *copy = &configuration->servers[position];
+    memmove(copy + 1, copy, (count - position) * sizeof *copy);
     server_copy(copy, server);
     return copy;
 }
@@ -312,16 +312,16 @@ enum error_code raft_configuration_set_address(struct raft_configuration *config
     if (!server) return ERROR_NOT_FOUND;
     enum error_code code = parse_address(address, host, &port, error);
     if (code) return code;
-    size_t place = 0;
-    while (place < server->address_count && strcmp(server->addresses[place].kind, kind) != 0) place++;
-    if (place == server->address_count) {
-        server->addresses = memory_resize(server->addresses, place + 1, sizeof *server->addresses);
-        server->addresses[place] = (struct raft_address){.kind = memory_copy_text(kind)};
+    size_t position = 0;
+    while (position < server->address_count && strcmp(server->addresses[position].kind, kind) != 0) position++;
+    if (position == server->address_count) {
+        server->addresses = memory_resize(server->addresses, position + 1, sizeof *server->addresses);
+        server->addresses[position] = (struct raft_address){.kind = memory_copy_text(kind)};
         server->address_count++;
     }
-    memory_free(server->addresses[place].host);
-    server->addresses[place].host = memory_copy_text(host);
-    server->addresses[place].port = port;
+    memory_free(server->addresses[position].host);
+    server->addresses[position].host = memory_copy_text(host);
+    server->addresses[position].port = port;
     return ERROR_OK;
 }
 
@@ -331,21 +331,21 @@ enum error_code raft_configuration_set_label(struct raft_configuration *configur
     struct raft_server *server = server_named(configuration, id, error);
     if (!server) return ERROR_NOT_FOUND;
     if (name[0] == 0) return error_set(error, ERROR_BAD_REQUEST, "a label has a name");
-    size_t place = 0;
-    while (place < server->label_count && strcmp(server->labels[place].name, name) < 0) place++;
-    struct raft_label *label = &server->labels[place];
-    bool there = place < server->label_count && strcmp(label->name, name) == 0;
+    size_t position = 0;
+    while (position < server->label_count && strcmp(server->labels[position].name, name) < 0) position++;
+    struct raft_label *label = &server->labels[position];
+    bool there = position < server->label_count && strcmp(label->name, name) == 0;
     if (there) {
         memory_free(label->value);
         label->value = value ? memory_copy_text(value) : NULL;
         if (value) return ERROR_OK;
         memory_free(label->name);
         server->label_count--;
-        memmove(label, label + 1, (server->label_count - place) * sizeof *label);
+        memmove(label, label + 1, (server->label_count - position) * sizeof *label);
     } else if (value) {
         server->labels = memory_resize(server->labels, server->label_count + 1, sizeof *server->labels);
-        label = &server->labels[place];
-        memmove(label + 1, label, (server->label_count - place) * sizeof *label);
+        label = &server->labels[position];
+        memmove(label + 1, label, (server->label_count - position) * sizeof *label);
         *label = (struct raft_label){memory_copy_text(name), memory_copy_text(value)};
         server->label_count++;
     }

@@ -81,10 +81,10 @@ static char *read_text(struct mp_reader *reader)
     return copy;
 }
 
-static bool read_u32(struct mp_reader *reader, uint64_t most, uint32_t *value)
+static bool read_u32(struct mp_reader *reader, uint64_t max, uint32_t *value)
 {
     uint64_t wide;
-    if (!mp_read_u64(reader, &wide) || wide > most) return false;
+    if (!mp_read_u64(reader, &wide) || wide > max) return false;
     *value = (uint32_t)wide;
     return true;
 }

@@ -42,15 +42,15 @@ struct raft_asking {
 };
 
 /* A transfer of leadership that is under way. */
-struct raft_handover {
-    struct raft_id target;  /* "" : none */
-    uint64_t tell_again_us; /* from then on it is sent TIMEOUT_NOW again, if it has the whole log */
+struct raft_transfer {
+    struct raft_id target; /* "" : none */
+    uint64_t resend_us;    /* from then on it is sent TIMEOUT_NOW again, if it has the whole log */
     uint64_t deadline_us;
 };
-#define RAFT_HANDOVER_TIMEOUTS 4 /* election timeouts to lead before leadership is offered */
+#define RAFT_OFFER_TIMEOUTS 4 /* election timeouts to lead before leadership is offered */
 
 /* A server has reason to believe that nobody leads, and does not wait for its election timeout (election.c). */
-struct raft_hurry {
+struct raft_early_election {
     bool just_started;    /* it has met neither a leader nor a candidate since its start */
     uint64_t campaign_us; /* its turn to ask for pre-votes */
     uint64_t until_us;    /* after that only the election timeout counts */
@@ -96,9 +96,9 @@ struct raft_arena {
 };
 
 /* What the owner was told last. */
-struct raft_told {
-    bool role_told;
-    struct raft_part part;
+struct raft_emitted {
+    bool role_emitted;
+    struct raft_role_state part;
     uint64_t configuration_changes;
     raft_index applied;   /* APPLY given out up to here */
     uint64_t deadline_us; /* 0: none, or it has come */
@@ -122,19 +122,19 @@ struct raft {
     struct raft_position dropped; /* see raft_durable; the disk keeps it by itself */
 
     /* volatile on all servers */
-    raft_index commit_index;  /* commitIndex */
-    raft_index applied_index; /* lastApplied */
-    raft_index kept_index;    /* committed as well: known before the last start */
-    enum raft_role role;      /* assigned in election.c only */
-    struct raft_id leader;    /* of this term; "" while unknown */
+    raft_index commit_index;        /* commitIndex */
+    raft_index applied_index;       /* lastApplied */
+    raft_index stored_commit_index; /* committed as well: known before the last start */
+    enum raft_role role;            /* assigned in election.c only */
+    struct raft_id leader;          /* of this term; "" while unknown */
     struct raft_following following;
     struct raft_peers peers; /* everyone else in the effective configuration */
     struct raft_snapshots snapshots;
     struct raft_incoming incoming;
     struct raft_asking asking;
-    struct raft_hurry hurry;
+    struct raft_early_election early;
     bool own_vote;                /* its own vote counts: it is durable, or need not be */
-    bool told_to_campaign;        /* candidate: the leader told it to, so voters accept its requests at once */
+    bool by_transfer;             /* candidate: the leader told it to, so voters accept its requests at once */
     uint64_t silent_until_us;     /* a promise made before a restart may bind it until then */
     uint64_t heard_us;            /* the leader's last message: meaningful while `leader` is another server */
     uint64_t waiting_since_us;    /* the election timeout runs from here */
@@ -150,13 +150,13 @@ struct raft {
     raft_index settled_index; /* committed and durable here, as far as counted below */
     size_t uncommitted_bytes; /* in memory after settled_index */
     struct raft_reads reads;
-    struct raft_handover handover;
-    bool lease_forgone;      /* a server was told to campaign in this term */
-    uint64_t handover_us;    /* leadership is offered to a voter of higher priority after this */
-    uint64_t log_read_token; /* last given out */
+    struct raft_transfer transfer;
+    bool lease_forgone;         /* a server was told to campaign in this term */
+    uint64_t offer_transfer_us; /* leadership is offered to a voter of higher priority after this */
+    uint64_t log_read_token;    /* last given out */
 
     struct raft_arena arena;
-    struct raft_told told;
+    struct raft_emitted emitted;
 };
 
 /* Handlers change the state and may emit answers. Other effects are found at the end of the step. */
@@ -191,9 +191,9 @@ uint64_t raft_lease_promised(const struct raft *raft); /* for how long a promise
 
 /* ---- follower.c ---- */
 raft_message_handler raft_receive_append;
-raft_message_handler raft_hear_leader;               /* any message from the leader of this term, or of a later one */
-void raft_ack_durable(struct raft *raft);            /* after PERSISTED */
-raft_index raft_sure_index(const struct raft *raft); /* everything in the log up to here is committed */
+raft_message_handler raft_hear_leader;                 /* any message from the leader of this term, or of a later one */
+void raft_ack_durable(struct raft *raft);              /* after PERSISTED */
+raft_index raft_known_commit(const struct raft *raft); /* everything in the log up to here is committed */
 /* CORRUPT: the leader has an entry of `term` where a committed one is here. The node stops. */
 enum error_code raft_contradicted(const struct raft *raft, raft_index index, raft_term term);
 
@@ -204,7 +204,7 @@ void raft_begin_leadership(struct raft *raft);
 void raft_end_leadership(struct raft *raft);
 void raft_append_own(struct raft *raft, struct raft_entry *entry); /* assigned fields are written back */
 void raft_replicate(struct raft *raft);                            /* sends what every peer may be sent */
-void raft_speak_to_all(struct raft *raft);                         /* a heartbeat to everyone at the end of this step */
+void raft_heartbeat_all(struct raft *raft);                        /* a heartbeat to everyone at the end of this step */
 void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match); /* durable there */
 void raft_advance_commit(struct raft *raft);
 raft_index raft_durable_at(void *context, const struct raft_id *id); /* up to where a server has the leader's log */
@@ -239,12 +239,12 @@ bool raft_caught_up(const struct raft *raft, const struct raft_peer *peer);
 bool raft_stuck(const struct raft *raft, const struct raft_peer *peer);
 
 /* ---- handover.c ---- */
-raft_event_handler raft_hand_over;
+raft_event_handler raft_request_transfer;
 raft_message_handler raft_receive_timeout_now;
-void raft_advance_handover(struct raft *raft); /* while there is a transfer: tells the target once it has everything */
-void raft_handover_timer(struct raft *raft);   /* aborts; offers leadership to a preferred server */
-uint64_t raft_handover_deadline(const struct raft *raft);
-void raft_abdicate(struct raft *raft, raft_index match); /* to the best server that has at least `match` */
+void raft_advance_transfer(struct raft *raft); /* while there is a transfer: tells the target once it has everything */
+void raft_transfer_timer(struct raft *raft);   /* aborts; offers leadership to a preferred server */
+uint64_t raft_transfer_deadline(const struct raft *raft);
+void raft_transfer_at_once(struct raft *raft, raft_index match); /* to the best server that has at least `match` */
 
 /* ---- snapshot.c ---- */
 raft_event_handler raft_snapshot_taken;
@@ -258,33 +258,33 @@ void raft_compact(struct raft *raft);
 /* ---- install.c ---- */
 raft_event_handler raft_chunk_was_read, raft_chunk_was_written, raft_snapshot_was_installed, raft_snapshot_failed;
 raft_message_handler raft_receive_install_snapshot, raft_receive_snapshot_result;
-void raft_transfer(struct raft *raft, struct raft_peer *peer); /* begins one, or sends what may be sent of it */
-void raft_transfer_interrupted(struct raft *raft, struct raft_peer *peer);
-void raft_transfer_done(struct raft_peer *peer);                            /* it has all that only the snapshot held */
+void raft_send_snapshot(struct raft *raft, struct raft_peer *peer); /* begins one, or sends what may be sent of it */
+void raft_sending_interrupted(struct raft *raft, struct raft_peer *peer);
+void raft_sending_done(struct raft_peer *peer);                             /* it has all that only the snapshot held */
 bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer); /* long silent */
 void raft_install(struct raft *raft); /* all is written: emits SNAPSHOT_INSTALL once no write is outstanding */
 void raft_incoming_forget(struct raft_incoming *incoming);
 
 /* ---- small questions ---- */
-static inline raft_index raft_least(raft_index a, raft_index b)
+static inline raft_index raft_min(raft_index a, raft_index b)
 {
     return a < b ? a : b;
 }
-static inline raft_index raft_most(raft_index a, raft_index b)
+static inline raft_index raft_max(raft_index a, raft_index b)
 {
     return a > b ? a : b;
 }
-static inline uint64_t raft_sooner(uint64_t a, uint64_t b) /* of two deadlines; 0: none */
+static inline uint64_t raft_min_deadline(uint64_t a, uint64_t b) /* of two deadlines; 0: none */
 {
-    return a == 0 || b == 0 ? raft_most(a, b) : raft_least(a, b);
+    return a == 0 || b == 0 ? raft_max(a, b) : raft_min(a, b);
 }
 static inline bool raft_is_self(const struct raft *raft, const struct raft_id *id)
 {
     return raft_id_equal(&raft->id, id);
 }
-static inline bool raft_handing_over(const struct raft *raft)
+static inline bool raft_transferring(const struct raft *raft)
 {
-    return !raft_id_none(&raft->handover.target);
+    return !raft_id_none(&raft->transfer.target);
 }
 static inline bool raft_reads_wait(const struct raft *raft)
 {
@@ -292,7 +292,7 @@ static inline bool raft_reads_wait(const struct raft *raft)
 }
 /* A snapshot is about to replace the log: it accepts no entries, and the server does not campaign. So the owner's
  * transaction and the core's memory change the same log in the same way. */
-static inline bool raft_log_stands(const struct raft *raft)
+static inline bool raft_log_frozen(const struct raft *raft)
 {
     return raft->incoming.complete;
 }

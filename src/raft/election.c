@@ -30,7 +30,7 @@
 #include <string.h>
 
 #define PREFERRED_MAX 2 /* a server waits for at most this many voters of higher priority */
-#define HURRY_STEPS   5 /* in a heartbeat: a step should be long enough for a pre-vote and a write */
+#define EARLY_STEPS   5 /* in a heartbeat: a step should be long enough for a pre-vote and a write */
 
 const char *raft_role_name(enum raft_role role)
 {
@@ -82,10 +82,10 @@ static size_t preferred_count(const struct raft *raft)
  * are preferred as leaders get time to go first: one least timeout, or two if there are several. */
 void raft_restart_election_timeout(struct raft *raft)
 {
-    uint64_t least = raft->settings.election_timeout_us;
+    uint64_t min_us = raft->settings.election_timeout_us;
     raft->waiting_since_us = raft->now_us;
-    raft->election_timeout_us = least + random_below(&raft->random, least);
-    raft->election_timeout_us += least * raft_least(preferred_count(raft), PREFERRED_MAX);
+    raft->election_timeout_us = min_us + random_below(&raft->random, min_us);
+    raft->election_timeout_us += min_us * raft_min(preferred_count(raft), PREFERRED_MAX);
 }
 
 /* ---- a voter's promise to its leader ---- */
@@ -102,7 +102,7 @@ void raft_lease_promise(struct raft *raft)
 {
     uint64_t promise_us = raft_lease_promised(raft);
     bool bound = raft->now_us < raft->silent_until_us;
-    if (bound) promise_us = raft_most(promise_us, raft->hard_state.promise_us);
+    if (bound) promise_us = raft_max(promise_us, raft->hard_state.promise_us);
     raft->hard_state.promise_us = promise_us;
 }
 
@@ -171,14 +171,14 @@ void raft_become_follower(struct raft *raft, raft_term term, const struct raft_i
 
 /* ---- before the election timeout ---- */
 
-static bool hurries(const struct raft *raft)
+static bool is_early(const struct raft *raft)
 {
-    return raft->now_us < raft->hurry.until_us;
+    return raft->now_us < raft->early.until_us;
 }
 
-static uint64_t hurry_step_us(const struct raft *raft)
+static uint64_t early_step_us(const struct raft *raft)
 {
-    return (raft->settings.heartbeat_us + HURRY_STEPS - 1) / HURRY_STEPS;
+    return (raft->settings.heartbeat_us + EARLY_STEPS - 1) / EARLY_STEPS;
 }
 
 /* Servers hurry at the same moment, so an order keeps them from splitting the vote: by priority, then by id. */
@@ -199,11 +199,11 @@ static size_t rank(const struct raft *raft)
 }
 
 /* The steps count from the end of every promise: the leader may be alive, and answer reads by its lease. */
-static void hurry(struct raft *raft, size_t steps)
+static void schedule_early(struct raft *raft, size_t steps)
 {
-    uint64_t free_us = raft_most(raft->silent_until_us, raft->heard_us + raft_lease_promised(raft));
-    raft->hurry.campaign_us = raft_most(raft->now_us, free_us) + steps * hurry_step_us(raft);
-    raft->hurry.until_us = raft->hurry.campaign_us + raft->settings.election_timeout_us;
+    uint64_t free_us = raft_max(raft->silent_until_us, raft->heard_us + raft_lease_promised(raft));
+    raft->early.campaign_us = raft_max(raft->now_us, free_us) + steps * early_step_us(raft);
+    raft->early.until_us = raft->early.campaign_us + raft->settings.election_timeout_us;
 }
 
 /* A follower forgets a leader that is gone, and so answers other candidates, until it hears that leader again. */
@@ -211,7 +211,7 @@ enum error_code raft_gone(struct raft *raft, const struct raft_event *event)
 {
     if (raft->role != RAFT_FOLLOWER || !raft_id_equal(&raft->leader, &event->peer)) return ERROR_OK;
     raft_become_follower(raft, raft->hard_state.term, NULL);
-    hurry(raft, rank(raft) - goes_before(raft, &event->peer, &raft->id));
+    schedule_early(raft, rank(raft) - goes_before(raft, &event->peer, &raft->id));
     raft_election_timer(raft);
     return ERROR_OK;
 }
@@ -220,8 +220,8 @@ enum error_code raft_gone(struct raft *raft, const struct raft_event *event)
 enum error_code raft_reached(struct raft *raft, const struct raft_event *event)
 {
     struct raft_peer *peer = raft_peers_find(&raft->peers, &event->peer);
-    if (peer && raft->role == RAFT_LEADER) peer->speak = true;
-    if (raft->hurry.just_started && !hurries(raft)) hurry(raft, rank(raft) + 1);
+    if (peer && raft->role == RAFT_LEADER) peer->send_heartbeat = true;
+    if (raft->early.just_started && !is_early(raft)) schedule_early(raft, rank(raft) + 1);
     return ERROR_OK;
 }
 
@@ -240,7 +240,7 @@ static bool votes_in(const struct raft *raft, const struct raft_configuration *c
  * - A server that has joined again under its old id finds its former self in the log, whose vote is not its own. */
 bool raft_may_campaign(const struct raft *raft)
 {
-    if (raft_log_stands(raft) || raft->gate.refused) return false;
+    if (raft_log_frozen(raft) || raft->gate.refused) return false;
     if (votes_in(raft, raft_effective(raft))) return true;
     raft_index index;
     raft_log_configuration(&raft->log, &index);
@@ -253,7 +253,7 @@ static void ask(struct raft *raft, const struct raft_peer *peer)
     struct raft_message message = raft_message_to(raft, RAFT_REQUEST_VOTE, &peer->id);
     if (pre) message.term++;
     message.request_vote.pre = pre;
-    message.request_vote.transfer = raft->told_to_campaign;
+    message.request_vote.transfer = raft->by_transfer;
     message.request_vote.last_index = raft->log.last_index;
     message.request_vote.last_term = raft_log_last_term(&raft->log);
     raft_gate_hold(raft, &message);
@@ -264,22 +264,22 @@ static void ask(struct raft *raft, const struct raft_peer *peer)
  * they keep giving way. */
 static void ask_for_votes(struct raft *raft)
 {
-    raft->ask_again_us = raft->now_us + (hurries(raft) ? hurry_step_us(raft) : raft->settings.heartbeat_us);
+    raft->ask_again_us = raft->now_us + (is_early(raft) ? early_step_us(raft) : raft->settings.heartbeat_us);
     for (size_t i = 0; i < raft->peers.count; i++) {
         const struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->voter && (!peer->granted || hurries(raft))) ask(raft, peer);
+        if (peer->voter && (!peer->granted || is_early(raft))) ask(raft, peer);
     }
 }
 
 /* A candidate enters the next term and votes for itself; that vote counts once it is durable. A pre-candidate does
  * neither, so its own pre-vote counts at once. */
-static void campaign(struct raft *raft, enum raft_role role, bool told)
+static void campaign(struct raft *raft, enum raft_role role, bool by_transfer)
 {
     assign_role(raft, role);
     if (role == RAFT_CANDIDATE) enter_term(raft, raft->hard_state.term + 1, &raft->id);
-    if (role == RAFT_CANDIDATE) raft->hurry = (struct raft_hurry){0};
+    if (role == RAFT_CANDIDATE) raft->early = (struct raft_early_election){0};
     raft->own_vote = role == RAFT_PRE_CANDIDATE;
-    raft->told_to_campaign = told;
+    raft->by_transfer = by_transfer;
     raft->leader = (struct raft_id){{0}};
     raft_fail_reads(raft);
     raft->following = (struct raft_following){.verified = raft->commit_index};
@@ -368,8 +368,8 @@ enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *
 /* A campaign is a vote for oneself: it too must wait while a promise to a leader may hold. */
 static uint64_t campaign_due(const struct raft *raft)
 {
-    if (raft->role == RAFT_FOLLOWER && hurries(raft)) return raft->hurry.campaign_us;
-    return raft_most(raft->waiting_since_us + raft->election_timeout_us, raft->silent_until_us);
+    if (raft->role == RAFT_FOLLOWER && is_early(raft)) return raft->early.campaign_us;
+    return raft_max(raft->waiting_since_us + raft->election_timeout_us, raft->silent_until_us);
 }
 
 /* The server has heard no leader for an election timeout, or no candidate has won within one: a new campaign. */
@@ -387,7 +387,7 @@ uint64_t raft_election_deadline(const struct raft *raft)
 {
     if (!raft_may_campaign(raft)) return 0;
     uint64_t due_us = campaign_due(raft);
-    return raft->role == RAFT_FOLLOWER ? due_us : raft_least(due_us, raft->ask_again_us);
+    return raft->role == RAFT_FOLLOWER ? due_us : raft_min(due_us, raft->ask_again_us);
 }
 
 /* ---- the side that votes ---- */
@@ -397,7 +397,7 @@ uint64_t raft_election_deadline(const struct raft *raft)
  *
  * With leases the voter's promise counts, even if the voter no longer knows to whom it was given: it may have heard of
  * a higher term since, or have restarted. */
-static bool true_to_leader(const struct raft *raft, const struct raft_message *message)
+static bool ignores_candidate(const struct raft *raft, const struct raft_message *message)
 {
     if (message->request_vote.transfer) return false;
     if (raft->role == RAFT_LEADER) return true; /* it has a quorum, or will notice within an election timeout */
@@ -430,15 +430,15 @@ static bool goes_first(const struct raft *raft, const struct raft_message *messa
 {
     const struct raft_request_vote *request = &message->request_vote;
     bool equal = request->last_index == raft->log.last_index && request->last_term == raft_log_last_term(&raft->log);
-    return equal && hurries(raft) && raft_may_campaign(raft) && goes_before(raft, &raft->id, &message->from);
+    return equal && is_early(raft) && raft_may_campaign(raft) && goes_before(raft, &raft->id, &message->from);
 }
 
 /* A server that hurries does not compete with one that it has just given its pre-vote. */
-static void give_way(struct raft *raft)
+static void yield_to_candidate(struct raft *raft)
 {
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, raft->hard_state.term, NULL);
-    uint64_t later_us = raft->now_us + (rank(raft) + 2) * hurry_step_us(raft);
-    raft->hurry.campaign_us = raft_most(raft->hurry.campaign_us, later_us);
+    uint64_t deferred_us = raft->now_us + (rank(raft) + 2) * early_step_us(raft);
+    raft->early.campaign_us = raft_max(raft->early.campaign_us, deferred_us);
 }
 
 static void grant(struct raft *raft, const struct raft_message *message)
@@ -470,20 +470,20 @@ enum error_code raft_receive_request_vote(struct raft *raft, const struct raft_m
         answer(raft, message, false);
         return ERROR_OK;
     }
-    if (true_to_leader(raft, message)) return ERROR_OK;
+    if (ignores_candidate(raft, message)) return ERROR_OK;
 
     /* A pre-vote changes neither term nor vote, and delays only a hurry. */
     if (request->pre) {
         bool free = message->term > raft->hard_state.term || free_to_vote(raft, &message->from);
         bool could_win = free && up_to_date(raft, request) && !goes_first(raft, message);
-        if (could_win && hurries(raft)) give_way(raft);
+        if (could_win && is_early(raft)) yield_to_candidate(raft);
         answer(raft, message, could_win);
         return ERROR_OK;
     }
 
     /* 2. A candidate gets the vote if its log is at least as good, and this term's vote is free. */
     if (message->term > raft->hard_state.term) raft_become_follower(raft, message->term, NULL);
-    raft->hurry = (struct raft_hurry){0}; /* an election is under way */
+    raft->early = (struct raft_early_election){0}; /* an election is under way */
     bool granted = free_to_vote(raft, &message->from) && up_to_date(raft, request);
     if (granted) grant(raft, message);
     answer(raft, message, granted);

@@ -32,16 +32,16 @@ enum error_code raft_hear_leader(struct raft *raft, const struct raft_message *m
     }
     if (!present || !known) raft_become_follower(raft, message->term, &message->from);
     raft->heard_us = raft->waiting_since_us = raft->now_us;
-    raft->hurry = (struct raft_hurry){0};
+    raft->early = (struct raft_early_election){0};
     return ERROR_OK;
 }
 
 /* ---- what is committed stays ---- */
 
 /* Includes what was known to be committed before the last start. */
-raft_index raft_sure_index(const struct raft *raft)
+raft_index raft_known_commit(const struct raft *raft)
 {
-    return raft_most(raft->commit_index, raft->kept_index);
+    return raft_max(raft->commit_index, raft->stored_commit_index);
 }
 
 enum error_code raft_contradicted(const struct raft *raft, raft_index index, raft_term term)
@@ -63,7 +63,7 @@ static void answer_success(struct raft *raft)
     message.append_result = (struct raft_append_result){
         .success = true,
         .prev_index = following->prev_index,
-        .match = raft_least(following->verified, raft->gate.durable.index),
+        .match = raft_min(following->verified, raft->gate.durable.index),
         .last_index = raft->log.last_index,
         .round = following->round,
         .promise_us = raft_lease_promised(raft),
@@ -116,7 +116,7 @@ static enum error_code agree(struct raft *raft, const struct raft_append *append
     raft_index prev = append->prev_index;
     *agreed = prev < raft->log.base.index ||
               (prev <= raft->log.last_index && raft_log_term_at(&raft->log, prev) == append->prev_term);
-    if (*agreed || prev > raft_sure_index(raft)) return ERROR_OK;
+    if (*agreed || prev > raft_known_commit(raft)) return ERROR_OK;
     return raft_contradicted(raft, prev, append->prev_term);
 }
 
@@ -130,7 +130,7 @@ static enum error_code skip_known(const struct raft *raft, const struct raft_app
         if (entry->index <= raft->log.base.index) continue;
         if (entry->index > raft->log.last_index) break;
         bool conflict = raft_log_term_at(&raft->log, entry->index) != entry->term;
-        bool committed = entry->index <= raft_sure_index(raft);
+        bool committed = entry->index <= raft_known_commit(raft);
         if (conflict && committed) return raft_contradicted(raft, entry->index, entry->term);
         if (conflict) break;
         uint64_t chain;
@@ -175,7 +175,7 @@ static enum error_code take_entries(struct raft *raft, const struct raft_append 
     if (from <= raft->log.last_index) {
         raft_log_truncate(&raft->log, from);
         raft_gate_truncated(&raft->gate, from);
-        raft->following.verified = raft_least(raft->following.verified, from - 1);
+        raft->following.verified = raft_min(raft->following.verified, from - 1);
     }
     *taken = append->entry_count;
     return append_new(raft, append, known);
@@ -195,12 +195,12 @@ enum error_code raft_receive_append(struct raft *raft, const struct raft_message
     enum error_code code = raft_hear_leader(raft, message);
     if (code) return code;
     raft_lease_promise(raft);
-    if (raft_log_stands(raft)) { /* a snapshot is about to replace the log */
+    if (raft_log_frozen(raft)) { /* a snapshot is about to replace the log */
         answer_failure(raft, message);
         return ERROR_OK;
     }
     following->prev_index = append->prev_index;
-    following->round = raft_most(following->round, append->round);
+    following->round = raft_max(following->round, append->round);
 
     /* 2. Refuse if the logs do not agree at prev_index. */
     bool agreed;
@@ -216,10 +216,10 @@ enum error_code raft_receive_append(struct raft *raft, const struct raft_message
     code = take_entries(raft, append, &taken);
     if (code) return code;
     raft_index verified = append->prev_index + taken;
-    following->verified = raft_most(following->verified, verified);
+    following->verified = raft_max(following->verified, verified);
 
     /* 5. Entries after that one may still be another leader's: this message does not commit them. */
-    raft->commit_index = raft_most(raft->commit_index, raft_least(append->commit, verified));
+    raft->commit_index = raft_max(raft->commit_index, raft_min(append->commit, verified));
 
     if (append->entry_count > 0 && verified > raft->gate.durable.index) {
         following->ack_due = true;

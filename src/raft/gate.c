@@ -18,14 +18,14 @@ static bool hard_state_equal(const struct raft_hard_state *a, const struct raft_
     return a->term == b->term && raft_id_equal(&a->vote, &b->vote) && a->promise_us == b->promise_us;
 }
 
-static struct raft_write *write_at(const struct raft_gate *gate, size_t place)
+static struct raft_write *write_at(const struct raft_gate *gate, size_t position)
 {
-    return &gate->writes[(gate->write_first + place) & (gate->write_capacity - 1)];
+    return &gate->writes[(gate->write_first + position) & (gate->write_capacity - 1)];
 }
 
-static struct raft_stand *newest_stand(struct raft_gate *gate)
+static struct raft_disk_state *newest_disk_state(struct raft_gate *gate)
 {
-    return gate->write_count > 0 ? &write_at(gate, gate->write_count - 1)->stand : &gate->durable;
+    return gate->write_count > 0 ? &write_at(gate, gate->write_count - 1)->disk : &gate->durable;
 }
 
 bool raft_gate_hard_state_durable(const struct raft *raft)
@@ -39,7 +39,7 @@ bool raft_gate_stalled(const struct raft *raft)
     return gate->write_count > 0 && raft->now_us - gate->waiting_us >= raft->settings.election_timeout_us;
 }
 
-bool raft_gate_log_still(const struct raft *raft)
+bool raft_gate_idle(const struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
     return gate->write_count == 0 && !gate->refused; /* otherwise a write would be outstanding, since the last flush */
@@ -87,21 +87,21 @@ static struct raft_write *push_write(struct raft_gate *gate)
 }
 
 /* Does the core hold anything that was not given out yet? */
-static bool has_news(struct raft *raft)
+static bool has_unwritten(struct raft *raft)
 {
-    const struct raft_stand *given = newest_stand(&raft->gate);
+    const struct raft_disk_state *given = newest_disk_state(&raft->gate);
     return !hard_state_equal(&given->hard_state, &raft->hard_state) || given->index < raft->log.last_index ||
            given->last > given->index;
 }
 
-static void give_out(struct raft *raft)
+static void emit_persist(struct raft *raft)
 {
     struct raft_gate *gate = &raft->gate;
-    struct raft_stand given = *newest_stand(gate);
+    struct raft_disk_state given = *newest_disk_state(gate);
     if (gate->write_count == 0) gate->waiting_us = raft->now_us;
     struct raft_write *write = push_write(gate);
     write->sequence = ++gate->sequence;
-    write->stand = (struct raft_stand){raft->hard_state, raft->log.last_index, raft->log.last_index};
+    write->disk = (struct raft_disk_state){raft->hard_state, raft->log.last_index, raft->log.last_index};
     fill_entries(write, &raft->log, given.index + 1);
     gate->retrying = gate->retry_due;
     gate->retry_due = false;
@@ -115,7 +115,7 @@ static void give_out(struct raft *raft)
         .truncate_from = given.last > given.index ? given.index + 1 : 0,
         .entries = write->entries,
         .entry_count = write->entry_count,
-        .committed = raft_least(raft->commit_index, gate->durable.index),
+        .committed = raft_min(raft->commit_index, gate->durable.index),
     };
 }
 
@@ -125,21 +125,21 @@ void raft_gate_hold(struct raft *raft, const struct raft_message *message)
 {
     struct raft_gate *gate = &raft->gate;
     assert(message->type != RAFT_APPEND);
-    size_t place = 0;
-    for (; place < gate->held_count; place++) {
-        const struct raft_message *other = &gate->held[place].message;
+    size_t position = 0;
+    for (; position < gate->held_count; position++) {
+        const struct raft_message *other = &gate->held[position].message;
         if (other->type == message->type && raft_id_equal(&other->to, &message->to)) break;
     }
-    gate->held = memory_room(gate->held, place, &gate->held_capacity, sizeof *gate->held);
-    if (place == gate->held_count) gate->held_count++;
-    gate->held[place] = (struct raft_held){*message, raft->hard_state.term, true, 0};
+    gate->held = memory_room(gate->held, position, &gate->held_capacity, sizeof *gate->held);
+    if (position == gate->held_count) gate->held_count++;
+    gate->held[position] = (struct raft_held){*message, raft->hard_state.term, true, 0};
 }
 
 /* What is not yet given out (disk full) will be in the next write. */
 static void number_fresh(struct raft *raft)
 {
     struct raft_gate *gate = &raft->gate;
-    bool given = hard_state_equal(&newest_stand(gate)->hard_state, &raft->hard_state);
+    bool given = hard_state_equal(&newest_disk_state(gate)->hard_state, &raft->hard_state);
     uint64_t sequence = given ? gate->hard_state_sequence : gate->sequence + 1;
     for (size_t i = 0; i < gate->held_count; i++) {
         if (gate->held[i].fresh) gate->held[i].sequence = sequence;
@@ -148,7 +148,7 @@ static void number_fresh(struct raft *raft)
 }
 
 /* A message of an older term is void, and so is a vote request of a finished campaign. */
-static bool outlived(const struct raft *raft, const struct raft_held *held)
+static bool is_obsolete(const struct raft *raft, const struct raft_held *held)
 {
     if (held->own_term != raft->hard_state.term) return true;
     if (held->message.type != RAFT_REQUEST_VOTE) return false;
@@ -161,7 +161,7 @@ static void release(struct raft *raft)
     size_t kept = 0;
     for (size_t i = 0; i < gate->held_count; i++) {
         const struct raft_held *held = &gate->held[i];
-        if (outlived(raft, held)) continue;
+        if (is_obsolete(raft, held)) continue;
         if (held->sequence <= gate->persisted) {
             raft_send(raft, &held->message);
         } else {
@@ -174,8 +174,8 @@ static void release(struct raft *raft)
 void raft_gate_flush(struct raft *raft)
 {
     struct raft_gate *gate = &raft->gate;
-    assert(!gate->retry_due || has_news(raft)); /* what was refused is still to be written */
-    if (has_news(raft) && (!gate->refused || gate->retry_due)) give_out(raft);
+    assert(!gate->retry_due || has_unwritten(raft)); /* what was refused is still to be written */
+    if (has_unwritten(raft) && (!gate->refused || gate->retry_due)) emit_persist(raft);
     number_fresh(raft);
     release(raft);
 }
@@ -184,33 +184,33 @@ void raft_gate_flush(struct raft *raft)
 
 bool raft_gate_persisted(struct raft_gate *gate, uint64_t sequence, uint64_t now_us)
 {
-    bool news = false;
+    bool changed = false;
     uint64_t took_us = now_us - gate->waiting_us;
     while (gate->write_count > 0 && write_at(gate, 0)->sequence <= sequence) {
         struct raft_write *write = write_at(gate, 0);
-        assert(write->stand.index >= gate->durable.index);
-        gate->durable = write->stand;
+        assert(write->disk.index >= gate->durable.index);
+        gate->durable = write->disk;
         gate->persisted = write->sequence;
         drop_entries(write);
         gate->write_first = (gate->write_first + 1) & (gate->write_capacity - 1);
         gate->write_count--;
         gate->waiting_us = now_us;
         gate->took_us = took_us;
-        news = true;
+        changed = true;
     }
     if (gate->retrying && gate->write_count == 0) gate->refused = gate->retrying = false;
-    return news;
+    return changed;
 }
 
 bool raft_gate_refused(struct raft_gate *gate, uint64_t sequence, uint64_t retry_us)
 {
-    bool news = false;
+    bool changed = false;
     while (gate->write_count > 0 && write_at(gate, gate->write_count - 1)->sequence >= sequence) {
         drop_entries(write_at(gate, gate->write_count - 1));
         gate->write_count--;
-        news = true;
+        changed = true;
     }
-    if (!news) return false;
+    if (!changed) return false;
     gate->refused = true;
     gate->retrying = false;
     gate->retry_us = retry_us;
@@ -221,8 +221,8 @@ void raft_gate_truncated(struct raft_gate *gate, raft_index from)
 {
     if (gate->durable.index >= from) gate->durable.index = from - 1;
     for (size_t i = 0; i < gate->write_count; i++) {
-        struct raft_stand *stand = &write_at(gate, i)->stand;
-        if (stand->index >= from) stand->index = from - 1;
+        struct raft_disk_state *disk = &write_at(gate, i)->disk;
+        if (disk->index >= from) disk->index = from - 1;
     }
 }
 
@@ -233,7 +233,7 @@ void raft_gate_installed(struct raft_gate *gate, raft_index index)
     for (size_t i = 0; i < gate->write_count; i++) {
         struct raft_write *write = write_at(gate, i);
         assert(write->entry_count == 0);
-        write->stand.index = write->stand.last = index;
+        write->disk.index = write->disk.last = index;
     }
 }
 

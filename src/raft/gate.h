@@ -18,7 +18,7 @@
 
 struct raft;
 
-struct raft_stand {
+struct raft_disk_state {
     struct raft_hard_state hard_state;
     raft_index index; /* every entry up to here is the core's */
     raft_index last;  /* where the disk's log ends; after `index` it holds what was truncated since */
@@ -26,7 +26,7 @@ struct raft_stand {
 
 struct raft_write {
     uint64_t sequence;
-    struct raft_stand stand;
+    struct raft_disk_state disk;
     struct raft_entry *entries;
     size_t entry_count, entry_capacity;
 };
@@ -39,7 +39,7 @@ struct raft_held {
 };
 
 struct raft_gate {
-    struct raft_stand durable;
+    struct raft_disk_state durable;
     struct raft_write *writes; /* a ring: outstanding ones, oldest at write_first */
     size_t write_first, write_count, write_capacity;
     uint64_t waiting_us;          /* while writes are outstanding: the time of the last report */
@@ -69,7 +69,7 @@ void raft_gate_flush(struct raft *raft);
 
 void raft_gate_truncated(struct raft_gate *gate, raft_index from);
 /* No write is outstanding: the disk's log equals the core's. */
-bool raft_gate_log_still(const struct raft *raft);
+bool raft_gate_idle(const struct raft *raft);
 /* The disk's log, like the core's, is now the empty one after `index`. No write of entries is outstanding. */
 void raft_gate_installed(struct raft_gate *gate, raft_index index);
 /* PERSISTED. false: nothing new. */

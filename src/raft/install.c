@@ -23,24 +23,24 @@
 
 #include <assert.h>
 
-#define PATIENCE_HEARTBEATS 2  /* heartbeats without an answer after which an attempt has failed */
-#define PATIENCE_TIMEOUTS   2  /* election timeouts: the upper limit of that time */
+#define ANSWER_HEARTBEATS   2  /* heartbeats without an answer after which an attempt has failed */
+#define ANSWER_TIMEOUTS_MAX 2  /* election timeouts: the upper limit of that time */
 #define GIVEN_UP_TIMEOUTS   10 /* election timeouts of silence after which the follower is considered gone */
 
 /* ---- the leader: when a transfer begins and ends ---- */
 
 /* Only offers are sent until the follower answers one. */
-void raft_transfer_interrupted(struct raft *raft, struct raft_peer *peer)
+void raft_sending_interrupted(struct raft *raft, struct raft_peer *peer)
 {
-    struct raft_transfer *transfer = &peer->transfer;
-    transfer->offered = transfer->broken_off = true;
-    transfer->offer_due = false;
-    transfer->read_token = 0;
-    transfer->heard_us = raft->now_us;
+    struct raft_sending *sending = &peer->sending;
+    sending->offered = sending->interrupted = true;
+    sending->offer_due = false;
+    sending->read_token = 0;
+    sending->heard_us = raft->now_us;
 }
 
 /* The follower has all that only the snapshot held. The log after it is kept for the follower (snapshot.c). */
-void raft_transfer_done(struct raft_peer *peer)
+void raft_sending_done(struct raft_peer *peer)
 {
     raft_peer_restart(peer, RAFT_REPLICATE, peer->match + 1);
     peer->returning = true;
@@ -49,7 +49,7 @@ void raft_transfer_done(struct raft_peer *peer)
 /* Silent for so long that nothing more is kept for it. */
 bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer)
 {
-    uint64_t since_us = raft_most(peer->contact_us, peer->transfer.begun_us);
+    uint64_t since_us = raft_max(peer->contact_us, peer->sending.begun_us);
     return raft->now_us - since_us >= GIVEN_UP_TIMEOUTS * raft->settings.election_timeout_us;
 }
 
@@ -57,16 +57,16 @@ bool raft_peer_gone(const struct raft *raft, const struct raft_peer *peer)
 
 static void send_chunk(struct raft *raft, const struct raft_peer *peer, const struct raft_payload *chunk)
 {
-    const struct raft_transfer *transfer = &peer->transfer;
-    const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, transfer->index);
-    uint64_t end = transfer->next + chunk->bytes.size;
+    const struct raft_sending *sending = &peer->sending;
+    const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, sending->index);
+    uint64_t end = sending->next + chunk->bytes.size;
     assert(end <= meta->size);
     struct raft_message message = raft_message_to(raft, RAFT_INSTALL_SNAPSHOT, &peer->id);
     message.install_snapshot = (struct raft_install_snapshot){
         .meta = *meta,
-        .attempt = transfer->attempt,
-        .offset = transfer->next,
-        .checksum = raft_chunk_checksum(transfer->next, chunk->bytes),
+        .attempt = sending->attempt,
+        .offset = sending->next,
+        .checksum = raft_chunk_checksum(sending->next, chunk->bytes),
         .last = end == meta->size,
     };
     if (chunk->bytes.size) message.install_snapshot.chunk = raft_arena_chunk(&raft->arena, chunk);
@@ -77,63 +77,63 @@ static void send_chunk(struct raft *raft, const struct raft_peer *peer, const st
 static void offer(struct raft *raft, struct raft_peer *peer)
 {
     static const struct raft_payload nothing = {0};
-    struct raft_transfer *transfer = &peer->transfer;
-    if (transfer->acked == 0) {
-        transfer->index = raft_snapshots_newest(raft)->index;
-        peer->next = transfer->index + 1;
+    struct raft_sending *sending = &peer->sending;
+    if (sending->acked == 0) {
+        sending->index = raft_snapshots_newest(raft)->index;
+        peer->next = sending->index + 1;
     }
-    transfer->attempt = ++raft->snapshots.attempt;
-    transfer->offered = true;
-    transfer->offer_due = transfer->broken_off = false;
-    transfer->next = 0;
-    transfer->heard_us = raft->now_us;
+    sending->attempt = ++raft->snapshots.attempt;
+    sending->offered = true;
+    sending->offer_due = sending->interrupted = false;
+    sending->next = 0;
+    sending->heard_us = raft->now_us;
     send_chunk(raft, peer, &nothing);
 }
 
 /* Chunks are read from the disk only when they may be sent. */
 static void read_next(struct raft *raft, struct raft_peer *peer)
 {
-    struct raft_transfer *transfer = &peer->transfer;
+    struct raft_sending *sending = &peer->sending;
     const struct raft_settings *settings = &raft->settings;
     uint64_t window = (uint64_t)settings->snapshot_window * settings->snapshot_chunk_bytes;
-    if (transfer->next - transfer->acked >= window) return;
-    const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, transfer->index);
-    transfer->read_token = ++raft->snapshots.token;
+    if (sending->next - sending->acked >= window) return;
+    const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, sending->index);
+    sending->read_token = ++raft->snapshots.token;
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_CHUNK_READ);
-    effect->chunk.token = transfer->read_token;
+    effect->chunk.token = sending->read_token;
     effect->chunk.snapshot = *meta;
-    effect->chunk.offset = transfer->next;
-    effect->chunk.max_bytes = (size_t)raft_least(settings->snapshot_chunk_bytes, meta->size - transfer->next);
+    effect->chunk.offset = sending->next;
+    effect->chunk.max_bytes = (size_t)raft_min(settings->snapshot_chunk_bytes, meta->size - sending->next);
 }
 
-static void begin_transfer(struct raft *raft, struct raft_peer *peer)
+static void begin_sending(struct raft *raft, struct raft_peer *peer)
 {
     const struct raft_snapshot_meta *newest = raft_snapshots_newest(raft);
     assert(newest && newest->index >= raft->log.base.index);
     assert(raft->settings.snapshot_chunk_bytes > 0 && raft->settings.snapshot_window > 0);
     raft_peer_restart(peer, RAFT_SNAPSHOT, newest->index + 1);
     peer->returning = false;
-    peer->transfer = (struct raft_transfer){
+    peer->sending = (struct raft_sending){
         .index = newest->index,
         .offer_due = true,
         .begun_us = raft->now_us,
         .heard_us = raft->now_us,
-        .patience_us = PATIENCE_HEARTBEATS * raft->settings.heartbeat_us,
+        .timeout_us = ANSWER_HEARTBEATS * raft->settings.heartbeat_us,
     };
 }
 
 static void drive(struct raft *raft, struct raft_peer *peer)
 {
-    struct raft_transfer *transfer = &peer->transfer;
-    const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, transfer->index);
-    bool quiet = raft->now_us - transfer->heard_us >= transfer->patience_us && transfer->read_token == 0;
-    if (quiet && !transfer->broken_off) {
-        uint64_t most_us = PATIENCE_TIMEOUTS * raft->settings.election_timeout_us;
-        transfer->patience_us = raft_least(2 * transfer->patience_us, most_us);
+    struct raft_sending *sending = &peer->sending;
+    const struct raft_snapshot_meta *meta = raft_snapshots_find(raft, sending->index);
+    bool quiet = raft->now_us - sending->heard_us >= sending->timeout_us && sending->read_token == 0;
+    if (quiet && !sending->interrupted) {
+        uint64_t max_us = ANSWER_TIMEOUTS_MAX * raft->settings.election_timeout_us;
+        sending->timeout_us = raft_min(2 * sending->timeout_us, max_us);
     }
-    if (transfer->offer_due || quiet) {
+    if (sending->offer_due || quiet) {
         offer(raft, peer);
-    } else if (!transfer->offered && transfer->read_token == 0 && transfer->next < meta->size) {
+    } else if (!sending->offered && sending->read_token == 0 && sending->next < meta->size) {
         read_next(raft, peer);
     }
 }
@@ -141,9 +141,9 @@ static void drive(struct raft *raft, struct raft_peer *peer)
 /* At the end of a step: begins a transfer if the follower needs a snapshot, and sends what may be sent. It ends when
  * the follower's log reaches the leader's (by this snapshot or otherwise), with the term of leadership, or after a long
  * silence. Heartbeats continue meanwhile. */
-void raft_transfer(struct raft *raft, struct raft_peer *peer)
+void raft_send_snapshot(struct raft *raft, struct raft_peer *peer)
 {
-    if (peer->progress != RAFT_SNAPSHOT) begin_transfer(raft, peer);
+    if (peer->progress != RAFT_SNAPSHOT) begin_sending(raft, peer);
     if (raft_peer_gone(raft, peer)) {
         raft_peer_restart(peer, RAFT_PROBE, peer->match + 1);
         peer->paused = true; /* until it answers (leader.c) */
@@ -156,7 +156,7 @@ static struct raft_peer *reader_of(struct raft *raft, uint64_t token)
 {
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->progress == RAFT_SNAPSHOT && peer->transfer.read_token == token) return peer;
+        if (peer->progress == RAFT_SNAPSHOT && peer->sending.read_token == token) return peer;
     }
     return NULL;
 }
@@ -167,41 +167,41 @@ enum error_code raft_chunk_was_read(struct raft *raft, const struct raft_event *
     const struct raft_payload *chunk = &event->chunk.bytes;
     struct raft_peer *peer = reader_of(raft, event->chunk.token);
     if (!peer) return ERROR_OK;
-    struct raft_transfer *transfer = &peer->transfer;
-    transfer->read_token = 0;
+    struct raft_sending *sending = &peer->sending;
+    sending->read_token = 0;
     if (chunk->bytes.size == 0) {
-        transfer->acked = 0;
-        raft_transfer_interrupted(raft, peer);
+        sending->acked = 0;
+        raft_sending_interrupted(raft, peer);
         return ERROR_OK;
     }
     send_chunk(raft, peer, chunk);
-    transfer->next += chunk->bytes.size;
+    sending->next += chunk->bytes.size;
     return ERROR_OK;
 }
 
 /* ---- the follower's answers ---- */
 
 /* Wait twice as long as the last answer took, or a little less than before. */
-static void learn_patience(const struct raft *raft, struct raft_transfer *transfer)
+static void adapt_timeout(const struct raft *raft, struct raft_sending *sending)
 {
-    uint64_t twice_us = 2 * (raft->now_us - transfer->heard_us);
-    uint64_t least_us = PATIENCE_HEARTBEATS * raft->settings.heartbeat_us;
-    uint64_t most_us = PATIENCE_TIMEOUTS * raft->settings.election_timeout_us;
-    uint64_t less_us = transfer->patience_us - transfer->patience_us / 8;
-    transfer->patience_us = raft_least(raft_most(raft_most(twice_us, least_us), less_us), most_us);
+    uint64_t twice_us = 2 * (raft->now_us - sending->heard_us);
+    uint64_t min_us = ANSWER_HEARTBEATS * raft->settings.heartbeat_us;
+    uint64_t max_us = ANSWER_TIMEOUTS_MAX * raft->settings.election_timeout_us;
+    uint64_t less_us = sending->timeout_us - sending->timeout_us / 8;
+    sending->timeout_us = raft_min(raft_max(raft_max(twice_us, min_us), less_us), max_us);
 }
 
 /* Each chunk moves the offset forward. An answer that does not was to a chunk after a gap, or is a duplicate. */
-static void wanted(struct raft_transfer *transfer, uint64_t offset)
+static void wanted(struct raft_sending *sending, uint64_t offset)
 {
-    if (transfer->offered) {
-        transfer->offered = false;
-        transfer->acked = transfer->next = offset;
-    } else if (offset > transfer->acked && offset <= transfer->next) {
-        transfer->acked = offset;
+    if (sending->offered) {
+        sending->offered = false;
+        sending->acked = sending->next = offset;
+    } else if (offset > sending->acked && offset <= sending->next) {
+        sending->acked = offset;
     } else {
-        transfer->offer_due = true;
-        transfer->read_token = 0;
+        sending->offer_due = true;
+        sending->read_token = 0;
     }
 }
 
@@ -210,7 +210,7 @@ static void installed(struct raft *raft, struct raft_peer *peer, raft_index matc
     if (peer->progress != RAFT_SNAPSHOT) return;
     raft_matched(raft, peer, match);
     if (peer->match < raft->log.base.index) return;
-    raft_transfer_done(peer);
+    raft_sending_done(peer);
     raft_advance_commit(raft);
     raft_advance_reads(raft);
 }
@@ -226,17 +226,17 @@ enum error_code raft_receive_snapshot_result(struct raft *raft, const struct raf
         installed(raft, peer, result->match);
         return ERROR_OK;
     }
-    struct raft_transfer *transfer = &peer->transfer;
-    if (peer->progress != RAFT_SNAPSHOT || result->index != transfer->index || result->attempt != transfer->attempt ||
-        result->offset > raft_snapshots_find(raft, transfer->index)->size) {
+    struct raft_sending *sending = &peer->sending;
+    if (peer->progress != RAFT_SNAPSHOT || result->index != sending->index || result->attempt != sending->attempt ||
+        result->offset > raft_snapshots_find(raft, sending->index)->size) {
         return ERROR_OK;
     }
     if (result->status == RAFT_SNAPSHOT_REFUSED) {
-        raft_transfer_interrupted(raft, peer);
+        raft_sending_interrupted(raft, peer);
     } else {
-        learn_patience(raft, transfer);
-        transfer->heard_us = raft->now_us;
-        wanted(transfer, result->offset);
+        adapt_timeout(raft, sending);
+        sending->heard_us = raft->now_us;
+        wanted(sending, result->offset);
     }
     return ERROR_OK;
 }
@@ -270,7 +270,7 @@ static void answer_progress(struct raft *raft, enum raft_snapshot_status status,
 
 /* The log covers the snapshot if its index is committed, or if the log has the snapshot's last entry: then everything
  * before that is the leader's too (Log Matching). An index past the log's end has no term. */
-static bool is_here(const struct raft *raft, const struct raft_snapshot_meta *meta)
+static bool log_covers(const struct raft *raft, const struct raft_snapshot_meta *meta)
 {
     if (meta->index <= raft->commit_index) return true;
     return raft_log_term_at(&raft->log, meta->index) == meta->term;
@@ -280,9 +280,9 @@ static bool is_here(const struct raft *raft, const struct raft_snapshot_meta *me
 static void answer_installed(struct raft *raft, const struct raft_id *to, const struct raft_snapshot_meta *meta)
 {
     struct raft_following *following = &raft->following;
-    following->verified = raft_most(following->verified, meta->index);
-    raft->commit_index = raft_most(raft->commit_index, meta->index);
-    raft_index match = raft_least(following->verified, raft->gate.durable.index);
+    following->verified = raft_max(following->verified, meta->index);
+    raft->commit_index = raft_max(raft->commit_index, meta->index);
+    raft_index match = raft_min(following->verified, raft->gate.durable.index);
     if (match < meta->index) return;
     answer(raft, to, meta, (struct raft_snapshot_result){.status = RAFT_SNAPSHOT_INSTALLED, .match = match});
 }
@@ -368,15 +368,15 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
     if (!well_formed(message)) return ERROR_OK;
     enum error_code code = raft_hear_leader(raft, message);
     if (code) return code;
-    if (raft_log_stands(raft)) return ERROR_OK; /* answered after the install, or on a new offer */
+    if (raft_log_frozen(raft)) return ERROR_OK; /* answered after the install, or on a new offer */
 
     /* A log that covers the snapshot needs no install, and the entries after it stay. */
-    if (is_here(raft, meta)) {
+    if (log_covers(raft, meta)) {
         raft_incoming_forget(incoming);
         answer_installed(raft, &message->from, meta);
         return ERROR_OK;
     }
-    if (meta->index <= raft_sure_index(raft)) return raft_contradicted(raft, meta->index, meta->term);
+    if (meta->index <= raft_known_commit(raft)) return raft_contradicted(raft, meta->index, meta->term);
 
     /* Another term means another leader, or the same one after a restart. */
     if (incoming->leader_term != message->term || !raft_snapshot_meta_equal(&incoming->meta, meta)) {
@@ -400,7 +400,7 @@ static void written(struct raft *raft)
     struct raft_incoming *incoming = &raft->incoming;
     if (raft->role != RAFT_FOLLOWER) {
         raft_incoming_forget(incoming);
-    } else if (is_here(raft, &incoming->meta)) {
+    } else if (log_covers(raft, &incoming->meta)) {
         bool present = incoming->leader_term == raft->hard_state.term;
         if (present) answer_installed(raft, &incoming->from, &incoming->meta);
         raft_incoming_forget(incoming);
@@ -432,8 +432,8 @@ void raft_install(struct raft *raft)
 {
     struct raft_incoming *incoming = &raft->incoming;
     if (incoming->token != 0) return;
-    if (!raft_gate_log_still(raft)) return;
-    assert(raft->told.applied == raft->commit_index);
+    if (!raft_gate_idle(raft)) return;
+    assert(raft->emitted.applied == raft->commit_index);
     incoming->token = ++raft->snapshots.token;
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_SNAPSHOT_INSTALL);
     effect->chunk.token = incoming->token;
@@ -448,7 +448,7 @@ enum error_code raft_snapshot_was_installed(struct raft *raft, const struct raft
     assert(incoming->token != 0 && incoming->token == event->chunk.token);
     raft_log_install(&raft->log, meta);
     raft_gate_installed(&raft->gate, meta->index);
-    raft->commit_index = raft->applied_index = raft->told.applied = meta->index;
+    raft->commit_index = raft->applied_index = raft->emitted.applied = meta->index;
     raft->following.verified = meta->index;
     raft->following.ack_due = false;
     raft_snapshots_add(raft, meta);

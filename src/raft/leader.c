@@ -70,12 +70,12 @@ static void flight_push(struct raft_peer *peer, struct raft_flight flight)
         peer->flight_first = 0;
         peer->flight_capacity = capacity;
     }
-    size_t place = (peer->flight_first + peer->flight_count++) & (peer->flight_capacity - 1);
-    peer->flights[place] = flight;
+    size_t position = (peer->flight_first + peer->flight_count++) & (peer->flight_capacity - 1);
+    peer->flights[position] = flight;
     peer->flight_bytes += flight.bytes;
 }
 
-static void flights_landed(struct raft_peer *peer, raft_index match)
+static void flights_acknowledged(struct raft_peer *peer, raft_index match)
 {
     while (peer->flight_count > 0 && peer->flights[peer->flight_first].last <= match) {
         peer->flight_bytes -= peer->flights[peer->flight_first].bytes;
@@ -119,14 +119,14 @@ enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
         bool known = !raft_id_none(&raft->leader);
         return error_set(raft->error, ERROR_NOT_LEADER, known ? "%s leads" : "%sno leader is known", raft->leader.text);
     }
-    if (raft_handing_over(raft)) {
+    if (raft_transferring(raft)) {
         return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being handed to %s: try again",
-                         raft->handover.target.text);
+                         raft->transfer.target.text);
     }
     /* A single entry always fits when nothing is waiting: a limit smaller than one entry must not block it forever. An
      * operator's orders are small, and must not wait for many commands. */
-    bool order = entries[0].type == RAFT_SETTINGS || entries[0].type == RAFT_SKIP;
-    bool alone = count == 1 && (raft->uncommitted_bytes == 0 || order);
+    bool admin = entries[0].type == RAFT_SETTINGS || entries[0].type == RAFT_SKIP;
+    bool alone = count == 1 && (raft->uncommitted_bytes == 0 || admin);
     if (!alone && raft->uncommitted_bytes + bytes_of(entries, count) > raft->settings.uncommitted_bytes_max) {
         return error_set(raft->error, ERROR_OVERLOADED, "%zu bytes wait to be committed: uncommitted_bytes_max is %zu",
                          raft->uncommitted_bytes, raft->settings.uncommitted_bytes_max);
@@ -153,9 +153,9 @@ raft_index raft_durable_at(void *context, const struct raft_id *id)
  * and this disk may be slower than a quorum of others. */
 static void settle(struct raft *raft)
 {
-    raft_index settled = raft_least(raft->commit_index, raft->gate.durable.index);
-    raft_index unweighed = raft_least(settled, raft_log_tail_first(&raft->log) - 1);
-    raft->settled_index = raft_most(raft->settled_index, unweighed);
+    raft_index settled = raft_min(raft->commit_index, raft->gate.durable.index);
+    raft_index on_disk_only = raft_min(settled, raft_log_tail_first(&raft->log) - 1);
+    raft->settled_index = raft_max(raft->settled_index, on_disk_only);
     while (raft->settled_index < settled) {
         const struct raft_entry *entry = raft_log_entry(&raft->log, ++raft->settled_index);
         assert(raft->uncommitted_bytes >= raft_entry_size(entry));
@@ -164,12 +164,12 @@ static void settle(struct raft *raft)
 }
 
 /* Without the delay of push_commit. Under load, a later append or commit tells the followers. */
-static void tell_eager(struct raft *raft)
+static void notify_eager(struct raft *raft)
 {
     if (raft->log.last_index - raft->commit_index > EAGER_UNDER_WAY_MAX) return;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->eager && peer->progress == RAFT_REPLICATE) peer->speak = true;
+        if (peer->eager && peer->progress == RAFT_REPLICATE) peer->send_heartbeat = true;
     }
 }
 
@@ -182,7 +182,7 @@ void raft_advance_commit(struct raft *raft)
     if (index > raft->commit_index && raft_log_term_at(&raft->log, index) == raft->hard_state.term) {
         assert(index <= raft->log.last_index);
         raft->commit_index = index;
-        tell_eager(raft);
+        notify_eager(raft);
         if (raft->commit_push_us == 0)
             raft->commit_push_us = raft->now_us + raft->settings.heartbeat_us / COMMIT_PUSH_FRACTION;
         if (raft_reads_wait(raft)) raft_advance_reads(raft);
@@ -196,16 +196,16 @@ void raft_advance_commit(struct raft *raft)
 static void send_append(struct raft *raft, struct raft_peer *peer, const struct raft_entry *entries, size_t count)
 {
     struct raft_message message = raft_message_to(raft, RAFT_APPEND, &peer->id);
-    raft_index prev = raft_most(peer->next - 1, raft->log.base.index);
+    raft_index prev = raft_max(peer->next - 1, raft->log.base.index);
     message.append = (struct raft_append){
         .prev_index = prev,
         .prev_term = raft_log_term_at(&raft->log, prev),
-        .commit = raft_least(raft->commit_index, prev + count),
+        .commit = raft_min(raft->commit_index, prev + count),
         .round = raft->reads.round,
         .entries = entries,
         .entry_count = count,
     };
-    peer->commit_sent = raft_most(peer->commit_sent, message.append.commit);
+    peer->commit_sent = raft_max(peer->commit_sent, message.append.commit);
     raft_send(raft, &message);
 }
 
@@ -239,7 +239,7 @@ static void ask_disk(struct raft *raft, struct raft_peer *peer, raft_index last)
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_READ_LOG);
     effect->read_log.token = peer->log_read_token;
     effect->read_log.first = peer->next;
-    effect->read_log.last = raft_least(raft_log_tail_first(&raft->log) - 1, last);
+    effect->read_log.last = raft_min(raft_log_tail_first(&raft->log) - 1, last);
     effect->read_log.max_bytes = raft->settings.append_bytes_max;
 }
 
@@ -266,10 +266,10 @@ void raft_replicate(struct raft *raft)
         raft_index last = raft_last_for(raft, peer);
         raft_catch_up_begin(raft, peer, last);
         bool only_snapshot_helps = !peer->paused && peer->next <= raft->log.base.index;
-        if (only_snapshot_helps || peer->progress == RAFT_SNAPSHOT) raft_transfer(raft, peer);
+        if (only_snapshot_helps || peer->progress == RAFT_SNAPSHOT) raft_send_snapshot(raft, peer);
         send_entries(raft, peer, last);
-        if (peer->speak) send_append(raft, peer, NULL, 0);
-        peer->speak = false;
+        if (peer->send_heartbeat) send_append(raft, peer, NULL, 0);
+        peer->send_heartbeat = false;
     }
 }
 
@@ -315,7 +315,7 @@ enum error_code raft_unreachable(struct raft *raft, const struct raft_event *eve
     struct raft_peer *peer = raft_peers_find(&raft->peers, &event->peer);
     if (!peer || raft->role != RAFT_LEADER) return ERROR_OK;
     if (peer->progress == RAFT_SNAPSHOT) {
-        raft_transfer_interrupted(raft, peer);
+        raft_sending_interrupted(raft, peer);
         return ERROR_OK;
     }
     raft_peer_restart(peer, RAFT_PROBE, peer->match + 1);
@@ -356,7 +356,7 @@ static void notice_loss(struct raft *raft, struct raft_peer *peer, const struct 
         lost(raft, peer, result->last_index);
     } else if (raft->reads.round == peer->match_round) {
         raft_begin_round(raft);
-        peer->speak = true;
+        peer->send_heartbeat = true;
     }
 }
 
@@ -379,9 +379,9 @@ static void succeeded(struct raft *raft, struct raft_peer *peer, const struct ra
     peer->eager = result->eager;
     if (peer->progress == RAFT_SNAPSHOT) {
         /* It has all that only the snapshot held, wherever that came from. */
-        if (peer->match >= raft->log.base.index) raft_transfer_done(peer);
+        if (peer->match >= raft->log.base.index) raft_sending_done(peer);
     } else if (peer->progress == RAFT_REPLICATE) {
-        flights_landed(peer, peer->match);
+        flights_acknowledged(peer, peer->match);
         peer->paused = false;
         if (peer->next <= peer->match) peer->next = peer->match + 1;
     } else if (peer->match >= peer->next || peer->match == raft->log.last_index) {
@@ -405,7 +405,7 @@ static void refused(struct raft *raft, struct raft_peer *peer, const struct raft
     if (stray || result->conflict_index == 0) return;
     raft_index maybe = raft_log_last_at_most(&raft->log, result->conflict_index - 1, result->conflict_term);
     if (result->conflict_index <= raft->log.base.index) maybe = result->conflict_index - 1;
-    raft_index next = raft_most(raft_least(maybe + 1, result->prev_index), peer->match + 1);
+    raft_index next = raft_max(raft_min(maybe + 1, result->prev_index), peer->match + 1);
     bool further = !probing || next < peer->next;
     raft_peer_restart(peer, RAFT_PROBE, next);
     peer->paused = !further;
@@ -420,7 +420,7 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     if (!peer || result->match > raft->log.last_index || result->round > raft->reads.round) return ERROR_OK;
     notice_loss(raft, peer, result);
     peer->contact_us = raft->now_us;
-    peer->round = raft_most(peer->round, result->round);
+    peer->round = raft_max(peer->round, result->round);
     if (result->promise_us != 0) raft_lease_answered(raft, peer, result);
     if (result->success) {
         succeeded(raft, peer, result);
@@ -441,7 +441,7 @@ static void forget_progress(struct raft *raft)
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
         peer->match = 0;
-        peer->speak = false;
+        peer->send_heartbeat = false;
         peer->round = 0;
         peer->contact_us = 0;
         peer->commit_sent = 0;
@@ -461,12 +461,12 @@ void raft_begin_leadership(struct raft *raft)
     raft->quorum_check_us = raft->now_us + raft->settings.election_timeout_us;
     raft->commit_push_us = 0;
     raft->lease_forgone = false;
-    raft->handover_us = raft->now_us + RAFT_HANDOVER_TIMEOUTS * raft->settings.election_timeout_us;
+    raft->offer_transfer_us = raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
     forget_progress(raft);
 
-    raft->settled_index = raft_least(raft->commit_index, raft->gate.durable.index);
+    raft->settled_index = raft_min(raft->commit_index, raft->gate.durable.index);
     raft->uncommitted_bytes = 0;
-    raft_index first = raft_most(raft->settled_index + 1, raft_log_tail_first(&raft->log));
+    raft_index first = raft_max(raft->settled_index + 1, raft_log_tail_first(&raft->log));
     for (raft_index index = first; index <= raft->log.last_index; index++)
         raft->uncommitted_bytes += raft_entry_size(raft_log_entry(&raft->log, index));
 
@@ -477,13 +477,13 @@ void raft_begin_leadership(struct raft *raft)
     raft->term_start = raft->log.last_index;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
-        if (raft_held_back(raft, peer)) peer->speak = true;
+        if (raft_held_back(raft, peer)) peer->send_heartbeat = true;
     }
 }
 
 void raft_end_leadership(struct raft *raft)
 {
-    raft->handover = (struct raft_handover){0};
+    raft->transfer = (struct raft_transfer){0};
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
         if (peer->progress == RAFT_SNAPSHOT) raft_peer_restart(peer, RAFT_PROBE, peer->match + 1);
@@ -492,9 +492,9 @@ void raft_end_leadership(struct raft *raft)
     raft->uncommitted_bytes = 0;
 }
 
-void raft_speak_to_all(struct raft *raft)
+void raft_heartbeat_all(struct raft *raft)
 {
-    for (size_t i = 0; i < raft->peers.count; i++) raft->peers.peers[i].speak = true;
+    for (size_t i = 0; i < raft->peers.count; i++) raft->peers.peers[i].send_heartbeat = true;
 }
 
 /* Under load the next append carries the commit index. An idle follower is told soon, not a whole heartbeat later, so
@@ -504,7 +504,7 @@ static void push_commit(struct raft *raft)
     raft->commit_push_us = 0;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->progress == RAFT_REPLICATE && peer->commit_sent < raft->commit_index) peer->speak = true;
+        if (peer->progress == RAFT_REPLICATE && peer->commit_sent < raft->commit_index) peer->send_heartbeat = true;
     }
 }
 
@@ -514,7 +514,7 @@ static uint64_t contact_with(void *context, const struct raft_id *id)
     if (raft_is_self(raft, id)) return raft->now_us;
     const struct raft_peer *peer = raft_peers_find(&raft->peers, id);
     if (!peer) return raft->leader_since_us;
-    return raft_most(peer->forgot ? peer->forgot_us : peer->contact_us, raft->leader_since_us);
+    return raft_max(peer->forgot ? peer->forgot_us : peer->contact_us, raft->leader_since_us);
 }
 
 void raft_leader_timer(struct raft *raft)
@@ -530,7 +530,7 @@ void raft_leader_timer(struct raft *raft)
             return;
         }
     }
-    raft_handover_timer(raft);
+    raft_transfer_timer(raft);
     if (raft->commit_push_us != 0 && raft->now_us >= raft->commit_push_us) push_commit(raft);
 
     /* Heartbeats keep the others from campaigning (§5.2). With leases each one is a round of its own, so an answer
@@ -538,13 +538,13 @@ void raft_leader_timer(struct raft *raft)
     if (raft->now_us < raft->heartbeat_due_us) return;
     raft->heartbeat_due_us = raft->now_us + raft->settings.heartbeat_us;
     if (raft->settings.leases) raft_begin_round(raft);
-    raft_speak_to_all(raft);
+    raft_heartbeat_all(raft);
 }
 
 uint64_t raft_leader_deadline(const struct raft *raft)
 {
     if (raft->peers.count == 0) return 0;
-    uint64_t deadline_us = raft_least(raft->heartbeat_due_us, raft->quorum_check_us);
-    if (raft_handing_over(raft)) deadline_us = raft_least(deadline_us, raft_handover_deadline(raft));
-    return raft_sooner(deadline_us, raft->commit_push_us);
+    uint64_t deadline_us = raft_min(raft->heartbeat_due_us, raft->quorum_check_us);
+    if (raft_transferring(raft)) deadline_us = raft_min(deadline_us, raft_transfer_deadline(raft));
+    return raft_min_deadline(deadline_us, raft->commit_push_us);
 }

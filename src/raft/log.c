@@ -157,10 +157,10 @@ const struct raft_entry *raft_log_slice(const struct raft_log *log, raft_index f
     assert(first >= raft_log_tail_first(log) && first <= last && last <= log->last_index);
     const struct raft_entry *entries = slot_of(log, first);
     size_t until_wrap = (size_t)(log->ring + log->ring_capacity - entries);
-    size_t most = last - first + 1 < until_wrap ? (size_t)(last - first + 1) : until_wrap;
+    size_t count_max = last - first + 1 < until_wrap ? (size_t)(last - first + 1) : until_wrap;
     size_t bytes = raft_entry_size(&entries[0]);
     size_t taken = 1;
-    for (; taken < most; taken++) {
+    for (; taken < count_max; taken++) {
         bytes += raft_entry_size(&entries[taken]);
         if (bytes > max_bytes) break;
     }
@@ -297,23 +297,23 @@ void raft_log_install(struct raft_log *log, const struct raft_snapshot_meta *met
 static enum error_code load_runs(struct raft_log *log, const struct raft_durable *durable, struct error *error)
 {
     raft_index expected = log->base.index + 1;
-    raft_term least = log->base.term;
+    raft_term min_term = log->base.term;
     for (size_t i = 0; i < durable->run_count; i++) {
         const struct raft_term_run *run = &durable->runs[i];
-        bool placed = i == 0 ? run->first == expected : run->first >= expected && run->term != least;
-        if (!placed || run->term < least || run->term == 0 || run->first > log->last_index) {
+        bool in_order = i == 0 ? run->first == expected : run->first >= expected && run->term != min_term;
+        if (!in_order || run->term < min_term || run->term == 0 || run->first > log->last_index) {
             return error_set(error, ERROR_CORRUPT, "the log's terms are out of order at index %llu (term %llu)",
                              (unsigned long long)run->first, (unsigned long long)run->term);
         }
         push_run(log, run->first, run->term, 0);
         expected = run->first + 1;
-        least = run->term;
+        min_term = run->term;
     }
     if (log->run_count == 0 && log->last_index > log->base.index)
         return error_set(error, ERROR_CORRUPT, "the log's terms are missing");
-    if (least > durable->hard_state.term) {
+    if (min_term > durable->hard_state.term) {
         return error_set(error, ERROR_CORRUPT, "the log reaches term %llu, but the stored term is %llu",
-                         (unsigned long long)least, (unsigned long long)durable->hard_state.term);
+                         (unsigned long long)min_term, (unsigned long long)durable->hard_state.term);
     }
     raft_term term = raft_log_term_at(log, durable->snapshot.index);
     if (term != durable->snapshot.term) {

@@ -41,7 +41,7 @@ bool raft_configuration_pending(const struct raft *raft)
 
 /* ---- how much of the log each server may be sent ---- */
 
-static bool stayers_have(const struct raft *raft, const struct raft_configuration *newest, raft_index index)
+static bool new_majority_has(const struct raft *raft, const struct raft_configuration *newest, raft_index index)
 {
     size_t voters = 0, have = 0;
     for (size_t i = 0; i < newest->server_count; i++) {
@@ -65,7 +65,7 @@ raft_index raft_last_for(const struct raft *raft, const struct raft_peer *peer)
         return raft->log.last_index;
     }
     bool needed = raft_configuration_is_voter(newest, &peer->id);
-    return needed && stayers_have(raft, newest, index) ? raft->log.last_index : index - 1;
+    return needed && new_majority_has(raft, newest, index) ? raft->log.last_index : index - 1;
 }
 
 bool raft_held_back(const struct raft *raft, const struct raft_peer *peer)
@@ -170,7 +170,7 @@ static enum raft_refusal refusal_of(const struct raft *raft, const struct raft_c
     raft_log_configuration(&raft->log, &index);
     if (raft->gate.refused) return RAFT_REFUSAL_DISK_FULL;
     if (raft->role != RAFT_LEADER) return RAFT_REFUSAL_NOT_LEADER;
-    if (raft_handing_over(raft)) return RAFT_REFUSAL_TRANSFER;
+    if (raft_transferring(raft)) return RAFT_REFUSAL_TRANSFER;
     if (raft->commit_index < raft->term_start) return RAFT_REFUSAL_TOO_EARLY;
     if (raft_configuration_pending(raft)) return RAFT_REFUSAL_PENDING;
     if (change->expected != index) return RAFT_REFUSAL_STALE;
@@ -223,7 +223,7 @@ void raft_follow_membership(struct raft *raft)
         append_configuration(raft, &next, &entry);
     } else if (!raft_configuration_stays_voter(effective, &raft->id)) {
         raft_replicate(raft); /* other servers may have been removed with it: only this leader can tell them */
-        raft_abdicate(raft, raft->log.last_index);
+        raft_transfer_at_once(raft, raft->log.last_index);
         raft_become_follower(raft, raft->hard_state.term, NULL);
     }
 }
@@ -239,7 +239,7 @@ static void add_peer(struct raft *raft, const struct raft_peers *before, const s
         known->flights = NULL;
     } else {
         peer->id = *id;
-        peer->speak = true; /* it has nothing yet, and will answer so */
+        peer->send_heartbeat = true; /* it has nothing yet, and will answer so */
         raft_peer_restart(peer, RAFT_PROBE, raft->log.last_index + 1);
     }
     peer->voter = raft_configuration_is_voter(raft_effective(raft), id);
@@ -266,10 +266,10 @@ static void renew_peers(struct raft *raft, uint64_t departed_until_us)
 {
     const struct raft_configuration *configuration = raft_effective(raft);
     struct raft_peers *peers = &raft->peers, before = *peers;
-    size_t most = configuration->server_count + configuration->outgoing_count + before.count;
-    peers->peers = memory_zero(most, sizeof *peers->peers);
+    size_t capacity = configuration->server_count + configuration->outgoing_count + before.count;
+    peers->peers = memory_zero(capacity, sizeof *peers->peers);
     peers->count = 0;
-    peers->status = memory_resize(peers->status, most, sizeof *peers->status);
+    peers->status = memory_resize(peers->status, capacity, sizeof *peers->status);
     for (size_t i = 0; i < configuration->server_count; i++) add_peer(raft, &before, &configuration->servers[i].id);
     for (size_t i = 0; i < configuration->outgoing_count; i++) add_peer(raft, &before, &configuration->outgoing[i]);
     if (departed_until_us > 0) keep_departed(peers, &before, departed_until_us);
@@ -296,7 +296,7 @@ void raft_follow_configuration(struct raft *raft)
     }
     if (peers->configuration_changes == changes) return;
     uint64_t answered_us = raft->now_us + timeout_us;
-    if (leads) raft->quorum_check_us = raft_most(raft->quorum_check_us, answered_us);
+    if (leads) raft->quorum_check_us = raft_max(raft->quorum_check_us, answered_us);
     renew_peers(raft, departed_until_us);
     peers->configuration_changes = changes;
 }

@@ -29,18 +29,18 @@ struct raft_catch_up {
 };
 
 /* A snapshot being sent (install.c): valid in that progress only. */
-struct raft_transfer {
+struct raft_sending {
     raft_index index; /* which */
     uint64_t begun_us;
-    uint64_t attempt;     /* the present one: chunks carry it, answers echo it */
-    bool offered;         /* nothing else is sent until the offer is answered or found lost */
-    bool offer_due;       /* at the end of this step */
-    bool broken_off;      /* it failed for another reason than silence */
-    uint64_t acked;       /* bytes that have arrived */
-    uint64_t next;        /* the next byte to be read and sent */
-    uint64_t read_token;  /* of its outstanding CHUNK_READ; 0: none */
-    uint64_t heard_us;    /* the last answer, or the offer */
-    uint64_t patience_us; /* how long silence may last before a new attempt */
+    uint64_t attempt;    /* the present one: chunks carry it, answers echo it */
+    bool offered;        /* nothing else is sent until the offer is answered or found lost */
+    bool offer_due;      /* at the end of this step */
+    bool interrupted;    /* it failed for another reason than silence */
+    uint64_t acked;      /* bytes that have arrived */
+    uint64_t next;       /* the next byte to be read and sent */
+    uint64_t read_token; /* of its outstanding CHUNK_READ; 0: none */
+    uint64_t heard_us;   /* the last answer, or the offer */
+    uint64_t timeout_us; /* how long silence may last before a new attempt */
 };
 
 struct raft_peer {
@@ -58,7 +58,7 @@ struct raft_peer {
     bool forgot;             /* it has lost entries that it acknowledged in this term: never counts */
     uint64_t forgot_us;      /* when that was found out */
     bool paused;             /* probing: an append is in flight, or nothing may be sent until it answers */
-    bool speak;              /* is sent a heartbeat at the end of this step */
+    bool send_heartbeat;     /* is sent a heartbeat at the end of this step */
     uint64_t round;          /* the newest it has echoed */
     uint64_t contact_us;     /* when it last answered in this term; 0: never */
     raft_index commit_sent;  /* the newest commit index it was told */
@@ -70,7 +70,7 @@ struct raft_peer {
     struct raft_flight *flights; /* a ring, oldest at flight_first; capacity a power of two */
     size_t flight_first, flight_count, flight_capacity;
     size_t flight_bytes;
-    struct raft_transfer transfer;
+    struct raft_sending sending;
     bool returning; /* a snapshot has arrived, and it needs the log after it: do not compact that */
 };
 

@@ -3,7 +3,7 @@
  *
  * Figure 2's rules for all servers are here:
  * - A higher term, in a request or in an answer, makes a server a follower (§5.1): raises and follow_term.
- * - Committed entries are applied, in order: tell_applied.
+ * - Committed entries are applied, in order: emit_apply.
  *
  * Read on in election.c (who leads), leader.c and follower.c (AppendEntries), reads.c, membership.c, handover.c,
  * snapshot.c and install.c, gate.h (what waits for the disk), log.h.
@@ -71,7 +71,7 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event, str
         [RAFT_EVENT_GONE] = raft_gone,
         [RAFT_EVENT_REACHED] = raft_reached,
         [RAFT_EVENT_CONFIGURE] = raft_configure,
-        [RAFT_EVENT_TRANSFER] = raft_hand_over,
+        [RAFT_EVENT_TRANSFER] = raft_request_transfer,
         [RAFT_EVENT_SNAPSHOT_TAKEN] = raft_snapshot_taken,
         [RAFT_EVENT_CHUNK_READ] = raft_chunk_was_read,
         [RAFT_EVENT_CHUNK_WRITTEN] = raft_chunk_was_written,
@@ -98,15 +98,15 @@ static enum error_code on_start(struct raft *raft, const struct raft_event *even
     const struct raft_durable *durable = event->start.durable;
     enum error_code code = raft_log_load(&raft->log, durable, raft->error);
     if (code) return code;
-    raft->started = raft->hurry.just_started = true;
+    raft->started = raft->early.just_started = true;
     raft->incarnation = event->start.incarnation;
     random_init(&raft->random, event->start.seed);
     raft->hard_state = durable->hard_state;
-    raft->gate.durable = (struct raft_stand){raft->hard_state, raft->log.last_index, raft->log.last_index};
-    raft->commit_index = raft->applied_index = raft->told.applied = durable->snapshot.index;
-    raft->kept_index = durable->committed;
+    raft->gate.durable = (struct raft_disk_state){raft->hard_state, raft->log.last_index, raft->log.last_index};
+    raft->commit_index = raft->applied_index = raft->emitted.applied = durable->snapshot.index;
+    raft->stored_commit_index = durable->committed;
     if (durable->snapshot.index > 0) raft_snapshots_add(raft, &durable->snapshot);
-    raft->told.snapshot_from = durable->snapshot.index; /* the store deletes older ones when it opens */
+    raft->emitted.snapshot_from = durable->snapshot.index; /* the store deletes older ones when it opens */
     raft->settled_index = raft->commit_index;
     raft_lease_remember(raft);
     raft_dropped_remember(raft, durable->dropped);
@@ -123,7 +123,7 @@ static enum error_code on_start(struct raft *raft, const struct raft_event *even
 static enum error_code on_timer(struct raft *raft, const struct raft_event *event)
 {
     (void)event;
-    raft->told.deadline_us = 0;
+    raft->emitted.deadline_us = 0;
     struct raft_gate *gate = &raft->gate;
     if (gate->refused && !gate->retrying && raft->now_us >= gate->retry_us) gate->retry_due = true;
     if (raft->role == RAFT_LEADER) {
@@ -162,15 +162,15 @@ static enum error_code on_persist_refused(struct raft *raft, const struct raft_e
 {
     uint64_t retry_us = raft->now_us + raft->settings.disk_retry_us;
     if (!raft_gate_refused(&raft->gate, event->persisted, retry_us)) return ERROR_OK;
-    if (raft->role == RAFT_LEADER) raft_abdicate(raft, raft->commit_index);
+    if (raft->role == RAFT_LEADER) raft_transfer_at_once(raft, raft->commit_index);
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, raft->hard_state.term, NULL);
     return ERROR_OK;
 }
 
 static enum error_code on_applied(struct raft *raft, const struct raft_event *event)
 {
-    assert(event->applied <= raft->told.applied);
-    raft->applied_index = raft_most(raft->applied_index, event->applied);
+    assert(event->applied <= raft->emitted.applied);
+    raft->applied_index = raft_max(raft->applied_index, event->applied);
     return ERROR_OK;
 }
 
@@ -189,7 +189,7 @@ static bool raises(const struct raft *raft, const struct message_row *row, const
 }
 
 /* Answers from outside the configuration are ignored, whatever their term: such servers were removed. */
-static bool from_stranger(const struct raft *raft, const struct raft_message *message)
+static bool from_nonmember(const struct raft *raft, const struct raft_message *message)
 {
     return !raft_configuration_find(raft_effective(raft), &message->from) &&
            !raft_configuration_is_voter(raft_effective(raft), &message->from);
@@ -223,7 +223,7 @@ static enum error_code on_receive(struct raft *raft, const struct raft_event *ev
     if (!raft_is_self(raft, &message->to) || raft_is_self(raft, &message->from)) return ERROR_OK;
     const struct message_row *row = &rows[message->type];
     if (raises(raft, row, message)) {
-        if (from_stranger(raft, message)) return ERROR_OK;
+        if (from_nonmember(raft, message)) return ERROR_OK;
         follow_term(raft, message);
     }
     return row->handle(raft, message);
@@ -231,46 +231,46 @@ static enum error_code on_receive(struct raft *raft, const struct raft_event *ev
 
 /* ---- what follows from the state ---- */
 
-static void tell_role(struct raft *raft)
+static void emit_role(struct raft *raft)
 {
-    struct raft_told *told = &raft->told;
-    if (told->configuration_changes != raft->log.configuration_changes) {
-        told->configuration_changes = raft->log.configuration_changes;
+    struct raft_emitted *emitted = &raft->emitted;
+    if (emitted->configuration_changes != raft->log.configuration_changes) {
+        emitted->configuration_changes = raft->log.configuration_changes;
         struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_CONFIGURATION);
         effect->configuration.configuration = raft_log_configuration(&raft->log, &effect->configuration.index);
     }
-    const struct raft_part part = {raft->role, raft->hard_state.term, raft->leader}, *last = &told->part;
+    const struct raft_role_state part = {raft->role, raft->hard_state.term, raft->leader}, *last = &emitted->part;
     bool same = last->role == part.role && last->term == part.term && raft_id_equal(&last->leader, &part.leader);
-    if (told->role_told && same) return;
-    told->role_told = true;
-    told->part = part;
+    if (emitted->role_emitted && same) return;
+    emitted->role_emitted = true;
+    emitted->part = part;
     raft_emit(raft, RAFT_EFFECT_ROLE)->role = part;
 }
 
 /* A committed entry is applied once it is durable here as well, so that a restart finds it (the paper's servers write
  * before they acknowledge; here a majority of others may be faster than this disk). */
-static void tell_applied(struct raft *raft)
+static void emit_apply(struct raft *raft)
 {
-    raft_index last = raft_least(raft->commit_index, raft->gate.durable.index);
-    if (last <= raft->told.applied) return;
+    raft_index last = raft_min(raft->commit_index, raft->gate.durable.index);
+    if (last <= raft->emitted.applied) return;
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_APPLY);
-    effect->apply.first = raft->told.applied + 1;
+    effect->apply.first = raft->emitted.applied + 1;
     effect->apply.last = last;
-    raft->told.applied = last;
+    raft->emitted.applied = last;
 }
 
 /* DEADLINE: when the core must run next. Emitted only if it must be earlier than the last one. So a follower that hears
  * its leader ten times a second wakes once per election timeout, and sets the next deadline. */
-static void tell_deadline(struct raft *raft)
+static void emit_deadline(struct raft *raft)
 {
     const struct raft_gate *gate = &raft->gate;
     bool leads = raft->role == RAFT_LEADER;
     uint64_t deadline_us = leads ? raft_leader_deadline(raft) : raft_election_deadline(raft);
-    if (raft->asking.identity != 0) deadline_us = raft_sooner(deadline_us, raft_asking_deadline(raft));
-    if (gate->refused && !gate->retrying) deadline_us = raft_sooner(deadline_us, gate->retry_us);
-    uint64_t told_us = raft->told.deadline_us;
-    if (deadline_us == 0 || (told_us != 0 && told_us <= deadline_us)) return;
-    raft->told.deadline_us = deadline_us;
+    if (raft->asking.identity != 0) deadline_us = raft_min_deadline(deadline_us, raft_asking_deadline(raft));
+    if (gate->refused && !gate->retrying) deadline_us = raft_min_deadline(deadline_us, gate->retry_us);
+    uint64_t emitted_us = raft->emitted.deadline_us;
+    if (deadline_us == 0 || (emitted_us != 0 && emitted_us <= deadline_us)) return;
+    raft->emitted.deadline_us = deadline_us;
     raft_emit(raft, RAFT_EFFECT_DEADLINE)->deadline_us = deadline_us;
 }
 
@@ -280,9 +280,9 @@ static void check(const struct raft *raft)
     assert(raft->commit_index >= raft->log.base.index);
     assert(raft->commit_index <= raft->log.last_index);
     assert(raft->gate.durable.index <= raft->log.last_index);
-    assert(raft->told.applied <= raft->commit_index);
-    assert(raft->told.applied <= raft->gate.durable.index);
-    assert(raft->applied_index <= raft->told.applied);
+    assert(raft->emitted.applied <= raft->commit_index);
+    assert(raft->emitted.applied <= raft->gate.durable.index);
+    assert(raft->applied_index <= raft->emitted.applied);
     assert((raft->role == RAFT_LEADER) == raft_is_self(raft, &raft->leader));
     if (raft->role != RAFT_LEADER) return;
     assert(raft->asking.identity == 0);
@@ -301,7 +301,7 @@ static void trim_unneeded(struct raft *raft)
     enum { SPARE_ENTRIES = 1024, SPARE_BYTES = 8 << 20 };
     raft_index unneeded = raft->applied_index;
     for (size_t i = 0; raft->role == RAFT_LEADER && i < raft->peers.count; i++)
-        unneeded = raft_least(unneeded, raft->peers.peers[i].match);
+        unneeded = raft_min(unneeded, raft->peers.peers[i].match);
     if (unneeded > SPARE_ENTRIES) raft_log_trim(&raft->log, unneeded - SPARE_ENTRIES, 0);
     raft_log_trim(&raft->log, unneeded, SPARE_BYTES);
 }
@@ -316,13 +316,13 @@ static void finish(struct raft *raft)
     if (raft->role == RAFT_LEADER) raft_follow_membership(raft);
     if (raft->snapshots.count > 0) raft_compact(raft);
     raft_follow_configuration(raft);
-    if (raft_handing_over(raft)) raft_advance_handover(raft);
-    tell_role(raft);
+    if (raft_transferring(raft)) raft_advance_transfer(raft);
+    emit_role(raft);
     raft_gate_flush(raft);
     if (raft->role == RAFT_LEADER) raft_replicate(raft);
-    tell_applied(raft);
+    emit_apply(raft);
     if (raft->incoming.complete) raft_install(raft);
-    tell_deadline(raft);
+    emit_deadline(raft);
     check(raft);
 }
 

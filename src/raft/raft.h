@@ -179,7 +179,7 @@ enum raft_effect_type {
 };
 
 /* A server's part in its term. */
-struct raft_part {
+struct raft_role_state {
     enum raft_role role;
     raft_term term;
     struct raft_id leader; /* "" : unknown */
@@ -202,7 +202,7 @@ struct raft_effect {
             uint64_t context;
             raft_index index;
         } read;
-        struct raft_part role;
+        struct raft_role_state role;
         struct {
             raft_index index;
             const struct raft_configuration *configuration; /* the core's; valid until the next step */
@@ -258,23 +258,23 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event, str
                           struct error *error);
 
 /* Is one disk so much slower at writing than another that the other's server should lead? Never when its writes take
- * less than least_us. There is a margin, so that leadership does not alternate between equals. */
-bool raft_outpaced(uint64_t slow_us, uint64_t quick_us, uint64_t least_us);
+ * less than min_us. There is a margin, so that leadership does not alternate between equals. */
+bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us);
 
 /* The entry at an index while it is in memory (the tail): null when it must be read from the disk. Everything not yet
  * applied that was received since the start is in memory. Borrowed until the next step. */
 const struct raft_entry *raft_entry_at(const struct raft *raft, raft_index index);
 
 /* The core's view, for status pages, metrics and the simulator's invariants. Borrowed until the next step. */
-enum raft_standing { /* a peer's place in the effective configuration */
-                     RAFT_STANDING_VOTER,
-                     RAFT_STANDING_LEARNER,
-                     RAFT_STANDING_LEAVING,  /* an outgoing voter: the next configuration drops it */
-                     RAFT_STANDING_DEPARTED, /* removed: the leader keeps telling it so for a while */
+enum raft_membership { /* a peer's place in the effective configuration */
+                       RAFT_MEMBERSHIP_VOTER,
+                       RAFT_MEMBERSHIP_LEARNER,
+                       RAFT_MEMBERSHIP_LEAVING,  /* an outgoing voter: the next configuration drops it */
+                       RAFT_MEMBERSHIP_DEPARTED, /* removed: the leader keeps telling it so for a while */
 };
 struct raft_peer_status {
     struct raft_id id;
-    enum raft_standing standing;
+    enum raft_membership membership;
     const char *progress; /* "probe", "replicate", "snapshot" */
     raft_index match, next;
     size_t in_flight;
@@ -302,9 +302,9 @@ struct raft_status {
     raft_index last_index;
     raft_term last_term;
     raft_index commit_index;
-    raft_index kept_index;        /* also committed: known before the last start */
-    struct raft_position dropped; /* as in raft_durable, until the log has reached that position again */
-    raft_index applied_index;     /* as reported by APPLIED */
+    raft_index stored_commit_index; /* also committed: known before the last start */
+    struct raft_position dropped;   /* as in raft_durable, until the log has reached that position again */
+    raft_index applied_index;       /* as reported by APPLIED */
     raft_index durable_index;
     uint64_t persist_sequence; /* last given out */
     size_t uncommitted_bytes;
@@ -328,7 +328,7 @@ void raft_snapshot_prepare(const struct raft *raft, raft_index index, struct raf
                            struct buffer *configuration);
 
 /* The newest runs of the log's terms, `most` at most, ascending. Their count. */
-size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t most);
+size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t count_max);
 
 /* The log's chain at an index: 0 when only the disk knows it. That of the entry that began a term here is kept. */
 uint64_t raft_log_chain(const struct raft *raft, raft_index index);

@@ -90,7 +90,7 @@ static void start_round(struct raft *raft)
     reads->index = raft->commit_index;
     raft_begin_round(raft);
     reads->asked_round = reads->round;
-    raft_speak_to_all(raft);
+    raft_heartbeat_all(raft);
 }
 
 void raft_advance_reads(struct raft *raft)
@@ -113,7 +113,7 @@ void raft_advance_reads(struct raft *raft)
 /* The follower's clock may run fast by that much, and the leader's slow. */
 static uint64_t shortened(const struct raft *raft, uint64_t promise_us)
 {
-    uint64_t drift = raft_least(raft->settings.clock_drift_ppm, MILLION);
+    uint64_t drift = raft_min(raft->settings.clock_drift_ppm, MILLION);
     return promise_us * (MILLION - drift) / (MILLION + drift);
 }
 
@@ -123,10 +123,10 @@ void raft_lease_answered(struct raft *raft, struct raft_peer *peer, const struct
     if (result->round == 0) return;
     if (reads->round - result->round >= RAFT_ROUNDS_KEPT) return; /* too old to be of use */
     uint64_t sent_us = reads->began_us[result->round % RAFT_ROUNDS_KEPT];
-    peer->lease_until_us = raft_most(peer->lease_until_us, sent_us + shortened(raft, result->promise_us));
+    peer->lease_until_us = raft_max(peer->lease_until_us, sent_us + shortened(raft, result->promise_us));
 }
 
-static uint64_t kept_until(void *context, const struct raft_id *id)
+static uint64_t promised_until(void *context, const struct raft_id *id)
 {
     const struct raft *raft = context;
     if (raft_is_self(raft, id)) return raft->now_us + shortened(raft, raft_lease_promised(raft));
@@ -140,8 +140,8 @@ uint64_t raft_lease_until(const struct raft *raft)
 {
     if (!raft->settings.leases || raft->role != RAFT_LEADER) return 0;
     if (raft->commit_index < raft->term_start) return 0;
-    if (raft_handing_over(raft) || raft->lease_forgone) return 0;
-    return raft_quorum_index(raft_effective(raft), kept_until, (void *)raft);
+    if (raft_transferring(raft) || raft->lease_forgone) return 0;
+    return raft_quorum_index(raft_effective(raft), promised_until, (void *)raft);
 }
 
 /* ---- a follower asks the leader for an index ---- */
@@ -186,7 +186,7 @@ void raft_asking_timer(struct raft *raft)
 uint64_t raft_asking_deadline(const struct raft *raft)
 {
     const struct raft_asking *asking = &raft->asking;
-    return raft_least(asking->again_us, asking->since_us + raft->settings.election_timeout_us);
+    return raft_min(asking->again_us, asking->since_us + raft->settings.election_timeout_us);
 }
 
 enum error_code raft_receive_read_index(struct raft *raft, const struct raft_message *message)

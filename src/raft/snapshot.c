@@ -20,11 +20,11 @@
 #include <assert.h>
 #include <string.h>
 
-static bool on_its_way(const struct raft *raft, raft_index index)
+static bool is_being_sent(const struct raft *raft, raft_index index)
 {
     for (size_t i = 0; i < raft->peers.count; i++) {
         const struct raft_peer *peer = &raft->peers.peers[i];
-        if (peer->progress == RAFT_SNAPSHOT && peer->transfer.index == index) return true;
+        if (peer->progress == RAFT_SNAPSHOT && peer->sending.index == index) return true;
     }
     return false;
 }
@@ -36,7 +36,7 @@ void raft_snapshots_add(struct raft *raft, const struct raft_snapshot_meta *meta
     size_t kept = 0;
     for (size_t i = 0; i < snapshots->count; i++) {
         struct raft_snapshot_meta *old = &snapshots->metas[i];
-        if (on_its_way(raft, old->index)) {
+        if (is_being_sent(raft, old->index)) {
             snapshots->metas[kept++] = *old;
         } else {
             memory_free((void *)(uintptr_t)old->configuration.data);
@@ -74,7 +74,7 @@ void raft_snapshot_prepare(const struct raft *raft, raft_index index, struct raf
                            struct buffer *configuration)
 {
     const struct raft_log *log = &raft->log;
-    assert(index > 0 && index >= log->base.index && index <= raft->told.applied);
+    assert(index > 0 && index >= log->base.index && index <= raft->emitted.applied);
     *meta = (struct raft_snapshot_meta){.index = index, .term = raft_log_term_at(log, index)};
     uint64_t chain;
     if (raft_log_chain_at(log, index, &chain)) meta->chain = chain;
@@ -89,7 +89,7 @@ enum error_code raft_snapshot_taken(struct raft *raft, const struct raft_event *
     const struct raft_snapshot_meta *meta = event->snapshot;
     const struct raft_snapshot_meta *newest = raft_snapshots_newest(raft);
     if (newest && meta->index <= newest->index) return ERROR_OK;
-    assert(meta->index > 0 && meta->index <= raft->told.applied);
+    assert(meta->index > 0 && meta->index <= raft->emitted.applied);
     assert(meta->term == raft_log_term_at(&raft->log, meta->index));
     raft_log_snapshot(&raft->log, meta);
     raft_snapshots_add(raft, meta);
@@ -104,22 +104,22 @@ void raft_compact(struct raft *raft)
     raft_index trailing = raft->settings.trailing_entries;
     raft_index keep_from = raft->snapshots.keep_from;
     raft_index up_to = newest->index > trailing ? newest->index - trailing : 0;
-    if (keep_from > up_to + 1) up_to = raft_least(keep_from - 1, newest->index);
+    if (keep_from > up_to + 1) up_to = raft_min(keep_from - 1, newest->index);
     raft_index from = newest->index;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
         if (peer->progress == RAFT_SNAPSHOT) {
-            up_to = raft_least(up_to, peer->transfer.index);
-            from = raft_least(from, peer->transfer.index);
+            up_to = raft_min(up_to, peer->sending.index);
+            from = raft_min(from, peer->sending.index);
         }
         if (peer->match >= newest->index || raft_peer_gone(raft, peer)) peer->returning = false;
-        if (peer->returning) up_to = raft_least(up_to, peer->match);
+        if (peer->returning) up_to = raft_min(up_to, peer->match);
     }
     bool shorter = up_to > raft->log.base.index;
     if (shorter) raft_log_compact(&raft->log, up_to);
-    if (!shorter && from <= raft->told.snapshot_from) return;
-    raft->told.snapshot_from = raft_most(raft->told.snapshot_from, from);
+    if (!shorter && from <= raft->emitted.snapshot_from) return;
+    raft->emitted.snapshot_from = raft_max(raft->emitted.snapshot_from, from);
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_COMPACT);
     effect->compact.up_to = raft->log.base.index;
-    effect->compact.snapshot_from = raft->told.snapshot_from;
+    effect->compact.snapshot_from = raft->emitted.snapshot_from;
 }

@@ -1,12 +1,12 @@
 /* The core's state, for status pages, metrics and the simulator's invariants. */
 #include "raft/core.h"
 
-static enum raft_standing standing_of(const struct raft *raft, const struct raft_peer *peer)
+static enum raft_membership membership_of(const struct raft *raft, const struct raft_peer *peer)
 {
     const struct raft_server *server = raft_configuration_find(raft_effective(raft), &peer->id);
-    if (peer->departed) return RAFT_STANDING_DEPARTED;
-    if (!server || server->role == RAFT_LEAVING) return RAFT_STANDING_LEAVING;
-    return server->role == RAFT_VOTER ? RAFT_STANDING_VOTER : RAFT_STANDING_LEARNER;
+    if (peer->departed) return RAFT_MEMBERSHIP_DEPARTED;
+    if (!server || server->role == RAFT_LEAVING) return RAFT_MEMBERSHIP_LEAVING;
+    return server->role == RAFT_VOTER ? RAFT_MEMBERSHIP_VOTER : RAFT_MEMBERSHIP_LEARNER;
 }
 
 static void fill_peer(const struct raft *raft, const struct raft_peer *peer, struct raft_peer_status *status)
@@ -15,7 +15,7 @@ static void fill_peer(const struct raft *raft, const struct raft_peer *peer, str
         [RAFT_PROBE] = "probe", [RAFT_REPLICATE] = "replicate", [RAFT_SNAPSHOT] = "snapshot"};
     *status = (struct raft_peer_status){
         .id = peer->id,
-        .standing = standing_of(raft, peer),
+        .membership = membership_of(raft, peer),
         .progress = progresses[peer->progress],
         .match = peer->match,
         .next = peer->next,
@@ -28,9 +28,9 @@ static void fill_peer(const struct raft *raft, const struct raft_peer *peer, str
         .forgot = peer->forgot,
     };
     if (peer->progress != RAFT_SNAPSHOT) return;
-    status->snapshot_index = peer->transfer.index;
-    status->snapshot_offset = peer->transfer.acked;
-    status->snapshot_size = raft_snapshots_find(raft, peer->transfer.index)->size;
+    status->snapshot_index = peer->sending.index;
+    status->snapshot_offset = peer->sending.acked;
+    status->snapshot_size = raft_snapshots_find(raft, peer->sending.index)->size;
 }
 
 void raft_status(const struct raft *raft, struct raft_status *status)
@@ -47,7 +47,7 @@ void raft_status(const struct raft *raft, struct raft_status *status)
         .last_index = raft->log.last_index,
         .last_term = raft_log_last_term(&raft->log),
         .commit_index = raft->commit_index,
-        .kept_index = raft->kept_index,
+        .stored_commit_index = raft->stored_commit_index,
         .dropped = raft->dropped,
         .applied_index = raft->applied_index,
         .durable_index = raft->gate.durable.index,
@@ -56,7 +56,7 @@ void raft_status(const struct raft *raft, struct raft_status *status)
         .tail_bytes = raft->log.tail_bytes,
         .disk_full = raft->gate.refused,
         .configuration_pending = raft_configuration_pending(raft),
-        .transfer_target = raft->handover.target,
+        .transfer_target = raft->transfer.target,
         .lease_until_us = raft_lease_until(raft),
         .peers = raft->peers.status,
         .peer_count = leads ? raft->peers.count : 0,
@@ -95,10 +95,10 @@ uint64_t raft_log_chain(const struct raft *raft, raft_index index)
     return 0;
 }
 
-size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t most)
+size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t count_max)
 {
     const struct raft_log *log = &raft->log;
-    size_t count = log->run_count < most ? log->run_count : most;
+    size_t count = log->run_count < count_max ? log->run_count : count_max;
     for (size_t i = 0; i < count; i++) {
         const struct raft_log_run *run = &log->runs[log->run_count - count + i];
         runs[i] = (struct raft_term_run){run->first, run->term};

@@ -18,8 +18,8 @@
 #include "raft/core.h"
 
 #define STALLED_TIMEOUTS         8  /* election timeouts after a stall of its disk: a server does not take over */
-#define HANDOVER_FAILED_TIMEOUTS 16 /* election timeouts until leadership is offered again */
-#define OUTPACED_TIMES           4  /* times as long, so that leadership does not alternate between equals */
+#define TRANSFER_FAILED_TIMEOUTS 16 /* election timeouts until leadership is offered again */
+#define SLOWER_FACTOR            4  /* times as long, so that leadership does not alternate between equals */
 
 /* ---- to whom ---- */
 
@@ -81,14 +81,14 @@ static enum error_code choose(const struct raft *raft, const struct raft_id *wan
 /* 1. From now on proposals are refused (leader.c). */
 static void begin(struct raft *raft, const struct raft_id *target)
 {
-    raft->handover = (struct raft_handover){
+    raft->transfer = (struct raft_transfer){
         .target = *target,
         .deadline_us = raft->now_us + raft->settings.election_timeout_us,
     };
 }
 
 /* 2. Voters accept the target at once, so no lease holds in this term any more. */
-static void tell_to_campaign(struct raft *raft, const struct raft_id *target)
+static void send_timeout_now(struct raft *raft, const struct raft_id *target)
 {
     struct raft_message message = raft_message_to(raft, RAFT_TIMEOUT_NOW, target);
     raft->lease_forgone = true;
@@ -98,18 +98,18 @@ static void tell_to_campaign(struct raft *raft, const struct raft_id *target)
 /* 3. The target did not take over: this leader continues. */
 static void abandon(struct raft *raft)
 {
-    raft_emit(raft, RAFT_EFFECT_TRANSFER_FAILED)->target = raft->handover.target;
-    raft->handover = (struct raft_handover){0};
-    raft->handover_us = raft->now_us + HANDOVER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
+    raft_emit(raft, RAFT_EFFECT_TRANSFER_FAILED)->target = raft->transfer.target;
+    raft->transfer = (struct raft_transfer){0};
+    raft->offer_transfer_us = raft->now_us + TRANSFER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
 }
 
-enum error_code raft_hand_over(struct raft *raft, const struct raft_event *event)
+enum error_code raft_request_transfer(struct raft *raft, const struct raft_event *event)
 {
     struct raft_id target;
     if (raft->role != RAFT_LEADER) return error_set(raft->error, ERROR_NOT_LEADER, "this node does not lead");
-    if (raft_handing_over(raft))
+    if (raft_transferring(raft))
         return error_set(raft->error, ERROR_UNAVAILABLE, "leadership is being handed to %s",
-                         raft->handover.target.text);
+                         raft->transfer.target.text);
     enum error_code code = choose(raft, &event->target, &target);
     if (code) return code;
     begin(raft, &target);
@@ -117,69 +117,69 @@ enum error_code raft_hand_over(struct raft *raft, const struct raft_event *event
 }
 
 /* The target is told once it has the whole log, and again with every heartbeat, because the message may be lost. */
-void raft_advance_handover(struct raft *raft)
+void raft_advance_transfer(struct raft *raft)
 {
-    struct raft_handover *handover = &raft->handover;
-    const struct raft_peer *peer = raft_peers_find(&raft->peers, &handover->target);
+    struct raft_transfer *transfer = &raft->transfer;
+    const struct raft_peer *peer = raft_peers_find(&raft->peers, &transfer->target);
     if (!peer || peer->forgot || !raft_configuration_stays_voter(raft_effective(raft), &peer->id)) {
         abandon(raft);
         return;
     }
     bool ready = peer->match == raft->log.last_index;
-    if (!ready || raft->now_us < handover->tell_again_us) return;
-    handover->tell_again_us = raft->now_us + raft->settings.heartbeat_us;
-    tell_to_campaign(raft, &peer->id);
+    if (!ready || raft->now_us < transfer->resend_us) return;
+    transfer->resend_us = raft->now_us + raft->settings.heartbeat_us;
+    send_timeout_now(raft, &peer->id);
 }
 
 /* A leader that must step down skips the paper's steps: it tells the best server with at least `match`, if any, so that
  * the others need not wait for an election timeout. */
-void raft_abdicate(struct raft *raft, raft_index match)
+void raft_transfer_at_once(struct raft *raft, raft_index match)
 {
     const struct raft_peer *peer = best_of(raft, match);
-    if (peer) tell_to_campaign(raft, &peer->id);
+    if (peer) send_timeout_now(raft, &peer->id);
 }
 
 /* ---- preference ---- */
 
-bool raft_outpaced(uint64_t slow_us, uint64_t quick_us, uint64_t least_us)
+bool raft_much_slower(uint64_t slow_us, uint64_t quick_us, uint64_t min_us)
 {
-    return least_us > 0 && slow_us >= least_us && slow_us / OUTPACED_TIMES >= quick_us;
+    return min_us > 0 && slow_us >= min_us && slow_us / SLOWER_FACTOR >= quick_us;
 }
 
 /* Was it much slower than this leader in its recent writes? */
-static bool slow_lately(const struct raft *raft, const struct raft_peer *peer)
+static bool was_slow_recently(const struct raft *raft, const struct raft_peer *peer)
 {
     const struct raft_catch_up *catch_up = &peer->catch_up;
-    uint64_t lately_us = HANDOVER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
-    return raft->now_us - catch_up->began_us < lately_us &&
-           raft_outpaced(catch_up->round_us, raft->gate.took_us, raft->settings.slow_write_us);
+    uint64_t recently_us = TRANSFER_FAILED_TIMEOUTS * raft->settings.election_timeout_us;
+    return raft->now_us - catch_up->began_us < recently_us &&
+           raft_much_slower(catch_up->round_us, raft->gate.took_us, raft->settings.slow_write_us);
 }
 
 /* To a voter of higher priority than this leader's, if one has caught up. */
 static void offer(struct raft *raft)
 {
-    raft->handover_us = raft->now_us + RAFT_HANDOVER_TIMEOUTS * raft->settings.election_timeout_us;
+    raft->offer_transfer_us = raft->now_us + RAFT_OFFER_TIMEOUTS * raft->settings.election_timeout_us;
     if (raft_configuration_pending(raft) || raft->commit_index < raft->term_start) return;
     const struct raft_peer *best = best_of(raft, 0);
     if (!best || priority_of(raft, &best->id) <= priority_of(raft, &raft->id)) return;
-    if (slow_lately(raft, best)) return;
+    if (was_slow_recently(raft, best)) return;
     if (raft_caught_up(raft, best)) begin(raft, &best->id);
 }
 
-void raft_handover_timer(struct raft *raft)
+void raft_transfer_timer(struct raft *raft)
 {
-    if (raft_handing_over(raft)) {
-        if (raft->now_us >= raft->handover.deadline_us) abandon(raft);
-    } else if (raft->now_us >= raft->handover_us) {
+    if (raft_transferring(raft)) {
+        if (raft->now_us >= raft->transfer.deadline_us) abandon(raft);
+    } else if (raft->now_us >= raft->offer_transfer_us) {
         offer(raft);
     }
 }
 
-uint64_t raft_handover_deadline(const struct raft *raft)
+uint64_t raft_transfer_deadline(const struct raft *raft)
 {
-    const struct raft_handover *handover = &raft->handover;
-    bool tells = handover->tell_again_us > raft->now_us; /* otherwise the target still has to catch up */
-    return tells ? raft_least(handover->deadline_us, handover->tell_again_us) : handover->deadline_us;
+    const struct raft_transfer *transfer = &raft->transfer;
+    bool resends = transfer->resend_us > raft->now_us; /* otherwise the target still has to catch up */
+    return resends ? raft_min(transfer->deadline_us, transfer->resend_us) : transfer->deadline_us;
 }
 
 /* ---- the server that is told to campaign ---- */

@@ -8,7 +8,7 @@
 #include "script/sandbox/budget.h"
 #include "script/sandbox/write_guards/bytecode.h"
 #include "script/tree.h"
-#include "state/ranks.h"
+#include "state/state.h"
 #include "state/readers.h"
 
 #include <lauxlib.h>

@@ -74,7 +74,7 @@ bool state_value_equal(struct state_value one, struct state_value other)
     return false;
 }
 
-bool state_has_twin(const struct state_table *table, struct state_key key)
+bool state_has_json_duplicate(const struct state_table *table, struct state_key key)
 {
     char text[24];
     int64_t integer;
@@ -103,25 +103,25 @@ uint64_t state_weight_deep(const struct state_table *table)
 
 /* ---- hints ---- */
 
-#define EXPECTED_FIELDS 4   /* of the arguments */
-#define EXPECTED_BYTES  100 /* a longer string is seldom a key */
+#define PREFETCH_FIELDS    4   /* of the arguments */
+#define PREFETCH_BYTES_MAX 100 /* a longer string is seldom a key */
 
-void state_expect_among(const struct state *state, struct slice arguments)
+void state_prefetch_arguments(const struct state *state, struct slice arguments)
 {
     const struct state_table *table = state->notes->large;
     if (!table || table->string_keys < LARGE_TABLE) return;
     struct packed_reader reader = {.bytes = mp_reader_of(arguments)};
     struct state_field field;
     if (!mp_try_container(&reader.bytes, &reader.object, &reader.count)) return;
-    while (reader.done < EXPECTED_FIELDS && packed_next(&reader, &field)) {
-        if (field.value.type != STATE_STRING || field.value.string.size > EXPECTED_BYTES) continue;
-        points_expect(table->points, field.value.string);
+    while (reader.done < PREFETCH_FIELDS && packed_next(&reader, &field)) {
+        if (field.value.type != STATE_STRING || field.value.string.size > PREFETCH_BYTES_MAX) continue;
+        hash_index_prefetch(table->index, field.value.string);
     }
 }
 
-void state_expect(const struct state_table *table, struct state_key key)
+void state_prefetch(const struct state_table *table, struct state_key key)
 {
-    if (table->string_keys >= LARGE_TABLE && key.is_string) points_expect_item(table->points, key.string);
+    if (table->string_keys >= LARGE_TABLE && key.is_string) hash_index_prefetch_item(table->index, key.string);
 }
 
 /* ---- building ---- */
@@ -157,7 +157,7 @@ static void visit_copy(struct state_key key, struct state_slot *slot, void *cont
     uint64_t moved = 0;
     if (value.type == STATE_TABLE) {
         value.table = state_copy(value.table);
-        value.table->place = TABLE_HELD;
+        value.table->status = TABLE_HELD;
     }
     table_put(copy, key, value, &old, &moved);
 }
@@ -177,7 +177,7 @@ struct state_table *state_copy(const struct state_table *table)
 
 void state_discard(struct state_table *built)
 {
-    assert(built->place == TABLE_LOOSE);
+    assert(built->status == TABLE_LOOSE);
     table_free(built);
 }
 
@@ -193,12 +193,12 @@ void state_table_drop(struct state_table *table)
 {
     assert(table->references > 0);
     table->references--;
-    if (table->references == 0 && table->place == TABLE_GONE) pool_free(table, sizeof *table);
+    if (table->references == 0 && table->status == TABLE_GONE) pool_free(table, sizeof *table);
 }
 
 bool state_table_alive(const struct state_table *table)
 {
-    return table->place == TABLE_ATTACHED;
+    return table->status == TABLE_ATTACHED;
 }
 
 uint32_t state_table_tag(const struct state_table *table)

@@ -13,9 +13,9 @@
 #include <assert.h>
 #include <string.h>
 
-#define NODE_MAX   32
-#define NODE_FIRST 4
-#define SPILL_ROOM 4 /* a neighbour with fewer free entries takes no items */
+#define NODE_MAX       32
+#define NODE_FIRST     4
+#define SPILL_FREE_MIN 4 /* a neighbour with fewer free entries takes no items */
 
 /* ---- within a node ---- */
 
@@ -49,9 +49,9 @@ static void node_free(struct state_node *node)
 }
 
 /* These two ask for memory ahead of its use, so that the cache misses overlap. */
-#define EXPECT_NODE(node) \
+#define PREFETCH_NODE(node) \
     for (size_t byte = 0; byte < node_size(0, NODE_MAX); byte += 64) __builtin_prefetch((const char *)(node) + byte)
-#define EXPECT_ITEMS(node) \
+#define PREFETCH_ITEMS(node) \
     for (unsigned entry = 0; entry < (node)->count; entry++) __builtin_prefetch(items_of(node)[entry])
 
 /* Heads, items and, in inner nodes, children. */
@@ -147,7 +147,7 @@ static const struct state_node *descend(const struct state_node *node, struct sl
 
 /* ---- finding ---- */
 
-INLINE_CALLS struct state_item *order_find(const struct state_node *root, struct state_key key)
+INLINE_CALLS struct state_item *btree_find(const struct state_node *root, struct state_key key)
 {
     if (!root) return NULL;
     uint8_t integer[8];
@@ -160,48 +160,48 @@ INLINE_CALLS struct state_item *order_find(const struct state_node *root, struct
     return leaf->prefix == 0 || slice_equal(item_bytes(item), bytes) ? item : NULL;
 }
 
-struct order_place order_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse)
+struct btree_position btree_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse)
 {
-    struct order_place nowhere = {NULL, 0};
+    struct btree_position nowhere = {NULL, 0};
     const struct state_node *node = root;
     if (!node) return nowhere;
     if (!key) {
         while (node->height > 0) node = children_of(node)[reverse ? node->count - 1 : 0];
-        return (struct order_place){node, reverse ? node->count - 1u : 0};
+        return (struct btree_position){node, reverse ? node->count - 1u : 0};
     }
     uint8_t integer[8];
     struct slice bytes = key_bytes(*key, integer);
     node = descend(node, bytes);
     bool exact;
-    struct order_place place = {node, bound(node, bytes, &exact)};
-    if (exact && !beyond) return place;
+    struct btree_position position = {node, bound(node, bytes, &exact)};
+    if (exact && !beyond) return position;
     if (reverse) {
-        if (place.at > 0) return (struct order_place){node, place.at - 1};
-        place.at = 0;
-        return order_step(place, true);
+        if (position.at > 0) return (struct btree_position){node, position.at - 1};
+        position.at = 0;
+        return btree_step(position, true);
     }
-    if (exact) return order_step(place, false);
-    if (place.at < node->count) return place;
-    return node->next ? (struct order_place){node->next, 0} : nowhere;
+    if (exact) return btree_step(position, false);
+    if (position.at < node->count) return position;
+    return node->next ? (struct btree_position){node->next, 0} : nowhere;
 }
 
-struct order_place order_step(struct order_place place, bool reverse)
+struct btree_position btree_step(struct btree_position position, bool reverse)
 {
-    const struct state_node *leaf = place.leaf;
+    const struct state_node *leaf = position.leaf;
     if (!reverse) {
-        if (place.at + 1 < leaf->count) return (struct order_place){leaf, place.at + 1};
-        if (leaf->next) EXPECT_ITEMS(leaf->next);
-        if (leaf->next && leaf->next->next) EXPECT_NODE(leaf->next->next);
-        return (struct order_place){leaf->next, 0};
+        if (position.at + 1 < leaf->count) return (struct btree_position){leaf, position.at + 1};
+        if (leaf->next) PREFETCH_ITEMS(leaf->next);
+        if (leaf->next && leaf->next->next) PREFETCH_NODE(leaf->next->next);
+        return (struct btree_position){leaf->next, 0};
     }
-    if (place.at > 0) return (struct order_place){leaf, place.at - 1};
+    if (position.at > 0) return (struct btree_position){leaf, position.at - 1};
     const struct state_node *before = leaf->previous;
-    return (struct order_place){before, before ? before->count - 1u : 0};
+    return (struct btree_position){before, before ? before->count - 1u : 0};
 }
 
-struct state_item *order_item(struct order_place place)
+struct state_item *btree_item(struct btree_position position)
 {
-    return place.leaf ? items_of(place.leaf)[place.at] : NULL;
+    return position.leaf ? items_of(position.leaf)[position.at] : NULL;
 }
 
 /* ---- positions ---- */
@@ -218,7 +218,7 @@ static uint32_t total_before(const struct state_node *node, uint32_t child)
     return total;
 }
 
-uint32_t order_below(const struct state_node *root, struct state_key key, bool including)
+uint32_t btree_rank(const struct state_node *root, struct state_key key, bool including)
 {
     if (!root) return 0;
     uint8_t integer[8];
@@ -226,24 +226,24 @@ uint32_t order_below(const struct state_node *root, struct state_key key, bool i
     uint32_t i = bound(root, key_bytes(key, integer), &exact);
     if (root->height == 0) return i + (exact && including);
     if (!exact && i > 0) i--;
-    return total_before(root, i) + order_below(children_of(root)[i], key, including);
+    return total_before(root, i) + btree_rank(children_of(root)[i], key, including);
 }
 
-struct state_item *order_at(const struct state_node *root, uint32_t below)
+struct state_item *btree_select(const struct state_node *root, uint32_t below)
 {
     assert(below < total_of(root));
     if (root->height == 0) return items_of(root)[below];
     struct state_node **child = children_of(root);
     for (; below >= total_of(*child); child++) below -= total_of(*child);
-    return order_at(*child, below);
+    return btree_select(*child, below);
 }
 
 /* ---- inserting ---- */
 
-static uint32_t common_prefix(struct slice a, struct slice b, uint32_t most)
+static uint32_t common_prefix(struct slice a, struct slice b, uint32_t max)
 {
     size_t limit = a.size < b.size ? a.size : b.size;
-    if (limit > most) limit = most;
+    if (limit > max) limit = max;
     uint32_t same = 0;
     while (same < limit && a.data[same] == b.data[same]) same++;
     return same;
@@ -252,7 +252,7 @@ static uint32_t common_prefix(struct slice a, struct slice b, uint32_t most)
 static void set_prefix(struct state_node *node, uint32_t prefix)
 {
     node->prefix = prefix;
-    EXPECT_ITEMS(node);
+    PREFETCH_ITEMS(node);
     struct state_item **items = items_of(node);
     for (uint32_t i = 0; i < node->count; i++) node->heads[i] = head_of(item_bytes(items[i]), prefix);
 }
@@ -272,7 +272,7 @@ static void set_item(struct state_node *node, uint32_t i, struct state_item *ite
     }
 }
 
-static void place_entry(struct state_node *node, uint32_t i, struct state_item *item, struct state_node *child)
+static void insert_entry(struct state_node *node, uint32_t i, struct state_item *item, struct state_node *child)
 {
     assert(node->count < node->capacity && i <= node->count);
     move_entries(node, i + 1, node, i, node->count - i);
@@ -288,8 +288,8 @@ static void raise_root(struct state_node **root, struct state_node *right)
     if (!right) return;
     struct state_node *left = *root;
     *root = node_new(left->height + 1u, NODE_MAX);
-    place_entry(*root, 0, items_of(left)[0], left);
-    place_entry(*root, 1, items_of(right)[0], right);
+    insert_entry(*root, 0, items_of(left)[0], left);
+    insert_entry(*root, 1, items_of(right)[0], right);
     (*root)->total = total_of(left) + total_of(right);
 }
 
@@ -342,19 +342,19 @@ static struct state_node *add_entry(struct state_node **at, uint32_t i, struct s
 {
     struct state_node *node = *at;
     if (node->count < node->capacity) {
-        place_entry(node, i, item, child);
+        insert_entry(node, i, item, child);
         return NULL;
     }
     if (node->capacity < NODE_MAX) {
         *at = grow(node);
-        place_entry(*at, i, item, child);
+        insert_entry(*at, i, item, child);
         return NULL;
     }
     struct state_node *right = split(node, i == node->count ? i : NODE_MAX / 2);
     if (i <= node->count && node->count < NODE_MAX) {
-        place_entry(node, i, item, child);
+        insert_entry(node, i, item, child);
     } else {
-        place_entry(right, i - node->count, item, child);
+        insert_entry(right, i - node->count, item, child);
     }
     if (node->height > 0) {
         right->total = total_before(right, right->count);
@@ -367,13 +367,13 @@ static struct state_node *add_entry(struct state_node **at, uint32_t i, struct s
 static bool spill(struct state_node *node, uint32_t i)
 {
     struct state_node **children = children_of(node), *full = children[i];
-    bool left = i > 0 && children[i - 1]->count <= NODE_MAX - SPILL_ROOM;
-    if (!left && (i + 1 == node->count || children[i + 1]->count > NODE_MAX - SPILL_ROOM)) return false;
+    bool left = i > 0 && children[i - 1]->count <= NODE_MAX - SPILL_FREE_MIN;
+    if (!left && (i + 1 == node->count || children[i + 1]->count > NODE_MAX - SPILL_FREE_MIN)) return false;
     struct state_node *other = children[left ? i - 1 : i + 1];
-    EXPECT_ITEMS(full);
+    PREFETCH_ITEMS(full);
     uint32_t moved = (NODE_MAX - other->count) / 2u, kept = NODE_MAX - moved;
     for (uint32_t j = 0; j < moved; j++)
-        place_entry(other, left ? other->count : j, items_of(full)[left ? j : kept + j], NULL);
+        insert_entry(other, left ? other->count : j, items_of(full)[left ? j : kept + j], NULL);
     if (left) move_entries(full, 0, full, moved, kept);
     full->count = (uint16_t)kept;
     lengthen_prefix(full);
@@ -391,7 +391,7 @@ static struct state_node *insert_below(struct state_node **at, struct state_item
     assert(!exact);
     if (node->height == 0) return add_entry(at, i, item, NULL);
     if (i > 0) i--;
-    EXPECT_NODE(children_of(node)[i]);
+    PREFETCH_NODE(children_of(node)[i]);
     if (node->height == 1 && children_of(node)[i]->count == NODE_MAX && spill(node, i)) return insert_below(at, item);
     node->total++;
     struct state_node *right = insert_below(&children_of(node)[i], item);
@@ -400,7 +400,7 @@ static struct state_node *insert_below(struct state_node **at, struct state_item
     return add_entry(at, i + 1, items_of(right)[0], right);
 }
 
-void order_insert(struct state_node **root, struct state_item *item)
+void btree_insert(struct state_node **root, struct state_item *item)
 {
     if (!*root) *root = node_new(0, NODE_FIRST);
     raise_root(root, insert_below(root, item));
@@ -415,7 +415,7 @@ static struct state_node *append_below(struct state_node **at, struct state_item
     return right ? add_entry(at, node->count, items_of(right)[0], right) : NULL;
 }
 
-void order_append(struct state_node **root, struct state_item *item)
+void btree_append(struct state_node **root, struct state_item *item)
 {
     if (!*root) *root = node_new(0, NODE_FIRST);
     struct state_node *leaf = *root;
@@ -428,13 +428,13 @@ void order_append(struct state_node **root, struct state_item *item)
     items_of(leaf)[leaf->count++] = item;
 }
 
-void order_replace(struct state_node *root, struct state_item *item)
+void btree_replace(struct state_node *root, struct state_item *item)
 {
     bool exact;
     uint32_t i = bound(root, item_bytes(item), &exact);
     assert(exact || (root->height > 0 && i > 0));
     if (exact) items_of(root)[i] = item;
-    if (root->height > 0) order_replace(children_of(root)[exact ? i : i - 1], item);
+    if (root->height > 0) btree_replace(children_of(root)[exact ? i : i - 1], item);
 }
 
 /* ---- removing ---- */
@@ -492,7 +492,7 @@ static struct state_item *remove_below(struct state_node *node, struct slice key
     return item;
 }
 
-struct state_item *order_remove(struct state_node **root, struct state_key key)
+struct state_item *btree_remove(struct state_node **root, struct state_key key)
 {
     uint8_t integer[8];
     struct state_item *item = remove_below(*root, key_bytes(key, integer));
@@ -509,14 +509,14 @@ struct state_item *order_remove(struct state_node **root, struct state_key key)
 }
 
 /* As deep as the tree is high. */
-void order_free(struct state_node *root, void (*each)(struct state_item *item))
+void btree_free(struct state_node *root, void (*each)(struct state_item *item))
 {
     if (!root) return;
-    EXPECT_ITEMS(root);
-    if (root->next) EXPECT_NODE(root->next);
+    PREFETCH_ITEMS(root);
+    if (root->next) PREFETCH_NODE(root->next);
     for (uint32_t i = 0; i < root->count; i++) {
         if (root->height > 0) {
-            order_free(children_of(root)[i], each);
+            btree_free(children_of(root)[i], each);
         } else {
             each(items_of(root)[i]);
         }

@@ -7,14 +7,13 @@
 #include "state/internal.h"
 
 #include "base/memory.h"
-#include "state/ranks.h"
 
 #include <string.h>
 
 struct found {
     struct state_key key;
     struct state_slot slot; /* NIL: no such key */
-    struct order_place place;
+    struct btree_position position;
 };
 
 /* ---- where to go on ---- */
@@ -24,18 +23,18 @@ static struct found in_array(const struct state_table *table, int64_t at)
     return (struct found){.key = state_key_integer(at), .slot = table->array[at - 1]};
 }
 
-static struct found in_tree(struct order_place place)
+static struct found in_tree(struct btree_position position)
 {
-    struct state_item *item = order_item(place);
+    struct state_item *item = btree_item(position);
     if (!item) return (struct found){.slot.type = STATE_NIL};
-    return (struct found){.key = item_key(item), .slot = item_slot(item), .place = place};
+    return (struct found){.key = item_key(item), .slot = item_slot(item), .position = position};
 }
 
 /* The nearer of the next key in the tree and the next in the run. */
 static struct found seek_integer(const struct state_table *table, const struct state_key *key, bool beyond,
                                  bool reverse)
 {
-    struct found tree = in_tree(order_seek(table->integers, key, beyond, reverse));
+    struct found tree = in_tree(btree_seek(table->integers, key, beyond, reverse));
     int64_t length = table->length, at = reverse ? length : 1;
     if (key && !reverse && key->integer >= 1) at = key->integer > length ? length + 1 : key->integer + beyond;
     if (key && reverse && key->integer <= length) at = key->integer < 1 ? 0 : key->integer - beyond;
@@ -53,10 +52,10 @@ static struct found seek(const struct state_table *table, const struct state_key
             found = seek_integer(table, key, beyond, false);
             key = NULL;
         }
-        return found.slot.type != STATE_NIL ? found : in_tree(order_seek(table->strings, key, beyond, false));
+        return found.slot.type != STATE_NIL ? found : in_tree(btree_seek(table->strings, key, beyond, false));
     }
     if (!key || key->is_string) {
-        struct found found = in_tree(order_seek(table->strings, key, beyond, true));
+        struct found found = in_tree(btree_seek(table->strings, key, beyond, true));
         if (found.slot.type != STATE_NIL) return found;
         key = NULL;
     }
@@ -72,7 +71,7 @@ static struct found step(const struct state_cursor *cursor)
         int64_t next = last.integer + (reverse ? -1 : 1);
         if (next >= 1 && next <= (int64_t)table->length) return in_array(table, next);
     } else if (cursor->leaf && cursor->revision == table->revision) {
-        struct found found = in_tree(order_step((struct order_place){cursor->leaf, cursor->at}, reverse));
+        struct found found = in_tree(btree_step((struct btree_position){cursor->leaf, cursor->at}, reverse));
         if (found.slot.type != STATE_NIL && last.is_string) return found;
         if (found.slot.type != STATE_NIL && (found.key.integer < 1) == (last.integer < 1)) return found;
     }
@@ -138,8 +137,8 @@ struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key)
     }
     cursor->begun = true;
     cursor->last = found.key;
-    cursor->leaf = found.place.leaf;
-    cursor->at = found.place.at;
+    cursor->leaf = found.position.leaf;
+    cursor->at = found.position.at;
     cursor->revision = cursor->table->revision;
     *key = found.key;
     return found.slot;
@@ -172,7 +171,7 @@ bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct 
     if (table->is_view) view_expand((struct state_table *)table); /* its content stays the same */
     struct state_slot slot = scan_next(cursor, key);
     if (slot.type == SLOT_PACKED) {
-        *value = state_of_table(view_open(table, *key, order_item((struct order_place){cursor->leaf, cursor->at})));
+        *value = state_of_table(view_open(table, *key, btree_item((struct btree_position){cursor->leaf, cursor->at})));
     } else if (slot.type != STATE_NIL) {
         *value = slot_value(&slot);
     }
@@ -184,17 +183,17 @@ bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct 
 uint64_t state_keys_below(const struct state_table *table, struct state_key key, bool including)
 {
     if (table->is_view) view_expand((struct state_table *)table);
-    if (key.is_string) return table->count - table->string_keys + order_below(table->strings, key, including);
+    if (key.is_string) return table->count - table->string_keys + btree_rank(table->strings, key, including);
     uint64_t run = key.integer < 1 ? 0 : (uint64_t)key.integer - !including;
-    return (run < table->length ? run : table->length) + order_below(table->integers, key, including);
+    return (run < table->length ? run : table->length) + btree_rank(table->integers, key, including);
 }
 
 struct state_key state_key_at(const struct state_table *table, uint64_t below)
 {
     if (table->is_view) view_expand((struct state_table *)table);
     uint32_t at = (uint32_t)below, integers = table->count - table->string_keys;
-    if (at >= integers) return item_key(order_at(table->strings, at - integers));
-    uint32_t before_run = order_below(table->integers, state_key_integer(1), false);
+    if (at >= integers) return item_key(btree_select(table->strings, at - integers));
+    uint32_t before_run = btree_rank(table->integers, state_key_integer(1), false);
     if (at >= before_run && at - before_run < table->length) return state_key_integer(at - before_run + 1);
-    return item_key(order_at(table->integers, at < before_run ? at : at - table->length));
+    return item_key(btree_select(table->integers, at < before_run ? at : at - table->length));
 }

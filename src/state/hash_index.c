@@ -18,17 +18,17 @@
 #include <assert.h>
 #include <string.h>
 
-#define PLACES        7
+#define SLOTS         7
 #define BUCKETS_FIRST 8
 #define MOVED         4  /* old buckets emptied with each change */
-#define BELIEVED      32 /* for announced items the table grows by at most this factor at once */
-#define EACH_PLACE    UINT64_C(0x01010101010101)
+#define GROWTH_MAX    32 /* for announced items the table grows by at most this factor at once */
+#define EACH_SLOT     UINT64_C(0x01010101010101)
 #define ONE_PASSED    (UINT64_C(1) << 56)
 #define MANY_PASSED   (255 * ONE_PASSED) /* the count stays there */
 
 struct bucket {
-    uint64_t marks; /* a byte for each place, 0: free. The highest byte counts the items that went past */
-    struct state_item *items[PLACES];
+    uint64_t tags; /* a byte for each place, 0: free. The highest byte counts the items that went past */
+    struct state_item *items[SLOTS];
 };
 
 struct buckets {
@@ -36,11 +36,11 @@ struct buckets {
     size_t count;
 };
 
-struct state_points {
-    struct buckets now;
-    struct buckets before; /* being emptied */
-    struct buckets next;   /* being cleared */
-    size_t done;           /* buckets emptied or cleared */
+struct hash_index {
+    struct buckets current;
+    struct buckets previous; /* being emptied */
+    struct buckets next;     /* being cleared */
+    size_t done;             /* buckets emptied or cleared */
     size_t count;
 };
 
@@ -59,12 +59,12 @@ static void buckets_free(struct buckets *buckets)
     *buckets = (struct buckets){0};
 }
 
-static uint64_t hash_of(const struct state_points *points, struct slice key)
+static uint64_t hash_of(const struct hash_index *index, struct slice key)
 {
-    return hash_seeded(key.data, key.size, (uintptr_t)points ^ (uint64_t)(uintptr_t)points_new << 24);
+    return hash_seeded(key.data, key.size, (uintptr_t)index ^ (uint64_t)(uintptr_t)hash_index_new << 24);
 }
 
-static uint64_t mark_of(uint64_t hash)
+static uint64_t tag_of(uint64_t hash)
 {
     return (hash & 0x7f) | 0x80;
 }
@@ -80,15 +80,15 @@ static struct bucket *after(const struct buckets *in, struct bucket *bucket)
 }
 
 /* A set of places: the highest bit of each byte that equals `mark`. */
-static uint64_t places_with(const struct bucket *bucket, uint64_t mark)
+static uint64_t slots_with(const struct bucket *bucket, uint64_t tag)
 {
-    uint64_t differs = bucket->marks ^ mark * EACH_PLACE, low = 0x7f * EACH_PLACE;
-    return ~(((differs & low) + low) | differs) & 0x80 * EACH_PLACE;
+    uint64_t differs = bucket->tags ^ tag * EACH_SLOT, low = 0x7f * EACH_SLOT;
+    return ~(((differs & low) + low) | differs) & 0x80 * EACH_SLOT;
 }
 
-static unsigned first_of(uint64_t places)
+static unsigned first_of(uint64_t slots)
 {
-    return (unsigned)__builtin_ctzll(places) / 8;
+    return (unsigned)__builtin_ctzll(slots) / 8;
 }
 
 /* Null: not found. */
@@ -97,11 +97,11 @@ static inline struct state_item **find(const struct buckets *in, uint64_t hash, 
     if (!in->at) return NULL;
     struct bucket *bucket = home(in, hash);
     for (size_t left = in->count; left > 0; left--, bucket = after(in, bucket)) {
-        for (uint64_t places = places_with(bucket, mark_of(hash)); places; places &= places - 1) {
-            struct state_item **place = &bucket->items[first_of(places)];
-            if (slice_equal(item_bytes(*place), key)) return place;
+        for (uint64_t slots = slots_with(bucket, tag_of(hash)); slots; slots &= slots - 1) {
+            struct state_item **slot = &bucket->items[first_of(slots)];
+            if (slice_equal(item_bytes(*slot), key)) return slot;
         }
-        if (bucket->marks < ONE_PASSED) break;
+        if (bucket->tags < ONE_PASSED) break;
     }
     return NULL;
 }
@@ -109,22 +109,22 @@ static inline struct state_item **find(const struct buckets *in, uint64_t hash, 
 static void put(struct buckets *in, uint64_t hash, struct state_item *item)
 {
     struct bucket *bucket = home(in, hash);
-    for (; !places_with(bucket, 0); bucket = after(in, bucket)) {
-        if (bucket->marks < MANY_PASSED) bucket->marks += ONE_PASSED;
+    for (; !slots_with(bucket, 0); bucket = after(in, bucket)) {
+        if (bucket->tags < MANY_PASSED) bucket->tags += ONE_PASSED;
     }
-    unsigned place = first_of(places_with(bucket, 0));
-    bucket->marks |= mark_of(hash) << 8 * place;
-    bucket->items[place] = item;
+    unsigned slot = first_of(slots_with(bucket, 0));
+    bucket->tags |= tag_of(hash) << 8 * slot;
+    bucket->items[slot] = item;
 }
 
 static bool take(struct buckets *in, uint64_t hash, struct slice key)
 {
-    struct state_item **place = find(in, hash, key);
-    if (!place) return false;
-    struct bucket *found = &in->at[((uintptr_t)place - (uintptr_t)in->at) / sizeof *found];
-    found->marks &= ~(UINT64_C(0xff) << 8 * (place - found->items));
+    struct state_item **slot = find(in, hash, key);
+    if (!slot) return false;
+    struct bucket *found = &in->at[((uintptr_t)slot - (uintptr_t)in->at) / sizeof *found];
+    found->tags &= ~(UINT64_C(0xff) << 8 * (slot - found->items));
     for (struct bucket *bucket = home(in, hash); bucket != found; bucket = after(in, bucket)) {
-        if (bucket->marks < MANY_PASSED) bucket->marks -= ONE_PASSED;
+        if (bucket->tags < MANY_PASSED) bucket->tags -= ONE_PASSED;
     }
     return true;
 }
@@ -132,105 +132,105 @@ static bool take(struct buckets *in, uint64_t hash, struct slice key)
 /* ---- growing ---- */
 
 /* Doubles; or approaches the size for the announced items so that few of them ever move. */
-static void grow(struct state_points *points, uint32_t announced)
+static void grow(struct hash_index *index, uint32_t announced)
 {
-    size_t count = announced / 9 * 2, now = points->now.count;
-    while (count > now * BELIEVED) count /= BELIEVED / 2;
-    assert(!points->before.at);
-    points->next = buckets_new(count > now * 2 ? count : now * 2);
-    points->done = 0;
+    size_t count = announced / 9 * 2, current = index->current.count;
+    while (count > current * GROWTH_MAX) count /= GROWTH_MAX / 2;
+    assert(!index->previous.at);
+    index->next = buckets_new(count > current * 2 ? count : current * 2);
+    index->done = 0;
 }
 
 /* Is complete before the current buckets have gained an eighth of an item each. */
-static void clear_some(struct state_points *points)
+static void clear_some(struct hash_index *index)
 {
-    size_t count = points->next.count * 8 / points->now.count, left = points->next.count - points->done;
-    memset(points->next.at + points->done, 0, (count < left ? count : left) * sizeof(struct bucket));
-    points->done += count;
+    size_t count = index->next.count * 8 / index->current.count, left = index->next.count - index->done;
+    memset(index->next.at + index->done, 0, (count < left ? count : left) * sizeof(struct bucket));
+    index->done += count;
     if (count < left) return;
-    *points = (struct state_points){.now = points->next, .before = points->now, .count = points->count};
+    *index = (struct hash_index){.current = index->next, .previous = index->current, .count = index->count};
 }
 
 /* An emptied bucket keeps its count, so that searching past it still works. */
-static void move_some(struct state_points *points)
+static void move_some(struct hash_index *index)
 {
-    struct state_item *items[MOVED * PLACES];
+    struct state_item *items[MOVED * SLOTS];
     unsigned count = 0;
-    for (unsigned i = 0; i < MOVED && points->done < points->before.count; i++) {
-        struct bucket *bucket = &points->before.at[points->done++];
-        for (uint64_t places = bucket->marks & 0x80 * EACH_PLACE; places; places &= places - 1) {
-            items[count] = bucket->items[first_of(places)];
+    for (unsigned i = 0; i < MOVED && index->done < index->previous.count; i++) {
+        struct bucket *bucket = &index->previous.at[index->done++];
+        for (uint64_t slots = bucket->tags & 0x80 * EACH_SLOT; slots; slots &= slots - 1) {
+            items[count] = bucket->items[first_of(slots)];
             __builtin_prefetch(items[count++]);
         }
-        bucket->marks &= MANY_PASSED;
+        bucket->tags &= MANY_PASSED;
     }
-    for (unsigned i = 0; i < count; i++) put(&points->now, hash_of(points, item_bytes(items[i])), items[i]);
-    if (points->done == points->before.count) buckets_free(&points->before);
+    for (unsigned i = 0; i < count; i++) put(&index->current, hash_of(index, item_bytes(items[i])), items[i]);
+    if (index->done == index->previous.count) buckets_free(&index->previous);
 }
 
-static void go_on(struct state_points *points)
+static void continue_growing(struct hash_index *index)
 {
-    if (points->before.at) move_some(points);
-    if (points->next.at) clear_some(points);
+    if (index->previous.at) move_some(index);
+    if (index->next.at) clear_some(index);
 }
 
 /* ---- items ---- */
 
-struct state_points *points_new(const struct state_node *root)
+struct hash_index *hash_index_new(const struct state_node *root)
 {
-    struct state_points *points = pool_alloc(sizeof *points);
-    *points = (struct state_points){.now = buckets_new(BUCKETS_FIRST)};
-    memset(points->now.at, 0, BUCKETS_FIRST * sizeof(struct bucket));
-    struct order_place at = order_seek(root, NULL, false, false);
-    for (; at.leaf; at = order_step(at, false)) points_insert(points, order_item(at), 0);
-    return points;
+    struct hash_index *index = pool_alloc(sizeof *index);
+    *index = (struct hash_index){.current = buckets_new(BUCKETS_FIRST)};
+    memset(index->current.at, 0, BUCKETS_FIRST * sizeof(struct bucket));
+    struct btree_position at = btree_seek(root, NULL, false, false);
+    for (; at.leaf; at = btree_step(at, false)) hash_index_insert(index, btree_item(at), 0);
+    return index;
 }
 
-void points_free(struct state_points *points)
+void hash_index_free(struct hash_index *index)
 {
-    if (!points) return;
-    buckets_free(&points->now);
-    buckets_free(&points->before);
-    buckets_free(&points->next);
-    pool_free(points, sizeof *points);
+    if (!index) return;
+    buckets_free(&index->current);
+    buckets_free(&index->previous);
+    buckets_free(&index->next);
+    pool_free(index, sizeof *index);
 }
 
-struct state_item **points_find(const struct state_points *points, struct slice key)
+struct state_item **hash_index_find(const struct hash_index *index, struct slice key)
 {
-    uint64_t hash = hash_of(points, key);
-    struct state_item **place = find(&points->now, hash, key);
-    return place ? place : find(&points->before, hash, key);
+    uint64_t hash = hash_of(index, key);
+    struct state_item **slot = find(&index->current, hash, key);
+    return slot ? slot : find(&index->previous, hash, key);
 }
 
-void points_expect(const struct state_points *points, struct slice key)
+void hash_index_prefetch(const struct hash_index *index, struct slice key)
 {
-    __builtin_prefetch(home(&points->now, hash_of(points, key)));
+    __builtin_prefetch(home(&index->current, hash_of(index, key)));
 }
 
-void points_expect_item(const struct state_points *points, struct slice key)
+void hash_index_prefetch_item(const struct hash_index *index, struct slice key)
 {
-    uint64_t hash = hash_of(points, key);
-    const struct bucket *bucket = home(&points->now, hash);
-    uint64_t places = places_with(bucket, mark_of(hash));
-    const char *next = places ? (const char *)bucket->items[first_of(places)] : (const char *)bucket;
+    uint64_t hash = hash_of(index, key);
+    const struct bucket *bucket = home(&index->current, hash);
+    uint64_t slots = slots_with(bucket, tag_of(hash));
+    const char *next = slots ? (const char *)bucket->items[first_of(slots)] : (const char *)bucket;
     __builtin_prefetch(next);
     __builtin_prefetch(next + 64); /* the rest of the item, or the next bucket */
 }
 
-void points_insert(struct state_points *points, struct state_item *item, uint32_t announced)
+void hash_index_insert(struct hash_index *index, struct state_item *item, uint32_t announced)
 {
-    if (++points->count > points->now.count * 11 / 2 && !points->next.at) grow(points, announced);
-    put(&points->now, hash_of(points, item_bytes(item)), item);
-    go_on(points);
+    if (++index->count > index->current.count * 11 / 2 && !index->next.at) grow(index, announced);
+    put(&index->current, hash_of(index, item_bytes(item)), item);
+    continue_growing(index);
 }
 
-void points_remove(struct state_points *points, const struct state_item *item)
+void hash_index_remove(struct hash_index *index, const struct state_item *item)
 {
     struct slice key = item_bytes(item);
-    uint64_t hash = hash_of(points, key);
-    bool found = take(&points->now, hash, key) || take(&points->before, hash, key);
+    uint64_t hash = hash_of(index, key);
+    bool found = take(&index->current, hash, key) || take(&index->previous, hash, key);
     assert(found);
     (void)found;
-    points->count--;
-    go_on(points);
+    index->count--;
+    continue_growing(index);
 }

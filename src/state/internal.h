@@ -12,7 +12,7 @@
 #define MOONCLAVE_STATE_INTERNAL_H
 
 #include "base/msgpack/inline.h"
-#include "state/system_root.h"
+#include "state/state.h"
 
 #include <assert.h>
 #include <string.h>
@@ -29,20 +29,20 @@ static inline size_t pool_round(size_t size)
 /* ---- the parts of state_weight ---- */
 /* Weights in bytes: approximate memory of tables that are not packed (README.md). Frozen: every node uses these numbers
  * to decide whether the state may grow. */
-#define TABLE_WEIGHT 112 /* a table, empty */
-#define RUN_WEIGHT   24  /* an element of the run: its slot, and the array's reserve */
-#define ITEM_WEIGHT  72  /* any other element: its item with a short key, and its place in the tree */
-#define TREE_WEIGHT  64  /* the first node of a tree, beyond what its items count */
-#define POINT_WEIGHT 40  /* a string key's place among the points, which exist ... */
-#define FEW          32  /* ... with more strings than this */
-#define SHORT_KEY    16  /* bytes of a key that are part of an item's weight */
+#define TABLE_WEIGHT  112 /* a table, empty */
+#define RUN_WEIGHT    24  /* an element of the run: its slot, and the array's reserve */
+#define ITEM_WEIGHT   72  /* any other element: its item with a short key, and its place in the tree */
+#define TREE_WEIGHT   64  /* the first node of a tree, beyond what its items count */
+#define INDEX_WEIGHT  40  /* a string key's place among the points, which exist ... */
+#define UNINDEXED_MAX 32  /* ... with more strings than this */
+#define SHORT_KEY     16  /* bytes of a key that are part of an item's weight */
 
 static inline uint64_t keys_weight(uint64_t length, uint64_t items, uint64_t strings)
 {
     uint64_t weight = TABLE_WEIGHT + length * RUN_WEIGHT + items * ITEM_WEIGHT;
     if (strings > 0) weight += TREE_WEIGHT;
     if (items > strings) weight += TREE_WEIGHT;
-    return strings > FEW ? weight + strings * POINT_WEIGHT : weight;
+    return strings > UNINDEXED_MAX ? weight + strings * INDEX_WEIGHT : weight;
 }
 
 /* What a long key adds to an item's weight. */
@@ -142,9 +142,9 @@ static inline struct state_value slot_value(const struct state_slot *slot)
 
 /* A key and its value in one allocation. */
 struct state_item {
-    uint32_t size; /* of the key */
-    uint16_t room; /* for the value */
-    uint8_t type;  /* a slot's, and the room has that slot's 8 bytes; or ITEM_PACKED, and the room has the record */
+    uint32_t size;       /* of the key */
+    uint16_t value_size; /* for the value */
+    uint8_t type; /* a slot's, and the room has that slot's 8 bytes; or ITEM_PACKED, and the room has the record */
     bool is_string;
     uint8_t bytes[]; /* the room, then the key: a string's bytes, or 8 bytes that sort like the integers */
 };
@@ -167,7 +167,7 @@ static inline int64_t integer_key_read(const uint8_t bytes[8])
 
 static inline struct slice item_bytes(const struct state_item *item)
 {
-    return slice_of(item->bytes + item->room, item->size);
+    return slice_of(item->bytes + item->value_size, item->size);
 }
 static inline struct state_key item_key(const struct state_item *item)
 {
@@ -196,42 +196,42 @@ struct state_node {
 };
 
 /* A tree is its root node; null when empty. All keys of a tree are of the same type. */
-struct state_item *order_find(const struct state_node *root, struct state_key key);
-void order_insert(struct state_node **root, struct state_item *item);            /* its key must not be there */
-struct state_item *order_remove(struct state_node **root, struct state_key key); /* it must be there */
-void order_append(struct state_node **root, struct state_item *item);            /* its key is above all others */
-void order_free(struct state_node *root, void (*each)(struct state_item *item));
-void order_replace(struct state_node *root, struct state_item *item); /* the item with the same key */
+struct state_item *btree_find(const struct state_node *root, struct state_key key);
+void btree_insert(struct state_node **root, struct state_item *item);            /* its key must not be there */
+struct state_item *btree_remove(struct state_node **root, struct state_key key); /* it must be there */
+void btree_append(struct state_node **root, struct state_item *item);            /* its key is above all others */
+void btree_free(struct state_node *root, void (*each)(struct state_item *item));
+void btree_replace(struct state_node *root, struct state_item *item); /* the item with the same key */
 
 /* The cursor's next key, and its slot, which the table owns; NIL: the end. Not for views. */
 struct state_slot scan_next(struct state_cursor *cursor, struct state_key *key);
 
-struct order_place {
+struct btree_position {
     const struct state_node *leaf; /* null: past either end */
     uint32_t at;
 };
 /* The first key at or above `key` (null: the first of all); with `beyond` only above it. In reverse: the last at or
  * below `key`; with `beyond` only below it. */
-struct order_place order_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse);
-struct order_place order_step(struct order_place place, bool reverse);
-struct state_item *order_item(struct order_place place);                                   /* null: past the end */
-uint32_t order_below(const struct state_node *root, struct state_key key, bool including); /* as in ranks.h */
-struct state_item *order_at(const struct state_node *root, uint32_t below);
+struct btree_position btree_seek(const struct state_node *root, const struct state_key *key, bool beyond, bool reverse);
+struct btree_position btree_step(struct btree_position position, bool reverse);
+struct state_item *btree_item(struct btree_position position);                            /* null: past the end */
+uint32_t btree_rank(const struct state_node *root, struct state_key key, bool including); /* as in ranks.h */
+struct state_item *btree_select(const struct state_node *root, uint32_t below);
 
 /* ---- items by hash (points.c) ---- */
-struct state_points;
-struct state_points *points_new(const struct state_node *root); /* with all items of a small tree */
-void points_free(struct state_points *points);                  /* null is allowed; does not free the items */
-struct state_item **points_find(const struct state_points *points, struct slice key); /* null: not found */
-void points_expect(const struct state_points *points, struct slice key);              /* prefetches the key's bucket */
-void points_expect_item(const struct state_points *points, struct slice key); /* reads that, prefetches the item */
-void points_insert(struct state_points *points, struct state_item *item, uint32_t announced); /* as table_append */
-void points_remove(struct state_points *points, const struct state_item *item);
+struct hash_index;
+struct hash_index *hash_index_new(const struct state_node *root); /* with all items of a small tree */
+void hash_index_free(struct hash_index *index);                   /* null is allowed; does not free the items */
+struct state_item **hash_index_find(const struct hash_index *index, struct slice key); /* null: not found */
+void hash_index_prefetch(const struct hash_index *index, struct slice key);            /* prefetches the key's bucket */
+void hash_index_prefetch_item(const struct hash_index *index, struct slice key); /* reads that, prefetches the item */
+void hash_index_insert(struct hash_index *index, struct state_item *item, uint32_t announced); /* as table_append */
+void hash_index_remove(struct hash_index *index, const struct state_item *item);
 
 /* ---- tables (table.c) ---- */
 #define LARGE_TABLE 8192 /* string keys; fewer stay in the processor's cache */
 
-enum table_place {
+enum table_status {
     TABLE_LOOSE,    /* being built, in no other table */
     TABLE_HELD,     /* being built, in another table that is being built */
     TABLE_ATTACHED, /* in the tree */
@@ -246,7 +246,7 @@ struct state_table {
     uint32_t length, capacity;
     struct state_node *integers; /* other integers */
     struct state_node *strings;
-    struct state_points *points;      /* the strings by hash; null while one leaf holds them all */
+    struct hash_index *index;         /* the strings by hash; null while one leaf holds them all */
     struct overlay *overlay;          /* values that a snapshot still needs (snapshot.c); null: none */
     struct packed *packed;            /* a view's content; after view_expand only kept for borrowed strings */
     struct notes *notes;              /* of its tree; null while it is being built */
@@ -261,7 +261,7 @@ struct state_table {
     uint32_t tag;
     uint32_t revision; /* changes with the set of keys */
     uint32_t passed;   /* the last snapshot that does not need it: it joined the tree later, or is written */
-    uint8_t place;     /* enum table_place */
+    uint8_t status;    /* enum table_status */
     uint8_t depth;     /* in the tree, or before it was taken out */
     bool object;       /* its kind, whatever keys it has; see state_is_object */
     bool undecided;    /* see state.h; such a table is never packed */
@@ -332,27 +332,27 @@ const char *key_of_item(const struct mp_item *item, struct state_key *key);
 const char *value_of_item(const struct mp_item *item, struct state_value *value);
 
 /* ---- hashes (terms.c) ---- */
-#define ROOT_PATH  0x6d6f6f6e636c6176u
-#define ANNEX_PATH 0x74696d6572733321u
+#define ROOT_PATH        0x6d6f6f6e636c6176u
+#define SYSTEM_ROOT_PATH 0x74696d6572733321u
 /* Of a value that is not a table, in the table with that path. */
-uint64_t term_of(uint64_t path, const struct state_field *field);
+uint64_t field_hash(uint64_t path, const struct state_field *field);
 /* All terms of the record with that path. */
-uint64_t terms_of_record(uint64_t path, const struct state_field *fields, unsigned count, bool object);
+uint64_t record_hash(uint64_t path, const struct state_field *fields, unsigned count, bool object);
 /* Of a table itself: that it exists, and its kind. */
-uint64_t term_of_table(const struct state_table *table);
-uint64_t term_of_kind(uint64_t path, enum table_kind kind);
-uint64_t terms_of_packed(uint64_t path, const struct packed *packed);
+uint64_t table_kind_hash(const struct state_table *table);
+uint64_t kind_hash(uint64_t path, enum table_kind kind);
+uint64_t packed_hash(uint64_t path, const struct packed *packed);
 uint64_t path_below(uint64_t path, struct state_key key);
 uint64_t path_of(const struct state_table *table, struct state_key key);
 /* Attach: adds the table and its content to hash and bytes. Detach: subtracts them. */
-void terms_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth);
-void terms_detach(struct state *state, struct state_table *table, enum table_place place);
+void subtree_attach(struct state *state, struct state_table *table, uint64_t path, unsigned depth);
+void subtree_detach(struct state *state, struct state_table *table, enum table_status status);
 /* For a table put into one that was taken out of the tree: marks it, and all in it, as out of the tree. */
-void terms_follow(struct state_table *table, const struct state_table *parent, struct state_key key);
-/* Attach and detach for any value of a table in the tree. terms_add needs the key as note_add does. */
-void terms_add(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
-void terms_subtract(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot,
-                    enum table_place place);
+void subtree_mark_deleted(struct state_table *table, const struct state_table *parent, struct state_key key);
+/* Attach and detach for any value of a table in the tree. value_attach needs the key as note_add does. */
+void value_attach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot);
+void value_detach(struct state *state, struct state_table *table, struct state_key key, const struct state_slot *slot,
+                  enum table_status status);
 
 /* ---- what the tree tells a snapshot (snapshot.c) ---- */
 /* Will the snapshot write the key's current value? */
@@ -366,12 +366,12 @@ void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table);
 bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *slot);
 
 /* ---- the tree (state.c) ---- */
-struct journal_record;
+struct undo_record;
 
 struct state_snapshot;
 
 struct state {
-    struct state_table *root, *annex;
+    struct state_table *root, *system_root;
     struct notes *notes;
     struct state_snapshot *snapshot; /* being written; null: none */
     uint32_t snapshots;              /* begun so far */
@@ -380,8 +380,8 @@ struct state {
     uint64_t grown; /* added since begin; removals do not count */
     uint64_t written;
     bool open;
-    struct journal_record *journal;
-    size_t journal_count, journal_capacity;
+    struct undo_record *undo_log;
+    size_t undo_count, undo_capacity;
     const struct state_observer *observer; /* null: none */
 };
 

@@ -14,49 +14,49 @@
 #define SLOTS_MIN  64
 
 /* Added to a place. */
-enum { MARK_KEY, MARK_TABLE, MARK_ORDER, MARK_PREFIX, MARK_ANYTHING };
+enum { READ_KEY, READ_TABLE, READ_ORDER, READ_PREFIX, READ_ANYTHING };
 
-struct state_mark {
+struct state_dependency {
     uint64_t hash;
-    struct state_mark *next;
+    struct state_dependency *next;
     struct state_read *reads; /* at least one */
 };
 
 struct state_read {
     struct state_reader *reader;
-    struct state_mark *mark;
+    struct state_dependency *dependency;
     struct state_read *next, **back; /* of the mark */
     struct state_read *earlier;      /* of the reader */
 };
 
 struct state_reader *state_reading;
 
-static struct state_mark **find(const struct state_readers *readers, uint64_t hash)
+static struct state_dependency **find(const struct state_readers *readers, uint64_t hash)
 {
-    struct state_mark **at = &readers->slots[hash & (readers->slot_count - 1)];
+    struct state_dependency **at = &readers->slots[hash & (readers->slot_count - 1)];
     while (*at && (*at)->hash != hash) at = &(*at)->next;
     return at;
 }
 
 static void grow(struct state_readers *readers)
 {
-    struct state_mark **old = readers->slots, *next;
+    struct state_dependency **old = readers->slots, *next;
     size_t count = readers->slot_count;
     readers->slot_count = count ? 2 * count : SLOTS_MIN;
     readers->slots = memory_zero(readers->slot_count, sizeof *old);
     for (size_t i = 0; i < count; i++) {
-        for (struct state_mark *mark = old[i]; mark; mark = next) {
-            next = mark->next;
-            mark->next = NULL;
-            *find(readers, mark->hash) = mark;
+        for (struct state_dependency *dependency = old[i]; dependency; dependency = next) {
+            next = dependency->next;
+            dependency->next = NULL;
+            *find(readers, dependency->hash) = dependency;
         }
     }
     memory_free(old);
 }
 
-static uint64_t prefix_mark(uint64_t place, struct slice key, size_t size)
+static uint64_t prefix_hash(uint64_t path, struct slice key, size_t size)
 {
-    return path_below(place, state_key_string(slice_of(key.data, size))) + MARK_PREFIX;
+    return path_below(path, state_key_string(slice_of(key.data, size))) + READ_PREFIX;
 }
 
 /* ---- reads ---- */
@@ -65,26 +65,26 @@ static void note(uint64_t hash)
 {
     struct state_reader *reader = state_reading;
     struct state_readers *readers = reader->readers;
-    if (reader->count >= READS_MAX) hash = MARK_ANYTHING;
+    if (reader->count >= READS_MAX) hash = READ_ANYTHING;
     if (readers->count == readers->slot_count) grow(readers);
-    struct state_mark **at = find(readers, hash), *mark = *at;
-    if (mark && mark->reads->reader == reader) return;
-    if (!mark) {
-        mark = *at = pool_alloc(sizeof *mark);
-        *mark = (struct state_mark){.hash = hash};
+    struct state_dependency **at = find(readers, hash), *dependency = *at;
+    if (dependency && dependency->reads->reader == reader) return;
+    if (!dependency) {
+        dependency = *at = pool_alloc(sizeof *dependency);
+        *dependency = (struct state_dependency){.hash = hash};
         readers->count++;
     }
     struct state_read *read = pool_alloc(sizeof *read);
-    *read = (struct state_read){reader, mark, mark->reads, &mark->reads, reader->reads};
+    *read = (struct state_read){reader, dependency, dependency->reads, &dependency->reads, reader->reads};
     if (read->next) read->next->back = &read->next;
-    mark->reads = reader->reads = read;
+    dependency->reads = reader->reads = read;
     reader->count++;
 }
 
 void state_read_key(const struct state_table *table, struct state_key key)
 {
-    note(path_of(table, key) + MARK_KEY);
-    if (!key.is_string) note(table->path + MARK_ORDER);
+    note(path_of(table, key) + READ_KEY);
+    if (!key.is_string) note(table->path + READ_ORDER);
 }
 
 /* What all keys of the range begin with. */
@@ -103,40 +103,40 @@ void state_read_range(const struct state_table *table, const struct state_range 
     struct slice prefix = range ? prefix_of(range) : (struct slice){0};
     size_t size = prefix.size < PREFIX_MAX ? prefix.size : PREFIX_MAX;
     if (size > 0) state_reading->readers->prefix_sizes |= UINT64_C(1) << size;
-    note(size > 0 ? prefix_mark(table->path, prefix, size) : table->path + MARK_TABLE);
+    note(size > 0 ? prefix_hash(table->path, prefix, size) : table->path + READ_TABLE);
 }
 
 static void visit_read(struct state_key key, struct state_slot *slot, void *parent)
 {
     if (slot->type == STATE_TABLE) state_read_deep(slot->table);
-    if (slot->type == SLOT_PACKED) note(path_below(*(uint64_t *)parent, key) + MARK_TABLE);
+    if (slot->type == SLOT_PACKED) note(path_below(*(uint64_t *)parent, key) + READ_TABLE);
 }
 
 void state_read_deep(const struct state_table *table)
 {
-    uint64_t place = table->path;
-    note(table->nested < READS_MAX ? place + MARK_TABLE : MARK_ANYTHING);
-    if (table->nested > 0 && table->nested < READS_MAX) table_each(table, visit_read, &place);
+    uint64_t path = table->path;
+    note(table->nested < READS_MAX ? path + READ_TABLE : READ_ANYTHING);
+    if (table->nested > 0 && table->nested < READS_MAX) table_each(table, visit_read, &path);
 }
 
 void state_read_anything(void)
 {
-    note(MARK_ANYTHING);
+    note(READ_ANYTHING);
 }
 
 void state_reader_forget(struct state_reader *reader)
 {
     for (; reader->reads; reader->count--) {
         struct state_read *read = reader->reads;
-        struct state_mark *mark = read->mark;
+        struct state_dependency *dependency = read->dependency;
         reader->reads = read->earlier;
         *read->back = read->next;
         if (read->next) read->next->back = read->back;
         pool_free(read, sizeof *read);
-        if (mark->reads) continue;
-        *find(reader->readers, mark->hash) = mark->next;
+        if (dependency->reads) continue;
+        *find(reader->readers, dependency->hash) = dependency->next;
         reader->readers->count--;
-        pool_free(mark, sizeof *mark);
+        pool_free(dependency, sizeof *dependency);
     }
 }
 
@@ -144,21 +144,21 @@ void state_reader_forget(struct state_reader *reader)
 
 static void touch(struct state_readers *readers, uint64_t hash)
 {
-    for (const struct state_mark *mark; (mark = *find(readers, hash));) {
-        struct state_reader *reader = mark->reads->reader;
+    for (const struct state_dependency *dependency; (dependency = *find(readers, hash));) {
+        struct state_reader *reader = dependency->reads->reader;
         state_reader_forget(reader);
         readers->touched(readers->context, reader);
     }
 }
 
-static void wrote(void *context, uint64_t place, const struct state_key *key)
+static void wrote(void *context, uint64_t path, const struct state_key *key)
 {
     struct state_readers *readers = context;
-    touch(readers, place + MARK_TABLE);
-    touch(readers, key ? path_below(place, *key) + MARK_KEY : place + MARK_ORDER);
+    touch(readers, path + READ_TABLE);
+    touch(readers, key ? path_below(path, *key) + READ_KEY : path + READ_ORDER);
     for (uint64_t sizes = key && key->is_string ? readers->prefix_sizes : 0; sizes; sizes &= sizes - 1) {
         size_t size = (size_t)__builtin_ctzll(sizes);
-        if (size <= key->string.size) touch(readers, prefix_mark(place, key->string, size));
+        if (size <= key->string.size) touch(readers, prefix_hash(path, key->string, size));
     }
 }
 
@@ -169,7 +169,7 @@ void state_readers_touch(const struct state *state, const struct state_table *ta
 
 void state_readers_advance(struct state_readers *readers)
 {
-    touch(readers, MARK_ANYTHING);
+    touch(readers, READ_ANYTHING);
 }
 
 void state_readers_init(struct state_readers *readers, void (*touched)(void *, struct state_reader *), void *context)

@@ -9,7 +9,7 @@
 #ifndef MOONCLAVE_STATE_READERS_H
 #define MOONCLAVE_STATE_READERS_H
 
-#include "state/observer.h"
+#include "state/state.h"
 
 struct state_reader { /* initially zero */
     struct state_readers *readers;
@@ -22,7 +22,7 @@ struct state_readers {
     struct state_observer observer;                              /* for state_observe */
     void (*touched)(void *context, struct state_reader *reader); /* the reader's reads are forgotten by then */
     void *context;
-    struct state_mark **slots;
+    struct state_dependency **slots;
     size_t slot_count, count;
     uint64_t prefix_sizes; /* bit n: a prefix of n bytes was read */
 };

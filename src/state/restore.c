@@ -27,8 +27,8 @@ struct state_restore {
     struct reading stack[VALUE_DEPTH_MAX];
     unsigned depth;
     bool whole;
-    bool annexed, has_root; /* the bytes have an annex; their root has begun */
-    struct buffer rest;     /* of an incomplete element */
+    bool announces_system_root, has_root; /* the bytes have an annex; their root has begun */
+    struct buffer rest;                   /* of an incomplete element */
     struct error failure;
 };
 
@@ -54,7 +54,7 @@ static enum error_code take_key(struct state_restore *restore, struct reading *r
     const char *wrong = key_of_item(item, &key);
     if (wrong) return fail(restore, wrong);
     if (reading->begun && state_key_compare(key, reading->key) <= 0) return fail(restore, "its keys are out of order");
-    if (key.is_string && reading->table->points) points_expect(reading->table->points, key.string);
+    if (key.is_string && reading->table->index) hash_index_prefetch(reading->table->index, key.string);
     reading->key = key;
     keep_key(reading);
     reading->begun = reading->has_key = true;
@@ -75,9 +75,9 @@ static void close_tables(struct state_restore *restore)
 {
     while (restore->depth > 0 && restore->stack[restore->depth - 1].left == 0) {
         struct state_table *table = restore->stack[--restore->depth].table;
-        restore->state->hash += table->sum + term_of_table(table);
+        restore->state->hash += table->sum + table_kind_hash(table);
         restore->state->bytes += state_weight(table);
-        restore->whole = restore->depth == 0 && (!restore->annexed || restore->state->annex);
+        restore->whole = restore->depth == 0 && (!restore->announces_system_root || restore->state->system_root);
     }
 }
 
@@ -86,10 +86,10 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
     if (restore->depth == VALUE_DEPTH_MAX) return fail(restore, "tables within tables too deep");
     struct state_table *table;
     if (restore->depth == 0 && restore->has_root) {
-        table = restore->state->annex = table_new(item->type == MP_MAP);
-        table->place = TABLE_ATTACHED;
+        table = restore->state->system_root = table_new(item->type == MP_MAP);
+        table->status = TABLE_ATTACHED;
         table->notes = restore->state->notes;
-        table->path = ANNEX_PATH;
+        table->path = SYSTEM_ROOT_PATH;
         table->depth = 1;
     } else if (restore->depth == 0) {
         restore->has_root = true;
@@ -99,13 +99,13 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         struct reading *outer = &restore->stack[restore->depth - 1];
         struct state_key key = key_of(outer);
         table = table_new(item->type == MP_MAP);
-        table->place = TABLE_ATTACHED;
+        table->status = TABLE_ATTACHED;
         table->notes = outer->table->notes;
         table->path = path_of(outer->table, key);
         table->depth = (uint8_t)(outer->table->depth + 1u);
         table_append(outer->table, key, slot_of(state_of_table(table)), outer->count);
         table->parent = outer->table;
-        table->key = key.is_string ? item_key(order_item(order_seek(outer->table->strings, NULL, false, true))) : key;
+        table->key = key.is_string ? item_key(btree_item(btree_seek(outer->table->strings, NULL, false, true))) : key;
     }
     table->undecided = slice_equal(head, slice_of(UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE));
     struct reading *reading = &restore->stack[restore->depth++];
@@ -122,7 +122,7 @@ static enum error_code take_scalar(struct state_restore *restore, struct state_v
     struct state_key key = key_of(reading);
     struct state_slot slot = slot_of(value);
     struct state_table *table = reading->table;
-    table->sum += term_of(table->path, &(struct state_field){key, value});
+    table->sum += field_hash(table->path, &(struct state_field){key, value});
     table_append(table, key, slot, reading->count);
     close_tables(restore);
     return ERROR_OK;
@@ -144,7 +144,7 @@ static bool take_record(struct state_restore *restore, struct reading *outer, co
     struct packed *packed = packed_new(fields, reader.count, reader.object);
     if (!packed) return false;
     *bytes = reader.bytes;
-    restore->state->hash += terms_of_record(path_of(outer->table, *key), fields, reader.count, reader.object);
+    restore->state->hash += record_hash(path_of(outer->table, *key), fields, reader.count, reader.object);
     restore->state->bytes += packed->weight;
     table_append(outer->table, *key, (struct state_slot){.type = SLOT_PACKED, .packed = packed}, outer->count);
     outer->has_key = false;
@@ -163,7 +163,7 @@ static bool take_records(struct state_restore *restore, struct mp_reader *bytes)
     struct state_key key = {.is_string = true};
     for (struct mp_reader ahead = *bytes; outer->key.is_string && outer->left > 0; *bytes = ahead) {
         if (!mp_try_string(&ahead, &key.string) || slice_compare(key.string, outer->key.string) <= 0) break;
-        if (outer->table->points) points_expect(outer->table->points, key.string);
+        if (outer->table->index) hash_index_prefetch(outer->table->index, key.string);
         if (!take_record(restore, outer, &key, &ahead)) break;
         outer->key.string = key.string;
     }
@@ -175,8 +175,8 @@ static bool take_records(struct state_restore *restore, struct mp_reader *bytes)
 /* `bytes` are those that the item was read from. */
 static enum error_code take(struct state_restore *restore, const struct mp_item *item, struct slice bytes)
 {
-    if (!restore->has_root && !restore->annexed && item->type == MP_BOOLEAN && item->boolean) {
-        restore->annexed = true;
+    if (!restore->has_root && !restore->announces_system_root && item->type == MP_BOOLEAN && item->boolean) {
+        restore->announces_system_root = true;
         return ERROR_OK;
     }
     if (restore->depth == 0 && item->type != MP_ARRAY && item->type != MP_MAP) return fail(restore, "not a tree");
@@ -264,7 +264,7 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     struct state *old = restore->state;
     const struct state before = *state;
     state->root = old->root;
-    state->annex = old->annex;
+    state->system_root = old->system_root;
     state->hash = old->hash;
     state->bytes = old->bytes;
     state->notes = old->notes;
@@ -272,9 +272,9 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     old->notes = before.notes;
     old->notes->state = old;
     old->root = before.root;
-    old->annex = before.annex;
+    old->system_root = before.system_root;
     old->hash = before.hash;
     old->bytes = before.bytes;
-    terms_detach(old, old->root, TABLE_DELETED); /* pointers into it become invalid */
+    subtree_detach(old, old->root, TABLE_DELETED); /* pointers into it become invalid */
     return ERROR_OK;
 }

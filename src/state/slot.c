@@ -18,7 +18,7 @@ struct state_slot slot_of(struct state_value value)
         slot.text = pool_alloc(sizeof *slot.text + value.string.size);
         slot.text->size = (uint32_t)value.string.size;
         if (value.string.size) memcpy(slot.text->bytes, value.string.data, value.string.size);
-    } else if (value.type == STATE_TABLE && value.table->is_view && value.table->place < TABLE_ATTACHED) {
+    } else if (value.type == STATE_TABLE && value.table->is_view && value.table->status < TABLE_ATTACHED) {
         return view_close(value.table); /* from state_build_record */
     }
     return slot;
@@ -52,7 +52,7 @@ void text_free(struct state_text *text)
 
 /* ---- items ---- */
 
-static size_t room_for(struct state_slot slot, bool is_string)
+static size_t value_size_for(struct state_slot slot, bool is_string)
 {
     size_t size = slot.type == SLOT_PACKED && is_string ? packed_size(slot.packed) : 0;
     return size > sizeof slot.integer && size <= INSIDE_MAX ? size : sizeof slot.integer;
@@ -62,15 +62,15 @@ struct state_item *item_new(struct state_key key, struct state_slot slot)
 {
     size_t size = key.is_string ? key.string.size : sizeof(uint64_t);
     assert(size <= UINT32_MAX);
-    size_t room = pool_round(room_for(slot, key.is_string) + size) - size;
-    struct state_item *item = pool_alloc(sizeof *item + room + size);
+    size_t value_size = pool_round(value_size_for(slot, key.is_string) + size) - size;
+    struct state_item *item = pool_alloc(sizeof *item + value_size + size);
     item->size = (uint32_t)size;
-    item->room = (uint16_t)room;
+    item->value_size = (uint16_t)value_size;
     item->is_string = key.is_string;
     if (!key.is_string) {
-        integer_key_write(item->bytes + room, key.integer);
+        integer_key_write(item->bytes + value_size, key.integer);
     } else if (size) {
-        memcpy(item->bytes + room, key.string.data, size);
+        memcpy(item->bytes + value_size, key.string.data, size);
     }
     item_set(item, slot);
     return item;
@@ -81,7 +81,7 @@ void item_free(struct state_item *item)
     if (!item) return;
     struct state_slot slot = item_slot(item);
     if (item->type != ITEM_PACKED) slot_deinit(&slot);
-    pool_free(item, sizeof *item + item->room + item->size);
+    pool_free(item, sizeof *item + item->value_size + item->size);
 }
 
 struct state_slot item_take(struct state_item *item)
@@ -94,7 +94,7 @@ struct state_slot item_take(struct state_item *item)
 
 void item_set(struct state_item *item, struct state_slot slot)
 {
-    if (slot.type == SLOT_PACKED && item->is_string && packed_size(slot.packed) <= item->room) {
+    if (slot.type == SLOT_PACKED && item->is_string && packed_size(slot.packed) <= item->value_size) {
         item->type = ITEM_PACKED;
         memcpy(item->bytes, slot.packed, packed_size(slot.packed));
         packed_free(slot.packed);
@@ -108,8 +108,8 @@ void item_set(struct state_item *item, struct state_slot slot)
 bool item_fits(const struct state_item *item)
 {
     struct state_slot slot = item_slot(item);
-    if (item->type == ITEM_PACKED) return item->room <= packed_size(slot.packed) + UNUSED_MAX;
+    if (item->type == ITEM_PACKED) return item->value_size <= packed_size(slot.packed) + UNUSED_MAX;
     if (slot.type == STATE_TABLE && slot.table->note) return true;
-    size_t room = room_for(slot, item->is_string);
-    return item->room >= room && item->room < room + POOL_STEP;
+    size_t value_size = value_size_for(slot, item->is_string);
+    return item->value_size >= value_size && item->value_size < value_size + POOL_STEP;
 }

@@ -58,7 +58,7 @@ struct state_snapshot {
     uint64_t sum; /* of the terms of what is written */
     struct open_table stack[VALUE_DEPTH_MAX];
     unsigned depth;
-    struct state_table *annex; /* to be written after the root; null: none */
+    struct state_table *system_root; /* to be written after the root; null: none */
     struct long_string string;
     struct overlay *overlays;
     size_t saved;
@@ -102,8 +102,8 @@ static void drop_overlay(struct overlay *overlay)
     *overlay->link = overlay->next;
     if (overlay->next) overlay->next->link = overlay->link;
     overlay->table->overlay = NULL;
-    order_free(overlay->integers, free_saved);
-    order_free(overlay->strings, free_saved);
+    btree_free(overlay->integers, free_saved);
+    btree_free(overlay->strings, free_saved);
     memory_free(overlay);
 }
 
@@ -115,7 +115,7 @@ static struct state_node **tree_of(struct overlay *overlay, struct state_key key
 static struct state_item *first_saved(const struct overlay *overlay)
 {
     const struct state_node *tree = overlay->integers ? overlay->integers : overlay->strings;
-    return order_item(order_seek(tree, NULL, false, false));
+    return btree_item(btree_seek(tree, NULL, false, false));
 }
 
 /* ---- between steps ---- */
@@ -160,7 +160,7 @@ static void open_table(struct state_snapshot *snapshot, struct state_table *tabl
     enum table_kind kind = overlay ? overlay->kind : table_kind(table);
     open->object = kind != KIND_ARRAY;
     state_scan(&open->cursor, table, NULL);
-    snapshot->sum += term_of_kind(path, kind);
+    snapshot->sum += kind_hash(path, kind);
     if (kind == KIND_UNDECIDED)
         buffer_append(out, UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE);
     else
@@ -204,7 +204,7 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open, s
         open->cursor = ahead;
         open->cursor.last = open->last;
     }
-    *item = order_remove(tree_of(overlay, *key), *key);
+    *item = btree_remove(tree_of(overlay, *key), *key);
     snapshot->saved--;
     *key = open->last;
     *slot = item_slot(*item);
@@ -224,9 +224,9 @@ static void write_value(struct state_snapshot *snapshot, uint64_t path, struct s
 {
     pass_view(snapshot, slot);
     if (slot->type != SLOT_PACKED && slot->type != STATE_TABLE)
-        snapshot->sum += term_of(path, &(struct state_field){key, slot_value(slot)});
+        snapshot->sum += field_hash(path, &(struct state_field){key, slot_value(slot)});
     if (slot->type == SLOT_PACKED) {
-        snapshot->sum += terms_of_packed(path_below(path, key), slot->packed);
+        snapshot->sum += packed_hash(path_below(path, key), slot->packed);
         buffer_append(out, slot->packed->bytes, slot->packed->size);
     } else if (slot->type == STATE_TABLE) {
         open_table(snapshot, slot->table, path_below(path, key), out);
@@ -250,12 +250,12 @@ static size_t write_records(struct open_table *open, uint64_t *sum, size_t work_
     const struct state_item *saved = open->table->overlay ? first_saved(open->table->overlay) : NULL, *last = NULL;
     size_t work = 0;
     while (work < work_max) {
-        struct order_place next = order_step((struct order_place){cursor->leaf, cursor->at}, false);
-        const struct state_item *item = order_item(next);
+        struct btree_position next = btree_step((struct btree_position){cursor->leaf, cursor->at}, false);
+        const struct state_item *item = btree_item(next);
         if (!item || item->type != ITEM_PACKED) break;
         if (saved && slice_compare(item_bytes(saved), item_bytes(item)) <= 0) break;
         const struct packed *packed = item_slot(item).packed;
-        *sum += terms_of_packed(path_below(open->path, item_key(item)), packed);
+        *sum += packed_hash(path_below(open->path, item_key(item)), packed);
         mp_write_string_inline(out, item_bytes(item));
         buffer_append(out, packed->bytes, packed->size);
         work += (size_t)item->size + packed->size + ITEM_WORK;
@@ -281,9 +281,9 @@ static size_t write_next(struct state_snapshot *snapshot, size_t work_max, struc
     if (!next_key(snapshot, open, &key, &slot, &item)) {
         assert(open->left == 0);
         close_table(snapshot);
-        if (snapshot->depth == 0 && snapshot->annex) {
-            open_table(snapshot, snapshot->annex, ANNEX_PATH, out);
-            snapshot->annex = NULL;
+        if (snapshot->depth == 0 && snapshot->system_root) {
+            open_table(snapshot, snapshot->system_root, SYSTEM_ROOT_PATH, out);
+            snapshot->system_root = NULL;
         }
         return ITEM_WORK;
     }
@@ -334,7 +334,7 @@ struct state_snapshot *state_snapshot_begin(struct state *state)
     snapshot->number = ++state->snapshots;
     snapshot->hash = state->hash;
     snapshot->stack[0].table = state->root;
-    snapshot->annex = state->annex;
+    snapshot->system_root = state->system_root;
     state->snapshot = snapshot;
     return snapshot;
 }
@@ -359,7 +359,7 @@ bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struc
     assert(!snapshot->state->open);
     if (snapshot->depth == 0) {
         if (!snapshot->stack[0].table) return free_one_kept(snapshot);
-        if (snapshot->annex) mp_write_boolean(out, true);
+        if (snapshot->system_root) mp_write_boolean(out, true);
         open_table(snapshot, snapshot->stack[0].table, ROOT_PATH, out);
     }
     for (size_t work = 0; work < work_max && snapshot->depth > 0;)
@@ -394,7 +394,7 @@ bool snapshot_needs(const struct state_snapshot *snapshot, const struct state_ta
         if (open->table != table) continue;
         if (open->begun && state_key_compare(key, open->last) <= 0) return false;
     }
-    return !table->overlay || !order_find(*tree_of(table->overlay, key), key);
+    return !table->overlay || !btree_find(*tree_of(table->overlay, key), key);
 }
 
 bool snapshot_refers(const struct state_snapshot *snapshot, const struct state_table *table)
@@ -409,7 +409,7 @@ void snapshot_before(struct state_snapshot *snapshot, struct state_table *table,
     struct state_item *item;
     struct state_slot there = table_find(table, key, &item);
     pass_view(snapshot, &there);
-    order_insert(tree_of(overlay, key), item_new(key, slot_copy(&there)));
+    btree_insert(tree_of(overlay, key), item_new(key, slot_copy(&there)));
     snapshot->saved++;
 }
 

@@ -13,15 +13,14 @@
 #include "state/internal.h"
 
 #include "base/memory.h"
-#include "state/observer.h"
 
 #include <assert.h>
 #include <string.h>
 
-#define JOURNAL_KEPT 1024 /* records; a larger journal is freed when its transaction ends */
+#define UNDO_RECORDS_KEPT 1024 /* records; a larger journal is freed when its transaction ends */
 
-struct journal_record {
-    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_DECIDE, RECORD_ROOT, RECORD_ANNEX } kind;
+struct undo_record {
+    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_DECIDE, RECORD_ROOT, RECORD_SYSTEM_ROOT } kind;
     bool given;                /* the table in `old` is back in the tree, or owned by another record */
     bool returned;             /* PUT: of a table that an earlier record owned */
     bool unfit;                /* PUT: the key's item does not fit the new value */
@@ -38,7 +37,7 @@ struct state *state_new(void)
     state->notes = memory_zero(1, sizeof *state->notes);
     state->notes->state = state;
     state->root = table_new(true);
-    terms_attach(state, state->root, ROOT_PATH, 1);
+    subtree_attach(state, state->root, ROOT_PATH, 1);
     return state;
 }
 
@@ -48,9 +47,9 @@ void state_free(struct state *state)
     if (state->open) state_rollback(state);
     if (state->snapshot) state_snapshot_end(state->snapshot);
     table_free(state->root);
-    if (state->annex) table_free(state->annex);
+    if (state->system_root) table_free(state->system_root);
     memory_free(state->notes);
-    memory_free(state->journal);
+    memory_free(state->undo_log);
     memory_free(state);
 }
 
@@ -59,9 +58,9 @@ struct state_table *state_root(const struct state *state)
     return state->root;
 }
 
-struct state_table *state_annex(const struct state *state)
+struct state_table *state_system_root(const struct state *state)
 {
-    return state->annex;
+    return state->system_root;
 }
 
 uint64_t state_hash(const struct state *state)
@@ -100,17 +99,17 @@ static void change_loose(struct state_table *table, struct state_key key, struct
         if (table_find(table, key, &item).type == STATE_NIL) return;
         item_free(table_remove(table, key, &old, &moved));
     } else {
-        if (value.type == STATE_TABLE) value.table->place = TABLE_HELD;
+        if (value.type == STATE_TABLE) value.table->status = TABLE_HELD;
         table_put(table, key, slot_of(value), &old, &moved);
     }
     slot_deinit(&old);
 }
 
 /* Updates the hash after a change that may have altered the table's kind. */
-static void hash_kind(struct state *state, const struct state_table *table, enum table_kind before)
+static void rehash_kind(struct state *state, const struct state_table *table, enum table_kind before)
 {
-    if (table->place == TABLE_ATTACHED && table_kind(table) != before)
-        state->hash += term_of_table(table) - term_of_kind(table->path, before);
+    if (table->status == TABLE_ATTACHED && table_kind(table) != before)
+        state->hash += table_kind_hash(table) - kind_hash(table->path, before);
 }
 
 /* An array that has other keys than 1..n stays an object from now on, as it would after encoding and decoding. */
@@ -123,14 +122,14 @@ static void fix_kind(struct state_table *table)
 static void weigh(struct state *state, const struct state_table *table, uint64_t before)
 {
     uint64_t after = state_weight(table);
-    if (table->place == TABLE_ATTACHED) state->bytes += after - before;
+    if (table->status == TABLE_ATTACHED) state->bytes += after - before;
     if (after > before) state->grown += after - before;
 }
 
-static void terms_out(struct state *state, struct state_table *table, struct state_key key,
-                      const struct state_slot *slot, enum table_place place)
+static void value_out(struct state *state, struct state_table *table, struct state_key key,
+                      const struct state_slot *slot, enum table_status status)
 {
-    if (slot->type != STATE_NIL && table->place == TABLE_ATTACHED) terms_subtract(state, table, key, slot, place);
+    if (slot->type != STATE_NIL && table->status == TABLE_ATTACHED) value_detach(state, table, key, slot, status);
 }
 
 static struct state_item *remove_attached(struct state *state, struct state_table *table, struct state_key key,
@@ -140,17 +139,16 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
     enum table_kind kind = table_kind(table);
     struct state_item *item = table_remove(table, key, gone, &moved);
     weigh(state, table, weight);
-    hash_kind(state, table, kind);
-    terms_out(state, table, item ? item_key(item) : key, gone, TABLE_DELETED);
+    rehash_kind(state, table, kind);
+    value_out(state, table, item ? item_key(item) : key, gone, TABLE_DELETED);
     state->written += moved * MOVED_BYTES;
     return item;
 }
 
-static struct journal_record *journal_add(struct state *state)
+static struct undo_record *add_record(struct state *state)
 {
-    state->journal =
-        memory_room(state->journal, state->journal_count, &state->journal_capacity, sizeof *state->journal);
-    struct journal_record *record = &state->journal[state->journal_count++];
+    state->undo_log = memory_room(state->undo_log, state->undo_count, &state->undo_capacity, sizeof *state->undo_log);
+    struct undo_record *record = &state->undo_log[state->undo_count++];
     memset(record, 0, sizeof *record);
     return record;
 }
@@ -159,19 +157,19 @@ static struct journal_record *journal_add(struct state *state)
  * needed while it is out of the tree. */
 static void own(struct state *state, const struct state_slot *slot)
 {
-    if (slot->type == STATE_TABLE) slot->table->path = state->journal_count;
+    if (slot->type == STATE_TABLE) slot->table->path = state->undo_count;
 }
 
-static void terms_in(struct state *state, struct state_table *table, struct state_key key,
+static void value_in(struct state *state, struct state_table *table, struct state_key key,
                      const struct state_slot *slot)
 {
-    if (table->place == TABLE_ATTACHED) {
-        terms_add(state, table, key, slot);
+    if (table->status == TABLE_ATTACHED) {
+        value_attach(state, table, key, slot);
     } else if (slot->type == SLOT_PACKED) {
         state->grown += slot->packed->weight;
     } else if (slot->type == STATE_TABLE) {
         state->grown += state_weight_deep(slot->table);
-        terms_follow(slot->table, table, key);
+        subtree_mark_deleted(slot->table, table, key);
     }
 }
 
@@ -183,10 +181,10 @@ static void put_attached(struct state *state, struct state_table *table, struct 
     enum table_kind kind = table_kind(table);
     *item = table_put(table, key, slot, gone, &moved);
     weigh(state, table, weight);
-    hash_kind(state, table, kind);
-    terms_out(state, table, key, gone, TABLE_DELETED);
+    rehash_kind(state, table, kind);
+    value_out(state, table, key, gone, TABLE_DELETED);
     if (*item) slot = item_slot(*item); /* a record may have moved into the item */
-    terms_in(state, table, *item ? item_key(*item) : key, &slot);
+    value_in(state, table, *item ? item_key(*item) : key, &slot);
     state->written += moved * MOVED_BYTES;
 }
 
@@ -197,13 +195,13 @@ static void decide(struct state *state, struct state_table *table, bool object)
     if (state->snapshot) snapshot_before(state->snapshot, table, state_key_integer(1));
     table->undecided = false;
     table->object = object;
-    hash_kind(state, table, KIND_UNDECIDED);
-    *journal_add(state) = (struct journal_record){.kind = RECORD_DECIDE, .table = table};
+    rehash_kind(state, table, KIND_UNDECIDED);
+    *add_record(state) = (struct undo_record){.kind = RECORD_DECIDE, .table = table};
 }
 
 static void change(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
 {
-    size_t owner = value.type == STATE_TABLE && value.table->place == TABLE_DELETED ? value.table->path : 0;
+    size_t owner = value.type == STATE_TABLE && value.table->status == TABLE_DELETED ? value.table->path : 0;
     struct state_slot old;
     struct state_item *item;
     if (state->snapshot) {
@@ -213,8 +211,8 @@ static void change(struct state *state, struct state_table *table, struct state_
     if (value.type == STATE_NIL) {
         if (table_find(table, key, &item).type == STATE_NIL) return;
         item = remove_attached(state, table, key, &old);
-        struct journal_record *record = journal_add(state);
-        *record = (struct journal_record){.kind = RECORD_REMOVE, .table = table, .key = key, .old = old, .item = item};
+        struct undo_record *record = add_record(state);
+        *record = (struct undo_record){.kind = RECORD_REMOVE, .table = table, .key = key, .old = old, .item = item};
         if (item) record->key = item_key(item);
         own(state, &old);
         return;
@@ -222,8 +220,8 @@ static void change(struct state *state, struct state_table *table, struct state_
     struct state_slot slot = slot_of(value);
     state->written += ITEM_BYTES + (key.is_string ? key.string.size : 0) + slot_bytes(&slot);
     put_attached(state, table, key, slot, &old, &item);
-    if (owner) state->journal[owner - 1].given = true;
-    struct journal_record *record = journal_add(state);
+    if (owner) state->undo_log[owner - 1].given = true;
+    struct undo_record *record = add_record(state);
     record->kind = RECORD_PUT;
     record->returned = owner > 0;
     record->table = table;
@@ -236,14 +234,14 @@ static void change(struct state *state, struct state_table *table, struct state_
 INLINE_CALLS
 bool state_put(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
 {
-    assert(table->place <= TABLE_DELETED);
+    assert(table->status <= TABLE_DELETED);
     if (value.type == STATE_TABLE) {
-        bool returns = state_table_returns(value.table) && table->place == TABLE_ATTACHED;
-        assert((value.table->place == TABLE_LOOSE && value.table != table) || returns);
+        bool returns = state_table_may_return(value.table) && table->status == TABLE_ATTACHED;
+        assert((value.table->status == TABLE_LOOSE && value.table != table) || returns);
         if (!returns) fix_kind(value.table);
     }
     if (table->is_view) view_expand(table);
-    if (table->place < TABLE_ATTACHED) {
+    if (table->status < TABLE_ATTACHED) {
         assert(!table->undecided);
         change_loose(table, key, value);
         return true;
@@ -267,63 +265,63 @@ struct state_table *state_make_table(struct state *state, struct state_table *ta
 
 void state_make_array(struct state *state, struct state_table *table)
 {
-    assert(state->open && (table->place == TABLE_ATTACHED || table->place == TABLE_DELETED));
+    assert(state->open && (table->status == TABLE_ATTACHED || table->status == TABLE_DELETED));
     decide(state, table, false);
 }
 
 bool state_put_root(struct state *state, struct state_table *built)
 {
-    assert(state->open && built->place == TABLE_LOOSE);
+    assert(state->open && built->status == TABLE_LOOSE);
     if (state_height(built) > VALUE_DEPTH_MAX) return false;
     if (built->is_view) view_expand(built);
     fix_kind(built);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
-    struct journal_record *record = journal_add(state);
+    struct undo_record *record = add_record(state);
     record->kind = RECORD_ROOT;
     record->table = state->root;
-    terms_detach(state, state->root, TABLE_DELETED);
+    subtree_detach(state, state->root, TABLE_DELETED);
     state->root = built;
-    terms_attach(state, built, ROOT_PATH, 1);
+    subtree_attach(state, built, ROOT_PATH, 1);
     state->written += table_bytes(built);
     return true;
 }
 
-static struct state_table *exchange_annex(struct state *state, struct state_table *annex)
+static struct state_table *exchange_system_root(struct state *state, struct state_table *system_root)
 {
-    struct state_table *before = state->annex;
-    if (before) terms_detach(state, before, TABLE_DELETED);
-    if (annex) terms_attach(state, annex, ANNEX_PATH, 1);
-    state->annex = annex;
+    struct state_table *before = state->system_root;
+    if (before) subtree_detach(state, before, TABLE_DELETED);
+    if (system_root) subtree_attach(state, system_root, SYSTEM_ROOT_PATH, 1);
+    state->system_root = system_root;
     return before;
 }
 
-void state_put_annex(struct state *state, struct state_table *built)
+void state_put_system_root(struct state *state, struct state_table *built)
 {
     assert(state->open);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
-    struct journal_record *record = journal_add(state);
-    record->kind = RECORD_ANNEX;
-    record->table = exchange_annex(state, built);
+    struct undo_record *record = add_record(state);
+    record->kind = RECORD_SYSTEM_ROOT;
+    record->table = exchange_system_root(state, built);
 }
 
 static void permute_attached(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++) {
         if (from[i] == i) continue;
-        terms_out(state, table, state_key_integer((int64_t)i + 1), &table->array[i], TABLE_ATTACHED);
+        value_out(state, table, state_key_integer((int64_t)i + 1), &table->array[i], TABLE_ATTACHED);
     }
     table_permute(table, from, count);
     for (uint32_t i = 0; i < count; i++) {
         if (from[i] == i) continue;
-        terms_in(state, table, state_key_integer((int64_t)i + 1), &table->array[i]);
+        value_in(state, table, state_key_integer((int64_t)i + 1), &table->array[i]);
     }
 }
 
 void state_permute(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
 {
-    assert(table->place <= TABLE_DELETED && count <= table->length);
+    assert(table->status <= TABLE_DELETED && count <= table->length);
     if (table->is_view) view_expand(table);
-    if (table->place < TABLE_ATTACHED) {
+    if (table->status < TABLE_ATTACHED) {
         table_permute(table, from, count);
         return;
     }
@@ -332,7 +330,7 @@ void state_permute(struct state *state, struct state_table *table, const uint32_
         if (from[i] == i) continue;
         snapshot_before(state->snapshot, table, state_key_integer((int64_t)i + 1));
     }
-    struct journal_record *record = journal_add(state);
+    struct undo_record *record = add_record(state);
     record->kind = RECORD_PERMUTE;
     record->table = table;
     record->count = count;
@@ -342,20 +340,20 @@ void state_permute(struct state *state, struct state_table *table, const uint32_
     permute_attached(state, table, from, count);
 }
 
-bool state_table_returns(const struct state_table *table)
+bool state_table_may_return(const struct state_table *table)
 {
-    return table->place == TABLE_DELETED && table->path != 0;
+    return table->status == TABLE_DELETED && table->path != 0;
 }
 
 const struct state_table *state_parent(const struct state_table *table, struct state_key *key)
 {
     *key = table->key;
-    return state_table_returns(table) ? NULL : table->parent;
+    return state_table_may_return(table) ? NULL : table->parent;
 }
 
 /* ---- undoing changes ---- */
 
-static void undo_put(struct state *state, const struct journal_record *record)
+static void undo_put(struct state *state, const struct undo_record *record)
 {
     struct state_slot put;
     struct state_item *item;
@@ -370,7 +368,7 @@ static void undo_put(struct state *state, const struct journal_record *record)
     item_free(item);
 }
 
-static void undo_remove(struct state *state, const struct journal_record *record)
+static void undo_remove(struct state *state, const struct undo_record *record)
 {
     struct state_table *table = record->table;
     struct state_slot nothing;
@@ -383,12 +381,12 @@ static void undo_remove(struct state *state, const struct journal_record *record
     uint64_t weight = state_weight(table);
     table_restore_item(table, item, record->old);
     weigh(state, table, weight);
-    hash_kind(state, table, kind);
+    rehash_kind(state, table, kind);
     struct state_slot slot = item_slot(item);
-    terms_in(state, table, record->key, &slot);
+    value_in(state, table, record->key, &slot);
 }
 
-static void undo(struct state *state, const struct journal_record *record)
+static void undo(struct state *state, const struct undo_record *record)
 {
     switch (record->kind) {
     case RECORD_PUT: undo_put(state, record); break;
@@ -400,19 +398,19 @@ static void undo(struct state *state, const struct journal_record *record)
     case RECORD_DECIDE: {
         enum table_kind kind = table_kind(record->table);
         record->table->undecided = record->table->object = true;
-        hash_kind(state, record->table, kind);
+        rehash_kind(state, record->table, kind);
         break;
     }
-    case RECORD_ANNEX: {
-        struct state_table *put = exchange_annex(state, record->table);
+    case RECORD_SYSTEM_ROOT: {
+        struct state_table *put = exchange_system_root(state, record->table);
         if (put) table_free(put);
         break;
     }
     case RECORD_ROOT:
-        terms_detach(state, state->root, TABLE_DELETED);
+        subtree_detach(state, state->root, TABLE_DELETED);
         table_free(state->root);
         state->root = record->table;
-        terms_attach(state, state->root, ROOT_PATH, 1);
+        subtree_attach(state, state->root, ROOT_PATH, 1);
         break;
     }
 }
@@ -421,20 +419,20 @@ static void undo(struct state *state, const struct journal_record *record)
 
 void state_begin(struct state *state)
 {
-    assert(!state->open && state->journal_count == 0);
+    assert(!state->open && state->undo_count == 0);
     state->open = true;
     state->written = state->grown = 0;
 }
 
 /* Items stay in place during a transaction, because cursors and the journal borrow their keys. */
-static void refit(struct journal_record *record)
+static void refit(struct undo_record *record)
 {
     struct state_item *item;
     table_find(record->table, record->key, &item);
     if (item && !item_fits(item)) record->item = table_refit(record->table, item);
 }
 
-static void let_go(struct state *state, struct state_slot *slot)
+static void release_value(struct state *state, struct state_slot *slot)
 {
     if (state->snapshot && snapshot_keeps(state->snapshot, slot)) slot->type = STATE_NIL;
     slot_deinit(slot);
@@ -443,11 +441,11 @@ static void let_go(struct state *state, struct state_slot *slot)
 static void end(struct state *state)
 {
     state->open = false;
-    state->journal_count = 0;
-    if (state->journal_capacity > JOURNAL_KEPT) {
-        memory_free(state->journal);
-        state->journal = NULL;
-        state->journal_capacity = 0;
+    state->undo_count = 0;
+    if (state->undo_capacity > UNDO_RECORDS_KEPT) {
+        memory_free(state->undo_log);
+        state->undo_log = NULL;
+        state->undo_capacity = 0;
     }
 }
 
@@ -456,18 +454,18 @@ void state_observe(const struct state *state, const struct state_observer *obser
     ((struct state *)state)->observer = observer; /* its content stays the same */
 }
 
-uint64_t state_place(uint64_t parent, const struct state_key *key)
+uint64_t state_path_hash(uint64_t parent, const struct state_key *key)
 {
     return key ? path_below(parent, *key) : ROOT_PATH;
 }
 
-static void tell_observer(const struct state *state)
+static void notify_observer(const struct state *state)
 {
-    for (size_t i = 0; i < state->journal_count; i++) {
-        const struct journal_record *record = &state->journal[i];
+    for (size_t i = 0; i < state->undo_count; i++) {
+        const struct undo_record *record = &state->undo_log[i];
         const struct state_table *table = record->kind == RECORD_ROOT ? state->root : record->table;
         bool keyed = record->kind == RECORD_PUT || record->kind == RECORD_REMOVE;
-        if (table && table->place == TABLE_ATTACHED)
+        if (table && table->status == TABLE_ATTACHED)
             state->observer->wrote(state->observer->context, table->path, keyed ? &record->key : NULL);
     }
 }
@@ -475,19 +473,19 @@ static void tell_observer(const struct state *state)
 void state_commit(struct state *state)
 {
     assert(state->open);
-    if (state->observer) tell_observer(state);
-    for (size_t i = 0; i < state->journal_count; i++) {
-        struct journal_record *record = &state->journal[i];
+    if (state->observer) notify_observer(state);
+    for (size_t i = 0; i < state->undo_count; i++) {
+        struct undo_record *record = &state->undo_log[i];
         if (record->kind == RECORD_PUT || record->kind == RECORD_REMOVE) fix_kind(record->table);
         if (record->unfit) refit(record);
     }
-    for (size_t i = 0; i < state->journal_count; i++) {
-        struct journal_record *record = &state->journal[i];
-        if (!record->given) let_go(state, &record->old);
+    for (size_t i = 0; i < state->undo_count; i++) {
+        struct undo_record *record = &state->undo_log[i];
+        if (!record->given) release_value(state, &record->old);
         item_free(record->item);
         if (record->kind == RECORD_PERMUTE) memory_free(record->from);
         if (record->kind >= RECORD_ROOT && record->table)
-            let_go(state, &(struct state_slot){.type = STATE_TABLE, .table = record->table});
+            release_value(state, &(struct state_slot){.type = STATE_TABLE, .table = record->table});
     }
     end(state);
 }
@@ -495,6 +493,6 @@ void state_commit(struct state *state)
 void state_rollback(struct state *state)
 {
     assert(state->open);
-    for (size_t i = state->journal_count; i > 0; i--) undo(state, &state->journal[i - 1]);
+    for (size_t i = state->undo_count; i > 0; i--) undo(state, &state->undo_log[i - 1]);
     end(state);
 }

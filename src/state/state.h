@@ -136,20 +136,23 @@ bool state_is_undecided(const struct state_table *table);
 /* 1 for the root. After removal from the tree: the former depth. 0: never in the tree. */
 unsigned state_depth(const struct state_table *table);
 unsigned state_height(const struct state_table *table); /* levels of tables, itself included */
+/* Returns the table that holds `table`, and the key there. Null: `table` is a root, or this transaction took it out.
+ * Not for tables that are being built. */
+const struct state_table *state_parent(const struct state_table *table, struct state_key *key);
 /* Compares all content. 0.0 and -0.0 differ. */
 bool state_equal(const struct state_table *one, const struct state_table *other);
 bool state_value_equal(struct state_value one, struct state_value other);
 /* Is there another key with the same text in JSON: 1 and "1"? O(1), and free while all keys are of one type. */
-bool state_has_twin(const struct state_table *table, struct state_key key);
+bool state_has_json_duplicate(const struct state_table *table, struct state_key key);
 
 /* Hints that let a large table's cache misses overlap with other work. Before a command or query: a string in its
  * arguments (msgpack) is probably a key of the large table that was used last. Later: this key will soon be needed. */
-void state_expect_among(const struct state *state, struct slice arguments);
-void state_expect(const struct state_table *table, struct state_key key);
+void state_prefetch_arguments(const struct state *state, struct slice arguments);
+void state_prefetch(const struct state_table *table, struct state_key key);
 
 /* ---- writing: in a transaction, or to a table that is being built ---- */
 /* NIL deletes. A table must come from state_build, state_copy or state_decode, and then belongs to the tree; or, if
- * `table` is in the tree, be one for which state_table_returns is true. false: it would be nested deeper than
+ * `table` is in the tree, be one for which state_table_may_return is true. false: it would be nested deeper than
  * VALUE_DEPTH_MAX; nothing was changed, and the caller still owns the table. */
 bool state_put(struct state *state, struct state_table *table, struct state_key key, struct state_value value);
 /* The table at that key; if there is none, puts an empty object there. Null: too deep. */
@@ -185,7 +188,7 @@ struct state_table *state_table_take(struct state_table *table);
 void state_table_drop(struct state_table *table);
 bool state_table_alive(const struct state_table *table);
 /* This transaction removed the table itself from the tree, not only a table around it: it may be put back. */
-bool state_table_returns(const struct state_table *table);
+bool state_table_may_return(const struct state_table *table);
 /* A number for the user of references; initially 0. */
 uint32_t state_table_tag(const struct state_table *table);
 void state_table_set_tag(struct state_table *table, uint32_t tag);
@@ -213,6 +216,29 @@ struct state_cursor {
 };
 void state_scan(struct state_cursor *cursor, const struct state_table *table, const struct state_range *range);
 bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct state_value *value);
+
+/* Returns how many keys are below `key`, which need not exist; with `including`, also one equal to it. O(log n). */
+uint64_t state_keys_below(const struct state_table *table, struct state_key key, bool including);
+/* Returns the key that has `below` keys below it; `below` is less than state_count. Borrows a string. O(log n). */
+struct state_key state_key_at(const struct state_table *table, uint64_t below);
+
+/* ---- the system root ---- */
+/* A second root, for data that belongs to the state but is hidden from scripts (timers and expiries). The hash,
+ * state_bytes, transactions and snapshots include it. A state without a system root has the hash and the bytes of its
+ * root. With a system root, a snapshot is three msgpack values: true, the root, the system root. */
+struct state_table *state_system_root(const struct state *state);           /* null: there is none */
+void state_put_system_root(struct state *state, struct state_table *built); /* takes a table from state_build */
+
+/* ---- observing which keys a transaction writes, for `moonclave replay` and readers.h ---- */
+/* state_commit calls `wrote` for each write to a table that is still in the tree. `path` is the hash of that table's
+ * path. A null key means that any key may have changed. */
+struct state_observer {
+    void (*wrote)(void *context, uint64_t path, const struct state_key *key);
+    void *context;
+};
+void state_observe(const struct state *state, const struct state_observer *observer); /* borrowed; null: none */
+/* Returns the path hash of the table at `key` in the table with the path hash `parent`; for a null key, the root's. */
+uint64_t state_path_hash(uint64_t parent, const struct state_key *key);
 
 /* ---- snapshots: the tree at one moment, as bytes, while it continues to change ---- */
 /*

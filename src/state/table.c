@@ -12,7 +12,7 @@
 #define ARRAY_FIRST 4
 
 static const struct state_slot nothing = {.type = STATE_NIL};
-static const struct state_table empty_table = {.place = TABLE_LOOSE};
+static const struct state_table empty_table = {.status = TABLE_LOOSE};
 
 /* ---- weights ---- */
 
@@ -32,15 +32,15 @@ uint64_t state_weight(const struct state_table *table)
 static void visit_height(struct state_key key, struct state_slot *slot, void *context)
 {
     (void)key;
-    unsigned *most = context, below = slot->type == STATE_TABLE ? state_height(slot->table) : slot->type == SLOT_PACKED;
-    if (below > *most) *most = below;
+    unsigned *max = context, below = slot->type == STATE_TABLE ? state_height(slot->table) : slot->type == SLOT_PACKED;
+    if (below > *max) *max = below;
 }
 
 unsigned state_height(const struct state_table *table)
 {
-    unsigned most = 0;
-    if (table->nested > 0) table_each(table, visit_height, &most);
-    return most + 1;
+    unsigned max = 0;
+    if (table->nested > 0) table_each(table, visit_height, &max);
+    return max + 1;
 }
 
 void table_each(const struct state_table *table, table_visit *visit, void *context)
@@ -49,9 +49,9 @@ void table_each(const struct state_table *table, table_visit *visit, void *conte
     for (uint32_t i = 0; i < table->length; i++) visit(state_key_integer((int64_t)i + 1), &table->array[i], context);
     const struct state_node *trees[] = {table->integers, table->strings};
     for (int t = 0; t < 2; t++) {
-        struct order_place place = order_seek(trees[t], NULL, false, false);
-        for (; place.leaf; place = order_step(place, false)) {
-            struct state_item *item = order_item(place);
+        struct btree_position position = btree_seek(trees[t], NULL, false, false);
+        for (; position.leaf; position = btree_step(position, false)) {
+            struct state_item *item = btree_item(position);
             struct state_slot slot = item_slot(item);
             visit(item_key(item), &slot, context);
             if (slot.type == STATE_NIL) item->type = STATE_NIL;
@@ -65,29 +65,29 @@ static bool in_run(const struct state_table *table, struct state_key key)
 }
 
 /* For an item that is already in the tree. */
-static void note_point(struct state_table *table, struct state_item *item, uint32_t announced)
+static void index_item(struct state_table *table, struct state_item *item, uint32_t announced)
 {
-    if (table->points) {
-        points_insert(table->points, item, announced);
+    if (table->index) {
+        hash_index_insert(table->index, item, announced);
     } else if (table->strings->height > 0) {
-        table->points = points_new(table->strings);
+        table->index = hash_index_new(table->strings);
     }
 }
 
 static void insert_string(struct state_table *table, struct state_item *item)
 {
-    order_insert(&table->strings, item);
+    btree_insert(&table->strings, item);
     count_key(table, item);
-    note_point(table, item, 0);
+    index_item(table, item, 0);
 }
 
-static void forget_point(struct state_table *table, const struct state_item *item)
+static void unindex_item(struct state_table *table, const struct state_item *item)
 {
-    if (!table->points) return;
-    points_remove(table->points, item);
+    if (!table->index) return;
+    hash_index_remove(table->index, item);
     if (table->strings && table->strings->height > 0) return;
-    points_free(table->points);
-    table->points = NULL;
+    hash_index_free(table->index);
+    table->index = NULL;
 }
 
 static void count_values(struct state_table *table, const struct state_slot *gone, const struct state_slot *come)
@@ -113,8 +113,8 @@ static void extend_run(struct state_table *table, uint64_t *moved)
 {
     while (table->integers) {
         struct state_key next = state_key_integer((int64_t)table->length + 1);
-        if (!order_find(table->integers, next)) break;
-        struct state_item *item = order_remove(&table->integers, next);
+        if (!btree_find(table->integers, next)) break;
+        struct state_item *item = btree_remove(&table->integers, next);
         append_to_run(table, item_take(item));
         item_free(item);
         ++*moved;
@@ -126,7 +126,7 @@ static void cut_run(struct state_table *table, uint32_t length, uint64_t *moved)
 {
     for (uint32_t i = length + 1; i < table->length; i++) {
         struct state_key key = state_key_integer((int64_t)i + 1);
-        order_insert(&table->integers, item_new(key, table->array[i]));
+        btree_insert(&table->integers, item_new(key, table->array[i]));
         ++*moved;
     }
     table->length = length;
@@ -158,11 +158,11 @@ void table_free(struct state_table *table)
     packed_free(table->packed);
     for (uint32_t i = 0; table->array && i < table->length; i++) slot_deinit(&table->array[i]);
     memory_free(table->array);
-    order_free(table->integers, item_free);
-    order_free(table->strings, item_free);
-    points_free(table->points);
+    btree_free(table->integers, item_free);
+    btree_free(table->strings, item_free);
+    hash_index_free(table->index);
     if (table->references > 0) {
-        *table = (struct state_table){.references = table->references, .tag = table->tag, .place = TABLE_GONE};
+        *table = (struct state_table){.references = table->references, .tag = table->tag, .status = TABLE_GONE};
     } else {
         pool_free(table, sizeof *table);
     }
@@ -173,12 +173,12 @@ struct state_slot table_find(const struct state_table *table, struct state_key k
     assert(!table->is_view);
     *item = NULL;
     if (in_run(table, key)) return table->array[key.integer - 1];
-    if (table->points && key.is_string) {
-        struct state_item **place = points_find(table->points, key.string);
-        if (place) *item = *place;
+    if (table->index && key.is_string) {
+        struct state_item **found = hash_index_find(table->index, key.string);
+        if (found) *item = *found;
         if (table->string_keys >= LARGE_TABLE && table->notes) table->notes->large = table;
     } else {
-        *item = order_find(key.is_string ? table->strings : table->integers, key);
+        *item = btree_find(key.is_string ? table->strings : table->integers, key);
     }
     return *item ? item_slot(*item) : nothing;
 }
@@ -197,8 +197,8 @@ struct state_item *table_refit(struct state_table *table, struct state_item *ite
     assert(item->is_string);
     struct state_item *fitting = item_new(item_key(item), item_take(item));
     if (fitting->type == STATE_TABLE) item_slot(fitting).table->key = item_key(fitting);
-    order_replace(table->strings, fitting);
-    if (table->points) *points_find(table->points, item_bytes(item)) = fitting;
+    btree_replace(table->strings, fitting);
+    if (table->index) *hash_index_find(table->index, item_bytes(item)) = fitting;
     return item;
 }
 
@@ -227,7 +227,7 @@ struct state_item *table_put(struct state_table *table, struct state_key key, st
         insert_string(table, item);
         return item;
     }
-    order_insert(&table->integers, item);
+    btree_insert(&table->integers, item);
     return NULL;
 }
 
@@ -241,12 +241,12 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
         *old = table->array[key.integer - 1];
         cut_run(table, (uint32_t)(key.integer - 1), moved);
     } else {
-        item = order_remove(key.is_string ? &table->strings : &table->integers, key);
+        item = btree_remove(key.is_string ? &table->strings : &table->integers, key);
         *old = item_take(item);
         if (key.is_string) {
             table->texts -= key_weight(item->size);
             table->string_keys--;
-            forget_point(table, item);
+            unindex_item(table, item);
         } else {
             item_free(item);
             item = NULL;
@@ -275,9 +275,9 @@ void table_append(struct state_table *table, struct state_key key, struct state_
         return;
     }
     struct state_item *item = item_new(key, slot);
-    order_append(key.is_string ? &table->strings : &table->integers, item);
+    btree_append(key.is_string ? &table->strings : &table->integers, item);
     count_key(table, item);
-    if (key.is_string) note_point(table, item, announced);
+    if (key.is_string) index_item(table, item, announced);
 }
 
 void table_permute(struct state_table *table, const uint32_t *from, uint32_t count)

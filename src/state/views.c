@@ -48,7 +48,7 @@ static bool may_be_record(const struct state_table *table)
 
 void note_add(struct state_table *parent, struct state_key key, struct state_table *table)
 {
-    assert(!table->note && table->place == TABLE_ATTACHED);
+    assert(!table->note && table->status == TABLE_ATTACHED);
     if (!may_be_record(table)) return;
     table->note = pool_alloc(sizeof *table->note);
     *table->note = (struct note){.table = table, .parent = parent, .key = key};
@@ -81,15 +81,15 @@ struct state_table *view_open(const struct state_table *of, struct state_key key
     struct state_table *parent = (struct state_table *)of; /* its content stays the same */
     struct state_table *view = view_new((item ? item_take(item) : parent->array[key.integer - 1]).packed);
     table_set(parent, key, item, (struct state_slot){.type = STATE_TABLE, .table = view});
-    view->place = parent->place == TABLE_LOOSE ? TABLE_HELD : parent->place;
-    if (view->place == TABLE_HELD) return view;
+    view->status = parent->status == TABLE_LOOSE ? TABLE_HELD : parent->status;
+    if (view->status == TABLE_HELD) return view;
     view->depth = (uint8_t)(parent->depth + 1u);
     view->notes = parent->notes;
     view->parent = parent;
     view->key = item ? item_key(item) : key;
     struct state_snapshot *snapshot = parent->notes->state->snapshot;
     if (snapshot && !snapshot_needs(snapshot, parent, key)) snapshot_joins(snapshot, view);
-    if (view->place != TABLE_ATTACHED) return view;
+    if (view->status != TABLE_ATTACHED) return view;
     view->path = path_of(parent, key);
     note_add(parent, view->key, view);
     return view;
@@ -102,7 +102,7 @@ void view_expand(struct state_table *view)
     view->is_view = false;
     view->sum = view->count = view->length = view->string_keys = 0;
     for (struct packed_reader reader = packed_read(view->packed); packed_next(&reader, &field);) {
-        if (view->place == TABLE_ATTACHED) view->sum += term_of(view->path, &field);
+        if (view->status == TABLE_ATTACHED) view->sum += field_hash(view->path, &field);
         table_append(view, field.key, slot_of(field.value), 0);
     }
 }

@@ -2,8 +2,8 @@
  * Switching to a snapshot: the node starts from it from then on, and the log before it is removed.
  *
  * For readers the removal is immediate: one small transaction moves the base, and rows up to it are ignored. Deleting
- * them may take long, because there may be millions: store_tidy deletes a few hundred per transaction, so that a vote
- * never waits for more than one of these. Rows that remain after a crash are found by the next open.
+ * them may take long, because there may be millions: store_maintain deletes a few hundred per transaction, so that a
+ * vote never waits for more than one of these. Rows that remain after a crash are found by the next open.
  */
 #include "store/internal.h"
 
@@ -94,9 +94,9 @@ enum error_code store_compact(struct store *store, raft_index index, struct erro
     return ERROR_OK;
 }
 
-bool store_is_tidy(const struct store *store)
+bool store_is_maintained(const struct store *store)
 {
-    return store->garbage == 0 && journal_is_tidy(&store->journal);
+    return store->garbage == 0 && journal_is_maintained(&store->journal);
 }
 
 /* ---- rows before the base ---- */
@@ -105,7 +105,7 @@ enum error_code store_find_garbage(struct store *store, struct error *error)
 {
     int64_t first; /* without rows: the largest integer */
     enum error_code code =
-        store_ask_number(store, "SELECT ifnull(min(idx), 9223372036854775807) FROM log", &first, error);
+        store_query_number(store, "SELECT ifnull(min(idx), 9223372036854775807) FROM log", &first, error);
     store->garbage = 0;
     if (code || first > (int64_t)store->durable.base.index) return code;
     if (first > 0) {
@@ -132,7 +132,7 @@ enum error_code store_trim(struct store *store, struct error *error)
     enum error_code code = store_commit(store, result, error);
     if (code == ERROR_DISK_FULL) return ERROR_OK;
     if (code) return code;
-    store_mark_commit(store);
+    store_watermark_commit(store);
     store->counters.trimmed += (uint64_t)removed;
     store->garbage = end > store->durable.base.index ? 0 : end;
     return ERROR_OK;

@@ -5,7 +5,6 @@
 
 #include "base/buffer.h"
 #include "base/memory.h"
-#include "store/inspect/copy.h"
 #include "store/store.h"
 
 #include <errno.h>
@@ -41,6 +40,18 @@ const char *store_name_in(const char *folder, const char *file)
     return made;
 }
 
+bool store_sync_parent(const char *path)
+{
+    char *copy = memory_copy_text(path);
+    int above = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    bool synced = above < 0 ? errno == EACCES : fsync(above) == 0 || errno == EINVAL;
+    int reason = errno;
+    if (above >= 0) close(above);
+    memory_free(copy);
+    errno = reason;
+    return synced;
+}
+
 /* Makes a folder, durably: its name is stored in its parent, which is synced. */
 static enum error_code make_one(const char *folder, struct error *error)
 {
@@ -49,7 +60,7 @@ static enum error_code make_one(const char *folder, struct error *error)
         enum error_code code = errno == ENOSPC ? ERROR_DISK_FULL : ERROR_IO;
         return error_set(error, code, "%s: this folder cannot be created: %s", folder, strerror(errno));
     }
-    if (store_sync_above(folder)) return ERROR_OK;
+    if (store_sync_parent(folder)) return ERROR_OK;
     return error_set(error, ERROR_IO, "%s: its parent folder cannot be synced: %s", folder, strerror(errno));
 }
 
@@ -69,7 +80,7 @@ enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, co
     if (!names->folder) return error_set(error, ERROR_IO, "%s: this path cannot be resolved", folder);
     names->database = store_name_in(names->folder, "moonclave.db");
     names->lock = store_name_in(names->folder, "lock");
-    names->mark = store_name_in(names->folder, "acknowledged");
+    names->watermark = store_name_in(names->folder, "acknowledged");
     names->wal = sqlite3_filename_wal(names->database);
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
         char name[] = "snapshot-0";
@@ -106,7 +117,7 @@ void store_names_deinit(struct store_names *names)
     memory_free(names->folder);
     sqlite3_free_filename((char *)(uintptr_t)names->database);
     sqlite3_free_filename((char *)(uintptr_t)names->lock);
-    sqlite3_free_filename((char *)(uintptr_t)names->mark);
+    sqlite3_free_filename((char *)(uintptr_t)names->watermark);
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) sqlite3_free_filename((char *)(uintptr_t)names->snapshots[i]);
     *names = (struct store_names){0};
 }
@@ -123,7 +134,7 @@ enum error_code store_folder_make(const char *folder, struct error *error)
 /* SQLite only says that it cannot open or lock a file. A missing file is not an error here. */
 enum error_code store_names_check(const struct store_names *names, struct error *error)
 {
-    const char *const files[] = {names->lock, names->database, names->wal, names->mark};
+    const char *const files[] = {names->lock, names->database, names->wal, names->watermark};
     struct stat found;
     if (stat(names->folder, &found) == 0 && !S_ISDIR(found.st_mode))
         return error_set(error, ERROR_IO, "%s: this is a file, not a data folder", names->folder);

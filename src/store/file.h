@@ -21,11 +21,11 @@
 
 /* Names are made once and outlive every open file: a VFS keeps pointers to them. */
 struct store_names {
-    char *folder;         /* as the VFS resolves it */
-    const char *database; /* FOLDER/moonclave.db */
-    const char *wal;      /* FOLDER/moonclave.db-wal; part of `database`'s memory, as SQLite requires */
-    const char *lock;     /* FOLDER/lock */
-    const char *mark;     /* FOLDER/acknowledged */
+    char *folder;          /* as the VFS resolves it */
+    const char *database;  /* FOLDER/moonclave.db */
+    const char *wal;       /* FOLDER/moonclave.db-wal; part of `database`'s memory, as SQLite requires */
+    const char *lock;      /* FOLDER/lock */
+    const char *watermark; /* FOLDER/acknowledged */
     const char *snapshots[STORE_SNAPSHOT_SLOTS]; /* FOLDER/snapshot-0 ... */
 };
 
@@ -49,7 +49,7 @@ enum error_code store_folder_make(const char *folder, struct error *error);
 
 /* A file type for which SQLite's first sync also makes the name durable. */
 #define STORE_PLAIN_FILE SQLITE_OPEN_SUPER_JOURNAL
-#define STORE_MADE       (SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE) /* open the file, or create it */
+#define STORE_CREATE     (SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE) /* open the file, or create it */
 
 struct store_file {
     sqlite3_file *handle; /* null: not open */

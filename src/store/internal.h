@@ -27,11 +27,11 @@
 #define STORE_PAGE_SIZE        4096
 #define STORE_CHECKPOINT_PAGES 1000
 /* store_persist checkpoints by itself at this many times checkpoint_pages. */
-#define STORE_CHECKPOINT_PATIENCE 4
+#define STORE_CHECKPOINT_FORCE_FACTOR 4
 /* For an undamaged database that does not match the mark. */
 #define STORE_OLDER     "the file is older than what this node has acknowledged"
 #define STORE_OTHER_END "the log does not end where the journal does"
-/* Rows that one call of store_tidy removes from the log. */
+/* Rows that one call of store_maintain removes from the log. */
 #define STORE_TRIM_ROWS 500
 
 enum store_statement {
@@ -52,14 +52,15 @@ struct store_tail {
     uint64_t chain;
 };
 
-#define STORE_LOOKED_AT 4
+#define STORE_CHECKED_FILES 4
 
 struct store {
     sqlite3_vfs *vfs;
     struct store_names names;
     struct store_file lock_file;
-    struct store_file mark_file;
-    struct store_file_number files[STORE_LOOKED_AT]; /* when opened: look.c; only for the system's own file system */
+    struct store_file watermark_file;
+    struct store_file_number
+        files[STORE_CHECKED_FILES]; /* when opened: look.c; only for the system's own file system */
     sqlite3 *db;
     sqlite3_stmt *statements[STORE_STATEMENTS];
     struct journal journal;
@@ -77,10 +78,10 @@ struct store {
     struct store_tail tail;
     raft_index garbage; /* rows from here to the base are waiting to be deleted; 0: none */
     struct store_snapshots *snapshots;
-    struct store_mark mark; /* as last written; while opening: as found */
-    bool mark_unsynced;     /* it was written after its last sync */
-    bool generation_known;  /* mark.generation is the WAL's */
-    uint32_t frames;        /* in the WAL, as SQLite's hook said after the last commit */
+    struct store_watermark watermark; /* as last written; while opening: as found */
+    bool watermark_unsynced;          /* it was written after its last sync */
+    bool generation_known;            /* mark.generation is the WAL's */
+    uint32_t frames;                  /* in the WAL, as SQLite's hook said after the last commit */
     uint32_t checkpoint_pages;
 
     struct buffer scratch; /* the bytes of one row to be written */
@@ -119,7 +120,7 @@ void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *m
 
 struct slice store_column(sqlite3_stmt *row, int column); /* its bytes, valid until the next step */
 /* The first column of the first row. */
-enum error_code store_ask_number(struct store *store, const char *sql, int64_t *number, struct error *error);
+enum error_code store_query_number(struct store *store, const char *sql, int64_t *number, struct error *error);
 
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry); /* appends a copy */
 /* One row of STORE_READ, checked; the payload points into SQLite's row. */
@@ -127,8 +128,8 @@ enum error_code store_row_decode(sqlite3_stmt *row, raft_index expected, struct 
                                  struct error *error);
 
 /* Why the entry cannot follow `before` (null: unknown), or does not match the snapshot's end. Null: no objection. */
-const char *store_entry_objection(const struct raft_entry *entry, const struct raft_log_base *before,
-                                  const struct raft_snapshot_meta *snapshot);
+const char *store_entry_problem(const struct raft_entry *entry, const struct raft_log_base *before,
+                                const struct raft_snapshot_meta *snapshot);
 
 /* Runs and resets a prepared statement that returns no row. Returns SQLite's result, OK when done. */
 int store_run(struct store *store, enum store_statement statement);
@@ -155,14 +156,14 @@ int store_insert(struct store *store, const struct raft_entry *entry); /* one ro
 enum error_code store_commit(struct store *store, int result, struct error *error);
 /* Writes and syncs the mark. After a failure, which breaks the store, the commit must not be reported as done. */
 enum error_code store_acknowledge(struct store *store, struct error *error);
-void store_mark_commit(struct store *store); /* only writes the mark: for a commit that is not reported */
+void store_watermark_commit(struct store *store); /* only writes the mark: for a commit that is not reported */
 /* Reads the WAL's generation, which changes with the first commit after a checkpoint. CORRUPT: no valid header. */
 enum error_code store_read_generation(struct store *store, struct error *error);
 /* Sets the mark's description of the database from the store's fields. */
-void store_describe(struct store *store);
+void store_update_watermark(struct store *store);
 /* A hash of the database's content except the entries, which are chained. Never 0. */
-uint64_t store_print(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
-                     struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base);
+uint64_t store_fingerprint(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
+                           struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base);
 void store_checkpoint(struct store *store); /* a failure breaks the store */
 /* SQLite's WAL hook: notes the length after a commit. */
 int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames);
@@ -180,7 +181,7 @@ struct store_inspection {
     struct error database;              /* why not */
     struct error meta[STORE_META_ROWS]; /* by key; code OK: it is sound */
     struct error map, journal_end;      /* likewise: the journal's map, and its open segment */
-    bool looked_for_snapshots;
+    bool snapshots_opened;
     struct error snapshots; /* why the one that is needed was not found */
 };
 

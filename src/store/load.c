@@ -54,7 +54,7 @@ static bool load_entry(void *context, raft_index index, const struct raft_entry 
     if (!entry) return refuse_entry(loading, index, damage->code, damage->text);
     raft_term before = durable->run_count ? store->runs[durable->run_count - 1].term : durable->base.term;
     const struct raft_log_base last = {store->tail.index, before, store->tail.chain};
-    const char *wrong = store_entry_objection(entry, &last, &durable->snapshot);
+    const char *wrong = store_entry_problem(entry, &last, &durable->snapshot);
     if (wrong) return refuse_entry(loading, index, ERROR_CORRUPT, wrong);
     if (entry->term != before || durable->run_count == 0) note_run(store, entry);
     if (entry->type == RAFT_CONFIGURATION) store_entries_keep(&store->configurations, entry);
@@ -144,8 +144,8 @@ static enum error_code load_log(struct store *store, const struct store_options 
     return code;
 }
 
-const char *store_entry_objection(const struct raft_entry *entry, const struct raft_log_base *before,
-                                  const struct raft_snapshot_meta *snapshot)
+const char *store_entry_problem(const struct raft_entry *entry, const struct raft_log_base *before,
+                                const struct raft_snapshot_meta *snapshot)
 {
     if (before && entry->chain != raft_entry_chain(entry, before->chain)) return "it does not continue the one before";
     if (before && entry->term < before->term) return "its term is lower than the one before";
@@ -205,7 +205,7 @@ static enum error_code check_owner(const struct store *store, const struct store
 
 /* ---- all of it ---- */
 
-static enum error_code check_shape(struct store *store, struct error *error)
+static enum error_code check_structure(struct store *store, struct error *error)
 {
     sqlite3_stmt *statement = NULL;
     int result = sqlite3_prepare_v2(store->db, "PRAGMA quick_check(1)", -1, &statement, NULL);
@@ -232,7 +232,7 @@ enum error_code store_load(struct store *store, const struct store_options *opti
     if (!code) code = store_find_garbage(store, error);
     if (code) return code;
     /* Only quick_check reads the free list. Damage is still there at a second look. */
-    code = check_shape(store, error);
-    if (code != ERROR_CORRUPT || store->failure.code || check_shape(store, NULL)) return code;
+    code = check_structure(store, error);
+    if (code != ERROR_CORRUPT || store->failure.code || check_structure(store, NULL)) return code;
     return refuse(store, ERROR_IO, "a page could not be read: check the system log, then start the node again", error);
 }

@@ -13,14 +13,14 @@
 
 static const char *name_of(const struct store *store, size_t i)
 {
-    const char *const names[STORE_LOOKED_AT] = {store->names.database, store->names.wal, store->names.lock,
-                                                store->names.mark};
-    return i < STORE_LOOKED_AT ? names[i] : store->journal.slots[i - STORE_LOOKED_AT].name;
+    const char *const names[STORE_CHECKED_FILES] = {store->names.database, store->names.wal, store->names.lock,
+                                                    store->names.watermark};
+    return i < STORE_CHECKED_FILES ? names[i] : store->journal.slots[i - STORE_CHECKED_FILES].name;
 }
 
 void store_remember_files(struct store *store)
 {
-    for (size_t i = 0; i < STORE_LOOKED_AT; i++) store->files[i] = store_file_number(name_of(store, i));
+    for (size_t i = 0; i < STORE_CHECKED_FILES; i++) store->files[i] = store_file_number(name_of(store, i));
     for (size_t i = 0; i < JOURNAL_SLOTS; i++) {
         struct journal_slot *slot = &store->journal.slots[i];
         struct stat found;
@@ -43,11 +43,12 @@ static enum error_code gone(struct store *store, const char *name, const char *w
 }
 
 /* A file that cannot be checked now (a slow network file system, a missing permission) is not an error. */
-enum error_code store_look(struct store *store, struct error *error)
+enum error_code store_check_files(struct store *store, struct error *error)
 {
     enum error_code code = store_check(store, error);
-    for (size_t i = 0; i < STORE_LOOKED_AT + JOURNAL_SLOTS && !code; i++) {
-        const struct journal_slot *slot = i < STORE_LOOKED_AT ? NULL : &store->journal.slots[i - STORE_LOOKED_AT];
+    for (size_t i = 0; i < STORE_CHECKED_FILES + JOURNAL_SLOTS && !code; i++) {
+        const struct journal_slot *slot =
+            i < STORE_CHECKED_FILES ? NULL : &store->journal.slots[i - STORE_CHECKED_FILES];
         const struct store_file_number *file = slot ? &slot->number : &store->files[i];
         const char *name = name_of(store, i);
         struct stat found;
@@ -62,7 +63,7 @@ enum error_code store_look(struct store *store, struct error *error)
         }
     }
     if (code || store->files[0].number == 0) return code;
-    journal_check_room(store);
+    journal_check_space(store);
     if (access(store->names.database, W_OK) == 0 || errno != EROFS) return ERROR_OK;
     struct error failure;
     error_set(&failure, ERROR_IO,

@@ -32,7 +32,7 @@ static int truncate_from(struct store *store, raft_index from, struct store_tail
     const struct raft_snapshot_meta *snapshot = &store->durable.snapshot;
     const struct raft_log_base *base = &store->durable.base;
     raft_index kept = snapshot->index;
-    if (store->mark.committed > kept) kept = store->mark.committed;
+    if (store->watermark.committed > kept) kept = store->watermark.committed;
     if (from <= kept) {
         error_set(error, ERROR_INTERNAL, "asked to truncate from %llu, but the log up to %llu is committed",
                   (unsigned long long)from, (unsigned long long)kept);
@@ -135,11 +135,11 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
     store->tail = tail;
     for (size_t i = 0; i < write_count; i++) {
         if (writes[i]->has_hard_state) store->hard_state = writes[i]->hard_state;
-        if (writes[i]->committed > store->mark.committed) store->mark.committed = writes[i]->committed;
+        if (writes[i]->committed > store->watermark.committed) store->watermark.committed = writes[i]->committed;
     }
     if ((code = store_acknowledge(store, error))) return code;
     count(store, writes, write_count);
-    if (store->frames >= (uint64_t)store->checkpoint_pages * STORE_CHECKPOINT_PATIENCE) store_checkpoint(store);
+    if (store->frames >= (uint64_t)store->checkpoint_pages * STORE_CHECKPOINT_FORCE_FACTOR) store_checkpoint(store);
     return ERROR_OK;
 }
 
@@ -179,7 +179,7 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
     if ((code = store_commit(store, result, error))) return code;
     store->tail = tail;
     store->hard_state = recovery->hard_state;
-    store->mark.committed = tail.index; /* the operator's decision */
+    store->watermark.committed = tail.index; /* the operator's decision */
     return store_acknowledge(store, error);
 }
 
@@ -209,7 +209,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
     store->journal.map = store->journal.before;
     store->counters.refusals++;
     struct error failure;
-    if (journal_make_room(store, &failure)) return store_fail(store, &failure, error);
+    if (journal_free_space(store, &failure)) return store_fail(store, &failure, error);
     return error_set(error, ERROR_DISK_FULL, "%s: the disk is full: nothing was written", store->names.database);
 }
 
@@ -217,10 +217,10 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
 
 /* SQLite's automatic checkpoints hide failures, and run before the commit is reported. So the store checkpoints itself:
  * after the report, where the caller wishes. */
-enum error_code store_tidy(struct store *store, struct error *error)
+enum error_code store_maintain(struct store *store, struct error *error)
 {
     enum error_code code = store_check(store, error);
-    if (!code) code = journal_tidy(store, error);
+    if (!code) code = journal_maintain(store, error);
     if (!code) code = store_trim(store, error);
     if (code || store->frames < store->checkpoint_pages) return code;
     store_checkpoint(store);
@@ -254,63 +254,64 @@ int store_note_frames(void *context, sqlite3 *db, const char *schema, int frames
 /* ---- the mark ---- */
 
 /* On a full file system that copies on write, the mark stays old. Any other failure breaks the store. */
-static void write_mark(struct store *store)
+static void write_watermark(struct store *store)
 {
     struct error failure;
-    store_describe(store);
-    store->mark_unsynced = true;
-    if (store_mark_write(&store->mark_file, &store->mark, &failure)) store_fail(store, &failure, NULL);
+    store_update_watermark(store);
+    store->watermark_unsynced = true;
+    if (store_watermark_write(&store->watermark_file, &store->watermark, &failure)) store_fail(store, &failure, NULL);
 }
 
-static enum error_code sync_mark(struct store *store, struct error *error)
+static enum error_code sync_watermark(struct store *store, struct error *error)
 {
     struct error failure;
-    bool due = store->mark_unsynced && store->failure.code == ERROR_OK;
-    store->mark_unsynced = false;
-    if (due && store_file_sync(&store->mark_file, &failure)) store_fail(store, &failure, NULL);
+    bool due = store->watermark_unsynced && store->failure.code == ERROR_OK;
+    store->watermark_unsynced = false;
+    if (due && store_file_sync(&store->watermark_file, &failure)) store_fail(store, &failure, NULL);
     return store_check(store, error);
 }
 
-void store_mark_commit(struct store *store)
+void store_watermark_commit(struct store *store)
 {
     struct error failure;
     if (store->frames == 0) return; /* the commit changed nothing, and the WAL is empty */
-    store->mark.frames = store->frames;
+    store->watermark.frames = store->frames;
     if (!store->generation_known && store_read_generation(store, &failure))
         store_fail(store, &failure, NULL);
     else
-        write_mark(store);
+        write_watermark(store);
 }
 
 /* No later commit in the WAL may ever prove this one (walscan.h). So the mark must, even after a power loss. */
 enum error_code store_acknowledge(struct store *store, struct error *error)
 {
-    store_mark_commit(store);
-    return sync_mark(store, error);
+    store_watermark_commit(store);
+    return sync_watermark(store, error);
 }
 
-enum error_code store_sync_mark(struct store *store, raft_index committed, struct error *error)
+enum error_code store_sync_watermark(struct store *store, raft_index committed, struct error *error)
 {
-    struct store_mark *mark = &store->mark;
-    bool more_committed = committed > mark->committed && committed <= store->tail.index;
-    if (more_committed) mark->committed = committed;
-    if (store->failure.code == ERROR_OK && (more_committed || mark->last != store->tail.index)) write_mark(store);
-    return sync_mark(store, error);
+    struct store_watermark *watermark = &store->watermark;
+    bool more_committed = committed > watermark->committed && committed <= store->tail.index;
+    if (more_committed) watermark->committed = committed;
+    if (store->failure.code == ERROR_OK && (more_committed || watermark->last != store->tail.index))
+        write_watermark(store);
+    return sync_watermark(store, error);
 }
 
-void store_describe(struct store *store)
+void store_update_watermark(struct store *store)
 {
     const struct raft_durable *durable = &store->durable;
-    struct store_mark *mark = &store->mark;
-    if (durable->snapshot.index > mark->committed) mark->committed = durable->snapshot.index;
-    mark->last = store->tail.index;
-    mark->print = store_print(&store->journal, store->identity.cluster, &store->hard_state, store->tail,
-                              &durable->snapshot, durable->base.index);
+    struct store_watermark *watermark = &store->watermark;
+    if (durable->snapshot.index > watermark->committed) watermark->committed = durable->snapshot.index;
+    watermark->last = store->tail.index;
+    watermark->fingerprint = store_fingerprint(&store->journal, store->identity.cluster, &store->hard_state,
+                                               store->tail, &durable->snapshot, durable->base.index);
 }
 
 /* The database does not know where an open segment ends: the segment's salt stands for the end of the log. */
-uint64_t store_print(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
-                     struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base)
+uint64_t store_fingerprint(struct journal *journal, uint64_t cluster, const struct raft_hard_state *hard_state,
+                           struct store_tail tail, const struct raft_snapshot_meta *snapshot, raft_index base)
 {
     if (journal->map.open) tail = (struct store_tail){0, journal_open_segment(journal)->salt};
     const uint64_t numbers[] = {cluster,         hard_state->term, tail.index, tail.chain,
@@ -318,8 +319,8 @@ uint64_t store_print(struct journal *journal, uint64_t cluster, const struct raf
     uint8_t bytes[sizeof numbers];
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) put_u64(bytes + 8 * i, numbers[i]);
     const char *vote = hard_state->vote.text;
-    uint64_t print = hash_seeded(bytes, sizeof bytes, hash_bytes(vote, strlen(vote)));
-    return print ? print : 1;
+    uint64_t fingerprint = hash_seeded(bytes, sizeof bytes, hash_bytes(vote, strlen(vote)));
+    return fingerprint ? fingerprint : 1;
 }
 
 enum error_code store_read_generation(struct store *store, struct error *error)
@@ -330,7 +331,7 @@ enum error_code store_read_generation(struct store *store, struct error *error)
     sqlite3_file_control(store->db, "main", SQLITE_FCNTL_JOURNAL_POINTER, &wal.handle);
     enum error_code code = store_file_read(&wal, 0, header, sizeof header, error);
     if (code) return code;
-    store->generation_known = store_wal_header(header, &store->mark.generation, &page_size);
+    store->generation_known = store_wal_header(header, &store->watermark.generation, &page_size);
     if (store->generation_known) return ERROR_OK;
     return error_set(error, ERROR_CORRUPT, "%s: offset 0: its header is damaged", store->names.wal);
 }

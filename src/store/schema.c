@@ -38,7 +38,7 @@ static enum error_code execute(struct store *store, const char *sql, const char 
     return result == SQLITE_OK ? ERROR_OK : store_fail_sql(store, doing, result, error);
 }
 
-enum error_code store_ask_number(struct store *store, const char *sql, int64_t *number, struct error *error)
+enum error_code store_query_number(struct store *store, const char *sql, int64_t *number, struct error *error)
 {
     sqlite3_stmt *statement = NULL;
     int result = sqlite3_prepare_v2(store->db, sql, -1, &statement, NULL);
@@ -113,8 +113,8 @@ static enum error_code create(struct store *store, const struct store_options *o
 static enum error_code check_magic(struct store *store, struct error *error)
 {
     int64_t id, format;
-    enum error_code code = store_ask_number(store, "PRAGMA application_id", &id, error);
-    if (!code) code = store_ask_number(store, "PRAGMA user_version", &format, error);
+    enum error_code code = store_query_number(store, "PRAGMA application_id", &id, error);
+    if (!code) code = store_query_number(store, "PRAGMA user_version", &format, error);
     if (code) return code;
     if (id != STORE_APPLICATION_ID) {
         return error_set(error, ERROR_VERSION,
@@ -160,7 +160,7 @@ static enum error_code enter_wal_mode(struct store *store, const struct store_op
     uint64_t page_size = options->page_size ? options->page_size : STORE_PAGE_SIZE;
     char sql[128];
     snprintf(sql, sizeof sql, "PRAGMA synchronous = FULL; PRAGMA journal_size_limit = %" PRIu64,
-             page_size * store->checkpoint_pages * STORE_CHECKPOINT_PATIENCE);
+             page_size * store->checkpoint_pages * STORE_CHECKPOINT_FORCE_FACTOR);
     return execute(store, sql, "cannot be set up", error);
 }
 
@@ -180,7 +180,7 @@ enum error_code store_schema_open(struct store *store, const struct store_option
 {
     int64_t pages;
     enum error_code code = connect(store, error);
-    if (!code) code = store_ask_number(store, "PRAGMA page_count", &pages, error);
+    if (!code) code = store_query_number(store, "PRAGMA page_count", &pages, error);
     if (code) return code;
     code = pages == 0 ? create(store, options, error) : check_magic(store, error);
     if (!code) code = check_schema(store, error);

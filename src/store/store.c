@@ -31,25 +31,25 @@ static enum error_code refuse_missing(const char *name, const char *what, struct
 static enum error_code sync_empty_wal(struct store *store, struct error *error)
 {
     struct store_file wal;
-    enum error_code code = store_file_open(&wal, store->vfs, store->names.wal, STORE_MADE | SQLITE_OPEN_WAL, error);
+    enum error_code code = store_file_open(&wal, store->vfs, store->names.wal, STORE_CREATE | SQLITE_OPEN_WAL, error);
     if (!code) code = store_file_sync(&wal, error);
     store_file_close(&wal);
     return code;
 }
 
-static enum error_code look_at_wal(struct store *store, struct error *error)
+static enum error_code scan_wal(struct store *store, struct error *error)
 {
     struct store_file wal;
     struct store_walscan scan;
-    enum error_code code = store_file_open(&wal, store->vfs, store->names.wal, STORE_MADE | SQLITE_OPEN_WAL, error);
+    enum error_code code = store_file_open(&wal, store->vfs, store->names.wal, STORE_CREATE | SQLITE_OPEN_WAL, error);
     if (code) return code;
-    code = store_walscan(&wal, &store->mark, &scan, error);
-    if (!store_wal_is_marked(&scan, &store->mark)) store->mark.print = 0;
+    code = store_walscan(&wal, &store->watermark, &scan, error);
+    if (!store_wal_matches_watermark(&scan, &store->watermark)) store->watermark.fingerprint = 0;
     if (!code && scan.valid && scan.frames) {
-        code = store_wal_adopt(&wal, &scan, &store->mark, error);
-        store->mark.generation = scan.generation;
-        store->mark.frames = scan.frames;
-        store->mark.stopped = false;
+        code = store_wal_adopt(&wal, &scan, &store->watermark, error);
+        store->watermark.generation = scan.generation;
+        store->watermark.frames = scan.frames;
+        store->watermark.stopped = false;
         store->generation_known = true;
         store->frames = scan.frames;
     }
@@ -58,57 +58,59 @@ static enum error_code look_at_wal(struct store *store, struct error *error)
 }
 
 /* After an acknowledged write, database and WAL must exist: SQLite would silently start over without one of them. */
-static enum error_code look_first(struct store *store, struct error *error)
+static enum error_code check_before_sqlite(struct store *store, struct error *error)
 {
-    enum error_code code = store_mark_open(&store->mark_file, store->vfs, store->names.mark, &store->mark, error);
+    enum error_code code =
+        store_watermark_open(&store->watermark_file, store->vfs, store->names.watermark, &store->watermark, error);
     uint64_t database = 0, wal = 0;
     if (!code) code = store_file_measure(store->vfs, store->names.database, STORE_PLAIN_FILE, &database, error);
     if (!code) code = store_file_measure(store->vfs, store->names.wal, SQLITE_OPEN_WAL, &wal, error);
     if (code) return code;
-    if (!database && (wal || store->mark.frames || store->mark.stopped))
+    if (!database && (wal || store->watermark.frames || store->watermark.stopped))
         return refuse_missing(store->names.database, "the database is missing or empty", error);
-    if (!wal && store->mark.frames && !store->mark.stopped)
+    if (!wal && store->watermark.frames && !store->watermark.stopped)
         return refuse_missing(store->names.wal, "the WAL is missing or empty", error);
     if (!database) { /* a new folder: the mark comes first, so that a database without one has lost it */
-        store->mark = (struct store_mark){0};
-        return store_mark_save(&store->mark_file, &store->mark, error);
+        store->watermark = (struct store_watermark){0};
+        return store_watermark_save(&store->watermark_file, &store->watermark, error);
     }
-    if (!wal && store->mark.stopped) return sync_empty_wal(store, error);
-    return wal ? look_at_wal(store, error) : ERROR_OK;
+    if (!wal && store->watermark.stopped) return sync_empty_wal(store, error);
+    return wal ? scan_wal(store, error) : ERROR_OK;
 }
 
 /* The mark keeps what was dropped until the log has reached that position again. */
 static void note_dropped(struct store *store)
 {
     struct raft_durable *durable = &store->durable;
-    struct store_mark *mark = &store->mark;
+    struct store_watermark *watermark = &store->watermark;
     raft_term last_term = durable->run_count > 0 ? durable->runs[durable->run_count - 1].term : durable->base.term;
-    bool blank = store->identity.cluster == 0 && store->hard_state.term == 0 && store->tail.index == 0;
-    if (mark->lost && !blank) mark->dropped = (struct raft_position){store->hard_state.term, RAFT_INDEX_UNKNOWN};
-    mark->lost = false;
-    if (raft_position_reaches((struct raft_position){last_term, store->tail.index}, mark->dropped))
-        mark->dropped = (struct raft_position){0};
-    durable->dropped = mark->dropped;
+    bool uninitialized = store->identity.cluster == 0 && store->hard_state.term == 0 && store->tail.index == 0;
+    if (watermark->lost && !uninitialized)
+        watermark->dropped = (struct raft_position){store->hard_state.term, RAFT_INDEX_UNKNOWN};
+    watermark->lost = false;
+    if (raft_position_reaches((struct raft_position){last_term, store->tail.index}, watermark->dropped))
+        watermark->dropped = (struct raft_position){0};
+    durable->dropped = watermark->dropped;
 }
 
 /* From here on the mark is a running node's, and durable: after a power loss no mark of an earlier run can return. */
-static enum error_code check_mark(struct store *store, struct error *error)
+static enum error_code check_watermark(struct store *store, struct error *error)
 {
-    struct store_mark *mark = &store->mark, said = *mark;
-    store_describe(store);
-    bool ends = mark->last < said.committed;
-    if (ends || (said.print && said.print != mark->print))
+    struct store_watermark *watermark = &store->watermark, stored = *watermark;
+    store_update_watermark(store);
+    bool ends = watermark->last < stored.committed;
+    if (ends || (stored.fingerprint && stored.fingerprint != watermark->fingerprint))
         return error_set(error, ERROR_CORRUPT,
                          "%s: " STORE_OLDER ": its log ends at %llu, and it had reached %llu: put back all files from "
                          "the same point in time, or " STORE_REBUILD,
-                         store->names.database, (unsigned long long)mark->last,
-                         (unsigned long long)(said.print ? said.last : said.committed));
-    store->durable.committed = mark->committed;
-    mark->stopped = false;
-    if (store->frames == 0) mark->frames = 0;
+                         store->names.database, (unsigned long long)watermark->last,
+                         (unsigned long long)(stored.fingerprint ? stored.last : stored.committed));
+    store->durable.committed = watermark->committed;
+    watermark->stopped = false;
+    if (store->frames == 0) watermark->frames = 0;
     note_dropped(store);
     enum error_code code = journal_adopt(store, error);
-    return code ? code : store_mark_save(&store->mark_file, mark, error);
+    return code ? code : store_watermark_save(&store->watermark_file, watermark, error);
 }
 
 static enum error_code open_parts(struct store *store, const struct store_options *options, struct error *error)
@@ -126,10 +128,10 @@ static enum error_code open_parts(struct store *store, const struct store_option
     }
     if (!options->vfs && (code = store_names_check(&store->names, error))) return code;
     if ((code = store_take_lock(store, error))) return code;
-    if ((code = look_first(store, error))) return code;
+    if ((code = check_before_sqlite(store, error))) return code;
     if ((code = store_schema_open(store, options, error))) return code;
     if ((code = store_load(store, options, error))) return code;
-    if ((code = check_mark(store, error))) return code;
+    if ((code = check_watermark(store, error))) return code;
     if ((code = journal_delete_unused(store, error))) return code;
     if (!options->vfs) store_remember_files(store);
     return store_snapshots_open(store, options, error);
@@ -139,7 +141,7 @@ static enum error_code open_parts(struct store *store, const struct store_option
 enum error_code store_take_lock(struct store *store, struct error *error)
 {
     enum error_code code =
-        store_file_open(&store->lock_file, store->vfs, store->names.lock, STORE_MADE | SQLITE_OPEN_MAIN_DB, error);
+        store_file_open(&store->lock_file, store->vfs, store->names.lock, STORE_CREATE | SQLITE_OPEN_MAIN_DB, error);
     return code ? code : store_file_lock(&store->lock_file, store->names.folder, error);
 }
 
@@ -152,14 +154,14 @@ static void close_cleanly(struct store *store)
     journal_stop(store);
     if (store->frames && store->failure.code == ERROR_OK) store_checkpoint(store);
     if (store->failure.code != ERROR_OK || store->frames != 0) return;
-    struct store_wal_generation acknowledged = store->mark.generation;
-    store->mark.generation = (struct store_wal_generation){0};
+    struct store_wal_generation acknowledged = store->watermark.generation;
+    store->watermark.generation = (struct store_wal_generation){0};
     enum error_code code = store_read_generation(store, NULL);
     if (code && code != ERROR_CORRUPT) return;
-    if (code || !store_generation_equal(&acknowledged, &store->mark.generation)) store->mark.frames = 0;
-    store->mark.stopped = true;
-    store_describe(store);
-    if (store_mark_save(&store->mark_file, &store->mark, NULL) != ERROR_OK) return;
+    if (code || !store_generation_equal(&acknowledged, &store->watermark.generation)) store->watermark.frames = 0;
+    store->watermark.stopped = true;
+    store_update_watermark(store);
+    if (store_watermark_save(&store->watermark_file, &store->watermark, NULL) != ERROR_OK) return;
     sqlite3_wal_checkpoint_v2(store->db, "main", SQLITE_CHECKPOINT_TRUNCATE, NULL, NULL);
 }
 
@@ -193,7 +195,7 @@ void store_close(struct store *store)
     for (int i = 0; i < STORE_STATEMENTS; i++) sqlite3_finalize(store->statements[i]);
     sqlite3_close(store->db);
     journal_deinit(&store->journal);
-    store_file_close(&store->mark_file);
+    store_file_close(&store->watermark_file);
     store_file_close(&store->lock_file);
     store_snapshots_close(store->snapshots);
     store_entries_free(&store->configurations);

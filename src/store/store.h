@@ -23,7 +23,7 @@ struct store_options {
     const char *id;               /* FOREIGN if the folder belongs to another node; null: any */
     uint64_t incarnation;         /* drawn by the caller; used only when the folder is blank */
     uint32_t page_size;           /* of a new file; 0: 4096. The specs shrink this and the next */
-    uint32_t checkpoint_pages;    /* the WAL's length at which store_tidy checkpoints; 0: 1000 */
+    uint32_t checkpoint_pages;    /* the WAL's length at which store_maintain checkpoints; 0: 1000 */
     uint32_t snapshot_block;      /* bytes under one checksum in a new snapshot's file; 0: 65536 */
     uint32_t segment_bytes;       /* of the journal's largest file; 0: 16 MiB */
     uint32_t journal_after_bytes; /* plain appends, in whole blocks, before a journal is made; 0: 128 KiB */
@@ -63,23 +63,23 @@ enum error_code store_persist(struct store *store, const struct raft_persist *co
 /*
  * Does the work that can wait until completions are reported: deletes a few hundred rows that store_compact or
  * store_install left, and copies the WAL into the database file once it is long enough (milliseconds, and two syncs,
- * about once per thousand pages). Call it after each store_persist and, when idle, until store_is_tidy. Without it
- * store_persist checkpoints itself, later. OK, or the failure that has broken the store since: after a failed
+ * about once per thousand pages). Call it after each store_persist and, when idle, until store_is_maintained. Without
+ * it store_persist checkpoints itself, later. OK, or the failure that has broken the store since: after a failed
  * checkpoint all that store_persist reported is still durable, but the process must stop. A full disk is not an error
  * here: the WAL and the rows wait. It also prepares a part of the journal's next file, or moves some of the journal's
  * entries into the database.
  */
-enum error_code store_tidy(struct store *store, struct error *error);
+enum error_code store_maintain(struct store *store, struct error *error);
 
-bool store_is_tidy(const struct store *store); /* nothing is waiting to be deleted, prepared or moved */
+bool store_is_maintained(const struct store *store); /* nothing is waiting to be deleted, prepared or moved */
 
 /* Do the files' names still lead to the open files, and may they be written? Call it about twice a second. IO, which
  * breaks the store: the folder was deleted, moved or replaced, and further writes would be lost. */
-enum error_code store_look(struct store *store, struct error *error);
+enum error_code store_check_files(struct store *store, struct error *error);
 /* Records durably where the log ends, and that it is committed up to `committed` (raft_durable). From then on damage to
  * the journal's newest batches is refused after a power loss too. Call it twice a second, also when idle; it touches
  * the disk only if something has changed. OK, or the failure that has broken the store. */
-enum error_code store_sync_mark(struct store *store, raft_index committed, struct error *error);
+enum error_code store_sync_watermark(struct store *store, raft_index committed, struct error *error);
 
 /*
  * Makes this node start from a snapshot whose file is complete and synced (snapshot.h). Both functions are one
@@ -90,7 +90,7 @@ enum error_code store_sync_mark(struct store *store, raft_index committed, struc
  */
 enum error_code store_adopt(struct store *store, const struct raft_snapshot_meta *meta, struct error *error);
 enum error_code store_install(struct store *store, const struct raft_snapshot_meta *meta, struct error *error);
-/* Removes the log up to `index`, which the snapshot covers: immediately for readers, row by row in store_tidy. */
+/* Removes the log up to `index`, which the snapshot covers: immediately for readers, row by row in store_maintain. */
 enum error_code store_compact(struct store *store, raft_index index, struct error *error);
 
 /* Reads entries from `first` on, at most to `last`, at most max_bytes of encoded size but at least one, with checksums
@@ -114,6 +114,12 @@ struct store_recovery {
 
 /* All changes in one transaction, durable when it returns OK. Errors as store_persist. The incarnation stays. */
 enum error_code store_recover(struct store *store, const struct store_recovery *recovery, struct error *error);
+
+/* Copies the files of a stopped node's `folder` durably into FOLDER.before-recovery, with a number appended if that
+ * exists. The caller owns *path (memory_free). Errors: IO, DISK_FULL. */
+enum error_code store_copy_folder(const char *folder, char **path, struct error *error);
+/* Makes a file's name durable by syncing its folder, if that folder may be read. Returns false with errno set. */
+bool store_sync_parent(const char *path);
 
 /* Counters since open, for specs and metrics. */
 struct store_counters {

@@ -138,30 +138,31 @@ static enum error_code scan_frames(struct scanner *scanner, uint64_t size, struc
     return ERROR_OK;
 }
 
-static enum error_code check_mark(const struct scanner *scanner, const struct store_mark *mark, struct error *error)
+static enum error_code check_watermark(const struct scanner *scanner, const struct store_watermark *watermark,
+                                       struct error *error)
 {
     struct store_walscan *scan = scanner->scan;
-    if (mark->lost && scanner->salted > scan->frames) {
+    if (watermark->lost && scanner->salted > scan->frames) {
         return refuse(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
                       "the file is torn or damaged there, and the file `acknowledged`, which would tell, is lost too",
                       error);
     }
-    if (mark->frames == 0) return ERROR_OK;
-    if (store_generation_equal(&scan->generation, &mark->generation)) {
-        if (scan->frames >= mark->frames) return ERROR_OK;
+    if (watermark->frames == 0) return ERROR_OK;
+    if (store_generation_equal(&scan->generation, &watermark->generation)) {
+        if (scan->frames >= watermark->frames) return ERROR_OK;
         return refuse(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
                       "the file is damaged there: what follows was acknowledged", error);
     }
     /* Sequences wrap around: a later one is less than half the range ahead. */
-    uint32_t ahead = scan->generation.sequence - mark->generation.sequence;
+    uint32_t ahead = scan->generation.sequence - watermark->generation.sequence;
     if (ahead != 0 && ahead < UINT32_MAX / 2) return ERROR_OK;
     return refuse(scanner->wal, scan, 0, "the file is older than what was acknowledged", error);
 }
 
 /* ---- the scan ---- */
 
-enum error_code store_walscan(struct store_file *wal, const struct store_mark *mark, struct store_walscan *scan,
-                              struct error *error)
+enum error_code store_walscan(struct store_file *wal, const struct store_watermark *watermark,
+                              struct store_walscan *scan, struct error *error)
 {
     *scan = (struct store_walscan){0};
     uint8_t header[STORE_WAL_HEADER_SIZE];
@@ -170,15 +171,15 @@ enum error_code store_walscan(struct store_file *wal, const struct store_mark *m
     if (!code) code = store_file_read(wal, 0, header, sizeof header, error);
     if (code) return code;
     scan->valid = store_wal_header(header, &scan->generation, &scan->page_size);
-    if (mark->stopped && !scan->valid) return ERROR_OK; /* SQLite ignores such a WAL, and it is not needed */
-    scan->stray = mark->stopped && !store_generation_equal(&scan->generation, &mark->generation);
+    if (watermark->stopped && !scan->valid) return ERROR_OK; /* SQLite ignores such a WAL, and it is not needed */
+    scan->stray = watermark->stopped && !store_generation_equal(&scan->generation, &watermark->generation);
     if (scan->stray) {
         return error_set(error, ERROR_CORRUPT,
                          "%s: " STORE_STRAY_WAL ": move this file away, then start the node again", wal->name);
     }
     if (!scan->valid) {
         /* The header is synced before the first frame is written: without frames it may be torn. */
-        if (size <= STORE_WAL_HEADER_SIZE && mark->frames == 0) return ERROR_OK;
+        if (size <= STORE_WAL_HEADER_SIZE && watermark->frames == 0) return ERROR_OK;
         return refuse(wal, scan, 0, "its header is damaged", error);
     }
     struct scanner scanner = {
@@ -190,17 +191,17 @@ enum error_code store_walscan(struct store_file *wal, const struct store_mark *m
     };
     scanner.frame = memory_alloc(scanner.frame_size);
     code = scan_frames(&scanner, size, error);
-    if (!code) code = check_mark(&scanner, mark, error);
+    if (!code) code = check_watermark(&scanner, watermark, error);
     memory_free(scanner.frame);
     return code;
 }
 
-enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan, const struct store_mark *mark,
-                                struct error *error)
+enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan,
+                                const struct store_watermark *watermark, struct error *error)
 {
     assert(scan->valid && scan->page_size > 0);
-    bool same = store_generation_equal(&scan->generation, &mark->generation);
-    uint64_t from = same ? frame_at(scan, mark->frames + 1) : 0;
+    bool same = store_generation_equal(&scan->generation, &watermark->generation);
+    uint64_t from = same ? frame_at(scan, watermark->frames + 1) : 0;
     uint64_t end = frame_at(scan, scan->frames + 1);
     uint8_t *bytes = memory_alloc(scan->page_size);
     enum error_code code = ERROR_OK;
@@ -214,10 +215,10 @@ enum error_code store_wal_adopt(struct store_file *wal, const struct store_walsc
     return code ? code : store_file_sync(wal, error);
 }
 
-bool store_wal_is_marked(const struct store_walscan *scan, const struct store_mark *mark)
+bool store_wal_matches_watermark(const struct store_walscan *scan, const struct store_watermark *watermark)
 {
-    return scan->frames > 0 && scan->frames == mark->frames &&
-           store_generation_equal(&scan->generation, &mark->generation);
+    return scan->frames > 0 && scan->frames == watermark->frames &&
+           store_generation_equal(&scan->generation, &watermark->generation);
 }
 
 bool store_wal_header(const uint8_t *header, struct store_wal_generation *generation, uint32_t *page_size)

@@ -46,18 +46,18 @@ struct store_walscan {
 };
 
 /* Reads all of `wal`. OK with its content, CORRUPT with the file and the offset, or a read error. */
-enum error_code store_walscan(struct store_file *wal, const struct store_mark *mark, struct store_walscan *scan,
-                              struct error *error);
+enum error_code store_walscan(struct store_file *wal, const struct store_watermark *watermark,
+                              struct store_walscan *scan, struct error *error);
 
 /* Rewrites the committed frames that the mark does not cover, unchanged, and syncs. They may be only in the page cache:
  * the process that wrote them was killed before its sync, or its sync failed, after which the cache considers them
  * clean. From now on they are reported as durable, so they must be. */
-enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan, const struct store_mark *mark,
-                                struct error *error);
+enum error_code store_wal_adopt(struct store_file *wal, const struct store_walscan *scan,
+                                const struct store_watermark *watermark, struct error *error);
 
 /* Does the WAL hold exactly what the mark covers? Then the database must match the mark. A WAL without committed frames
  * does not count: it may have been restarted after a checkpoint that the mark does not know. */
-bool store_wal_is_marked(const struct store_walscan *scan, const struct store_mark *mark);
+bool store_wal_matches_watermark(const struct store_walscan *scan, const struct store_watermark *watermark);
 
 /* Reads the generation from a WAL's header; false: the header is not valid. */
 bool store_wal_header(const uint8_t *header, struct store_wal_generation *generation, uint32_t *page_size);

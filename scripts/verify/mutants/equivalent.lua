@@ -281,7 +281,7 @@ return {
 
   -- ---- raft ----
   ["raft/raft.c raft_arena_entries bound: arena->entry_capacity < count"] = MEMORY,
-  ["raft/configuration.c raft_quorum_index bound: most > VOTERS_ON_STACK"] = MEMORY,
+  ["raft/configuration.c raft_quorum_index bound: capacity > VOTERS_ON_STACK"] = MEMORY,
   ["raft/configuration.c insert bound: values[count - 1] < value"] = EQUAL,
   ["raft/configuration.c raft_quorum_index bound: old_voters > 0"] = "without old voters it is the largest value",
   ["raft/configuration.c raft_quorum_index remove: old_voters > 0"] = "without old voters it is the largest value",
@@ -299,7 +299,7 @@ return {
   ["raft/election.c up_to_date bound: request->last_term > last_term"] = "they differ here",
   ["raft/leader.c raft_advance_commit never: raft->role != RAFT_LEADER"] = CALLERS,
   ["raft/election.c has_granted remove: peer"] = "every voter but oneself is a peer",
-  ["raft/gate.c has_news remove: given->last > given->index"] =
+  ["raft/gate.c has_unwritten remove: given->last > given->index"] =
     "a truncation is always followed by an append, which the operand before it sees",
   ["raft/log.c raft_log_trim remove: log->tail_count > 0"] = "an empty tail weighs nothing",
   ["raft/log.c raft_log_keep_payload remove: payload->blob"] = "a copy is as good as a reference",
@@ -334,7 +334,7 @@ return {
   ["raft/election.c ask_for_votes bound: i < raft->peers.count"] = SPARE,
   ["raft/leader.c forget_progress bound: i < raft->peers.count"] = SPARE,
   ["raft/election.c campaign bound: i < raft->peers.count"] = SPARE,
-  ["raft/leader.c raft_speak_to_all bound: i < raft->peers.count"] = SPARE,
+  ["raft/leader.c raft_heartbeat_all bound: i < raft->peers.count"] = SPARE,
   ["raft/install.c reader_of bound: i < raft->peers.count"] = SPARE,
   ["raft/follower.c raft_ack_durable bound: following->verified > raft->gate.durable.index"] =
     "what becomes durable next has been appended since, and an answer is due for that",
@@ -357,13 +357,13 @@ return {
   ["raft/membership.c raft_catch_up_moved remove: catch_up->target == 0"] =
     "what a peer lacks begins a round in the same step: none moves up without one",
   ["raft/configuration.c raft_configuration_insert bound: " ..
-    "strcmp(configuration->servers[place].id.text, server->id.text) < 0"] = "nobody is inserted who is there",
-  ["raft/transfer.c raft_advance_handover remove: !peer"] = HANDED,
-  ["raft/transfer.c raft_advance_handover remove: " ..
+    "strcmp(configuration->servers[position].id.text, server->id.text) < 0"] = "nobody is inserted who is there",
+  ["raft/transfer.c raft_advance_transfer remove: !peer"] = HANDED,
+  ["raft/transfer.c raft_advance_transfer remove: " ..
     "!raft_configuration_stays_voter(raft_effective(raft), &peer->id)"] = HANDED,
   ["raft/transfer.c best_of bound: i < raft->peers.count"] = SPARE,
   ["raft/transfer.c better bound: priority > other"] = "they differ here",
-  ["raft/install.c is_here bound: meta->index <= raft->commit_index"] =
+  ["raft/install.c log_covers bound: meta->index <= raft->commit_index"] =
     "an entry that is committed has the leader's term: it is here by that too",
   ["raft/log.c raft_log_keep_payload never: payload->blob || payload->bytes.size == 0"] =
     "a copy is as good as a reference",
@@ -383,9 +383,9 @@ return {
     "a shortcut: to follow the same configuration again changes no peer",
   ["raft/raft.c follow_term remove: raft_may_campaign(raft)"] =
     "whoever led has a vote, or had one before what is not committed, and a disk that takes writes",
-  ["raft/snapshot.c on_its_way bound: i < raft->peers.count"] = MEMORY,
-  ["raft/snapshot.c on_its_way remove: peer->progress == RAFT_SNAPSHOT"] = MEMORY,
-  ["raft/snapshot.c on_its_way remove: peer->transfer.index == index"] = MEMORY,
+  ["raft/snapshot.c is_being_sent bound: i < raft->peers.count"] = MEMORY,
+  ["raft/snapshot.c is_being_sent remove: peer->progress == RAFT_SNAPSHOT"] = MEMORY,
+  ["raft/snapshot.c is_being_sent remove: peer->sending.index == index"] = MEMORY,
   ["raft/snapshot.c raft_compact bound: newest->index > trailing"] = EQUAL,
   ["raft/raft.c on_start bound: durable->snapshot.index > 0"] =
     "a snapshot of index 0 would be none: nothing is before it, and nobody needs it",

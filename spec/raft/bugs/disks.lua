@@ -110,7 +110,7 @@ return function(bug)
     assert.equal("ok", (c.a:configure { "a", "c" }))
     c.a:persist()
     c:ack("c", "a", 2)
-    assert.same({ "departed", 1 }, { c.a:status().peers.b.standing, c.a:status().peers.b.match })
+    assert.same({ "departed", 1 }, { c.a:status().peers.b.membership, c.a:status().peers.b.match })
     for round = 0, 1 do
       c.a:read(round)
       refusal(c, "b", { prev_index = 2, round = round })

@@ -235,7 +235,7 @@ return function(bug)
     assert.equal("ok", (c.a:configure { "a", "b" }))
     c:settle()
     assert.equal("ok", (c.a:configure { voters = { "a", "b" }, learners = { "c" }, incarnations = { c = 2 } }))
-    assert.same({ 0, "learner" }, { c.a:status().peers.c.match, c.a:status().peers.c.standing })
+    assert.same({ 0, "learner" }, { c.a:status().peers.c.match, c.a:status().peers.c.membership })
     assert.is_false(c.a:status().peers.c.caught_up)
   end)
 

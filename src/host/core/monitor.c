@@ -145,8 +145,8 @@ static void compare(struct host *host)
     if (slow_leader) raft_status(host->raft, &host->status);
     for (size_t i = 0; slow_leader && i < host->status.peer_count; i++) {
         const struct raft_peer_status *peer = &host->status.peers[i];
-        bool fit = peer->standing == RAFT_STANDING_VOTER && peer->caught_up;
-        if (!fit || !raft_outpaced(took_us, peer->round_us, least_us)) continue;
+        bool fit = peer->membership == RAFT_MEMBERSHIP_VOTER && peer->caught_up;
+        if (!fit || !raft_much_slower(took_us, peer->round_us, least_us)) continue;
         if (quickest == NULL || peer->round_us < quickest->round_us) quickest = peer;
     }
     watch->outpaced = quickest != NULL ? watch->outpaced + 1 : 0;
@@ -235,7 +235,7 @@ static void watch_peers(struct host *host)
     struct silence *silences = memory_zero(count + 1, sizeof *silences);
     for (size_t i = 0; i < count; i++) {
         const struct raft_peer_status *peer = &host->status.peers[i];
-        if (peer->standing == RAFT_STANDING_DEPARTED) continue;
+        if (peer->membership == RAFT_MEMBERSHIP_DEPARTED) continue;
         const struct silence *before = silence_of(watch, &peer->id);
         struct silence *now = &silences[kept++];
         *now = before != NULL ? *before : (struct silence){.id = peer->id, .heard_us = host->now_us};

@@ -39,7 +39,8 @@ void loss_tell(struct host *host, struct hello *hello)
     raft_status(host->raft, &host->status);
     const struct raft_status *status = &host->status;
     hello->term = status->term;
-    hello->committed = status->commit_index > status->kept_index ? status->commit_index : status->kept_index;
+    hello->committed =
+        status->commit_index > status->stored_commit_index ? status->commit_index : status->stored_commit_index;
     hello->committed_term = raft_log_term(host->raft, hello->committed);
     if (status->role == RAFT_LEADER) hello->leads_until = status->last_index;
 }
@@ -69,11 +70,11 @@ void loss_heard(struct host *host, struct member *member, const struct hello *he
     compare(host, member);
     if (hello->leads_until == 0 || hello->term < host->term) return;
     raft_status(host->raft, &host->status);
-    if (hello->leads_until >= host->status.kept_index) return;
+    if (hello->leads_until >= host->status.stored_commit_index) return;
     host_fail(host, ERROR_CORRUPT,
               "%s, the leader of term %" PRIu64 ", has lost committed entries: its log ends at %" PRIu64
               ", and entries up to %" PRIu64 " are committed here. This node keeps what it has",
-              member->id.text, hello->term, hello->leads_until, host->status.kept_index);
+              member->id.text, hello->term, hello->leads_until, host->status.stored_commit_index);
 }
 
 void loss_look(struct host *host)

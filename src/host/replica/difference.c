@@ -88,7 +88,7 @@ static bool descend(struct side *a, struct side *b, char *path)
     return true;
 }
 
-/* The app's state is the third tree (restore.c). Its timers may follow (state/system_root.h). */
+/* The app's state is the third tree (restore.c). Its timers may follow (state/state.h). */
 static struct slice state_of(struct slice snapshot, struct slice *annex)
 {
     struct slice root = {0};

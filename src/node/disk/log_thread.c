@@ -220,12 +220,12 @@ static void tend(struct disk *disk)
 {
     struct completion completion = {.kind = JOB_TIDY};
     uint64_t refusals = store_counters(disk->store).refusals, now_ns = uv_hrtime();
-    completion.code = store_tidy(disk->store, &completion.error);
+    completion.code = store_maintain(disk->store, &completion.error);
     disk->stuck = completion.code != ERROR_OK || store_counters(disk->store).refusals > refusals;
     if (now_ns >= disk->look_ns) {
         disk->look_ns = now_ns + LOOK_NS;
-        completion.code = store_sync_mark(disk->store, atomic_load(&disk->committed), &completion.error);
-        if (completion.code == ERROR_OK) completion.code = store_look(disk->store, &completion.error);
+        completion.code = store_sync_watermark(disk->store, atomic_load(&disk->committed), &completion.error);
+        if (completion.code == ERROR_OK) completion.code = store_check_files(disk->store, &completion.error);
     }
     struct store_counters counters = store_counters(disk->store);
     uv_mutex_lock(&disk->mutex);
@@ -238,7 +238,7 @@ static void wait_for_work(struct disk *disk)
 {
     while (disk->queue.count == 0 && !disk->stopping) {
         uint64_t now_ns = uv_hrtime();
-        if (now_ns >= disk->look_ns || (!store_is_tidy(disk->store) && !disk->stuck)) return;
+        if (now_ns >= disk->look_ns || (!store_is_maintained(disk->store) && !disk->stuck)) return;
         if (uv_cond_timedwait(&disk->work, &disk->mutex, disk->look_ns - now_ns) != 0) return;
     }
 }
@@ -334,7 +334,7 @@ static void thread_main(void *argument)
         carry_out(disk);
         tend(disk);
     }
-    store_sync_mark(disk->store, atomic_load(&disk->committed), NULL);
+    store_sync_watermark(disk->store, atomic_load(&disk->committed), NULL);
 }
 
 /* ---- the thread's life ---- */

@@ -3,7 +3,8 @@
  * takes the whole queue at once and commits all its writes together: group commit without timers. Completions are
  * kept until the loop collects them, with one wake-up for many. While the queue is empty, the thread deletes in
  * small slices what snapshots have made obsolete in the log; a new write waits for one slice at most. Twice a
- * second the thread syncs the mark (store_sync_mark), and checks that its files are still in place (store_look).
+ * second the thread syncs the mark (store_sync_watermark), and checks that its files are still in place
+ * (store_check_files).
  *
  * When a write is refused (disk full), every later write that was handed over before the loop learned of it is
  * void. References to blobs are counted on the loop's thread only: the disk thread reads their bytes, and never

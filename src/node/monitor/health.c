@@ -213,7 +213,7 @@ static void add_peer(struct node *node, const struct raft_status *status, const 
                      struct health_report *report)
 {
     const char *id = peer->id.text;
-    if (peer->standing == RAFT_STANDING_DEPARTED) return;
+    if (peer->membership == RAFT_MEMBERSHIP_DEPARTED) return;
     uint64_t now_us = net_now_us(), timeout_us = node->options->settings.election_timeout_ms * 1000;
     uint64_t silent_us = now_us > peer->contact_us ? now_us - peer->contact_us : 0;
     uint64_t lag = status->last_index - peer->match;
@@ -234,7 +234,7 @@ static void add_peer(struct node *node, const struct raft_status *status, const 
                           "takes no entries: it is %" PRIu64 " behind (a full or slow disk?)", lag);
     } else if (!peer->caught_up && lag > 0) {
         health_report_add(report, "lag", id, true, false, "is %" PRIu64 " entries behind", lag);
-    } else if (peer->standing == RAFT_STANDING_LEARNER) {
+    } else if (peer->membership == RAFT_MEMBERSHIP_LEARNER) {
         health_report_add(report, "learner", id, false, true, "is a learner: it does not vote");
     }
 }

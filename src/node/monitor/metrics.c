@@ -118,7 +118,7 @@ static void write_peers(const struct raft_status *status, struct buffer *out)
             const uint64_t values[] = {status->last_index - peer->match, peer->match, peer->in_flight, silent_us};
             char label[96];
             bool known = row < 3 || peer->contact_us != 0;
-            if (peer->standing == RAFT_STANDING_DEPARTED || !known) continue;
+            if (peer->membership == RAFT_MEMBERSHIP_DEPARTED || !known) continue;
             snprintf(label, sizeof label, "peer=\"%s\"", peer->id.text);
             sample(out, rows[row].name, "", label, values[row]);
         }

@@ -83,7 +83,7 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
     while (lua_next(L, at)) {
         struct state_key key;
         struct state_value value;
-        bool good = tree_to_key(L, -2, &key) && !state_has_twin(table, key) &&
+        bool good = tree_to_key(L, -2, &key) && !state_has_json_duplicate(table, key) &&
                     spend(builder, key.is_string ? key.string.size : 0) &&
                     build_value(builder, lua_gettop(L), room - 1, &value);
         if (!good) {
@@ -180,7 +180,7 @@ static void put(lua_State *L, struct state_table *table, struct state_key key, s
 /* Refuses 1 beside "1". */
 static void refuse_twin(lua_State *L, const struct state_table *table, struct state_key key)
 {
-    if (!state_has_twin(table, key)) return;
+    if (!state_has_json_duplicate(table, key)) return;
     tree_push_key(L, key);
     luaL_error(L, VALUE_TWIN, lua_tostring(L, -1));
 }
@@ -193,7 +193,7 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
         put(L, table, key, value);
         return;
     }
-    state_expect(table, key);
+    state_prefetch(table, key);
     struct state_table *there = fsm_is_handle(L, at) ? state_get_table(table, key) : NULL;
     if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
     refuse_twin(L, table, key);

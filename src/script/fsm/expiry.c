@@ -144,7 +144,7 @@ static size_t uproot(struct fsm *fsm)
 
 static bool expiry_exists(const struct fsm *fsm)
 {
-    return state_annex(fsm->state) && (fsm->aside || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
+    return state_system_root(fsm->state) && (fsm->aside || state_count(timers_part(fsm, PART_EXPIRIES)) > 0);
 }
 
 /* Moves the expiries below fsm->path, which is the path of `table`, to the path that the table has outside the tree. */

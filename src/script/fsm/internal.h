@@ -36,7 +36,7 @@
 #include "base/random.h"
 #include "script/sandbox/budget.h"
 #include "script/fsm/fsm.h"
-#include "state/system_root.h"
+#include "state/state.h"
 
 #include <lua.h>
 

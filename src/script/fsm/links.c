@@ -47,7 +47,7 @@ static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
     if (state_depth(parent) + state_height(table) > VALUE_DEPTH_MAX) return false;
     uint64_t before = state_written(fsm->state);
     expiry_copy_from(fsm, table);
-    if (!state_table_alive(parent) || !state_table_returns(table)) table = copy_within_limits(L, table);
+    if (!state_table_alive(parent) || !state_table_may_return(table)) table = copy_within_limits(L, table);
     state_put(fsm->state, parent, key, state_of_table(table));
     fsm_charge_written(L, before);
     expiry_copy_to(L, table);

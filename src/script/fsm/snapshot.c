@@ -7,7 +7,7 @@
  */
 #include "script/fsm/internal.h"
 
-#include "state/observer.h"
+#include "state/state.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -156,7 +156,7 @@ static enum error_code stage_take(void *context, const struct settings *settings
 static bool sweep_key(struct state *state)
 {
     struct state_table *table = state_root(state);
-    if (state_count(table) == 0 && state_annex(state)) table = state_annex(state);
+    if (state_count(table) == 0 && state_system_root(state)) table = state_system_root(state);
     for (;;) {
         struct state_cursor cursor;
         struct state_key key;

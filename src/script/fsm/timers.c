@@ -15,7 +15,7 @@
 #include "base/hash.h"
 #include "base/types/request.h"
 #include "script/values.h"
-#include "state/ranks.h"
+#include "state/state.h"
 
 #include <lauxlib.h>
 #include <math.h>
@@ -31,18 +31,18 @@
 
 struct state_table *timers_part(const struct fsm *fsm, enum timers_part part)
 {
-    const struct state_table *annex = state_annex(fsm->state);
+    const struct state_table *annex = state_system_root(fsm->state);
     return annex ? state_get_table(annex, state_key_integer(part)) : NULL;
 }
 
 void timers_prepare(struct fsm *fsm)
 {
-    if (state_annex(fsm->state)) return;
+    if (state_system_root(fsm->state)) return;
     struct state_table *annex = state_build(false);
     for (int part = PART_QUEUE; part < PART_LAST_ID; part++)
         state_put(NULL, annex, state_key_integer(part), state_of_table(state_build(true)));
     state_put(NULL, annex, state_key_integer(PART_LAST_ID), state_integer(0));
-    state_put_annex(fsm->state, annex);
+    state_put_system_root(fsm->state, annex);
 }
 
 static uint64_t get_sorted(const uint8_t *at)
@@ -129,10 +129,10 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
 
     uint64_t before = state_written(fsm->state), earliest_ms = fsm->entry.time_ms + (fsm->timer != 0);
     timers_prepare(fsm);
-    int64_t id = state_get(state_annex(fsm->state), state_key_integer(PART_LAST_ID)).integer + 1;
+    int64_t id = state_get(state_system_root(fsm->state), state_key_integer(PART_LAST_ID)).integer + 1;
     /* Clients may still hold the ids of timers that were set after a restored backup was made. */
     if (id <= (int64_t)fsm->entry.fence_offset) id = (int64_t)fsm->entry.fence_offset + 1;
-    state_put(fsm->state, state_annex(fsm->state), state_key_integer(PART_LAST_ID), state_integer(id));
+    state_put(fsm->state, state_system_root(fsm->state), state_key_integer(PART_LAST_ID), state_integer(id));
     store(fsm, (uint64_t)id, due_ms > earliest_ms ? due_ms : earliest_ms, state_string(buffer_slice(timer)));
     fsm_charge_written(L, before);
     lua_pushinteger(L, id);
@@ -275,7 +275,7 @@ static bool machine_saw_time(void *context)
 static struct machine_pending machine_pending(void *context)
 {
     const struct fsm *fsm = context;
-    if (!state_annex(fsm->state)) return (struct machine_pending){0};
+    if (!state_system_root(fsm->state)) return (struct machine_pending){0};
     return (struct machine_pending){state_count(timers_part(fsm, PART_TIMERS)),
                                     state_count(timers_part(fsm, PART_EXPIRIES))};
 }

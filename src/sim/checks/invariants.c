@@ -337,7 +337,7 @@ static void check_peers(struct sim_node *node, const struct raft_status *status)
     for (size_t i = 0; i < status->peer_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
         unsigned number = node_find(sim, &peer->id)->number;
-        bool departed = peer->standing == RAFT_STANDING_DEPARTED;
+        bool departed = peer->membership == RAFT_MEMBERSHIP_DEPARTED;
         if (departed) watch->match_of[number] = 0;
         if (peer->match == watch->match[number] && (departed || watch->match_of[number])) continue;
         const struct raft_server *server = raft_configuration_find(status->configuration, &peer->id);

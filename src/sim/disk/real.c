@@ -517,10 +517,10 @@ enum error_code real_tidy(struct sim_node *node)
     if (real->failed) return ERROR_OK; /* the failure has been reported */
     uint64_t before = store_counters(real->open).checkpoints;
     vfs_lossy_seed_sqlite(real->vfs);
-    enum error_code code = real_failing(node, store_tidy(real->open, &error), &error);
+    enum error_code code = real_failing(node, store_maintain(real->open, &error), &error);
     node->sim->result->coverage.store_checkpoints += store_counters(real->open).checkpoints - before;
     if (code != ERROR_OK || !chance(node->sim, STREAM_DISK, MARK_SYNCS)) return code;
-    code = real_failing(node, store_sync_mark(real->open, node->disk.committed, &error), &error);
+    code = real_failing(node, store_sync_watermark(real->open, node->disk.committed, &error), &error);
     if (code == ERROR_OK) real->synced = true;
     return code;
 }

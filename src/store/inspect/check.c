@@ -87,7 +87,7 @@ static bool check_row(void *context, raft_index index, const struct raft_entry *
         check->chained = false;
         return true;
     }
-    const char *wrong = store_entry_objection(entry, check->chained ? &check->before : NULL, snapshot);
+    const char *wrong = store_entry_problem(entry, check->chained ? &check->before : NULL, snapshot);
     if (wrong) find_row(check, ERROR_CORRUPT, index, wrong);
     check->chained = true;
     check->before = (struct raft_log_base){index, entry->term, entry->chain};
@@ -100,16 +100,18 @@ static bool check_row(void *context, raft_index index, const struct raft_entry *
 }
 
 /* One file may be older than the others: then nothing is damaged, but acknowledged data is missing. */
-static void check_mark_agrees(struct check *check, const struct store_tail *tail)
+static void check_watermark_agrees(struct check *check, const struct store_tail *tail)
 {
     const struct store_overview *overview = &check->inspection->overview;
-    const struct store_mark *mark = &check->inspection->store->mark;
+    const struct store_watermark *watermark = &check->inspection->store->watermark;
     const struct store_meta *meta = &overview->meta;
-    uint64_t print = store_print(&check->inspection->store->journal, meta->identity.cluster, &meta->hard_state, *tail,
-                                 &meta->snapshot, meta->base.index);
-    if (tail->index >= mark->committed && (mark->print == 0 || mark->print == print)) return;
+    uint64_t fingerprint = store_fingerprint(&check->inspection->store->journal, meta->identity.cluster,
+                                             &meta->hard_state, *tail, &meta->snapshot, meta->base.index);
+    if (tail->index >= watermark->committed && (watermark->fingerprint == 0 || watermark->fingerprint == fingerprint))
+        return;
     find(check, STORE_PART_LOG, ERROR_CORRUPT, check->inspection->store->names.database, tail->index, 0,
-         STORE_OLDER ": its log ends here, and it had reached %" PRIu64, mark->print ? mark->last : mark->committed);
+         STORE_OLDER ": its log ends here, and it had reached %" PRIu64,
+         watermark->fingerprint ? watermark->last : watermark->committed);
 }
 
 static void check_end(struct check *check)
@@ -131,7 +133,7 @@ static void check_end(struct check *check)
              "the log ends before its snapshot, which is at %" PRIu64, overview->meta.snapshot.index);
     else if (check->chained && overview->has[STORE_META_IDENTITY] && overview->has[STORE_META_HARD_STATE] &&
              overview->has[STORE_META_SNAPSHOT])
-        check_mark_agrees(check, &(struct store_tail){end, check->before.chain});
+        check_watermark_agrees(check, &(struct store_tail){end, check->before.chain});
 }
 
 static void check_log(struct check *check)
@@ -155,7 +157,7 @@ static void check_log(struct check *check)
 
 /* ---- the file, the snapshot ---- */
 
-static void check_shape(struct check *check)
+static void check_structure(struct check *check)
 {
     struct store *store = check->inspection->store;
     sqlite3_stmt *statement = NULL;
@@ -205,11 +207,12 @@ static void check_snapshot(struct check *check)
 
 /* ---- all of it ---- */
 
-static void check_mark(struct check *check)
+static void check_watermark(struct check *check)
 {
     const struct store *store = check->inspection->store;
-    if (store->mark.lost)
-        find(check, STORE_PART_MARK, ERROR_CORRUPT, store->names.mark, 0, 0, "the file is missing or damaged");
+    if (store->watermark.lost)
+        find(check, STORE_PART_WATERMARK, ERROR_CORRUPT, store->names.watermark, 0, 0,
+             "the file is missing or damaged");
 }
 
 /* A batch that the next start will drop, or that an earlier start has dropped and no leader has replaced yet. */
@@ -218,7 +221,7 @@ static void check_dropped(struct check *check)
     struct store *store = check->inspection->store;
     const struct store_overview *overview = &check->inspection->overview;
     const struct journal_batch *batch = &store->journal.dropped;
-    struct raft_position end = {overview->last_term, overview->last_index}, dropped = store->mark.dropped;
+    struct raft_position end = {overview->last_term, overview->last_index}, dropped = store->watermark.dropped;
     if (end.index == 0) end.index = overview->meta.base.index;
     if (check->inspection->journal_end.code || raft_position_reaches(end, dropped)) return;
     if (batch->size > 0)
@@ -227,9 +230,10 @@ static void check_dropped(struct check *check)
              "the last batch, entries %" PRIu64 " to %" PRIu64 ", is torn or damaged", batch->first,
              batch->first + batch->entries - 1);
     else if (dropped.index == RAFT_INDEX_UNKNOWN)
-        find(check, STORE_PART_MARK, ERROR_CORRUPT, store->names.mark, 0, 0, "an earlier start found the file lost");
+        find(check, STORE_PART_WATERMARK, ERROR_CORRUPT, store->names.watermark, 0, 0,
+             "an earlier start found the file lost");
     else
-        find(check, STORE_PART_DROPPED, ERROR_CORRUPT, store->names.mark, dropped.index, 0,
+        find(check, STORE_PART_DROPPED, ERROR_CORRUPT, store->names.watermark, dropped.index, 0,
              "an earlier start dropped a torn or damaged batch that ended with entry %" PRIu64, dropped.index);
 }
 
@@ -268,13 +272,13 @@ static void check_meta(struct check *check)
 size_t store_inspect_check(struct store_inspection *inspection, const struct store_inspector *inspector)
 {
     struct check check = {.inspection = inspection, .inspector = inspector};
-    check_mark(&check);
+    check_watermark(&check);
     check_wal(&check);
     if (inspection->readable) {
         check_meta(&check);
         check_log(&check);
         check_dropped(&check);
-        check_shape(&check);
+        check_structure(&check);
     } else {
         find(&check, STORE_PART_DATABASE, inspection->database.code, inspection->store->names.database, 0, 0, "%s",
              inspection->database.text);

@@ -1,14 +1,12 @@
 /* Copying a stopped node's folder: copy.h. The copy gets its final name once it is complete. An interrupted copy keeps
  * the name FOLDER.before-recovery.partial, and the next run deletes it. */
-#include "store/inspect/copy.h"
+#include "store/store.h"
 
 #include "base/memory.h"
 
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <libgen.h>
-#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -85,18 +83,6 @@ static enum error_code copy_files(const char *from, const char *to, struct error
     return code;
 }
 
-bool store_sync_above(const char *path)
-{
-    char *copy = memory_copy_text(path);
-    int above = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    bool synced = above < 0 ? errno == EACCES : fsync(above) == 0 || errno == EINVAL;
-    int reason = errno;
-    if (above >= 0) close(above);
-    memory_free(copy);
-    errno = reason;
-    return synced;
-}
-
 /* An existing folder that is not empty is not replaced. */
 static enum error_code name_copy(const char *folder, const char *partial, char *path, struct error *error)
 {
@@ -106,15 +92,15 @@ static enum error_code name_copy(const char *folder, const char *partial, char *
         named = rename(partial, path);
         if (named != 0 && errno != EEXIST && errno != ENOTEMPTY && errno != ENOTDIR) break;
     }
-    return named == 0 && store_sync_above(path) ? ERROR_OK : failed("cannot be made", path, error);
+    return named == 0 && store_sync_parent(path) ? ERROR_OK : failed("cannot be made", path, error);
 }
 
 enum error_code store_copy_folder(const char *folder, char **path, struct error *error)
 {
-    size_t room = strlen(folder) + sizeof ".before-recovery.partial";
-    char *partial = memory_alloc(room);
-    *path = memory_alloc(room);
-    snprintf(partial, room, "%s.before-recovery.partial", folder);
+    size_t size = strlen(folder) + sizeof ".before-recovery.partial";
+    char *partial = memory_alloc(size);
+    *path = memory_alloc(size);
+    snprintf(partial, size, "%s.before-recovery.partial", folder);
     remove_copy(partial);
     enum error_code code = copy_files(folder, partial, error);
     if (code == ERROR_OK) code = name_copy(folder, partial, *path, error);

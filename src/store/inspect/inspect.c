@@ -13,24 +13,24 @@
 
 /* Scans the WAL before SQLite reads it, as at every start (walscan.h). A damaged WAL is hidden from SQLite: the
  * database is then shown as of its last checkpoint. */
-static void look_at_wal(struct store_inspection *inspection)
+static void scan_wal(struct store_inspection *inspection)
 {
     struct store *store = inspection->store;
     struct store_file wal;
     struct store_walscan scan = {0};
     struct error *error = &inspection->wal;
     if (!inspection->has_wal) {
-        if (store->mark.frames > 0 && !store->mark.stopped)
+        if (store->watermark.frames > 0 && !store->watermark.stopped)
             error_set(error, ERROR_CORRUPT,
                       "the WAL is missing or empty, and acknowledged data was in it: put it back");
         return;
     }
     int flags = SQLITE_OPEN_READWRITE | SQLITE_OPEN_WAL;
     if (store_file_open(&wal, store->vfs, store->names.wal, flags, error) != ERROR_OK) return;
-    enum error_code code = store_walscan(&wal, &store->mark, &scan, error);
+    enum error_code code = store_walscan(&wal, &store->watermark, &scan, error);
     inspection->wal_damaged_at = scan.damaged_at;
     inspection->wal_stray = scan.stray;
-    if (code || !store_wal_is_marked(&scan, &store->mark)) store->mark.print = 0;
+    if (code || !store_wal_matches_watermark(&scan, &store->watermark)) store->watermark.fingerprint = 0;
     if (code == ERROR_CORRUPT)
         error_set(error, code, "%s",
                   scan.stray ? STORE_STRAY_WAL : "the file is damaged there, and acknowledged commits follow");
@@ -99,8 +99,8 @@ static void close_database(struct store_inspection *inspection)
  * file alone is consistent: it has the state of the last checkpoint. */
 static void open_best(struct store_inspection *inspection)
 {
-    const struct store_mark *mark = &inspection->store->mark;
-    bool damaged = inspection->wal.code != ERROR_OK, stopped = mark->stopped || mark->frames == 0;
+    const struct store_watermark *watermark = &inspection->store->watermark;
+    bool damaged = inspection->wal.code != ERROR_OK, stopped = watermark->stopped || watermark->frames == 0;
     open_database(inspection, damaged && stopped);
     if (inspection->readable) read_meta(inspection);
     bool good = inspection->readable && meta_is_sound(inspection) && inspection->overview.meta.identity.cluster != 0;
@@ -139,7 +139,7 @@ static void read_ends(struct store_inspection *inspection)
     overview->first_index = base + 1;
     if (overview->has[STORE_META_BASE]) return;
     int64_t first;
-    if (store_ask_number(inspection->store, "SELECT min(idx) FROM log", &first, NULL) == ERROR_OK)
+    if (store_query_number(inspection->store, "SELECT min(idx) FROM log", &first, NULL) == ERROR_OK)
         overview->first_index = (raft_index)first;
     const struct journal_map *map = &inspection->store->journal.map;
     if (map->count > 0 && (overview->first_index == 0 || map->segments[0].first < overview->first_index))
@@ -172,18 +172,18 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
         error_set(&why, code, "%s: a node is running on this folder (or another tool is using it): stop it first",
                   store->names.folder);
     if (code) return error_set(error, code, "%s", why.text);
-    code = store_mark_open(&store->mark_file, store->vfs, store->names.mark, &store->mark, error);
+    code = store_watermark_open(&store->watermark_file, store->vfs, store->names.watermark, &store->watermark, error);
     if (code) return code;
     bool written = inspection->has_database || inspection->has_wal || snapshot;
-    if (!written && store->mark.frames == 0 && !store->mark.stopped)
+    if (!written && store->watermark.frames == 0 && !store->watermark.stopped)
         return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here", store->names.folder);
-    look_at_wal(inspection);
+    scan_wal(inspection);
     open_best(inspection);
     if (inspection->readable) read_journal(inspection);
     if (inspection->readable) read_ends(inspection);
     struct store_overview *overview = &inspection->overview;
-    bool further = overview->has[STORE_META_SNAPSHOT] && overview->meta.snapshot.index > store->mark.committed;
-    overview->committed = further ? overview->meta.snapshot.index : store->mark.committed;
+    bool further = overview->has[STORE_META_SNAPSHOT] && overview->meta.snapshot.index > store->watermark.committed;
+    overview->committed = further ? overview->meta.snapshot.index : store->watermark.committed;
     return ERROR_OK;
 }
 
@@ -232,7 +232,7 @@ const struct store_overview *store_inspect_overview(const struct store_inspectio
 struct visit {
     store_inspect_row *row;
     void *context;
-    bool descending, goes_on;
+    bool descending, more;
 };
 
 static enum error_code visit_rows(struct store *store, raft_index first, raft_index last, struct visit *visit,
@@ -244,14 +244,14 @@ static enum error_code visit_rows(struct store *store, raft_index first, raft_in
     int result = sqlite3_prepare_v2(store->db, sql, -1, &rows, NULL);
     if (result == SQLITE_OK) result = sqlite3_bind_int64(rows, 1, (int64_t)first);
     if (result == SQLITE_OK) result = sqlite3_bind_int64(rows, 2, (int64_t)last);
-    visit->goes_on = result == SQLITE_OK;
-    while (visit->goes_on && (result = sqlite3_step(rows)) == SQLITE_ROW) {
+    visit->more = result == SQLITE_OK;
+    while (visit->more && (result = sqlite3_step(rows)) == SQLITE_ROW) {
         struct raft_entry entry;
         struct error damage = {0};
         size_t size;
         raft_index index = (raft_index)sqlite3_column_int64(rows, 0);
         enum error_code code = store_row_decode(rows, index, &entry, &size, &damage);
-        visit->goes_on = visit->row(visit->context, index, code ? NULL : &entry, &damage);
+        visit->more = visit->row(visit->context, index, code ? NULL : &entry, &damage);
     }
     enum error_code code = ERROR_OK;
     if (result != SQLITE_DONE && result != SQLITE_ROW && result != SQLITE_OK) {
@@ -281,9 +281,9 @@ static void visit_backwards(struct store *store, const struct journal_span *span
 {
     struct gathered gathered = {0};
     journal_walk(store, span->segment, span->first, span->last, gather, &gathered);
-    for (size_t i = gathered.entries.count; i-- > 0 && visit->goes_on;) {
+    for (size_t i = gathered.entries.count; i-- > 0 && visit->more;) {
         const struct raft_entry *entry = &gathered.entries.entries[i];
-        visit->goes_on = visit->row(visit->context, span->first + i, entry->index ? entry : NULL, &gathered.damage);
+        visit->more = visit->row(visit->context, span->first + i, entry->index ? entry : NULL, &gathered.damage);
     }
     store_entries_free(&gathered.entries);
 }
@@ -299,7 +299,7 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
     struct visit visit = {row, context, descending, true};
     enum error_code code = ERROR_OK;
     if (last > INT64_MAX) last = INT64_MAX;
-    while (!code && visit.goes_on && first <= last) {
+    while (!code && visit.more && first <= last) {
         struct journal_span span = journal_span(store, descending ? last : first);
         if (span.first < first) span.first = first;
         if (span.last > last) span.last = last;
@@ -308,7 +308,7 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
         else if (descending)
             visit_backwards(store, &span, &visit);
         else
-            visit.goes_on = journal_walk(store, span.segment, span.first, span.last, row, context);
+            visit.more = journal_walk(store, span.segment, span.first, span.last, row, context);
         if (span.first == first)
             first = span.last + 1;
         else
@@ -322,8 +322,8 @@ struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection,
     struct store *store = inspection->store;
     const struct store_options options = {.folder = store->names.folder, .history = true};
     store->durable.base = inspection->overview.meta.base;
-    if (!inspection->looked_for_snapshots) {
-        inspection->looked_for_snapshots = true;
+    if (!inspection->snapshots_opened) {
+        inspection->snapshots_opened = true;
         store_snapshots_open(store, &options, &inspection->snapshots);
     }
     struct snapshot_slot *slot = snapshots_from(store->snapshots, store->durable.snapshot.index);
@@ -350,10 +350,10 @@ enum error_code store_inspect_snapshot(struct store_inspection *inspection, bool
     if (oldest) slot = snapshots_from(inspection->store->snapshots, 0);
     struct buffer block = {0};
     enum error_code code = ERROR_OK;
-    bool goes_on = true;
-    for (uint64_t i = 0; i * slot->block < slot->meta.size && !code && goes_on; i++) {
+    bool more = true;
+    for (uint64_t i = 0; i * slot->block < slot->meta.size && !code && more; i++) {
         code = snapshot_read_block(slot, i, &block, error);
-        if (!code) goes_on = take(context, buffer_slice(&block));
+        if (!code) more = take(context, buffer_slice(&block));
     }
     buffer_deinit(&block);
     return code;

@@ -18,7 +18,7 @@ struct store_inspection;
 #define STORE_PART_TABLE(X) \
     X(DATABASE, "database") \
     X(WAL, "wal") \
-    X(MARK, "mark") \
+    X(WATERMARK, "watermark") \
     X(IDENTITY, "identity") \
     X(HARD_STATE, "hard_state") \
     X(SNAPSHOT_META, "snapshot_meta") \

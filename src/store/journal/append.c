@@ -18,7 +18,7 @@ static uint64_t plain_bytes(const struct raft_persist *const *writes, size_t cou
     return bytes;
 }
 
-static bool has_room(struct journal *journal, uint64_t size)
+static bool has_space(struct journal *journal, uint64_t size)
 {
     if (!journal->writer.file.file.name) return false;
     const struct journal_segment *segment = journal_open_segment(journal);
@@ -66,14 +66,14 @@ static void extend_log(struct store *store, const struct encoded *encoded, size_
 {
     const struct journal_batch *batch = &encoded->batch;
     struct journal_segment *segment = journal_open_segment(&store->journal);
-    journal_note_stop(segment, journal_slot(store, segment->slot)->stops, batch);
+    journal_add_seek_point(segment, journal_slot(store, segment->slot)->seek_points, batch);
     segment->end += batch->size;
     segment->last += batch->entries;
     segment->entries += batch->entries;
     segment->bytes += batch->bytes;
     store->tail = (struct store_tail){segment->last, encoded->chain};
     store->journal.writer.committed = batch->committed;
-    if (batch->committed > store->mark.committed) store->mark.committed = batch->committed;
+    if (batch->committed > store->watermark.committed) store->watermark.committed = batch->committed;
     store->counters.commits++;
     store->counters.writes += write_count;
     store->counters.entries += batch->entries;
@@ -102,8 +102,8 @@ enum error_code journal_persist(struct store *store, const struct raft_persist *
     *done = false;
     uint64_t bytes = plain_bytes(writes, count), size = journal_batch_size(bytes, journal->block);
     if (bytes == 0) return ERROR_OK;
-    enum error_code code = has_room(journal, size) ? ERROR_OK : journal_advance(store, size, error);
-    if (code || !has_room(journal, size) || !encode(store, writes, count, bytes, &encoded)) return code;
+    enum error_code code = has_space(journal, size) ? ERROR_OK : journal_advance(store, size, error);
+    if (code || !has_space(journal, size) || !encode(store, writes, count, bytes, &encoded)) return code;
     int reason = journal_file_write(store, &journal->writer.file, encoded.batch.offset, encoded.bytes);
     if (reason != 0) return give_up_segment(store, &encoded.batch, reason, error);
     *done = true;

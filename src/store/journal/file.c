@@ -5,7 +5,6 @@
 #include "store/internal.h"
 
 #include "base/memory.h"
-#include "store/inspect/copy.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -22,7 +21,7 @@ struct journal_slot *journal_slot(struct store *store, uint32_t number)
     char name[24];
     snprintf(name, sizeof name, "journal-%u", number);
     slot->name = store_name_in(store->names.folder, name);
-    slot->stops = memory_alloc(JOURNAL_STOPS * sizeof *slot->stops);
+    slot->seek_points = memory_alloc(JOURNAL_SEEK_POINTS * sizeof *slot->seek_points);
     return slot;
 }
 
@@ -59,12 +58,12 @@ enum error_code journal_file_open(struct store *store, uint32_t number, bool wri
     bool exists = true, create = slot->size == 0;
     *file = (struct journal_file){{NULL, slot->name}, -1};
     enum error_code code = writing ? ERROR_OK : store_file_exists(store->vfs, slot->name, &exists, error);
-    if (!code && (writing || !exists)) code = store_look(store, error);
+    if (!code && (writing || !exists)) code = store_check_files(store, error);
     if (!code && !exists) code = error_set(error, ERROR_CORRUPT, "%s: the file is missing or empty", slot->name);
     if (!code && store->journal.system) {
         code = open_descriptor(store, writing ? O_WRONLY | O_DSYNC | (create ? O_CREAT : 0) : O_RDONLY, file, error);
     } else if (!code) {
-        int flags = STORE_PLAIN_FILE | (create ? STORE_MADE : SQLITE_OPEN_READWRITE);
+        int flags = STORE_PLAIN_FILE | (create ? STORE_CREATE : SQLITE_OPEN_READWRITE);
         code = store_file_open(&file->file, store->vfs, slot->name, flags, error);
     }
     if (code) file->file.name = NULL;
@@ -148,7 +147,7 @@ enum error_code journal_file_grow(struct store *store, uint32_t number, uint32_t
     enum error_code code = journal_file_open(store, number, true, &file, error);
     if (!code && slot->size == 0 && store->journal.system) {
         slot->number = store_file_number(slot->name);
-        if (!store_sync_above(slot->name))
+        if (!store_sync_parent(slot->name))
             code = error_set(error, ERROR_IO, "%s: its folder cannot be synced: %s", slot->name, strerror(errno));
     }
     while (!code && slot->size < size) {
@@ -175,7 +174,7 @@ void journal_seal(struct store *store)
 {
     struct error failure;
     uint64_t seal = journal_seal_encode(journal_open_segment(&store->journal));
-    if (store_file_write(&store->mark_file, STORE_MARK_SEAL_AT, &seal, sizeof seal, &failure))
+    if (store_file_write(&store->watermark_file, STORE_WATERMARK_SEAL_AT, &seal, sizeof seal, &failure))
         store_fail(store, &failure, NULL);
 }
 
@@ -186,6 +185,6 @@ void journal_deinit(struct journal *journal)
     buffer_deinit(&journal->window.memory);
     for (size_t i = 0; i < JOURNAL_SLOTS; i++) {
         sqlite3_free_filename((char *)(uintptr_t)journal->slots[i].name);
-        memory_free(journal->slots[i].stops);
+        memory_free(journal->slots[i].seek_points);
     }
 }

@@ -9,13 +9,13 @@
 #include <stdio.h>
 #include <sys/statvfs.h>
 
-#define SMALLEST_PART 64  /* 256 KiB: the first segment */
-#define STEP_PART     16  /* 1 MiB: prepared at a time */
-#define GENTLE_PART   512 /* 32 KiB: the same under light load */
-#define MOVE_PART     128 /* 128 KiB of entries: moved at a time */
-#define STOP_PART     4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
-#define SLACK_TIMES   4   /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
-#define ROOM_TIMES    16  /* 256 MiB: the journal takes no more of a disk that has less free */
+#define SMALLEST_PART    64  /* 256 KiB: the first segment */
+#define STEP_PART        16  /* 1 MiB: prepared at a time */
+#define GENTLE_PART      512 /* 32 KiB: the same under light load */
+#define MOVE_PART        128 /* 128 KiB of entries: moved at a time */
+#define STOP_PART        4   /* 4 MiB of entries: a journal up to this is emptied at a clean stop */
+#define SLACK_TIMES      4   /* 64 MiB: closed segments may take this, and twice the bytes of their entries */
+#define FREE_SPACE_TIMES 16  /* 256 MiB: the journal takes no more of a disk that has less free */
 
 void journal_init(struct journal *journal, const struct store_options *options)
 {
@@ -75,7 +75,7 @@ int journal_write_map(struct store *store)
 {
     struct journal_map *map = &store->journal.map;
     for (size_t i = 0; i < map->count; i++)
-        map->segments[i].start = journal_stop_before(store, &map->segments[i], map->segments[i].first);
+        map->segments[i].start = journal_seek(store, &map->segments[i], map->segments[i].first);
     buffer_clear(&store->scratch);
     journal_map_encode(map, &store->scratch);
     return store_set_row(store, JOURNAL_MAP_KEY);
@@ -132,7 +132,8 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     plan(journal, size);
     uint32_t slot = spare_slot(journal);
     if (slot == JOURNAL_SLOTS || journal->slots[slot].size < size) return ERROR_OK;
-    enum error_code code = store_look(store, error); /* once the map names a lost file, no start accepts the folder */
+    enum error_code code =
+        store_check_files(store, error); /* once the map names a lost file, no start accepts the folder */
     if (code) return code;
     struct journal_segment segment = {
         .first = store->tail.index + 1, .last = store->tail.index, .slot = slot, .size = journal->slots[slot].size};
@@ -143,7 +144,7 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     journal->map.open = true;
     if ((code = store_commit(store, result, error))) return code;
     journal_seal(store);
-    if (!store->failure.code) store_mark_commit(store); /* synced with the first batch */
+    if (!store->failure.code) store_watermark_commit(store); /* synced with the first batch */
     writer->first = segment.first;
     struct error failure;
     if (journal_file_open(store, slot, true, &writer->file, &failure)) return store_fail(store, &failure, error);
@@ -157,7 +158,7 @@ static bool lacks_spare(const struct journal *journal)
     return slot < JOURNAL_SLOTS && journal->slots[slot].size < journal->wanted;
 }
 
-enum error_code journal_make_room(struct store *store, struct error *error)
+enum error_code journal_free_space(struct store *store, struct error *error)
 {
     if (store->journal.wanted == 0) return ERROR_OK;
     store->journal.demand = store->journal.wanted = 0;
@@ -165,13 +166,13 @@ enum error_code journal_make_room(struct store *store, struct error *error)
 }
 
 /* A disk that padding has filled would stay full: moving entries and taking a snapshot both need room first. */
-void journal_check_room(struct store *store)
+void journal_check_space(struct store *store)
 {
     struct journal *journal = &store->journal;
     struct statvfs disk;
     if (!journal->system || journal->wanted == 0) return;
     if (statvfs(store->names.folder, &disk) != 0 || disk.f_blocks == 0) return; /* its size is unknown */
-    if ((uint64_t)disk.f_bavail * disk.f_frsize < (uint64_t)ROOM_TIMES * journal->segment_bytes)
+    if ((uint64_t)disk.f_bavail * disk.f_frsize < (uint64_t)FREE_SPACE_TIMES * journal->segment_bytes)
         journal->demand = journal->wanted = 0;
 }
 
@@ -188,7 +189,7 @@ static enum error_code prepare(struct store *store, struct error *error)
     struct error failure;
     uint32_t slot = spare_slot(journal), size = journal->slots[slot].size + journal->step;
     enum error_code code = journal_file_grow(store, slot, size < journal->wanted ? size : journal->wanted, &failure);
-    if (code == ERROR_DISK_FULL) code = journal_make_room(store, &failure);
+    if (code == ERROR_DISK_FULL) code = journal_free_space(store, &failure);
     return code ? store_fail(store, &failure, error) : ERROR_OK;
 }
 
@@ -214,14 +215,14 @@ static uint64_t live_bytes(const struct journal_segment *segment)
 static int segment_to_move(const struct journal *journal)
 {
     const struct journal_map *map = &journal->map;
-    uint64_t taken = 0, allowed = (uint64_t)SLACK_TIMES * journal->segment_bytes, least = UINT64_MAX;
+    uint64_t taken = 0, allowed = (uint64_t)SLACK_TIMES * journal->segment_bytes, min_bytes = UINT64_MAX;
     int cheapest = -1;
     for (size_t i = 0; i + map->open < map->count; i++) {
         uint64_t bytes = live_bytes(&map->segments[i]);
         taken += map->segments[i].size;
         allowed += 2 * bytes;
-        if (bytes >= least) continue;
-        least = bytes;
+        if (bytes >= min_bytes) continue;
+        min_bytes = bytes;
         cheapest = (int)i;
     }
     return taken > allowed || map->count >= JOURNAL_SLOTS - 1 ? cheapest : -1;
@@ -260,19 +261,19 @@ static enum error_code move_and_commit(struct move *move, size_t from, size_t to
     drop_empty(&store->journal.map);
     enum error_code code = store_check(store, error);
     if (!code) code = store_commit(store, move->result, error);
-    if (!code) store_mark_commit(store);
+    if (!code) store_watermark_commit(store);
     return code == ERROR_DISK_FULL ? ERROR_OK : store_check(store, error);
 }
 
-bool journal_is_tidy(const struct journal *journal)
+bool journal_is_maintained(const struct journal *journal)
 {
     return !lacks_spare(journal) && !has_unwanted_file(journal) && segment_to_move(journal) < 0;
 }
 
-enum error_code journal_tidy(struct store *store, struct error *error)
+enum error_code journal_maintain(struct store *store, struct error *error)
 {
     struct error failure;
-    if (lacks_spare(&store->journal)) journal_check_room(store);
+    if (lacks_spare(&store->journal)) journal_check_space(store);
     if (lacks_spare(&store->journal)) return prepare(store, error);
     if (has_unwanted_file(&store->journal) && journal_delete_unused(store, &failure))
         return store_fail(store, &failure, error);
@@ -286,7 +287,7 @@ enum error_code journal_tidy(struct store *store, struct error *error)
 void journal_stop(struct store *store)
 {
     struct journal *journal = &store->journal;
-    if ((journal->map.count == 0 && journal->wanted == 0) || store_look(store, NULL)) return;
+    if ((journal->map.count == 0 && journal->wanted == 0) || store_check_files(store, NULL)) return;
     struct move move = {store, INT64_MAX, store_begin(store), 0};
     journal_end_at(journal, store->tail.index);
     uint64_t bytes = 0;

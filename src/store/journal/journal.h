@@ -18,17 +18,17 @@
 #define JOURNAL_AFTER_BYTES   (128u << 10)
 #define JOURNAL_ALIGNMENT     4096u /* of memory, offsets and sizes under O_DIRECT */
 #define JOURNAL_SECTOR        512u  /* every batch begins at a multiple of this */
-#define JOURNAL_STOPS         256
+#define JOURNAL_SEEK_POINTS   256
 #define JOURNAL_HEAD_SIZE     56
 #define JOURNAL_MAP_KEY       6 /* of its row in `meta` */
 
 struct journal_segment {
-    uint64_t salt;           /* random; seeds the checksums, so that the file's earlier content is invalid */
-    raft_index first, last;  /* the entries that count. Only the open segment may have none */
-    uint32_t slot, size;     /* its file */
-    uint32_t start, end;     /* offsets: of a batch at or before `first`, and after the last batch */
-    uint32_t entries, bytes; /* ever written to it; bytes: without heads and padding */
-    uint32_t stop_count;     /* not stored */
+    uint64_t salt;             /* random; seeds the checksums, so that the file's earlier content is invalid */
+    raft_index first, last;    /* the entries that count. Only the open segment may have none */
+    uint32_t slot, size;       /* its file */
+    uint32_t start, end;       /* offsets: of a batch at or before `first`, and after the last batch */
+    uint32_t entries, bytes;   /* ever written to it; bytes: without heads and padding */
+    uint32_t seek_point_count; /* not stored */
 };
 
 struct journal_map {
@@ -46,14 +46,14 @@ struct journal_batch {
 };
 
 /* A batch at which a search may begin. */
-struct journal_stop {
+struct journal_seek_point {
     raft_index first;
     uint32_t offset;
 };
 
 struct journal_slot {
     const char *name; /* made on first use, like `stops` */
-    struct journal_stop *stops;
+    struct journal_seek_point *seek_points;
     uint32_t size; /* written and synced; 0: there is no file */
     struct store_file_number number;
 };
@@ -138,8 +138,9 @@ struct journal_span {
     const char *file;
 };
 struct journal_span journal_span(struct store *store, raft_index index); /* the longest around this index */
-void journal_note_stop(struct journal_segment *segment, struct journal_stop *stops, const struct journal_batch *batch);
-uint32_t journal_stop_before(struct store *store, const struct journal_segment *segment, raft_index index);
+void journal_add_seek_point(struct journal_segment *segment, struct journal_seek_point *seek_points,
+                            const struct journal_batch *batch);
+uint32_t journal_seek(struct store *store, const struct journal_segment *segment, raft_index index);
 /* As store_inspect_rows, ascending, within one segment. An unreadable file is damage too. false: `row` said so. */
 bool journal_walk(struct store *store, struct journal_segment *segment, raft_index first, raft_index last,
                   store_inspect_row *row, void *context);
@@ -171,12 +172,12 @@ int journal_save_map(struct store *store);
 int journal_write_map(struct store *store);
 /* Opens the next segment for a batch of this size, if a file is ready for it. */
 enum error_code journal_advance(struct store *store, uint64_t size, struct error *error);
-bool journal_is_tidy(const struct journal *journal);
-enum error_code journal_tidy(struct store *store, struct error *error);
+bool journal_is_maintained(const struct journal *journal);
+enum error_code journal_maintain(struct store *store, struct error *error);
 enum error_code journal_delete_unused(struct store *store, struct error *error);
 /* On a full disk the database needs the room more: deletes unused files. The journal starts small again, later. */
-enum error_code journal_make_room(struct store *store, struct error *error);
-void journal_check_room(struct store *store); /* on a nearly full disk, has journal_tidy do the same */
-void journal_stop(struct store *store);       /* at a clean stop */
+enum error_code journal_free_space(struct store *store, struct error *error);
+void journal_check_space(struct store *store); /* on a nearly full disk, has journal_maintain do the same */
+void journal_stop(struct store *store);        /* at a clean stop */
 
 #endif

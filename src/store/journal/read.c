@@ -33,19 +33,21 @@ struct journal_span journal_span(struct store *store, raft_index index)
 }
 
 /* A batch that has been noted before changes nothing. */
-void journal_note_stop(struct journal_segment *segment, struct journal_stop *stops, const struct journal_batch *batch)
+void journal_add_seek_point(struct journal_segment *segment, struct journal_seek_point *seek_points,
+                            const struct journal_batch *batch)
 {
-    uint32_t count = segment->stop_count;
-    if (count > 0 && batch->offset < stops[count - 1].offset + segment->size / JOURNAL_STOPS) return;
-    assert(count < JOURNAL_STOPS);
-    stops[segment->stop_count++] = (struct journal_stop){batch->first, batch->offset};
+    uint32_t count = segment->seek_point_count;
+    if (count > 0 && batch->offset < seek_points[count - 1].offset + segment->size / JOURNAL_SEEK_POINTS) return;
+    assert(count < JOURNAL_SEEK_POINTS);
+    seek_points[segment->seek_point_count++] = (struct journal_seek_point){batch->first, batch->offset};
 }
 
-uint32_t journal_stop_before(struct store *store, const struct journal_segment *segment, raft_index index)
+uint32_t journal_seek(struct store *store, const struct journal_segment *segment, raft_index index)
 {
-    const struct journal_stop *stops = journal_slot(store, segment->slot)->stops;
+    const struct journal_seek_point *seek_points = journal_slot(store, segment->slot)->seek_points;
     uint32_t offset = segment->start;
-    for (uint32_t i = 0; i < segment->stop_count && stops[i].first <= index; i++) offset = stops[i].offset;
+    for (uint32_t i = 0; i < segment->seek_point_count && seek_points[i].first <= index; i++)
+        offset = seek_points[i].offset;
     return offset;
 }
 
@@ -113,7 +115,7 @@ struct walk {
 };
 
 /* The entries before `end` that have not been found are damaged. */
-static bool tell_lost(struct walk *walk, raft_index end, uint32_t at, const struct error *cause)
+static bool visit_lost(struct walk *walk, raft_index end, uint32_t at, const struct error *cause)
 {
     if (walk->next >= end) return true;
     struct error damage = *cause;
@@ -124,19 +126,19 @@ static bool tell_lost(struct walk *walk, raft_index end, uint32_t at, const stru
     return true;
 }
 
-static bool tell_batch(struct walk *walk, struct reader *reader, const struct journal_batch *batch)
+static bool visit_batch(struct walk *walk, struct reader *reader, const struct journal_batch *batch)
 {
     raft_index end = batch->first + batch->entries;
     if (end <= walk->next || walk->next > walk->last) return true;
     const uint8_t *bytes = whole_batch(reader, batch);
-    if (!bytes) return tell_lost(walk, end, batch->offset, &reader->error);
+    if (!bytes) return visit_lost(walk, end, batch->offset, &reader->error);
     struct slice rest = {bytes + JOURNAL_HEAD_SIZE, batch->bytes};
     struct error damage = {0};
     for (raft_index index = batch->first; index < end && index <= walk->last; index++) {
         struct raft_entry entry;
         size_t size;
         if (raft_entry_decode(rest, &entry, &size, &damage) || entry.index != index)
-            return tell_lost(walk, end, batch->offset, &damage);
+            return visit_lost(walk, end, batch->offset, &damage);
         rest = slice_of(rest.data + size, rest.size - size);
         if (index == walk->next && !walk->row(walk->context, walk->next++, &entry, &damage)) return false;
     }
@@ -150,12 +152,12 @@ bool journal_walk(struct store *store, struct journal_segment *segment, raft_ind
     struct reader reader = {store, segment, segment->end, {0}};
     struct walk walk = {first, last, row, context};
     struct journal_batch batch;
-    uint32_t at = journal_stop_before(store, segment, first);
+    uint32_t at = journal_seek(store, segment, first);
     for (; walk.next <= last && next_head(&reader, at, &batch); at = batch.offset + batch.size) {
-        journal_note_stop(segment, journal_slot(store, segment->slot)->stops, &batch);
-        if (!tell_lost(&walk, batch.first, at, &reader.error) || !tell_batch(&walk, &reader, &batch)) return false;
+        journal_add_seek_point(segment, journal_slot(store, segment->slot)->seek_points, &batch);
+        if (!visit_lost(&walk, batch.first, at, &reader.error) || !visit_batch(&walk, &reader, &batch)) return false;
     }
-    return tell_lost(&walk, last + 1, at, &reader.error);
+    return visit_lost(&walk, last + 1, at, &reader.error);
 }
 
 bool journal_has_failed_batch(struct store *store, const struct journal_batch *batch)
@@ -205,7 +207,7 @@ static void drop(struct store *store, const struct journal_batch *batch)
 {
     const struct raft_position end = {batch->last_term, batch->first + batch->entries - 1};
     store->journal.dropped = *batch;
-    if (raft_position_reaches(end, store->mark.dropped)) store->mark.dropped = end;
+    if (raft_position_reaches(end, store->watermark.dropped)) store->watermark.dropped = end;
 }
 
 enum error_code journal_find_end(struct store *store, struct error *error)
@@ -216,7 +218,7 @@ enum error_code journal_find_end(struct store *store, struct error *error)
     uint8_t seal[8] = {0};
     uint64_t size = 0;
     if (store_file_measure(store->vfs, journal_slot(store, segment->slot)->name, STORE_PLAIN_FILE, &size, error) ||
-        store_file_read(&store->mark_file, STORE_MARK_SEAL_AT, seal, sizeof seal, error))
+        store_file_read(&store->watermark_file, STORE_WATERMARK_SEAL_AT, seal, sizeof seal, error))
         keep_error(&reader, error);
     uint32_t sealed = journal_seal_decode(seal, segment->salt);
     struct journal_batch last = last_head(&reader, segment);
@@ -227,12 +229,13 @@ enum error_code journal_find_end(struct store *store, struct error *error)
     } else if (last.size > 0) {
         drop(store, &last);
     }
-    if (last.committed > store->mark.committed) store->mark.committed = last.committed;
+    if (last.committed > store->watermark.committed) store->watermark.committed = last.committed;
     if (reader.error.code) return error_set(error, reader.error.code, "%s", reader.error.text);
     if (size < segment->size)
         return error_set(error, ERROR_CORRUPT, "offset %u: the file is cut short there", (uint32_t)size);
-    bool marked = store->mark.print != 0 && segment->last < store->mark.last; /* in case the seal is damaged too */
-    if (segment->end >= sealed && !marked) return ERROR_OK;
+    bool behind = store->watermark.fingerprint != 0 &&
+                  segment->last < store->watermark.last; /* in case the seal is damaged too */
+    if (segment->end >= sealed && !behind) return ERROR_OK;
     return error_set(error, ERROR_CORRUPT, "offset %u: what follows was acknowledged, but is damaged or missing",
                      segment->end);
 }

@@ -28,7 +28,7 @@
 /* Sync after this many bytes, so that the log's next sync does not wait for them. */
 #define STORE_SNAPSHOT_SYNC_BYTES (512u << 10)
 
-enum snapshot_kind { SNAPSHOT_TAKEN = 0, SNAPSHOT_CAME_IN = 1 };
+enum snapshot_kind { SNAPSHOT_TAKEN = 0, SNAPSHOT_RECEIVED = 1 };
 
 enum snapshot_use { SLOT_FREE, SLOT_TAKING, SLOT_INCOMING, SLOT_COMPLETE };
 
@@ -39,7 +39,7 @@ struct snapshot_slot {
     struct buffer head;             /* with the meta's bytes */
     struct raft_snapshot_meta meta; /* its configuration is within head */
     uint32_t block;
-    bool looked;        /* incoming: what an earlier process left has been verified */
+    bool verified;      /* incoming: what an earlier process left has been verified */
     uint64_t size;      /* data bytes taken so far */
     struct buffer rest; /* the last ones, which do not fill a block yet */
     uint64_t unsynced;

@@ -56,13 +56,13 @@ enum error_code snapshots_take_slot(struct store_snapshots *snapshots, enum snap
     }
     struct error failure;
     enum error_code code =
-        store_file_open(&slot->file, snapshots->vfs, slot->name, STORE_MADE | STORE_PLAIN_FILE, &failure);
+        store_file_open(&slot->file, snapshots->vfs, slot->name, STORE_CREATE | STORE_PLAIN_FILE, &failure);
     if (code) return snapshots_fail(snapshots, &failure, error);
     slot->use = use;
     slot->block = snapshots->block;
     slot->size = slot->unsynced = 0;
-    slot->looked = true;
-    snapshot_encode_head(slot, meta, use == SLOT_TAKING ? SNAPSHOT_TAKEN : SNAPSHOT_CAME_IN);
+    slot->verified = true;
+    snapshot_encode_head(slot, meta, use == SLOT_TAKING ? SNAPSHOT_TAKEN : SNAPSHOT_RECEIVED);
     *out = slot;
     return ERROR_OK;
 }
@@ -134,7 +134,7 @@ static enum error_code read_head(struct snapshot_slot *slot, enum snapshot_kind 
     if (code || get_u32(head->data + AT_MAGIC) != STORE_SNAPSHOT_MAGIC) return code;
     if (format_check(head->data[AT_FORMAT], slot->name, error) != ERROR_OK) return ERROR_VERSION;
     uint32_t size = get_u32(head->data + AT_META_SIZE);
-    if (size > META_SIZE_MAX || head->data[AT_KIND] > SNAPSHOT_CAME_IN) return ERROR_OK;
+    if (size > META_SIZE_MAX || head->data[AT_KIND] > SNAPSHOT_RECEIVED) return ERROR_OK;
     buffer_reserve(head, STORE_SNAPSHOT_HEAD + size);
     head->size = STORE_SNAPSHOT_HEAD + size;
     code = store_file_read(&slot->file, STORE_SNAPSHOT_HEAD, head->data + STORE_SNAPSHOT_HEAD, size, error);
@@ -174,21 +174,21 @@ static void keep_history(struct store *store, struct snapshot_slot *slot)
     slot->size = slot->meta.size;
 }
 
-static enum error_code look_at(struct store *store, struct snapshot_slot *slot, bool *found, struct error *error)
+static enum error_code scan_slot(struct store *store, struct snapshot_slot *slot, bool *found, struct error *error)
 {
     struct store_snapshots *snapshots = store->snapshots;
     bool exists, whole;
     enum snapshot_kind kind;
     enum error_code code = store_file_exists(store->vfs, slot->name, &exists, error);
     if (code || !exists) return code;
-    code = store_file_open(&slot->file, store->vfs, slot->name, STORE_MADE | STORE_PLAIN_FILE, error);
+    code = store_file_open(&slot->file, store->vfs, slot->name, STORE_CREATE | STORE_PLAIN_FILE, error);
     if (code) return code;
     slot->use = SLOT_TAKING; /* an orphan, unless the following finds otherwise */
     if ((code = read_head(slot, &kind, &whole, error))) return code;
     if (whole && (code = adopt_found(store, slot, found, error))) return code;
-    bool later = whole && slot->use == SLOT_TAKING && kind == SNAPSHOT_CAME_IN &&
+    bool newer = whole && slot->use == SLOT_TAKING && kind == SNAPSHOT_RECEIVED &&
                  slot->meta.index > store->durable.snapshot.index;
-    if (later && !snapshots_slot(snapshots, SLOT_INCOMING)) slot->use = SLOT_INCOMING;
+    if (newer && !snapshots_slot(snapshots, SLOT_INCOMING)) slot->use = SLOT_INCOMING;
     return ERROR_OK;
 }
 
@@ -211,7 +211,7 @@ enum error_code store_snapshots_open(struct store *store, const struct store_opt
     bool found = store->durable.snapshot.index == 0;
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
         snapshots->slots[i].name = store->names.snapshots[i];
-        enum error_code code = look_at(store, &snapshots->slots[i], &found, error);
+        enum error_code code = scan_slot(store, &snapshots->slots[i], &found, error);
         if (code) return code;
         if (options->history) keep_history(store, &snapshots->slots[i]);
     }

@@ -35,8 +35,8 @@ static enum error_code sync_if_due(struct snapshot_slot *slot, struct error *fai
 static enum error_code gather(struct snapshot_slot *slot, struct slice bytes, struct error *failure)
 {
     while (bytes.size > 0) {
-        size_t room = slot->block - slot->rest.size;
-        size_t taken = bytes.size < room ? bytes.size : room;
+        size_t size = slot->block - slot->rest.size;
+        size_t taken = bytes.size < size ? bytes.size : size;
         uint64_t number = slot->size / slot->block;
         enum error_code code = ERROR_OK;
         if (taken == slot->block) { /* a whole block, without copying it */
@@ -70,7 +70,8 @@ static enum error_code finish(struct snapshot_slot *slot, struct error *failure)
 }
 
 /* Verifies what an earlier process left: valid blocks from the beginning on. */
-static enum error_code look_again(struct store_snapshots *snapshots, struct snapshot_slot *slot, struct error *failure)
+static enum error_code verify_partial(struct store_snapshots *snapshots, struct snapshot_slot *slot,
+                                      struct error *failure)
 {
     enum error_code code = store_file_write(&slot->file, 0, slot->head.data, slot->head.size, failure);
     struct buffer *block = &snapshots->scratch;
@@ -86,7 +87,7 @@ static enum error_code look_again(struct store_snapshots *snapshots, struct snap
         if (!code) code = sync_if_due(slot, failure);
         slot->size += block->size;
     }
-    slot->looked = code == ERROR_OK;
+    slot->verified = code == ERROR_OK;
     return code;
 }
 
@@ -103,7 +104,7 @@ static enum error_code give_up_taking(struct store_snapshots *snapshots, const s
 static enum error_code forget_progress(struct store_snapshots *snapshots, struct snapshot_slot *slot,
                                        const struct error *failure, struct error *error)
 {
-    slot->looked = false;
+    slot->verified = false;
     slot->size = 0;
     buffer_clear(&slot->rest);
     return snapshots_fail(snapshots, failure, error);
@@ -187,8 +188,8 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots, const st
         code = snapshots_take_slot(snapshots, SLOT_INCOMING, meta, &slot, error);
         if (code) return code;
         code = store_file_write(&slot->file, 0, slot->head.data, slot->head.size, &failure);
-    } else if (!slot->looked) {
-        code = look_again(snapshots, slot, &failure);
+    } else if (!slot->verified) {
+        code = verify_partial(snapshots, slot, &failure);
     }
     if (code) return forget_progress(snapshots, slot, &failure, error);
     *have = slot->size;
@@ -202,7 +203,7 @@ enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t
     enum error_code code = snapshots_check(snapshots, error);
     if (code) return code;
     struct snapshot_slot *slot = snapshots_slot(snapshots, SLOT_INCOMING);
-    if (!slot || !slot->looked) return ERROR_OK; /* no begin before */
+    if (!slot || !slot->verified) return ERROR_OK; /* no begin before */
     *have = slot->size;
     if (offset != slot->size || bytes.size > slot->meta.size - slot->size) return ERROR_OK;
     struct error failure;
@@ -220,7 +221,7 @@ enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct 
     enum error_code code = snapshots_check(snapshots, error);
     if (code) return code;
     struct snapshot_slot *slot = snapshots_slot(snapshots, SLOT_INCOMING);
-    assert(slot && slot->looked && slot->size == slot->meta.size);
+    assert(slot && slot->verified && slot->size == slot->meta.size);
     struct error failure;
     code = finish(slot, &failure);
     return code ? forget_progress(snapshots, slot, &failure, error) : ERROR_OK;

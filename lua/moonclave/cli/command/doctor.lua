@@ -21,7 +21,7 @@ local MEANINGS = {
   { "log", "this folder has lost entries that the node acknowledged" },
   { "snapshot", "this folder has lost the state up to the snapshot" },
   { "stray_wal", "nothing is lost: this file appeared after the node had stopped, and must be moved away" },
-  { "mark", "the node starts, but nothing confirms that its log is complete" },
+  { "watermark", "the node starts, but nothing confirms that its log is complete" },
   { "dropped", "the node starts without that batch: a power loss has torn it, or it was acknowledged and is damaged" },
 }
 

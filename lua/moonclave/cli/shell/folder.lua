@@ -2,7 +2,7 @@
 local M = {}
 
 M.BLANK = ("0"):rep(16) -- the cluster of a node that was never a member
-M.TOLERATED = { mark = true, dropped = true } -- the parts of findings with which a node still starts
+M.TOLERATED = { watermark = true, dropped = true } -- the parts of findings with which a node still starts
 
 -- The folder's node among the members; nil: it is not a member, or its identity cannot be read.
 function M.own(about)

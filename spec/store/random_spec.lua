@@ -1,8 +1,8 @@
--- Long lives on bad disks: everything that can go wrong, in any order, many times over on the same files.
+-- Long random runs on bad disks: everything that can go wrong, in any order, many times over on the same files.
 local support = require "store.support"
 local both = support.both(describe, setup, teardown)
 
-local SEEDS = tonumber(os.getenv("MOONCLAVE_STORE_LIVES") or "100")
+local SEEDS = tonumber(os.getenv("MOONCLAVE_STORE_SEEDS") or "100")
 local ROUNDS = 80
 
 local function random_write(random, state)
@@ -80,11 +80,11 @@ local function live(seed)
         maybe = after
         break
       end
-      if random(2) == 1 and not s:tidy() then break end
+      if random(2) == 1 and not s:maintain() then break end
     end
     disk:fail("full", 0)
     local again = random(4)
-    if maybe or again == 1 or not s:tidy() then
+    if maybe or again == 1 or not s:maintain() then
       die(true)
     elseif again == 2 then
       s:close()
