@@ -94,10 +94,10 @@ $(BUILD)/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 
 # The same for a system without any package: all libraries are linked in, from the .a files of Debian's -dev packages.
 # It cannot load modules in C. ld warns about getaddrinfo (DNS and /etc/hosts work; other name services need glibc's
-# files) and about dlopen and getpwuid_r, which are not called. src/script/sandbox/numbers_bind.c explains --wrap and nodelete.
+# files) and about dlopen and getpwuid_r, which are not called.
 static: $(BUILD)/static/moonclave
 $(BUILD)/static/moonclave: $(filter-out %/worker/http_client.o,$(PROGRAM_OBJ)) $(BUILD)/static/http_client.o $(BUILD)/embedded.o
-	$(CC) $(LDFLAGS) -static -s -Wl,--wrap=pow,--wrap=snprintf,--wrap=__snprintf_chk,-u,pow -o $@ $^ $(STATIC_LIBS)
+	$(CC) $(LDFLAGS) -static -s -o $@ $^ $(STATIC_LIBS)
 
 # The static program has no HTTP client: Debian's libcurl.a needs Kerberos, of which Debian has no .a file.
 $(BUILD)/static/http_client.o: $(SOURCE)/worker/http_client.c
@@ -126,15 +126,15 @@ $(BUILD)/embedded.o: $(BUILD)/embedded.s
 # The modules find Lua in the interpreter that loads them: they are never linked with liblua.
 $(BUILD)/lua/moonclave/%.so: $(BUILD)/bindings/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
+	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
 $(BUILD)/spec/native/%.so: $(BUILD)/native/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
+	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
 $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(SIM_OBJ) $(ARCHIVE)
 	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS) -shared -Wl,-z,nodelete -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
+	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)

@@ -8,6 +8,7 @@
 #include "bindings/modules.h"
 #include "node/node.h"
 #include "script/library.h"
+#include "script/sandbox/math.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -37,6 +38,7 @@ int cli_main(int argc, char **argv)
     struct error error;
     int status = EXIT_DONE;
     if (argc == 2 && strcmp(argv[1], "worker") == 0) return (int)worker_run();
+    numbers_verify();
     if (argc > 0) note_program(argv[0]);
     mp_write_map(&options, 1);
     mp_write_text(&options, "words");

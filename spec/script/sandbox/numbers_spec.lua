@@ -1,6 +1,7 @@
 -- Numbers and texts that must not depend on the processor, the C library or Lua's release.
 local fsm = require "native.machine"
 local policyvm = require "moonclave.policyvm"
+local shell = require "support.shell"
 local support = require "script.fsm.support"
 
 local value, failure = support.value, support.failure
@@ -67,20 +68,38 @@ local CASES = {
 
 local function exact(x) return x ~= x and "nan" or ("%a"):format(x) end
 
+-- Only the program has our `^`. It runs `body` as a part of fsm.lua or of another file; returns "ok" or the complaint.
+local function in_program(body, file)
+  local folder <close> = shell.folder()
+  shell.write(folder.path .. "/fsm.lua", (file and "" or body) .. " return { commands = { none = function() end } }")
+  if file then shell.write(folder.path .. "/" .. file, body .. " return {}") end
+  local code, printed, complaint = shell.moonclave { "check", folder.path }
+  return code == 0 and "ok" or printed .. complaint
+end
+
 describe("mathematics", function()
   it("is correctly rounded", function()
-    local body = "local c = command if c.name == 'pow' then return c.x ^ c.y end return math[c.name](c.x, c.y)"
+    local body, powers = "local c = command return math[c.name](c.x, c.y)", {}
     for _, case in ipairs(CASES) do
-      local result = value(body, { arguments = { name = case[1], x = case[3], y = case[4] } })
-      assert.equal(exact(case[2]), exact(result), table.concat(case, " "))
+      if case[1] == "pow" then
+        powers[#powers + 1] = ("x, y = %q, %q assert(('%%q'):format(x ^ y) == ('%%q'):format(%q + -0.0))")
+          :format(case[3], case[4], case[2])
+      else
+        local result = value(body, { arguments = { name = case[1], x = case[3], y = case[4] } })
+        assert.equal(exact(case[2]), exact(result), table.concat(case, " "))
+      end
     end
+    assert.equal("ok", in_program("local x, y " .. table.concat(powers, "\n")))
     assert.same({ 180, math.pi }, value "return { math.deg(math.pi), math.rad(180) }")
   end)
 
   -- 10 ^ 23 is halfway between two doubles, and glibc takes the odd one.
   it("holds for constants, strings, migrate and policies", function()
-    assert.same({ 1e23, 1e23, 1e23 }, value "return { 10 ^ 23, '10' ^ 23, load 'return 10 ^ 23'() }")
-    local test = "local ten = 10 assert(ten ^ 23 == 1e23 and math.log(125, 5) == 3) "
+    local power = "assert(10 ^ 23 == 1e23 and '10' ^ 23 == 1e23 and load 'return 10 ^ 23'() == 1e23)"
+    assert.equal("ok", in_program(power))
+    assert.equal("ok", in_program("local ten = 10 assert(ten ^ 23 == 1e23)", "policy.lua"))
+    assert.matches("assertion failed", in_program("local ten = 10 assert(ten ^ 23 ~= 1e23)", "policy.lua"))
+    local test = "assert(math.log(125, 5) == 3) "
     local app = "return { version = 2, commands = {}, migrate = function(state) " .. test .. "return state end }"
     local machine = support.machine "return { version = 1, commands = {} }"
     assert.equal("ok", (machine:upgrade(fsm.bundle { ["fsm.lua"] = app }, { index = 5, term = 1 })))
@@ -99,8 +118,13 @@ describe("mathematics", function()
     local options = { settings = { command_steps_max = 100000 } }
     local loop = "for i = 1, 300 do local x = %s end return true"
     assert.is_true(value(loop:format "2 ^ i + i ^ 3 + i ^ 0.5 + i ^ -1", options))
-    for _, work in ipairs { "i ^ 1.1", "math.sin(i)", "math.log(i, 3)", "pcall(load, 'return 3 ^ 1.1')" } do
+    for _, work in ipairs { "math.sin(i)", "math.log(i, 3)" } do
       assert.matches("more than 100000 steps", (failure(loop:format(work), options)))
+    end
+    loop = "for i = 1, 200000 do local x = %s end"
+    assert.equal("ok", in_program(loop:format "2 ^ (i % 300) + (i % 300 + 1) ^ 3 + i ^ 0.5 + i ^ -1"))
+    for _, work in ipairs { "0 ^ (i + 2)", "pcall(load, 'return 0 ^ 3')" } do
+      assert.matches("more than %d+ steps", in_program(loop:format(work)))
     end
   end)
 end)
@@ -112,6 +136,10 @@ describe("the libraries", function()
       assert.same({ "nan", "nan", "nan", "NAN", "nan (0/0)", "\x7F\xF8\0\0\0\0\0\0\x7F\xC0\0\0" }, value(before .. [[
         return { x .. "", table.concat { x }, (("a"):gsub("a", x)), string.upper(x), ("%f %q"):format(x, x),
           string.pack(">df", x, x) }]]))
+      assert.same({ "anan", "nannan", "anana", "nan", "nan", 3, 110, 3, "nan", true }, value(before .. [[
+        local number = setmetatable({}, { __concat = function(_, operand) return operand ~= operand end })
+        return { "a" .. x, string.rep(x, 2), table.concat({ "a", "a" }, x), (("a"):gsub("a", { a = x })),
+          string.sub(x, 1), string.len(x), (string.byte(x)), utf8.len(x), string.format(x), number .. x }]]))
       assert.not_matches("-nan", (failure(before .. "error(x)")), 1, true)
     end
   end)

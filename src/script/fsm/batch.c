@@ -4,6 +4,7 @@
 #include "script/fsm/internal.h"
 
 #include "base/types/batch.h"
+#include "script/sandbox/math.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -180,8 +181,10 @@ int fsm_push_denied(lua_State *L)
 int fsm_publish(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    luaL_checkstring(L, 1);
-    luaL_checkstring(L, 2);
+    for (int at = 1; at <= 2; at++) {
+        numbers_prepare_text(L, at);
+        luaL_checkstring(L, at);
+    }
     if (fsm->mode != FSM_COMMAND || fsm->budget.sliced) return fsm_raise(L, "only a command can publish");
     struct slice channel = value_text(L, 1), message = value_text(L, 2);
     budget_charge_bytes(L, channel.size + message.size);

@@ -4,8 +4,6 @@
  */
 #include "script/lua51/lua51.h"
 
-#include "script/sandbox/math.h"
-
 #define CALL_STEPS 40
 
 /* Pushes a list of the values from `first` to `last` as strings; false: one is neither a string nor a number. */

@@ -1,8 +1,6 @@
 /* The library `cjson` of Redis' scripts, with its default settings and its error texts. See lua51.h. */
 #include "script/lua51/lua51.h"
 
-#include "script/sandbox/math.h"
-
 #include <ctype.h>
 #include <math.h>
 #include <stdio.h>
@@ -291,8 +289,8 @@ static void decode(struct parser *p, int kind)
 static int json_decode(lua_State *L)
 {
     luaL_argcheck(L, lua_gettop(L) == 1, 1, "expected 1 argument");
-    size_t size;
-    struct parser p = {.L = L, .text = luaL_checklstring(L, 1, &size)};
+    size_t size = lua51_check_text(L, 1).size;
+    struct parser p = {.L = L, .text = lua_tostring(L, 1)};
     if (size >= 2 && (!p.text[0] || !p.text[1])) return luaL_error(L, "JSON parser does not support UTF-16 or UTF-32");
     budget_charge(L, size / 2);
     p.at = p.text;

@@ -174,7 +174,7 @@ static int refuse_missing(lua_State *L)
     if (!budget_of(L)->lua51) return 0;
     if (!lua_isstring(L, 2))
         return luaL_error(L, "Second argument to luaProtectedTableError must be a string or number");
-    return luaL_error(L, "Script attempted to access nonexistent global variable '%s'", lua_tostring(L, 2));
+    return luaL_error(L, "Script attempted to access nonexistent global variable '%s'", lua51_check_text(L, 2).data);
 }
 
 /* lua51.globals(values, bare) */

@@ -19,6 +19,7 @@
 #define MOONCLAVE_SCRIPT_LUA51_LUA51_H
 
 #include "script/fsm/internal.h"
+#include "script/sandbox/math.h"
 #include "script/values.h"
 
 #include <lauxlib.h>
@@ -91,7 +92,10 @@ double lua51_check_number(lua_State *L, int at);
 int64_t lua51_whole(double number); /* without its fraction; the least integer if it does not fit, as on x86-64 */
 int64_t lua51_check_whole(lua_State *L, int at);
 int64_t lua51_optional_whole(lua_State *L, int at, int64_t otherwise);
-double lua51_one_nan(double number); /* every NaN as the one that x86-64 computes */
+double lua51_one_nan(double number);                 /* every NaN as the one that x86-64 computes */
+struct slice lua51_check_text(lua_State *L, int at); /* Returns a string argument. A number becomes its text. */
+/* Replaces the number on top by a value that `..` of Lua 5.4 prints as Lua 5.1 prints the number. */
+void lua51_prepare_operand(lua_State *L);
 void lua51_arithmetic(lua_State *L); /* adds the operators' events to the metatable on top */
 
 static inline int lua51_push_whole(lua_State *L, int64_t whole)

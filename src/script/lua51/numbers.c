@@ -1,13 +1,13 @@
 /* The numbers of Lua 5.1, which are all doubles: conversions, arithmetic, and the libraries `math` and `bit`. */
 #include "script/lua51/lua51.h"
 
-#include "script/sandbox/math.h"
 #include "state/readers.h"
 
 #include <ctype.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define RANDOM_MAX 0x7fffffff
 
@@ -57,6 +57,27 @@ int64_t lua51_check_whole(lua_State *L, int at)
 int64_t lua51_optional_whole(lua_State *L, int at, int64_t otherwise)
 {
     return lua_isnoneornil(L, at) ? otherwise : lua51_check_whole(L, at);
+}
+
+struct slice lua51_check_text(lua_State *L, int at)
+{
+    numbers_prepare_text(L, at);
+    luaL_checkstring(L, at);
+    return value_text(L, at);
+}
+
+/* The value stays a number where it can, because a __concat may get it. Lua 5.4 adds ".0" to a float whose text looks
+ * like an integer; its other texts are those of Lua 5.1. */
+void lua51_prepare_operand(lua_State *L)
+{
+    double number = lua_tonumber(L, -1);
+    int64_t integer;
+    numbers_prepare_text(L, -1);
+    struct slice text = value_text(L, -1);
+    if (strspn((const char *)text.data, "-0123456789") < text.size)
+        lua_pushnumber(L, lua51_one_nan(number));
+    else if (slice_integer(text, &integer) && (double)integer == number && (integer != 0 || !signbit(number)))
+        lua_pushinteger(L, integer);
 }
 
 static int push(lua_State *L, double number)

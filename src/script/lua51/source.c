@@ -12,7 +12,6 @@
 #include "script/lua51/lua51.h"
 
 #include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/math.h"
 
 #include <ctype.h>
 #include <string.h>

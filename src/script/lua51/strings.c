@@ -10,12 +10,6 @@
 
 #define ITEM_BYTES_MAX 512 /* %99.99f of the largest double has 409 */
 
-static struct slice check_text(lua_State *L, int at)
-{
-    luaL_checkstring(L, at);
-    return value_text(L, at);
-}
-
 /* As a cast does on x86-64. */
 static uint64_t check_unsigned(lua_State *L, int at)
 {
@@ -34,6 +28,7 @@ static int adapted(lua_State *L)
     for (int at = 1; at <= count; at++, kinds += *kinds != '+') {
         if (!*kinds) lua_settop(L, count = at - 1);
         if (!*kinds) break;
+        if (*kinds == '.') numbers_prepare_text(L, at);
         if (*kinds == '.' || lua_isnil(L, at)) continue;
         lua_pushinteger(L, lua51_check_whole(L, at));
         lua_replace(L, at);
@@ -63,9 +58,8 @@ static void write_quoted(lua_State *L, struct slice text)
     lua51_write(L, "\"", 1);
 }
 
-/* Copies flags, width and precision to `form`; returns the conversion's letter. Leaves out the flags that C does not
- * define for it, and the # of %g, on which C libraries disagree. %g gets an l, which changes nothing: in the static
- * program, numbers_bind.c would take "%.14g" for Lua's own conversion. */
+/* Copies flags, width and precision to `form`, and returns the conversion's letter. Leaves out the flags that C does
+ * not define for the letter, and the # of %g, on which C libraries disagree. */
 static const char *read_form(lua_State *L, const char *at, char *form)
 {
     size_t flags = strspn(at, "-+ #0");
@@ -80,7 +74,7 @@ static const char *read_form(lua_State *L, const char *at, char *form)
     for (size_t i = 0; at + i < letter; i++) {
         if (i >= flags || strchr(defined, at[i])) *form++ = at[i];
     }
-    sprintf(form, "%s%c", strchr("diouxX", *letter) ? "ll" : *letter == 'g' ? "l" : "", *letter);
+    sprintf(form, "%s%c", strchr("diouxX", *letter) ? "ll" : "", *letter);
     return letter;
 }
 
@@ -90,8 +84,8 @@ static void write_item(lua_State *L, int at, const char *form, char letter)
 {
     char item[ITEM_BYTES_MAX] = "";
     if (letter == 'q') {
-        write_quoted(L, check_text(L, at));
-    } else if (letter == 's' && check_text(L, at).size >= 100 && !strchr(form, '.')) {
+        write_quoted(L, lua51_check_text(L, at));
+    } else if (letter == 's' && lua51_check_text(L, at).size >= 100 && !strchr(form, '.')) {
         lua51_write(L, lua_tostring(L, at), lua_rawlen(L, at));
     } else if (letter == 's') {
         snprintf(item, sizeof item, form, lua_tostring(L, at));
@@ -113,7 +107,7 @@ static void write_item(lua_State *L, int at, const char *form, char letter)
 
 static int string_format(lua_State *L)
 {
-    struct slice format = check_text(L, 1);
+    struct slice format = lua51_check_text(L, 1);
     const char *at = (const char *)format.data, *end = at + format.size;
     buffer_clear(&fsm_of(L)->scratch);
     for (int argument = 1, top = lua_gettop(L); at < end; at++) {
@@ -133,13 +127,12 @@ void lua51_string(lua_State *L)
 {
     static const char *const stock[] = {"byte", "char", "len", "lower", "reverse", "sub", "upper", NULL};
     static const char *const arguments[][2] = {
-        {"byte", ".ii"}, {"char", "+"}, {"find", "..i."}, {"gmatch", ".."}, {"gsub", "...i"},
-        {"len", "."},    {"rep", ".i"}, {"match", "..i"}, {"sub", ".ii"},
+        {"byte", ".ii"}, {"char", "+"},    {"find", "..i."}, {"gmatch", ".."}, {"gsub", "...i"}, {"len", "."},
+        {"rep", ".i"},   {"match", "..i"}, {"sub", ".ii"},   {"lower", "."},   {"upper", "."},   {"reverse", "."},
     };
-    sandbox_keep(L, "string", stock, NULL);
     lua_newtable(L);
-    sandbox_keep(L, "string", stock, NULL);
     sandbox_string_functions(L);
+    sandbox_keep(L, "string", stock, NULL);
     for (size_t i = 0; i < sizeof arguments / sizeof *arguments; i++) {
         lua_getfield(L, -1, arguments[i][0]);
         lua_pushstring(L, arguments[i][1]);
@@ -167,7 +160,7 @@ struct layout {
 
 static struct layout layout_of(lua_State *L)
 {
-    budget_charge(L, check_text(L, 1).size);
+    budget_charge(L, lua51_check_text(L, 1).size);
     return (struct layout){.L = L, .at = lua_tostring(L, 1), .alignment = 1};
 }
 
@@ -237,7 +230,7 @@ static int struct_pack(lua_State *L)
     for (int at = 2; read_option(&layout, out->size); at += layout.option != 'x') {
         lua51_write(L, zeros, layout.padding + (layout.option == 'x'));
         if (layout.option == 'c' || layout.option == 's') {
-            struct slice text = check_text(L, at);
+            struct slice text = lua51_check_text(L, at);
             luaL_argcheck(L, text.size >= layout.size, at + 1, "string too short");
             lua51_write(L, text.data, layout.size ? layout.size : text.size + (layout.option == 's'));
         } else if (layout.option != 'x') {
@@ -275,7 +268,7 @@ static size_t pop_size(lua_State *L, size_t left)
 static int struct_unpack(lua_State *L)
 {
     struct layout layout = layout_of(L);
-    struct slice data = check_text(L, 2);
+    struct slice data = lua51_check_text(L, 2);
     size_t at = (size_t)lua51_optional_whole(L, 3, 1);
     luaL_argcheck(L, at-- > 0, 3, "offset must be 1 or greater");
     lua_settop(L, 3);
@@ -322,7 +315,7 @@ void lua51_struct(lua_State *L)
 
 int lua51_sha1(lua_State *L)
 {
-    struct slice text = check_text(L, 1);
+    struct slice text = lua51_check_text(L, 1);
     char digits[SHA1_TEXT_SIZE + 1];
     budget_charge(L, 100 + text.size / 2);
     sha1_text(text, digits);

@@ -247,6 +247,11 @@ static int on_call(lua_State *L)
 
 static int on_concat(lua_State *L)
 {
+    for (int at = 1; at <= 2; at++) {
+        if (!lua_isinteger(L, at)) continue; /* An integer comes from lua51_prepare_operand. */
+        lua51_push_whole(L, lua_tointeger(L, at));
+        lua_replace(L, at);
+    }
     if (lua51_push_handler(L, 1, "__concat") || lua51_push_handler(L, 2, "__concat")) return call_handler(L);
     return luaL_error(L, "attempt to concatenate a %s value", luaL_typename(L, lua_isstring(L, 1) ? 2 : 1));
 }
@@ -417,6 +422,8 @@ int lua51_event(lua_State *L)
     int event = (int)lua_tointeger(L, 1), type = lua_type(L, 2);
     if (event == EVENT_WEIGH) {
         if (type == LUA_TSTRING) budget_charge(L, lua_rawlen(L, 2) / 64);
+    } else if (event == EVENT_CONCAT) {
+        if (type == LUA_TNUMBER) lua51_prepare_operand(L);
     } else if (event == EVENT_LENGTH) {
         if (type == LUA_TSTRING) return lua51_push_whole(L, (int64_t)lua_rawlen(L, 2));
         if (type == LUA_TTABLE) return lua51_push_whole(L, sandbox_border(L, 2));

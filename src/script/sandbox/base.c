@@ -3,6 +3,7 @@
  * (order, addresses, when memory is collected) or catch a spent budget. See sandbox.c.
  */
 #include "script/fsm/internal.h"
+#include "script/sandbox/math.h"
 
 #include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/write_guards/census.h"
@@ -232,6 +233,7 @@ int sandbox_tostring(lua_State *L)
     int type = lua_type(L, 1);
     if (type == LUA_TTABLE && luaL_callmeta(L, 1, "__tostring")) {
         if (!lua_isstring(L, -1)) return luaL_error(L, "'__tostring' must return a string");
+        numbers_prepare_text(L, -1);
         return 1;
     }
     if (type == LUA_TNUMBER && lua_tonumber(L, 1) != lua_tonumber(L, 1)) {
@@ -378,6 +380,7 @@ static void gather_pieces(lua_State *L)
         lua_call(L, 0, 1);
         if (lua_isnil(L, -1)) break;
         if (!lua_isstring(L, -1)) luaL_error(L, "reader function must return a string");
+        numbers_prepare_text(L, -1);
         if (lua_rawlen(L, -1) == 0) break;
         budget_charge_text(L, &text, lua_rawlen(L, -1));
         luaL_addvalue(&text);
@@ -396,6 +399,7 @@ static int base_load(lua_State *L)
     if (!is_string) gather_pieces(L);
     size_t size;
     const char *text = lua_tolstring(L, 1, &size);
+    numbers_prepare_text(L, 2);
     const char *name = luaL_optstring(L, 2, is_string ? text : "=(load)");
     budget_charge(L, size + strlen(name) / BYTES_PER_STEP);
     if (CENSUS_STRING + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK); /* even if Lua has it */
@@ -426,6 +430,7 @@ int sandbox_run_file(lua_State *L, const char *path, struct slice source)
 
 int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *why_not)
 {
+    numbers_prepare_text(L, 1);
     const char *name = luaL_checkstring(L, 1);
     struct slice source;
     lua_settop(L, 1);
@@ -458,6 +463,7 @@ static int base_require(lua_State *L)
     const struct fsm *fsm = fsm_of(L);
     bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
     struct slice source;
+    numbers_prepare_text(L, 1);
     const char *name = luaL_checkstring(L, 1);
     bool named = slice_is_listed(slice_text(name), libraries); /* as in `local string = require "string"` */
     bool library = named && !library_find(L, fsm->bundle, name, &source);

@@ -58,6 +58,7 @@ static const char *const empty_libraries[] = {"os", "io", "debug", "coroutine", 
  * this frame, so that its errors name the script's line. */
 static int charged(lua_State *L)
 {
+    numbers_prepare_text(L, 1);
     if (lua_type(L, 1) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 1));
     int results = lua_tocfunction(L, lua_upvalueindex(1))(L);
     budget_charge(L, (uint64_t)results);
@@ -112,6 +113,7 @@ static int first_checked(lua_State *L)
 /* utf8.codes refuses a stray continuation byte, as Lua does from 5.4.5 on. The upvalues are the stock functions. */
 static int codes_next(lua_State *L)
 {
+    numbers_prepare_text(L, 1);
     const uint8_t *text = (const uint8_t *)luaL_checkstring(L, 1);
     if (lua_tointeger(L, 2) < 0 || lua_tocfunction(L, lua_upvalueindex(1))(L) == 0) return 0;
     const uint8_t *first = text + lua_tointeger(L, -2) - 1;
@@ -122,6 +124,7 @@ static int codes_next(lua_State *L)
 
 static int codes(lua_State *L)
 {
+    numbers_prepare_text(L, 1);
     luaL_argcheck(L, (*luaL_checkstring(L, 1) & 0xC0) != 0x80, 1, "invalid UTF-8 code");
     lua_tocfunction(L, lua_upvalueindex(1))(L);
     lua_pushvalue(L, -3);
@@ -261,7 +264,7 @@ static void add_libraries(lua_State *L)
     sandbox_table_functions(L);
     add_guarded(L, "table");
 
-    static const char *const kept[] = {"char", "len", "lower", "reverse", "sub", "upper", NULL};
+    static const char *const kept[] = {"char", NULL};
     lua_newtable(L);
     sandbox_keep(L, LUA_STRLIBNAME, kept, NULL);
     sandbox_charged_functions(L, LUA_STRLIBNAME);

@@ -6,6 +6,7 @@
 #include <math.h>
 #include <mpfr.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 _Static_assert(FLT_EVAL_METHOD == 0 && sizeof(lua_Number) == 8 && sizeof(lua_Integer) == 8,
                "replicas need 64-bit numbers without excess precision");
@@ -61,10 +62,41 @@ double numbers_power(struct budget *budget, double x, double y)
     if (y == 2) return x * x; /* must be free: only some releases of Lua call pow for it */
     if (y == 0.5 && x > 0) return sqrt(x);
     if (whole_power(x, y, &result)) return result;
-    if (budget_take(budget, STEPS_PER_CALL)) return rounded(NULL, mpfr_pow, x, y);
+    if (!budget || budget_take(budget, STEPS_PER_CALL)) return rounded(NULL, mpfr_pow, x, y);
     budget->steps_left = -1;
     budget_interrupt(budget);
     return NAN;
+}
+
+static _Thread_local struct budget *running;
+
+struct budget *numbers_use(struct budget *budget)
+{
+    struct budget *previous = running;
+    running = budget;
+    return previous;
+}
+
+/* The whole program uses this function in place of the C library's. */
+__attribute__((visibility("default"))) double pow(double x, double y)
+{
+    return numbers_power(running, x, y);
+}
+
+/* Only our pow charges a budget. */
+void numbers_verify(void)
+{
+    struct budget budget = {.L = luaL_newstate(), .steps_left = STEPS_PER_CALL}, *previous = numbers_use(&budget);
+    lua_pushnumber(budget.L, 0); /* 0 ^ 3 is the cheapest power that is charged. */
+    lua_pushnumber(budget.L, 3);
+    lua_arith(budget.L, LUA_OPPOW);
+    lua_close(budget.L);
+    numbers_use(previous);
+    if (budget.steps_left == 0) return;
+    fputs("moonclave: this Lua does not call the program's pow, so replicas could compute different numbers: "
+          "use another build of Lua, or the program of `make static`\n",
+          stderr);
+    exit(1);
 }
 
 /* ---- the library ---- */
@@ -147,7 +179,6 @@ void numbers_functions(lua_State *L)
         {"sin", math_sin},   {"cos", math_cos}, {"tan", math_tan}, {"asin", math_asin}, {"acos", math_acos},
         {"atan", math_atan}, {"exp", math_exp}, {"log", math_log}, {NULL, NULL},
     };
-    numbers_verify();
     luaL_setfuncs(L, functions, 0);
 }
 
@@ -206,4 +237,20 @@ size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits)
     if (!(fabs(number) < (digits < 17 ? 1e14 : 1e17)) || number != (double)(int64_t)number)
         return (size_t)snprintf(text, NUMBER_TEXT_MAX, "%.*g", digits, isnan(number) ? copysign(NAN, -1) : number);
     return numbers_text_whole(text, signbit(number), (uint64_t)fabs(number));
+}
+
+void numbers_prepare_text(lua_State *L, int at)
+{
+    char text[NUMBER_TEXT_MAX];
+    if (lua_type(L, at) != LUA_TNUMBER) return;
+    at = lua_absindex(L, at);
+    if (budget_of(L)->lua51) {
+        size_t length = numbers_text_51(text, lua_tonumber(L, at), 14);
+        budget_charge(L, 4 * length);
+        lua_pushlstring(L, text, length);
+        lua_replace(L, at);
+    } else if (isnan(lua_tonumber(L, at))) {
+        lua_pushnumber(L, copysign(NAN, 1));
+        lua_replace(L, at);
+    }
 }

@@ -1,6 +1,8 @@
 /*
- * The same numbers on every machine: correctly rounded mathematics (numbers.c), also within Lua's own operators
- * (numbers_bind.c).
+ * The same numbers on every machine: correctly rounded mathematics, and one text for each number.
+ *
+ * Lua's operator `^` calls the C function pow. The program defines that function (math.c), so the linker gives Lua our
+ * version. A stock lua5.4 that loads the test kit keeps the pow of its C library.
  */
 #ifndef MOONCLAVE_SCRIPT_SANDBOX_MATH_H
 #define MOONCLAVE_SCRIPT_SANDBOX_MATH_H
@@ -16,12 +18,15 @@ double numbers_power(struct budget *budget, double x, double y);
 size_t numbers_text_51(char text[NUMBER_TEXT_MAX], double number, int digits);
 size_t numbers_text_whole(char text[NUMBER_TEXT_MAX], bool negative, uint64_t whole); /* faster than snprintf */
 
-/* From now on, in this thread, `^` is numbers_power and a NaN becomes "nan" as text. Null: both are the C library's.
- * While the budget says `lua51`, a float becomes text as in Lua 5.1: "5", not "5.0".
- * Returns the budget before: restore it when the script has returned or yielded. */
+/* Call it before Lua converts the value at `at` to text. Lua would print the sign of a NaN, which depends on the
+ * processor, so a NaN loses its sign. In a script in Lua 5.1, a number is replaced by its text: "5", not "5.0". */
+void numbers_prepare_text(lua_State *L, int at);
+
+/* From now on, `^` charges this budget in this thread; null: it charges nothing. Returns the previous budget, which the
+ * caller restores when the script has returned or yielded. */
 struct budget *numbers_use(struct budget *budget);
-/* Ends the process with a message if numbers_use has no effect on this Lua. An error would not do: the app would fail
- * on this node alone. */
+/* Ends the process with a message if Lua does not call the program's pow. An error would not do, because the app would
+ * then fail on this node alone. */
 void numbers_verify(void);
 
 #endif

@@ -8,16 +8,19 @@
 #include "script/fsm/internal.h"
 #include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/pattern.h"
+#include "script/sandbox/math.h"
 
 #include <ctype.h>
 #include <lauxlib.h>
 #include <lualib.h>
+#include <math.h>
 #include <stdlib.h>
 #include <string.h>
 
 static struct slice check_slice(lua_State *L, int at)
 {
     size_t size;
+    numbers_prepare_text(L, at);
     const char *text = luaL_checklstring(L, at, &size);
     return slice_of(text, size);
 }
@@ -152,6 +155,7 @@ static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_
             luaL_addlstring(out, (const char *)start, (size_t)(end - start));
         } else if (c >= '1' && c <= '9') {
             pattern_push_capture(pattern, c - '1', start, end);
+            numbers_prepare_text(L, -1);
             luaL_tolstring(L, -1, NULL);
             lua_remove(L, -2);
             budget_charge_text(L, out, lua_rawlen(L, -1));
@@ -183,6 +187,7 @@ static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_
     }
     if (!lua_isstring(L, -1))
         luaL_error(L, "invalid replacement value (a %s)", fsm_is_handle(L, -1) ? "table" : luaL_typename(L, -1));
+    numbers_prepare_text(L, -1);
     budget_charge_text(L, out, lua_rawlen(L, -1));
     luaL_addvalue(out);
 }
@@ -197,7 +202,7 @@ static int string_gsub(lua_State *L)
     lua_Integer most = luaL_optinteger(L, 4, LUA_MAXINTEGER), done = 0;
     bool anchored = text.size > 0 && text.data[0] == '^';
     lua_settop(L, 3);
-    if (type == LUA_TNUMBER) lua_tolstring(L, 3, NULL);
+    if (type == LUA_TNUMBER) check_slice(L, 3);
     struct pattern pattern;
     luaL_Buffer out;
     pattern_init(&pattern, L, subject, text);
@@ -256,13 +261,29 @@ static void make_printable(lua_State *L, int at, int conversion)
         lua_pushvalue(L, at);
         lua_call(L, 1, 1);
         lua_replace(L, at);
-    } else if (lua_type(L, at) == LUA_TNUMBER && lua_tonumber(L, at) != lua_tonumber(L, at)) {
-        static const uint64_t one_nan = 0x7ff8000000000000;
-        double nan;
-        memcpy(&nan, &one_nan, sizeof nan);
-        lua_pushnumber(L, nan);
-        lua_replace(L, at);
+    } else {
+        numbers_prepare_text(L, at);
     }
+}
+
+/* C libraries print a subnormal number differently for %q. So the number at `at` is replaced by glibc's text, and the
+ * letter at `offset` in the format by an s. Returns the new format. */
+static struct slice quote_subnormal(lua_State *L, int at, struct slice format, size_t offset)
+{
+    char text[NUMBER_TEXT_MAX];
+    double number = lua_tonumber(L, at);
+    unsigned long long fraction = (unsigned long long)ldexp(fabs(number), 1074);
+    int digits = 13;
+    for (; fraction % 16 == 0; fraction /= 16) digits--;
+    snprintf(text, sizeof text, "%s0x0.%0*llxp-1022", number < 0 ? "-" : "", digits, fraction);
+    lua_pushstring(L, text);
+    lua_replace(L, at);
+    lua_pushlstring(L, (const char *)format.data, offset);
+    lua_pushliteral(L, "s");
+    lua_pushlstring(L, (const char *)format.data + offset + 1, format.size - offset - 1);
+    lua_concat(L, 3);
+    lua_replace(L, 1);
+    return check_slice(L, 1);
 }
 
 /* Refuses what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl prints. `from` is
@@ -309,6 +330,8 @@ static int string_format(lua_State *L)
         make_printable(L, at, conversion);
         bool is_cut = memchr(from, '.', (size_t)((const char *)format.data + i - from)) != NULL;
         if (lua_type(L, at) == LUA_TSTRING && !is_cut) bytes += lua_rawlen(L, at);
+        bool is_subnormal = lua_type(L, at) == LUA_TNUMBER && fpclassify(lua_tonumber(L, at)) == FP_SUBNORMAL;
+        if (is_subnormal && conversion == 'q' && *from == 'q') format = quote_subnormal(L, at, format, i);
     }
     if (bytes > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
@@ -339,6 +362,7 @@ static bool is_portable(lua_State *L)
 static int string_packed(lua_State *L)
 {
     check_slice(L, 1);
+    numbers_prepare_text(L, 2);
     if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
     if (is_portable(L)) return lua_tocfunction(L, lua_upvalueindex(1))(L);
     make_portable(L);
@@ -354,7 +378,7 @@ static int string_pack(lua_State *L)
 {
     uint64_t bytes = 0, sized = 0;
     for (int at = lua_gettop(L); at > 1; at--) bytes += lua_type(L, at) == LUA_TSTRING ? lua_rawlen(L, at) : 0;
-    for (const char *at = luaL_checkstring(L, 1); (at = strchr(at, 'c')) != NULL;) {
+    for (const char *at = (const char *)check_slice(L, 1).data; (at = strchr(at, 'c')) != NULL;) {
         unsigned long long size = isdigit((uint8_t) * ++at) ? strtoull(at, NULL, 10) : 0;
         sized += size < UINT32_MAX ? size : UINT32_MAX;
     }
@@ -372,6 +396,13 @@ static int string_unpack(lua_State *L)
     return results;
 }
 
+/* Calls a stock function, the upvalue, whose first argument is a string or a number. */
+static int string_stock(lua_State *L)
+{
+    numbers_prepare_text(L, 1);
+    return lua_tocfunction(L, lua_upvalueindex(1))(L);
+}
+
 /* ---- by their names ---- */
 
 void sandbox_string_functions(lua_State *L)
@@ -384,7 +415,9 @@ void sandbox_string_functions(lua_State *L)
         {"format", string_format}, {"pack", string_pack}, {"packsize", string_packed},
         {"unpack", string_unpack}, {NULL, NULL},
     };
+    static const char *const stock[] = {"len", "lower", "reverse", "sub", "upper", NULL};
     luaL_setfuncs(L, functions, 0);
+    sandbox_keep(L, LUA_STRLIBNAME, stock, string_stock);
     for (const luaL_Reg *row = wrappers; row->name; row++)
         sandbox_keep(L, LUA_STRLIBNAME, (const char *const[]){row->name, NULL}, row->func);
 }

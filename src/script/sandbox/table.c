@@ -4,6 +4,7 @@
  * move the elements (state_permute), so that nested tables stay the same tables.
  */
 #include "script/fsm/internal.h"
+#include "script/sandbox/math.h"
 
 #include "script/sandbox/write_guards/bytecode.h"
 
@@ -51,11 +52,14 @@ static bool has_own_length(lua_State *L, int at)
     return true;
 }
 
-/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or raise. */
+/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or raise.
+ * (EVENT_CONCAT, value): returns the operand to use. */
 int sandbox_length_event(lua_State *L)
 {
     int type = lua_type(L, 2);
-    if (type == LUA_TSTRING)
+    if (lua_tointeger(L, 1) == EVENT_CONCAT)
+        numbers_prepare_text(L, 2);
+    else if (type == LUA_TSTRING)
         lua_pushinteger(L, (lua_Integer)lua_rawlen(L, 2));
     else if (type == LUA_TUSERDATA)
         lua_pushinteger(L, fsm_length(L, 2));
@@ -177,6 +181,7 @@ static int table_concat(lua_State *L)
 {
     lua_Integer last = check_list(L, 1);
     size_t separator_size;
+    numbers_prepare_text(L, 2);
     const char *separator = luaL_optlstring(L, 2, "", &separator_size);
     lua_Integer first = luaL_optinteger(L, 3, 1);
     last = luaL_optinteger(L, 4, last);
@@ -187,6 +192,7 @@ static int table_concat(lua_State *L)
         lua_geti(L, 1, i);
         if (!lua_isstring(L, -1))
             return luaL_error(L, "invalid value (at index %I) in table for 'concat'", (LUAI_UACINT)i);
+        numbers_prepare_text(L, -1);
         budget_charge_text(L, &text, lua_rawlen(L, -1));
         luaL_addvalue(&text);
         if (i == last) break; /* i + 1 could overflow */

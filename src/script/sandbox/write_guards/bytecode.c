@@ -12,6 +12,9 @@
  * Length: a call of the same kind goes before every `#`, because Lua's length of a table with holes differs between
  * nodes. If the call returns a length, the instruction is skipped.
  *
+ * Concatenation: before `..`, a call of the same kind replaces each operand that is a NaN, because Lua would print its
+ * sign. In Lua 5.1 every operand is passed to the call, because whole numbers are printed without ".0" there.
+ *
  * Code in Lua 5.1 gets no guards, but calls of the same kind (enum bytecode_event). Its `%` is always a metamethod.
  *
  * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount of memory: `...`,
@@ -54,6 +57,7 @@ enum {
     MMBINI = 47,
     MMBINK = 48,
     LEN = 52,
+    CONCAT = 53,
     CLOSE = 54,
     TBC = 55,
     JMP = 56,
@@ -395,6 +399,18 @@ static void write_event(struct buffer *out, int event, int from, int into)
     write_call(out, (uint32_t)(MOVE | from << 16), (uint32_t)into, METHOD_GC, (uint32_t)event);
 }
 
+/* Appends the calls that go before a CONCAT. Only a NaN is not equal to itself. The CLOSE does nothing to a temporary:
+ * it names the register for the call's result, where a MOVE would hide the operand's name from error messages. */
+static void write_operands(struct buffer *out, struct instruction concat, bool only_nan)
+{
+    const int if_equal = 1 << 15;
+    for (int operand = a_of(concat); operand < a_of(concat) + b_of(concat); operand++) {
+        const uint32_t skip[] = {(uint32_t)(EQ | operand << 7 | if_equal | operand << 16), jump(0, 3)};
+        if (only_nan) buffer_append(out, skip, sizeof skip);
+        write_call(out, CLOSE, (uint32_t)operand, METHOD_GC, EVENT_CONCAT);
+    }
+}
+
 /* Appends what stands for a LEN. A LEN is still there for __len and for errors, which name the variable. */
 static void write_length(struct buffer *out, struct instruction length, int spare)
 {
@@ -447,6 +463,7 @@ static void write_instruction(const struct pass *pass, const struct function *f,
                               struct buffer *out)
 {
     write_charge(f, pc, out);
+    if (op_of(f->code[pc]) == CONCAT) write_operands(out, f->code[pc], !pass->lua51);
     if (f->code[pc].guarded) word = write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (pass->lua51)
         write_51(f, pc, word, out);

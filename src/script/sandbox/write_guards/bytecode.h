@@ -14,12 +14,13 @@ int bytecode_find_write(lua_State *L, int *upvalue);
 int bytecode_registers(lua_State *L); /* the size of a frame of the Lua function on top, in slots */
 
 /* Code in Lua 5.1 calls a metamethod of numbers with one of these and a value (lua51_event). Other code uses only
- * EVENT_LENGTH (sandbox_length_event). */
+ * EVENT_LENGTH and EVENT_CONCAT (sandbox_length_event). */
 #define BYTECODE_EVENT_NAME "__gc"
 enum bytecode_event {
     EVENT_LENGTH, /* in place of `#value` */
     EVENT_WEIGH,  /* before an instruction whose time grows with the value, if that is a string */
     EVENT_TABLE,  /* after a table was made */
+    EVENT_CONCAT, /* before `..`, for an operand, which the result replaces */
 };
 /* These names mean something in Lua 5.4. They have a suffix in the text, which is taken off in the dump. */
 #define BYTECODE_NAMES       "goto, _ENV, close, const"
