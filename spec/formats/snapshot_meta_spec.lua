@@ -56,4 +56,13 @@ describe("a snapshot meta's bytes", function()
       assert.matches("^snapshot meta: format level " .. level .. ", but this program .* reads only level 1", text)
     end
   end)
+
+  it("have the size that they declare, even if the checksum is right", function()
+    local function made(size)
+      local head = string.pack("<I4I4i8i8i8i8i8i8i8I4I4", 1, 1, 9, 2, 3, 4, 5, 6, 7, size, 0)
+      return head .. string.pack("<i8", base.hash(head .. string.pack("<i8", base.hash "CONFIG"))) .. "CONFIG"
+    end
+    assert.equal("CONFIG", formats.meta_decode(made(6)).configuration)
+    for _, size in ipairs { 0, 5, 7 } do assert.is_nil((formats.meta_decode(made(size))), size) end
+  end)
 end)

@@ -18,7 +18,7 @@
  *   append(path, text) -> boolean     to a file that only its owner may read
  */
 #include "base/types/event.h"
-#include "base/guess.h"
+#include "base/suggest.h"
 #include "base/types/settings.h"
 #include "host/requests/health_report.h"
 #include "bindings/common/fields.h"
@@ -142,7 +142,7 @@ static int nearest(lua_State *L)
     lua_settop(L, 2);
     lua_pushnil(L);
     for (lua_Integer i = 1; lua_rawgeti(L, 2, i) == LUA_TSTRING; i++, lua_pop(L, 1)) {
-        if (!guess_is_near(wrong, lua_tostring(L, -1), &distance) || distance >= best) continue;
+        if (!suggest_is_near(wrong, lua_tostring(L, -1), &distance) || distance >= best) continue;
         best = distance;
         lua_copy(L, -1, 3);
     }

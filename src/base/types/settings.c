@@ -4,7 +4,7 @@
  */
 #include "base/types/settings.h"
 
-#include "base/guess.h"
+#include "base/suggest.h"
 
 #include <assert.h>
 #include <inttypes.h>

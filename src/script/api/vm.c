@@ -11,7 +11,7 @@
  */
 #include "script/api/internal.h"
 
-#include "base/guess.h"
+#include "base/suggest.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
@@ -172,7 +172,7 @@ const char *vm_error_text(struct vm *vm, lua_State *from)
 
 static int distance(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)guess_distance(luaL_checkstring(L, 1), luaL_checkstring(L, 2)));
+    lua_pushinteger(L, (lua_Integer)suggest_distance(luaL_checkstring(L, 1), luaL_checkstring(L, 2)));
     return 1;
 }
 

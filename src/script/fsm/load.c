@@ -5,7 +5,7 @@
 #include "script/fsm/internal.h"
 
 #include "base/types/batch.h"
-#include "base/guess.h"
+#include "base/suggest.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/sandbox/write_guards/bytecode.h"

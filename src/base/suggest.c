@@ -1,5 +1,5 @@
 /* See guess.h. */
-#include "base/guess.h"
+#include "base/suggest.h"
 
 #include <string.h>
 

@@ -1,6 +1,6 @@
 /* How similar a mistyped name is to a known one, for "did you mean ...?". */
-#ifndef MOONCLAVE_BASE_GUESS_H
-#define MOONCLAVE_BASE_GUESS_H
+#ifndef MOONCLAVE_BASE_SUGGEST_H
+#define MOONCLAVE_BASE_SUGGEST_H
 
 #include <stdbool.h>
 #include <stddef.h>
