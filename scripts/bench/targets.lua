@@ -248,7 +248,7 @@ end
 
 -- Buffers and the log's cache do not grow with the items. So the cache is small, and puts to one key fill both first.
 local function memory()
-  local group <close> = start("now,redis", 1, "--tail-bytes-max=4MiB")
+  local group <close> = start("now,redis", 1, "--log-cache-bytes-max=4MiB")
   local results, items = {}, kit.shrunk(1000000)
   for _, c in ipairs(group) do
     kit.measure(c, { clients = 24, pipeline = 64, keys = 1, size = 16 })

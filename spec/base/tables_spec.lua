@@ -26,20 +26,49 @@ describe("errors", function()
       "12 shutting_down 503 definite",
       "13 not_found 404 definite",
       "14 disk_full 507 definite",
-      "15 io_error 500 unknown",
-      "16 corrupt 500 unknown",
-      "17 foreign 409 definite",
-      "18 version 409 definite",
-      "19 wiped 409 definite",
+      "17 id_mismatch 409 definite",
       "20 script_error 500 definite",
-      "21 usage 400 definite",
       "22 internal 500 unknown",
       "23 conflict 409 definite",
-      "24 forgotten 409 definite",
-      "25 reused 409 definite",
-      "26 removed 409 definite",
-      "27 unstored 507 unknown",
-    }, { table.unpack(seen, 1, 28) })
+      "24 sequence_too_old 409 definite",
+      "25 idempotency_conflict 409 definite",
+      "27 commit_unknown 507 unknown",
+      "30 membership_denied 403 definite",
+      "31 state_full 507 definite",
+      "32 forbidden 403 definite",
+      "15 io_error 500 unknown",
+      "16 corrupt 500 unknown",
+      "18 version 400 definite",
+      "19 wiped 503 definite",
+      "21 usage 400 definite",
+      "26 removed 503 definite",
+    }, seen)
+  end)
+
+  it("a reply never has a code that is private to a node", function()
+    local replaced = {}
+    for _, row in ipairs(rows) do
+      local body = base.unpack(base.reply_error(row.number))
+      assert.same({ code = row.for_client, message = row.help }, body)
+      if body.code ~= row.code then replaced[row.code] = body.code end
+    end
+    assert.same({ io_error = "internal", corrupt = "internal", version = "bad_request", usage = "bad_request",
+      wiped = "unavailable", removed = "unavailable" }, replaced)
+  end)
+
+  it("the guide lists exactly the codes that clients see, and the Lua client knows no others", function()
+    local function read(path)
+      local file <close> = assert(io.open(path))
+      return file:read "a"
+    end
+    local guide, client = read "lua/moonclave/guide/http.md", read "lua/moonclave/client/errors.lua"
+    local listed, public = {}, {}
+    for status, code in guide:gmatch "\n| (%d%d%d) | `([%l_]+)` |" do listed[code] = tonumber(status) end
+    for _, row in ipairs(rows) do
+      if row.code == row.for_client and row.code ~= "ok" then public[row.code] = row.http end
+    end
+    assert.same(public, listed)
+    for code in client:gmatch "([%l_]+) = true" do assert.truthy(public[code], code) end
   end)
 
   it("no number and no code stands twice, and each has a sentence for people", function()
@@ -82,7 +111,7 @@ describe("settings", function()
     for _, row in ipairs(rows) do
       assert.is_nil(names[row.name])
       names[row.name] = true
-      assert.is_true(row.least <= row.initial and row.initial <= row.most, row.name)
+      assert.is_true(row.min <= row.initial and row.initial <= row.max, row.name)
       assert.equal(row.initial, defaults[row.name])
       assert.is_true(#row.help > 10 and #row.unit > 0)
       if row.unit == "ms" then assert.matches("_ms$", row.name) end
@@ -101,7 +130,7 @@ describe("settings", function()
       waiting_bytes_max = true, command_memory_max = true, block_bytes_max = true, session_timeout_ms = true,
       idempotency_timeout_ms = true }
     for _, row in ipairs(rows) do
-      for _, value in ipairs { row.least, row.most } do
+      for _, value in ipairs { row.min, row.max } do
         local made, code, text = base.settings { [row.name] = value }
         if not dependent[row.name] then
           assert.equal(value, made and made[row.name], text)
@@ -110,13 +139,13 @@ describe("settings", function()
           assert.is_nil(text:find("must be from", 1, true), "refused by its limits, not by a combination")
         end
       end
-      for _, value in ipairs { row.least - 1, row.most + 1 } do
+      for _, value in ipairs { row.min - 1, row.max + 1 } do
         local made, code, text = base.settings { [row.name] = value }
         assert.is_nil(made, row.name)
         assert.equal("usage", code)
         if value >= 0 then
-          assert.equal(string.format("%s is %d %s: it must be from %d to %d", row.name, value, row.unit, row.least,
-            row.most), text)
+          assert.equal(string.format("%s is %d %s: it must be from %d to %d", row.name, value, row.unit, row.min,
+            row.max), text)
         end
       end
     end
@@ -154,7 +183,7 @@ describe("settings", function()
       waiting_bytes_max = { "64MB", "64M", "64mib", "64 MiB", "64k", "1s", "on", "MiB", "0.5GiB" },
       request_timeout_ms = { "5m", "5 s", "5S", "5sec", "1KiB", "true", "s", "1s1", "18446744073709551616",
         "18446744073709551615s", "Default" },
-      waiting_max = { "5k", "5s", "5B", "true" }, follower_reads = { "yes", "True", "1s" } } do
+      waiting_requests_max = { "5k", "5s", "5B", "true" }, follower_reads = { "yes", "True", "1s" } } do
       for _, text in ipairs(texts) do
         local made, code, why = base.settings { [name] = text }
         assert.is_nil(made, text)
@@ -214,11 +243,11 @@ describe("settings", function()
     assert.equal("0", base.setting_text("trailing_bytes", 0))
     assert.equal("50000000", base.setting_text("command_steps_max", 50000000))
     local free = { snapshot_log_bytes = true, trailing_bytes = true, http_idle_ms = true, stop_timeout_ms = true,
-      command_steps_max = true, waiting_max = true, session_bytes_max = true }
+      command_steps_max = true, waiting_requests_max = true, session_bytes_max = true }
     for _, row in ipairs(rows) do
       if free[row.name] then
-        local value = row.least
-        while value <= row.most do
+        local value = row.min
+        while value <= row.max do
           local text = base.setting_text(row.name, value)
           assert.equal(value, base.settings { [row.name] = text }[row.name], text)
           value = value * 3 + 7

@@ -37,7 +37,7 @@ describe("moonclave config", function()
   cluster.it("without a node, or with what cannot be, says so in a line", function()
     for words, part in pairs { ["frob"] = '"frob" is not list, get or set', ["get"] = "name the settings",
       ["set"] = "name the settings", ["list x"] = "list takes no names", ["set x"] = "set x: must be NAME=VALUE",
-      ["set =5"] = "must be NAME=VALUE", ["set waiting_max="] = "must be NAME=VALUE",
+      ["set =5"] = "must be NAME=VALUE", ["set waiting_requests_max="] = "must be NAME=VALUE",
       ["--frob"] = "no flag --frob" } do
       local list = { "config" }
       for word in words:gmatch "%S+" do list[#list + 1] = word end
@@ -86,7 +86,7 @@ describe("moonclave config", function()
     assert.is_nil(changed:find("clients_max", 1, true))
     local all = json(done(c, "n1", "list", "--json"))
     assert.are.equal("n1", all.id)
-    assert.are.same({ "cluster", "node" }, { all.settings.session_window.scope, all.settings.waiting_max.scope })
+    assert.are.same({ "cluster", "node" }, { all.settings.session_window.scope, all.settings.waiting_requests_max.scope })
 
     -- the cluster's, by a node that follows or leads, as the case may be
     local told = done(c, "n3", "set", "command_steps_max=1000000", "command-memory-max=64MiB")
@@ -114,7 +114,7 @@ describe("moonclave config", function()
     -- refused: a line, nothing done
     local before = done(c, "n1", "list", "--json")
     for words, part in pairs { ["comand_steps_max=5"] = "did you mean command_steps_max?",
-      ["heartbeat_ms=50"] = "start with --heartbeat-ms=50", ["waiting_max=5k"] = 'waiting_max is "5k"',
+      ["heartbeat_ms=50"] = "start with --heartbeat-ms=50", ["waiting_requests_max=5k"] = 'waiting_requests_max is "5k"',
       ["command_memory_max=1MiB"] = "it must be at least 16777216", ["idempotency_timeout_ms=1h"] = "can only grow",
       ["request_timeout_ms=9min,session_timeout_ms=1min"] = "one after the other" } do
       local list = { "set" }
@@ -124,7 +124,7 @@ describe("moonclave config", function()
       assert.are.equal(1, select(2, out:gsub("\n", "")))
     end
     local out = expect.exit(2, config(c, "n1", "get", "waiting_mx"))
-    assert.is_truthy(out:find("did you mean waiting_max?", 1, true), out)
+    assert.is_truthy(out:find("did you mean waiting_requests_max?", 1, true), out)
     assert.are.equal(before, done(c, "n1", "list", "--json"))
 
     -- HTTP
@@ -132,10 +132,10 @@ describe("moonclave config", function()
     assert.are.equal(200, answer.status)
     assert.is_truthy(json(answer.body).index > index)
     everywhere(c, "session_window", 7)
-    answer = c:http("n3", "PUT", "/v1/config", '{"waiting_max": "77"}')
+    answer = c:http("n3", "PUT", "/v1/config", '{"waiting_requests_max": "77"}')
     assert.are.same({ 200, { id = "n3" } }, { answer.status, json(answer.body) })
-    assert.are.equal(77, json(c:http("n3", "GET", "/v1/config").body).settings.waiting_max.value)
-    answer = c:http("n3", "PUT", "/v1/config", '{"waiting_max": 0}')
+    assert.are.equal(77, json(c:http("n3", "GET", "/v1/config").body).settings.waiting_requests_max.value)
+    answer = c:http("n3", "PUT", "/v1/config", '{"waiting_requests_max": 0}')
     assert.are.same({ 400, "bad_request" }, { answer.status, json(answer.body).error.code })
     answer = c:http("n3", "DELETE", "/v1/config")
     assert.are.same({ 405, "GET, HEAD, PATCH, PUT" }, { answer.status, answer.headers.allow })

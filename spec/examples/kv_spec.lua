@@ -153,7 +153,7 @@ describe("the kv example", function()
   it("tells what is certain: 503 was not done, 504 is unknown, and of 507 the code says it", function()
     for code, expected in pairs {
       not_leader = 503, unavailable = 503, shutting_down = 503, disk_full = 507, overloaded = 429, timeout = 504,
-      unstored = 507,
+      commit_unknown = 507,
     } do
       for _, line in ipairs {
         "PUT /kv/k", "GET /kv/k", "DELETE /kv/k", "POST /kv/k/append", "GET /kv", "GET /inspect",

@@ -85,7 +85,7 @@ static void say(int connection, struct tls *tls, struct slice bytes, struct buff
 {
     struct buffer plain = {0}, sealed = {0};
     buffer_append_slice(tls != NULL ? &plain : &sealed, bytes);
-    if (tls != NULL) tls_seal(tls, &plain, &sealed);
+    if (tls != NULL) tls_encrypt(tls, &plain, &sealed);
     if (sealed.size > 0) send(connection, sealed.data, sealed.size, MSG_NOSIGNAL | MSG_DONTWAIT);
     settle(connection, answers);
     buffer_deinit(&plain);
@@ -106,7 +106,7 @@ static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, st
     while (tls != NULL && !tls_ready(tls)) {
         buffer_clear(&answers);
         say(connection, tls, slice_of(NULL, 0), &answers);
-        enum error_code code = tls_open(tls, buffer_slice(&answers), &plain, NULL);
+        enum error_code code = tls_decrypt(tls, buffer_slice(&answers), &plain, NULL);
         assert(code == ERROR_OK);
     }
     for (size_t pieces = 1u + (how & PIECES); pieces > 0; pieces--) {
@@ -242,7 +242,7 @@ static void check_frame(uint8_t how, struct slice bytes, bool to_host)
     buffer_deinit(&first);
     buffer_deinit(&second);
     wire_entries_deinit(&entries);
-    blob_drop(blob);
+    blob_unref(blob);
 }
 
 static void fuzz_frames(uint8_t how, struct slice bytes)
@@ -336,7 +336,7 @@ int main(int count, char **words)
                                    .origins = {{"https://shop.example"}, 1},
                                    .log_level = "error"};
     settings_init(&options.settings);
-    options.settings.snapshot_log_bytes = options.settings.tail_bytes_max = 1 << 20;
+    options.settings.snapshot_log_bytes = options.settings.log_cache_bytes_max = 1 << 20;
     options.settings.state_bytes_max = 1 << 16;
     options.settings.http_head_bytes_max = options.settings.http_body_bytes_max = 1024; /* within an input's reach */
     if (target == fuzz_redis) {

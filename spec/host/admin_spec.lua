@@ -292,7 +292,7 @@ describe("an operator", function()
     for _, order in ipairs { { "remove", { id = "n3" } }, { "demote", { id = "n2" } },
       { "set", { voters = { "n1", "n5" } } } } do
       local code, body = done(w, w.n1, w.n1:admin(table.unpack(order)))
-      assert.are.equal("refused", code)
+      assert.are.equal("membership_denied", code)
       assert.matches("of them answers?: the cluster could decide nothing any more", body.message)
     end
     assert.are.equal("ok", (done(w, w.n1, w.n1:admin("remove", { id = "n4" })))) -- three of four answer

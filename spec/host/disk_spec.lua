@@ -12,7 +12,7 @@ describe("a full disk", function()
     assert.is_true(w.n1.host:status().disk_full)
     assert.are.equal(1, w.n1:logged "warn .*disk is full")
     assert.is_nil(w.n1.fatal)
-    assert.equal("unstored", w.n1:answer(t))
+    assert.equal("commit_unknown", w.n1:answer(t))
     w.n1.held = true
     w:advance(5000)
     local leader = w.n2.host:is_leader() and w.n2 or w.n3
@@ -61,7 +61,7 @@ describe("a full disk", function()
     w.n1:refuse() -- before the turn that would have told of the first
     w.n1:turn()
     w:settle()
-    assert.same({ "unstored", "unstored" }, { w.n1:answer(first), w.n1:answer(second) })
+    assert.same({ "commit_unknown", "commit_unknown" }, { w.n1:answer(first), w.n1:answer(second) })
     w:advance(5000)
     local done = w.n1.machine.commands -- the lone voter keeps what it has in memory
     assert.same({ "first", "second" }, { done[1].body, done[2].body })
@@ -76,7 +76,7 @@ describe("a full disk", function()
     w.n1:turn()
     local soon = w.n1:submit "soon"
     w:advance(900)
-    assert.same({ "unstored", nil }, { w.n1:answer(first), w.n1:answer(soon) })
+    assert.same({ "commit_unknown", nil }, { w.n1:answer(first), w.n1:answer(soon) })
     w:advance(200)
     assert.equal("disk_full", w.n1:answer(soon))
     for _, kind in ipairs { "command", "query" } do

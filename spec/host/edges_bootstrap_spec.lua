@@ -209,7 +209,7 @@ describe("a node that joins", function()
   end)
 
   it("asks another after a refusal that time may mend, and says why, once", function()
-    for _, code in ipairs { "unavailable", "timeout", "shutting_down", "not_leader", "unstored" } do
+    for _, code in ipairs { "unavailable", "timeout", "shutting_down", "not_leader", "commit_unknown" } do
       local w <close> = joiner()
       assert(says_hello(w, "n2"))
       assert(says_hello(w, "n3"))
@@ -239,7 +239,7 @@ describe("a node that joins", function()
   end)
 
   it("gives up after any other refusal, and says why", function()
-    for _, code in ipairs { "wiped", "foreign", "bad_request", "conflict", "too_large" } do
+    for _, code in ipairs { "wiped", "id_mismatch", "bad_request", "conflict", "too_large" } do
       for _, message in ipairs { "for this reason", false } do
         local w <close> = joiner()
         assert(says_hello(w, "n2"))
@@ -260,7 +260,7 @@ describe("a node that joins", function()
     local _, request_id = asks(w)
     answers(w, "n2", request_id + 1, "ok")
     answers(w, "n3", request_id, "ok")
-    answers(w, "n3", request_id, "foreign")
+    answers(w, "n3", request_id, "id_mismatch")
     assert.same({ 0, nil }, { #w.n4.writes, w.n4.fatal })
     answers(w, "n2", request_id, "unavailable")
     answers(w, "n2", request_id, "ok") -- it was answered
@@ -279,7 +279,7 @@ describe("a node that joins", function()
     local function meets_other()
       local said = other.n1.host:hello()
       local _, code, text = w.n4.host:receive_hello(said)
-      assert.equal("foreign", code)
+      assert.equal("id_mismatch", code)
       assert.truthy(text:find("another one of --join to " .. w.n1.host:status().cluster, 1, true), text)
     end
     meets_other()

@@ -4,7 +4,7 @@ local world = require "host.world"
 
 local function at(port) return "127.0.0.1:" .. port end
 
-local COPY = { life = 77, address = at(6002) }
+local COPY = { boot_id = 77, address = at(6002) }
 
 -- The ports that a node connects to.
 local function calls(node)
@@ -146,7 +146,7 @@ describe("a copy of a member", function()
     assert.same({ at(6002), at(6002) }, { rival "n1", rival "n2" })
     w:pass(1)
     assert.is_nil(rival "n2")
-    hears(w, "n2", { life = 78 }) -- a restarted original is asked again
+    hears(w, "n2", { boot_id = 78 }) -- a restarted original is asked again
     assert.equal("unavailable 1", (hears(w, "n2", COPY)))
   end)
 

@@ -286,7 +286,7 @@ describe("an answer about who wants to be let in", function()
       local t = add(w, "n4")
       w:advance(300)
       local code, body = w.n1:told(t)
-      assert.same({ "refused", "the membership policy refuses n4: no " .. i }, { code, body.message })
+      assert.same({ "membership_denied", "the membership policy refuses n4: no " .. i }, { code, body.message })
     end
   end)
 

@@ -70,7 +70,7 @@ describe("a change that leaves no majority that answers", function()
     assert.is_nil(w.n1:answer(request_id))
     w:pass(1)
     w.n1:turn()
-    assert.equal("refused", w.n1:answer(request_id))
+    assert.equal("membership_denied", w.n1:answer(request_id))
   end)
 
   it("is proposed if it takes no vote away", function()

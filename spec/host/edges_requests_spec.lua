@@ -95,7 +95,7 @@ describe("a limit", function()
   end
 
   it("of what waits, or is uncommitted, keeps out commands, and no operator", function()
-    for _, settings in ipairs { { waiting_max = 2 }, { uncommitted_bytes_max = 4096 } } do
+    for _, settings in ipairs { { waiting_requests_max = 2 }, { uncommitted_bytes_max = 4096 } } do
       local w <close> = with(settings)
       w:isolate "n2"
       w:isolate "n3"

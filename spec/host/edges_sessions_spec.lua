@@ -80,7 +80,7 @@ describe("a session's window", function()
     for i = 1, 10 do command(s, 3, i) end
     assert.equal("ok", (s:session { index = 9, session = 3, body = sessions.body("renew", 7) }))
     assert.equal("ok", command(s, 3, 11)) -- the window begins at 4 now, what is kept at 8
-    for i = 1, 7 do assert.equal("forgotten", command(s, 3, i), i) end
+    for i = 1, 7 do assert.equal("sequence_too_old", command(s, 3, i), i) end
     for i = 8, 11 do assert.equal("ok again", command(s, 3, i), i) end
     assert.equal(SESSION + 4 * (REPLY + 1), s:figures().bytes)
   end)
@@ -94,7 +94,7 @@ describe("a refusal", function()
     s:command(entry)
     entry.body = "another"
     local code, reply = s:command(entry)
-    assert.equal("reused", code)
+    assert.equal("idempotency_conflict", code)
     return base.unpack(reply).message
   end
 

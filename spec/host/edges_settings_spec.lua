@@ -31,9 +31,9 @@ end
 describe("an action", function()
   it("changes settings only where it is [config, arguments] and nothing more", function()
     local w <close> = cluster()
-    local config, arguments = base.pack "config", base.pack { waiting_max = 9 }
-    assert.same({ "ok", 9 }, { (ask(w, "n1", "\x92" .. config .. arguments)), setting(w.n1, "waiting_max").value })
-    local other = base.pack { waiting_max = 11 }
+    local config, arguments = base.pack "config", base.pack { waiting_requests_max = 9 }
+    assert.same({ "ok", 9 }, { (ask(w, "n1", "\x92" .. config .. arguments)), setting(w.n1, "waiting_requests_max").value })
+    local other = base.pack { waiting_requests_max = 11 }
     for name, body in pairs {
       ["a map"] = "\x82" .. config .. other .. config .. other, ["three"] = "\x93" .. config .. other .. "\1",
       ["one"] = "\x91" .. config, ["nothing behind it"] = "\x92" .. config, ["half an argument"] = "\x92" .. config ..
@@ -41,17 +41,17 @@ describe("an action", function()
       ask(w, "n1", "\x92" .. config .. arguments)
       local code, message = ask(w, "n1", body)
       assert.same({ "bad_request", "an action is [name, arguments]" }, { code, message }, name)
-      assert.equal(9, setting(w.n1, "waiting_max").value, name)
+      assert.equal(9, setting(w.n1, "waiting_requests_max").value, name)
     end
   end)
 
   it("that is a command's body is a command", function()
     local w <close> = cluster()
-    local body = base.pack { "config", base.object { waiting_max = 9 } }
+    local body = base.pack { "config", base.object { waiting_requests_max = 9 } }
     for _, node in ipairs { w.n1, w.n2 } do
       local before = #w.n1.machine.commands
       assert.equal(("ok done %d %s"):format(before + 1, body), node:request(body, { timeout_ms = 60000 }))
-      assert.equal(100000, setting(node, "waiting_max").value)
+      assert.equal(100000, setting(node, "waiting_requests_max").value)
     end
     local request_id = w.n2:query(body)
     w:settle()
@@ -62,35 +62,35 @@ end)
 describe("the arguments", function()
   it("are pairs of names and values, all of them", function()
     local w <close> = cluster()
-    local good = base.pack "waiting_max" .. "\5"
+    local good = base.pack "waiting_requests_max" .. "\5"
     for _, bytes in ipairs { "\x81\5\6", "\x82" .. good .. "\5\6", "\x81\xC0\5", "\x80", "\xC0", "\x92\5\6" } do
       local code, message = ask(w, "n2", "\x92" .. base.pack "config" .. bytes)
       assert.equal("bad_request", code)
       assert.matches("the arguments are {name: value}", message, 1, true)
     end
-    assert.same({ 100000, "default" }, { setting(w.n2, "waiting_max").value, setting(w.n2, "waiting_max").source })
+    assert.same({ 100000, "default" }, { setting(w.n2, "waiting_requests_max").value, setting(w.n2, "waiting_requests_max").source })
   end)
 
   it("may be 0, true and false, and nothing else but numbers and texts", function()
     local w <close> = cluster()
-    assert.equal("ok", (set(w, "n1", { follower_reads = true, tail_bytes_max = 0 })))
-    assert.same({ 1, 0 }, { setting(w.n1, "follower_reads").value, setting(w.n1, "tail_bytes_max").value })
+    assert.equal("ok", (set(w, "n1", { follower_reads = true, log_cache_bytes_max = 0 })))
+    assert.same({ 1, 0 }, { setting(w.n1, "follower_reads").value, setting(w.n1, "log_cache_bytes_max").value })
     assert.equal("ok", (set(w, "n1", { follower_reads = false })))
     assert.equal(0, setting(w.n1, "follower_reads").value)
     for given, said in pairs { [true] = '"true"', [false] = '"false"', [-7] = '"-7"' } do
-      local code, message = set(w, "n1", { waiting_max = given })
+      local code, message = set(w, "n1", { waiting_requests_max = given })
       assert.equal("bad_request", code)
-      assert.matches("waiting_max is " .. said .. ": it must be a whole number", message, 1, true)
+      assert.matches("waiting_requests_max is " .. said .. ": it must be a whole number", message, 1, true)
     end
     for _, value in ipairs { "\xC0", "\xCB" .. ("\0"):rep(8), "\xCB\x3F\xF8" .. ("\0"):rep(6), "\x90", "\x80", "\x91\1",
       "\x81\1\1", "\xCF" .. ("\xFF"):rep(8), "\xD9\x40" .. ("1"):rep(64) } do
-      local code, message = ask(w, "n1", "\x92" .. base.pack "config" .. "\x81" .. base.pack "waiting_max" .. value)
+      local code, message = ask(w, "n1", "\x92" .. base.pack "config" .. "\x81" .. base.pack "waiting_requests_max" .. value)
       assert.equal("bad_request", code)
-      assert.matches("waiting_max: a value is a whole number, or a text", message, 1, true)
+      assert.matches("waiting_requests_max: a value is a whole number, or a text", message, 1, true)
     end
-    local code, message = set(w, "n1", { waiting_max = ("1"):rep(63) })
+    local code, message = set(w, "n1", { waiting_requests_max = ("1"):rep(63) })
     assert.equal("bad_request", code)
-    assert.matches('waiting_max is "1+": it must be a whole number', message)
+    assert.matches('waiting_requests_max is "1+": it must be a whole number', message)
   end)
 
   it("name a setting, however long what is given instead is", function()
@@ -109,10 +109,10 @@ describe("a leader that is passed a change", function()
     local code, message = passed_on(w, base.pack { comand_steps_max = 5 })
     assert.same({ "bad_request", "there is no setting comand_steps_max: did you mean command_steps_max?" },
       { code, message })
-    code, message = passed_on(w, base.pack { waiting_max = 5, session_window = 5 })
+    code, message = passed_on(w, base.pack { waiting_requests_max = 5, session_window = 5 })
     assert.equal("bad_request", code)
     assert.matches("change them one after the other", message, 1, true)
-    code, message = passed_on(w, base.pack { waiting_max = 5 })
+    code, message = passed_on(w, base.pack { waiting_requests_max = 5 })
     assert.equal("bad_request", code)
     assert.matches("ask that node itself", message, 1, true)
     local bare <close> = world.new { nodes = 3 }
@@ -140,7 +140,7 @@ describe("a change", function()
   it("of a node's own is not news for the machine; one of the cluster's is, and for the node", function()
     local w <close> = cluster(nil, 1)
     local machine, node = w.n1.machine.settings, w.n1.settings
-    assert.equal("ok", (set(w, "n1", { waiting_max = 77 })))
+    assert.equal("ok", (set(w, "n1", { waiting_requests_max = 77 })))
     assert.is_true(rawequal(machine, w.n1.machine.settings))
     assert.is_false(rawequal(node, w.n1.settings))
     node = w.n1.settings
@@ -170,17 +170,17 @@ describe("a change", function()
       assert.equal(1, node:logged("session_window is 77, was 128, in the cluster, by index " .. answer.index .. "$"))
     end
     w.n2.log = {}
-    assert.equal("ok", (set(w, "n2", { waiting_max = 5, trailing_entries = 10000 })))
+    assert.equal("ok", (set(w, "n2", { waiting_requests_max = 5, trailing_entries = 10000 })))
     assert.equal(1, w.n2:logged ", was ")
-    assert.equal(1, w.n2:logged "waiting_max is 5, was 100000, until this node is restarted$")
+    assert.equal(1, w.n2:logged "waiting_requests_max is 5, was 100000, until this node is restarted$")
   end)
 
   it("of a node's own that was named, changed or not, is its own from then on; no other is", function()
     local w <close> = cluster()
     local before = w.n2.host:config().settings
-    assert.equal("ok", (set(w, "n2", { waiting_max = 5, trailing_entries = 10000, heartbeat_ms = 100 })))
+    assert.equal("ok", (set(w, "n2", { waiting_requests_max = 5, trailing_entries = 10000, heartbeat_ms = 100 })))
     for name, now in pairs(w.n2.host:config().settings) do
-      local named = name == "waiting_max" or name == "trailing_entries"
+      local named = name == "waiting_requests_max" or name == "trailing_entries"
       assert.equal(named and "changed" or before[name].source, now.source, name)
       assert.equal(base.null, now.started_with, name) -- of a node's own nobody says otherwise
     end
@@ -189,11 +189,11 @@ describe("a change", function()
   it("of what is read at the start only is refused with the flag's name, also beside others", function()
     local w <close> = cluster()
     for name, flag in pairs { policy_stable_ms = "--policy-stable-ms=7", events_max = "--events-max=16" } do
-      local code, message = set(w, "n1", { [name] = tonumber(flag:match "%d+$"), waiting_max = 5 })
+      local code, message = set(w, "n1", { [name] = tonumber(flag:match "%d+$"), waiting_requests_max = 5 })
       assert.equal("bad_request", code)
       assert.equal(name .. " needs a restart (it is read at the start only): start with " .. flag, message)
     end
-    assert.equal(100000, setting(w.n1, "waiting_max").value)
+    assert.equal(100000, setting(w.n1, "waiting_requests_max").value)
   end)
 end)
 
@@ -201,10 +201,10 @@ describe("what was given at the start", function()
   it("is warned of where the cluster has something else, and nowhere else", function()
     local w <close> = world.new { nodes = 4 }
     w.n1.options.settings = { session_window = 9 }
-    w.n3.options.settings = { session_window = 9, waiting_max = 500 }
-    w.n4.options.settings = { session_window = 10, waiting_max = 500 }
+    w.n3.options.settings = { session_window = 9, waiting_requests_max = 500 }
+    w.n4.options.settings = { session_window = 10, waiting_requests_max = 500 }
     for _, node in ipairs(w.nodes) do node:start() end
-    assert.equal("ok", (set(w, "n3", { waiting_max = 600 }))) -- its own: the cluster has none
+    assert.equal("ok", (set(w, "n3", { waiting_requests_max = 600 }))) -- its own: the cluster has none
     w:bootstrap()
     w:elect "n1"
     w:advance(150)
@@ -216,9 +216,9 @@ describe("what was given at the start", function()
     end
     assert.equal(1, w.n4:logged "was started with session_window=10, the cluster has 9: the cluster's counts")
     assert.same({ 600, "changed", base.null },
-      { setting(w.n3, "waiting_max").value, setting(w.n3, "waiting_max").source,
-        setting(w.n3, "waiting_max").started_with })
-    assert.same({ 500, "flag" }, { setting(w.n4, "waiting_max").value, setting(w.n4, "waiting_max").source })
+      { setting(w.n3, "waiting_requests_max").value, setting(w.n3, "waiting_requests_max").source,
+        setting(w.n3, "waiting_requests_max").started_with })
+    assert.same({ 500, "flag" }, { setting(w.n4, "waiting_requests_max").value, setting(w.n4, "waiting_requests_max").source })
   end)
 
   it("and was unsound in itself is not blamed on the cluster", function()
@@ -251,7 +251,7 @@ end)
 describe("what a node says of its settings", function()
   it("has each of them, with all that is known of it", function()
     local w <close> = cluster(nil, 1)
-    assert.equal("ok", (set(w, "n1", { waiting_max = 5 })))
+    assert.equal("ok", (set(w, "n1", { waiting_requests_max = 5 })))
     local config = w.n1.host:config()
     local wanted, found = {}, {}
     for name in pairs(w.n1.settings) do wanted[#wanted + 1] = name end -- as the node was just told them

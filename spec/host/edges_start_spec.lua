@@ -42,7 +42,7 @@ describe("a blank node", function()
     said.peers_hash = said.peers_hash + 1
     for _ = 1, 2 do
       local _, code, text = w.n1.host:receive_hello(said)
-      assert.equal("foreign", code)
+      assert.equal("id_mismatch", code)
       assert.truthy(text:find("n1 has 127.0.0.1:5001,127.0.0.1:5002,127.0.0.1:5003)", 1, true), text)
     end
     assert.equal(1, w.n1:logged "differ")
@@ -60,7 +60,7 @@ describe("a blank node", function()
     local said = w.n2.host:hello()
     said.address = "127.0.0.1:5999"
     local _, code, text = w.n1.host:receive_hello(said)
-    assert.equal("foreign", code)
+    assert.equal("id_mismatch", code)
     assert.truthy(text:find("differ", 1, true))
   end)
 
@@ -151,7 +151,7 @@ describe("a blank node", function()
     w:bootstrap()
     w:add("n9", { address = "127.0.0.1:5009", peers = { "127.0.0.1:5009", w.peers[1] } }):start()
     local ok, code = w:hello("n1", "n9")
-    assert.same({ nil, "foreign" }, { ok, code })
+    assert.same({ nil, "id_mismatch" }, { ok, code })
     assert.is_false(w.n9.host:status().wiped)
   end)
 end)
@@ -162,7 +162,7 @@ describe("a member", function()
     local said = w.n2.host:hello()
     said.id = "n1"
     local _, code = w.n1.host:receive_hello(said)
-    assert.equal("foreign", code)
+    assert.equal("id_mismatch", code)
   end)
 
   it("begins to probe whose connection broke", function()
@@ -186,7 +186,7 @@ describe("a server that the configuration does not name yet", function()
     assert.equal(1, w.n1.host:status().waiting)
     said.cluster, said.lua_release = 0, "5.4.6"
     local _, code = w.n1.host:receive_hello(said)
-    assert.equal("foreign", code)
+    assert.equal("id_mismatch", code)
     said.format_level = 0
     _, code = w.n1.host:receive_hello(said)
     assert.equal("version", code)

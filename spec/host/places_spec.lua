@@ -220,7 +220,7 @@ local function hears(node, said, changes)
 end
 
 describe("a second process with the data of a member", function()
-  local COPY = { life = 77, address = "127.0.0.1:6002" }
+  local COPY = { boot_id = 77, address = "127.0.0.1:6002" }
 
   it("is refused while the first one answers, and told where that is", function()
     local w <close> = world.cluster()
@@ -247,7 +247,7 @@ describe("a second process with the data of a member", function()
   it("is heard once the first one does not answer any more, and at once at the same address", function()
     local w <close> = world.cluster()
     local first = w.n2.host:hello()
-    assert.equal("ok", (hears(w.n3, first, { life = 76 })))
+    assert.equal("ok", (hears(w.n3, first, { boot_id = 76 })))
     w:isolate "n2" -- its machine has no power: nobody is told
     assert.equal("unavailable", (hears(w.n3, first, COPY)))
     w.now = w.now + 2 * ELECTION_MS * 1000 - 1
@@ -260,20 +260,20 @@ describe("a second process with the data of a member", function()
     local w <close> = world.cluster()
     local first = w.n2.host:hello()
     for life = 70, 90 do -- the last words of one that died may arrive after the first ones of the next
-      assert.equal("ok", (hears(w.n3, first, { life = life })))
-      assert.equal("ok", (hears(w.n3, first, { life = life - 1 })))
-      assert.equal("ok", (hears(w.n3, first, { life = life })))
+      assert.equal("ok", (hears(w.n3, first, { boot_id = life })))
+      assert.equal("ok", (hears(w.n3, first, { boot_id = life - 1 })))
+      assert.equal("ok", (hears(w.n3, first, { boot_id = life })))
     end
     assert.equal("ok", (hears(w.n3, first)))
     for _ = 1, 4 do
-      assert.equal("ok", (hears(w.n3, first, { life = 77 })))
+      assert.equal("ok", (hears(w.n3, first, { boot_id = 77 })))
       assert.equal("ok", (hears(w.n3, first)))
     end
-    assert.equal("ok", (hears(w.n3, first, { life = 77 })))
-    assert.equal("conflict", (hears(w.n3, first, { life = 77 })))
+    assert.equal("ok", (hears(w.n3, first, { boot_id = 77 })))
+    assert.equal("conflict", (hears(w.n3, first, { boot_id = 77 })))
     assert.equal("ok", (hears(w.n3, first)))
-    assert.equal("conflict", (hears(w.n3, first, { life = 77 })))
-    assert.equal("ok", (hears(w.n3, first, { life = 78 })))
+    assert.equal("conflict", (hears(w.n3, first, { boot_id = 77 })))
+    assert.equal("ok", (hears(w.n3, first, { boot_id = 78 })))
   end)
 
   it("stops when it is told; one that the others listen to does not", function()
@@ -303,8 +303,8 @@ describe("a second process with the data of a member", function()
   it("is another matter where it has data of its own, or is this very node", function()
     local w <close> = world.cluster()
     local own = w.n2.host:hello()
-    assert.equal("foreign", (hears(w.n2, own)))
-    assert.equal("foreign", (hears(w.n2, own, { incarnation = 5, life = 6 })))
+    assert.equal("id_mismatch", (hears(w.n2, own)))
+    assert.equal("id_mismatch", (hears(w.n2, own, { incarnation = 5, boot_id = 6 })))
     assert.equal("bad_request", (hears(w.n3, own, { address = "nowhere" })))
   end)
 end)

@@ -166,13 +166,14 @@ describe("a server that joins", function()
     says.admit = { { "refuse", "not on a Friday" } }
     local w <close> = cluster(policy)
     local node = join(w, "n4")
-    assert.are.equal("refused", node.fatal.code)
+    assert.are.equal("membership_denied", node.fatal.code)
     assert.is_truthy(node.fatal.text:find("the cluster does not accept n4: the membership policy refuses n4: " ..
       "not on a Friday", 1, true), node.fatal.text)
     node:restart()
     w:connect_all()
     local code, body = done(w, w.n1, w.n1:admin("add", { id = "n4", address = "127.0.0.1:5004", incarnation = 7 }))
-    assert.are.same({ "refused", "the membership policy refuses n4: not on a Friday" }, { code, body.message })
+    assert.are.same({ "membership_denied", "the membership policy refuses n4: not on a Friday" },
+      { code, body.message })
     code = done(w, w.n1, w.n1:admin("add", { id = "n5", address = "127.0.0.1:5005", incarnation = 7, force = true }))
     assert.are.equal("ok", code)
     assert.are.equal("n1 voter, n2 voter, n3 voter, n5 learner", roles(w.n1))

@@ -113,7 +113,7 @@ describe("too much", function()
   end)
 
   it("waiting is refused, by number", function()
-    local w <close> = world.elected { settings = { waiting_max = 3 } }
+    local w <close> = world.elected { settings = { waiting_requests_max = 3 } }
     w:isolate "n1"
     local request_ids = {}
     for i = 1, 5 do request_ids[i] = w.n1:submit "x" end

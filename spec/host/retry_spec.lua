@@ -64,7 +64,7 @@ describe("a command in a session", function()
     end
     w:settle()
     assert.are.equal(1, w.n1:counters().propose_steps - steps)
-    assert.are.same({ "ok done 1 x", "rejected", "ok done 1 x", "rejected", "reused" },
+    assert.are.same({ "ok done 1 x", "rejected", "ok done 1 x", "rejected", "idempotency_conflict" },
       { w.n1:answer(request_ids[1]), w.n1:answer(request_ids[2]), w.n1:answer(request_ids[3]),
         w.n1:answer(request_ids[4]),
         w.n1:answer(request_ids[5]) })
@@ -422,7 +422,7 @@ describe("a key", function()
     w:settle()
     assert.are.equal("ok done 1 x", w.n2:answer(request_id))
     assert.are.equal("ok done 1 x", w.n3:answer(again))
-    assert.are.equal("reused", w.n3:answer(other))
+    assert.are.equal("idempotency_conflict", w.n3:answer(other))
     local entry = w.n1.machine.commands[1].entry
     assert.are.same({ 0, 0 }, { entry.session, entry.sequence })
     local last = formats.entry_decode(w.n1.disk.entries[#w.n1.disk.entries])

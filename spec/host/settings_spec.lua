@@ -73,7 +73,7 @@ describe("the cluster's settings", function()
     local w <close> = cluster { session_window = 9 }
     local setting = w.n2.host:config().settings.session_window
     assert.same({ 9, "cluster", 128, 1, 4096, "replies" },
-      { setting.value, setting.source, setting.default, setting.least, setting.most, setting.unit })
+      { setting.value, setting.source, setting.default, setting.min, setting.max, setting.unit })
     assert.equal(base.null, setting.index)
     assert.equal(base.null, setting.restart)
   end)
@@ -90,8 +90,8 @@ describe("the cluster's settings", function()
       refused(w, node, { session_window = {} }, "session_window: a value is a whole number, or a text")
       refused(w, node, { session_window = ("1"):rep(64) }, "session_window: a value is a whole number, or a text")
       refused(w, node, { session_window = 5, sessions_max = 0 }, "sessions_max is 0")
-      refused(w, node, { session_window = 5, waiting_max = 5 },
-        "session_window is the cluster's and waiting_max this node's: change them one after the other")
+      refused(w, node, { session_window = 5, waiting_requests_max = 5 },
+        "session_window is the cluster's and waiting_requests_max this node's: change them one after the other")
       refused(w, node, { command_memory_max = MIB }, "command_memory_max is 1048576: it must be at least 16777216")
       refused(w, node, { session_timeout_ms = 4999 }, "it must be at least 5000 (request_timeout_ms)")
       refused(w, node, { idempotency_timeout_ms = 86399999 }, "can only grow while the cluster runs")
@@ -103,7 +103,7 @@ describe("the cluster's settings", function()
     w:settle()
     assert.equal("bad_request", (w.n1:told(request_id)))
     assert.equal("bad_request", (w.n1:told(list)))
-    assert.matches("waiting_max is named twice", select(2, w.n1:told(twice)).message, 1, true)
+    assert.matches("waiting_requests_max is named twice", select(2, w.n1:told(twice)).message, 1, true)
   end)
 
   it("that were sound one by one, and are not together, are refused by the later entry: everywhere alike", function()
@@ -154,12 +154,12 @@ describe("the cluster's settings", function()
     assert.equal(last, w.n1.host:status().last_index)
     -- nobody changes another node's own settings through it
     w.n1.host:forwarded(w.n2:identity(), 77, { kind = "admin", timeout_ms = 5000,
-      body = base.pack { "config", base.object { waiting_max = 9 } } })
+      body = base.pack { "config", base.object { waiting_requests_max = 9 } } })
     w.n1:turn()
     local reply = w:take(function(p) return p.kind == "forward_reply" and p.request_id == 77 end)[1]
     assert.equal("bad_request", reply.code)
     assert.matches("ask that node itself", base.unpack(reply.body).message, 1, true)
-    assert.equal(100000, value(w.n1, "waiting_max"))
+    assert.equal(100000, value(w.n1, "waiting_requests_max"))
   end)
 
   it("survive a restart, and come with a snapshot to any node that has nothing else", function()
@@ -249,10 +249,10 @@ describe("sessions", function()
     assert.equal("ok", (set(w, "n1", { session_window = 2 })))
     assert.equal("ok done 1 c1", done(w, s, 1)) -- still kept
     assert.equal("ok done 6 c6", done(w, s, 6))
-    assert.equal("forgotten", done(w, s, 4))
+    assert.equal("sequence_too_old", done(w, s, 4))
     assert.equal("ok done 5 c5", done(w, s, 5))
     assert.equal("ok", (set(w, "n1", { session_window = 9 }))) -- what is gone stays gone
-    assert.equal("forgotten", done(w, s, 4))
+    assert.equal("sequence_too_old", done(w, s, 4))
     assert.equal(6, #w.n1.machine.commands)
   end)
 
@@ -282,11 +282,11 @@ describe("a node's own setting", function()
   it("changes at once, on the node that is asked alone, until it is restarted", function()
     local w <close> = cluster()
     local last = w.n1.host:status().last_index
-    local code, id = set(w, "n2", { request_timeout_ms = "2s", waiting_max = 5 })
+    local code, id = set(w, "n2", { request_timeout_ms = "2s", waiting_requests_max = 5 })
     assert.same({ "ok", "n2" }, { code, id })
     local setting = w.n2.host:config().settings.request_timeout_ms
     assert.same({ 2000, "changed", "node" }, { setting.value, setting.source, setting.scope })
-    assert.same({ 2000, 5 }, { w.n2.settings.request_timeout_ms, w.n2.settings.waiting_max })
+    assert.same({ 2000, 5 }, { w.n2.settings.request_timeout_ms, w.n2.settings.waiting_requests_max })
     assert.equal(5000, value(w.n1, "request_timeout_ms"))
     assert.equal(last, w.n1.host:status().last_index)
     assert.equal(1, w.n2:logged "request_timeout_ms is 2s, was 5s, until this node is restarted")
@@ -298,7 +298,7 @@ describe("a node's own setting", function()
   it("changes on a node that has no cluster yet", function()
     local w <close> = world.new { nodes = 3 }
     w.n1:start()
-    assert.equal("ok", (set(w, "n1", { trailing_entries = 7, waiting_max = 9 })))
+    assert.equal("ok", (set(w, "n1", { trailing_entries = 7, waiting_requests_max = 9 })))
     assert.equal(7, value(w.n1, "trailing_entries"))
   end)
 
@@ -308,8 +308,8 @@ describe("a node's own setting", function()
       entry_bytes_max = "1MiB", append_bytes_max = 5000, frame_bytes_max = "20MiB" } do
       refused(w, "n2", { [name] = v }, name .. " needs a restart (")
     end
-    refused(w, "n2", { heartbeat_ms = "50ms", waiting_max = 5 }, "start with --heartbeat-ms=50")
-    assert.equal("ok", (set(w, "n2", { heartbeat_ms = value(w.n2, "heartbeat_ms"), waiting_max = 5 })))
+    refused(w, "n2", { heartbeat_ms = "50ms", waiting_requests_max = 5 }, "start with --heartbeat-ms=50")
+    assert.equal("ok", (set(w, "n2", { heartbeat_ms = value(w.n2, "heartbeat_ms"), waiting_requests_max = 5 })))
     assert.equal("default", w.n2.host:config().settings.heartbeat_ms.source)
     assert.matches("election_timeout_ms", w.n2.host:config().settings.heartbeat_ms.restart)
   end)
@@ -323,11 +323,11 @@ describe("a node's own setting", function()
 
   it("counts: limits of what waits, time, snapshots, the core's own", function()
     local w <close> = cluster({ snapshot_log_bytes = 1 << 40, trailing_entries = 1000 }, 1)
-    assert.equal("ok", (set(w, "n1", { waiting_max = 1 })))
+    assert.equal("ok", (set(w, "n1", { waiting_requests_max = 1 })))
     local a, b = w.n1:submit "x", w.n1:submit "y"
     w:settle()
     assert.same({ "ok done 1 x", "overloaded" }, { w.n1:answer(a), w.n1:answer(b) })
-    assert.equal("ok", (set(w, "n1", { waiting_max = 100 })))
+    assert.equal("ok", (set(w, "n1", { waiting_requests_max = 100 })))
     for _ = 1, 30 do w.n1:submit(("z"):rep(100)) end
     w:settle()
     assert.is_nil(w.n1.disk.snapshot)
@@ -343,11 +343,11 @@ describe("a node's own setting", function()
     w.n1:order "snapshot"
     w.n1:restart()
     w.n1:turn() -- the first piece of the snapshot is asked for
-    local request_id = w.n1:admin("config", { waiting_max = 4321 })
+    local request_id = w.n1:admin("config", { waiting_requests_max = 4321 })
     w.n1:turn()
     w:settle()
     assert.equal("ok", (w.n1:told(request_id)))
-    assert.same({ 4321, 4321 }, { value(w.n1, "waiting_max"), w.n1.machine.settings.waiting_max })
+    assert.same({ 4321, 4321 }, { value(w.n1, "waiting_requests_max"), w.n1.machine.settings.waiting_requests_max })
   end)
 end)
 

@@ -99,7 +99,7 @@ describe("an entry that a node dies of", function()
     local w <close> = cluster(1)
     local index = poison(w)
     die_twice(w)
-    w.n1.options.settings = { waiting_max = 2 }
+    w.n1.options.settings = { waiting_requests_max = 2 }
     again(w, w.n1)
     w:elect "n1"
     w:advance(300)

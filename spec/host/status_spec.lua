@@ -13,8 +13,8 @@ describe("status", function()
   end)
 
   it("has the chain of a term's first entry after that entry has left the memory", function()
-    local function terms(tail_bytes_max)
-      local w <close> = world.elected { nodes = 3, settings = { tail_bytes_max = tail_bytes_max } }
+    local function terms(log_cache_bytes_max)
+      local w <close> = world.elected { nodes = 3, settings = { log_cache_bytes_max = log_cache_bytes_max } }
       w.n1:submit "x"
       w:advance(150)
       return w.n2.host:status().terms

@@ -211,7 +211,7 @@ describe("a full disk", function()
     assert.same({ {} }, w.n1:told_of "disk_full")
     w.n1.held = nil
     w:advance(2000)
-    assert.same({ {} }, w.n1:told_of "disk_room")
+    assert.same({ {} }, w.n1:told_of "disk_recovered")
     assert.is_truthy(w.n1:answer(request_id))
     assert.equal(w.n2.host:applied(), w.n1.host:applied())
   end)

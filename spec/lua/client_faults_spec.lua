@@ -258,7 +258,7 @@ describe("large answers", function()
 end)
 
 describe("refusals", function()
-  local AGAIN = { "not_leader", "unavailable", "shutting_down", "overloaded", "disk_full", "wiped", "removed" }
+  local AGAIN = { "not_leader", "unavailable", "shutting_down", "overloaded", "disk_full" }
 
   it("that are definite are asked about elsewhere, or later, also for a plain command", function()
     with(2, {}, function(client, nodes)
@@ -291,7 +291,7 @@ describe("refusals", function()
   it("that leave it unknown are asked about again only where it is done once", function()
     with(2, {}, function(client, nodes)
       local expected = 0
-      for _, code in ipairs { "timeout", "unstored", "io_error", "corrupt", "internal" } do
+      for _, code in ipairs { "timeout", "commit_unknown", "internal" } do
         for _, node in ipairs(nodes) do strike_once(node, "command/add", { err = code }) end
         expected = expected + 1
         assert.are.equal(expected, client:propose "add")
@@ -307,7 +307,7 @@ describe("refusals", function()
   it("after an attempt that may have been done are not an outcome", function()
     with(1, {}, function(client, nodes)
       assert.are.equal(1, client:propose "add")
-      for _, code in ipairs { "too_large", "forgotten", "session_expired", "unauthorized" } do
+      for _, code in ipairs { "too_large", "sequence_too_old", "session_expired", "unauthorized" } do
         local first = true
         nodes[1].fault = function(request)
           if request.method ~= "command/add" then return nil end

@@ -40,13 +40,13 @@ static int histogram_of(lua_State *L)
     set_u64(L, "sum", histogram.sum_us);
     set_u64(L, "max", histogram.max_us);
     set_u64(L, "count", histogram_count(&histogram));
-    set_u64(L, "median", histogram_guess_us(&histogram, 500));
-    set_u64(L, "p999", histogram_guess_us(&histogram, 999));
+    set_u64(L, "median", histogram_quantile_us(&histogram, 500));
+    set_u64(L, "p999", histogram_quantile_us(&histogram, 999));
     return 1;
 }
 
 /* histogram_recent(list, now) -> { count =, max =, median =, p99 = }: of a list of { at, duration }, as it is read at
- * `now`; medians are guesses (histogram_guess_us). Microseconds. */
+ * `now`; medians are guesses (histogram_quantile_us). Microseconds. */
 static int histogram_recent_of(lua_State *L)
 {
     struct histogram_recent recent = {0};
@@ -60,8 +60,8 @@ static int histogram_recent_of(lua_State *L)
     lua_newtable(L);
     set_u64(L, "count", histogram_count(&read));
     set_u64(L, "max", read.max_us);
-    set_u64(L, "median", histogram_guess_us(&read, 500));
-    set_u64(L, "p99", histogram_guess_us(&read, 990));
+    set_u64(L, "median", histogram_quantile_us(&read, 500));
+    set_u64(L, "p99", histogram_quantile_us(&read, 990));
     return 1;
 }
 
@@ -214,8 +214,8 @@ static int is_utf8(lua_State *L)
 static int errors(lua_State *L)
 {
     static const unsigned numbers[] = {
-#define X(name, number, text, http, outcome, help) number,
-        ERROR_TABLE(X)
+#define X(name, number, ...) number,
+        ERROR_TABLE(X) PRIVATE_ERROR_TABLE(X)
 #undef X
     };
     lua_newtable(L);
@@ -225,6 +225,7 @@ static int errors(lua_State *L)
         set_u64(L, "number", numbers[i]);
         set_text(L, "code", error_name(code));
         set_text(L, "help", error_help(code));
+        set_text(L, "for_client", error_name(error_for_client(code)));
         set_u64(L, "http", (uint64_t)error_http_status(code));
         set_boolean(L, "definite", error_is_definite(code));
         lua_seti(L, -2, (lua_Integer)i + 1);
@@ -283,8 +284,8 @@ static int settings_table(lua_State *L)
         lua_newtable(L);
         set_text(L, "name", rows[i].name);
         set_u64(L, "initial", rows[i].initial);
-        set_u64(L, "least", rows[i].least);
-        set_u64(L, "most", rows[i].most);
+        set_u64(L, "min", rows[i].min);
+        set_u64(L, "max", rows[i].max);
         set_text(L, "unit", rows[i].unit);
         set_text(L, "scope", rows[i].scope == SETTING_NODE ? "node" : "replicated");
         set_boolean(L, "live", rows[i].live);
@@ -480,13 +481,13 @@ static int blob_story(lua_State *L)
     lua_Integer extra = luaL_checkinteger(L, 2);
     struct blob *blob = blob_new(bytes.data, bytes.size);
     lua_pushinteger(L, (lua_Integer)blob_count());
-    for (lua_Integer i = 0; i < extra; i++) blob_take(blob);
+    for (lua_Integer i = 0; i < extra; i++) blob_ref(blob);
     lua_pushinteger(L, (lua_Integer)blob_count());
-    for (lua_Integer i = 0; i < extra; i++) blob_drop(blob);
+    for (lua_Integer i = 0; i < extra; i++) blob_unref(blob);
     bool intact = blob->size == bytes.size && (bytes.size == 0 || memcmp(blob->data, bytes.data, bytes.size) == 0);
     lua_pushinteger(L, intact ? (lua_Integer)blob_count() : -1);
-    blob_drop(blob);
-    blob_drop(blob_take(NULL));
+    blob_unref(blob);
+    blob_unref(blob_ref(NULL));
     lua_pushinteger(L, (lua_Integer)blob_count());
     return 4;
 }

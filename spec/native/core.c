@@ -53,7 +53,7 @@ static int core_new(lua_State *L)
         .append_bytes_max = (size_t)setting(L, "append_bytes_max", 1048576),
         .append_window = (size_t)setting(L, "append_window", 128),
         .uncommitted_bytes_max = (size_t)setting(L, "uncommitted_bytes_max", 67108864),
-        .tail_bytes_max = (size_t)field_u64(L, 1, "tail_bytes_max"),
+        .log_cache_bytes_max = (size_t)field_u64(L, 1, "log_cache_bytes_max"),
         .leases = field_boolean(L, 1, "leases"),
         .clock_drift_ppm = (uint32_t)field_u64(L, 1, "clock_drift_ppm"),
         .snapshot_chunk_bytes = (size_t)setting(L, "snapshot_chunk_bytes", 1048576),

@@ -293,7 +293,7 @@ static int snapshot_done(lua_State *L)
         report.bytes = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
     }
     host_snapshot_done(box->host, &report);
-    blob_drop(report.bytes.blob);
+    blob_unref(report.bytes.blob);
     return finish(box, 0);
 }
 
@@ -328,7 +328,7 @@ static int hello(lua_State *L)
     set_u64(L, "peers_hash", said.peers_hash);
     set_boolean(L, "joining", said.joining);
     set_u64(L, "member_until", said.member_until);
-    set_u64(L, "life", said.life);
+    set_u64(L, "boot_id", said.boot_id);
     set_u64(L, "memory_bytes", said.memory_bytes);
     set_u64(L, "term", said.term);
     set_u64(L, "committed", said.committed);
@@ -364,7 +364,7 @@ static int receive_hello(lua_State *L)
         .peers_hash = field_u64(L, 2, "peers_hash"),
         .joining = field_boolean(L, 2, "joining"),
         .member_until = field_u64(L, 2, "member_until"),
-        .life = field_u64(L, 2, "life"),
+        .boot_id = field_u64(L, 2, "boot_id"),
         .memory_bytes = field_u64(L, 2, "memory_bytes"),
         .term = field_u64(L, 2, "term"),
         .committed = field_u64(L, 2, "committed"),
@@ -401,7 +401,7 @@ static int receive(lua_State *L)
     enum error_code code = wire_decode(blob, slice_of(blob->data, blob->size), &entries, &frame, &error);
     if (code == ERROR_OK) host_receive(box->host, &from, &frame.message);
     wire_entries_deinit(&entries);
-    blob_drop(blob);
+    blob_unref(blob);
     return push_code(box, code, &error);
 }
 

@@ -118,7 +118,7 @@ static int open_bytes(lua_State *L)
 {
     struct error error;
     struct buffer plain = {0};
-    enum error_code code = tls_open(to_end(L)->tls, check_slice(L, 2), &plain, &error);
+    enum error_code code = tls_decrypt(to_end(L)->tls, check_slice(L, 2), &plain, &error);
     if (code == ERROR_OK) return push_buffer(L, &plain);
     buffer_deinit(&plain);
     return push_failure(L, &error);
@@ -129,7 +129,7 @@ static int seal(lua_State *L)
     struct end *end = to_end(L);
     struct buffer sealed = {0};
     if (!lua_isnoneornil(L, 2)) buffer_append_slice(&end->plain, check_slice(L, 2));
-    tls_seal(end->tls, &end->plain, &sealed);
+    tls_encrypt(end->tls, &end->plain, &sealed);
     return push_buffer(L, &sealed);
 }
 

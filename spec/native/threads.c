@@ -133,7 +133,7 @@ static void done(void *context, const struct host_snapshot_report *report)
     set_u64(t->L, "offset", report->offset);
     set_slice(t->L, "bytes", report->bytes.bytes);
     end_report(t);
-    blob_drop(report->bytes.blob);
+    blob_unref(report->bytes.blob);
 }
 
 static int collect(lua_State *L)
@@ -227,7 +227,7 @@ static int snapshot(lua_State *L)
     if (bytes.size > 0) job.bytes.blob = blob_new(bytes.data, bytes.size);
     if (bytes.size > 0) job.bytes.bytes = slice_of(job.bytes.blob->data, bytes.size);
     files_give(t->files, &job);
-    blob_drop(job.bytes.blob);
+    blob_unref(job.bytes.blob);
     return 0;
 }
 
@@ -402,7 +402,7 @@ static const luaL_Reg methods[] = {
 
 static int memory_allowed(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)allowance_memory(luaL_checkstring(L, 1)));
+    lua_pushinteger(L, (lua_Integer)memory_limit_bytes(luaL_checkstring(L, 1)));
     return 1;
 }
 

@@ -84,7 +84,7 @@ static int decode(lua_State *L)
     }
     lua_pushinteger(L, (lua_Integer)entries.capacity);
     wire_entries_deinit(&entries);
-    blob_drop(blob);
+    blob_unref(blob);
     return results + 1;
 }
 
@@ -103,7 +103,7 @@ static int frame_size(lua_State *L)
 static int language(lua_State *L)
 {
     static const char *const names[] = {"unknown", "node", "rpc", "tls"};
-    lua_pushstring(L, names[wire_language_of((uint8_t)luaL_checkinteger(L, 1))]);
+    lua_pushstring(L, names[wire_protocol_of((uint8_t)luaL_checkinteger(L, 1))]);
     return 1;
 }
 

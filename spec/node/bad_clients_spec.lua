@@ -308,7 +308,7 @@ describe("a node whose clients hold all places", function()
       assert.are.same({ 503, "close" }, { answer.status, answer.headers.connection })
       assert.is_truthy(answer.body:find('"code":"overloaded".*clients_max'), answer.body)
       local at = "--addr=127.0.0.1:" .. node.port
-      for _, arguments in ipairs { { "status", at }, { "config", "set", "waiting_max=5000", at } } do
+      for _, arguments in ipairs { { "status", at }, { "config", "set", "waiting_requests_max=5000", at } } do
         expect.exit(0, cluster.execute(cluster.program, arguments))
       end
     end)

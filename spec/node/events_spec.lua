@@ -259,7 +259,7 @@ describe("--log-json", function()
       assert.matches("^%d%d%d%d%-%d%d%-%d%dT%d%d:%d%d:%d%d%.%d%d%dZ$", object.time)
       assert.is_truthy(({ debug = true, info = true, warn = true, error = true })[object.level])
       assert.is_string(object.text)
-      rooms[object.room] = true
+      rooms[object.component] = true
       if object.event == "snapshot_taken" then event = object end
     end
     assert.is_true(rooms.node and rooms.host and rooms.raft and rooms.event)
@@ -279,7 +279,7 @@ describe("--log-json", function()
     local said = {}
     for line in c:log "n1":gmatch "[^\n]+" do
       local object = base.unpack(assert(http.json_to_value(line)))
-      if object.room == "fsm" then said[#said + 1] = object.text end
+      if object.component == "fsm" then said[#said + 1] = object.text end
     end
     assert.equal('a "b" \\   c é', said[1])
     assert.is_not_nil(said[2])

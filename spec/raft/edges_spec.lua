@@ -154,7 +154,7 @@ end)
 
 describe("the tail in memory", function()
   it("is kept to the byte", function()
-    local c = leader { settings = { tail_bytes_max = 2000 } }
+    local c = leader { settings = { log_cache_bytes_max = 2000 } }
     local half = ("x"):rep(1000 - 72)
     c.a:propose(half, half)
     c.a:persist()

@@ -567,7 +567,7 @@ end)
 
 describe("the tail in memory", function()
   it("keeps what is not applied or not durable, however little room it is given", function()
-    local c = leader { settings = { tail_bytes_max = 0 } }
+    local c = leader { settings = { log_cache_bytes_max = 0 } }
     for i = 1, 5 do c.a:propose("x" .. i) end
     apply(c)
     assert.is_nil(c.a.core:entry(1))
@@ -583,8 +583,8 @@ describe("the tail in memory", function()
     assert.is_nil(c.a.core:entry(6))
   end)
 
-  it("keeps the newest of the rest up to tail_bytes_max", function()
-    local c = leader { settings = { tail_bytes_max = 1000 } }
+  it("keeps the newest of the rest up to log_cache_bytes_max", function()
+    local c = leader { settings = { log_cache_bytes_max = 1000 } }
     for i = 1, 50 do c.a:propose("x" .. i) end
     c.a:persist()
     c:ack("b", "a", 51)
@@ -597,7 +597,7 @@ describe("the tail in memory", function()
   for _, case in ipairs { { "1,024 entries", 1100, 1, 1024 }, { "8 MiB", 20, (1 << 19) - 72, 16 } } do
     local name, count, size, kept = table.unpack(case)
     it("keeps what a follower lacks, and " .. name .. " of what all have", function()
-      local c = leader { settings = { tail_bytes_max = 1 << 26, uncommitted_bytes_max = 1 << 26, append_window = 2000,
+      local c = leader { settings = { log_cache_bytes_max = 1 << 26, uncommitted_bytes_max = 1 << 26, append_window = 2000,
         append_bytes_max = 1 << 20 } }
       local last = count + 1
       for _ = 1, count do c.a:propose(("x"):rep(size)) end

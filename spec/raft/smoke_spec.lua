@@ -12,7 +12,7 @@ local function run(seed)
   local ids, size = {}, sizes[seed % #sizes + 1]
   for i = 1, size do ids[i] = "n" .. i end
   local c = Cluster.new { ids = ids, seed = seed * 1000,
-    settings = { append_window = 1 + seed % 4, append_bytes_max = 100 + 100 * (seed % 3), tail_bytes_max = 300 } }
+    settings = { append_window = 1 + seed % 4, append_bytes_max = 100 + 100 * (seed % 3), log_cache_bytes_max = 300 } }
   c.proposed = 0
   for step = 1, 400 do
     c.now_us = c.now_us + math.random(20000)

@@ -31,7 +31,7 @@ local function run(seed)
   local ids, size = {}, sizes[seed % #sizes + 1]
   for i = 1, size do ids[i] = "n" .. i end
   local c = Cluster.new { ids = ids, seed = seed * 1000, settings = { append_window = 1 + seed % 4,
-    append_bytes_max = 100 + 100 * (seed % 3), tail_bytes_max = 300 * (seed % 2),
+    append_bytes_max = 100 + 100 * (seed % 3), log_cache_bytes_max = 300 * (seed % 2),
     snapshot_chunk_bytes = 1 + 7 * (seed % 5), snapshot_window = 1 + seed % 3, trailing_entries = seed % 4 } }
   c.proposed, c.installs, c.loss, c.delay = 0, 0, seed % 2 == 0 and 10 or 2, 30
   for step = 1, 600 do

@@ -149,7 +149,7 @@ describe("a store refuses", function()
   it("the folder of another node, and names both and the folder", function()
     local disk = closed_image()
     local _, code, text = support.open(disk, {id = "n2"})
-    assert.are.equal("foreign", code)
+    assert.are.equal("id_mismatch", code)
     for _, part in ipairs{"'n1'", "'n2'", support.FOLDER} do assert.is_truthy(text:find(part, 1, true), text) end
     assert(support.open(disk)):close()
   end)

@@ -126,7 +126,7 @@ struct blob *blob_new_empty(size_t size)
     return blob;
 }
 
-struct blob *blob_take(struct blob *blob)
+struct blob *blob_ref(struct blob *blob)
 {
     if (!blob) return NULL;
     assert(blob->references > 0);
@@ -134,7 +134,7 @@ struct blob *blob_take(struct blob *blob)
     return blob;
 }
 
-void blob_drop(struct blob *blob)
+void blob_unref(struct blob *blob)
 {
     if (!blob) return;
     assert(blob->references > 0);

@@ -76,8 +76,8 @@ struct blob {
 
 struct blob *blob_new(const void *data, size_t size); /* copies; the caller gets one reference */
 struct blob *blob_new_empty(size_t size);             /* the caller fills it before sharing it */
-struct blob *blob_take(struct blob *blob);            /* one more reference; null is allowed */
-void blob_drop(struct blob *blob);                    /* one reference less, frees at 0; null is allowed */
+struct blob *blob_ref(struct blob *blob);             /* one more reference; null is allowed */
+void blob_unref(struct blob *blob);                   /* one reference less, frees at 0; null is allowed */
 size_t blob_count(void);                              /* existing blobs: the simulator asserts 0 at shutdown */
 
 /* Little-endian integers at unaligned addresses. Each is one load or store. */

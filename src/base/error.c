@@ -14,13 +14,17 @@ enum outcome { DEFINITE, UNKNOWN };
 struct error_row {
     const char *name;
     const char *help;
+    enum error_code for_client;
     int http;
     enum outcome outcome;
 };
 
 static const struct error_row rows[] = {
-#define X(name, number, text, http, outcome, help) [number] = {text, help, http, outcome},
+#define X(name, number, text, http, outcome, help) [number] = {text, help, ERROR_##name, http, outcome},
     ERROR_TABLE(X)
+#undef X
+#define X(name, number, text, client, message) [number] = {text, message, .for_client = ERROR_##client},
+        PRIVATE_ERROR_TABLE(X)
 #undef X
 };
 
@@ -56,6 +60,11 @@ static const struct error_row *row_of(enum error_code code)
     return &rows[number];
 }
 
+enum error_code error_for_client(enum error_code code)
+{
+    return row_of(code)->for_client;
+}
+
 const char *error_name(enum error_code code)
 {
     return row_of(code)->name;
@@ -68,12 +77,12 @@ const char *error_help(enum error_code code)
 
 int error_http_status(enum error_code code)
 {
-    return row_of(code)->http;
+    return row_of(error_for_client(code))->http;
 }
 
 bool error_is_definite(enum error_code code)
 {
-    return row_of(code)->outcome == DEFINITE;
+    return row_of(error_for_client(code))->outcome == DEFINITE;
 }
 
 bool error_from_number(unsigned number, enum error_code *code)

@@ -22,7 +22,7 @@ struct field {
     const char *name; /* null ends the rows */
     enum field_kind kind;
     size_t offset, size;
-    uint64_t most; /* the largest number allowed; 0: any that fits */
+    uint64_t max; /* the largest number allowed; 0: any that fits */
 };
 
 /* Parts of a row, by the struct's type and the member. */

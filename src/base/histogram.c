@@ -26,7 +26,7 @@ uint64_t histogram_count(const struct histogram *histogram)
     return count;
 }
 
-uint64_t histogram_guess_us(const struct histogram *histogram, unsigned permille)
+uint64_t histogram_quantile_us(const struct histogram *histogram, unsigned permille)
 {
     double count = (double)histogram_count(histogram), before = 0;
     for (size_t i = 0; i < HISTOGRAM_BUCKETS && count > 0; i++) {
@@ -48,7 +48,7 @@ uint64_t histogram_guess_us(const struct histogram *histogram, unsigned permille
 
 void histogram_recent_observe(struct histogram_recent *recent, uint64_t now_us, uint64_t duration_us)
 {
-    uint64_t number = now_us / HISTOGRAM_TURN_US;
+    uint64_t number = now_us / HISTOGRAM_WINDOW_US;
     size_t at = number % 2;
     if (recent->numbers[at] != number) recent->turns[at] = (struct histogram){0};
     recent->numbers[at] = number;
@@ -57,7 +57,7 @@ void histogram_recent_observe(struct histogram_recent *recent, uint64_t now_us, 
 
 struct histogram histogram_recent_read(const struct histogram_recent *recent, uint64_t now_us)
 {
-    uint64_t number = now_us / HISTOGRAM_TURN_US;
+    uint64_t number = now_us / HISTOGRAM_WINDOW_US;
     struct histogram sum = {0};
     for (size_t turn = 0; turn < 2; turn++) {
         const struct histogram *of = &recent->turns[turn];

@@ -23,11 +23,11 @@ uint64_t histogram_bound_us(size_t at);
 uint64_t histogram_count(const struct histogram *histogram);
 /* An estimate of a percentile: `permille` of 1000 durations were at most this long. Assumes that durations are spread
  * evenly within a bucket. 0: nothing was recorded. */
-uint64_t histogram_guess_us(const struct histogram *histogram, unsigned permille);
+uint64_t histogram_quantile_us(const struct histogram *histogram, unsigned permille);
 
 /* The last 5 to 10 seconds: two histograms alternate, and reading adds the current one and the one before. The caller
  * provides the clock. Zero-initialise. */
-#define HISTOGRAM_TURN_US UINT64_C(5000000)
+#define HISTOGRAM_WINDOW_US UINT64_C(5000000)
 struct histogram_recent {
     struct histogram turns[2];
     uint64_t numbers[2]; /* the time slot of each histogram */

@@ -31,7 +31,7 @@ static _Atomic uint64_t noted_term;
 
 /* ---- as JSON ---- */
 
-void log_note_role(const char *role, uint64_t term)
+void log_set_role(const char *role, uint64_t term)
 {
     atomic_store_explicit(&noted_term, term, memory_order_relaxed);
     atomic_store_explicit(&noted_role, role, memory_order_release);
@@ -60,7 +60,7 @@ static size_t json_head(char *line, size_t size, enum log_level level, const cha
     if (role != NULL)
         used += snprintf(line + used, size - (size_t)used, ",\"role\":\"%s\",\"term\":%" PRIu64, role,
                          atomic_load_explicit(&noted_term, memory_order_relaxed));
-    used += snprintf(line + used, size - (size_t)used, ",\"room\":\"%.24s\"", room);
+    used += snprintf(line + used, size - (size_t)used, ",\"component\":\"%.24s\"", room);
     return (size_t)used;
 }
 

@@ -37,7 +37,7 @@ extern bool log_as_json;
 extern const char *log_node; /* this node's id; null: none */
 void log_to_stderr_as_json(enum log_level level, const char *room, const char *text);
 /* Sets role and term in later lines: `role` is a literal. From any thread. */
-void log_note_role(const char *role, uint64_t term);
+void log_set_role(const char *role, uint64_t term);
 /* Writes a line of level info and room "event", with `data`, a JSON value (omitted if too long). Only if
  * log_as_json. */
 void log_write_event(const char *type, const char *data, size_t size);

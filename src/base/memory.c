@@ -48,7 +48,7 @@ void *memory_resize(void *memory, size_t count, size_t size)
     return resized;
 }
 
-void *memory_room(void *items, size_t count, size_t *capacity, size_t size)
+void *memory_grow(void *items, size_t count, size_t *capacity, size_t size)
 {
     if (count < *capacity) return items;
     *capacity = *capacity == 0 ? 16 : *capacity * 2;

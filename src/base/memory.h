@@ -12,7 +12,7 @@ void *memory_alloc(size_t size);                              /* uninitialised *
 void *memory_zero(size_t count, size_t size);                 /* zeroed; overflow-checked */
 void *memory_resize(void *memory, size_t count, size_t size); /* realloc of count * size, overflow-checked */
 /* Returns the items, with room for one more after `count`: a full array doubles. `size` is one item's. */
-void *memory_room(void *items, size_t count, size_t *capacity, size_t size);
+void *memory_grow(void *items, size_t count, size_t *capacity, size_t size);
 void *memory_try_resize(void *memory, size_t size); /* may fail: null, and `memory` is unchanged */
 char *memory_copy_text(const char *text);
 void memory_free(void *memory);

@@ -4,9 +4,9 @@
 #include <string.h>
 
 /* Levenshtein's, one row at a time. */
-size_t guess_distance(const char *a, const char *b)
+size_t suggest_distance(const char *a, const char *b)
 {
-    size_t row[GUESS_NAME_MAX + 1], size = strlen(b);
+    size_t row[SUGGEST_NAME_MAX + 1], size = strlen(b);
     for (size_t j = 0; j <= size; j++) row[j] = j;
     for (size_t i = 1; a[i - 1] != 0; i++) {
         size_t diagonal = row[0];
@@ -23,11 +23,11 @@ size_t guess_distance(const char *a, const char *b)
     return row[size];
 }
 
-bool guess_is_near(const char *wrong, const char *name, size_t *distance)
+bool suggest_is_near(const char *wrong, const char *name, size_t *distance)
 {
     size_t size = strlen(wrong);
-    if (size == 0 || size > GUESS_NAME_MAX || strlen(name) > GUESS_NAME_MAX) return false;
-    *distance = guess_distance(wrong, name);
+    if (size == 0 || size > SUGGEST_NAME_MAX || strlen(name) > SUGGEST_NAME_MAX) return false;
+    *distance = suggest_distance(wrong, name);
     if (size >= 3 && strncmp(wrong, name, size) == 0) *distance = 1;
     size_t most = (size + 1) / 3 + 1;
     if (wrong[0] != name[0]) most = size < 6 ? 1 : size / 3; /* the first character is seldom mistyped */

@@ -5,11 +5,11 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#define GUESS_NAME_MAX 64 /* longer names are not compared */
+#define SUGGEST_NAME_MAX 64 /* longer names are not compared */
 
-/* The edit distance: characters to change, insert or delete. `-` and `_` are equal. At most GUESS_NAME_MAX long. */
-size_t guess_distance(const char *a, const char *b);
+/* The edit distance: characters to change, insert or delete. `-` and `_` are equal. At most SUGGEST_NAME_MAX long. */
+size_t suggest_distance(const char *a, const char *b);
 /* Is `wrong` so similar to `name` that this may be meant? *distance is for comparing several names. */
-bool guess_is_near(const char *wrong, const char *name, size_t *distance);
+bool suggest_is_near(const char *wrong, const char *name, size_t *distance);
 
 #endif

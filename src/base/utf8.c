@@ -62,14 +62,14 @@ bool utf8_valid(struct slice bytes)
     return true;
 }
 
-size_t utf8_cut(struct slice text, size_t most)
+size_t utf8_prefix_size(struct slice text, size_t most)
 {
     if (text.size <= most) return text.size;
     while (most > 0 && (text.data[most] & 0xc0) == 0x80) most--;
     return most;
 }
 
-struct slice utf8_shown(struct slice text, size_t most)
+struct slice utf8_for_message(struct slice text, size_t most)
 {
-    return utf8_valid(text) ? slice_of(text.data, utf8_cut(text, most)) : slice_text("?");
+    return utf8_valid(text) ? slice_of(text.data, utf8_prefix_size(text, most)) : slice_text("?");
 }

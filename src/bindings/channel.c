@@ -251,7 +251,7 @@ static void drop_front(struct buffer *buffer, size_t *done)
 
 static void write_on(struct channel *channel)
 {
-    if (channel->tls != NULL) tls_seal(channel->tls, &channel->plain, &channel->output);
+    if (channel->tls != NULL) tls_encrypt(channel->tls, &channel->plain, &channel->output);
     while (channel->state != CLOSED && channel->connected && channel->output_written < channel->output.size) {
         ssize_t size = send(channel->fd, channel->output.data + channel->output_written,
                             channel->output.size - channel->output_written, MSG_NOSIGNAL);
@@ -271,7 +271,7 @@ static void write_on(struct channel *channel)
 static void decrypt(struct channel *channel)
 {
     struct error error;
-    if (tls_open(channel->tls, buffer_slice(&channel->sealed), &channel->input, &error) != ERROR_OK)
+    if (tls_decrypt(channel->tls, buffer_slice(&channel->sealed), &channel->input, &error) != ERROR_OK)
         end(channel, error.text);
     else if (tls_ready(channel->tls))
         channel->state = OPEN;
@@ -433,7 +433,7 @@ static int send_request(lua_State *L)
     size_t before = channel->output.size;
     channel->last_id = channel->last_id == UINT32_MAX ? 1 : channel->last_id + 1;
     rpc_write_request(out, channel->last_id, method, params);
-    if (channel->tls != NULL) tls_seal(channel->tls, &channel->plain, &channel->output);
+    if (channel->tls != NULL) tls_encrypt(channel->tls, &channel->plain, &channel->output);
     channel->queued += channel->output.size - before;
     lua_pushinteger(L, channel->last_id);
     lua_pushinteger(L, (lua_Integer)channel->queued);

@@ -42,10 +42,10 @@ static bool read_text(struct mp_reader *reader, const char **text)
     return true;
 }
 
-static bool read_list(struct mp_reader *reader, struct node_places *list)
+static bool read_list(struct mp_reader *reader, struct node_list *list)
 {
     uint32_t count;
-    if (!mp_read_array(reader, &count) || count > NODE_PLACES_MAX) return false;
+    if (!mp_read_array(reader, &count) || count > NODE_LIST_MAX) return false;
     while (list->count < count && read_text(reader, &list->items[list->count])) list->count++;
     return list->count == count;
 }
@@ -63,7 +63,7 @@ static bool read_settings(struct mp_reader *reader, struct node_options *options
         if (!mp_read_array(reader, &three) || !read_text(reader, &name) || !mp_read_u64(reader, &value) ||
             !mp_read_boolean(reader, &flag) || settings_set(&options->settings, name, value, &error) != ERROR_OK)
             return false;
-        options->sources.of[settings_place(settings_find(name))] = flag ? SETTING_FLAG : SETTING_FILE;
+        options->sources.of[settings_index(settings_find(name))] = flag ? SETTING_FLAG : SETTING_FILE;
     }
     return true;
 }

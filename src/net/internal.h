@@ -24,7 +24,7 @@ struct net {
     struct net_stream *leaving, **leaving_end; /* finishing streams, oldest first */
     struct net_counters counters;
     struct net_pace pace;
-    bool again;          /* net_again */
+    bool again;          /* net_request_turn */
     struct buffer plain; /* a stream's decrypted input, while its owner reads it */
     uint8_t *scratch;    /* every stream without a rest reads here: an idle connection holds no input
                             memory */
@@ -80,12 +80,12 @@ int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb re
                 uint16_t port);
 
 /* The addresses of a name, in the resolver's order. Any beyond the limit are dropped. */
-#define NET_PLACES_MAX 8
-struct net_places {
-    struct sockaddr_storage addresses[NET_PLACES_MAX];
+#define NET_ADDRESSES_MAX 8
+struct net_addresses {
+    struct sockaddr_storage addresses[NET_ADDRESSES_MAX];
     size_t count;
 };
 /* Removes duplicates, because a hosts file may list an address twice. */
-void net_places_copy(struct net_places *places, const struct addrinfo *found);
+void net_addresses_copy(struct net_addresses *places, const struct addrinfo *found);
 
 #endif

@@ -21,13 +21,13 @@ struct net_listener {
 };
 
 /* Blocks; called only at the start. */
-static int resolve(struct net *net, const char *host, uint16_t port, struct net_places *places)
+static int resolve(struct net *net, const char *host, uint16_t port, struct net_addresses *places)
 {
     uv_getaddrinfo_t request;
     if (net_address_numeric(host, port, &places->addresses[0])) return 0;
     int status = net_resolve(net, &request, NULL, host, port);
     if (status != 0) return status;
-    net_places_copy(places, request.addrinfo);
+    net_addresses_copy(places, request.addrinfo);
     uv_freeaddrinfo(request.addrinfo);
     return 0;
 }
@@ -71,7 +71,7 @@ static int listen_on(struct net_listener *listener, const struct sockaddr_storag
 /* Clients may use any address of the name: ::1 or 127.0.0.1. Addresses that this machine does not have (IPv6 is off,
  * an old line in the hosts file) are left out, if there is another. An address in use by another process is an
  * error: some clients would reach that process. */
-static int listen_on_all(struct net *net, struct net_places *places, net_accept accept, void *context,
+static int listen_on_all(struct net *net, struct net_addresses *places, net_accept accept, void *context,
                          struct net_listener **listener)
 {
     struct net_listener *first = NULL;
@@ -107,7 +107,7 @@ static const char *advice(int status)
 enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept, void *context,
                            struct net_listener **listener, struct error *error)
 {
-    struct net_places places = {.count = 1};
+    struct net_addresses places = {.count = 1};
     int status = resolve(net, host, port, &places);
     if (status != 0) {
         return error_set(error, ERROR_UNAVAILABLE, "cannot resolve %s: %s: give a name or address of this machine",

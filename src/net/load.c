@@ -261,7 +261,7 @@ static void connected(void *context, struct net_stream *stream)
 {
     static const struct net_stream_events events = {.received = received, .closed = lost};
     struct connection *connection = context;
-    net_peer_good(connection->peer);
+    net_peer_confirm(connection->peer);
     net_stream_bind(stream, &events, connection);
     const struct credential *credential = connection->load->options.credential;
     if (credential != NULL) net_stream_secure(stream, tls_connect(credential));

@@ -112,7 +112,7 @@ void net_wake(void *net)
     uv_async_send(&((struct net *)net)->async);
 }
 
-void net_again(struct net *net)
+void net_request_turn(struct net *net)
 {
     net->again = true;
 }
@@ -184,10 +184,10 @@ int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb re
     return uv_getaddrinfo(net->loop, request, resolved, host, service, &hints);
 }
 
-void net_places_copy(struct net_places *places, const struct addrinfo *found)
+void net_addresses_copy(struct net_addresses *places, const struct addrinfo *found)
 {
     places->count = 0;
-    for (; found != NULL && places->count < NET_PLACES_MAX; found = found->ai_next) {
+    for (; found != NULL && places->count < NET_ADDRESSES_MAX; found = found->ai_next) {
         struct sockaddr_storage *address = &places->addresses[places->count];
         memset(address, 0, sizeof *address);
         memcpy(address, found->ai_addr, found->ai_addrlen);

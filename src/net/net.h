@@ -49,7 +49,7 @@ void net_free(struct net *net);
 size_t net_descriptors(void);
 void net_free_data(uv_handle_t *handle);     /* for uv_close: frees the memory at handle->data */
 void net_wake(void *net);                    /* from any thread */
-void net_again(struct net *net);             /* the next turn follows without sleeping */
+void net_request_turn(struct net *net);      /* the next turn follows without sleeping */
 uint64_t net_now_us(void);                   /* monotonic, always fresh */
 uint64_t net_wall_ms(void);                  /* since 1970, never 0 */
 uint64_t net_turn_ms(const struct net *net); /* monotonic, as of the start of this turn: cheap */
@@ -88,7 +88,7 @@ void net_stream_secure(struct net_stream *stream, struct tls *tls);
 /* The credential that the other side authenticated with; null: none. */
 const struct credential *net_stream_credential(const struct net_stream *stream);
 /* TLS has failed: the other side has a different secret, or speaks a different protocol. */
-bool net_stream_refused(const struct net_stream *stream);
+bool net_stream_tls_failed(const struct net_stream *stream);
 
 /* Unconsumed input; valid until it is consumed or the loop continues. */
 struct slice net_stream_input(const struct net_stream *stream);
@@ -103,7 +103,7 @@ struct buffer *net_stream_output(struct net_stream *stream);
 void net_stream_want_drained(struct net_stream *stream);
 size_t net_stream_queued(const struct net_stream *stream); /* bytes not yet given to the system */
 /* Net_turn_ms when bytes last went either way. */
-uint64_t net_stream_moved_ms(const struct net_stream *stream);
+uint64_t net_stream_active_ms(const struct net_stream *stream);
 /* "127.0.0.1:41234", the other side. */
 const char *net_stream_name(const struct net_stream *stream);
 
@@ -113,7 +113,7 @@ bool net_stream_hung_up(const struct net_stream *stream);
 
 /* Data that the other side does not acknowledge for this long breaks the stream, instead of waiting for the system's
  * many minutes: after a healed partition a new connection is faster than an old one's retransmissions. */
-void net_stream_give_up_after(struct net_stream *stream, unsigned ms);
+void net_stream_set_ack_timeout(struct net_stream *stream, unsigned ms);
 
 /* Closes at once and drops unsent output; null is allowed. */
 void net_stream_close(struct net_stream *stream);
@@ -143,7 +143,7 @@ struct net_peer_events {
     void (*connected)(void *context, struct net_stream *stream);
     /* An attempt failed; the next follows automatically. */
     void (*failed)(void *context, const char *why);
-    /* The peer has been connected for a while without net_peer_good. Close the stream and call net_peer_lost. */
+    /* The peer has been connected for a while without net_peer_confirm. Close the stream and call net_peer_lost. */
     void (*silent)(void *context);
     /* After `failed`, if an address has refused the connection: no program listens there. May be null. */
     void (*vacant)(void *context);
@@ -156,9 +156,9 @@ struct net_peer *net_peer_new(struct net *net, const char *host, uint16_t port, 
 /* The stream is gone: reconnects, with growing backoff. */
 void net_peer_lost(struct net_peer *peer);
 /* The connection worked: resets the backoff, and the next attempt starts with this address. */
-void net_peer_good(struct net_peer *peer);
+void net_peer_confirm(struct net_peer *peer);
 /* The peer is known to be up: tries now instead of after the backoff. */
-void net_peer_hurry(struct net_peer *peer);
+void net_peer_retry_now(struct net_peer *peer);
 /* Null is allowed; a stream given out stays with its owner. */
 void net_peer_close(struct net_peer *peer);
 

@@ -31,17 +31,17 @@ enum peer_state { PEER_WAITING, PEER_RESOLVING, PEER_CONNECTING, PEER_UP, PEER_C
 
 struct net_peer {
     struct net *net;
-    uv_timer_t timer; /* waiting: the backoff; connecting: the next address, or the end; up: until net_peer_good */
+    uv_timer_t timer; /* waiting: the backoff; connecting: the next address, or the end; up: until net_peer_confirm */
     uv_getaddrinfo_t resolving;
     bool resolver_busy; /* its callback is still to come: the memory must stay */
     bool timer_closed;
-    bool good;                                  /* the connection that is given out has worked */
-    uint64_t up_ms;                             /* when it was given out */
-    bool refused;                               /* by an address, in the current attempt */
-    struct net_places places;                   /* of the current attempt */
-    struct net_stream *streams[NET_PLACES_MAX]; /* connecting to each of them; null: not, or not any more */
-    size_t tried;                               /* how many, starting at `first` */
-    size_t first;                               /* where the next attempt begins */
+    bool good;                                     /* the connection that is given out has worked */
+    uint64_t up_ms;                                /* when it was given out */
+    bool refused;                                  /* by an address, in the current attempt */
+    struct net_addresses places;                   /* of the current attempt */
+    struct net_stream *streams[NET_ADDRESSES_MAX]; /* connecting to each of them; null: not, or not any more */
+    size_t tried;                                  /* how many, starting at `first` */
+    size_t first;                                  /* where the next attempt begins */
     enum peer_state state;
     uint64_t backoff_ms;
     struct random random;
@@ -64,7 +64,7 @@ static void wait_and_retry(struct net_peer *peer)
 
 static void close_streams(struct net_peer *peer)
 {
-    for (size_t i = 0; i < NET_PLACES_MAX; i++) {
+    for (size_t i = 0; i < NET_ADDRESSES_MAX; i++) {
         net_stream_close(peer->streams[i]);
         peer->streams[i] = NULL;
     }
@@ -101,7 +101,7 @@ static void connected(uv_connect_t *request, int status)
     struct net_peer *peer = stream->context;
     size_t place = 0;
     while (peer->streams[place] != stream) place++;
-    assert(peer->state == PEER_CONNECTING && place < NET_PLACES_MAX);
+    assert(peer->state == PEER_CONNECTING && place < NET_ADDRESSES_MAX);
     peer->streams[place] = NULL;
     if (status == 0) status = stream_begin(stream);
     if (status != 0) {
@@ -126,7 +126,7 @@ static void beside(uv_timer_t *timer)
 
 static bool connects(const struct net_peer *peer)
 {
-    for (size_t i = 0; i < NET_PLACES_MAX; i++) {
+    for (size_t i = 0; i < NET_ADDRESSES_MAX; i++) {
         if (peer->streams[i] != NULL) return true;
     }
     return false;
@@ -135,7 +135,7 @@ static bool connects(const struct net_peer *peer)
 /* Connects to the next address. `status`: why the last one could not be reached. */
 static void connect_next(struct net_peer *peer, int status)
 {
-    const struct net_places *places = &peer->places;
+    const struct net_addresses *places = &peer->places;
     peer->state = PEER_CONNECTING;
     while (peer->tried < places->count) {
         size_t place = (peer->first + peer->tried++) % places->count;
@@ -175,7 +175,7 @@ static void resolved(uv_getaddrinfo_t *request, int status, struct addrinfo *fou
     peer->resolver_busy = false;
     if (peer->state == PEER_RESOLVING) {
         if (status == 0) {
-            net_places_copy(&peer->places, found);
+            net_addresses_copy(&peer->places, found);
             connect_next(peer, 0);
         } else {
             attempt_failed(peer, uv_strerror(status));
@@ -236,17 +236,17 @@ void net_peer_lost(struct net_peer *peer)
     assert(peer->state == PEER_UP);
     if (!peer->good) peer->first++;
     wait_and_retry(peer);
-    if (peer->good && uv_now(peer->net->loop) - peer->up_ms >= BACKOFF_MS_MIN) net_peer_hurry(peer);
+    if (peer->good && uv_now(peer->net->loop) - peer->up_ms >= BACKOFF_MS_MIN) net_peer_retry_now(peer);
 }
 
-void net_peer_good(struct net_peer *peer)
+void net_peer_confirm(struct net_peer *peer)
 {
     peer->good = true;
     peer->backoff_ms = BACKOFF_MS_MIN;
     if (peer->state == PEER_UP) uv_timer_stop(&peer->timer);
 }
 
-void net_peer_hurry(struct net_peer *peer)
+void net_peer_retry_now(struct net_peer *peer)
 {
     if (peer->state != PEER_WAITING) return;
     peer->backoff_ms = BACKOFF_MS_MIN;

@@ -24,7 +24,7 @@
 
 /* ---- properties and closing ---- */
 
-uint64_t net_stream_moved_ms(const struct net_stream *stream)
+uint64_t net_stream_active_ms(const struct net_stream *stream)
 {
     return stream->moved_ms;
 }
@@ -34,7 +34,7 @@ const struct credential *net_stream_credential(const struct net_stream *stream)
     return stream->tls != NULL ? tls_credential(stream->tls) : NULL;
 }
 
-bool net_stream_refused(const struct net_stream *stream)
+bool net_stream_tls_failed(const struct net_stream *stream)
 {
     return stream->refused;
 }
@@ -52,7 +52,7 @@ static int stream_descriptor(const struct net_stream *stream)
     return descriptor;
 }
 
-void net_stream_give_up_after(struct net_stream *stream, unsigned ms)
+void net_stream_set_ack_timeout(struct net_stream *stream, unsigned ms)
 {
     setsockopt(stream_descriptor(stream), IPPROTO_TCP, TCP_USER_TIMEOUT, &ms, sizeof ms);
 }
@@ -146,7 +146,7 @@ void net_stream_finish(struct net_stream *stream)
     stream->net->leaving_end = &stream->leaving_next;
     net_stream_bind(stream, &finishing_events, stream);
     net_stream_consume(stream, net_stream_input(stream).size);
-    net_stream_give_up_after(stream, FINISH_MS_MAX);
+    net_stream_set_ack_timeout(stream, FINISH_MS_MAX);
     net_stream_resume(stream);
     net_stream_output(stream);
 }
@@ -259,8 +259,8 @@ static bool decrypt(struct net_stream *stream, struct slice received)
     compact_rest(stream);
     buffer_clear(&net->plain);
     size_t before = plain->size;
-    bool opened = tls_open(stream->tls, received, plain, &error) == ERROR_OK;
-    if (tls_speaks(stream->tls) || stream->plain.size > 0) net_stream_output(stream);
+    bool opened = tls_decrypt(stream->tls, received, plain, &error) == ERROR_OK;
+    if (tls_has_output(stream->tls) || stream->plain.size > 0) net_stream_output(stream);
     if (!opened) {
         refuse(stream, error.text);
         return false;
@@ -459,7 +459,7 @@ static void flush(struct net_stream *stream)
 {
     if (stream->writing) return; /* `written` flushes again */
     if (stream->tls != NULL) {
-        tls_seal(stream->tls, &stream->plain, &stream->output);
+        tls_encrypt(stream->tls, &stream->plain, &stream->output);
         if (stream->finishing && stream->plain.size == 0) tls_end(stream->tls, &stream->output);
     }
     if (stream->output.size > 0) {

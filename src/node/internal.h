@@ -173,25 +173,25 @@ void policy_ask(void *node, uint64_t request_id, struct slice view);
 /* ---- deaths.c: a page in the data folder that says which entry is being applied ---- */
 /* Opens or creates the page, and reports what earlier processes crashed on. On failure, logs the error, and the node
  * runs without the page. */
-struct host_crash_marker deaths_open(struct node *node);
-void deaths_applying(void *node, raft_index index); /* host_ports.applying */
+struct host_crash_marker crash_marker_open(struct node *node);
+void crash_marker_set(void *node, raft_index index); /* host_ports.applying */
 /* After a graceful stop the next process may once more try an entry that this one has halted at. */
-void deaths_close(struct node *node);
+void crash_marker_close(struct node *node);
 
 /* ---- evidence.c ---- */
-enum host_consistency evidence_marked(const struct node *node);
-void evidence_mark(void *node, enum host_consistency consistency); /* these two are ports of the host */
-void evidence_keep(void *node, const struct host_divergence_dump *evidence);
-void evidence_wait(struct node *node); /* until the files are written */
+enum host_consistency divergence_marker_read(const struct node *node);
+void divergence_marker_write(void *node, enum host_consistency consistency); /* these two are ports of the host */
+void divergence_dump_begin(void *node, const struct host_divergence_dump *evidence);
+void divergence_dump_wait(struct node *node); /* until the files are written */
 
 /* ---- door.c: the node's address, where nodes and RPC clients connect ---- */
-enum error_code door_open(struct node *node, struct error *error);
-void door_shut(struct node *node); /* accepts no more connections */
-void door_shed(struct node *node); /* for each new connection: closes another one if there are too many */
-void door_close(struct node *node);
+enum error_code listener_open(struct node *node, struct error *error);
+void listener_stop_accepting(struct node *node); /* accepts no more connections */
+void listener_shed(struct node *node);           /* for each new connection: closes another one if there are too many */
+void listener_close(struct node *node);
 /* Listens on "host:port"; the error names the flag it came from. */
-enum error_code door_listen(struct node *node, const char *address, const char *flag, net_accept accept,
-                            struct net_listener **listener, struct error *error);
+enum error_code listener_listen(struct node *node, const char *address, const char *flag, net_accept accept,
+                                struct net_listener **listener, struct error *error);
 
 /* ---- places.c: the limit on clients ---- */
 /* The place's functions are set. False: all places are taken, close the connection. Other connections may be closed

@@ -50,7 +50,7 @@ static bool names_memory(const char *controllers)
     return (at == controllers || at[-1] == ',') && (behind == 0 || behind == ',');
 }
 
-uint64_t allowance_memory(const char *root)
+uint64_t memory_limit_bytes(const char *root)
 {
     char path[GROUP_PATH_MAX], line[GROUP_PATH_MAX];
     long pages = sysconf(_SC_PHYS_PAGES), page_size = sysconf(_SC_PAGESIZE);

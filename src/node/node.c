@@ -112,7 +112,7 @@ void node_later(struct node *node, struct later *later)
     later->next = NULL;
     *node->later_end = later;
     node->later_end = &later->next;
-    net_again(node->net);
+    net_request_turn(node->net);
 }
 
 void node_later_bytes(struct node *node, void (*run)(void *bytes), uint64_t number, enum error_code code,
@@ -174,7 +174,7 @@ static void stop_overdue(uv_timer_t *timer)
               node->options->settings.stop_timeout_ms);
     node->status = EXIT_FAILED;
     node->stopped = true;
-    net_again(node->net);
+    net_request_turn(node->net);
 }
 
 /* Gracefully; at once when it is called again. */
@@ -186,13 +186,13 @@ static void node_stop(struct node *node, const char *why)
     }
     node->stopping = true;
     log_write(LOG_LEVEL_INFO, "node", "%s", why);
-    door_shut(node);
+    listener_stop_accepting(node);
     web_shut(node);
     redis_shut(node);
     files_hurry(node->files);
     host_stop(node->host);
     uv_timer_start(&node->stop_timer, stop_overdue, node->options->settings.stop_timeout_ms, 0);
-    net_again(node->net);
+    net_request_turn(node->net);
 }
 
 static void signalled(uv_signal_t *handle, int number)
@@ -287,10 +287,10 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .bundle = bundle,
         .config = options->config,
         .platform = platform_own(),
-        .memory_bytes = allowance_memory(""),
+        .memory_bytes = memory_limit_bytes(""),
         .seed = random_number(),
-        .crash_marker = deaths_open(node),
-        .consistency = evidence_marked(node),
+        .crash_marker = crash_marker_open(node),
+        .consistency = divergence_marker_read(node),
         .redact_state = options->secret_file != NULL,
         .apply_slice_us = APPLY_SLICE_US,
         .sources = &options->sources,
@@ -310,7 +310,7 @@ static void close_all(struct node *node)
     web_shut(node);
     redis_end(node);
     local_close(node);
-    door_close(node);
+    listener_close(node);
     guard_close(node);
     app_close(node);
     peers_close(node);
@@ -321,8 +321,8 @@ static void close_all(struct node *node)
     files_free(node->files);
     disk_free(node->disk);
     if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* a large state takes seconds, and the process ends */
-    evidence_wait(node);
-    deaths_close(node);
+    divergence_dump_wait(node);
+    crash_marker_close(node);
     events_close(node);
     run_later(node); /* answers without an owner: they free themselves */
     memory_free(node->door);
@@ -336,7 +336,7 @@ static void close_all(struct node *node)
 
 static enum exit_status serve(struct node *node, struct slice bundle)
 {
-    static enum error_code (*const doors[])(struct node *, struct error *) = {guard_open, door_open, web_open,
+    static enum error_code (*const doors[])(struct node *, struct error *) = {guard_open, listener_open, web_open,
                                                                               redis_open};
     struct disk_events events = ports_disk_events;
     struct files_events files_events = ports_files_events;
@@ -368,7 +368,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
         if (options->insecure)
             log_write(LOG_LEVEL_WARN, "node", "--insecure: any client that reaches this node has full control");
         host_start(node->host, store_durable(node->store));
-        net_again(node->net);
+        net_request_turn(node->net);
         while (!node->stopped) uv_run(&node->loop, UV_RUN_ONCE);
         workers_stop(node);
         log_write(LOG_LEVEL_INFO, "node", "%s: stopped", options->id);

@@ -22,30 +22,30 @@ enum exit_status {
 
 enum exit_status exit_status_of(enum error_code code);
 
-#define NODE_PLACES_MAX 64
-struct node_places {
-    const char *items[NODE_PLACES_MAX]; /* HOST:PORT or ID=HOST:PORT */
+#define NODE_LIST_MAX 64
+struct node_list {
+    const char *items[NODE_LIST_MAX]; /* HOST:PORT or ID=HOST:PORT */
     size_t count;
 };
 
 struct node_options {
     const char *id;
-    const char *address;      /* host:port to listen on, for nodes and RPC clients */
-    const char *advertise;    /* host:port that others are told */
-    struct node_places peers; /* every first member, this one included */
-    struct node_places join;  /* members, for a blank node that is to join */
-    struct slice labels;      /* with join: one msgpack map; empty: none */
-    const char *http;         /* host:port; null: no HTTP */
-    const char *redis;        /* host:port; null: no Redis port */
-    const char *data;         /* the data folder */
-    const char *secret_file;  /* null: everybody who reaches the node may do everything */
-    const char *api_user;     /* that workers run as; null: the node's */
-    const char *app;          /* a folder or a .lua file; null: none here */
-    struct slice config;      /* the app's: one msgpack value */
+    const char *address;     /* host:port to listen on, for nodes and RPC clients */
+    const char *advertise;   /* host:port that others are told */
+    struct node_list peers;  /* every first member, this one included */
+    struct node_list join;   /* members, for a blank node that is to join */
+    struct slice labels;     /* with join: one msgpack map; empty: none */
+    const char *http;        /* host:port; null: no HTTP */
+    const char *redis;       /* host:port; null: no Redis port */
+    const char *data;        /* the data folder */
+    const char *secret_file; /* null: everybody who reaches the node may do everything */
+    const char *api_user;    /* that workers run as; null: the node's */
+    const char *app;         /* a folder or a .lua file; null: none here */
+    struct slice config;     /* the app's: one msgpack value */
     struct settings settings;
     struct setting_sources sources; /* where each comes from */
     const char *tls_cert, *tls_key; /* of the HTTP and Redis ports; null: they do not speak TLS */
-    struct node_places origins;     /* of web pages that may ask: "https://shop.example" */
+    struct node_list origins;       /* of web pages that may ask: "https://shop.example" */
     bool insecure;                  /* ... although other machines can reach it: said in the log and by `health` */
     const char *log_level;          /* null: info */
     bool log_json;                  /* log lines are JSON objects */

@@ -116,7 +116,7 @@ void cancel_all(struct node *node, struct ticket_list *list)
 static void role(void *context, enum raft_role now, raft_term term, const struct raft_id *leader)
 {
     (void)context;
-    log_note_role(raft_role_name(now), term);
+    log_set_role(raft_role_name(now), term);
     log_write(LOG_LEVEL_DEBUG, "raft", "%s in term %" PRIu64 ", %s%s", raft_role_name(now), term,
               raft_id_none(leader) ? "no leader known" : "the leader is ", leader->text);
 }
@@ -132,14 +132,14 @@ static void loaded(void *context, struct slice bundle, struct slice config)
     buffer_clear(&node->config);
     buffer_append_slice(&node->config, config);
     node->load_due = node->api_loading = true;
-    net_again(node->net);
+    net_request_turn(node->net);
 }
 
 static void stopped(void *context)
 {
     struct node *node = context;
     node->stopped = true;
-    net_again(node->net);
+    net_request_turn(node->net);
 }
 
 static void log_line(void *context, enum log_level level, const char *text)
@@ -164,9 +164,9 @@ void ports_fill(struct node *node, struct host_ports *ports)
         .send_clock_request = peers_send_clock_request,
         .send_state_note = peers_send_state_note,
         .peers = peers_want,
-        .applying = deaths_applying,
-        .store_consistency = evidence_mark,
-        .dump_divergence = evidence_keep,
+        .applying = crash_marker_set,
+        .store_consistency = divergence_marker_write,
+        .dump_divergence = divergence_dump_begin,
         .timer = timer,
         .reply = reply,
         .role = role,
@@ -216,7 +216,7 @@ static void snapshot_done(void *context, const struct host_snapshot_report *repo
         backups_read(node, report);
     else
         host_snapshot_done(node->host, report);
-    blob_drop(report->bytes.blob); /* the callee takes a reference if it keeps the bytes */
+    blob_unref(report->bytes.blob); /* the callee takes a reference if it keeps the bytes */
 }
 
 const struct files_events ports_files_events = {

@@ -44,7 +44,7 @@ static uint32_t take_slot(struct tickets *tickets)
         tickets->free = tickets->slots[at].next;
         return at;
     }
-    tickets->slots = memory_room(tickets->slots, tickets->count, &tickets->capacity, sizeof *tickets->slots);
+    tickets->slots = memory_grow(tickets->slots, tickets->count, &tickets->capacity, sizeof *tickets->slots);
     tickets->slots[tickets->count] = (struct slot){.uses = 0};
     return tickets->count++;
 }

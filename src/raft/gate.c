@@ -130,7 +130,7 @@ void raft_gate_hold(struct raft *raft, const struct raft_message *message)
         const struct raft_message *other = &gate->held[position].message;
         if (other->type == message->type && raft_id_equal(&other->to, &message->to)) break;
     }
-    gate->held = memory_room(gate->held, position, &gate->held_capacity, sizeof *gate->held);
+    gate->held = memory_grow(gate->held, position, &gate->held_capacity, sizeof *gate->held);
     if (position == gate->held_count) gate->held_count++;
     gate->held[position] = (struct raft_held){*message, raft->hard_state.term, true, 0};
 }

@@ -59,7 +59,7 @@ raft_index raft_log_last_at_most(const struct raft_log *log, raft_index index, r
 static void push_run(struct raft_log *log, raft_index first, raft_term term, uint64_t chain)
 {
     assert(log->run_count == 0 || log->runs[log->run_count - 1].first < first);
-    log->runs = memory_room(log->runs, log->run_count, &log->run_capacity, sizeof *log->runs);
+    log->runs = memory_grow(log->runs, log->run_count, &log->run_capacity, sizeof *log->runs);
     log->runs[log->run_count++] = (struct raft_log_run){first, term, chain};
 }
 
@@ -101,7 +101,7 @@ static enum error_code add_configuration(struct raft_log *log, const struct raft
     enum error_code code = raft_configuration_decode(entry->payload.bytes, &configuration, &inner);
     if (code)
         return error_set(error, code, "configuration entry %llu: %s", (unsigned long long)entry->index, inner.text);
-    log->configurations = memory_room(log->configurations, log->configuration_count, &log->configuration_capacity,
+    log->configurations = memory_grow(log->configurations, log->configuration_count, &log->configuration_capacity,
                                       sizeof *log->configurations);
     log->configurations[log->configuration_count++] = (struct raft_log_configuration){entry->index, configuration};
     log->configuration_changes++;

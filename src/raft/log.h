@@ -6,7 +6,7 @@
  *   base or, while entries are kept for slow followers, after it.
  * - The tail is a ring of the newest entries, one slot per index (index modulo capacity), each with a reference to its
  *   payload. Everything not yet durable or not yet applied is in it. So are entries that a follower lacks, up to
- *   tail_bytes_max, and a few more (raft.c). Older entries are on the disk only.
+ *   log_cache_bytes_max, and a few more (raft.c). Older entries are on the disk only.
  * - Every CONFIGURATION entry after the snapshot is kept decoded. The effective configuration is the last of them, or
  *   the snapshot's: a function of the log, never stored beside it.
  *

@@ -310,7 +310,7 @@ static void trim_unneeded(struct raft *raft)
 static void finish(struct raft *raft)
 {
     /* First, because messages will point into the tail. What is applied is durable. */
-    raft_log_trim(&raft->log, raft->applied_index, raft->settings.tail_bytes_max);
+    raft_log_trim(&raft->log, raft->applied_index, raft->settings.log_cache_bytes_max);
     trim_unneeded(raft);
     raft_dropped_forget(raft);
     if (raft->role == RAFT_LEADER) raft_follow_membership(raft);
@@ -340,7 +340,7 @@ static void reset(struct raft_arena *arena)
 struct raft_effect *raft_emit(struct raft *raft, enum raft_effect_type type)
 {
     struct raft_arena *arena = &raft->arena;
-    arena->effects = memory_room(arena->effects, arena->count, &arena->capacity, sizeof *arena->effects);
+    arena->effects = memory_grow(arena->effects, arena->count, &arena->capacity, sizeof *arena->effects);
     struct raft_effect *effect = &arena->effects[arena->count++];
     effect->type = type;
     return effect;

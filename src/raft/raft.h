@@ -30,7 +30,7 @@ struct raft_settings {
     size_t append_bytes_max;
     size_t append_window; /* messages in flight per follower while replicating; one while probing */
     size_t uncommitted_bytes_max;
-    size_t tail_bytes_max;
+    size_t log_cache_bytes_max;
     bool leases;                 /* reads may be answered by the leader's lease. Voters also keep their promise to a
                                     leader across a new term or a restart: other leaders' leases rely on it */
     uint32_t clock_drift_ppm;    /* how far any server's clock rate may be off, in millionths: shortens the lease */

@@ -27,7 +27,7 @@
 static void push(struct raft_contexts *contexts, uint64_t number, const struct raft_id *from)
 {
     contexts->contexts =
-        memory_room(contexts->contexts, contexts->count, &contexts->capacity, sizeof *contexts->contexts);
+        memory_grow(contexts->contexts, contexts->count, &contexts->capacity, sizeof *contexts->contexts);
     struct raft_context *context = &contexts->contexts[contexts->count++];
     *context = (struct raft_context){.number = number};
     if (from) context->from = *from;

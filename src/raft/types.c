@@ -86,7 +86,7 @@ static const struct field message_fields[][16] = {
             MESSAGE_FIELD(snapshot_result, index),
             {.name = "snapshot_term", FIELD_PLAIN(struct raft_message, snapshot_result.term)},
             MESSAGE_FIELD(snapshot_result, attempt),
-            {.name = "status", FIELD_PLAIN(struct raft_message, snapshot_result.status), .most = RAFT_SNAPSHOT_REFUSED},
+            {.name = "status", FIELD_PLAIN(struct raft_message, snapshot_result.status), .max = RAFT_SNAPSHOT_REFUSED},
             MESSAGE_FIELD(snapshot_result, offset),
             MESSAGE_FIELD(snapshot_result, match),
         },

@@ -80,11 +80,11 @@ struct raft_entry {
 
 static inline void raft_entry_take(const struct raft_entry *entry) /* one more reference to its payload */
 {
-    blob_take(entry->payload.blob);
+    blob_ref(entry->payload.blob);
 }
 static inline void raft_entry_drop(const struct raft_entry *entry)
 {
-    blob_drop(entry->payload.blob);
+    blob_unref(entry->payload.blob);
 }
 
 /* ---- configurations ---- */

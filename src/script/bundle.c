@@ -61,7 +61,7 @@ static enum error_code read_file(const char *path, const char *relative, struct 
         return error_set(error, ERROR_TOO_LARGE, "%s: the app's Lua files are more than %d bytes", path,
                          BUNDLE_BYTES_MAX);
     }
-    files->list = memory_room(files->list, files->count, &files->capacity, sizeof *files->list);
+    files->list = memory_grow(files->list, files->count, &files->capacity, sizeof *files->list);
     files->list[files->count++] =
         (struct bundle_source){.path = memory_copy_text(relative), .contents = buffer_slice(&contents)};
     return ERROR_OK;

@@ -16,8 +16,8 @@ struct tls {
     bool pre_shared;
     uint64_t records;                /* sent with the current key */
     struct buffer own;               /* handshake messages and alerts that OpenSSL has written */
-    struct buffer *sealed;           /* where OpenSSL writes: the caller's buffer within tls_seal, otherwise `own` */
-    struct slice received;           /* within tls_open: what OpenSSL has not read yet */
+    struct buffer *sealed;           /* where OpenSSL writes: the caller's buffer within tls_encrypt, otherwise `own` */
+    struct slice received;           /* within tls_decrypt: what OpenSSL has not read yet */
     struct credential credential;    /* ours, or the one that the other side named */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
@@ -278,7 +278,7 @@ static bool read_received(struct tls *tls, struct buffer *plain)
     return outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ || outcome == SSL_ERROR_ZERO_RETURN;
 }
 
-enum error_code tls_open(struct tls *tls, struct slice received, struct buffer *plain, struct error *error)
+enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffer *plain, struct error *error)
 {
     if (tls->failed) return error_set(error, ERROR_BAD_REQUEST, "TLS: the connection broke");
     tls->received = received;
@@ -296,7 +296,7 @@ static void take_own(struct tls *tls, struct buffer *sealed)
     buffer_deinit(&tls->own);
 }
 
-bool tls_speaks(const struct tls *tls)
+bool tls_has_output(const struct tls *tls)
 {
     return tls->own.size > 0;
 }
@@ -309,7 +309,7 @@ static bool renew_key(struct tls *tls)
     return SSL_key_update(tls->ssl, SSL_KEY_UPDATE_NOT_REQUESTED) == 1;
 }
 
-void tls_seal(struct tls *tls, struct buffer *plain, struct buffer *sealed)
+void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *sealed)
 {
     take_own(tls, sealed);
     if (plain->size == 0 || !tls_ready(tls)) return;

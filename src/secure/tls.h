@@ -25,16 +25,16 @@ void tls_certificate_free(struct tls_certificate *certificate); /* null is allow
 struct tls *tls_serve(const struct tls_certificate *certificate);
 
 /* Decrypts received bytes and appends the data to `plain`. UNAUTHORIZED: one side does not accept the other's key.
- * BAD_REQUEST: the bytes are not TLS, or were modified in transit. After an error, still send the output of tls_seal,
- * which is the alert for the other side. */
-enum error_code tls_open(struct tls *tls, struct slice received, struct buffer *plain, struct error *error);
+ * BAD_REQUEST: the bytes are not TLS, or were modified in transit. After an error, still send the output of
+ * tls_encrypt, which is the alert for the other side. */
+enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffer *plain, struct error *error);
 /* The other side has announced the end of its data. */
 bool tls_ended(const struct tls *tls);
-/* TLS has bytes of its own for tls_seal: handshake messages or an alert. */
-bool tls_speaks(const struct tls *tls);
+/* TLS has bytes of its own for tls_encrypt: handshake messages or an alert. */
+bool tls_has_output(const struct tls *tls);
 /* Encrypts what can be sent from `plain` into `sealed`, after any handshake messages. `plain` keeps its bytes until the
  * handshake is done. */
-void tls_seal(struct tls *tls, struct buffer *plain, struct buffer *sealed);
+void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *sealed);
 /* Nothing more will be sent. */
 void tls_end(struct tls *tls, struct buffer *sealed);
 /* Both sides are authenticated. */

@@ -414,7 +414,7 @@ void guard_note(struct node *node, enum event_type type, const char *identity, s
     for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
         shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';
     access_redact(shown);
-    if (type == EVENT_ACTED && !log_as_json) /* a JSON log has all events */
+    if (type == EVENT_AUDIT && !log_as_json) /* a JSON log has all events */
         log_write(LOG_LEVEL_INFO, "node", "%s at %.*s asks for %s", *identity != 0 ? identity : "a client",
                   (int)from.size, from.data, shown);
     struct mp_map map = mp_map_begin(&data);

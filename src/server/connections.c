@@ -116,7 +116,7 @@ enum error_code place_admits(struct node *node, struct place *place, const struc
                          "this node has not caught up since its start, and cannot tell yet "
                          "what a token allows: try again, or use the cluster's secret");
     bool acts = needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
-    if (acts && guard_asks(node)) guard_note(node, EVENT_ACTED, place->access.name, asked, from);
+    if (acts && guard_asks(node)) guard_note(node, EVENT_AUDIT, place->access.name, asked, from);
     if (place->local) return ERROR_OK;
     if (access == ACCESS_LOCAL)
         return error_set(error, ERROR_UNAUTHORIZED, "Lua runs on a node only over the unix socket in its data folder");

@@ -89,7 +89,7 @@ enum error_code call_read_query(struct slice query, struct request *request, str
             mp_write_string(mp_put_pair(&kept), key);
             mp_write_string(arguments, value);
         } else {
-            struct slice shown = utf8_shown(key, 64);
+            struct slice shown = utf8_for_message(key, 64);
             code = error_set(error, ERROR_BAD_REQUEST,
                              "there is no parameter \"%.*s\" here: there are consistency and timeout", (int)shown.size,
                              (const char *)shown.data);
@@ -129,7 +129,7 @@ static enum error_code check_options(struct slice options, bool live, struct err
     if (!mp_read_map(&reader, &count)) return error_set(error, ERROR_BAD_REQUEST, "options are a map");
     for (; count > 0 && mp_read_string(&reader, &name) && mp_skip(&reader, &value); count--) {
         if (slice_is_listed(name, known)) continue;
-        struct slice shown = utf8_shown(name, 64);
+        struct slice shown = utf8_for_message(name, 64);
         return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s", (int)shown.size,
                          (const char *)shown.data, known);
     }

@@ -241,9 +241,9 @@ static enum error_code refuse_astray(struct client *client, uint64_t id)
                  own, client->cluster);
     struct mp_map map = mp_map_begin(&body);
     mp_put_hex(&map, "cluster", own);
-    mp_put_text(&map, "code", error_name(ERROR_FOREIGN));
+    mp_put_text(&map, "code", error_name(ERROR_ID_MISMATCH));
     mp_put_text(&map, "message", text);
-    client_reply(client, id, &(struct reply){ERROR_FOREIGN, buffer_slice(&body)});
+    client_reply(client, id, &(struct reply){ERROR_ID_MISMATCH, buffer_slice(&body)});
     buffer_deinit(&body);
     return ERROR_OK;
 }
@@ -407,7 +407,7 @@ static uint64_t idle_since_ms(const void *context)
 {
     const struct client *client = context;
     bool busy = client->tickets.count > 0 || client->backup != NULL || client->repl != NULL;
-    return busy ? 0 : net_stream_moved_ms(client->stream);
+    return busy ? 0 : net_stream_active_ms(client->stream);
 }
 
 void client_begin(struct node *node, struct net_stream *stream, bool local)

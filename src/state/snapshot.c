@@ -444,7 +444,7 @@ bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *sl
         return false;
     }
     snapshot->kept =
-        memory_room(snapshot->kept, snapshot->kept_count, &snapshot->kept_capacity, sizeof(struct state_table *));
+        memory_grow(snapshot->kept, snapshot->kept_count, &snapshot->kept_capacity, sizeof(struct state_table *));
     snapshot->kept[snapshot->kept_count++] = slot->table;
     return true;
 }

@@ -147,7 +147,7 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
 
 static struct undo_record *add_record(struct state *state)
 {
-    state->undo_log = memory_room(state->undo_log, state->undo_count, &state->undo_capacity, sizeof *state->undo_log);
+    state->undo_log = memory_grow(state->undo_log, state->undo_count, &state->undo_capacity, sizeof *state->undo_log);
     struct undo_record *record = &state->undo_log[state->undo_count++];
     memset(record, 0, sizeof *record);
     return record;

@@ -15,7 +15,7 @@
 void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *meta)
 {
     struct blob *kept = blob_new(meta->configuration.data, meta->configuration.size);
-    blob_drop(store->rows[STORE_META_SNAPSHOT]);
+    blob_unref(store->rows[STORE_META_SNAPSHOT]);
     store->rows[STORE_META_SNAPSHOT] = kept;
     store->durable.snapshot = *meta;
     store->durable.snapshot.configuration = slice_of(kept->data, kept->size);

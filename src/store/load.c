@@ -28,7 +28,7 @@ static enum error_code refuse(const struct store *store, enum error_code code, c
 
 static void note_run(struct store *store, const struct raft_entry *entry)
 {
-    store->runs = memory_room(store->runs, store->durable.run_count, &store->run_capacity, sizeof *store->runs);
+    store->runs = memory_grow(store->runs, store->durable.run_count, &store->run_capacity, sizeof *store->runs);
     store->runs[store->durable.run_count++] = (struct raft_term_run){entry->index, entry->term};
 }
 
@@ -197,7 +197,7 @@ static enum error_code load_meta(struct store *store, struct error *error)
 static enum error_code check_owner(const struct store *store, const struct store_options *options, struct error *error)
 {
     if (!options->id || strcmp(options->id, store->identity.id) == 0) return ERROR_OK;
-    return error_set(error, ERROR_FOREIGN,
+    return error_set(error, ERROR_ID_MISMATCH,
                      "%s: this data folder belongs to node '%s', but this node was started as "
                      "'%s': use its own folder or its own id",
                      store->names.folder, store->identity.id, options->id);

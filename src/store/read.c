@@ -8,7 +8,7 @@
 
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry)
 {
-    entries->entries = memory_room(entries->entries, entries->count, &entries->capacity, sizeof *entries->entries);
+    entries->entries = memory_grow(entries->entries, entries->count, &entries->capacity, sizeof *entries->entries);
     struct raft_entry *kept = &entries->entries[entries->count++];
     *kept = *entry;
     struct slice bytes = entry->payload.bytes;

@@ -201,7 +201,7 @@ void store_close(struct store *store)
     store_entries_free(&store->configurations);
     store_entries_free(&store->skips);
     memory_free(store->runs);
-    for (int key = 0; key < STORE_META_ROWS; key++) blob_drop(store->rows[key]);
+    for (int key = 0; key < STORE_META_ROWS; key++) blob_unref(store->rows[key]);
     store_names_deinit(&store->names);
     buffer_deinit(&store->scratch);
     memory_free(store);

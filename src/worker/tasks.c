@@ -32,7 +32,7 @@ bool tasks_ended(struct node *node, const struct worker *worker)
 {
     if (node->tasks.worker != worker || node->tasks.term != 0) return false;
     node->tasks.worker = NULL;
-    net_again(node->net);
+    net_request_turn(node->net);
     return true;
 }
 

@@ -129,7 +129,7 @@ local function without_nulls(value)
 end
 
 local function is_from_another_cluster(err)
-  return type(err) == "table" and err.code == "foreign" and err.cluster ~= nil and err.rejected == nil
+  return type(err) == "table" and err.code == "id_mismatch" and err.cluster ~= nil and err.rejected == nil
 end
 
 local function answers(self)

@@ -15,19 +15,17 @@ M.type = {
 }
 
 -- Refusals by a node or the cluster: certainly not done. Another node, or the same node later, may accept the request.
-local AGAIN = { not_leader = true, unavailable = true, shutting_down = true, overloaded = true, disk_full = true,
-  wiped = true, removed = true }
+local AGAIN = { not_leader = true, unavailable = true, shutting_down = true, overloaded = true, disk_full = true }
 
 -- The request may or may not have been done.
-local UNKNOWN = { timeout = true, unstored = true, io_error = true, corrupt = true, internal = true }
+local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
 -- The state machine's answer to the command itself: every attempt would get the same.
-local OUTCOME = { command_failed = true, no_such_command = true, bad_request = true, reused = true }
+local OUTCOME = { command_failed = true, no_such_command = true, bad_request = true, idempotency_conflict = true }
 
 -- Definite refusals that say nothing about earlier attempts.
-local FINAL = { too_large = true, unauthorized = true, forbidden = true, not_found = true, foreign = true,
-  version = true, script_error = true, usage = true, conflict = true, forgotten = true, session_expired = true,
-  state_full = true }
+local FINAL = { too_large = true, unauthorized = true, forbidden = true, not_found = true, id_mismatch = true,
+  script_error = true, conflict = true, sequence_too_old = true, session_expired = true, state_full = true }
 
 ---@param code string
 ---@param message string

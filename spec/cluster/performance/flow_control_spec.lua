@@ -93,7 +93,7 @@ end
 
 describe("a cluster", function()
   cluster.it("without a majority lets 10,000 commands wait and refuses the next at once", function()
-    local c <close> = cluster.started { flags = { "--waiting-max=10000", "--request-timeout-ms=60000" } }
+    local c <close> = cluster.started { flags = { "--waiting-requests-max=10000", "--request-timeout-ms=60000" } }
     local leader = c:leader()
     local connections = { rpc(c, leader), rpc(c, leader) }
     local before = memory(c, leader)
@@ -123,7 +123,7 @@ describe("a cluster", function()
   end)
 
   cluster.it("with a follower that stands still takes large values, in bounded memory, and brings it up", function()
-    local limits = { "--tail-bytes-max=16777216", "--peer-queue-bytes-max=16777216", "--append-window=64",
+    local limits = { "--log-cache-bytes-max=16777216", "--peer-queue-bytes-max=16777216", "--append-window=64",
       "--snapshot-log-bytes=33554432", "--trailing-entries=10" }
     local c <close> = cluster.started { flags = limits }
     local leader = c:leader()

@@ -181,12 +181,12 @@ describe("a lower role", function()
       ask("write", "POST", "/v1/command/wipe", "{}")
       ask("admin", "POST", "/v1/snapshot")
       cluster.eventually("the timer fails", function() return events "operate":find "message=[^\n]*private" end)
-      assert.matches("denied address=127.* identity=write.*acted address=127.* identity=admin", events "operate")
+      assert.matches("denied address=127.* identity=write.*audit address=127.* identity=admin", events "operate")
       local socket, stream = connect(c.nodes.n1.http_port), ""
       local request = "GET /v1/events?after=0 HTTP/1.1\r\nauthorization: Bearer " .. token "read" .. "\r\n\r\n"
       socket:write(request)
       socket:read_start(function(_, chunk) stream = stream .. (chunk or "") end)
-      cluster.eventually("the stream has them", function() return stream:find "acted" and stream:find "timer_f" end)
+      cluster.eventually("the stream has them", function() return stream:find "audit" and stream:find "timer_f" end)
       socket:close()
       for _, text in ipairs { events "write", stream } do
         assert.matches("needs the role operate", text)

@@ -76,8 +76,8 @@ describe("on a worst day", function()
     shim.set(c, full, {})
     catches_up(c, full, c:leader())
     local told = {}
-    for _, event in ipairs(events(c, full, "disk_full,disk_room,leader")) do told[#told + 1] = event.type end
-    assert.matches("disk_full .*disk_room", table.concat(told, " "))
+    for _, event in ipairs(events(c, full, "disk_full,disk_recovered,leader")) do told[#told + 1] = event.type end
+    assert.matches("disk_full .*disk_recovered", table.concat(told, " "))
     cluster.eventually("it is healthy again", function()
       local now, said = health(c, leader)
       return now == 0, said
@@ -135,7 +135,7 @@ describe("on a worst day", function()
     end
     for _, name in ipairs(c.names) do shim.set(c, name, { full = true }) end
     local follower = c.names[1] == leader and c.names[2] or c.names[1]
-    assert.same({ 507, "unstored" }, { put(follower) }) -- the others had it, and may store it once there is room
+    assert.same({ 507, "commit_unknown" }, { put(follower) }) -- the others had it, and may store it once there is room
     for _, name in ipairs(c.names) do assert.same({ 507, "disk_full" }, { put(name) }) end
     for _, name in ipairs(c.names) do shim.set(c, name, {}) end
     cluster.eventually("there is room again", function() return put(leader) == 200 end)

@@ -325,9 +325,9 @@ static void refused(struct sim *sim, struct sim_regular *regular, struct sim_cal
     if (code == ERROR_SESSION_EXPIRED) {
         COVER(sim, told_expired);
         if (call->session == regular->session) regular->session = 0;
-    } else if (code == ERROR_FORGOTTEN) {
+    } else if (code == ERROR_SEQUENCE_TOO_OLD) {
         COVER(sim, told_forgotten);
-    } else if (code == ERROR_REUSED) {
+    } else if (code == ERROR_IDEMPOTENCY_CONFLICT) {
         COVER(sim, told_reused);
     } else {
         if (code == ERROR_REJECTED) COVER(sim, told_busy);

@@ -64,7 +64,7 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
         claim.number = entry->seed;
     else if (body.size >= SIM_ENVELOPE)
         claim.number = get_u32(body.data);
-    once->claims = memory_room(once->claims, once->claim_count, &once->claim_capacity, sizeof *once->claims);
+    once->claims = memory_grow(once->claims, once->claim_count, &once->claim_capacity, sizeof *once->claims);
     once->claims[once->claim_count++] = claim;
     return (uint32_t)once->claim_count;
 }
@@ -207,7 +207,7 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
         key->age_ms = once->age_ms;
         once->key_bytes += kept.cost;
         once->kept_keys =
-            memory_room(once->kept_keys, once->kept_key_count, &once->kept_key_capacity, sizeof *once->kept_keys);
+            memory_grow(once->kept_keys, once->kept_key_count, &once->kept_key_capacity, sizeof *once->kept_keys);
         once->kept_keys[once->kept_key_count++] = (unsigned)(key - once->keys);
         return;
     }
@@ -284,9 +284,9 @@ void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const st
 {
     struct sim *sim = node->sim;
     const struct sim_op *root = &sim->clients.ops[op->first - 1];
-    unsigned verdict = reply->code == ERROR_FORGOTTEN ? ONCE_forgotten
-                       : reply->code == ERROR_REUSED  ? ONCE_reused
-                                                      : ONCE_expired;
+    unsigned verdict = reply->code == ERROR_SEQUENCE_TOO_OLD       ? ONCE_forgotten
+                       : reply->code == ERROR_IDEMPOTENCY_CONFLICT ? ONCE_reused
+                                                                   : ONCE_expired;
     ledger_follow(node);
     const struct once_session *session = find(&own_of(sim)->once, op->once.session);
     bool told = root->once.verdicts >> verdict & 1;
@@ -352,7 +352,7 @@ static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t own
 
 static void open_session(struct sim_once *once, uint64_t id, uint64_t owner)
 {
-    once->sessions = memory_room(once->sessions, once->session_count, &once->session_capacity, sizeof *once->sessions);
+    once->sessions = memory_grow(once->sessions, once->session_count, &once->session_capacity, sizeof *once->sessions);
     once->sessions[once->session_count++] = (struct once_session){
         .id = id, .owner = owner, .open = true, .active_ms = once->clock_ms, .bytes = SESSION_COST};
     once->bytes += SESSION_COST;
@@ -391,7 +391,7 @@ static size_t freed_by(const struct once_session *session, uint64_t floor)
 unsigned once_new_key(struct sim *sim, uint64_t owner)
 {
     struct sim_once *once = &own_of(sim)->once;
-    once->keys = memory_room(once->keys, once->key_count, &once->key_capacity, sizeof *once->keys);
+    once->keys = memory_grow(once->keys, once->key_count, &once->key_capacity, sizeof *once->keys);
     uint8_t text[8];
     struct request request = {0};
     if (once->keys_made[owner] < once->keys_made[(owner + 1) % OWN_OWNERS]) COVER(sim, keys_alike);

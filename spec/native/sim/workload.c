@@ -90,7 +90,7 @@ static void write_get(struct buffer *out, uint64_t key)
 void workload_applied(struct sim *sim, raft_index index, uint64_t number, uint64_t key)
 {
     struct own_history *history = &own_of(sim)->history[key];
-    history->items = memory_room(history->items, history->count, &history->capacity, sizeof *history->items);
+    history->items = memory_grow(history->items, history->count, &history->capacity, sizeof *history->items);
     history->items[history->count++] = (struct own_applied){index, number};
 }
 

@@ -28,14 +28,14 @@ end
 local golden = {
   { "hello", { type = "hello", id = "n1", incarnation = -1, cluster = 0x1122334455667788, address = "127.0.0.1:5001",
     format_level = 1, lua_release = "5.4.4", peers_hash = 7,
-    joining = false, member_until = 12, life = 300, memory_bytes = 5, term = 9, committed = 70000, committed_term = 8,
+    joining = false, member_until = 12, boot_id = 300, memory_bytes = 5, term = 9, committed = 70000, committed_term = 8,
     leads_until = 71000, version = "1.0", configuration = "CONFIG" },
     [[4b000000 40 00 0000 b3f27423b36b9d88
       dc0010a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a3530303101a5352e342e3407c20ccd012c
       0509ce0001117008ce00011558a3312e30434f4e464947]] },
   { "hello of a blank node", { type = "hello", id = "n1", incarnation = 1, cluster = 0, address = "[::1]:1",
     format_level = 2, lua_release = "5.4.6", peers_hash = 0, joining = true,
-    member_until = 0, life = 1, memory_bytes = 0, term = 0, committed = 0, committed_term = 0,
+    member_until = 0, boot_id = 1, memory_bytes = 0, term = 0, committed = 0, committed_term = 0,
     leads_until = 0, version = "", configuration = "" },
     [[21000000 40 00 0000 35c61f5b2dcb36d9
       dc0010a26e310100a75b3a3a315d3a3102a5352e342e3600c300010000000000a0]] },
@@ -337,7 +337,7 @@ describe("fields that are out of their range", function()
   end
   local hello, forward, vote = golden[2][2], golden[4][2], golden[9][2]
 
-  it("of a hello: id, incarnation 0, address, format level, Lua's release, life 0", function()
+  it("of a hello: id, incarnation 0, address, format level, Lua's release, boot_id 0", function()
     refused(hello, 1, "")
     refused(hello, 1, "a b")
     refused(hello, 1, ("n"):rep(65))

@@ -65,7 +65,7 @@ describe("a request with an Idempotency-Key", function()
   it("gives a number to the next command until a command has a final reply", function()
     local node = node_with(api)
     for _, case in ipairs {
-      { "timeout", 0 }, { "unavailable", 0 }, { "overloaded", 0 }, { "state_full", 0 }, { "reused", 0 },
+      { "timeout", 0 }, { "unavailable", 0 }, { "overloaded", 0 }, { "state_full", 0 }, { "idempotency_conflict", 0 },
       { "rejected", 0, 429 }, { "rejected", 1, 409 }, { "command_failed", 1 },
     } do
       node:request("POST /two", "", { ["idempotency-key"] = "abc" })
@@ -205,7 +205,7 @@ describe("cluster.session", function()
       { { "unavailable", "timeout", "unavailable" }, "timeout" },
       { { "timeout", "session_expired" }, "timeout" },
       { { "timeout", "overloaded" }, "timeout" },
-      { { "timeout", "forgotten" }, "timeout" },
+      { { "timeout", "sequence_too_old" }, "timeout" },
       { { "session_expired" }, "session_expired" },
       { { "overloaded" }, "overloaded" },
       { { "timeout", "command_failed" }, "command_failed" },

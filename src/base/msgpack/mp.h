@@ -119,7 +119,7 @@ struct buffer *mp_put(struct mp_map *map, const char *key); /* the caller writes
 struct mp_map mp_put_map(struct mp_map *map, const char *key);
 void mp_put_boolean(struct mp_map *map, const char *key, bool value);
 void mp_put_u64(struct mp_map *map, const char *key, uint64_t value);
-void mp_put_known(struct mp_map *map, const char *key, bool known, uint64_t value); /* nil if unknown */
+void mp_put_optional(struct mp_map *map, const char *key, bool known, uint64_t value); /* nil if unknown */
 void mp_put_text(struct mp_map *map, const char *key, const char *value);
 void mp_put_hex(struct mp_map *map, const char *key, uint64_t value); /* hashes, as text of 16 digits */
 
@@ -132,7 +132,8 @@ bool mp_get_string(struct slice map, const char *key, struct slice *value);
 void mp_write_masked(struct buffer *out, struct slice map, const char *keys, const char *text);
 
 bool utf8_valid(struct slice bytes);
-size_t utf8_cut(struct slice text, size_t most); /* the largest size up to `most` that does not cut a character */
-struct slice utf8_shown(struct slice text, size_t most); /* the same for messages; "?" if not valid UTF-8 */
+size_t utf8_prefix_size(struct slice text,
+                        size_t most); /* the largest size up to `most` that does not cut a character */
+struct slice utf8_for_message(struct slice text, size_t most); /* the same for messages; "?" if not valid UTF-8 */
 
 #endif

@@ -60,7 +60,7 @@ void mp_put_u64(struct mp_map *map, const char *key, uint64_t value)
     mp_write_u64(mp_put(map, key), value);
 }
 
-void mp_put_known(struct mp_map *map, const char *key, bool known, uint64_t value)
+void mp_put_optional(struct mp_map *map, const char *key, bool known, uint64_t value)
 {
     struct buffer *out = mp_put(map, key);
     if (known) {

@@ -16,7 +16,7 @@
     X(STARTED,             "started",             "the process has started: {address, id, lua, version}") \
     X(READY,               "ready",               "the node has become ready for requests, or is no longer ready: {ready}") \
     X(DENIED,              "denied",              "a request was refused because its client lacks a role: {address, asked, identity}") \
-    X(ACTED,               "acted",               "a request of the role operate or admin was accepted: {address, asked, identity}") \
+    X(AUDIT,               "audit",               "a request of the role operate or admin was accepted: {address, asked, identity}") \
     X(STOPPING,            "stopping",            "a graceful stop has begun: {}") \
     X(ROLE,                "role",                "this node's role has changed: {leader, role, term}") \
     X(TERM,                "term",                "a higher term is known: {leader, role, term}") \
@@ -34,7 +34,7 @@
     X(WORKER_FAILED,       "worker_failed",       "a process that runs api.lua has stalled, crashed or not started: {id, pause_ms, reason}") \
     X(TIMER_FAILED,        "timer_failed",        "a timer's command has failed or refused; at most ten events a second: {code, command, due, index, message, timer}") \
     X(DISK_FULL,           "disk_full",           "a write was refused because the disk is full: {}") \
-    X(DISK_ROOM,           "disk_room",           "the disk has space again: {}")
+    X(DISK_RECOVERED,      "disk_recovered",      "the disk has space again: {}")
 /* clang-format on */
 
 enum event_type {

@@ -39,7 +39,7 @@ struct hello {
     uint64_t peers_hash;        /* hash of the sorted list of addresses given at the start; 0: none */
     bool joining;               /* blank, and wants to join the other node's cluster */
     uint64_t member_until;      /* index + 1 of the newest configuration in its log that contains it; 0: none */
-    uint64_t life;              /* random, drawn at each start of the process; never 0 */
+    uint64_t boot_id;           /* random, drawn at each start of the process; never 0 */
     uint64_t memory_bytes;      /* that the node may use; 0: unknown */
     uint64_t term;              /* its present term; 0, like the next three, while blank or unknown */
     uint64_t committed;         /* its log is committed at least up to this index */

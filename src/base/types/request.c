@@ -13,7 +13,7 @@ void reply_write_error(struct buffer *out, enum error_code code, const char *mes
 {
     mp_write_map(out, 2);
     mp_write_text(out, "code");
-    mp_write_text(out, error_name(code));
+    mp_write_text(out, error_name(error_for_client(code)));
     mp_write_text(out, "message");
     mp_write_text(out, message ? message : error_help(code));
 }
@@ -26,9 +26,8 @@ bool request_is_error_status(int64_t status)
 int request_rejection_status(struct slice code)
 {
     enum error_code ours;
-    bool blames =
-        error_from_name((const char *)code.data, code.size, &ours) && ours != ERROR_OK && error_http_status(ours) < 500;
-    return error_http_status(blames ? ours : ERROR_REJECTED);
+    bool known = error_from_name((const char *)code.data, code.size, &ours) && error_for_client(ours) == ours;
+    return error_http_status(known && ours != ERROR_OK && error_http_status(ours) < 500 ? ours : ERROR_REJECTED);
 }
 
 int reply_http_status(const struct reply *reply)
@@ -109,7 +108,7 @@ bool session_body_read(struct slice body, enum session_action *action, uint64_t 
 
 /* ---- headers ---- */
 
-bool http_header_is_sound(const struct http_header *header)
+bool http_header_is_valid(const struct http_header *header)
 {
     for (size_t i = 0; i < header->name.size; i++) {
         uint8_t byte = header->name.data[i];
@@ -157,7 +156,7 @@ enum error_code http_check_charset(struct slice content_type, struct error *erro
     for (size_t i = 0; i < sizeof fine / sizeof *fine; i++) {
         if (end - at == strlen(fine[i]) && strncasecmp(text + at, fine[i], end - at) == 0) return ERROR_OK;
     }
-    struct slice shown = utf8_shown(slice_of(text + at, end - at), 64);
+    struct slice shown = utf8_for_message(slice_of(text + at, end - at), 64);
     return error_set(error, ERROR_BAD_REQUEST, "JSON is read as UTF-8, and the content-type says %.*s", (int)shown.size,
                      (const char *)shown.data);
 }

@@ -51,7 +51,8 @@ bool request_is_error_status(int64_t status);
 /* The HTTP status for an app's own code: 409, or that of our code of that name, if below 500: "bad_request" is 400. */
 int request_rejection_status(struct slice code);
 int reply_http_status(const struct reply *reply);
-/* Writes the body of an error reply: {"code": ..., "message": ...}. A null message means the table's help. */
+/* Writes the body of an error reply: {"code": ..., "message": ...}. The code is the one for clients
+ * (error_for_client). A null message means the default message of `code`. */
 void reply_write_error(struct buffer *out, enum error_code code, const char *message);
 
 /* ---- exactly once ---- */
@@ -113,7 +114,7 @@ struct http_request {
 };
 
 /* Is the header valid? A name is a token, and a value has no control characters, so it cannot start another header. */
-bool http_header_is_sound(const struct http_header *header);
+bool http_header_is_valid(const struct http_header *header);
 /* The value of a header (name in lower case), without surrounding blanks. OK with size 0: there is none. BAD_REQUEST:
  * there are several, or it is empty. */
 enum error_code http_single_header(const struct http_request *request, const char *name, struct slice *value,

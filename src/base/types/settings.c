@@ -14,7 +14,7 @@
 #define NODE       SETTING_NODE
 #define REPLICATED SETTING_REPLICATED
 static const struct setting_row rows[SETTINGS_COUNT] = {
-#define X(name, initial, least, most, unit, scope, live, help) {#name, initial, least, most, unit, scope, live, help},
+#define X(name, initial, min, max, unit, scope, live, help) {#name, initial, min, max, unit, scope, live, help},
     SETTINGS_TABLE(X)
 #undef X
 };
@@ -73,7 +73,7 @@ static bool parse(const struct setting_row *row, const char *text, uint64_t *val
         *value = row->initial;
         return true;
     }
-    if (row->most == 1 && parse_switch(text, value)) return true;
+    if (row->max == 1 && parse_switch(text, value)) return true;
     size_t digits = parse_number(text, value);
     if (digits == 0) return false;
     if (text[digits] == 0) return true;
@@ -111,7 +111,7 @@ const char *settings_format(const struct setting_row *row, uint64_t value, char 
 
 void settings_init(struct settings *settings)
 {
-#define X(name, initial, least, most, unit, scope, live, help) settings->name = initial;
+#define X(name, initial, min, max, unit, scope, live, help) settings->name = initial;
     SETTINGS_TABLE(X)
 #undef X
 }
@@ -122,7 +122,7 @@ const struct setting_row *settings_rows(unsigned *count)
     return rows;
 }
 
-const struct setting_row *settings_after(const char *name)
+const struct setting_row *settings_next_by_name(const char *name)
 {
     const struct setting_row *next = NULL;
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
@@ -148,7 +148,7 @@ const struct setting_row *settings_find(const char *name)
     return NULL;
 }
 
-unsigned settings_place(const struct setting_row *row)
+unsigned settings_index(const struct setting_row *row)
 {
     assert(row >= rows && row < rows + SETTINGS_COUNT);
     return (unsigned)(row - rows);
@@ -160,7 +160,7 @@ static const char *nearest(const char *wrong)
     const char *best = NULL;
     size_t least = SIZE_MAX, distance;
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
-        if (!guess_is_near(wrong, rows[i].name, &distance) || distance >= least) continue;
+        if (!suggest_is_near(wrong, rows[i].name, &distance) || distance >= least) continue;
         best = rows[i].name;
         least = distance;
     }
@@ -169,7 +169,7 @@ static const char *nearest(const char *wrong)
 
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row)
 {
-    return ((const uint64_t *)settings)[settings_place(row)];
+    return ((const uint64_t *)settings)[settings_index(row)];
 }
 
 static enum error_code unknown(const char *name, struct error *error)
@@ -183,11 +183,11 @@ enum error_code settings_set(struct settings *settings, const char *name, uint64
 {
     const struct setting_row *row = settings_find(name);
     if (!row) return unknown(name, error);
-    if (value < row->least || value > row->most) {
+    if (value < row->min || value > row->max) {
         return error_set(error, ERROR_USAGE, "%s is %" PRIu64 " %s: it must be from %" PRIu64 " to %" PRIu64, row->name,
-                         value, row->unit, row->least, row->most);
+                         value, row->unit, row->min, row->max);
     }
-    ((uint64_t *)settings)[settings_place(row)] = value;
+    ((uint64_t *)settings)[settings_index(row)] = value;
     return ERROR_OK;
 }
 
@@ -199,14 +199,14 @@ enum error_code settings_set_text(struct settings *settings, const char *name, c
     if (!parse(row, text, &value)) {
         return error_set(error, ERROR_USAGE,
                          "%s is \"%.64s\": it must be a whole number from %" PRIu64 " to %" PRIu64 " (%s)%s", row->name,
-                         text, row->least, row->most, row->unit, units_of(row));
+                         text, row->min, row->max, row->unit, units_of(row));
     }
     return settings_set(settings, name, value, error);
 }
 
 /* ---- several at once ---- */
 
-void settings_take(struct settings *to, const struct settings *from, enum setting_scope scope)
+void settings_copy_scope(struct settings *to, const struct settings *from, enum setting_scope scope)
 {
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
         if (rows[i].scope == scope) ((uint64_t *)to)[i] = ((const uint64_t *)from)[i];
@@ -219,14 +219,14 @@ enum error_code settings_change_add(struct settings_change *change, const char *
     enum error_code code = text != NULL ? settings_set_text(&change->values, name, text, error)
                                         : settings_set(&change->values, name, number, error);
     if (code != ERROR_OK) return code;
-    bool *named = &change->named[settings_place(settings_find(name))];
+    bool *named = &change->named[settings_index(settings_find(name))];
     if (*named) return error_set(error, ERROR_USAGE, "%.64s is named twice", name);
     *named = true;
     change->count++;
     return ERROR_OK;
 }
 
-void settings_change_make(const struct settings_change *change, struct settings *settings)
+void settings_change_apply(const struct settings_change *change, struct settings *settings)
 {
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
         if (change->named[i]) ((uint64_t *)settings)[i] = ((const uint64_t *)&change->values)[i];

@@ -69,7 +69,7 @@ void answer(struct host *host, struct waiter *waiter, enum error_code code, stru
         snprintf(text, sizeof text, "the last attempt was refused (%s), but an earlier one may have been done",
                  error_name(code));
         buffer_clear(&host->scratch);
-        code = code == ERROR_DISK_FULL ? ERROR_UNSTORED : ERROR_TIMEOUT;
+        code = code == ERROR_DISK_FULL ? ERROR_COMMIT_UNKNOWN : ERROR_TIMEOUT;
         reply_write_error(&host->scratch, code, text);
         reply = (struct reply){code, buffer_slice(&host->scratch)};
     }

@@ -187,7 +187,7 @@ static void hand_over(struct host *host)
 void watch_room(struct host *host, bool full)
 {
     begin(host);
-    watch_tell(host, full ? EVENT_DISK_FULL : EVENT_DISK_ROOM);
+    watch_tell(host, full ? EVENT_DISK_FULL : EVENT_DISK_RECOVERED);
 }
 
 /* ---- applying ---- */
@@ -334,8 +334,8 @@ void watch_write_commits(const struct host *host, struct buffer *out)
     }
     struct mp_map map = mp_map_begin(out);
     mp_put_u64(&map, "count", count);
-    mp_put_u64(&map, "p50_us", histogram_guess_us(&recent, 500));
-    mp_put_u64(&map, "p99_us", histogram_guess_us(&recent, 990));
+    mp_put_u64(&map, "p50_us", histogram_quantile_us(&recent, 500));
+    mp_put_u64(&map, "p99_us", histogram_quantile_us(&recent, 990));
 }
 
 /* One mark per batch, while there is room. */

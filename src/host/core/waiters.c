@@ -97,7 +97,7 @@ void waiter_wake_at(struct waiters *waiters, struct waiter *waiter, uint64_t wak
 
 static void heap_add(struct waiters *waiters, struct waiter *waiter)
 {
-    waiters->heap = memory_room(waiters->heap, waiters->heap_count, &waiters->heap_capacity, sizeof *waiters->heap);
+    waiters->heap = memory_grow(waiters->heap, waiters->heap_count, &waiters->heap_capacity, sizeof *waiters->heap);
     heap_set(waiters, waiters->heap_count, waiter);
     heap_up(waiters, waiters->heap_count++);
 }
@@ -252,7 +252,7 @@ void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_
 
 void waiter_drop_body(struct waiter *waiter)
 {
-    blob_drop(waiter->body.blob);
+    blob_unref(waiter->body.blob);
     waiter->body = (struct raft_payload){0};
 }
 

@@ -114,10 +114,10 @@ void place_hear(struct host *host, struct member *member, const struct hello *he
     bool news = strcmp(member->at, place) != 0;
     bool taken = place_is_taken(host, member); /* then the transport does not know this member */
     bool moves = strcmp(member_place(member), place) != 0;
-    if (hello->life == member->life) member->answered = true;
-    if (hello->life != member->life) member->doubted_us = 0;
-    member->life = hello->life;
-    note_turns(member, hello->life);
+    if (hello->boot_id == member->life) member->answered = true;
+    if (hello->boot_id != member->life) member->doubted_us = 0;
+    member->life = hello->boot_id;
+    note_turns(member, hello->boot_id);
     member->met = true;
     struct contact *former = contact_find(host, member->id.text);
     if (former != NULL) { /* the present process is here, so the one before it is gone and must not be connected to */
@@ -170,8 +170,8 @@ enum error_code place_check(struct host *host, struct member *member, const stru
 {
     char place[ADDRESS_MAX + 1];
     write_place(hello->address, place);
-    bool another = member->life != 0 && hello->life != member->life;
-    if (member->returns >= RETURNS_MAX && hello->life == member->newest_life)
+    bool another = member->life != 0 && hello->boot_id != member->life;
+    if (member->returns >= RETURNS_MAX && hello->boot_id == member->newest_life)
         return refuse_copy(host, member, hello, error);
     if (!another || strcmp(place, member->at) == 0) return ERROR_OK;
 
@@ -192,10 +192,10 @@ enum error_code place_check(struct host *host, struct member *member, const stru
 enum error_code place_check_own(struct host *host, const struct hello *hello, struct error *error)
 {
     bool copy = hello->identity.incarnation == host->identity.incarnation;
-    if (copy && hello->life == host->life)
-        return error_set(error, ERROR_FOREIGN, "the address leads back to this node");
+    if (copy && hello->boot_id == host->life)
+        return error_set(error, ERROR_ID_MISMATCH, "the address leads back to this node");
     if (!copy)
-        return error_set(error, ERROR_FOREIGN, "%s at %s and the node at %s have the same id: ids must differ",
+        return error_set(error, ERROR_ID_MISMATCH, "%s at %s and the node at %s have the same id: ids must differ",
                          hello->identity.id, hello->address, host->address);
     struct member *own = member_find(host, host->identity.id);
     if (own != NULL) note_rival(host, own, hello);

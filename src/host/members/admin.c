@@ -351,7 +351,7 @@ static const char *unknown_argument(struct task *task, const char *known)
     if (!mp_read_map(&reader, &count)) return NULL;
     for (; count > 0 && mp_read_string(&reader, &name) && mp_skip(&reader, &value); count--) {
         if (slice_is_listed(name, "id, expected") || slice_is_listed(name, known)) continue;
-        struct slice shown = utf8_shown(name, 64);
+        struct slice shown = utf8_for_message(name, 64);
         error_set(&task->error, ERROR_BAD_REQUEST, "there is no argument `%.*s`: there are id, expected%s%s",
                   (int)shown.size, (const char *)shown.data, *known ? ", " : "", known);
         return task->error.text;
@@ -380,7 +380,7 @@ static enum error_code check_majority(struct task *task)
     if (!takes || voters == 0 || heard > voters / 2 || argument_true(task, "force")) return ERROR_OK;
     uint64_t since_us = task->waiter->arrived_us > host->led_us ? task->waiter->arrived_us : host->led_us;
     if (host->now_us < since_us + timeouts_us(host, 1)) return ERROR_UNAVAILABLE;
-    return error_set(&task->error, ERROR_REFUSED,
+    return error_set(&task->error, ERROR_MEMBERSHIP_DENIED,
                      "%zu voter%s would be left, and only %zu of them answer%s: the cluster could decide nothing any "
                      "more. Start those that are down, or use `force`",
                      voters, voters == 1 ? "" : "s", heard, heard == 1 ? "s" : "");

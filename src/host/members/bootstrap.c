@@ -230,7 +230,7 @@ static enum error_code meet(struct host *host, const struct hello *hello, struct
 {
     struct bootstrap *bootstrap = host->bootstrap;
     if (bootstrap->cluster != 0 && bootstrap->cluster != hello->identity.cluster)
-        return error_set(error, ERROR_FOREIGN,
+        return error_set(error, ERROR_ID_MISMATCH,
                          "%s belongs to cluster %016" PRIx64 ", another one of --join to %016" PRIx64,
                          hello->identity.id, hello->identity.cluster, bootstrap->cluster);
     bootstrap->cluster = hello->identity.cluster;
@@ -355,7 +355,7 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
     bool for_now = reply->code == ERROR_NOT_LEADER || reply->code == ERROR_UNAVAILABLE ||
                    reply->code == ERROR_TIMEOUT || reply->code == ERROR_OVERLOADED ||
                    reply->code == ERROR_SHUTTING_DOWN || reply->code == ERROR_DISK_FULL ||
-                   reply->code == ERROR_UNSTORED;
+                   reply->code == ERROR_COMMIT_UNKNOWN;
     if (!for_now) {
         host_fatal(host, &error);
         return true;
@@ -436,10 +436,10 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
     raft_configuration_deinit(&first);
     if (joins && !same) return meet(host, hello, error); /* the leader knows the present members */
     if (!member)
-        return error_set(error, ERROR_FOREIGN, "%s is not a member of the cluster of %s", id, hello->identity.id);
+        return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", id, hello->identity.id);
     if (!same) {
         host_lost_its_data(host, hello->identity.id);
-        return error_set(error, ERROR_FOREIGN, /* WIPED would mean the other node */
+        return error_set(error, ERROR_ID_MISMATCH, /* WIPED would mean the other node */
                          "%s lost its data: remove it from the cluster and let it join again", id);
     }
     bool blank = host->bootstrap->stage == BOOTSTRAP_GATHERING || host->bootstrap->stage == BOOTSTRAP_JOINING;
@@ -469,19 +469,19 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
     if (hello->peers_hash != bootstrap->peers_hash || candidate == NULL) {
         buffer_clear(&host->scratch);
         describe_list(bootstrap, &host->scratch);
-        error_set(&problem, ERROR_FOREIGN,
+        error_set(&problem, ERROR_ID_MISMATCH,
                   "%s at %s and %s at %s were started with --peers that differ (%s has %.*s): start all with the same "
                   "list",
                   hello->identity.id, hello->address, host->identity.id, host->address, host->identity.id,
                   (int)host->scratch.size, (const char *)host->scratch.data);
     } else if (!raft_id_none(&candidate->expected) && strcmp(candidate->expected.text, hello->identity.id) != 0) {
-        error_set(&problem, ERROR_FOREIGN, "--peers of %s calls the node at %s %s, but it calls itself %s",
+        error_set(&problem, ERROR_ID_MISMATCH, "--peers of %s calls the node at %s %s, but it calls itself %s",
                   host->identity.id, candidate->address, candidate->expected.text, hello->identity.id);
     }
     for (size_t i = 0; i < bootstrap->count && problem.code == ERROR_OK; i++) {
         const struct candidate *other = &bootstrap->candidates[i];
         if (other == candidate || strcmp(other->id.text, hello->identity.id) != 0) continue;
-        error_set(&problem, ERROR_FOREIGN, "the nodes at %s and %s both call themselves %s: ids must differ",
+        error_set(&problem, ERROR_ID_MISMATCH, "the nodes at %s and %s both call themselves %s: ids must differ",
                   other->address, candidate->address, hello->identity.id);
     }
     if (problem.code != ERROR_OK) {

@@ -74,7 +74,7 @@ static enum error_code check_own(const struct host *host, const struct settings_
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     struct settings after = host->settings;
-    settings_change_make(change, &after);
+    settings_change_apply(change, &after);
     for (unsigned i = 0; i < count; i++) {
         const char *why = settings_why_fixed(&rows[i]);
         bool changes = settings_get(&after, &rows[i]) != settings_get(&host->settings, &rows[i]);

@@ -38,7 +38,7 @@ static struct contact *room_for(struct host *host, const char *id, bool guest)
     }
     if (alike < (guest ? GUESTS_MAX : CONTACTS_MAX)) {
         roster->contacts =
-            memory_room(roster->contacts, roster->contact_count, &roster->contact_capacity, sizeof *roster->contacts);
+            memory_grow(roster->contacts, roster->contact_count, &roster->contact_capacity, sizeof *roster->contacts);
         silent = &roster->contacts[roster->contact_count++];
     }
     *silent = (struct contact){.id = raft_id_of(id), .guest = guest};
@@ -55,7 +55,7 @@ void contact_note(struct host *host, const struct hello *hello)
     if (contact == NULL) contact = room_for(host, hello->identity.id, hello->joining);
     if (!same) contact->proof_term = 0;
     contact->incarnation = hello->identity.incarnation;
-    contact->life = hello->life;
+    contact->life = hello->boot_id;
     contact->guest = hello->joining;
     contact->left = false;
     contact->until_us = host_now(host) + CONTACT_US;

@@ -252,10 +252,10 @@ static enum error_code refuse_cluster(const struct host *host, const struct hell
     bool our_end = recovered_from(hello->configuration) == host->identity.cluster &&
                    host_cluster_of(hello->configuration) == it->cluster;
     if (!its_end && !our_end)
-        return error_set(error, ERROR_FOREIGN, "%s belongs to cluster %016" PRIx64 ", %s to %016" PRIx64, it->id,
+        return error_set(error, ERROR_ID_MISMATCH, "%s belongs to cluster %016" PRIx64 ", %s to %016" PRIx64, it->id,
                          it->cluster, host->identity.id, host->identity.cluster);
     const char *old = its_end ? it->id : host->identity.id, *new = its_end ? host->identity.id : it->id;
-    return error_set(error, ERROR_FOREIGN,
+    return error_set(error, ERROR_ID_MISMATCH,
                      "the cluster was recovered without %s, which still belongs to the one that was (%016" PRIx64
                      "; %s is of %016" PRIx64 "): nothing that it says counts. Stop it, move its data folder away and "
                      "let it join again",
@@ -303,7 +303,8 @@ static enum error_code check_member(struct host *host, const struct hello *hello
                          "let it join again",
                          it->id, it->id);
     if (member == NULL && it->cluster == 0 && !hello->joining)
-        return error_set(error, ERROR_FOREIGN, "%s is not a member of the cluster of %s", it->id, host->identity.id);
+        return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s", it->id,
+                         host->identity.id);
     if (member == NULL) return check_removed(host, hello, error);
     return member->incarnation == it->incarnation ? place_check(host, member, hello, error) : ERROR_OK;
 }

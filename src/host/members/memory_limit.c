@@ -49,7 +49,7 @@ void room_choose(const struct host *host, struct settings *settings)
 {
     uint64_t least = host->memory_bytes;
     uint64_t kept = settings->session_bytes_max + settings->idempotency_bytes_max;
-    bool given = host->sources.of[SETTING_PLACE_state_bytes_max] != SETTING_DEFAULT;
+    bool given = host->sources.of[SETTING_INDEX_state_bytes_max] != SETTING_DEFAULT;
     for (size_t i = 0; i < host->roster->member_count; i++) {
         const struct said *said = &host->roster->members[i].said;
         if (said->memory_bytes != 0 && (least == 0 || said->memory_bytes < least)) least = said->memory_bytes;

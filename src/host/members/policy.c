@@ -140,7 +140,7 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
         return error_set(error, ERROR_UNAVAILABLE, "the membership policy has failed, so nobody is let in: %.400s",
                          one->error.text);
     if (one->verdict == POLICY_REFUSED)
-        return error_set(error, ERROR_REFUSED, "the membership policy refuses %s: %.400s", server->id.text,
+        return error_set(error, ERROR_MEMBERSHIP_DENIED, "the membership policy refuses %s: %.400s", server->id.text,
                          one->error.text);
     return ERROR_OK;
 }
@@ -204,7 +204,7 @@ static void hear_case(struct host *host, struct policy_case *one, struct slice a
     bool votes = slice_equal(text, slice_text("voter"));
     if (problem == NULL && refuses) {
         one->verdict = POLICY_REFUSED;
-        error_set(&one->error, ERROR_REFUSED, "%.*s", (int)(text.size < 400 ? text.size : 400),
+        error_set(&one->error, ERROR_MEMBERSHIP_DENIED, "%.*s", (int)(text.size < 400 ? text.size : 400),
                   (const char *)text.data);
         host->counters.policy_done++;
         host->policy->problem.code = ERROR_OK;

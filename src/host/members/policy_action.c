@@ -185,8 +185,8 @@ bool policy_act(struct host *host, struct slice verb, struct slice text, bool to
     if (action.why[0] != 0) {
         int length = (int)(text.size < 80 ? text.size : 80);
         host->counters.policy_refused++;
-        error_set(&host->policy->refusal, ERROR_REFUSED, "%.*s %.*s: %.350s", (int)verb.size, (const char *)verb.data,
-                  length, (const char *)text.data, action.why);
+        error_set(&host->policy->refusal, ERROR_MEMBERSHIP_DENIED, "%.*s %.*s: %.350s", (int)verb.size,
+                  (const char *)verb.data, length, (const char *)text.data, action.why);
         snprintf(line, sizeof line, "refused an action of the membership policy: %s", host->policy->refusal.text);
         policy_say_once(host, LOG_LEVEL_WARN, line);
         return false;

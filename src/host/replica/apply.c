@@ -53,7 +53,7 @@ static void hold(struct host *host, const struct raft_entry *entry)
         apply->held_at = 0;
     }
     apply->held =
-        memory_room(apply->held, apply->held_at + apply->held_count, &apply->held_capacity, sizeof *apply->held);
+        memory_grow(apply->held, apply->held_at + apply->held_count, &apply->held_capacity, sizeof *apply->held);
     struct raft_entry *kept = &apply->held[apply->held_at + apply->held_count++];
     *kept = *entry;
     apply->held_bytes += raft_entry_size(entry);

@@ -17,7 +17,7 @@ static void refuse_all(struct host *host)
 static struct raft_entry *batch_entry(struct host *host, size_t i)
 {
     struct batch *batch = host->batch;
-    batch->entries = memory_room(batch->entries, i, &batch->capacity, sizeof *batch->entries);
+    batch->entries = memory_grow(batch->entries, i, &batch->capacity, sizeof *batch->entries);
     batch->entries[i] = (struct raft_entry){.seed = random_next(&host->random)};
     return &batch->entries[i];
 }
@@ -139,7 +139,7 @@ enum error_code propose_one(struct host *host, enum raft_entry_type type, struct
     entry->payload = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
     bool may = type == RAFT_INIT || host->clock->set;
     enum error_code code = may ? propose_batch(host, 1) : ERROR_UNAVAILABLE;
-    blob_drop(blob);
+    blob_unref(blob);
     return code;
 }
 

@@ -161,7 +161,7 @@ static struct settings coming_settings(const struct host *host)
 {
     if (!host->system->initialised) return host->staged->intake.restored.settings;
     struct settings settings = host->settings;
-    settings_change_make(&host->staged->change, &settings);
+    settings_change_apply(&host->staged->change, &settings);
     return settings;
 }
 

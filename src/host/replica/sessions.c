@@ -75,7 +75,7 @@ void sessions_attach_key(struct sessions *sessions, const uint8_t *name, uint64_
         sessions->key_at = 0;
     }
     size_t at = sessions->key_at + sessions->key_count++;
-    sessions->key_places = memory_room(sessions->key_places, at, &sessions->key_capacity, sizeof *sessions->key_places);
+    sessions->key_places = memory_grow(sessions->key_places, at, &sessions->key_capacity, sizeof *sessions->key_places);
     memcpy(sessions->key_places[at].name, name, KEY_NAME_SIZE);
     sessions->key_places[at].age_ms = age_ms;
     sessions->key_bytes += KEY_COST + reply_size;
@@ -184,7 +184,7 @@ struct session *sessions_attach(struct sessions *sessions, uint64_t id, struct s
         sessions->free = sessions->slots[slot - 1].next;
     } else {
         sessions->slots =
-            memory_room(sessions->slots, sessions->slot_count, &sessions->slot_capacity, sizeof *sessions->slots);
+            memory_grow(sessions->slots, sessions->slot_count, &sessions->slot_capacity, sizeof *sessions->slots);
         slot = ++sessions->slot_count;
     }
     struct session *session = &sessions->slots[slot - 1];
@@ -285,11 +285,11 @@ static bool is_retry(const struct raft_entry *entry, const struct kept *kept)
 static bool refuse_reuse(const struct raft_entry *entry, enum error_code *code, struct buffer *reply)
 {
     if (entry->provenance.inputs_hash != 0)
-        return refuse(code, reply, ERROR_REUSED,
+        return refuse(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                       "this idempotency key was used for another request, or the handler "
                       "sent another command in an earlier attempt: what was done then stands, and this command was "
                       "not done. A retry must have the same URL, headers and body");
-    return refuse(code, reply, ERROR_REUSED,
+    return refuse(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
                   "this %s was used for another command: that one stands, and this one was "
                   "not done",
                   entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
@@ -337,7 +337,7 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     struct state_value value = state_get(session->replies, state_key_integer((int64_t)sequence));
     if (value.type == STATE_STRING) return replay(entry, value.string, code, reply);
     if (sequence <= session->floor)
-        return refuse(code, reply, ERROR_FORGOTTEN,
+        return refuse(code, reply, ERROR_SEQUENCE_TOO_OLD,
                       "session %" PRIu64 " keeps no replies up to sequence %" PRIu64 ": %" PRIu64 " was not done now",
                       entry->session, session->floor, sequence);
     if (sessions->bytes < settings->session_bytes_max) return true;

@@ -62,7 +62,7 @@ void settings_change_own(struct host *host, const struct settings_change *change
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     log_changes(host, change, 0);
-    settings_change_make(change, &host->settings);
+    settings_change_apply(change, &host->settings);
     for (unsigned i = 0; i < count; i++) {
         if (change->named[i] && rows[i].live) host->sources.of[i] = SETTING_CHANGED;
     }
@@ -88,7 +88,7 @@ enum error_code settings_applied(struct host *host, const struct raft_entry *ent
         return error.code;
     }
     if (!host->system->initialised) return apply_refuse(host, ERROR_UNAVAILABLE, "%s", error_help(ERROR_UNAVAILABLE));
-    settings_change_make(&change, &after);
+    settings_change_apply(&change, &after);
     if (settings_check_change(&host->settings, &after, true, &error) != ERROR_OK)
         return apply_refuse(host, ERROR_CONFLICT, "another change came first, and together they are unsafe");
     if (change.revoked.size > 0)
@@ -102,7 +102,7 @@ void settings_change_replicated(struct host *host, const struct settings_change 
 {
     struct settings after = host->settings;
     struct error error;
-    settings_change_make(change, &after);
+    settings_change_apply(change, &after);
     log_changes(host, change, index);
     if (settings_check_combinations(&host->settings, &after, false, &error) != ERROR_OK) warn_of_own(host, &error);
     system_apply_settings(host->system, change, index);
@@ -112,7 +112,7 @@ void settings_change_replicated(struct host *host, const struct settings_change 
 
 void settings_adopt(struct host *host, const struct settings *cluster)
 {
-    settings_take(&host->settings, cluster, SETTING_REPLICATED);
+    settings_copy_scope(&host->settings, cluster, SETTING_REPLICATED);
     tell(host, true);
 }
 
@@ -148,13 +148,13 @@ static enum setting_source source_of(const struct host *host, const struct setti
 {
     if (row->scope == SETTING_REPLICATED && host->system->initialised)
         return index > 0 ? SETTING_CHANGED : SETTING_CLUSTER;
-    return host->sources.of[settings_place(row)];
+    return host->sources.of[settings_index(row)];
 }
 
 static void write_setting(const struct host *host, const struct setting_row *row, struct buffer *out)
 {
     bool replicated = row->scope == SETTING_REPLICATED;
-    unsigned place = settings_place(row);
+    unsigned place = settings_index(row);
     raft_index index = replicated ? system_setting_index(host->system, row->name) : 0;
     uint64_t started = settings_get(&host->started, row), value = settings_get(&host->settings, row);
     bool differs = replicated && host->sources.of[place] != SETTING_DEFAULT && started != value;
@@ -168,8 +168,8 @@ static void write_setting(const struct host *host, const struct setting_row *row
         {"default", true, row->initial, NULL},
         {"help", true, 0, row->help},
         {"index", index > 0, index, NULL},
-        {"least", true, row->least, NULL},
-        {"most", true, row->most, NULL},
+        {"min", true, row->min, NULL},
+        {"max", true, row->max, NULL},
         {"restart", why != NULL, 0, why},
         {"scope", true, 0, replicated ? "cluster" : "node"},
         {"source", true, 0, settings_source_name(source_of(host, row, index))},
@@ -195,6 +195,6 @@ void host_config(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "applied_index", host->apply->applied);
     mp_put_text(&map, "id", host->identity.id);
     struct mp_map settings = mp_put_map(&map, "settings");
-    for (const struct setting_row *row = settings_after(""); row != NULL; row = settings_after(row->name))
+    for (const struct setting_row *row = settings_next_by_name(""); row != NULL; row = settings_next_by_name(row->name))
         write_setting(host, row, mp_put(&settings, row->name));
 }

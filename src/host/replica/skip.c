@@ -56,7 +56,7 @@ static void note(struct host *host, const struct raft_entry *entry)
     struct skips *skips = host->skips;
     struct skip skip = {.at = entry->index};
     if (!read_payload(entry->payload.bytes, &skip.index)) return; /* reported when it is applied */
-    skips->list = memory_room(skips->list, skips->count, &skips->capacity, sizeof *skips->list);
+    skips->list = memory_grow(skips->list, skips->count, &skips->capacity, sizeof *skips->list);
     skips->list[skips->count++] = skip;
 }
 

@@ -181,7 +181,7 @@ static void give_piece(struct host *host)
     struct host_snapshot_job write = {.kind = HOST_SNAPSHOT_WRITE, .token = snapshots->token};
     write.bytes = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
     job(host, &write);
-    blob_drop(blob);
+    blob_unref(blob);
 }
 
 static void end_parts(struct host *host)

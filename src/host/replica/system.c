@@ -16,8 +16,9 @@ void settings_payload_encode(const struct settings_change *change, struct buffer
 {
     struct mp_map map = mp_map_begin(out);
     if (change->revoked.size > 0) mp_write_string(mp_put(&map, "revoked"), change->revoked);
-    for (const struct setting_row *row = settings_after(""); row != NULL; row = settings_after(row->name)) {
-        if (!change->named[settings_place(row)]) continue;
+    for (const struct setting_row *row = settings_next_by_name(""); row != NULL;
+         row = settings_next_by_name(row->name)) {
+        if (!change->named[settings_index(row)]) continue;
         assert(row->scope == SETTING_REPLICATED);
         mp_put_u64(&map, row->name, settings_get(&change->values, row));
     }
@@ -49,8 +50,8 @@ static enum error_code add_setting(struct settings_change *change, struct slice 
     if (!known || settings_set(&change->values, text, value, NULL) != ERROR_OK)
         return error_set(error, ERROR_VERSION, "the cluster has a setting that this program does not know: %.*s",
                          (int)name.size, (const char *)name.data);
-    change->count += !change->named[settings_place(row)];
-    change->named[settings_place(row)] = true;
+    change->count += !change->named[settings_index(row)];
+    change->named[settings_index(row)] = true;
     return ERROR_OK;
 }
 
@@ -79,8 +80,8 @@ static void take_settings(struct settings *settings, const struct settings_chang
 {
     struct settings cluster;
     settings_init(&cluster);
-    settings_change_make(given, &cluster);
-    settings_take(settings, &cluster, SETTING_REPLICATED);
+    settings_change_apply(given, &cluster);
+    settings_copy_scope(settings, &cluster, SETTING_REPLICATED);
 }
 
 enum error_code init_payload_decode(struct slice bytes, const struct settings *own, struct init_payload *init,

@@ -26,8 +26,8 @@ static void tell_failure(struct host *host, raft_index index, const struct machi
     if (++timers->told > TOLD_MAX) return;
     mp_get_string(buffer_slice(&host->apply->reply), "code", &code);
     mp_get_string(buffer_slice(&host->apply->reply), "message", &message);
-    code.size = utf8_cut(code, MESSAGE_MAX);
-    message.size = utf8_cut(message, MESSAGE_MAX);
+    code.size = utf8_prefix_size(code, MESSAGE_MAX);
+    message.size = utf8_prefix_size(message, MESSAGE_MAX);
     host_log(host, LOG_LEVEL_WARN, "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
              (int)timer->command.size, (const char *)timer->command.data, index, (int)code.size,
              (const char *)code.data, (int)message.size, (const char *)message.data);

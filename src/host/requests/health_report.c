@@ -146,11 +146,11 @@ void health_report_write(const struct health_report *report, struct buffer *out)
     mp_write_array(mp_put(&map, "servers"), (uint32_t)report->server_count);
     for (size_t i = 0; i < report->server_count; i++) write_server(&report->servers[i], out);
     mp_put_text(&map, "state", health_name(report->health));
-    mp_put_known(&map, "survives", report->leads, report->survives); /* only the leader knows */
+    mp_put_optional(&map, "survives", report->leads, report->survives); /* only the leader knows */
     mp_put_text(&map, "text", report->text);
     mp_put_text(&map, "version", report->version);
     mp_put_u64(&map, "voters", report->voters);
-    mp_put_known(&map, "voters_good", report->leads, report->voters_good);
+    mp_put_optional(&map, "voters_good", report->leads, report->voters_good);
     mp_put_u64(&map, "wall_ms", report->wall_ms);
     mp_put_text(&map, "why", report->problem_count > 0 ? first_reason(report)->code : "");
 }

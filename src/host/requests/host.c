@@ -162,7 +162,7 @@ void host_hello(struct host *host, struct hello *hello)
         .peers_hash = host->bootstrap->peers_hash,
         .joining = host->bootstrap->joining && host->identity.cluster == 0,
         .member_until = host->roster->member_until,
-        .life = host->life,
+        .boot_id = host->life,
         .platform = host->platform,
         .memory_bytes = host->memory_bytes,
     };
@@ -376,7 +376,7 @@ void host_free(struct host *host)
     system_deinit(host->system);
     bootstrap_deinit(host);
     if (host->raft != NULL) raft_free(host->raft);
-    blob_drop(host->front->intake);
+    blob_unref(host->front->intake);
     memory_free(host->batch->entries);
     memory_free(host->roster->members);
     memory_free(host->roster->contacts);

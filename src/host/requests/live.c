@@ -130,7 +130,7 @@ static void view_free(struct host *host, struct view *view)
     live->count--;
     live->bytes -= view->bytes;
     state_reader_forget(&view->reader);
-    blob_drop(view->result);
+    blob_unref(view->result);
     memory_free(view);
 }
 
@@ -371,7 +371,7 @@ static void run(struct host *host, struct view *view)
         refuse(host, view);
         return;
     }
-    blob_drop(view->result);
+    blob_unref(view->result);
     view->result = blob_new(reply->data, reply->size);
     view->hash = hash_seeded(reply->data, reply->size, view->code) | 1;
     view->dirty = false;

@@ -233,15 +233,15 @@ static void write_member(const struct host *host, const struct raft_status *stat
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
     mp_put_hex(&map, "cluster", host->identity.cluster);
-    mp_put_known(&map, "contact_ms", met, met ? (now_us - peer->contact_us) / 1000 : 0);
+    mp_put_optional(&map, "contact_ms", met, met ? (now_us - peer->contact_us) / 1000 : 0);
     if (known)
         mp_put_boolean(&map, "heard", own || policy_answers(host, peer));
     else
         mp_write_nil(mp_put(&map, "heard"));
     mp_put_text(&map, "id", server->id.text);
     if (labelled) policy_write_labels(server, mp_put(&map, "labels"));
-    mp_put_known(&map, "lag", known, status->last_index > match ? status->last_index - match : 0);
-    mp_put_known(&map, "match", known, match);
+    mp_put_optional(&map, "lag", known, status->last_index > match ? status->last_index - match : 0);
+    mp_put_optional(&map, "match", known, match);
     mp_put_u64(&map, "priority", server->priority);
     mp_put_text(&map, "role", server->role == RAFT_VOTER ? "voter" : "learner");
     mp_put_text(&map, "state", raft_id_equal(&server->id, &host->leader) ? "leader" : "follower");

@@ -42,7 +42,7 @@ static enum error_code admission(const struct host *host, const struct request *
 {
     const struct waiters *waiters = &host->waiters;
     bool orders = request->kind == REQUEST_ADMIN;
-    uint64_t count_max = host->settings.waiting_max + (orders ? ORDERS_WAITING : 0);
+    uint64_t count_max = host->settings.waiting_requests_max + (orders ? ORDERS_WAITING : 0);
     uint64_t bytes_max = host->settings.waiting_bytes_max + (orders ? host->settings.entry_bytes_max : 0);
     if (host->stop.stage != STOP_NONE) return ERROR_SHUTTING_DOWN;
     if (host->wiped) return ERROR_UNAVAILABLE;
@@ -50,7 +50,7 @@ static enum error_code admission(const struct host *host, const struct request *
         *limit = "entry_bytes_max";
         return ERROR_TOO_LARGE;
     }
-    if (waiters->count >= count_max) *limit = "waiting_max";
+    if (waiters->count >= count_max) *limit = "waiting_requests_max";
     if (waiters->bytes + request->body.size > bytes_max) *limit = "waiting_bytes_max";
     return *limit != NULL ? ERROR_OVERLOADED : ERROR_OK;
 }
@@ -91,14 +91,14 @@ static struct raft_payload intake_copy(struct host *host, struct slice body)
         return (struct raft_payload){blob, slice_of(blob->data, body.size)};
     }
     if (host->front->intake == NULL || host->front->intake_used + body.size > INTAKE_BYTES) {
-        blob_drop(host->front->intake);
+        blob_unref(host->front->intake);
         host->front->intake = blob_new_empty(INTAKE_BYTES);
         host->front->intake_used = 0;
     }
     uint8_t *at = host->front->intake->data + host->front->intake_used;
     memcpy(at, body.data, body.size);
     host->front->intake_used += body.size;
-    return (struct raft_payload){blob_take(host->front->intake), slice_of(at, body.size)};
+    return (struct raft_payload){blob_ref(host->front->intake), slice_of(at, body.size)};
 }
 
 struct waiter *submit_admit(struct host *host, uint64_t request_id, const struct request *request,
@@ -156,7 +156,7 @@ void submit_disown(struct host *host)
             waiter->uncertain = true;
             arrive_again(host, waiter);
         } else if (host->disk_full) {
-            answer_error(host, waiter, ERROR_UNSTORED, NULL);
+            answer_error(host, waiter, ERROR_COMMIT_UNKNOWN, NULL);
         } else {
             answer_error(host, waiter, ERROR_TIMEOUT,
                          "the former leader's disk does not respond: the command may or "

@@ -47,7 +47,7 @@ static int open_page(const char *path, struct error *error)
     return -1;
 }
 
-struct host_crash_marker deaths_open(struct node *node)
+struct host_crash_marker crash_marker_open(struct node *node)
 {
     size_t room = strlen(node->options->data) + sizeof "/applying";
     char *path = memory_alloc(room);
@@ -81,7 +81,7 @@ struct host_crash_marker deaths_open(struct node *node)
                                       .count = at[AT_COUNT] > 1000 ? 1000 : (unsigned)at[AT_COUNT]};
 }
 
-void deaths_applying(void *node, raft_index index)
+void crash_marker_set(void *node, raft_index index)
 {
     volatile uint64_t *at = ((struct node *)node)->deaths;
     if (at == NULL) return;
@@ -89,7 +89,7 @@ void deaths_applying(void *node, raft_index index)
     at[AT_APPLYING] = index;
 }
 
-void deaths_close(struct node *node)
+void crash_marker_close(struct node *node)
 {
     volatile uint64_t *at = node->deaths;
     if (at == NULL) return;

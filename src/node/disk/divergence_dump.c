@@ -34,7 +34,7 @@ static const char *path_in(char path[PATH_MAX], const char *folder, const char *
     return path;
 }
 
-enum host_consistency evidence_marked(const struct node *node)
+enum host_consistency divergence_marker_read(const struct node *node)
 {
     char path[PATH_MAX];
     if (access(path_in(path, node->options->data, "diverged", ""), F_OK) == 0) return HOST_DIVERGED;
@@ -50,7 +50,7 @@ static bool sync_path(const char *path, int flags)
 }
 
 /* A mark that outlives its deletion only costs another comparison or repair. */
-void evidence_mark(void *context, enum host_consistency consistency)
+void divergence_marker_write(void *context, enum host_consistency consistency)
 {
     const char *folder = ((struct node *)context)->options->data;
     char path[PATH_MAX];
@@ -100,20 +100,20 @@ static void write_files(void *context)
     buffer_deinit(&evidence->state);
 }
 
-void evidence_wait(struct node *node)
+void divergence_dump_wait(struct node *node)
 {
     if (node->evidence != NULL) uv_thread_join(&node->evidence->thread);
     memory_free(node->evidence);
     node->evidence = NULL;
 }
 
-void evidence_keep(void *context, const struct host_divergence_dump *given)
+void divergence_dump_begin(void *context, const struct host_divergence_dump *given)
 {
     struct node *node = context;
     char path[PATH_MAX];
     struct error error;
     struct backup_head head = {given->cluster, given->time_ms, given->app_hash, 0, given->meta};
-    evidence_wait(node);
+    divergence_dump_wait(node);
     struct evidence *evidence = memory_zero(1, sizeof *evidence);
     evidence->folder = node->options->data;
     bool first = access(path_in(path, evidence->folder, "divergence-first", ".backup"), F_OK) != 0;

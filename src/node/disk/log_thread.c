@@ -86,7 +86,7 @@ static struct job *add_job(struct disk *disk, enum job_kind kind)
 {
     uv_mutex_lock(&disk->mutex);
     struct jobs *queue = &disk->queue;
-    queue->items = memory_room(queue->items, queue->count, &queue->capacity, sizeof *queue->items);
+    queue->items = memory_grow(queue->items, queue->count, &queue->capacity, sizeof *queue->items);
     struct job *job = &queue->items[queue->count++];
     job->kind = kind;
     job->epoch = disk->epoch;
@@ -203,7 +203,7 @@ static void complete(struct disk *disk, struct completion *completion, size_t en
     struct store_counters counters = store_counters(disk->store);
     uv_mutex_lock(&disk->mutex);
     struct completions *done = &disk->done;
-    done->items = memory_room(done->items, done->count, &done->capacity, sizeof *done->items);
+    done->items = memory_grow(done->items, done->count, &done->capacity, sizeof *done->items);
     done->items[done->count++] = *completion;
     disk->counters.store = counters;
     if (entries > disk->counters.entries_max) disk->counters.entries_max = entries;
@@ -276,7 +276,7 @@ static size_t gather(struct group *group, const struct jobs *jobs, size_t at, ui
     group->count = group->entries = 0;
     for (; at < jobs->count && jobs->items[at].kind == JOB_PERSIST; at++) {
         if (jobs->items[at].epoch != epoch) continue;
-        group->writes = memory_room(group->writes, group->count, &group->capacity, sizeof *group->writes);
+        group->writes = memory_grow(group->writes, group->count, &group->capacity, sizeof *group->writes);
         group->writes[group->count++] = &jobs->items[at].persist;
         group->entries += jobs->items[at].persist.entry_count;
     }

@@ -265,7 +265,7 @@ static struct work *work_new(struct files *files, const struct host_snapshot_job
     buffer_append_slice(&work->configuration, job->meta.configuration);
     work->job.meta.configuration = buffer_slice(&work->configuration);
     if (job->bytes.blob != NULL) {
-        blob_take(job->bytes.blob);
+        blob_ref(job->bytes.blob);
     } else if (job->bytes.bytes.size > 0) { /* merely borrowed */
         struct blob *copy = blob_new(job->bytes.bytes.data, job->bytes.bytes.size);
         work->job.bytes = (struct raft_payload){copy, slice_of(copy->data, copy->size)};
@@ -275,8 +275,8 @@ static struct work *work_new(struct files *files, const struct host_snapshot_job
 
 static void work_free(struct work *work)
 {
-    blob_drop(work->job.bytes.blob);
-    blob_drop(work->found);
+    blob_unref(work->job.bytes.blob);
+    blob_unref(work->found);
     buffer_deinit(&work->configuration);
     memory_free(work);
 }

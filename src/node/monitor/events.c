@@ -23,7 +23,7 @@
 
 /* The keys of an event's data that need the role operate. */
 static const char *const private_keys[EVENT_TYPES] = {
-    [EVENT_ACTED] = "address, asked, identity",
+    [EVENT_AUDIT] = "address, asked, identity",
     [EVENT_DENIED] = "address, asked, identity",
     [EVENT_TIMER_FAILED] = "message",
 };

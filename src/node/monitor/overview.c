@@ -51,7 +51,7 @@ static void take_sample(uv_timer_t *timer)
     if (overview->last_ms != 0)
         overview->samples[overview->taken++ % SAMPLES] =
             (struct sample){net_wall_ms(), now_ms - overview->last_ms, index - overview->commit_index,
-                            histogram_guess_us(&since, 500), histogram_guess_us(&since, 990)};
+                            histogram_quantile_us(&since, 500), histogram_quantile_us(&since, 990)};
     overview->last_ms = now_ms;
     overview->commit_index = index;
     overview->latency = host_timings(node->host)->commit;
@@ -69,8 +69,8 @@ static void write_view(struct node *node, struct buffer *out)
         const struct sample *sample = &overview->samples[i % SAMPLES];
         struct mp_map map = mp_map_begin(out);
         mp_put_u64(&map, "commits", sample->commits);
-        mp_put_known(&map, "p50_us", sample->p99_us != 0, sample->p50_us);
-        mp_put_known(&map, "p99_us", sample->p99_us != 0, sample->p99_us);
+        mp_put_optional(&map, "p50_us", sample->p99_us != 0, sample->p50_us);
+        mp_put_optional(&map, "p99_us", sample->p99_us != 0, sample->p99_us);
         mp_put_u64(&map, "span_ms", sample->span_ms);
         mp_put_u64(&map, "time_ms", sample->time_ms);
     }

@@ -59,7 +59,7 @@ bool frames_read(struct node *node, struct net_stream **stream, bool *magic_seen
         if (fine && size == 0) return true;
         fine = fine && take(context, &frame, error);
         if (fine && *stream != NULL) net_stream_consume(*stream, size);
-        blob_drop(blob);
+        blob_unref(blob);
         if (!fine || *stream == NULL) return fine;
     }
 }

@@ -35,10 +35,10 @@ static void say_closed(struct node *node, const struct net_stream *stream, const
         log_write(LOG_LEVEL_WARN, "net", "closed a connection from %s: %s", net_stream_name(stream), why);
 }
 
-static void turn_away(struct node *node, struct net_stream *stream, uint8_t first, enum wire_language language)
+static void turn_away(struct node *node, struct net_stream *stream, uint8_t first, enum wire_protocol language)
 {
     char why[128];
-    const char *what = language == WIRE_LANGUAGE_TLS  ? "TLS, and this node has no --secret-file"
+    const char *what = language == WIRE_PROTOCOL_TLS  ? "TLS, and this node has no --secret-file"
                        : first >= 'A' && first <= 'Z' ? "perhaps HTTP, which has its own port (--http-port)"
                                                       : "not a protocol of this port";
     snprintf(why, sizeof why, "its first byte, 0x%02x, is %s", first, what);
@@ -75,19 +75,19 @@ static void received(void *context)
     struct node *node = knock->node;
     struct net_stream *stream = knock->stream;
     uint8_t first = net_stream_input(stream).data[0];
-    enum wire_language language = wire_language_of(first);
+    enum wire_protocol language = wire_protocol_of(first);
     const struct credential *credential = net_stream_credential(stream);
-    if (language == WIRE_LANGUAGE_TLS && credential == NULL && guard_asks(node)) {
+    if (language == WIRE_PROTOCOL_TLS && credential == NULL && guard_asks(node)) {
         net_stream_secure(stream, guard_accept(node)); /* called again with the decrypted bytes */
         return;
     }
     knock_free(knock);
     bool is_node = credential != NULL && strcmp(credential->identity, "node") == 0 && guard_accepts(node, credential);
-    if (language == WIRE_LANGUAGE_NODE && guard_asks(node) && !is_node)
+    if (language == WIRE_PROTOCOL_NODE && guard_asks(node) && !is_node)
         refuse_node(node, stream);
-    else if (language == WIRE_LANGUAGE_NODE)
+    else if (language == WIRE_PROTOCOL_NODE)
         peers_incoming(node, stream);
-    else if (language == WIRE_LANGUAGE_RPC)
+    else if (language == WIRE_PROTOCOL_RPC)
         client_begin(node, stream, false);
     else
         turn_away(node, stream, first, language);
@@ -96,7 +96,7 @@ static void received(void *context)
 static void closed(void *context, const char *why)
 {
     const struct knock *knock = context;
-    if (net_stream_refused(knock->stream)) say_closed(knock->node, knock->stream, why);
+    if (net_stream_tls_failed(knock->stream)) say_closed(knock->node, knock->stream, why);
     knock_free(context);
 }
 
@@ -110,7 +110,7 @@ static void close_longest(struct door *door)
 
 /* Connections at the door, and those that are being closed, have no place. They must not take the store's
  * descriptors. */
-void door_shed(struct node *node)
+void listener_shed(struct node *node)
 {
     if (net_counters(node->net).streams <= node->clients_max + BEYOND_CLIENTS) return;
     if (node->door->waiting > WAITING_MIN)
@@ -126,7 +126,7 @@ static void accepted(void *context, struct net_stream *stream)
     if (door->waiting >= WAITING_MIN && node->places.count + door->waiting >= node->clients_max)
         close_longest(door);
     else
-        door_shed(node);
+        listener_shed(node);
     struct knock *knock = memory_zero(1, sizeof *knock);
     knock->node = node;
     knock->stream = stream;
@@ -137,28 +137,28 @@ static void accepted(void *context, struct net_stream *stream)
     net_stream_bind(stream, &stream_events, knock);
 }
 
-enum error_code door_open(struct node *node, struct error *error)
+enum error_code listener_open(struct node *node, struct error *error)
 {
     node->door = memory_zero(1, sizeof *node->door);
     node->door->end = &node->door->longest;
-    return door_listen(node, node->options->address, "--addr", accepted, &node->door->listener, error);
+    return listener_listen(node, node->options->address, "--addr", accepted, &node->door->listener, error);
 }
 
-void door_shut(struct node *node)
+void listener_stop_accepting(struct node *node)
 {
     net_listener_close(node->door->listener);
     node->door->listener = NULL;
 }
 
-void door_close(struct node *node)
+void listener_close(struct node *node)
 {
     struct door *door = node->door;
-    door_shut(node);
+    listener_stop_accepting(node);
     while (door->longest != NULL) close_longest(door);
 }
 
-enum error_code door_listen(struct node *node, const char *address, const char *flag, net_accept accept,
-                            struct net_listener **listener, struct error *error)
+enum error_code listener_listen(struct node *node, const char *address, const char *flag, net_accept accept,
+                                struct net_listener **listener, struct error *error)
 {
     char host[ADDRESS_MAX + 1];
     uint16_t port;

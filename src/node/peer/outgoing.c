@@ -119,7 +119,7 @@ void peers_hurry(struct node *node, const struct hello *hello)
     for (size_t i = 0; i < peers->count; i++) {
         struct outgoing *peer = peers->outgoing[i];
         bool is = strcmp(peer->id.text, hello->identity.id) == 0 || strcmp(peer->address, hello->address) == 0;
-        if (is && peer->connection != NULL) net_peer_hurry(peer->connection);
+        if (is && peer->connection != NULL) net_peer_retry_now(peer->connection);
     }
 }
 
@@ -221,7 +221,7 @@ static void greeted(struct outgoing *peer, const struct hello *hello)
         return;
     }
     if (!raft_id_none(&peer->id) && strcmp(hello->identity.id, peer->id.text) != 0) {
-        error_set(&error, ERROR_FOREIGN, "another node answers at this address: %s", hello->identity.id);
+        error_set(&error, ERROR_ID_MISMATCH, "another node answers at this address: %s", hello->identity.id);
         give_up(peer, LOG_LEVEL_WARN, error.text); /* the host has noted where that node is */
         return;
     }
@@ -231,7 +231,7 @@ static void greeted(struct outgoing *peer, const struct hello *hello)
     if (first) log_write(LOG_LEVEL_INFO, "net", "connected to %s at %s", peer->id.text, peer->address);
     peer->ready = true;
     peer->failed_before = false;
-    net_peer_good(peer->connection);
+    net_peer_confirm(peer->connection);
     if (peer->former != NULL) take_place(peer);
     if (!first) return;
     redis_peer_reached(node, &peer->id);
@@ -295,7 +295,7 @@ static void connected(void *context, struct net_stream *stream)
     net_stream_bind(stream, &stream_events, peer);
     struct tls *tls = guard_connect(node);
     if (tls != NULL) net_stream_secure(stream, tls);
-    net_stream_give_up_after(stream, patience_ms < GIVE_UP_MS_MIN ? GIVE_UP_MS_MIN : (unsigned)patience_ms);
+    net_stream_set_ack_timeout(stream, patience_ms < GIVE_UP_MS_MIN ? GIVE_UP_MS_MIN : (unsigned)patience_ms);
     buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
     peers_write_hello(node, net_stream_output(stream));
 }

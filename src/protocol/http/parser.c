@@ -91,7 +91,7 @@ static const char *fill_headers(struct http_connection *connection)
         /* http-parser skips blanks before a value, not after it. */
         while (header->value.size > 0 && strchr(" \t", header->value.data[header->value.size - 1]) != NULL)
             header->value.size--;
-        if (!http_header_is_sound(header)) return "a header's name or value has characters that are not allowed";
+        if (!http_header_is_valid(header)) return "a header's name or value has characters that are not allowed";
         for (size_t at = span->name_at; at < span->value_at; at++) {
             if (head[at] >= 'A' && head[at] <= 'Z') head[at] |= 0x20;
         }

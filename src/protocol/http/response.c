@@ -113,7 +113,7 @@ static void write_headers(struct buffer *out, const struct http_response *respon
     bool has_type = response->kind == HTTP_BODY_NONE;
     for (size_t i = 0; i < response->header_count; i++) {
         const struct http_header *header = &response->headers[i];
-        if (!http_header_is_sound(header) || is_ours(header->name)) continue;
+        if (!http_header_is_valid(header) || is_ours(header->name)) continue;
         has_type = has_type || http_is(header->name, "content-type");
         buffer_append_slice(out, header->name);
         buffer_append_text(out, ": ");

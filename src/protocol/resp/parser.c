@@ -23,7 +23,7 @@ void resp_command_deinit(struct resp_command *command)
 static void add_word(struct resp_command *command, const uint8_t *data, size_t size)
 {
     if (command->count == command->capacity)
-        command->words = memory_room(command->words, command->count, &command->capacity, sizeof *command->words);
+        command->words = memory_grow(command->words, command->count, &command->capacity, sizeof *command->words);
     command->words[command->count++] = slice_of(data, size);
 }
 

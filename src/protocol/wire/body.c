@@ -25,7 +25,7 @@ static const struct field control_fields[][18] =
                 {.name = "peers_hash", PLAIN(hello.peers_hash)},
                 {.name = "joining", PLAIN(hello.joining)},
                 {.name = "member_until", PLAIN(hello.member_until)},
-                {.name = "life", PLAIN(hello.life)},
+                {.name = "boot_id", PLAIN(hello.boot_id)},
                 {.name = "memory_bytes", PLAIN(hello.memory_bytes)},
                 {.name = "term", PLAIN(hello.term)},
                 {.name = "committed", PLAIN(hello.committed)},
@@ -42,8 +42,8 @@ static const struct field control_fields[][18] =
         [WIRE_FORWARD - WIRE_HELLO] =
             {
                 {.name = "request_id", PLAIN(forward.request_id)},
-                {.name = "kind", PLAIN(forward.request.kind), .most = REQUEST_ADMIN},
-                {.name = "consistency", PLAIN(forward.request.consistency), .most = CONSISTENCY_STALE},
+                {.name = "kind", PLAIN(forward.request.kind), .max = REQUEST_ADMIN},
+                {.name = "consistency", PLAIN(forward.request.consistency), .max = CONSISTENCY_STALE},
                 {.name = "session", PLAIN(forward.request.session)},
                 {.name = "sequence", PLAIN(forward.request.sequence)},
                 {.name = "timeout_ms", PLAIN(forward.request.timeout_ms)},
@@ -133,7 +133,7 @@ static bool read_field(struct mp_reader *reader, const struct field *field, stru
     struct slice text;
     switch (field->kind) {
     case FIELD_NUMBER:
-        if (!mp_read_u64(reader, &number) || (field->most > 0 && number > field->most)) return false;
+        if (!mp_read_u64(reader, &number) || (field->max > 0 && number > field->max)) return false;
         field_set(field, &frame->message, number);
         return field_get(field, &frame->message) == number; /* otherwise it does not fit */
     case FIELD_BOOLEAN: return mp_read_boolean(reader, at);
@@ -171,7 +171,7 @@ static bool settle(struct wire_frame *frame)
 {
     struct reply *reply = &frame->forward_reply.reply;
     switch (frame->type) {
-    case WIRE_HELLO: return frame->hello.identity.incarnation != 0 && frame->hello.life != 0;
+    case WIRE_HELLO: return frame->hello.identity.incarnation != 0 && frame->hello.boot_id != 0;
     case WIRE_HELLO_REFUSED: settle_code(&frame->refused.code); return true;
     case WIRE_FORWARD: return is_value(frame->forward.request.body);
     case WIRE_FORWARD_REPLY: settle_code(&reply->code); return reply->body.size == 0 || is_value(reply->body);

@@ -11,11 +11,11 @@
 
 enum { AT_SIZE = 0, AT_TYPE = 4, AT_ZERO = 5, AT_COVERED = 6, AT_CHECKSUM = 8 };
 
-enum wire_language wire_language_of(uint8_t first)
+enum wire_protocol wire_protocol_of(uint8_t first)
 {
-    if (first == (uint8_t)WIRE_MAGIC[0]) return WIRE_LANGUAGE_NODE;
-    if (first == 0x93 || first == 0x94) return WIRE_LANGUAGE_RPC;
-    return first == 0x16 ? WIRE_LANGUAGE_TLS : WIRE_LANGUAGE_UNKNOWN;
+    if (first == (uint8_t)WIRE_MAGIC[0]) return WIRE_PROTOCOL_NODE;
+    if (first == 0x93 || first == 0x94) return WIRE_PROTOCOL_RPC;
+    return first == 0x16 ? WIRE_PROTOCOL_TLS : WIRE_PROTOCOL_UNKNOWN;
 }
 
 const char *wire_type_name(unsigned type)

@@ -39,13 +39,13 @@
 #define WIRE_HEADER_SIZE 16
 
 /* The protocol of a connection to the node's address, by its first byte. */
-enum wire_language {
-    WIRE_LANGUAGE_UNKNOWN,
-    WIRE_LANGUAGE_NODE,
-    WIRE_LANGUAGE_RPC,
-    WIRE_LANGUAGE_TLS,
+enum wire_protocol {
+    WIRE_PROTOCOL_UNKNOWN,
+    WIRE_PROTOCOL_NODE,
+    WIRE_PROTOCOL_RPC,
+    WIRE_PROTOCOL_TLS,
 };
-enum wire_language wire_language_of(uint8_t first);
+enum wire_protocol wire_protocol_of(uint8_t first);
 
 /* One row per frame that is not a Raft message: name, number (frozen), text. Raft's messages use the numbers of
  * RAFT_MESSAGE_TABLE; 1 to 31 are reserved for them. */

@@ -59,7 +59,7 @@ static struct exchange *exchange_add(struct exchanges *exchanges, uint64_t id)
     } else {
         assert(exchanges->count < (uint32_t)1 << SLOT_BITS);
         exchanges->slots =
-            memory_room(exchanges->slots, exchanges->count, &exchanges->capacity, sizeof *exchanges->slots);
+            memory_grow(exchanges->slots, exchanges->count, &exchanges->capacity, sizeof *exchanges->slots);
         exchange = memory_zero(1, sizeof *exchange);
         exchange->slot = exchanges->count;
         exchanges->slots[exchanges->count++] = exchange;

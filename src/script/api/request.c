@@ -29,7 +29,7 @@ static void add_header(lua_State *L, int flat, int name, int value)
     lua_rawseti(L, flat, count + 1);
     lua_pushvalue(L, value);
     struct http_header header = {.name = value_text(L, name), .value = value_text(L, -1)};
-    if (!http_header_is_sound(&header))
+    if (!http_header_is_valid(&header))
         luaL_error(L,
                    "the header %s cannot be sent: its name is invalid, or its value has a line end or another "
                    "control character",

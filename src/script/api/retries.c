@@ -5,7 +5,7 @@
  * Each command has a number under the key, from 0. The number advances only after a reply that the cluster keeps. So a
  * command that the handler sends again after a timeout or a 429 has the same number, and is done once. If the handler
  * sends another command instead, the two compete for the number: the first to be done takes it, and the other is
- * refused (`reused`) in every attempt. No combination of attempts does both.
+ * refused (`idempotency_conflict`) in every attempt. No combination of attempts does both.
  *
  * The arguments may differ between attempts, because the handler makes a salt or reads the clock. The cluster accepts
  * that if the handler's inputs were equal: the request with its headers, and the replies to the handler's queries and

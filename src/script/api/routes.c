@@ -102,7 +102,7 @@ void routes_deinit(struct routes *routes)
 
 void routes_add(struct routes *routes, const char *pattern, int handler)
 {
-    routes->list = memory_room(routes->list, routes->count, &routes->capacity, sizeof *routes->list);
+    routes->list = memory_grow(routes->list, routes->count, &routes->capacity, sizeof *routes->list);
     struct route *route = &routes->list[routes->count++];
     *route = (struct route){.pattern = memory_copy_text(pattern), .handler = handler};
     parse(route);

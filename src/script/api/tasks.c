@@ -20,7 +20,7 @@ static int add(lua_State *L)
 {
     struct routes *tasks = &vm_of(L)->tasks;
     int run = luaL_ref(L, LUA_REGISTRYINDEX);
-    tasks->list = memory_room(tasks->list, tasks->count, &tasks->capacity, sizeof *tasks->list);
+    tasks->list = memory_grow(tasks->list, tasks->count, &tasks->capacity, sizeof *tasks->list);
     tasks->list[tasks->count++] = (struct route){.pattern = memory_copy_text(lua_tostring(L, 1)), .handler = run};
     return 0;
 }

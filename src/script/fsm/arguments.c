@@ -190,7 +190,7 @@ static bool push_declared(lua_State *L, int name, struct slice *fields)
 static const char *push_shown(lua_State *L)
 {
     if (lua_type(L, -1) != LUA_TSTRING) return lua_pushfstring(L, "a %s", luaL_typename(L, -1));
-    struct slice text = value_text(L, -1), shown = {text.data, utf8_cut(text, TEXT_SHOWN)};
+    struct slice text = value_text(L, -1), shown = {text.data, utf8_prefix_size(text, TEXT_SHOWN)};
     if (!utf8_valid(text)) return lua_pushliteral(L, "these bytes");
     return lua_pushfstring(L, "the text \"%s\"%s", value_push_text(L, shown), shown.size < text.size ? "..." : "");
 }

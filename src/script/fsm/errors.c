@@ -121,7 +121,7 @@ void fsm_write_failure(struct fsm *fsm, struct buffer *reply)
     bool traced = fsm->budget.stop <= BUDGET_STACK && fsm->traceback.size > 0;
     struct mp_map map = mp_map_begin(reply);
     mp_put_text(&map, "code", error_name(ERROR_COMMAND_FAILED));
-    mp_write_string(mp_put(&map, "message"), slice_of(text, utf8_cut(slice_text(text), FSM_MESSAGE_MAX - 8)));
+    mp_write_string(mp_put(&map, "message"), slice_of(text, utf8_prefix_size(slice_text(text), FSM_MESSAGE_MAX - 8)));
     if (!traced) return;
     mp_write_string(mp_put(&map, "traceback"), fsm_traceback(fsm));
 }

@@ -84,7 +84,7 @@ struct state_table *fsm_follow_link(const struct fsm *fsm, struct state_table *t
 
 struct fsm_handle *fsm_add_handle(struct fsm *fsm, struct state_table *table)
 {
-    fsm->handles = memory_room(fsm->handles, fsm->handle_count, &fsm->handle_capacity, sizeof *fsm->handles);
+    fsm->handles = memory_grow(fsm->handles, fsm->handle_count, &fsm->handle_capacity, sizeof *fsm->handles);
     struct fsm_handle *handle = &fsm->handles[fsm->handle_count++];
     *handle = (struct fsm_handle){.table = state_table_take(table)};
     state_table_set_tag(table, fsm->handle_count);

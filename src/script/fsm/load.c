@@ -92,9 +92,10 @@ static void refuse_mistyped(lua_State *L, int module, const char *name, int type
     const char *first = NULL;
     bool absent = lua_getfield(L, module, name) == LUA_TNIL;
     for (lua_pushnil(L); absent && lua_next(L, module); lua_pop(L, 1)) {
-        if (lua_type(L, -1) != type || lua_type(L, -2) != LUA_TSTRING || lua_rawlen(L, -2) >= GUESS_NAME_MAX) continue;
+        if (lua_type(L, -1) != type || lua_type(L, -2) != LUA_TSTRING || lua_rawlen(L, -2) >= SUGGEST_NAME_MAX)
+            continue;
         const char *field = lua_tostring(L, -2);
-        if (guess_distance(field, name) <= strlen(name) / 3 && (!first || strcmp(field, first) < 0)) first = field;
+        if (suggest_distance(field, name) <= strlen(name) / 3 && (!first || strcmp(field, first) < 0)) first = field;
     }
     if (first) luaL_error(L, "fsm.lua: nothing reads `%s`: write `%s`, or make it a local", first, name);
     lua_settop(L, module);

@@ -52,7 +52,7 @@ static size_t write_item(struct state_key key, struct state_value value, struct 
     struct mp_map map = mp_map_begin(out);
     if (value.type == STATE_STRING && value.string.size > STRING_BYTES) {
         mp_put_u64(&map, "bytes", value.string.size);
-        value.string.size = utf8_cut(value.string, STRING_BYTES);
+        value.string.size = utf8_prefix_size(value.string, STRING_BYTES);
     }
     if (value.type == STATE_TABLE) mp_put_u64(&map, "count", state_count(value.table));
     state_encode_value(key.is_string ? state_string(key.string) : state_integer(key.integer), mp_put(&map, "key"));

@@ -49,7 +49,7 @@ struct web_connection {
 static uint64_t idle_since_ms(const void *context)
 {
     const struct web_connection *connection = context;
-    return connection->busy ? 0 : net_stream_moved_ms(connection->stream);
+    return connection->busy ? 0 : net_stream_active_ms(connection->stream);
 }
 
 /* Also cancels everything that would have been answered on the connection. */
@@ -82,8 +82,8 @@ static bool overdue(const struct web_connection *connection, uint64_t now_ms)
 {
     uint64_t idle_ms = connection->node->options->settings.http_idle_ms;
     bool hurries = connection->place.reserved && !connection->busy;
-    if (hurries && now_ms - net_stream_moved_ms(connection->stream) > RESERVED_MS) return true;
-    if (net_stream_queued(connection->stream) > 0) return now_ms - net_stream_moved_ms(connection->stream) > idle_ms;
+    if (hurries && now_ms - net_stream_active_ms(connection->stream) > RESERVED_MS) return true;
+    if (net_stream_queued(connection->stream) > 0) return now_ms - net_stream_active_ms(connection->stream) > idle_ms;
     return !connection->busy && now_ms - connection->quiet_since_ms > idle_ms;
 }
 
@@ -291,7 +291,7 @@ static const struct net_stream_events stream_events = {pump, ended, drained, clo
 static void accepted(void *context, struct net_stream *stream)
 {
     struct node *node = context;
-    door_shed(node);
+    listener_shed(node);
     struct web_connection *connection = memory_zero(1, sizeof *connection);
     connection->place = (struct place){.idle_since_ms = idle_since_ms, .vacate = web_break, .context = connection};
     if (!place_take(node, &connection->place)) {
@@ -323,7 +323,7 @@ static void accepted(void *context, struct net_stream *stream)
 enum error_code web_open(struct node *node, struct error *error)
 {
     if (node->options->http == NULL) return ERROR_OK;
-    return door_listen(node, node->options->http, "--http", accepted, &node->http, error);
+    return listener_listen(node, node->options->http, "--http", accepted, &node->http, error);
 }
 
 void web_shut(struct node *node)

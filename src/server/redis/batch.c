@@ -204,7 +204,7 @@ static void opened(struct redis_batches *batches, const struct reply *reply)
 /* The session has ended, or session_window was lowered while batches were under way. */
 static bool session_is_lost(enum error_code code)
 {
-    return code == ERROR_SESSION_EXPIRED || code == ERROR_FORGOTTEN;
+    return code == ERROR_SESSION_EXPIRED || code == ERROR_SEQUENCE_TOO_OLD;
 }
 
 void redis_batch_reply(void *context, const struct reply *reply)

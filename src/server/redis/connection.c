@@ -505,14 +505,14 @@ void redis_close(void *context)
 static uint64_t idle_since_ms(const void *context)
 {
     const struct redis_client *client = context;
-    return client->stage != REDIS_READS || client->subscriptions > 0 ? 0 : net_stream_moved_ms(client->stream);
+    return client->stage != REDIS_READS || client->subscriptions > 0 ? 0 : net_stream_active_ms(client->stream);
 }
 
 static void accepted(void *context, struct net_stream *stream)
 {
     static const struct net_stream_events events = {pump, ended, drained, closed};
     struct node *node = context;
-    door_shed(node);
+    listener_shed(node);
     struct redis_client *client = memory_zero(1, sizeof *client);
     client->place = (struct place){.idle_since_ms = idle_since_ms, .vacate = redis_close, .context = client};
     if (!place_take(node, &client->place)) {
@@ -542,7 +542,7 @@ enum error_code redis_open(struct node *node, struct error *error)
     batches_open(door);
     channels_open(door);
     remote_open(door);
-    return door_listen(node, node->options->redis, "--redis", accepted, &door->listener, error);
+    return listener_listen(node, node->options->redis, "--redis", accepted, &door->listener, error);
 }
 
 void redis_shut(struct node *node)

@@ -13,7 +13,7 @@ static void describe_client(const struct redis_client *client, struct buffer *ou
                          "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
                          "resp=%d\n",
                          client->id, net_stream_name(client->stream), client->name ? client->name : "",
-                         (now_ms - client->began_ms) / 1000, (now_ms - net_stream_moved_ms(client->stream)) / 1000,
+                         (now_ms - client->began_ms) / 1000, (now_ms - net_stream_active_ms(client->stream)) / 1000,
                          client->database, client->subscriptions,
                          client->place.access.name[0] ? client->place.access.name : "default", client->three ? 3 : 2);
 }

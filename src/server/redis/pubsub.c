@@ -114,7 +114,7 @@ static void add(struct redis *door, size_t at, struct subscription wanted)
     struct subscription *copy = memory_alloc(sizeof *copy + wanted.name.size);
     *copy = wanted;
     copy->name.data = memcpy(copy + 1, wanted.name.data, wanted.name.size);
-    door->subscriptions = memory_room(door->subscriptions, door->subscription_count, &door->subscription_capacity,
+    door->subscriptions = memory_grow(door->subscriptions, door->subscription_count, &door->subscription_capacity,
                                       sizeof(struct subscription *));
     memmove(door->subscriptions + at + 1, door->subscriptions + at,
             (door->subscription_count++ - at) * sizeof(struct subscription *));

@@ -36,8 +36,8 @@ static void judge_error(struct sim_node *node, const struct sim_op *op, const st
     struct slice code;
     if (!mp_map_get(reply->body, "code", &code))
         violate(sim, node, "reply_true", "the body of error %s has no code", error_name(reply->code));
-    bool told_once =
-        reply->code == ERROR_SESSION_EXPIRED || reply->code == ERROR_FORGOTTEN || reply->code == ERROR_REUSED;
+    bool told_once = reply->code == ERROR_SESSION_EXPIRED || reply->code == ERROR_SEQUENCE_TOO_OLD ||
+                     reply->code == ERROR_IDEMPOTENCY_CONFLICT;
     if (told_once && sim->own)
         sim->own->judge_refusal(node, op, reply);
     else if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
@@ -145,7 +145,7 @@ bool judge_is_passing(enum error_code code)
     case ERROR_OVERLOADED:
     case ERROR_SHUTTING_DOWN:
     case ERROR_DISK_FULL:
-    case ERROR_UNSTORED:
+    case ERROR_COMMIT_UNKNOWN:
     case ERROR_STATE_FULL:
     case ERROR_WIPED:
     case ERROR_IO: return true;

@@ -129,7 +129,7 @@ void ledger_set_log(const struct sim_ledger *ledger, struct sim_reign *reign, co
     for (raft_index index = 1; index <= last; index++) {
         raft_term term = ledger_term_of(ledger, raft, index);
         if (reign->run_count > 0 && reign->runs[reign->run_count - 1].term == term) continue;
-        reign->runs = memory_room(reign->runs, reign->run_count, &capacity, sizeof *reign->runs);
+        reign->runs = memory_grow(reign->runs, reign->run_count, &capacity, sizeof *reign->runs);
         reign->runs[reign->run_count++] = (struct raft_term_run){index, term};
     }
 }

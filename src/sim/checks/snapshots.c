@@ -140,7 +140,7 @@ static void check_true(struct sim_node *node, const struct raft_snapshot_meta *m
 
 static void keep(struct sim_ledger *ledger, const struct raft_snapshot_meta *meta, struct slice bytes)
 {
-    ledger->taken = memory_room(ledger->taken, ledger->taken_count, &ledger->taken_capacity, sizeof *ledger->taken);
+    ledger->taken = memory_grow(ledger->taken, ledger->taken_count, &ledger->taken_capacity, sizeof *ledger->taken);
     size_t at = ledger->taken_count++;
     for (; at > 0 && ledger->taken[at - 1].meta.index > meta->index; at--) ledger->taken[at] = ledger->taken[at - 1];
     ledger->taken[at] = (struct sim_taken){.meta = raft_snapshot_meta_copy(meta)};

@@ -31,7 +31,7 @@ void disk_init(struct sim *sim, struct sim_disk *disk, uint64_t incarnation)
 
 static void op_free(struct sim_disk_op *op)
 {
-    blob_drop(op->configuration);
+    blob_unref(op->configuration);
     snapshot_job_free(op->job);
 }
 
@@ -49,7 +49,7 @@ void disk_deinit(struct sim_disk *disk)
     memory_free(disk->log.entries);
     memory_free(disk->ops);
     memory_free(disk->intended);
-    blob_drop(disk->configuration);
+    blob_unref(disk->configuration);
     snapshots_deinit(&disk->snapshots);
     real_free(disk->real);
     *disk = (struct sim_disk){0};
@@ -177,7 +177,7 @@ void *disk_queue_room(void *items, size_t *head, size_t count, size_t *capacity,
         memmove(items, (char *)items + *head * size, count * size);
         *head = 0;
     }
-    return memory_room(items, *head + count, capacity, size);
+    return memory_grow(items, *head + count, capacity, size);
 }
 
 static struct sim_disk_op *note(struct sim_disk *disk, enum sim_disk_op_kind kind)
@@ -238,7 +238,7 @@ void disk_note_persist(struct sim_node *node, const struct raft_persist *persist
     for (size_t i = 0; i < persist->entry_count; i++) {
         const struct raft_entry *entry = &persist->entries[i];
         disk->intended =
-            memory_room(disk->intended, disk->intended_count, &disk->intended_capacity, sizeof *disk->intended);
+            memory_grow(disk->intended, disk->intended_count, &disk->intended_capacity, sizeof *disk->intended);
         disk->intended[disk->intended_count++] = (struct sim_mark){entry->term, entry->chain, entry->time_ms};
     }
     struct sim_disk_op *op = note(disk, DISK_PERSIST);
@@ -462,7 +462,7 @@ void disk_report_free(void *memory)
     struct disk_report *told = memory;
     disk_log_cut(&told->entries, 0);
     memory_free(told->entries.entries);
-    blob_drop(told->bytes.blob);
+    blob_unref(told->bytes.blob);
     memory_free(told);
 }
 
@@ -543,7 +543,7 @@ void disk_carry_out(struct sim_node *node, const struct sim_disk_op *op)
     if (op->kind == DISK_PERSIST) {
         carry_out(node, &op->persist);
     } else if (op->kind == DISK_BOOTSTRAP) {
-        node->disk.configuration = blob_take(op->configuration);
+        node->disk.configuration = blob_ref(op->configuration);
         node->disk.cluster = op->cluster;
     } else {
         snapshot_switch(node, op);
@@ -564,7 +564,7 @@ void disk_tell(struct sim_node *node, struct disk_report *told, enum sim_stream 
 
 void disk_log_push(struct sim_log *log, const struct raft_entry *entry)
 {
-    log->entries = memory_room(log->entries, log->count, &log->capacity, sizeof *log->entries);
+    log->entries = memory_grow(log->entries, log->count, &log->capacity, sizeof *log->entries);
     assert(entry->payload.blob || entry->payload.bytes.size == 0);
     raft_entry_take(entry);
     log->entries[log->count++] = *entry;

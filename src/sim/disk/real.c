@@ -369,7 +369,7 @@ void real_forget_doubt(struct sim_real *real)
         struct sim_disk_op *op = &real->doubt[i];
         for (size_t j = 0; j < op->persist.entry_count; j++) raft_entry_drop(&op->persist.entries[j]);
         memory_free((void *)(uintptr_t)op->persist.entries);
-        blob_drop(op->configuration);
+        blob_unref(op->configuration);
         snapshot_job_free(op->job);
     }
     memory_free(real->doubt);
@@ -385,7 +385,7 @@ static void keep_doubt(struct sim_real *real, const struct sim_disk_op *ops, siz
     for (size_t i = 0; i < count; i++) {
         struct sim_disk_op *op = &real->doubt[i];
         *op = ops[i];
-        op->configuration = blob_take(op->configuration);
+        op->configuration = blob_ref(op->configuration);
         if (op->job) op->job = snapshot_job_copy(op->job);
         op->persist.entries = NULL;
         if (op->persist.entry_count == 0) continue;

@@ -329,7 +329,7 @@ void snapshot_job_free(struct host_snapshot_job *job)
 {
     if (!job) return;
     meta_free(&job->meta);
-    blob_drop(job->bytes.blob);
+    blob_unref(job->bytes.blob);
     memory_free(job);
 }
 
@@ -371,7 +371,7 @@ void snapshots_crash(struct sim_node *node)
     for (size_t i = 0; i < keep && !(node->disk.real && node->disk.real->failed); i++) {
         struct disk_report told = {.kind = DISK_FILE};
         carry_out(node, snapshots->jobs[snapshots->head + i], &told);
-        blob_drop(told.bytes.blob);
+        blob_unref(told.bytes.blob);
     }
     for (size_t i = 0; i < snapshots->count; i++) snapshot_job_free(snapshots->jobs[snapshots->head + i]);
     snapshots->head = snapshots->count = 0;
@@ -409,7 +409,7 @@ struct host_snapshot_job *snapshot_job_copy(const struct host_snapshot_job *job)
     *copy = *job;
     copy->meta = raft_snapshot_meta_copy(&job->meta);
     if (job->bytes.blob)
-        blob_take(job->bytes.blob);
+        blob_ref(job->bytes.blob);
     else if (job->bytes.bytes.size > 0) {
         copy->bytes.blob = blob_new(job->bytes.bytes.data, job->bytes.bytes.size);
         copy->bytes.bytes = slice_of(copy->bytes.blob->data, job->bytes.bytes.size);

@@ -166,7 +166,7 @@ struct lossy_file *lossy_find(const struct vfs_lossy *disk, const char *name)
 
 struct lossy_file *lossy_make(struct vfs_lossy *disk, const char *name)
 {
-    disk->files = memory_room(disk->files, disk->file_count, &disk->file_capacity, sizeof(struct lossy_file *));
+    disk->files = memory_grow(disk->files, disk->file_count, &disk->file_capacity, sizeof(struct lossy_file *));
     struct lossy_file *file = memory_zero(1, sizeof *file);
     file->name = memory_copy_text(name);
     file->linked = true;
@@ -184,7 +184,7 @@ void lossy_sync_names(struct vfs_lossy *disk)
 
 static void note(struct lossy_file *file, struct lossy_change change, const void *bytes)
 {
-    file->changes = memory_room(file->changes, file->change_count, &file->change_capacity, sizeof *file->changes);
+    file->changes = memory_grow(file->changes, file->change_count, &file->change_capacity, sizeof *file->changes);
     change.bytes_at = file->unsynced.size;
     buffer_append(&file->unsynced, bytes, change.size);
     file->changes[file->change_count++] = change;

@@ -29,7 +29,7 @@ void order_give(struct sim *sim, const struct sim_order *given)
 {
     struct sim_operators *operators = &sim->operators;
     operators->orders =
-        memory_room(operators->orders, operators->count, &operators->capacity, sizeof *operators->orders);
+        memory_grow(operators->orders, operators->count, &operators->capacity, sizeof *operators->orders);
     struct sim_order *order = &operators->orders[operators->count++];
     *order = *given;
     order->outcome = OUTCOME_PENDING;
@@ -149,7 +149,7 @@ static void judge_error(struct sim_node *node, const struct sim_order *order, co
     case ERROR_CONFLICT:
     case ERROR_NOT_FOUND:
     case ERROR_BAD_REQUEST: return;
-    case ERROR_REFUSED: /* by the policy, or because no majority would be left that answers */
+    case ERROR_MEMBERSHIP_DENIED: /* by the policy, or because no majority would be left that answers */
         if (node->sim->plan.policy != SIM_POLICY_NONE) return;
         if (order->action == ACTION_REMOVE || order->action == ACTION_DEMOTE || order->action == ACTION_SET) return;
         /* fall through */

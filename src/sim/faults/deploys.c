@@ -143,7 +143,7 @@ void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
         asked = order->action == ACTION_DEPLOY && order->submitted && same_deploy(&order->deploy, &what);
     }
     if (!asked) violate(sim, NULL, "deploy_asked", "index %" PRIu64 " deploys what nobody asked for", entry->index);
-    deploys->seen = memory_room(deploys->seen, deploys->seen_count, &deploys->seen_capacity, sizeof *deploys->seen);
+    deploys->seen = memory_grow(deploys->seen, deploys->seen_count, &deploys->seen_capacity, sizeof *deploys->seen);
     deploys->seen[deploys->seen_count++] = (struct sim_deploy_seen){entry->index, entry->term, what};
 }
 
@@ -159,7 +159,7 @@ static void run_from(struct sim *sim, raft_index index, unsigned version, const 
 {
     struct sim_deploys *deploys = &sim->deploys;
     deploys->running =
-        memory_room(deploys->running, deploys->running_count, &deploys->running_capacity, sizeof *deploys->running);
+        memory_grow(deploys->running, deploys->running_count, &deploys->running_capacity, sizeof *deploys->running);
     deploys->running[deploys->running_count++] = (struct sim_running){index, version, *stamps};
 }
 
@@ -241,7 +241,7 @@ void deploys_add_switch(struct sim *sim, const struct sim_switch *made)
 {
     struct sim_deploys *deploys = &sim->deploys;
     deploys->switches =
-        memory_room(deploys->switches, deploys->switch_count, &deploys->switch_capacity, sizeof *deploys->switches);
+        memory_grow(deploys->switches, deploys->switch_count, &deploys->switch_capacity, sizeof *deploys->switches);
     deploys->switches[deploys->switch_count++] = *made;
 }
 

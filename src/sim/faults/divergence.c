@@ -43,7 +43,7 @@ void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash)
     struct sim_divergence *divergence = &node->sim->divergence;
     node->machine.sum = state_hash ^ node->machine.damaged;
     if (!node->machine.skew || divergence_taints(node->sim, state_hash)) return;
-    divergence->taints = memory_room(divergence->taints, divergence->taint_count, &divergence->taint_capacity,
+    divergence->taints = memory_grow(divergence->taints, divergence->taint_count, &divergence->taint_capacity,
                                      sizeof *divergence->taints);
     divergence->taints[divergence->taint_count++] = state_hash;
 }

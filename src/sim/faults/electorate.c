@@ -17,7 +17,7 @@
 
 static struct sim_configuration *push(struct sim_ledger *ledger)
 {
-    ledger->configurations = memory_room(ledger->configurations, ledger->configuration_count,
+    ledger->configurations = memory_grow(ledger->configurations, ledger->configuration_count,
                                          &ledger->configuration_capacity, sizeof *ledger->configurations);
     struct sim_configuration *it = &ledger->configurations[ledger->configuration_count++];
     *it = (struct sim_configuration){0};

@@ -40,10 +40,10 @@ static const struct option {
     {"snapshot_chunk_bytes", true, {2, 2, 3, 8}},
     {"snapshot_window", false, {1, 2, 8, 64}},
     {"append_window", false, {1, 2, 4, 128}},
-    {"tail_bytes_max", false, {0, 400, 5000, 67108864}},
+    {"log_cache_bytes_max", false, {0, 400, 5000, 67108864}},
     {"uncommitted_bytes_max", false, {4096, 8388608, 67108864, 67108864}},
     {"follower_reads", false, {0, 1, 0, 1}},
-    {"waiting_max", false, {2, 1000, 100000, 100000}},
+    {"waiting_requests_max", false, {2, 1000, 100000, 100000}},
     {"heartbeat_ms", true, {1, 2, 2, 4}}, /* needs a restart */
 };
 #define OPTIONS (sizeof options / sizeof *options)
@@ -78,7 +78,7 @@ static void wish(struct sim *sim, struct sim_wish *wish)
         uint64_t value = option->values[draw(sim, STREAM_SETTINGS, 4)];
         assert(row != NULL);
         if (option->halves) value = value * settings_get(&sim->plan.settings, row) / 2;
-        if (value < row->least) value = row->least;
+        if (value < row->min) value = row->min;
         if (wish->count > 0 && (row == wish->rows[0] || (row->scope != wish->rows[0]->scope && !mixed))) continue;
         wish->rows[wish->count] = row;
         wish->values[wish->count++] = value;
@@ -128,7 +128,7 @@ void settings_entry_seen(struct sim *sim, const struct raft_entry *entry)
     struct sim_settings *settings = &sim->settings;
     struct error error;
     settings->seen =
-        memory_room(settings->seen, settings->seen_count, &settings->seen_capacity, sizeof *settings->seen);
+        memory_grow(settings->seen, settings->seen_count, &settings->seen_capacity, sizeof *settings->seen);
     struct sim_change *seen = &settings->seen[settings->seen_count++];
     *seen = (struct sim_change){.index = entry->index, .term = entry->term};
     if (settings_payload_decode(entry->payload.bytes, &seen->change, &error) != ERROR_OK || seen->change.count == 0)
@@ -158,14 +158,14 @@ void settings_follow(struct sim *sim, raft_index index, raft_term term)
     const struct sim_change *seen = seen_at(sim, index, term);
     struct settings before = *settings_behind(sim, index), after = before;
     assert(seen != NULL); /* promises_see_entry has seen it */
-    settings_change_make(&seen->change, &after);
+    settings_change_apply(&seen->change, &after);
     if (!lawful(&before, &after)) {
         COVER(sim, settings_refused);
         return;
     }
     COVER(sim, settings_changed);
     settings->moments =
-        memory_room(settings->moments, settings->moment_count, &settings->moment_capacity, sizeof *settings->moments);
+        memory_grow(settings->moments, settings->moment_count, &settings->moment_capacity, sizeof *settings->moments);
     settings->moments[settings->moment_count++] = (struct sim_in_force){index, after};
 }
 

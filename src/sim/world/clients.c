@@ -157,7 +157,7 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
                       const struct sim_attempt *attempt)
 {
     struct sim_clients *clients = &sim->clients;
-    clients->ops = memory_room(clients->ops, clients->count, &clients->capacity, sizeof *clients->ops);
+    clients->ops = memory_grow(clients->ops, clients->count, &clients->capacity, sizeof *clients->ops);
     uint64_t election_ms = sim->plan.election_us / 1000;
     uint64_t timeout_ms = draw_between(sim, STREAM_CLIENTS, election_ms, election_ms * 8);
     struct sim_op *op = &clients->ops[clients->count++];

@@ -80,7 +80,7 @@ static void keep_chunk(struct sim_packet *packet)
     install->meta.configuration = keep(packet, install->meta.configuration);
     struct raft_payload *chunk = &install->chunk;
     if (chunk->blob) {
-        blob_take(chunk->blob);
+        blob_ref(chunk->blob);
     } else if (chunk->bytes.size > 0) {
         chunk->blob = blob_new(chunk->bytes.data, chunk->bytes.size);
         chunk->bytes = slice_of(chunk->blob->data, chunk->bytes.size);
@@ -506,7 +506,7 @@ void network_packet_drop(void *memory)
     size_t count = packet->message.type == RAFT_APPEND ? packet->message.append.entry_count : 0;
     for (size_t i = 0; i < count; i++) raft_entry_drop(&packet->entries[i]);
     if (packet->kind == PACKET_MESSAGE && packet->message.type == RAFT_INSTALL_SNAPSHOT)
-        blob_drop(packet->message.install_snapshot.chunk.blob);
+        blob_unref(packet->message.install_snapshot.chunk.blob);
     buffer_deinit(&packet->body);
     memory_free(packet);
 }

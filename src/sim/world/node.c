@@ -307,7 +307,7 @@ static void port_fatal(void *context, const struct error *error)
     if (exhausted) COVER(node->sim, fsm_exhausted);
     bool damaged = error->code == ERROR_INTERNAL && node->machine.damaged; /* the only voter */
     bool turned_away = error->code == ERROR_WIPED && node->spare && node->former_count > 0 && !node->disk.configuration;
-    bool refused = error->code == ERROR_REFUSED && node->spare && !node->disk.configuration &&
+    bool refused = error->code == ERROR_MEMBERSHIP_DENIED && node->spare && !node->disk.configuration &&
                    node->sim->plan.policy != SIM_POLICY_NONE;
     if (!node->expects_fatal && !damaged && !exhausted && !turned_away && !refused)
         violate(node->sim, node, "fatal", "%s: %s", error_name(error->code), error->text);

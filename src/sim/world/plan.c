@@ -110,11 +110,11 @@ static void draw_settings(struct sim *sim)
     settings->append_bytes_max = ONE_OF(sim, 1, 300, 1024, 1048576);
     settings->append_window = ONE_OF(sim, 1, 2, 4, 128);
     settings->uncommitted_bytes_max = ONE_OF(sim, 4096, 8192, 67108864);
-    settings->tail_bytes_max = ONE_OF(sim, 0, 400, 67108864);
+    settings->log_cache_bytes_max = ONE_OF(sim, 0, 400, 67108864);
     settings->disk_retry_ms = 1 + draw(sim, STREAM_PLAN, election_ms);
     settings->request_timeout_ms = election_ms * 5;
     settings->stop_timeout_ms = election_ms * 5;
-    settings->waiting_max = ONE_OF(sim, 2, 100000, 100000);
+    settings->waiting_requests_max = ONE_OF(sim, 2, 100000, 100000);
 }
 
 /* From a snapshot every few entries to none at all. An app's state is larger than the C machine's, so it is sent in

@@ -37,7 +37,7 @@ struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum si
         .kind = (uint16_t)kind,
         .node = (uint16_t)node,
     };
-    world->heap = memory_room(world->heap, world->count, &world->capacity, sizeof event);
+    world->heap = memory_grow(world->heap, world->count, &world->capacity, sizeof event);
     size_t at = world->count++;
     while (at > 0 && before(&event, &world->heap[(at - 1) / 4])) {
         world->heap[at] = world->heap[(at - 1) / 4];

@@ -85,7 +85,7 @@ static void close_database(struct store_inspection *inspection)
     sqlite3_close(store->db);
     store->db = NULL;
     for (int key = 0; key < STORE_META_ROWS; key++) {
-        blob_drop(store->rows[key]);
+        blob_unref(store->rows[key]);
         store->rows[key] = NULL;
     }
     if (overview->has[STORE_META_SNAPSHOT]) overview->bytes -= overview->meta.snapshot.size;

@@ -15,7 +15,7 @@ local function shown(name, value) return value and (program.format(name, value) 
 
 local function row_of(name, setting)
   return { name, shown(name, setting.value), shown(name, setting.default),
-    shown(name, setting.least) .. ".." .. shown(name, setting.most),
+    shown(name, setting.min) .. ".." .. shown(name, setting.max),
     setting.index and "index " .. setting.index or setting.source, setting.restart and "restart" or "" }
 end
 
@@ -57,7 +57,7 @@ local function setting_text(answer, name, setting)
   local plain = value ~= tostring(setting.value) and setting.value .. " " or ""
   lines[1] = ("%s = %s (%s%s)"):format(name, value, plain, setting.unit)
   lines[2] = "  " .. setting.help
-  lines[3] = ("  from %s to %s; the default is %s"):format(shown(name, setting.least), shown(name, setting.most),
+  lines[3] = ("  from %s to %s; the default is %s"):format(shown(name, setting.min), shown(name, setting.max),
     shown(name, setting.default))
   lines[4] = ("  %s, %s"):format(setting.scope == "cluster" and "the cluster's" or "this node's own",
     setting.index and "changed at index " .. setting.index or SOURCES[setting.source] or "from elsewhere")

@@ -105,7 +105,7 @@ end
 -- ---- to the cluster ----
 
 -- Errors after which a retry may succeed; retries are harmless. true: the deploy may have been done.
-local PASSES = { timeout = true, unstored = true, unavailable = false, not_leader = false, shutting_down = false,
+local PASSES = { timeout = true, commit_unknown = true, unavailable = false, not_leader = false, shutting_down = false,
   overloaded = false, disk_full = false }
 
 -- Raises why the app was not deployed, as far as that is known.

@@ -36,7 +36,7 @@ return {
 Prints the newest events that the node has kept (1024 at most), then new ones, until you interrupt it. If the node goes
 away, it keeps trying, and reports missed events. Types: started, ready, stopping, role, term, leader, configuration,
 transfer, snapshot_taken, snapshot_installing, snapshot_installed, peer_lost, peer_regained, slow_disk, slow_apply,
-divergence, timer_failed, worker_failed, disk_full, disk_room, denied, acted.
+divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied, audit.
 
   moonclave events --type leader,configuration --json
 ]],

@@ -36,7 +36,7 @@ local function compare(about, path)
   local other <close> = folders.open(path)
   local its = other:about()
   if its.cluster ~= about.cluster then
-    fail("foreign", "%s: the folder is damaged or from another cluster: it cannot be compared", its.folder)
+    fail("id_mismatch", "%s: the folder is damaged or from another cluster: it cannot be compared", its.folder)
   end
   if its.last_term > about.last_term or its.last_term == about.last_term and its.last_index > about.last_index then
     fail("conflict", "%s has more: its last entry is %d of term %d, here it is %d of term %d: recover that one",

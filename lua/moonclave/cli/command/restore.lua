@@ -14,7 +14,7 @@ local ATTEMPT_S, PAUSE_S = 10.0, 0.2
 local PIECE_BYTES, PIECE_LEAST = 131072, 512 -- takes some milliseconds to apply; halved if nodes refuse such entries
 
 -- Errors after which a retry may succeed. true: the step may have been done.
-local PASSES = { timeout = true, unstored = true, unavailable = false, shutting_down = false, not_leader = false,
+local PASSES = { timeout = true, commit_unknown = true, unavailable = false, shutting_down = false, not_leader = false,
   overloaded = false, disk_full = false }
 
 -- Sends one step until there is a final answer. Returns the answer; or nil, err. An interrupt is checked only between

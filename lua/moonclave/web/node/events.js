@@ -4,7 +4,7 @@ import { follow } from "./http.js";
 
 const KEPT = 500, LATEST = 5;
 const TONES = {
-  leader: "accent", peer_regained: "good", disk_room: "good", slow_disk: "warn", slow_apply: "warn", denied: "warn",
+  leader: "accent", peer_regained: "good", disk_recovered: "good", slow_disk: "warn", slow_apply: "warn", denied: "warn",
   lost: "warn", peer_lost: "bad", disk_full: "bad", divergence: "bad", timer_failed: "bad", worker_failed: "bad",
 };
 const WORDS = {
