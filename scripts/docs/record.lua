@@ -27,7 +27,7 @@ end
 local function story(nodes)
   cluster.eventually("the cluster is ready", function() return cluster.read_file(nodes.log):find "cluster is ready" end)
   show("note", "# A counter on three nodes", 0)
-  local leader = run("moonclave members", "n(%d) [^\n]* leader ")
+  local leader = run("moonclave member list", "n(%d) [^\n]* leader ")
   local other = tonumber(leader) % 3 + 1
   local add = [[curl -s -d '{"by":%d}' 127.0.0.1:909%s/v1/command/add]]
   run(add:format(41, leader), "^41%s*$")

@@ -49,23 +49,23 @@ local function fake_node(answer, raw)
 end
 
 describe("the command line", function()
-  cluster.it("says what an order about members lacks, and where no node answers", function()
+  cluster.it("says which argument a change of members lacks, and where no node answers", function()
     for name, missing in pairs { add = "ID", remove = "ID", promote = "ID", demote = "ID", priority = "ID",
       address = "ID" } do
-      local text = expect.exit(2, run(name))
-      assert.is_truthy(text:find(name .. ": " .. missing .. " is missing", 1, true), text)
+      local text = expect.exit(2, run("member", name))
+      assert.is_truthy(text:find("member " .. name .. ": " .. missing .. " is missing", 1, true), text)
     end
-    local code, text = run("members", "sett", "n1")
+    local code, text = run("member", "sett", "n1")
     assert.are_not.equal(0, code)
-    assert.is_truthy(text:find("members", 1, true), text)
-    text = expect.exit(1, run("transfer", "n2", "--addr", "127.0.0.1:1"))
+    assert.is_truthy(text:find("member sett", 1, true), text)
+    text = expect.exit(1, run("member", "transfer", "n2", "--addr", "127.0.0.1:1"))
     assert.is_truthy(text:find("transfer: ", 1, true), text)
   end)
 
   cluster.it("explains itself", function()
     local text = expect.exit(0, run "help")
     for _, name in ipairs {
-      "start", "cluster", "status", "snapshot", "bench", "log", "replay", "doctor", "recover", "skip",
+      "start", "cluster", "status", "snapshot", "bench", "member", "inspect", "repair",
     } do
       assert.is_truthy(text:find("\n  " .. name .. " ", 1, true), text)
       local help_code, help = run("help", name)
@@ -83,6 +83,13 @@ describe("the command line", function()
     { {}, "usage: moonclave COMMAND" },
     { { "benhc" }, 'there is no command "benhc": did you mean bench?' },
     { { "zzzzzzzz" }, 'there is no command "zzzzzzzz": `PROGRAM help` lists them' },
+    { { "add", "n4" }, 'there is no command "add": did you mean member add?' },
+    { { "members" }, 'there is no command "members": did you mean member list?' },
+    { { "docter" }, 'there is no command "docter": did you mean repair doctor?' },
+    { { "member", "ad" }, 'there is no command "member ad": did you mean member add?' },
+    { { "repair", "log" }, 'there is no command "repair log": did you mean inspect log?' },
+    { { "member", "zzzzzzzz" }, 'there is no command "member zzzzzzzz": `PROGRAM help member` lists them' },
+    { { "member", "list", "n1" }, 'member list: unexpected argument "n1": see `PROGRAM help member list`' },
     { { "bench", "--sise", "3" }, "bench: there is no flag --sise: did you mean --size?" },
     { { "bench", "--qqqqqqqq" }, "bench: there is no flag --qqqqqqqq: see `PROGRAM help bench`" },
     { { "bench", "-c", "3" }, "bench: there is no flag -c: see `PROGRAM help bench`" },
@@ -209,31 +216,31 @@ describe("a change of voters", function()
       return { index = 43 }
     end)
     local words = { ... }
-    table.insert(words, 2, "--addr=" .. node.address)
+    table.insert(words, 3, "--addr=" .. node.address)
     local code, text = run(table.unpack(words))
     return code, text, asked
   end
 
   cluster.it("says which failures the cluster will survive, counting the servers that answer", function()
-    local code, text, asked = order("n5", "remove", "n4", "--yes")
+    local code, text, asked = order("n5", "member", "remove", "n4", "--yes")
     assert.are.same({ 0, "removing n4 leaves 4 voters: n5 does not answer, so the cluster will not survive a " ..
       "failure\nn4 is removed\n" }, { code, text })
     assert.are.same({ "admin/remove", { id = "n4", force = false } }, asked)
-    code, text = order("", "demote", "n4", "--yes")
+    code, text = order("", "member", "demote", "n4", "--yes")
     assert.are.same({ 0, "demoting n4 leaves 4 voters: the cluster will survive one failure\nn4 is a learner\n" },
       { code, text })
   end)
 
   cluster.it("says whom it waits for", function()
-    local code, text, asked = order("", "add", "n9", "127.0.0.1:1", "--learner")
+    local code, text, asked = order("", "member", "add", "n9", "127.0.0.1:1", "--learner")
     assert.are.same({ 0, "n9 does not answer yet. Waiting for it; start it with\n  " .. cluster.program ..
       " start --join 127.9.9.9:5001 --id n9 \\\n    --addr 127.0.0.1:1 --data DIR    (an empty folder)\n" ..
       "n9 is a learner\n", "admin/add" }, { code, text, asked[1] })
   end)
 
   cluster.it("is not made where nobody can be asked, without --yes", function()
-    for _, words in ipairs { { "remove", "n4" }, { "demote", "n4" }, { "members", "set", "n1", "n2", "n3" },
-      { "remove", "n4", "--json" } } do
+    for _, words in ipairs { { "member", "remove", "n4" }, { "member", "demote", "n4" },
+      { "member", "set-voters", "n1", "n2", "n3" }, { "member", "remove", "n4", "--json" } } do
       local text, asked = expect.exit(2, order("n5", table.unpack(words)))
       assert.is_truthy(text:find("; add --yes to confirm\n", 1, true), text)
       assert.is_nil(asked)
@@ -250,25 +257,26 @@ describe("a change of voters", function()
     end)
     local hangs <close> = fake_node(nil, "")
     local addresses = table.concat({ hangs.address, blank.address, node.address }, ",")
-    local code, text = run("remove", "n4", "--yes", "--addr", addresses)
+    local code, text = run("member", "remove", "n4", "--yes", "--addr", addresses)
     assert.are.equal(0, code)
     assert.is_truthy(text:find("n4 is removed\n", 1, true), text)
-    for _, words in ipairs { { "members" }, { "remove", "n4", "--yes" } } do
+    for _, words in ipairs { { "member", "list" }, { "member", "remove", "n4", "--yes" } } do
       table.insert(words, "--addr=" .. blank.address .. "," .. blank.address)
       code, text = run(table.unpack(words))
-      assert.are.same({ 1, "moonclave: " .. words[1] .. ": n9 has not joined a cluster yet: ask a member, with " ..
-        "--addr HOST:PORT\n" }, { code, text })
+      assert.are.same({ 1, "moonclave: member " .. words[2] .. ": n9 has not joined a cluster yet: ask a member, " ..
+        "with --addr HOST:PORT\n" }, { code, text })
     end
   end)
 
   cluster.it("that leaves no majority is forced by --force only", function()
     for _, force in ipairs { false, true } do
-      local text, asked = expect.exit(0, order("n4 n5", "remove", "n3", "--yes", force and "--force" or "--timeout=60"))
+      local flag = force and "--force" or "--timeout=60"
+      local text, asked = expect.exit(0, order("n4 n5", "member", "remove", "n3", "--yes", flag))
       assert.is_truthy(text:find("n4, n5 do not answer, and 3 of them are needed: the cluster will have no " ..
         "quorum\n", 1, true), text)
       assert.are.same({ "admin/remove", { id = "n3", force = force } }, asked) -- the leader refuses the one
     end
-    local text, asked = expect.exit(0, order("n4 n5", "members", "set", "n1", "n4", "--yes"))
+    local text, asked = expect.exit(0, order("n4 n5", "member", "set-voters", "n1", "n4", "--yes"))
     local meaning = "only n1, n4 will vote, 2 voters: n4 does not answer, and 2"
     assert.is_truthy(text:find(meaning, 1, true), text)
     assert.are.same({ "admin/set", { force = false, voters = { "n1", "n4" } } }, asked)

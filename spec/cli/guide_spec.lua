@@ -25,11 +25,13 @@ local TOPICS = sorted(shell.must("ls %s", GUIDE), "(%l+)%.md")
 
 describe("moonclave help", function()
   it("lists and completes every topic, and shows it within the terminal's width", function()
-    local names, list, completion = help "--topics", help "", help "--completion bash":match "'help 1'[^\n]*"
+    local names, list, completion = help "--topics", help "guide", help "--completion bash":match "'help 1'[^\n]*"
+    local overview = help ""
     assert.same(TOPICS, sorted(names, "(%l+)\n"))
     for name in names:gmatch "%S+" do
       has(list, "\n  " .. name .. "  ")
       has(completion, " " .. name)
+      assert.matches("%s" .. name .. "%s", overview)
       local text = help(name, 72)
       assert.equal(shell.read(GUIDE .. name:match "%l+$" .. ".md"):match "[^\n]*", text:match "[^\n]*")
       for line in text:gmatch "[^\n]+" do

@@ -66,10 +66,10 @@ describe("moonclave health", function()
       { code, text })
     c:join("n2", "n1")
     cluster.eventually("n2 votes", function() -- first it has to be let in
-      local done, said = moonclave("promote", "n2", "--addr", c:address "n1")
+      local done, said = moonclave("member", "promote", "n2", "--addr", c:address "n1")
       return done == 0, said
     end)
-    assert.equal(0, (moonclave("demote", "n2", "--yes", "--addr", c:address "n1")))
+    assert.equal(0, (moonclave("member", "demote", "n2", "--yes", "--addr", c:address "n1")))
     cluster.eventually("a note", function()
       local _, said = health(c, "n1")
       return said:match "n2 is a learner: it does not vote", said

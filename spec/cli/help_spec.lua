@@ -10,8 +10,26 @@ local sh, has = shell.run, shell.has
 
 local function run(arguments) return sh("'%s' %s", program, arguments) end
 
-local commands = {}
-for name in select(2, run "help --commands"):gmatch "[^\n]+" do commands[#commands + 1] = name end
+-- The full names of everything that has a help; the commands among them that run; the subcommands of each group.
+local names, commands, groups = shell.lines(select(2, run "help --commands")), {}, {}
+for _, name in ipairs(names) do
+  local group, subcommand = name:match "^(%S+) (%S+)$"
+  if group then
+    groups[group] = groups[group] or {}
+    table.insert(groups[group], subcommand)
+  end
+end
+for _, name in ipairs(names) do
+  if not groups[name] then commands[#commands + 1] = name end
+end
+
+local function setting_flags()
+  local list = {}
+  for i, row in ipairs(require "moonclave.program".settings()) do list[i] = row.name:gsub("_", "-") end
+  return list
+end
+
+local function takes_settings(help) return help.whole:find "help settings` lists them" ~= nil end
 
 -- A help's parts: usage, text (all above the flags), flags: name -> { value, help }.
 local known = {}
@@ -19,8 +37,7 @@ local function help_of(name)
   if known[name] then return known[name] end
   local text = expect.exit(0, run("help " .. name))
   local help = { whole = text, usage = text:match "^usage: moonclave ([^\n]*)\n\n", flags = {} }
-  help.text = text:match "^[^\n]*\n\n(.-)\nFlags:\n" or text:match "^[^\n]*\n\n(.-)\nSettings, " or
-    text:match "^[^\n]*\n\n(.*)$"
+  help.text = text:match "^[^\n]*\n\n(.-)\nFlags:\n" or text:match "^[^\n]*\n\n(.*)$"
   local last
   for line in text:sub(#help.usage + #help.text):gmatch "[^\n]+" do
     local flag, rest = line:match "^  %-%-([%w-]+)(.*)$"
@@ -38,16 +55,45 @@ local function help_of(name)
 end
 
 describe("the commands", function()
-  it("are some, and the list of them says something about each", function()
+  it("are listed under four headings, or in the help of their group", function()
     assert.is_true(#commands >= 15, table.concat(commands, " "))
     local text = expect.exit(0, run "help")
-    for _, name in ipairs(commands) do
-      assert.matches("\n  " .. name:gsub("%-", "%%-") .. " +[^\n]+", text)
+    local listed = text:match "^(.*)\n`"
+    assert.equal(4, select(2, listed:match "^(.-)\n`":gsub("\n%u[%l ]+:\n", "")))
+    assert.is_true(select(2, listed:gsub("\n  %l", "")) <= 24)
+    for _, name in ipairs(names) do
+      local group, last = name:match "^(%S+) (%S+)$"
+      local list = group and help_of(group).whole or text
+      last = (last or name):gsub("%-", "%%-")
+      assert(list:find("\n  " .. last .. "  +[^\n]+") or list:find("`" .. last .. "[ `]"), name)
     end
     local exits = { [0] = "done", [1] = "failed", [2] = "wrong usage", [70] = "damaged", [74] = "disk" }
     for status, meaning in pairs(exits) do
       assert.matches(("\n  %d +[^\n]*%s"):format(status, meaning), text)
     end
+  end)
+
+  it("of a group are shown if none is named, and each has its help under its short name, too", function()
+    assert.is_truthy(groups.member and groups.repair)
+    for group, subcommands in pairs(groups) do
+      assert.same({ 0, help_of(group).whole }, { run(group .. " --help") })
+      assert.same({ 2, help_of(group).whole }, { run(group) })
+      assert.same({ 2, help_of(group).whole }, { run(group .. " --json") })
+      for _, name in ipairs(subcommands) do
+        assert.same({ 0, help_of(group .. " " .. name).whole }, { run("help " .. name) })
+      end
+    end
+  end)
+
+  it("leave the settings to `help settings`, which has each once, and the internal limits last", function()
+    local text, page = expect.exit(0, run "help settings"), expect.exit(0, run "help --man settings")
+    for _, flag in ipairs(setting_flags()) do
+      assert.equal(1, select(2, text:gsub("\n  %-%-" .. flag:gsub("%-", "%%-") .. " N", "")), flag)
+      assert.matches("\n.B \\-\\-" .. flag:gsub("-", "\\-"), page, 1, true)
+      assert.is_nil(help_of "start".flags[flag] or help_of "dev".flags[flag], flag)
+    end
+    assert.matches("election%-timeout%-ms.*policy%-dead%-ms.*\nInternal limits.*append%-window", text)
+    assert.is_true(takes_settings(help_of "start") and takes_settings(help_of "dev"))
   end)
 
   for _, name in ipairs(commands) do
@@ -65,7 +111,7 @@ describe("the commands", function()
         for flag, row in pairs(help.flags) do assert.is_true(#row.help > 3, "--" .. flag .. " has no help") end
         local own = { help.usage }
         for line in help.text:gmatch "[^\n]+" do
-          if line:find("  moonclave " .. name .. "%f[%W]") then own[#own + 1] = line end
+          if line:find("  moonclave " .. name:gsub("%-", "%%-") .. "%f[%W]") then own[#own + 1] = line end
         end
         for _, line in ipairs(own) do
           for flag in line:gmatch "%f[%S%(%[]%-%-([%w-]+)" do
@@ -104,17 +150,17 @@ describe("the commands", function()
   end
 
   it("is suggested where a name is mistyped", function()
-    for _, name in ipairs(commands) do
+    for _, name in ipairs(names) do
       if #name > 3 then
         local text = expect.exit(2, run(name .. "q"))
         assert.matches(("there is no command \"%sq\": did you mean %s?"):format(name, name), text, 1, true)
       end
     end
     -- What is typed, what is meant.
-    for _, row in ipairs { { "tpo", "top" }, { "membrs", "members" }, { "strat", "start" }, { "ransfer", "transfer" },
-      { "cnofig", "config" }, { "foo", nil }, { "settings", nil }, { "list", nil } } do
+    for _, row in ipairs { { "tpo", "top" }, { "membr", "member" }, { "strat", "start" }, { "cnofig", "config" },
+      { "ransfer", "member transfer" }, { "list", "member list" }, { "foo", nil }, { "settings", nil } } do
       local _, text = run(row[1])
-      assert.equal(row[2], text:match "did you mean (%w+)%?", text)
+      assert.equal(row[2], text:match "did you mean ([%w ]+)%?", text)
     end
   end)
 end)
@@ -126,25 +172,27 @@ describe("manual pages", function()
     local folder = os.tmpname()
     os.remove(folder)
     assert.equal(0, (sh(("mkdir '%s'"):format(folder))))
-    for _, name in ipairs { "", table.unpack(commands) } do
-      local file = ("%s/moonclave%s.1"):format(folder, name ~= "" and "-" .. name or "")
+    for _, name in ipairs { "", table.unpack(names) } do
+      local file = ("%s/moonclave%s.1"):format(folder, name ~= "" and "-" .. name:gsub(" ", "-") or "")
       assert.equal(0, (sh(("'%s' help --man %s >'%s'"):format(program, name, file))))
       local text = assert(io.open(file)):read "a"
       for _, section in ipairs { "NAME", "SYNOPSIS", "DESCRIPTION", '"EXIT STATUS"' } do
         assert.matches("\n.SH " .. section .. "\n", text, 1, true)
       end
-      if name == "" then
-        for _, command in ipairs(commands) do
-          assert.matches("moonclave\\-" .. command:gsub("-", "\\-") .. " (1)\n", text, 1, true)
+      for _, command in ipairs(names) do
+        if (command:match "^(%S+) " or "") == name then
+          assert.matches("moonclave\\-" .. command:gsub("[- ]", "\\-") .. " (1)\n", text, 1, true)
         end
-      else
+      end
+      if name ~= "" then
         for flag in pairs(help_of(name).flags) do
           assert.matches("\n.B \\-\\-" .. flag:gsub("-", "\\-"), text, 1, true)
         end
       end
     end
+    assert.equal(0, (sh(("'%s' help --man settings >'%s/moonclave-settings.7'"):format(program, folder))))
     if mandoc then -- a page has no date: it is that of a version
-      local _, text = sh(("mandoc -T lint -W warning '%s'/*.1 | grep -v 'missing date'"):format(folder))
+      local _, text = sh(("mandoc -T lint -W warning '%s'/* | grep -v 'missing date'"):format(folder))
       assert.equal("", text)
     end
     sh(("rm -rf '%s'"):format(folder))
@@ -195,14 +243,25 @@ _moonclave
   it("is a script without an error, and knows every command and flag", function()
     assert.equal(0, (sh(("bash -n '%s/completion'"):format(folder))))
     local all = { "--help", "--version" }
-    for _, name in ipairs(commands) do all[#all + 1] = name end
+    for _, name in ipairs(names) do
+      if not name:find " " then all[#all + 1] = name end
+    end
     table.sort(all)
     assert.same(all, offered "")
     for _, name in ipairs(commands) do
       local flags = { "--help" }
       for flag in pairs(help_of(name).flags) do flags[#flags + 1] = "--" .. flag end
+      for _, flag in ipairs(takes_settings(help_of(name)) and setting_flags() or {}) do
+        flags[#flags + 1] = "--" .. flag
+      end
       table.sort(flags)
-      assert.same(flags, offered(name, "--"))
+      local group, subcommand = name:match "^(%S+) (%S+)$"
+      assert.same(flags, group and offered(group, subcommand, "--") or offered(name, "--"))
+    end
+    for group, subcommands in pairs(groups) do
+      local wanted = { "--help", table.unpack(subcommands) }
+      table.sort(wanted)
+      assert.same(wanted, offered(group, ""))
     end
   end)
 
@@ -226,7 +285,8 @@ _moonclave
     assert.same({ "an app", "data", "one.lua" }, offered("sim", "--json", "--seeds", "5", ""))
     assert.same({ "an app" }, offered("start", "--addr", "127.0.0.1", ":", "5001", "--id", "=", "n1", "an"))
     assert.same({}, offered("sim", "one.lua", ""))
-    assert.same({ "set" }, offered("members", ""))
+    assert.same({ "get", "list", "set" }, offered("config", ""))
+    assert.same({ "an app", "data" }, offered("repair", "doctor", "--json", ""))
     assert.same({ "start", "status" }, offered("help", "sta"))
     assert.same({ "one.lua" }, offered("sim", "--", "on"))
   end)
@@ -243,7 +303,7 @@ describe("completion of zsh", function()
     local code, text = run "help --completion zsh"
     assert.equal(0, code)
     assert.matches("^#compdef moonclave\n", text)
-    for _, name in ipairs(commands) do assert.matches("\n        " .. name .. ") _arguments", text, 1, true) end
+    for _, name in ipairs(commands) do assert.matches("\n        '" .. name .. "') _arguments", text, 1, true) end
     if not has "zsh" then return end
     code, text = sh(("'%s' help --completion zsh | zsh -n"):format(program))
     assert.same({ 0, "" }, { code, text })

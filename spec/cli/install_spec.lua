@@ -49,7 +49,7 @@ describe("make install", function()
       assert.is_true(contains(tree, path), path .. " is not in:\n" .. table.concat(tree, "\n"))
     end
     for _, name in ipairs(shell.lines(shell.must("'%s' help --commands", shell.program))) do
-      assert.is_true(contains(tree, "share/man/man1/moonclave-" .. name .. ".1"), name)
+      assert.is_true(contains(tree, "share/man/man1/moonclave-" .. name:gsub(" ", "-") .. ".1"), name)
     end
   end)
 

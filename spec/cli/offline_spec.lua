@@ -108,7 +108,7 @@ end
 
 -- ---- log ----
 
-describe("moonclave log", function()
+describe("moonclave inspect log", function()
   it("prints an entry a line, commands as Lua, and changes nothing", with_folder(function(folder)
     local entries = commands(2)
     entries[4] = { type = 1, payload = configuration_of({ CLUSTER_OF_THREE[1], CLUSTER_OF_THREE[2] }, 0), term = 2 }
@@ -118,7 +118,7 @@ describe("moonclave log", function()
     entries[7] = { payload = "\xc1 no value", term = 3 }
     folder_with(folder, entries)
     local before = contents(folder)
-    local text = expect.exit(0, run("log", folder))
+    local text = expect.exit(0, run("inspect", "log", folder))
     assert.are.same(before, contents(folder))
     local lines = {}
     for line in text:gmatch "[^\n]+" do lines[#lines + 1] = line end
@@ -138,7 +138,7 @@ describe("moonclave log", function()
     for i = 30, 41 do entries[i] = { payload = entries[i], term = 2 } end
     folder_with(folder, entries)
     local function indexes(...)
-      local text = expect.exit(0, run("log", folder, ...))
+      local text = expect.exit(0, run("inspect", "log", folder, ...))
       local list = {}
       for index in text:gmatch "\n *(%d+)  t" do list[#list + 1] = tonumber(index) end
       return list
@@ -159,13 +159,13 @@ describe("moonclave log", function()
     local long, list = ("x"):rep(100), {}
     for i = 1, 20 do list[i] = i end
     folder_with(folder, { command("put", { value = long }), command("put", list) })
-    local short <close> = screen.open({ cluster.program, "log", folder }, { columns = 200 })
+    local short <close> = screen.open({ cluster.program, "inspect", "log", folder }, { columns = 200 })
     short:expect(("x"):rep(60) .. '"%.%.%. %(100 bytes%) }.*12, %.%.%. 8 more }')
-    local whole <close> = screen.open({ cluster.program, "log", folder, "--all" }, { columns = 200 })
+    local whole <close> = screen.open({ cluster.program, "inspect", "log", folder, "--all" }, { columns = 200 })
     whole:expect('"' .. long .. '" }.*19, 20 }')
-    local _, text = run("log", folder)
+    local _, text = run("inspect", "log", folder)
     assert.is_truthy(text:find('"' .. long .. '" }', 1, true) and text:find("19, 20 }", 1, true), text)
-    _, text = run("log", folder, "--json", "--first=1")
+    _, text = run("inspect", "log", folder, "--json", "--first=1")
     assert.is_truthy(text:find('"payload":{"arguments":{"value":"' .. long .. '"},"command":"put"}', 1, true), text)
   end))
 
@@ -173,27 +173,27 @@ describe("moonclave log", function()
     folder_of(folder, 9)
     os.remove(folder .. "/moonclave.db-wal")
     flip(folder .. "/moonclave.db", "v005")
-    local text = expect.exit(70, run("log", folder))
+    local text = expect.exit(70, run("inspect", "log", folder))
     assert.is_truthy(text:find("\n 6  damaged: entry 6: its checksum does not match\n", 1, true), text)
     assert.is_truthy(text:find("v004", 1, true) and text:find("v006", 1, true), text)
-    assert.is_truthy(text:find("1 of these entries are damaged: see `" .. cluster.program .. " doctor", 1, true), text)
-    text = expect.exit(70, run("log", folder, "--json", "--from=6", "--to=6"))
+    assert.matches("1 of these entries are damaged: see `" .. cluster.program .. " repair doctor", text, 1, true)
+    text = expect.exit(70, run("inspect", "log", folder, "--json", "--from=6", "--to=6"))
     assert.is_truthy(text:find('{"damaged":"entry 6: its checksum does not match","index":6}', 1, true), text)
   end))
 
   it("refuses a folder that is in use, one that is none, and nonsense", with_folder(function(folder, top)
     local s = folder_with(folder, commands(1), { kill = true })
-    local code, text = run("log", folder)
+    local code, text = run("inspect", "log", folder)
     assert.are.equal(1, code)
     assert.is_truthy(text:find("a node is running on this folder", 1, true), text)
     s:close()
-    assert.are.equal(0, (run("log", folder)))
+    assert.are.equal(0, (run("inspect", "log", folder)))
     for _, mistake in ipairs {
       { 1, "there is no node data here", top .. "/none" }, { 1, "there is no node data here", top },
       { 2, "DATA is missing" }, { 2, "--type spam: the types are noop", folder, "--type=spam" },
       { 2, "cannot be combined", folder, "--first=1", "--last=1" }, { 2, "must be 1 to", folder, "--first=0" },
     } do
-      code, text = run("log", table.unpack(mistake, 3))
+      code, text = run("inspect", "log", table.unpack(mistake, 3))
       assert.are.equal(mistake[1], code, text)
       assert.is_truthy(text:find(mistake[2], 1, true), text)
     end
@@ -214,7 +214,7 @@ end
 -- ---- doctor ----
 
 local function doctor(folder, ...)
-  local code, text = run("doctor", folder, "--json", "--alone", ...)
+  local code, text = run("repair", "doctor", folder, "--json", "--alone", ...)
   local json = {}
   json.sound = text:find('"sound":true', 1, true) ~= nil
   json.text = text
@@ -228,11 +228,11 @@ local function doctor(folder, ...)
   return code, json
 end
 
-describe("moonclave doctor", function()
+describe("moonclave repair doctor", function()
   it("finds a sound folder sound, and changes nothing", with_folder(function(folder)
     folder_of(folder, 50)
     local before = contents(folder)
-    local text = expect.exit(0, run("doctor", folder))
+    local text = expect.exit(0, run("repair", "doctor", folder))
     assert.is_truthy(text:find("sound: every checksum is right", 1, true), text)
     assert.is_truthy(text:find("log: entries 1 to 51, the last of term 1", 1, true), text)
     assert.is_truthy(text:find("n1 127.0.0.1:1, n2 127.0.0.1:2, n3 127.0.0.1:3", 1, true), text)
@@ -241,10 +241,10 @@ describe("moonclave doctor", function()
 
   it("refuses a folder that is in use, and says where it cannot look", with_folder(function(folder, top)
     local s = folder_with(folder, commands(1), { kill = true })
-    assert.are.equal(1, (run("doctor", folder)))
+    assert.are.equal(1, (run("repair", "doctor", folder)))
     s:close()
-    assert.are.equal(1, (run("doctor", top .. "/none")))
-    assert.are.equal(2, (run "doctor"))
+    assert.are.equal(1, (run("repair", "doctor", top .. "/none")))
+    assert.are.equal(2, (run("repair", "doctor")))
   end))
 
   -- Root may do everything, except what is taken from it.
@@ -260,18 +260,17 @@ describe("moonclave doctor", function()
     for _, path in ipairs { folder .. "/moonclave.db", folder .. "/acknowledged", folder } do
       local mode = uv.fs_stat(path).mode & 511
       assert(uv.fs_chmod(path, 0))
-      for _, words in ipairs { { "doctor" }, { "log" }, { "recover", "--yes" }, { "start", "--id=n1" } } do
-        local arguments = words[1] == "start" and { "start", "--id=n1", "--addr=127.0.0.1:1", "--data=" .. folder } or
-          { words[1], folder, words[2] }
-        local code, text = humble(table.unpack(arguments))
-        assert.are.equal(words[1] == "doctor" and 1 or 74, code, text)
+      for _, words in ipairs { { "repair", "doctor", folder }, { "inspect", "log", folder },
+        { "repair", "recover", folder, "--yes" }, { "start", "--id=n1", "--addr=127.0.0.1:1", "--data=" .. folder } } do
+        local code, text = humble(table.unpack(words))
+        assert.are.equal(words[2] == "doctor" and 1 or 74, code, text)
         assert.is_truthy(text:find(path .. ": no permission to read and write: Permission denied", 1, true), text)
       end
       assert(uv.fs_chmod(path, mode))
     end
-    local text = expect.exit(1, run("doctor", file))
+    local text = expect.exit(1, run("repair", "doctor", file))
     assert.is_truthy(text:find("this is a file, not a data folder", 1, true), text)
-    assert.are.equal(0, (run("doctor", folder)))
+    assert.are.equal(0, (run("repair", "doctor", folder)))
   end))
 
   -- What is damaged; how; the parts it is found in, and where.
@@ -301,7 +300,7 @@ describe("moonclave doctor", function()
       local expected = damage[3]
       assert(parts[expected[1]], found.text)
       if expected[1] == "identity" then
-        local _, text = run("doctor", folder)
+        local _, text = run("repair", "doctor", folder)
         assert.is_truthy(text:find("the folder's node id is unreadable: no node starts on it", 1, true), text)
         assert.is_nil(text:find "ID may not vote")
       end
@@ -342,7 +341,7 @@ describe("moonclave doctor", function()
     local found = expect.exit(70, doctor(folder))
     assert.are.equal("snapshot", found.findings[1].part)
     assert.is_truthy(found.text:find("the system's tree: ", 1, true), found.text)
-    assert.are.equal(70, (run("recover", folder, "--yes"))) -- a node would not start from it
+    assert.are.equal(70, (run("repair", "recover", folder, "--yes"))) -- a node would not start from it
 
     local snapshot = folder .. "/snapshot-0"
     local whole = cluster.read_file(snapshot)
@@ -376,9 +375,9 @@ end)
 
 -- ---- recover ----
 
-describe("moonclave recover", function()
+describe("moonclave repair recover", function()
   local function recover(...)
-    local code, text = run("recover", ...)
+    local code, text = run("repair", "recover", ...)
     return code, text
   end
 
@@ -405,7 +404,7 @@ describe("moonclave recover", function()
       assert.are.same({ "n1", 11, 0 }, { servers[1].id, servers[1].incarnation, servers[1].role })
       assert.are.equal(1, #servers)
       s:close()
-      assert.are.equal(0, (run("doctor", folder)))
+      assert.are.equal(0, (run("repair", "doctor", folder)))
       -- There is nothing to recover any more.
       code, text = recover(folder, "--yes")
       assert.are.equal(1, code)
@@ -418,7 +417,7 @@ describe("moonclave recover", function()
     local before = contents(folder)
     local blocks = #before["moonclave.db-wal"] // 512 + 1 -- enough for the copy
     local code, text = cluster.execute("/bin/sh", { "-c", 'ulimit -f ' .. blocks .. '; exec "$0" "$@"',
-      cluster.program, "recover", folder, "--yes" })
+      cluster.program, "repair", "recover", folder, "--yes" })
     assert.are.equal(74, code, text)
     assert.is_truthy(text:find("cannot be committed: ", 1, true), text)
     assert.is_truthy(text:find("; the original folder is in " .. folder .. ".before-recovery\n", 1, true), text)
@@ -488,7 +487,7 @@ describe("moonclave recover", function()
     os.remove(folder .. "/moonclave.db-wal")
     flip(folder .. "/moonclave.db", "v003")
     for _, row in ipairs { { 1, "never a member", top .. "/blank" }, { 1, "that node was removed", top .. "/removed" },
-      { 70, "moonclave doctor", folder } } do
+      { 70, "moonclave repair doctor", folder } } do
       local before = contents(row[3])
       local code, text = recover(row[3], "--yes")
       assert.are.equal(row[1], code, text)

@@ -1,4 +1,4 @@
--- `moonclave replay` on the folder of a real node.
+-- `moonclave inspect replay` on the folder of a real node.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -44,6 +44,8 @@ function fsm.commands.deep(state) state.moved.inner.n = 2.0 end
 function fsm.commands.refuse(state) state.undone = true return nil, "no" end
 return fsm
 ]]
+
+local function replay(...) return run("inspect", "replay", ...) end
 
 describe("replay", function()
   local folder, c, data, hash
@@ -94,7 +96,7 @@ describe("replay", function()
 
   cluster.it("reaches the node's state through a duplicate, a deploy and a restore, and writes nothing", function()
     local files = shell.must("cksum %s/*", data)
-    local text = expect.exit(0, run("replay", data))
+    local text = expect.exit(0, replay(data))
     has(text, "state hash " .. hash, "matches the node's snapshot", "=> 10  (not run", "prices[7]: 10 -> 100",
       "list[1]: 3 -> 1", "box: { inner = { n = 1 } } -> (none)", "moved.inner.n: 2 -> 2.0", "from: (none) -> 1",
       "prices[7]: 100 -> 10", "=> rejected")
@@ -106,26 +108,26 @@ describe("replay", function()
     local node <close> = cluster.started { nodes = 1 }
     node:http("n1", "PUT", "/kv/a", ("x"):rep(300) .. "!")
     node:stop "n1"
-    has(expect.exit(0, run("replay", node.nodes.n1.data)), '-> { revision = 3, value = "' .. ("x"):rep(300) .. '!" }')
+    has(expect.exit(0, replay(node.nodes.n1.data)), '-> { revision = 3, value = "' .. ("x"):rep(300) .. '!" }')
   end)
 
   cluster.it("selects by key and by index", function()
-    has(expect.exit(0, run("replay", data, "--key", "prices.7")), ", 3 shown")
-    has(expect.exit(0, run("replay", data, "--key", "box.inner.n")), "box.inner.n: 1 -> (none)")
-    local index = expect.exit(0, run("replay", data)):match "\n(%d+) [^\n]*by = 90"
-    has(expect.exit(0, run("replay", data, "--from", index, "--to", index, "--json")), ", 1 shown",
+    has(expect.exit(0, replay(data, "--key", "prices.7")), ", 3 shown")
+    has(expect.exit(0, replay(data, "--key", "box.inner.n")), "box.inner.n: 1 -> (none)")
+    local index = expect.exit(0, replay(data)):match "\n(%d+) [^\n]*by = 90"
+    has(expect.exit(0, replay(data, "--from", index, "--to", index, "--json")), ", 1 shown",
       '"changes":[{"after":100,"before":10,"keys":["prices",7],"path":"prices[7]"}]')
-    has(expect.exit(2, run("replay", data, "--key", "a..b")), "is not a path")
+    has(expect.exit(2, replay(data, "--key", "a..b")), "is not a path")
   end)
 
   cluster.it("shows what differs with the next app", function()
-    has(expect.exit(0, run("replay", data, "--app", app(3, 50))), "(version 1 to 3)", "=> 100, next app: 50",
+    has(expect.exit(0, replay(data, "--app", app(3, 50))), "(version 1 to 3)", "=> 100, next app: 50",
       "prices[7]: 100, next app: 50", ", 1 with differences")
   end)
 
   cluster.it("starts from a backup, with its idempotency keys", function()
-    has(expect.exit(0, run("replay", data, "--backup", folder .. "/backup")), "from the backup", "10  (not run", hash)
-    has(expect.exit(2, run("replay", folder .. "/backup")), "no entries", "--history")
+    has(expect.exit(0, replay(data, "--backup", folder .. "/backup")), "from the backup", "10  (not run", hash)
+    has(expect.exit(2, replay(folder .. "/backup")), "no entries", "--history")
   end)
 
   -- A folder whose log has an INIT, and then these entries: { type, payload }.
@@ -145,7 +147,7 @@ describe("replay", function()
 
   cluster.it("skips what a later entry skips, and marks entries that may not be committed", function()
     local add = { 4, { "add", { id = 1, by = 5 } } }
-    local text = expect.exit(0, run("replay", forged("/skip", { add, add, { 7, { index = 2 } } }), "--to", "3"))
+    local text = expect.exit(0, replay(forged("/skip", { add, add, { 7, { index = 2 } } }), "--to", "3"))
     has(text, "had it skipped", "prices[1]: (none) -> 5", "does not tell whether")
     assert.is_nil(text:find "5 %-> 10")
   end)
@@ -165,10 +167,10 @@ describe("replay", function()
   cluster.it("starts from the snapshot of a shortened log, and refuses backups that do not fit", function()
     local other <close>, its_hash = history("/other", { "--trailing-entries=2" })
     local short = other.nodes.n1.data
-    has(expect.exit(0, run("replay", short)), "from the snapshot", "prices[7]: 10 -> 100", "matches the node's",
+    has(expect.exit(0, replay(short)), "from the snapshot", "prices[7]: 10 -> 100", "matches the node's",
       "prices[8]: (none) -> 1", its_hash)
-    has(expect.exit(1, run("replay", short, "--from", "1")), "cannot be replayed")
-    has(expect.exit(70, run("replay", data, "--backup", folder .. "/other")), "another history")
+    has(expect.exit(1, replay(short, "--from", "1")), "cannot be replayed")
+    has(expect.exit(70, replay(data, "--backup", folder .. "/other")), "another history")
   end)
 
   describe("of the history", function()
@@ -208,7 +210,7 @@ describe("replay", function()
       add(30)
       expect.exit(0, ask("config", "set", "snapshot_idle_entries=20"))
       node:stop "n1"
-      has(expect.exit(0, run("replay", node.nodes.n1.data)), "prices[1]: 20 -> 21", ", 30 shown",
+      has(expect.exit(0, replay(node.nodes.n1.data)), "prices[1]: 20 -> 21", ", 30 shown",
         ("index %d matches"):format(zero + 50))
       restart()
       has(node:status "n1", ('"first_index":%d,'):format(zero + 46))
@@ -238,8 +240,8 @@ describe("replay", function()
       local range = ("entries %d to %d"):format(zero + 11, zero + 30)
       has(expect.exit(0, ask("backup", path, "--history")), range)
       has(expect.exit(0, run("backup", "--verify", path)), range)
-      has(expect.exit(0, run("replay", path)), range, "prices[1]: 29 -> 30", ", 20 shown", "matches the node's")
-      has(expect.exit(0, run("replay", path, "--app", app(3, 29))), "=> 30, next app: 29")
+      has(expect.exit(0, replay(path)), range, "prices[1]: 29 -> 30", ", 20 shown", "matches the node's")
+      has(expect.exit(0, replay(path, "--app", app(3, 29))), "=> 30, next app: 29")
       add(1)
       expect.exit(0, ask("restore", path, "--yes"))
       has(expect.exit(0, eval "at(status().applied_index).prices[1] == 30"), "true")
@@ -271,8 +273,8 @@ describe("replay", function()
         end)
         node:stop "n1"
         local its = node.nodes.n1.data
-        has(expect.exit(0, run("replay", its)), "give --backup", ", 1 shown")
-        has(expect.exit(2, run("replay", its, "--backup", folder .. "/early")), "use a backup of index")
+        has(expect.exit(0, replay(its)), "give --backup", ", 1 shown")
+        has(expect.exit(2, replay(its, "--backup", folder .. "/early")), "use a backup of index")
       end)
     end
   end)

@@ -16,7 +16,7 @@ local function leader(c, heir, wanted)
   return cluster.eventually(heir .. " leads", function()
     local name = c:leader()
     if wanted(name) then return name end
-    return nil, select(2, cluster.moonclave("transfer", heir, "--addr=" .. c:address(name)))
+    return nil, select(2, cluster.moonclave("member", "transfer", heir, "--addr=" .. c:address(name)))
   end)
 end
 

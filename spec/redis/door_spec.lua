@@ -457,7 +457,7 @@ describe("the Redis door", function()
     assert.equal(1, code)
     c:stop "n1"
     assert.matches('"answer":%[{"answer":1,"code":"ok"},{"answer":{"code":"sold_out".-"code":"rejected"},{"answer":2,',
-      (select(2, cluster.moonclave("replay", c.nodes.n1.data, "--json"))))
+      (select(2, cluster.moonclave("inspect", "replay", c.nodes.n1.data, "--json"))))
   end)
 
   cluster.it("says that the app did not load", function()

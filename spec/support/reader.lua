@@ -49,11 +49,17 @@ function reader:start(app, redis)
   end)
 end
 
+-- Adds --addr after the name of a command that connects. `second` is the next word with its space, which is a part of
+-- the name if `first` is a group.
+local function with_address(first, second)
+  local name, rest = first, second
+  if commands.load(first .. second) then name, rest = first .. second, "" end
+  return (commands.load(name) or {}).connects and ("moonclave %s --addr 127.0.0.1:5001%s"):format(name, rest)
+end
+
 -- The arguments of sh for a command. The default address is a port like any other.
 function reader:shell(command)
-  local line = command:find "%-%-addr" and command or command:gsub("moonclave (%l+)", function(name)
-    return (commands.load(name) or {}).connects and ("moonclave %s --addr 127.0.0.1:5001"):format(name)
-  end)
+  local line = command:find "%-%-addr" and command or command:gsub("moonclave (%l+)( ?[%l-]*)", with_address)
   if line:find "^busted" or line:find "^lua5" then -- they load modules that may need the sanitizers
     line = ("LD_PRELOAD='%s' %s"):format(os.getenv "LD_PRELOAD" or "", line)
   end

@@ -1,5 +1,5 @@
 /*
- * moonclave.replica: a host without Raft, disk or network, for `moonclave replay`. It applies entries with the code of
+ * moonclave.replica: a host without Raft, disk or network, for `inspect replay`. It applies entries with the code of
  * a running node, so sessions, settings, deploys and restores have the same outcomes. Entries are bytes (raft/entry.h).
  *
  *   new() -> replica

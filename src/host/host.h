@@ -25,7 +25,7 @@
 struct host;
 struct sessions;
 
-/* Labels with this prefix are reserved for the program. A cluster that `moonclave recover` started has two of them on
+/* Labels with this prefix are reserved for the program. A cluster that `repair recover` started has two of them on
  * the only server of its first configuration: the id of the old cluster, and a random number. */
 #define HOST_OWN_LABELS     "moonclave."
 #define HOST_RECOVERED_FROM HOST_OWN_LABELS "recovered_from"

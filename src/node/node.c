@@ -58,7 +58,7 @@ static uint64_t random_number(void)
 
 static void say_doctor(const char *folder)
 {
-    fprintf(stderr, "moonclave: `moonclave doctor %s` says what is damaged and what to do\n", folder);
+    fprintf(stderr, "moonclave: `moonclave repair doctor %s` says what is damaged and what to do\n", folder);
 }
 
 static enum exit_status say(const struct error *error)

@@ -54,7 +54,7 @@ enum raft_entry_type { /* frozen numbers */
 /* Flags of an entry (frozen bits). */
 #define RAFT_ENTRY_KEYED      1 /* COMMAND: (session, sequence) is the hash of an idempotency key */
 #define RAFT_ENTRY_PROVENANCE 2 /* COMMAND, SESSION: `provenance` is stored. Without this flag it is all zero */
-#define RAFT_ENTRY_RECOVERY   4 /* CONFIGURATION: `moonclave recover` wrote it; entries may be lost here */
+#define RAFT_ENTRY_RECOVERY   4 /* CONFIGURATION: `moonclave repair recover` wrote it; entries may be lost here */
 
 /* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a reference. */
 struct raft_payload {

@@ -229,7 +229,7 @@ struct state_key state_key_at(const struct state_table *table, uint64_t below);
 struct state_table *state_system_root(const struct state *state);           /* null: there is none */
 void state_put_system_root(struct state *state, struct state_table *built); /* takes a table from state_build */
 
-/* ---- observing which keys a transaction writes, for `moonclave replay` and readers.h ---- */
+/* ---- observing which keys a transaction writes, for `inspect replay` and readers.h ---- */
 /* state_commit calls `wrote` for each write to a table that is still in the tree. `path` is the hash of that table's
  * path. A null key means that any key may have changed. */
 struct state_observer {

@@ -61,7 +61,7 @@ function cluster:ask_leader(method, always)
   return self:call(method)
 end
 
-function cluster:order(action, arguments)
+function cluster:admin(action, arguments)
   local result, err = self.client:admin(action, arguments, self:where(self:left()))
   if err then self.explain_call(err, "admin/" .. action) end
   return result
@@ -101,7 +101,7 @@ local function wait_for_vote(self, id)
     sleep(TURN_S)
   until channel.clock() > deadline
   self:wait_text(nil)
-  fail("timeout", "%s has not caught up in time. It will vote once it has; `members` shows its progress", id)
+  fail("timeout", "%s has not caught up in time. It will vote once it has: see `moonclave member list`", id)
 end
 
 -- Tells a user who adds a server before it runs how to start it.
@@ -116,30 +116,30 @@ end
 -- server: { id, address, learner, labels, force }. Returns when the server votes; at once if it is to stay a learner.
 function cluster:add(server)
   say_what_is_awaited(self, server)
-  local result = self:order("add", server)
+  local result = self:admin("add", server)
   if not server.learner then wait_for_vote(self, server.id) end
   return result
 end
 
 function cluster:promote(id, options)
-  local result = self:order("promote", { id = id, force = options and options.force or false })
+  local result = self:admin("promote", { id = id, force = options and options.force or false })
   wait_for_vote(self, id)
   return result
 end
 
 function cluster:remove(id, options)
-  return self:order("remove", { id = id,
+  return self:admin("remove", { id = id,
     force = agreed(self, options, voters.consequence("removing", id, self:members())) })
 end
 
 function cluster:demote(id, options)
-  return self:order("demote", { id = id,
+  return self:admin("demote", { id = id,
     force = agreed(self, options, voters.consequence("demoting", id, self:members())) })
 end
 
 -- Makes exactly these servers the voters.
 function cluster:set_voters(ids, options)
-  return self:order("set", { voters = ids,
+  return self:admin("set", { voters = ids,
     force = agreed(self, options, voters.consequence_of_all(ids, self:members())) })
 end
 
@@ -159,7 +159,7 @@ end
 -- Revokes the tokens of that name. Returns when every member refuses them, and raises if one has not confirmed it.
 function cluster:revoke(name)
   local members = self:members()
-  local result = self:order("revoke", { name = name })
+  local result = self:admin("revoke", { name = name })
   local own = (proof.token or ""):match "^mct1%.%a+%.([^.]+)" == name
   local deadline = channel.clock() + math.min(self:left(), APPLY_S)
   repeat
@@ -172,8 +172,8 @@ function cluster:revoke(name)
     .. "see `moonclave health`, and repeat this command", name, table.concat(members, ", "))
 end
 
-function cluster:transfer(id) return self:order("transfer", id and { id = id } or nil) end
-function cluster:priority(id, number) return self:order("priority", { id = id, priority = number }) end
-function cluster:snapshot() return self:order "snapshot" end
+function cluster:transfer(id) return self:admin("transfer", id and { id = id } or nil) end
+function cluster:priority(id, number) return self:admin("priority", { id = id, priority = number }) end
+function cluster:snapshot() return self:admin "snapshot" end
 
 return cluster

@@ -38,7 +38,7 @@ An app may have a policy, which decides about members. Without one, the default 
 ---                                   since the leader was elected
 ---@field lag integer                 how many entries it is behind
 ---@field promotable boolean          a learner that the policy may promote; false if an operator wants it to stay one
----@field priority integer            the server with the highest priority should lead (`moonclave priority`)
+---@field priority integer            the server with the highest priority should lead (`moonclave member priority`)
 ---@field labels table<string, string>
 ---@field zone? string                labels.zone
 

@@ -70,7 +70,8 @@ local missing = {
   ["FAILOVER PSYNC REPLCONF REPLICAOF ROLE SLAVEOF SYNC"] = "Raft replicates and elects; see `moonclave status`",
   ["BGREWRITEAOF BGSAVE LASTSAVE SAVE"] = "every write is on disk; see `moonclave backup`",
   ["DUMP RESTORE"] = "they use the format of Redis' files",
-  ["DEBUG LATENCY MEMORY MONITOR OBJECT SLOWLOG"] = "about Redis' internals; see `moonclave top` and `moonclave log`",
+  ["DEBUG LATENCY MEMORY MONITOR OBJECT SLOWLOG"] =
+    "about Redis' internals; see `moonclave top` and `moonclave inspect log`",
   ["GEOADD GEODIST GEOHASH GEOPOS GEOSEARCH GEOSEARCHSTORE"] = "left out to keep the app small",
   ["GEORADIUS GEORADIUS_RO GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO"] = "left out to keep the app small",
   ["LCS LOLWUT PFADD PFCOUNT PFDEBUG PFMERGE PFSELFTEST"] = "left out to keep the app small",

@@ -455,16 +455,16 @@ error "not reached"
     end)
 
     cluster.it("shows the labels that servers have, as the command does that gives them", function()
-      local function moonclave(...)
-        local words = { ... }
+      local function member(...)
+        local words = { "member", ... }
         words[#words + 1] = "--addr=" .. address
         return cluster.execute(cluster.program, words)
       end
       local heads, of_n1 = {}, "\nn1  [^\n]*  (%S+)\n"
       local rows = { { { "zone=b", "rack=7" }, "rack=7,zone=b" }, { { "zone=", "row=2" }, "rack=7,row=2" } }
       for i, row in ipairs(rows) do
-        assert.same({ 0, "n1 is labelled\n" }, { moonclave("label", "n1", table.unpack(row[1])) })
-        local text = expect.exit(0, moonclave "members")
+        assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", table.unpack(row[1])) })
+        local text = expect.exit(0, member "list")
         heads[i] = text:match "^[^\n]+"
         assert.equal(row[2], text:match(of_n1), text)
         local _, shown = run { address, "-e", "members()" }
@@ -473,18 +473,18 @@ error "not reached"
         assert.is_truthy(answer.body:find('"id":"n1","labels":{"rack":"7",', 1, true), answer.body)
       end
       assert.matches("contact  labels$", heads[1])
-      assert.same({ 0, "n1 is labelled\n" }, { moonclave("label", "n1", "rack=", "row=") })
-      local _, text = moonclave "members"
+      assert.same({ 0, "n1 is labelled\n" }, { member("label", "n1", "rack=", "row=") })
+      local _, text = member "list"
       assert.matches("contact\n", text)
       assert.is_nil(c:http("n2", "GET", "/v1/members").body:find "labels")
       for _, row in ipairs { { { "n1" }, "NAME=TEXT is missing" }, { { "n1", "zone" }, '"zone" is not NAME=TEXT' },
         { { "n1", "=b" }, '"=b" is not NAME=TEXT' } } do
-        local problem = expect.exit(2, moonclave("label", table.unpack(row[1])))
+        local problem = expect.exit(2, member("label", table.unpack(row[1])))
         assert.matches(row[2], problem, 1, true)
       end
-      local code, problem = moonclave("label", "n9", "zone=a")
+      local code, problem = member("label", "n9", "zone=a")
       assert.is_true(code ~= 0 and problem:find "n9" ~= nil, problem)
-      code, problem = moonclave("label", "n1", "moonclave.wants=voter")
+      code, problem = member("label", "n1", "moonclave.wants=voter")
       assert.is_true(code ~= 0 and problem:find "reserved for the program" ~= nil, problem)
     end)
 

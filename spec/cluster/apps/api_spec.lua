@@ -180,9 +180,10 @@ describe("an app's clients", function()
 
   it("of several addresses ask the first that answers", function()
     local several = "127.0.0.1:1, " .. address
-    for _, command in ipairs { "status", "members", "snapshot" } do
-      local code, text = run(command, "--addr", several)
-      assert.equal(0, code, command .. text)
+    for _, command in ipairs { { "status" }, { "member", "list" }, { "snapshot" } } do
+      table.insert(command, "--addr=" .. several)
+      local code, text = run(table.unpack(command))
+      assert.equal(0, code, command[1] .. text)
     end
     assert.equal(0, (run("config", "list", "--addr", several)))
     assert.equal(0, (run("backup", c.folder .. "/backup", "--addr", several)))

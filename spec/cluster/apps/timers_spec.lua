@@ -7,7 +7,11 @@ local APP = "spec/sim/timed/alarms.lua"
 local function has(text, part) assert.matches(part, text, 1, true) end
 local function get(c, path, node) return assert(c:http(node or "n1", "GET", path)).body end
 local function number(text, name) return tonumber(text:match('"' .. name .. '":(%d+)')) end
-local function at(c, ...) return select(2, cluster.moonclave(..., "--addr", c:address "n1", select(2, ...))) end
+local function at(c, ...)
+  local words = { ... }
+  words[#words + 1] = "--addr=" .. c:address "n1"
+  return select(2, cluster.moonclave(table.unpack(words)))
+end
 
 local function command(c, name, body)
   local answer = assert(c:http("n1", "POST", "/v1/command/" .. name, body))
@@ -27,7 +31,7 @@ describe("timers in a cluster", function()
     has(at(c, "events", "--once", "--type", "timer_failed"), "out of order")
     c:stop "n1"
     assert.matches("timer 2 %(raise%) failed at index %d+: command_failed: fsm.lua:%d+: out of order", c:log "n1")
-    local _, replay = cluster.moonclave("replay", c.nodes.n1.data)
+    local _, replay = cluster.moonclave("inspect", "replay", c.nodes.n1.data)
     assert.matches("timer 3, %d+ ms late: ring", replay)
     has(replay, "rung: 0 -> 1")
     has(replay, "leases.a: true -> (none)")
@@ -68,7 +72,7 @@ describe("timers in a cluster", function()
       c:launch "n1"
     end
     local index = cluster.eventually("it halts", function() return (c:status "n1" or ""):match 'halted_at":([1-9])' end)
-    has(at(c, "skip", index, "--yes"), "is skipped")
+    has(at(c, "repair", "skip", index, "--yes"), "is skipped")
     has(c:status "n1", '"failed":2,"pending":0')
   end)
 end)

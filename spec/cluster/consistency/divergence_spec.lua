@@ -119,12 +119,12 @@ describe("a node that computes differently", function()
     reader.quotes("operating", "the state diverged", c:log "n2")
     assert.is_nil(io.open(c.nodes.n2.data .. "/diverged"))
     for _, name in ipairs(c:others "n2") do assert.is_nil(c:log(name):find "the state diverged") end
-    has(select(2, run("choose", "n2", "--yes", "--addr", c:address "n1")), "there is nothing to choose")
+    has(select(2, run("repair", "choose", "n2", "--yes", "--addr", c:address "n1")), "there is nothing to choose")
 
     c:kill "n2" -- as if in the middle of the repair
     cluster.write_file(c.nodes.n2.data .. "/diverged", "")
-    has(select(2, run("doctor", c.nodes.n2.data, "--alone")), "the state of n2 has diverged")
-    has(select(2, run("recover", c.nodes.n2.data, "--yes")), "/diverged to accept this state")
+    has(select(2, run("repair", "doctor", c.nodes.n2.data, "--alone")), "the state of n2 has diverged")
+    has(select(2, run("repair", "recover", c.nodes.n2.data, "--yes")), "/diverged to accept this state")
     c:start "n2"
     logs(c, "n2", "divergence-last.backup")
     answers(c, "n2", "cost", "8.0")
@@ -134,7 +134,7 @@ describe("a node that computes differently", function()
     local c <close> = start(3, { n2 = "8.5" })
     c:start()
     cluster.eventually("n2 leads", function()
-      return c:leader() == "n2" or run("transfer", "n2", "--addr", c:address "n2") == 0
+      return c:leader() == "n2" or run("member", "transfer", "n2", "--addr", c:address "n2") == 0
     end)
     assert.are.equal(200, post(c, "n2", "price", '{"x":4}').status)
     logs(c, "n2", "divergence-first.backup")
@@ -181,7 +181,7 @@ describe("a node that computes differently", function()
     post(c, "n1", "price", '{"x":4}')
     for _, name in ipairs(c.names) do
       logs(c, name, "no majority agrees")
-      has(post(c, name, "count").body, "moonclave choose ID")
+      has(post(c, name, "count").body, "moonclave repair choose ID")
       assert.are.equal(503, stale(c, name, "cost").status)
       assert.are.equal(503, c:http(name, "GET", "/v1/query/cost?wait=0s&timeout=0.05&consistency=stale").status)
     end
@@ -189,11 +189,13 @@ describe("a node that computes differently", function()
     c:launch "n3"
     has(cluster.eventually("n3 answers", function() return c:status "n3" end), '"consistency":"disputed"')
     has(select(2, run("health", "--addr", c:address "n1")), "unavailable")
-    has(select(2, run("choose", "n9", "--yes", "--addr", c:address "n1")), "no such voter")
+    has(select(2, run("repair", "choose", "n9", "--yes", "--addr", c:address "n1")), "no such voter")
     has(select(2, run("repl", c:address "n1", "-e", 'choose "n3"')), "add -y to confirm")
     has(select(2, run("repl", c:address "n1", "-y", "-e", 'choose "n9"')), "no such voter")
     local function here(line) return line .. " --addr " .. c:address "n1" end
-    cluster.eventually("a choice", function() return reader.command("operating", "moonclave choose", here) == 0 end)
+    cluster.eventually("a choice", function()
+      return reader.command("operating", "moonclave repair choose", here) == 0
+    end)
     for _, name in ipairs(c.names) do answers(c, name, "cost", "8.5") end
     assert.are.equal("1", post(c, "n1", "count").body)
   end)

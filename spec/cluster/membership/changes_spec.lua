@@ -150,7 +150,7 @@ describe("a cluster of real processes", function()
     c:stop(mover)
     local port = cluster.free_port(c.claims)
     local at = "127.0.0.1:" .. c.nodes[c:leader()].port
-    local code, text = cluster.execute(cluster.program, { "address", mover, "127.0.0.1:" .. port, "--addr", at })
+    local code, text = cluster.moonclave("member", "address", mover, "127.0.0.1:" .. port, "--addr", at)
     assert.are.same({ 0, mover .. " is reached at 127.0.0.1:" .. port .. "\n" }, { code, text })
     c.nodes[mover].port = port
     c:start(mover)
@@ -169,14 +169,14 @@ describe("a cluster of real processes", function()
     local c <close> = cluster.started { nodes = 3, flags = FLAGS }
     local preferred = c:leader() == "n1" and "n2" or "n1"
     local at = "127.0.0.1:" .. c.nodes.n3.port
-    local code, text = cluster.execute(cluster.program, { "priority", preferred, "10", "--addr", at })
+    local code, text = cluster.execute(cluster.program, { "member", "priority", preferred, "10", "--addr", at })
     assert.are.same({ 0, preferred .. " has priority 10\n" }, { code, text })
     cluster.eventually(preferred .. " to lead", function() return c:leader() == preferred end)
     cluster.eventually("its priority is told", function() -- a new leader's first entry may not be durable yet
       local members = c:http(preferred, "GET", "/v1/members").body
       return members:find('"id":"' .. preferred .. '","lag":0,"match":%d+,"priority":10,'), members
     end)
-    text = expect.exit(2, cluster.execute(cluster.program, { "priority", preferred, "first", "--addr", at }))
+    text = expect.exit(2, cluster.execute(cluster.program, { "member", "priority", preferred, "first", "--addr", at }))
     assert.is_truthy(text:find('priority: "first" is not a number from 0 to 4294967295', 1, true), text)
   end)
 

@@ -50,7 +50,7 @@ describe("a name whose first address is dead", function()
     assert.equal(200, assert(c:http("n1", "PUT", "/kv/a", "1")).status)
     local at = "--addr=" .. NAME .. ":" .. n2.port
     for _, arguments in ipairs {
-      { "status", at }, { "health", at }, { "members", at },
+      { "status", at }, { "health", at }, { "member", "list", at },
       { "repl", NAME .. ":" .. n2.port, "-e", "members()" },
       { "bench", at, "--clients=2", "--seconds=1" },
     } do

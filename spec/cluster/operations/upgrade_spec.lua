@@ -15,8 +15,10 @@ describe("a cluster", function()
     c.flags, c.headers = { secret, "--election-timeout-ms=400" }, { authorization = "Bearer " .. token }
     c:start()
 
-    local function command(name, verb, ...)
-      return cluster.moonclave(verb, "--addr=" .. c:address(name), secret, ...)
+    local function command(name, ...)
+      local words = { ... }
+      table.move({ "--addr=" .. c:address(name), secret }, 1, 2, #words + 1, words)
+      return cluster.moonclave(table.unpack(words))
     end
     local function each_takes_writes(names)
       through = {}
@@ -26,7 +28,7 @@ describe("a cluster", function()
     end
     local function lead(name)
       cluster.eventually(name .. " leads", function()
-        return c:leader() == name or command(name, "transfer", name) == 0
+        return c:leader() == name or command(name, "member", "transfer", name) == 0
       end)
       each_takes_writes(c.names)
     end

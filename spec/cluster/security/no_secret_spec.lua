@@ -100,9 +100,9 @@ describe("a node without a secret", function()
     local data = c.nodes.n1.data
     local function warns(_, text) return text:find "other users .*can read.*: chmod 700 /" ~= nil end
     c:stop "n1"
-    assert.is_false(warns(cluster.execute(cluster.program, { "doctor", data })))
+    assert.is_false(warns(cluster.execute(cluster.program, { "repair", "doctor", data })))
     shell.must("chmod -R go+rX '%s'", data)
-    assert.is_true(warns(cluster.execute(cluster.program, { "doctor", data })))
+    assert.is_true(warns(cluster.execute(cluster.program, { "repair", "doctor", data })))
     c:launch()
     cluster.eventually("health warns", function() return warns(curl "/v1/health") end)
     shell.must("chmod 700 '%s'", data)

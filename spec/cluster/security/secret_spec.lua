@@ -76,7 +76,9 @@ local function bearer(text) return { headers = { authorization = "Bearer " .. te
 
 -- Runs a command against n1; its exit code and all it printed.
 local function run(command, ...)
-  return cluster.execute(cluster.program, { command, "--addr=" .. address "n1", ... })
+  local words = { command, ... }
+  words[#words + 1] = "--addr=" .. address "n1"
+  return cluster.execute(cluster.program, words)
 end
 
 -- Asks on one connection, all at once; the answers in their order: { code or nil, result or message }, or false.
@@ -394,19 +396,20 @@ describe("with the secret", function()
     assert.are.same({ 0, "1\n" }, { cluster.execute(cluster.program, { "repl", c.nodes.n1.data, "-e", "1" }) })
     assert.are.equal("drwx------", shell.must("stat -c %%A '%s'", c.nodes.n1.data):sub(1, 10))
     local backup, at = path "good.backup", "--addr=" .. address "n1"
-    for _, words in ipairs { { "status", at }, { "members", at }, { "health", at }, { "config", "list", at },
+    for _, words in ipairs { { "status", at }, { "member", "list", at }, { "health", at }, { "config", "list", at },
       { "events", "--once", at }, { "repl", address "n1", "-e", "put{key='a', value='1'}" }, { "snapshot", at },
       { "bench", "--seconds=1", "--warmup=0", "--clients=2", at }, { "backup", backup, at },
       { "restore", backup, "--yes", at }, { "deploy", "examples/kv", at } } do
-      local code, text = cluster.execute(cluster.program,
-        { words[1], "--secret-file=" .. secrets, table.unpack(words, 2) })
+      local function run_with(flag)
+        return cluster.execute(cluster.program, table.move(words, 1, #words, 1, { [#words + 1] = flag }))
+      end
+      local code, text = run_with("--secret-file=" .. secrets)
       assert.are.equal(0, code, words[1] .. ": " .. text)
       code, text = cluster.execute("/usr/bin/env",
         { "MOONCLAVE_SECRET_FILE=" .. secrets, cluster.program, table.unpack(words) })
       assert.are.equal(0, code, words[1] .. ": " .. text)
       table.remove(words, words[1] == "repl" and 2 or #words) -- the address
-      code, text = cluster.execute(cluster.program,
-        { words[1], "--config=" .. path "n1.lua", table.unpack(words, 2) })
+      code, text = run_with("--config=" .. path "n1.lua")
       assert.are.equal(0, code, words[1] .. ": " .. text)
     end
     local by_token = { "MOONCLAVE_TOKEN=" .. token "read", cluster.program, "status", at }
@@ -541,7 +544,7 @@ describe("strangers", function()
     c:kill "n2"
     c:start "n2"
     cluster.eventually("n2 is heard", function()
-      return select(2, run("members", "--json", "--secret-file=" .. secrets)):find '"id":"n2"'
+      return select(2, run("member", "list", "--json", "--secret-file=" .. secrets)):find '"id":"n2"'
     end)
     assert.is_truthy(before)
     for _, socket in ipairs(sockets) do socket:close() end

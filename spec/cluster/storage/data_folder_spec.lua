@@ -34,17 +34,17 @@ describe("a data folder", function()
     local data = c.nodes.n1.data
     local bytes = cluster.read_file(data .. "/journal-0")
     local at = assert(bytes:find("v60", 1, true))
-    assert.matches('"v1".*"v59".*"v60"', expect.exit(0, run("log", data)))
-    expect.exit(0, run("doctor", data, "--alone"))
+    assert.matches('"v1".*"v59".*"v60"', expect.exit(0, run("inspect", "log", data)))
+    expect.exit(0, run("repair", "doctor", data, "--alone"))
 
     cluster.write_file(data .. "/journal-0", bytes:sub(1, at) .. "7" .. bytes:sub(at + 2)) -- in the last batch
-    assert.matches("journal%-0: .*offset %d+", expect.exit(70, run("doctor", data, "--alone")))
+    assert.matches("journal%-0: .*offset %d+", expect.exit(70, run("repair", "doctor", data, "--alone")))
     c:launch "n1"
     assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
 
     cluster.write_file(data .. "/journal-0", bytes)
-    expect.exit(0, run("recover", data, "--yes"))
-    assert.matches('"v60"', expect.exit(0, run("log", data .. ".before-recovery")))
+    expect.exit(0, run("repair", "recover", data, "--yes"))
+    assert.matches('"v60"', expect.exit(0, run("inspect", "log", data .. ".before-recovery")))
     c:start "n1"
     has(c, "n1", 1, 60)
   end)
@@ -68,7 +68,7 @@ describe("a data folder", function()
     c:stop "n3"
     c:leader()
     lose_power_and_rot(c, "n2", 47, "n1", "n2")
-    local text = expect.exit(0, run("doctor", c.nodes.n2.data, "--alone"))
+    local text = expect.exit(0, run("repair", "doctor", c.nodes.n2.data, "--alone"))
     assert.matches("journal%-0: offset %d+: the last batch, entries %d+ to %d+, is torn or damaged", text)
 
     c:launch "n3"
@@ -101,7 +101,8 @@ describe("a data folder", function()
     put(c, "n1", 1, 5)
     c:kill "n2"
     assert(os.remove(c.nodes.n2.data .. "/acknowledged"))
-    assert.matches("acknowledged: the file is missing", expect.exit(0, run("doctor", c.nodes.n2.data, "--alone")))
+    assert.matches("acknowledged: the file is missing",
+      expect.exit(0, run("repair", "doctor", c.nodes.n2.data, "--alone")))
     c:start "n2"
     assert.matches("the file `acknowledged` was missing or damaged", c:log "n2")
     has(c, "n2", 1, 5)
@@ -137,7 +138,7 @@ describe("a data folder", function()
     assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
     local data = c.nodes.n1.data
     reader.quotes("operating", "has lost committed entries", c:log "n1")
-    assert.is_truthy(c:log("n1"):find("`moonclave doctor " .. data .. "`", 1, true), c:log "n1")
+    assert.is_truthy(c:log("n1"):find("`moonclave repair doctor " .. data .. "`", 1, true), c:log "n1")
     -- Who leads without them says so, too.
     local log = c:log(leader)
     assert.is_truthy(log:find("acknowledged entries are lost on this leader: n1 holds", 1, true), log)
@@ -146,7 +147,7 @@ describe("a data folder", function()
     reader.quotes("operating", "leads without acknowledged", health)
 
     local function here(line) return line:gsub("data/n1", data) end
-    local text = expect.exit(70, reader.command("operating", "moonclave doctor", here, 70))
+    local text = expect.exit(70, reader.command("operating", "moonclave repair doctor", here, 70))
     assert.is_truthy(text:find("are committed here, and " .. leader .. " leads without them", 1, true), text)
     local recover = assert(text:match "stop the other nodes, then `([^`]+)`", text)
     c:kill("n2", "n3")
@@ -175,6 +176,6 @@ describe("a data folder", function()
     reader.quotes("operating", "the file was deleted", c:log "n2")
     -- What was moved is whole.
     assert(os.rename(data[2] .. ".moved", data[2]))
-    assert.are.equal(0, (run("doctor", data[2], "--alone")))
+    assert.are.equal(0, (run("repair", "doctor", data[2], "--alone")))
   end)
 end)

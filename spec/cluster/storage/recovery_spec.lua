@@ -37,7 +37,7 @@ local function has(c, name, from, to)
 end
 
 local function voters(c, name)
-  local _, text = run("members", "--addr", c:address(name))
+  local _, text = run("member", "list", "--addr", c:address(name))
   return select(2, text:gsub(" voter ", ""))
 end
 
@@ -56,8 +56,8 @@ describe("a follower whose data was damaged while it was down", function()
 
     c:launch(name)
     assert.are.equal(70, (cluster.wait(node.process)))
-    assert.is_truthy(c:log(name):find("`moonclave doctor " .. node.data .. "`", 1, true), c:log(name))
-    local text = expect.exit(70, run("doctor", node.data))
+    assert.is_truthy(c:log(name):find("`moonclave repair doctor " .. node.data .. "`", 1, true), c:log(name))
+    local text = expect.exit(70, run("repair", "doctor", node.data))
     assert.is_truthy(text:find("moonclave.db-wal: offset 4152: the file is damaged there", 1, true), text)
     assert.is_truthy(text:find("none of that is lost", 1, true), text)
 
@@ -92,9 +92,9 @@ describe("a majority that is lost for good", function()
     assert(os.rename(c.nodes.n3.data, c.nodes.n3.data .. ".lost"))
 
     local data = c.nodes.n1.data
-    local code, text = run("doctor", data)
+    local code, text = run("repair", "doctor", data)
     assert.are.equal(0, code, text) -- with its snapshot, down to the trees' hashes
-    text = expect.exit(0, run("recover", data, "--yes", "--id", "n1"))
+    text = expect.exit(0, run("repair", "recover", data, "--yes", "--id", "n1"))
     local steps = steps_of(text)
     assert.are.equal(4, #steps, text)
     assert.is_truthy(steps[1]:find("moonclave start --id n1 --addr 127.0.0.1:" .. c.nodes.n1.port, 1, true), text)
@@ -182,14 +182,14 @@ describe("an entry that every life dies of", function()
     assert.is_truthy(text:find("n1 has stopped applying entries: it crashed twice on entry 4", 1, true), text)
 
     local code
-    code, text = run("skip", "3", "--addr", address)
+    code, text = run("repair", "skip", "3", "--addr", address)
     assert.are.equal(1, code)
     assert.is_truthy(text:find("n1 has applied entry 3", 1, true), text)
-    code, text = run("skip", "9", "--yes", "--addr", address)
+    code, text = run("repair", "skip", "9", "--yes", "--addr", address)
     assert.are.equal(1, code)
     assert.is_truthy(text:find("only a leader that has halted before that entry", 1, true), text)
-    assert.are.equal(2, (run("skip", "many", "--addr", address)))
-    code, text = reader.command("operating", "moonclave skip", function(line)
+    assert.are.equal(2, (run("repair", "skip", "many", "--addr", address)))
+    code, text = reader.command("operating", "moonclave repair skip", function(line)
       return line:gsub("%d+", { ["4711"] = 4, ["5001"] = c.nodes.n1.port })
     end)
     assert.are.same({ 0, "entry 4 is skipped\n" }, { code, text })

@@ -113,7 +113,7 @@ describe("fences and revisions", function()
     local before, lost = fences(c), {}
     for _ = 1, 20 do lost[open_session(c)] = true end
     c:kill("n1", "n2")
-    expect.exit(0, moonclave("recover", c.nodes.n3.data, "--yes"))
+    expect.exit(0, moonclave("repair", "recover", c.nodes.n3.data, "--yes"))
     c:start "n3"
     cluster.remove(c.nodes.n1.data)
     c:join("n1", "n3")

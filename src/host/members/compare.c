@@ -161,7 +161,7 @@ void compare_choose(struct host *host, struct waiter *waiter, const char *id)
     struct divergence *divergence = host->divergence;
     const struct member *member = member_find(host, id);
     if (member == NULL || !member->votes) {
-        answer_error(host, waiter, ERROR_NOT_FOUND, "there is no such voter: `moonclave members` lists them");
+        answer_error(host, waiter, ERROR_NOT_FOUND, "there is no such voter: `moonclave member list` lists them");
     } else if (divergence->told.consistency != HOST_DISPUTED) {
         answer_error(host, waiter, ERROR_CONFLICT, "there is nothing to choose: the leader's state is not disputed");
     } else if (host->now_us < divergence->chosen_us && !raft_id_equal(&divergence->chosen, &member->id)) {

@@ -54,11 +54,12 @@ static void compare(struct host *host, struct member *member)
     raft_status(host->raft, &host->status);
     if (index <= host->status.last_index && (term == 0 || term == member->committed_term)) return;
     member->lost = index;
-    host_log(host, LOG_LEVEL_ERROR,
-             "acknowledged entries are lost on this leader: %s holds committed ones up to %" PRIu64
-             ". Were data folders replaced by older copies? `moonclave doctor` on the data folder of %s says how to "
-             "bring them back",
-             member->id.text, index, member->id.text);
+    host_log(
+        host, LOG_LEVEL_ERROR,
+        "acknowledged entries are lost on this leader: %s holds committed ones up to %" PRIu64
+        ". Were data folders replaced by older copies? `moonclave repair doctor` on the data folder of %s says how to "
+        "bring them back",
+        member->id.text, index, member->id.text);
     members_tell(host); /* sends a new hello, because that server must know */
 }
 

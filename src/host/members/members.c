@@ -243,7 +243,7 @@ static uint64_t recovered_from(struct slice first_configuration)
     return from;
 }
 
-/* After `moonclave recover` there are two clusters: nodes of the abandoned one must not talk to the recovered one, and
+/* After `repair recover` there are two clusters: nodes of the abandoned one must not talk to the recovered one, and
  * both sides must know why. Neither stops by itself, because only an operator knows which one is right. */
 static enum error_code refuse_cluster(const struct host *host, const struct hello *hello, struct error *error)
 {

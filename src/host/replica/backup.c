@@ -33,7 +33,7 @@ static void refuse_incomplete(struct host *host, struct waiter *waiter, raft_ind
              host->skips->halted ? "cannot apply because it has halted: see `moonclave health`"
              : host->disk_full   ? "cannot apply while its disk is full: free some space, or back up another node"
                                  : "cannot apply without a leader since its restart: back up another node, or start a "
-                                   "majority. If the majority is lost, use `moonclave recover`");
+                                   "majority. If the majority is lost, use `moonclave repair recover`");
     answer_error(host, waiter, host->disk_full ? ERROR_DISK_FULL : ERROR_UNAVAILABLE, text);
 }
 

@@ -12,7 +12,7 @@ static const struct {
 } consistencies[] = {
     [HOST_CONSISTENT] = {"consistent", "no majority disputes this node's state: the node serves again"},
     [HOST_DISPUTED] = {"disputed", "the nodes have different states, and no majority agrees: start the voters that are "
-                                   "down, or pick a state with `moonclave choose ID`"},
+                                   "down, or pick a state with `moonclave repair choose ID`"},
     [HOST_DIVERGED] = {"diverged", "this node's state is wrong and will be replaced: ask another node"},
     [HOST_REPAIRED] = {"repaired", "this node's state was replaced and is being compared again: ask another node"},
 };

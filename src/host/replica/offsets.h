@@ -3,7 +3,7 @@
  *
  * Apps hand out ctx.index, ctx.term and task.term as fencing tokens and revisions, and clients hold session ids. These
  * numbers outlive the log that they come from. A backup may be restored into a cluster with a much shorter log, and
- * `moonclave recover` continues from a log that lacks its newest entries. So an offset is added to each of them.
+ * `moonclave repair recover` continues from a log that lacks its newest entries. So an offset is added to each of them.
  *
  * The fence offset is added to indexes and terms. It is 0 in a new cluster, and grows with each restore and recovery.
  * It must then exceed numbers that are not known here: those that the former cluster gave out after the backup, and

@@ -10,7 +10,7 @@
  * All nodes then refuse that entry with the same reply and leave the state unchanged. Two rules make this safe:
  *
  * - Only a leader that has halted before the entry accepts the request: it has told no client a result of it.
- *   `moonclave skip` first asks the other members if one of them has applied it.
+ *   `moonclave repair skip` first asks the other members if one of them has applied it.
  * - A node must know the SKIP before it applies the entry, although SKIP comes later in the log. A node with a SKIP in
  *   its log waits before the entry until the SKIP is committed or removed. SKIPs are found in what is persisted, and at
  *   the start in what is durable.
@@ -105,7 +105,7 @@ static void halt(struct host *host, const struct raft_entry *entry)
     host_log(host, LOG_LEVEL_ERROR,
              "entry %" PRIu64 ", a %s, was the death of this node while it was applied, %d times in a row: it goes on "
              "without applying. Give it what it lacks (memory?) and restart it, which tries again; or, where every "
-             "node dies of it, `moonclave skip %" PRIu64 "`",
+             "node dies of it, `moonclave repair skip %" PRIu64 "`",
              entry->index, raft_entry_type_name(entry->type), DEATHS_MAX, entry->index);
 }
 

@@ -74,7 +74,7 @@ struct slice system_config(const struct system *system);
 
 /* Moves the time forward, never back, and removes expired sessions and keys. `settings`: the cluster's. */
 void system_advance(struct system *system, const struct settings *settings, uint64_t time_ms);
-/* Renews both offsets at the entry that `moonclave recover` wrote. Call it before system_advance. */
+/* Renews both offsets at the entry that `moonclave repair recover` wrote. Call it before system_advance. */
 void system_recover(struct system *system, const struct raft_entry *entry);
 void system_chain(struct system *system, raft_index index, enum error_code code, struct slice reply,
                   uint64_t state_hash);

@@ -1,5 +1,5 @@
 /*
- * The history, for `moonclave replay` and `at`: an older snapshot, the base, and the log after it. When Raft lets go of
+ * The history, for `inspect replay` and `at`: an older snapshot, the base, and the log after it. When Raft lets go of
  * the log up to some index, the store cuts it only at the last snapshot up to there. Raft does not know of that.
  * All of this runs on the snapshots' thread.
  */

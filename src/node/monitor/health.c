@@ -29,8 +29,8 @@ static const struct {
 } own_rows[] = {
     {NULL, "wiped", "wiped", "has lost its data: remove it and let it join again", true},
     {NULL, "disk_full", "disk_full", "has a full disk: free some space, and it resumes by itself", true},
-    {NULL, "halted_at", "apply_stopped", "has stopped applying: it crashed twice on one entry (`moonclave help skip`)",
-     true},
+    {NULL, "halted_at", "apply_stopped",
+     "has stopped applying: it crashed twice on one entry (`moonclave help repair skip`)", true},
     {NULL, "deploying_at", "deploying", "is upgrading the app: requests wait until it is done", false},
     {NULL, "stopping", "stopping", "is stopping", true},
     {"snapshot", "restoring", "restoring", "is restoring its state from a snapshot", true},
@@ -102,7 +102,7 @@ static void add_loss(struct node *node, struct health_report *report)
     if (index == 0) return;
     health_report_add(report, "lost", report->id, false, false,
                       "%s acknowledged entries that %s holds, up to %" PRIu64
-                      ": `moonclave doctor` on the data folder of %s says how to bring them back",
+                      ": `moonclave repair doctor` on the data folder of %s says how to bring them back",
                       report->leads ? "leads without" : "has led without", by, index, by);
 }
 
@@ -124,11 +124,11 @@ static void add_divergence(struct node *node, struct health_report *report)
     if (divergence->consistency == HOST_DISPUTED)
         health_report_add(report, "disputed", report->id, true, false,
                           "refuses requests: states differ at entry %" PRIu64 " and no majority agrees "
-                          "(`moonclave help choose`)",
+                          "(`moonclave help repair choose`)",
                           divergence->index);
     else if (divergence->consistency == HOST_DIVERGED && report->leads)
         health_report_add(report, "diverged", report->id, true, false,
-                          "diverged %s, and no consistent voter has taken over (`moonclave help choose`)",
+                          "diverged %s, and no consistent voter has taken over (`moonclave help repair choose`)",
                           divergence->cause);
     else if (divergence->consistency != HOST_CONSISTENT)
         health_report_add(report, "diverged", report->id, true, false,

@@ -27,9 +27,9 @@ Exit code 70: the file is damaged.
   flags = {
     { "consistency", "linearizable: everything acknowledged before is in it (the default); stale: what the node " ..
       "has, even without a leader", value = "WORD", one_of = { "linearizable", "stale" }, default = "linearizable" },
-    { "history", "add an older state and the log since, for `moonclave replay FILE`" },
+    { "history", "add an older state and the log since, for `moonclave inspect replay FILE`" },
     { "json", "print what is in it as JSON" },
-    { "timeout", "how long the node may take to begin (60)", value = "SECONDS", least = 1, most = 86400,
+    { "timeout", "how long the node may take to begin (60)", value = "SECONDS", min = 1, max = 86400,
       default = 60 },
     { "verify", "check an existing FILE; asks no node" },
   },

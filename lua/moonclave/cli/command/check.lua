@@ -28,9 +28,9 @@ bundled library. Exits with 1 if there are findings. A note is not a finding: th
 ]],
   arguments = { "APP" },
   flags = {
-    { "entries", "how many commands to replay (2000; 0: none)", value = "N", least = 0, most = 10000000,
+    { "entries", "how many commands to replay (2000; 0: none)", value = "N", min = 0, max = 10000000,
       default = 2000 },
-    { "seed", "the seed they are drawn from (1)", value = "S", least = 0, most = math.maxinteger, default = 1 },
+    { "seed", "the seed they are drawn from (1)", value = "S", min = 0, max = math.maxinteger, default = 1 },
     { "json", "one JSON object: {files, entries, findings}" },
   },
   run = function(options)

@@ -100,7 +100,7 @@ end
 local function set(options, cluster)
   local changes, lines = {}, {}
   for i = 2, #options do changes[options[i][1]] = options[i][2] end
-  local answer = cluster:order("config", changes)
+  local answer = cluster:admin("config", changes)
   for i = 2, #options do
     local name, text = table.unpack(options[i])
     local value = program.setting(name, text)
@@ -134,7 +134,7 @@ the flags of `start` accept the same.
   arguments = { "list|get|set", "NAME..." },
   flags = {
     { "changed", "list: only settings that differ from the default" },
-    { "timeout", "how long to wait (10)", value = "SECONDS", least = 1, most = 86400, default = 10 },
+    { "timeout", "how long to wait (10)", value = "SECONDS", min = 1, max = 86400, default = 10 },
   },
   check = function(options)
     local action = options[1] or "list"

@@ -10,7 +10,7 @@ local function list(name, entries)
 end
 
 return {
-  summary = "print the shell variables that let other Lua programs find the library",
+  summary = "print the variables that let other Lua programs find the library",
   usage = "",
   help = [[
 Prints assignments of PATH, LUA_PATH and LUA_CPATH for a POSIX shell. After this line, `moonclave` is this program, and

@@ -31,13 +31,15 @@ end
 
 return {
   summary = "show the help of a command, or read and search the guide",
-  usage = "[COMMAND | TOPIC | WORD...] [--man] [--completion bash|zsh] [--commands] [--topics]",
+  usage = "[COMMAND | settings | TOPIC | WORD...] [--man] [--completion bash|zsh] [--commands] [--topics]",
   help = [[
 Explains a command and its flags, or shows a topic of the guide. TOPIC/SECTION is one section. guide/TOPIC is the topic
 even if a command has the same name. Other words are searched for in the guide. In a terminal, long pages go to $PAGER
 (less). Each node also serves the guide at /docs.
 
   moonclave help start
+  moonclave help member add
+  moonclave help settings
   moonclave help tutorial
   moonclave help http/errors
   moonclave help 503
@@ -51,7 +53,7 @@ Also prints manual pages and completion scripts, for systems where they are not 
   flags = {
     { "man", "as a manual page, in man(7)" },
     { "completion", "a completion script for bash or zsh", value = "SHELL", one_of = { "bash", "zsh" } },
-    { "commands", "only the names of the commands, one per line" },
+    { "commands", "only the names of the commands and groups, one per line" },
     { "topics", "only the names of the guide's topics, one per line" },
   },
   run = function(options)
@@ -59,13 +61,15 @@ Also prints manual pages and completion scripts, for systems where they are not 
     if options.commands then return nil, table.concat(commands.names(), "\n") end
     if options.topics then return nil, table.concat(help.topic_names(), "\n") end
     local manual = options.man and require "moonclave.cli.shell.manual"
-    if not options[1] then return nil, manual and manual.page() or help.list() end
+    if not options[1] then return nil, manual and manual.page() or help.overview() end
     local words = table.concat(options, " ")
-    if commands.load(words) then return nil, manual and manual.page(words) or help.command(words) end
+    if words == "settings" then return nil, manual and manual.settings() or paged(help.settings()) end
+    local name = commands.load(words) and words or commands.full_name(words)
+    if name then return nil, manual and manual.page(name) or help.command(name) end
     local text = (manual and manual.topic or from_guide)(words)
     if text then return nil, manual and text or paged(text) end
     local nearest = require "moonclave.program".nearest
-    local meant = nearest(words, commands.names()) or nearest(words, help.topic_names())
+    local meant = nearest(words, commands.names()) or nearest(words, { "settings", table.unpack(help.topic_names()) })
     require "moonclave.cli.shell.flags".usage('there is no command or topic "%s": %s', words:sub(1, 64),
       meant and ("did you mean %s?"):format(meant) or ("`%s help` lists them"):format(arg[0]))
   end,

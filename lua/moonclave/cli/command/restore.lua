@@ -146,7 +146,7 @@ Exit code 70: FILE is damaged.
     { "json", "print the answer as JSON; needs --yes" },
     { "settings", "whose settings hold afterwards: backup or cluster (default: backup, if it is of another cluster)",
       value = "WORD", one_of = { "backup", "cluster" } },
-    { "timeout", "give up after this long without an answer (60)", value = "SECONDS", least = 1, most = 86400,
+    { "timeout", "give up after this long without an answer (60)", value = "SECONDS", min = 1, max = 86400,
       default = 60 },
     { "verify", "only check FILE and print what is in it; asks no node" },
     { "yes", "do not ask for confirmation" },

@@ -20,7 +20,7 @@ leadership, snapshots, backups, settings), admin (deploy, restore, skip).
 ]],
   connects = true,
   flags = {
-    { "days", "how long the token is valid (90)", value = "N", least = 1, most = 36500, default = 90 },
+    { "days", "how long the token is valid (90)", value = "N", min = 1, max = 36500, default = 90 },
     { "name", "who uses the token: letters, digits, - and _", value = "NAME" },
     { "revoke", "refuse all tokens with that name from now on", value = "NAME" },
     { "role", "what the token allows (read)", value = "ROLE", one_of = { "read", "write", "operate", "admin" },

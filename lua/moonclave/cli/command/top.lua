@@ -121,7 +121,7 @@ output is not a terminal, use `moonclave status`. NO_COLOR is respected.
   flags = {
     { "addr", "addresses of nodes; asks the first that answers (127.0.0.1:5001)", value = "HOST:PORT,...",
       default = "127.0.0.1:5001" },
-    { "interval", "time between updates (1000)", value = "MS", least = 100, most = 60000, default = 1000 },
+    { "interval", "time between updates (1000)", value = "MS", min = 100, max = 60000, default = 1000 },
     flags.SECRET, flags.CONFIG,
   },
   run = function(options)

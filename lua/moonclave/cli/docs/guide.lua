@@ -15,7 +15,9 @@ local function read(name)
   return there and name:find "^%a+$" and library.read("moonclave/guide/" .. name .. ".md")
 end
 
--- { name, title, summary } of each topic. The summary is the page's first sentence.
+function M.has_topic(name) return read(name) and true or false end
+
+-- Returns { name, title, summary } for each topic. The summary is the page's first sentence.
 function M.topics()
   local topics = {}
   for _, name in ipairs(NAMES) do

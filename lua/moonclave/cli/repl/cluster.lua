@@ -195,7 +195,7 @@ function M.install(session, env)
 
   function env.choose(id)
     session:confirm(("the state of %s will replace every state that differs"):format(check_id("choose", id)))
-    return session:order("choose", { id = id })
+    return session:admin("choose", { id = id })
   end
 
   function env.priority(id, number) return session:priority(check_id("priority", id), number) end
@@ -213,7 +213,7 @@ function M.install(session, env)
     end
     local answer = session:ask_leader "config"
     session:confirm(consequence_of_config(changes, answer))
-    return session:on(answer.id, function() return session:order("config", changes) end)
+    return session:on(answer.id, function() return session:admin("config", changes) end)
   end
 
   function env.events(count)
@@ -277,7 +277,7 @@ function M.install(session, env)
 
   function env.call(method, params) return session:call(method, params) end
 
-  function env.admin(action, arguments) return session:order(action, arguments) end
+  function env.admin(action, arguments) return session:admin(action, arguments) end
 
   function env.inside(text) return session:inside(text) end
 

@@ -1,81 +1,99 @@
--- The program's commands: moonclave.cli.command.NAME, one file each, and the operator's own in the folder
--- MOONCLAVE_COMMANDS.
+-- Finds and loads the program's commands. `moonclave NAME` is the module moonclave.cli.command.NAME, and `moonclave
+-- GROUP NAME` is moonclave.cli.command.GROUP.NAME. A command's full name is what users type: "status", "member add".
+-- Operators can add commands of their own in the folder that MOONCLAVE_COMMANDS names.
 --
--- A command is a table:
---   summary, usage      one line each: what it does; what follows its name
---   help                paragraphs; lines that begin with two blanks are examples
---   arguments           their names, in order; "ID..." may be repeated. `needs`: how many are required
---   flags               see flags.lua; settings = true: each setting is a flag as well
---   connects            true: the command talks to a cluster, and has --addr, --json and --timeout, too
---   check(options)      called before connecting. Raises if the options are wrong. If it returns an answer, `run` is
+-- A command is a table with these fields:
+--   summary             one line that says what the command does
+--   usage               one line that shows what follows the command's name
+--   help                paragraphs; lines that begin with two spaces are examples
+--   arguments           the names of the arguments, in order; a last one like "ID..." may be repeated
+--   needs               how many arguments are required
+--   flags               a list of flags, as flags.lua describes them
+--   settings            true if each setting of a node is a flag as well
+--   connects            true if the command talks to a cluster; it then has --addr, --json and --timeout, too
+--   check(options)      runs before connecting, and raises if the options are wrong. If it returns an answer, `run` is
 --                       not called
---   unreachable(err)    called instead of `run` if no node answers
---   run(options, cluster)  options: flags by name, arguments by number; cluster: see cluster.lua, if `connects`.
---                       Returns the answer for --json, and the text for people; then the exit code (default 0); then
---                       what C does after Lua's state is closed: { start = options of a node }.
---                       Raises errors: { code, message }
+--   unreachable(err)    runs instead of `run` if no node answers
+--   run(options, cluster)
+--                       `options` has flags by name and arguments by number. `cluster` (../cluster.lua) is given if the
+--                       command connects. Returns the answer for --json, the text for people, the exit code (default
+--                       0), and what C does after the Lua state is closed: { start = the options of a node }.
+--                       Raises errors as { code, message }
+--
+-- A group is a table with `summary`, `help` and `subcommands`, the list of their names.
 local errors = require "moonclave.client.errors"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 
 local M = {}
 
--- In the order of the help.
-local NAMES = {
-  "new", "dev", "start", "cluster", "status", "top", "members", "add", "remove", "promote", "demote", "priority",
-  "address", "label", "transfer", "snapshot", "deploy", "backup", "restore", "config", "health", "events", "monitor",
-  "skip", "log", "replay", "doctor", "choose", "recover", "secret", "token", "repl", "check", "sim", "bench", "env",
-  "help", "version",
+-- The commands and groups as `moonclave help` lists them.
+local SECTIONS = {
+  { heading = "Write and test an app", "new", "dev", "cluster", "repl", "check", "sim" },
+  { heading = "Run a cluster", "start", "deploy", "member", "config", "secret", "token" },
+  { heading = "Watch a cluster", "status", "top", "health", "events", "monitor", "bench" },
+  { heading = "Back up and repair", "backup", "restore", "snapshot", "inspect", "repair" },
 }
 
-local CONNECTS = {
+-- `moonclave help` mentions these in a sentence below its sections.
+M.UNLISTED = { heading = "About the program", "help", "version", "env" }
+
+-- People also try the prompt's names in a shell. These two differ from the names of their subcommands.
+local PROMPT_NAMES = { members = "member list", voters = "member set-voters" }
+
+local function contains(list, wanted)
+  for _, name in ipairs(list) do
+    if name == wanted then return true end
+  end
+  return false
+end
+
+local function append(list, more) return table.move(more, 1, #more, #list + 1, list) end
+
+local BUILT_IN = {}
+for _, section in ipairs(SECTIONS) do append(BUILT_IN, section) end
+append(BUILT_IN, M.UNLISTED)
+
+local CONNECTION_FLAGS = {
   { "addr", "addresses of nodes; asks the first that answers (127.0.0.1:5001)", value = "HOST:PORT,...",
     default = "127.0.0.1:5001" },
   { "json", "the answer as JSON" },
   flags.SECRET, flags.CONFIG,
-  { "timeout", "how long to wait (60)", value = "SECONDS", least = 1, most = 86400, default = 60 },
+  { "timeout", "how long to wait (60)", value = "SECONDS", min = 1, max = 86400, default = 60 },
 }
 
--- The flags of a command that connects. The command's own replace common ones of the same name.
-local function with_common(rows)
+-- Returns all flags of a command that connects. The command's own flags replace common ones of the same name.
+local function with_connection_flags(rows)
   local all, known = {}, {}
   for _, row in ipairs(rows) do known[row[1]] = row end
-  for i, row in ipairs(CONNECTS) do all[i], known[row[1]] = known[row[1]] or row, nil end
+  for i, row in ipairs(CONNECTION_FLAGS) do all[i], known[row[1]] = known[row[1]] or row, nil end
   for _, row in ipairs(rows) do
     if known[row[1]] then all[#all + 1] = row end
   end
   return all
 end
 
-local own
+-- ---- the operator's own commands ----
 
--- The operator's own commands: name -> file. They cannot replace the program's commands.
-local function find_own()
-  if own then return own end
-  own = {}
+local custom
+
+-- Returns the names of the operator's commands as a list, and their files by name. They cannot replace built-in ones.
+local function find_custom()
+  if custom then return custom end
+  custom = {}
   local folder = os.getenv "MOONCLAVE_COMMANDS"
-  if not folder or folder == "" then return own end
+  if not folder or folder == "" then return custom end
   local files, why = program.folder(folder)
   if not files then error(errors.new("usage", ("MOONCLAVE_COMMANDS: %s: %s"):format(folder, why)), 0) end
   for _, file in ipairs(files) do
     local name = file:match "^(%a[%w-]*)%.lua$"
-    if name then own[#own + 1], own[name] = name, folder .. "/" .. file end
+    if name and not contains(BUILT_IN, name) then custom[#custom + 1], custom[name] = name, folder .. "/" .. file end
   end
-  for _, name in ipairs(NAMES) do own[name] = nil end
-  return own
-end
-
--- The names of all commands, in the order of the help.
-function M.names()
-  local names = { table.unpack(NAMES) }
-  for _, name in ipairs(find_own()) do
-    if own[name] then names[#names + 1] = name end
-  end
-  return names
+  return custom
 end
 
 -- Loads a command of the operator. If that fails, the help and the command itself show the error.
-local function load_own(file)
+local function load_custom(file)
   local done, command = pcall(dofile, file)
   local problem = not done and tostring(command) or nil
   if done and (type(command) ~= "table" or type(command.run) ~= "function") then
@@ -85,29 +103,77 @@ local function load_own(file)
     command = { summary = problem, run = function() error(errors.new("usage", problem), 0) end }
   end
   command.summary, command.usage = command.summary or file, command.usage or ""
-  command.help = command.help or command.summary
+  command.help, command.subcommands = command.help or command.summary, nil
   return command
+end
+
+-- ---- loading ----
+
+local function is_built_in(name)
+  local first, second = name:match "^(%S+) (%S+)$"
+  if not first then return contains(BUILT_IN, name) end
+  return contains(BUILT_IN, first) and contains(M.load(first).subcommands or {}, second)
 end
 
 local loaded = {}
 
--- The command's table; nil: there is no such command.
+-- Returns the table of the command or group with that full name, or nil if there is none.
 function M.load(name)
   if loaded[name] then return loaded[name] end
   local command
-  for _, known in ipairs(NAMES) do
-    if known == name then command = require("moonclave.cli.command." .. name) end
+  if is_built_in(name) then
+    command = require("moonclave.cli.command." .. name:gsub(" ", "."))
+  elseif find_custom()[name] then
+    command = load_custom(custom[name])
+  else
+    return nil
   end
-  if not command then
-    local file = find_own()[name]
-    if not file then return nil end
-    command = load_own(file)
-  end
-  if command.connects then
-    command.flags = with_common(command.flags or {})
-  end
+  if command.connects then command.flags = with_connection_flags(command.flags or {}) end
+  if command.subcommands then command.usage = "COMMAND [flags]" end
   loaded[name] = command
   return command
+end
+
+-- ---- names ----
+
+-- Returns the sections of the help. Each is a list of names with a `heading`.
+function M.sections()
+  local sections = append({}, SECTIONS)
+  if find_custom()[1] then sections[#sections + 1] = append({ heading = "Your own commands" }, custom) end
+  return sections
+end
+
+-- Returns the words that can follow `moonclave`, in the order of the help.
+function M.first_words() return append(append({}, BUILT_IN), find_custom()) end
+
+-- Returns the full names of all commands and groups. Each group is followed by its subcommands.
+function M.names()
+  local names = {}
+  for _, name in ipairs(M.first_words()) do
+    names[#names + 1] = name
+    for _, subcommand in ipairs(M.load(name).subcommands or {}) do names[#names + 1] = name .. " " .. subcommand end
+  end
+  return names
+end
+
+-- Returns the full name of the subcommand that `word` stands for, as "member add" for "add", or nil.
+function M.full_name(word)
+  for _, name in ipairs(M.names()) do
+    if name:match " (.*)" == word then return name end
+  end
+  return PROMPT_NAMES[word]
+end
+
+-- Returns the full name of the command that a user may have meant by an unknown `word`, or nil. `group` is the name of
+-- the group that was typed before the word, if any.
+function M.suggest(word, group)
+  local near = program.nearest(word, group and M.load(group).subcommands or M.first_words())
+  local meant = M.full_name(word) or near and (group and group .. " " .. near or near)
+  if meant or group then return meant end
+  local subcommands = {}
+  for _, name in ipairs(M.names()) do subcommands[#subcommands + 1] = name:match " (.*)" end
+  near = program.nearest(word, subcommands)
+  return near and M.full_name(near)
 end
 
 return M

@@ -6,7 +6,7 @@ local program = require "moonclave.program"
 
 local M = {}
 
--- name in the help -> { kind for bash's `_moonclave_offer`, action for zsh's `_arguments` }
+-- For each placeholder of the help: the kind for bash's `_moonclave_offer`, and the action for zsh's `_arguments`.
 local KINDS = {
   APP = { "app", "_files" }, FILE = { "file", "_files" }, PATH = { "file", "_files" }, DIR = { "folder", "_files -/" },
   DATA = { "folder", "_files -/" },
@@ -15,12 +15,14 @@ local KINDS = {
 local ANY = { "any", " " }
 
 local function kind_of(name, words)
-  if name == "TOPIC" then words = { table.concat(commands.names(), " "), table.unpack(help.topic_names()) } end
+  if name == "TOPIC" then
+    words = { table.concat(commands.first_words(), " "), "settings", table.unpack(help.topic_names()) }
+  end
   words = words and table.concat(words, " ")
   return words and { words, "(" .. words .. ")" } or KINDS[name] or ANY
 end
 
--- The flags of a command, and its settings: { name, help, value = }.
+-- Returns the visible flags of a command, with the settings if it takes them.
 local function flags_of(command)
   local rows = {}
   for _, row in ipairs(command.flags or {}) do
@@ -34,8 +36,8 @@ end
 
 local function dashed(name) return "--" .. name:gsub("_", "-") end
 
--- An argument in lower case is a word to type, not a placeholder.
-local function is_word(argument) return argument:find "^%l" ~= nil end
+-- An argument in lower case lists the words to type, as in "list|get|set". Returns them, or nil for a placeholder.
+local function words_of(argument) return argument:find "^%l" and { (argument:gsub("|", " ")) } end
 
 -- ---- bash ----
 
@@ -44,6 +46,10 @@ local BASH = [[
 
 _moonclave_commands() {
     echo '%s'
+}
+_moonclave_subcommands() { # GROUP
+    case $1 in
+%s    esac
 }
 _moonclave_flags() { # COMMAND
     case $1 in
@@ -81,7 +87,7 @@ _moonclave_offer() {
 }
 
 _moonclave() {
-    local words=() glue= i current command flag= number=0
+    local words=() glue= i current command subcommands first=2 flag= number=0
     for ((i = 0; i <= COMP_CWORD; i++)); do
         if [[ $i -gt 0 && ( -n $glue || ${COMP_WORDS[i]} == [:=]* ) ]]; then
             words[${#words[@]} - 1]+=${COMP_WORDS[i]}
@@ -97,7 +103,14 @@ _moonclave() {
         return
     fi
     command=${words[1]}
-    for ((i = 2; i < ${#words[@]} - 1; i++)); do
+    subcommands=$(_moonclave_subcommands "$command")
+    if [[ -n $subcommands && ${#words[@]} -eq 3 ]]; then
+        _moonclave_offer "$subcommands --help" "$current"
+        return
+    elif [[ -n $subcommands ]]; then
+        command="$command ${words[2]}" first=3
+    fi
+    for ((i = first; i < ${#words[@]} - 1; i++)); do
         case ${words[i]} in
         --) number=$((number + ${#words[@]} - 2 - i)) flag=-- i=${#words[@]} ;;
         -*=*) ;;
@@ -124,22 +137,25 @@ _moonclave() {
 complete -F _moonclave moonclave]=]
 
 local function bash()
-  local all, values, arguments = {}, {}, {}
+  local groups, all, values, arguments = {}, {}, {}, {}
   for _, name in ipairs(commands.names()) do
     local command, names = commands.load(name), {}
+    if command.subcommands then
+      groups[#groups + 1] = ("    %s) echo '%s' ;;\n"):format(name, table.concat(command.subcommands, " "))
+    end
     for i, row in ipairs(flags_of(command)) do
       names[i] = dashed(row[1])
       local kind = row.value and kind_of(row.value, row.one_of)[1] or "none"
       if kind ~= "any" then values[#values + 1] = ("    '%s %s') echo '%s' ;;\n"):format(name, names[i], kind) end
     end
-    if names[1] then all[#all + 1] = ("    %s) echo '%s' ;;\n"):format(name, table.concat(names, " ")) end
+    if names[1] then all[#all + 1] = ("    '%s') echo '%s' ;;\n"):format(name, table.concat(names, " ")) end
     for i, argument in ipairs(command.arguments or {}) do
-      local kind = is_word(argument) and argument or kind_of(argument)[1]
+      local kind = kind_of(argument, words_of(argument))[1]
       if kind ~= "any" then arguments[#arguments + 1] = ("    '%s %d') echo '%s' ;;\n"):format(name, i, kind) end
     end
   end
-  return BASH:format(table.concat(commands.names(), " "), table.concat(all), table.concat(values),
-    table.concat(arguments)) .. BASH_TAIL
+  return BASH:format(table.concat(commands.first_words(), " "), table.concat(groups), table.concat(all),
+    table.concat(values), table.concat(arguments)) .. BASH_TAIL
 end
 
 -- ---- zsh ----
@@ -157,7 +173,19 @@ _moonclave() {
     case $state in
     command) _describe command commands ;;
     rest)
-        case $words[1] in
+        local name=$words[1]
+        local -a subcommands
+        case $name in
+%s        esac
+        if (( $#subcommands && CURRENT == 2 )); then
+            _describe command subcommands
+            return
+        elif (( $#subcommands )); then
+            name="$name $words[2]"
+            shift words
+            (( CURRENT-- ))
+        fi
+        case $name in
 %s        esac
         ;;
     esac
@@ -173,27 +201,40 @@ fi]]
 local function quoted(text) return (text:gsub("[%[%]:\\']", { ["'"] = "'\\''" , ["["] = "\\[", ["]"] = "\\]",
   [":"] = "\\:", ["\\"] = "\\\\" })) end
 
+-- Returns the lines of an array for `_describe`: the name and the summary of each command.
+local function described(names, prefix, indent)
+  local lines = {}
+  for i, name in ipairs(names) do
+    lines[i] = ("%s'%s:%s'\n"):format((" "):rep(indent), name, quoted(commands.load(prefix .. name).summary))
+  end
+  return table.concat(lines)
+end
+
 local function zsh()
-  local list, cases = {}, {}
+  local groups, cases = {}, {}
   for _, name in ipairs(commands.names()) do
     local command, parts = commands.load(name), {}
-    list[#list + 1] = ("        '%s:%s'\n"):format(name, quoted(command.summary))
+    if command.subcommands then
+      local list = described(command.subcommands, name .. " ", 12)
+      groups[#groups + 1] = ("        %s) subcommands=(\n%s        ) ;;\n"):format(name, list)
+    end
     for _, row in ipairs(flags_of(command)) do
       local value = row.value and (":%s:%s"):format(quoted(row.value), kind_of(row.value, row.one_of)[2]) or ""
       parts[#parts + 1] = ("'%s%s[%s]%s'"):format(dashed(row[1]), row.value and "=" or "", quoted(row[2]), value)
     end
     for i, argument in ipairs(command.arguments or {}) do
-      local action = is_word(argument) and "(" .. argument .. ")" or kind_of(argument)[2]
+      local action = kind_of(argument, words_of(argument))[2]
       local bare, several = argument:gsub("%.%.%.$", "")
       parts[#parts + 1] = ("'%s:%s:%s'"):format(several == 1 and "*" or i, quoted(bare), action)
     end
     parts[#parts + 1] = "'--help[show the help]' ;;\n"
-    cases[#cases + 1] = ("        %s) _arguments \\\n            %s"):format(name,
+    cases[#cases + 1] = ("        '%s') _arguments \\\n            %s"):format(name,
       table.concat(parts, " \\\n            "))
   end
-  return ZSH:format(table.concat(list), table.concat(cases))
+  return ZSH:format(described(commands.first_words(), "", 8), table.concat(groups), table.concat(cases))
 end
 
+-- Returns the completion script for "bash" or "zsh".
 function M.script(shell)
   return shell == "bash" and bash() or zsh()
 end

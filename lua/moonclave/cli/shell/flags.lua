@@ -2,7 +2,7 @@
 -- ends the flags. Everything else is an argument.
 --
 -- A flag is { "force", "what it does" }, which is true or false; or { "timeout", "how long to wait (60)",
--- value = "SECONDS" }, which takes a text. With `least` and `most` the value is a whole number; with `one_of` it is a
+-- value = "SECONDS" }, which takes a text. With `min` and `max` the value is a whole number; with `one_of` it is a
 -- word of that list. `default`: the value if the flag is not given. `short = "e"`: -e is the same. `list`: the flag may
 -- be repeated, and its value is a list. `missing`: the error if there is no value. `hidden`: not shown in the help.
 local errors = require "moonclave.client.errors"
@@ -57,11 +57,11 @@ local function value_of(row, text)
     if word == text then return text end
   end
   if row.one_of then usage("--%s %s: must be %s", row[1], text:sub(1, 32), table.concat(row.one_of, " or ")) end
-  if not row.least then return text end
+  if not row.min then return text end
   local number = text:find "^%d+$" and math.tointeger(tonumber(text))
   if not number then usage("--%s %s: not a whole number", row[1], text) end
-  if number < row.least or number > row.most then
-    usage("--%s %s: must be %d to %d", row[1], text, row.least, row.most)
+  if number < row.min or number > row.max then
+    usage("--%s %s: must be %d to %d", row[1], text, row.min, row.max)
   end
   return number
 end
@@ -119,7 +119,7 @@ end
 function M.parse(name, command, words)
   local options, over = command.settings and { settings = {} } or {}, false
   local at, count, arguments = 1, 0, command.arguments or {}
-  local most = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge or #arguments
+  local count_max = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge or #arguments
   while at <= #words do
     local word = words[at]
     if not over and word == "--" then
@@ -137,7 +137,7 @@ function M.parse(name, command, words)
         value = words[at]
       end
       M.set(name, command, options, flag, value)
-    elseif count < most then
+    elseif count < count_max then
       count = count + 1
       options[count] = word
     else

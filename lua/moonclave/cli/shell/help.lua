@@ -1,80 +1,96 @@
--- The help texts, made from the commands' tables: the list of commands, and the help of each.
+-- Makes the help texts from the commands' tables: the overview, the help of a command or group, and the settings.
 local commands = require "moonclave.cli.shell.commands"
-local program = require "moonclave.program"
+local guide = require "moonclave.cli.docs.guide"
+local settings = require "moonclave.cli.shell.settings"
+local text = require "moonclave.cli.docs.text"
 
 local M = {}
 
-local COLUMN = 28
+local WIDTH = 120
+local FLAG_COLUMN = 28 -- the description of a flag begins in this column
 
--- Exit codes.
-M.exits = {
+M.EXIT_CODES = {
   { 0, "done" },
   { 1, "failed; the last line says why" },
   { 2, "wrong usage" },
-  { 70, "damaged data or an internal error: the node stopped to keep its promises" },
+  { 70, "damaged data or an internal error; the node stopped so that it gives no wrong answers" },
   { 74, "the disk failed" },
 }
 
--- The topics of the guide, as `help` takes them.
+-- Returns the topics of the guide as `help` takes them. A topic that is named like a command has the prefix "guide/".
 function M.topic_names()
   local names = {}
-  for i, topic in ipairs(require "moonclave.cli.docs.guide".topics()) do
-    names[i] = (commands.load(topic.name) and "guide/" or "") .. topic.name
-  end
+  for i, topic in ipairs(guide.topics()) do names[i] = (commands.load(topic.name) and "guide/" or "") .. topic.name end
   return names
 end
 
+-- Returns the list of the guide's topics with their summaries, at most `width` columns wide.
 function M.topics(width)
   local lines = { ("The guide: `%s help TOPIC` shows a topic, and other words search it."):format(arg[0]) }
   local names = M.topic_names()
-  for i, topic in ipairs(require "moonclave.cli.docs.guide".topics()) do
-    lines[i + 1] = require "moonclave.cli.docs.text".entry(("  %-14s"):format(names[i]), topic.summary, width)
+  for i, topic in ipairs(guide.topics()) do
+    lines[i + 1] = text.entry(("  %-14s"):format(names[i]), topic.summary, width)
   end
   return table.concat(lines, "\n")
 end
 
-function M.list()
-  local widest, lines = 0, { "moonclave: a replicated state machine in Lua\n\nusage: moonclave COMMAND [flags]\n" }
-  for _, name in ipairs(commands.names()) do widest = math.max(widest, #name) end
-  local row = "  %-" .. widest .. "s  %s"
-  for _, name in ipairs(commands.names()) do lines[#lines + 1] = row:format(name, commands.load(name).summary) end
-  lines[#lines + 1] = ("\n`%s help COMMAND` explains a command. Exit codes:"):format(arg[0])
-  for _, exit in ipairs(M.exits) do lines[#lines + 1] = row:format(exit[1], exit[2]) end
-  lines[#lines + 1] = "\n" .. M.topics(100)
+local function add_commands(lines, heading, names, prefix)
+  lines[#lines + 1] = ("\n%s:"):format(heading)
+  for _, name in ipairs(names) do
+    lines[#lines + 1] = ("  %-10s  %s"):format(name, commands.load(prefix .. name).summary)
+  end
+end
+
+local function add_flags(lines, heading, rows)
+  lines[#lines + 1] = ("\n%s:"):format(heading)
+  for _, row in ipairs(rows) do
+    if not row.hidden then
+      local head = "  --" .. row[1]:gsub("_", "-") .. (row.value and " " .. row.value or "")
+      if #head > FLAG_COLUMN - 2 then lines[#lines + 1], head = head, "" end
+      lines[#lines + 1] = text.entry(head .. (" "):rep(FLAG_COLUMN - #head), row[2], WIDTH)
+    end
+  end
+end
+
+-- Returns the text of `moonclave help`.
+function M.overview()
+  local lines = { "moonclave: a replicated state machine in Lua\n\nusage: moonclave COMMAND [flags]" }
+  for _, section in ipairs(commands.sections()) do add_commands(lines, section.heading, section, "") end
+  lines[#lines + 1] = ([[
+
+`%s help COMMAND` explains a command, `help settings` lists the settings of a node, and
+`help guide` describes the guide. `version` prints the version, and `env` sets up Lua's paths.
+
+Topics of the guide, for `help TOPIC`:]]):format(arg[0])
+  lines[#lines + 1] = text.entry("  ", table.concat(M.topic_names(), " "), 100)
+  lines[#lines + 1] = "\nExit codes:"
+  for _, exit in ipairs(M.EXIT_CODES) do lines[#lines + 1] = ("  %-2d  %s"):format(exit[1], exit[2]) end
   return table.concat(lines, "\n")
 end
 
-local function flag(name, value, help)
-  local head = "  --" .. name:gsub("_", "-") .. (value and " " .. value or "")
-  local gap = #head > COLUMN - 2 and "\n" .. (" "):rep(COLUMN) or (" "):rep(COLUMN - #head)
-  return head .. gap .. help
-end
-
--- The settings as flags: { name, help with default and unit }. `written`: the default with a unit, as in 64MiB.
-function M.settings(written)
-  local rows = {}
-  for i, row in ipairs(program.settings()) do
-    rows[i] = { row.name, ("%s (%s; %s)"):format(row.help, written and row.text or row.initial, row.unit) }
-  end
-  return rows
-end
-
+-- Returns the help of the command or group with that full name.
 function M.command(name)
   local command = commands.load(name)
   local lines = { ("usage: moonclave %s%s\n"):format(name, command.usage ~= "" and " " .. command.usage or ""),
     (command.help:gsub("\n$", "")) }
-  if require "moonclave.library".read("moonclave/guide/" .. name .. ".md") then
+  if guide.has_topic(name) then
     lines[#lines + 1] = ("\nThe guide has more: `moonclave help guide/%s`."):format(name)
   end
-  for i, row in ipairs(command.flags or {}) do
-    if i == 1 then lines[#lines + 1] = "\nFlags:" end
-    if not row.hidden then lines[#lines + 1] = flag(row[1], row.value, row[2]) end
+  if command.subcommands then
+    add_commands(lines, "Commands", command.subcommands, name .. " ")
+    lines[#lines + 1] = ("\n`%s help %s COMMAND` explains a command."):format(arg[0], name)
   end
+  if command.flags and command.flags[1] then add_flags(lines, "Flags", command.flags) end
   if command.settings then
-    lines[#lines + 1] =
-      "\nSettings, which are flags too (default; unit), as in --waiting-bytes-max 64MiB or --http-idle-ms 30s:"
-    for _, row in ipairs(M.settings(true)) do lines[#lines + 1] = flag(row[1], "N", row[2]) end
+    lines[#lines + 1] = ("\nEach setting of a node is a flag, too: `%s help settings` lists them."):format(arg[0])
   end
+  return table.concat(lines, "\n")
+end
+
+-- Returns the text of `moonclave help settings`.
+function M.settings()
+  local lines = { (settings.INTRODUCTION:gsub("\n$", "")) }
+  for _, section in ipairs(settings.sections()) do add_flags(lines, section.heading, section) end
   return table.concat(lines, "\n")
 end
 

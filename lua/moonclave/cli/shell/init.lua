@@ -1,5 +1,5 @@
--- The program's entry in Lua: finds the command, parses its flags and runs it. An error is one line: `moonclave:
--- COMMAND: what happened: what to do`.
+-- The program's entry point in Lua: finds the command, parses its flags and runs it. An error is printed as one line:
+-- `moonclave: COMMAND: what happened: what to do`.
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.shell.commands"
 local flags = require "moonclave.cli.shell.flags"
@@ -8,25 +8,35 @@ local proof = require "moonclave.client.credentials"
 
 local M = {}
 
-local STATUS = { usage = 2, corrupt = 70, internal = 70, io_error = 74 } -- exit codes of errors; of all others 1
+local EXIT_CODES = { usage = 2, corrupt = 70, internal = 70, io_error = 74 } -- every other error exits with 1
 
 local function write(text) io.stdout:write(text, "\n") end
 
--- The command of that name. The error for an unknown name suggests a similar one.
-function M.find(name)
-  local command = commands.load(name)
-  if command then return command end
-  local meant = require "moonclave.program".nearest(name, commands.names())
-  if meant then flags.usage('there is no command "%s": did you mean %s?', name:sub(1, 64), meant) end
-  flags.usage('there is no command "%s": `%s help` lists them', name:sub(1, 64), arg[0])
+local function refuse_unknown(word, group)
+  local typed, meant = (group and group .. " " or "") .. word:sub(1, 64), commands.suggest(word, group)
+  if meant then flags.usage('there is no command "%s": did you mean %s?', typed, meant) end
+  flags.usage('there is no command "%s": `%s help%s` lists them', typed, arg[0], group and " " .. group or "")
+end
+
+-- Removes the command's name from the front of `words`, and returns the full name. That is the name of a group if no
+-- subcommand follows it. Raises a usage error for an unknown name.
+local function take_name(words)
+  local first = table.remove(words, 1)
+  first = ({ ["--help"] = "help", ["-h"] = "help", ["--version"] = "version" })[first] or first
+  local command = not first:find " " and commands.load(first)
+  if not command then refuse_unknown(first) end
+  if not command.subcommands or not words[1] or words[1]:find "^%-" then return first end
+  local second = table.remove(words, 1)
+  if not commands.load(first .. " " .. second) then refuse_unknown(second, first) end
+  return first .. " " .. second
 end
 
 -- Prints an error in one line, and returns the exit code. Unexpected errors are raised again, with their traceback.
-local function say(err, name)
+local function report(err, name)
   if type(err) ~= "table" or not err.code then error(err, 0) end
   io.stdout:flush()
   io.stderr:write("moonclave: ", name and name .. ": " or "", proof.redact(tostring(err.message or err.code)), "\n")
-  return STATUS[err.code] or 1
+  return EXIT_CODES[err.code] or 1
 end
 
 local function asks_for_help(words)
@@ -72,24 +82,26 @@ local function run(name, command, words)
   return status or 0, next
 end
 
--- options: { words = all arguments }. Returns the exit code, and what C does next, packed: { start = ... }.
+-- Runs the command line in `options.words`. Returns the exit code, and what C does next as msgpack: { start = ... }.
 function M.main(options)
   local words = options.words
-  local name = table.remove(words, 1)
-  if not name then
-    io.stderr:write(help.list(), "\n")
-    return 2
+  if not words[1] then
+    io.stderr:write(help.overview(), "\n")
+    return EXIT_CODES.usage
   end
-  if name == "--help" or name == "-h" then name = "help" end
-  if name == "--version" then name = "version" end
-  local known, command = pcall(M.find, name)
-  if not known then return say(command) end
+  local known, name = pcall(take_name, words)
+  if not known then return report(name) end
   if asks_for_help(words) then
     write(help.command(name))
     return 0
   end
+  local command = commands.load(name)
+  if command.subcommands then
+    io.stderr:write(help.command(name), "\n")
+    return EXIT_CODES.usage
+  end
   local done, result, next = pcall(run, name, command, words)
-  if not done then return say(result, name) end
+  if not done then return report(result, name) end
   return result, next and channel.pack(next)
 end
 

@@ -1,10 +1,11 @@
--- Creates manual pages in man(7) from the commands' tables. Lines of the help that begin with two blanks are examples,
+-- Creates manual pages in man(7) from the commands' tables. Lines of the help that begin with two spaces are examples,
 -- and are not filled. The pages have no date, so that the same version always gives the same bytes.
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.shell.commands"
 local guide = require "moonclave.cli.docs.guide"
 local help = require "moonclave.cli.shell.help"
 local markdown = require "moonclave.cli.docs.markdown"
+local settings = require "moonclave.cli.shell.settings"
 
 local M = {}
 
@@ -14,6 +15,9 @@ local ESCAPES = { ["\\"] = "\\e", ["-"] = "\\-", ["`"] = "\\(ga", ["'"] = "\\(aq
 local function text(line) return (line:find "^[.']" and "\\&" or "") .. line:gsub("[\\%-`'^~]", ESCAPES) end
 
 local function dashed(name) return (name:gsub("[-_]", "\\-")) end
+
+-- The page of "member add" is named moonclave-member-add.
+local function page_name(name) return "moonclave-" .. name:gsub(" ", "-") end
 
 local function head(name, summary, section)
   return ([[
@@ -27,7 +31,7 @@ end
 
 local function add_exits(lines)
   lines[#lines + 1] = '.SH "EXIT STATUS"'
-  for _, exit in ipairs(help.exits) do lines[#lines + 1] = (".TP\n.B %d\n%s"):format(exit[1], exit[2]) end
+  for _, exit in ipairs(help.EXIT_CODES) do lines[#lines + 1] = (".TP\n.B %d\n%s"):format(exit[1], exit[2]) end
 end
 
 local function add_flags(lines, rows)
@@ -37,6 +41,13 @@ local function add_flags(lines, rows)
       lines[#lines + 1] = ".TP\n.B \\-\\-" .. dashed(row[1]) .. value
       lines[#lines + 1] = text(row[2])
     end
+  end
+end
+
+local function add_commands(lines, names, prefix)
+  for _, name in ipairs(names) do
+    local summary = commands.load(prefix .. name).summary
+    lines[#lines + 1] = (".TP\n.BR %s (1)\n%s"):format(dashed(page_name(prefix .. name)), text(summary))
   end
 end
 
@@ -67,10 +78,13 @@ Moonclave makes an ordinary Lua module a linearizable service that survives the 
 it runs the Raft protocol, keeps its log in SQLite and a journal, and loads the replicated state machine and the
 API for clients from Lua scripts.
 .SH COMMANDS]] }
-  for _, name in ipairs(commands.names()) do
-    lines[#lines + 1] = (".TP\n.BR moonclave\\-%s (1)\n%s"):format(dashed(name), text(commands.load(name).summary))
+  local sections = commands.sections()
+  sections[#sections + 1] = commands.UNLISTED
+  for _, section in ipairs(sections) do
+    lines[#lines + 1] = ".SS " .. section.heading
+    add_commands(lines, section, "")
   end
-  lines[#lines + 1] = ".SH GUIDE"
+  lines[#lines + 1] = ".SH GUIDE\n.TP\n.BR moonclave\\-settings (7)\nThe settings of a node."
   for _, topic in ipairs(guide.topics()) do
     lines[#lines + 1] = (".TP\n.BR moonclave\\-%s (7)\n%s"):format(topic.name, text(topic.summary))
   end
@@ -91,24 +105,37 @@ where Lua looks for modules after the program's own; see
   return table.concat(lines, "\n")
 end
 
--- The page of a command; without a name, the program's.
+-- Returns the page of the command or group with that full name. Without a name, returns the page of the program.
 function M.page(name)
   if not name then return program_page() end
   local command = commands.load(name)
-  local lines = { head("moonclave-" .. name, command.summary), ".B moonclave " .. dashed(name), text(command.usage),
+  local lines = { head(page_name(name), command.summary), ".B moonclave " .. dashed(name), text(command.usage),
     ".SH DESCRIPTION" }
   add_help(lines, command.help)
+  if command.subcommands then
+    lines[#lines + 1] = ".SH COMMANDS"
+    add_commands(lines, command.subcommands, name .. " ")
+  end
   if command.flags and command.flags[1] then
     lines[#lines + 1] = ".SH OPTIONS"
     add_flags(lines, command.flags)
   end
   if command.settings then
-    lines[#lines + 1] = ".SH SETTINGS\nEach setting is an option as well. Its default and unit are in brackets."
-    local rows = help.settings(false)
-    for _, row in ipairs(rows) do row.value = "N" end
-    add_flags(lines, rows)
+    lines[#lines + 1] = ".SH SETTINGS\nEach setting is an option as well; see\n.BR moonclave\\-settings (7)."
   end
   add_exits(lines)
+  lines[#lines + 1] = ".SH SEE ALSO\n.BR moonclave (1)"
+  return table.concat(lines, "\n")
+end
+
+-- Returns the page of the settings, for section 7.
+function M.settings()
+  local lines = { head("moonclave-settings", "the settings of a node", 7) }
+  add_help(lines, settings.INTRODUCTION)
+  for _, section in ipairs(settings.sections()) do
+    lines[#lines + 1] = ".SS " .. section.heading
+    add_flags(lines, section)
+  end
   lines[#lines + 1] = ".SH SEE ALSO\n.BR moonclave (1)"
   return table.concat(lines, "\n")
 end
@@ -146,7 +173,7 @@ local function add_blocks(lines, blocks)
   end
 end
 
--- The page of a topic, for section 7; nil: there is no such topic.
+-- Returns the page of a topic, for section 7, or nil if there is no such topic.
 function M.topic(name)
   local blocks = guide.blocks(name)
   if not blocks then return nil end

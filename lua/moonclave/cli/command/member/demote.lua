@@ -5,7 +5,7 @@ return {
 A learner still gets the log and answers requests, but does not vote. Prints how many failures the cluster can survive
 afterwards, and asks first.
 
-  moonclave demote n4 --yes
+  moonclave member demote n4 --yes
 ]],
   connects = true,
   arguments = { "ID" }, needs = 1,

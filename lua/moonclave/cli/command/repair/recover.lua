@@ -9,8 +9,8 @@ local function check(folder, about, id)
   local path = about.folder
   for _, finding in ipairs(folder:check()) do
     if not view.TOLERATED[finding.part] then
-      fail("corrupt", "%s: the data is damaged: see `%s doctor %s`. Recover another survivor, or use a backup", path,
-        arg[0], path)
+      fail("corrupt", "%s: the data is damaged: see `%s repair doctor %s`. Recover another survivor, or use a backup",
+      path,   arg[0], path)
     end
   end
   if id and id ~= about.id then fail("usage", "%s: this folder belongs to %s, not to %s", path, about.id, id) end
@@ -58,7 +58,7 @@ $compare  gone  $gone: never start them on their folders again. They are refused
 ]]
 
 local COMPARE = [[
-        Other survivors? `$program doctor` shows the last entry of each: take the one with the
+        Other survivors? `$program repair doctor` shows the last entry of each: take the one with the
         highest (term, index), or give their folders with --compare.
 ]]
 
@@ -108,13 +108,13 @@ Use this only if so many nodes are lost for good that no majority is left. DATA 
 survivor, which must be stopped. It becomes the only member of a new cluster that continues from its log. All
 of that log counts as committed from then on; what only the lost nodes had acknowledged is gone.
 
-If there are several survivors, take the one whose last entry has the highest (term, index): `moonclave
+If there are several survivors, take the one whose last entry has the highest (term, index): `moonclave repair
 doctor` shows it. The others join again with an empty folder. A copy of the original folder is kept beside it.
 
 The lost nodes must not come back. They are refused from then on, but a majority of the former cluster, if it
 came back, would continue without this node.
 
-  moonclave recover data/n1 --compare /mnt/n4/data
+  moonclave repair recover data/n1 --compare /mnt/n4/data
 ]],
   arguments = { "DATA" }, needs = 1,
   flags = {

@@ -5,12 +5,12 @@ return {
 Use it for a node that will come back at another address. A node that is already running there announces its new
 address itself.
 
-  moonclave address n2 127.0.0.1:5012
+  moonclave member address n2 127.0.0.1:5012
 ]],
   connects = true,
   arguments = { "ID", "HOST:PORT" }, needs = 2,
   run = function(options, cluster)
-    return cluster:order("address", { id = options[1], address = options[2] }),
+    return cluster:admin("address", { id = options[1], address = options[2] }),
       ("%s is reached at %s"):format(options[1], options[2])
   end,
 }

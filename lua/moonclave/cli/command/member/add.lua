@@ -8,7 +8,7 @@ The node must be running with --join and an empty data folder. It gets the log a
 has caught up; this command waits until then. Use it to add learners, or to make a node vote at once: a node that is
 started with --join asks to be added by itself. If the membership policy refuses the node, its reason is printed.
 
-  moonclave add n4 127.0.0.1:5004 --label zone=b
+  moonclave member add n4 127.0.0.1:5004 --label zone=b
 ]],
   connects = true,
   arguments = { "ID", "HOST:PORT" }, needs = 2,

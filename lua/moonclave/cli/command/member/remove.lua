@@ -5,7 +5,7 @@ return {
 The node stops once it learns of this. It can come back only with --join and an empty data folder. You can remove the
 leader: another node takes over. Prints how many failures the cluster can survive afterwards, and asks first.
 
-  moonclave remove n1 --addr 127.0.0.1:5002
+  moonclave member remove n1 --addr 127.0.0.1:5002
 ]],
   connects = true,
   arguments = { "ID" }, needs = 1,

@@ -4,7 +4,7 @@ return {
   help = [[
 Waits until the node has caught up and votes.
 
-  moonclave promote n4
+  moonclave member promote n4
 ]],
   connects = true,
   arguments = { "ID" }, needs = 1,

@@ -4,7 +4,7 @@ local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsm"
 local history = require "moonclave.cli.history"
-local log = require "moonclave.cli.command.log"
+local log = require "moonclave.cli.command.inspect.log"
 local mirror = require "moonclave.cli.shell.mirror"
 local printer = require "moonclave.cli.printer"
 local replicas = require "moonclave.replica"
@@ -240,7 +240,7 @@ local function replay(options)
   base.pieces = nil
   source:entries(base.index + 1, to, function(entry)
     if entry.damaged then
-      fail("corrupt", "entry %d is damaged: see `%s doctor %s`", entry.index, arg[0], options[1])
+      fail("corrupt", "entry %d is damaged: see `%s repair doctor %s`", entry.index, arg[0], options[1])
     end
     run:step(entry)
     if entry.index == snapshot.index then run:check(snapshot) end
@@ -259,13 +259,13 @@ what it changed, and the processor time that it takes here. DATA is the node's d
 from `moonclave backup --history`; nothing in it is changed. The replay starts at the oldest state that the
 node has kept. The first line tells which entries there are.
 
-  moonclave replay data/n1 --key prices.7
-  moonclave replay data/n1 --app shop-v2 --from 5000
+  moonclave inspect replay data/n1 --key prices.7
+  moonclave inspect replay data/n1 --app shop-v2 --from 5000
 ]],
   arguments = { "DATA" }, needs = 1,
   flags = {
-    { "from", "show entries from this index on", value = "INDEX", least = 1, most = math.maxinteger },
-    { "to", "stop after this index", value = "INDEX", least = 1, most = math.maxinteger },
+    { "from", "show entries from this index on", value = "INDEX", min = 1, max = math.maxinteger },
+    { "to", "stop after this index", value = "INDEX", min = 1, max = math.maxinteger },
     { "key", "only changes at or below this key of the state", value = "PATH" },
     { "app", "show the answers and values that differ with this app", value = "APP" },
     { "backup", "start from the state in this backup", value = "FILE" },

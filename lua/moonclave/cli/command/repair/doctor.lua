@@ -158,9 +158,9 @@ local function advise(case)
   local folder = about.folder
   local function step(text, ...) steps[#steps + 1] = text:format(...) end
   if case.lost_from then -- two histories: people must decide which one to keep
-    step("%s log %s --from %d   (what the others have lost)", program, folder, case.lost_from)
-    step("to bring it back: stop the other nodes, then `%s recover %s --id %s`, and follow its steps. What %s has " ..
-      "acknowledged since then is lost instead", program, folder, id, leader.id)
+    step("%s inspect log %s --from %d   (what the others have lost)", program, folder, case.lost_from)
+    step("to bring it back: stop the other nodes, then `%s repair recover %s --id %s`, and follow its steps. " ..
+      "What %s has acknowledged since then is lost instead", program, folder, id, leader.id)
     step("or, to give it up and continue with what %s has, run these commands:", leader.id)
   elseif case.stray then
     step("mv %s %s.stray", case.stray, case.stray)
@@ -172,21 +172,22 @@ local function advise(case)
   if case.newer then step "if a later release of Moonclave wrote this folder: use that release, and stop here" end
   if leader then
     local own = view.own(about)
-    step("%s remove %s --yes --addr %s", program, id, leader.address)
+    step("%s member remove %s --yes --addr %s", program, id, leader.address)
     step("mv %s %s.damaged", folder, folder)
     step("%s start --join %s --id %s --addr %s --data %s   (and its other flags, without --peers)", program,
       leader.address, id, own and own.address or "HOST:PORT", folder)
-    step("%s members --addr %s   (until %s is a voter again)", program, leader.address, id)
+    step("%s member list --addr %s   (until %s is a voter again)", program, leader.address, id)
   elseif view.voters(about) == 1 and not case.peers[1] then
     step("mv %s %s.damaged", folder, folder)
     step "start the node as a new cluster, and restore the newest backup"
   else
     step("start the other members, until `%s status --addr %s` names a leader", program,
       case.peers[1] and case.peers[1].address or "HOST:PORT")
-    step("once there is one, run `%s doctor %s` again: it names the commands that bring this node back", program,
+    step("once there is one, run `%s repair doctor %s` again: it names the commands that bring this node back", program,
       folder)
-    step("if so many are lost for good that no leader can be elected: run `%s doctor` on each folder that is left, " ..
-      "and `%s recover` on the sound one whose last entry has the highest (term, index)", program, program)
+    step("if so many are lost for good that no leader can be elected: run `%s repair doctor` on each folder that " ..
+      "is left, and `%s repair recover` on the sound one whose last entry has the highest (term, index)",
+      program, program)
   end
   return steps
 end
@@ -259,7 +260,7 @@ lost some of them.
 
 Exit codes: 0 sound, 70 damaged, 1 the folder could not be checked, 2 wrong usage.
 
-  moonclave doctor data/n2
+  moonclave repair doctor data/n2
 ]],
   arguments = { "DATA" }, needs = 1,
   flags = {

@@ -99,17 +99,17 @@ Prints one line for each log entry of a stopped node: index, term, the leader's 
 content. DATA is the node's data folder; nothing in it is changed. Entries that a snapshot covers may be
 gone. The folder of one node does not tell whether its newest entries are committed.
 
-  moonclave log data/n1 --last 20
-  moonclave log data/n1 --type command --grep '"greeting"' --json
+  moonclave inspect log data/n1 --last 20
+  moonclave inspect log data/n1 --type command --grep '"greeting"' --json
 ]],
   arguments = { "DATA" }, needs = 1,
   flags = {
-    { "first", "only the first N of them", value = "N", least = 1, most = math.maxinteger, default = math.maxinteger },
-    { "last", "only the last N of them", value = "N", least = 1, most = math.maxinteger },
-    { "from", "entries from this index on", value = "INDEX", least = 1, most = math.maxinteger, default = 1 },
-    { "to", "entries up to this index", value = "INDEX", least = 1, most = math.maxinteger, default = math.maxinteger },
+    { "first", "only the first N of them", value = "N", min = 1, max = math.maxinteger, default = math.maxinteger },
+    { "last", "only the last N of them", value = "N", min = 1, max = math.maxinteger },
+    { "from", "entries from this index on", value = "INDEX", min = 1, max = math.maxinteger, default = 1 },
+    { "to", "entries up to this index", value = "INDEX", min = 1, max = math.maxinteger, default = math.maxinteger },
     { "type", "entries of this type: command, configuration, session ...", value = "TYPE" },
-    { "term", "entries of this term", value = "T", least = 1, most = math.maxinteger },
+    { "term", "entries of this term", value = "T", min = 1, max = math.maxinteger },
     { "grep", "entries that contain this text, as --all prints them", value = "TEXT" },
     { "all", "print long values in full at a terminal, too" },
     { "json", "one JSON object a line" },
@@ -140,7 +140,7 @@ gone. The folder of one node does not tell whether its newest entries are commit
       return shown == options.first
     end)
     if damaged > 0 then
-      fail("corrupt", "%d of these entries are damaged: see `%s doctor %s`", damaged, arg[0], options[1])
+      fail("corrupt", "%d of these entries are damaged: see `%s repair doctor %s`", damaged, arg[0], options[1])
     end
   end,
 }

@@ -7,7 +7,7 @@ return {
 Leadership goes to the voter with the highest priority that has caught up, and stays there. All nodes start with
 priority 0: then leadership stays where it is.
 
-  moonclave priority n2 10
+  moonclave member priority n2 10
 ]],
   connects = true,
   arguments = { "ID", "NUMBER" }, needs = 2,

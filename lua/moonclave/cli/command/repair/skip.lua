@@ -13,7 +13,7 @@ local function ask_members(cluster, index, force)
       unknown = unknown + 1
     elseif status.applied_index >= index then
       cluster.fail("conflict", "not done: %s has applied entry %d, so it does not crash every node: " ..
-        "`%s transfer %s`, and give the nodes that crashed more memory", member.id, index, arg[0], member.id)
+        "`%s member transfer %s`, and give the nodes that crashed more memory", member.id, index, arg[0], member.id)
     end
   end
   if unknown == 0 or force then return end
@@ -32,7 +32,7 @@ all nodes, and the state stays as it was. Only a leader that has itself stopped 
 has applied the entry, nothing is skipped: transfer leadership to that member. Timers that are due at the
 entry end without running, periodic ones too; the log names them.
 
-  moonclave skip 4711 --addr 127.0.0.1:5001
+  moonclave repair skip 4711 --addr 127.0.0.1:5001
 ]],
   connects = true,
   arguments = { "INDEX" },
@@ -52,9 +52,9 @@ entry end without running, periodic ones too; the log names them.
     local index = options.index
     ask_members(cluster, index, options.force)
     if not options.yes then
-      cluster:confirm(("entry %d will never be applied, on any node. (`%s log DATA --from %d --to %d` shows the " ..
-        "entry, on a stopped node.)"):format(index, arg[0], index, index))
+      cluster:confirm(("entry %d will never be applied, on any node. (`%s inspect log DATA --from %d --to %d` " ..
+        "shows the entry, on a stopped node.)"):format(index, arg[0], index, index))
     end
-    return cluster:order("skip", { index = index }), ("entry %d is skipped"):format(index)
+    return cluster:admin("skip", { index = index }), ("entry %d is skipped"):format(index)
   end,
 }

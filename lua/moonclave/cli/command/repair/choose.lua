@@ -11,7 +11,7 @@ If `moonclave health` says that every voter has diverged, there is no state to c
 damaged: it rebuilds its state from its disk. A node that was outvoted has the file `diverged` in its data folder. As a
 last resort, stop that node, delete the file and start the node: it then trusts its state again.
 
-  moonclave choose n2
+  moonclave repair choose n2
 ]],
   connects = true,
   arguments = { "ID" },
@@ -23,6 +23,6 @@ last resort, stop that node, delete the file and start the node: it then trusts 
   run = function(options, cluster)
     local id = options[1]
     if not options.yes then cluster:confirm(("the state of %s will replace every state that differs"):format(id)) end
-    return cluster:order("choose", { id = id }), ("the state of %s is chosen: the other nodes take it"):format(id)
+    return cluster:admin("choose", { id = id }), ("the state of %s is chosen: the other nodes take it"):format(id)
   end,
 }
