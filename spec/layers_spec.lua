@@ -9,6 +9,10 @@ local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 local RAFT_TYPES = { "raft/types.h", "raft/entry.h", "raft/configuration.h", "raft/snapshot_meta.h" }
 local BELOW = { "base", "raft", "state", "protocol", "store", "secure", "net", "script", "host" }
 
+-- The public headers of server/. None of them shows struct server or a connection.
+local SERVER_AND_BELOW = { "server/server.h", "server/auth.h", "server/events.h", "server/pending.h",
+  "server/http/exchange.h", table.unpack(BELOW) }
+
 -- What a folder includes besides itself: folders, or single headers.
 local MAY_INCLUDE = {
   base = {},
@@ -21,11 +25,11 @@ local MAY_INCLUDE = {
   script = { "state", "base", "secure/sha1.h" },
   host = { "raft", "state", "base" },
   sim = { "host", "store", "script", "raft", "state", "base" },
-  node = { "server", "worker", table.unpack(BELOW) },
-  server = { "node", "worker", table.unpack(BELOW) },
-  worker = { "node", "server", table.unpack(BELOW) },
+  server = BELOW,
+  worker = { "server/operations.h", table.unpack(SERVER_AND_BELOW) },
+  node = { "worker/pool.h", table.unpack(SERVER_AND_BELOW) },
   bindings = { "sim", table.unpack(BELOW) },
-  cli = { "node", "worker", "bindings", "sim", table.unpack(BELOW) },
+  cli = { "node", "worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
   ["main.c"] = { "cli", "base" },
   native = { "bindings", "sim",
     "node/memory_limit.h", "node/disk/log_thread.h", "node/disk/snapshot_thread.h", table.unpack(BELOW) }, -- spec/native
@@ -316,6 +320,10 @@ describe("the checker itself", function()
       { "protocol/http/json.c", '#include "secure/tls.h"', "protocol may not include secure" },
       { "sim/sim.c", '#include "protocol/wire/wire.h"', "sim may not include protocol" },
       { "node/node.c", '#include "sim/sim.h"', "node may not include sim" },
+      { "node/node.c", '#include "server/internal.h"', "node may not include server" },
+      { "server/rpc.c", '#include "node/internal.h"', "server may not include node" },
+      { "server/rpc.c", '#include "worker/pool.h"', "server may not include worker" },
+      { "worker/pool.c", '#include "node/node.h"', "worker may not include node" },
       { "bindings/x.c", '#include "node/disk/log_thread.h"', "bindings may not include node" },
       { "bindings/x.c", '#include "native/mutants.h"', "bindings may not include native" },
       { "native/x.c", '#include "node/node.h"', "native may not include node" },

@@ -8,7 +8,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/http/json.h"
-#include "worker/pool.h"
+#include "node/internal.h"
 #include "raft/configuration.h"
 #include "protocol/resp/resp.h"
 #include "protocol/wire/rpc.h"
@@ -69,8 +69,8 @@ static void settle(int connection, struct buffer *answers)
         __real_uv_run(&node->loop, UV_RUN_NOWAIT);
         struct net_counters after = net_counters(node->net);
         bool waits = host_load(node->host).waiting > host_load(node->host).live_views /* BLPOP may wait for ever */ ||
-                     workers_report(node).requests > 0;
-        bool moved = after.reads + after.writes != before.reads + before.writes || node->later != NULL;
+                     workers_report(node->workers).requests > 0;
+        bool moved = after.reads + after.writes != before.reads + before.writes || net_has_deferred(node->net);
         quiet = waits || moved ? 0 : quiet + 1;
         if (waits && !moved) usleep(1); /* for the disk thread, or the worker */
         for (ssize_t size = after.writes != before.writes; size > 0 && answers != NULL;) {
@@ -121,7 +121,8 @@ static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, st
     }
     close(connection);
     do settle(-1, NULL);
-    while (node->places.count + host_load(node->host).waiting > 0); /* libFuzzer reports an input that never ends */
+    while (server_clients(node->server) + host_load(node->host).waiting >
+           0); /* libFuzzer reports an input that never ends */
     struct host_counters after = host_counters(node->host);
     uint64_t proposed = (after.proposals - after.clock_entries) - (before.proposals - before.clock_entries);
     assert(!stranger || (proposed == 0 && after.reads == before.reads));
@@ -272,7 +273,7 @@ int __wrap_uv_run(uv_loop_t *loop, uv_run_mode mode)
 {
     if (target == NULL) return __real_uv_run(loop, mode); /* in a worker */
     node = (struct node *)((char *)loop - offsetof(struct node, loop));
-    if (!node->api_tried || !host_ready(node->host)) return __real_uv_run(loop, mode);
+    if (!server_app(node->server)->api_tried || !host_ready(node->host)) return __real_uv_run(loop, mode);
     signal(SIGINT, SIG_DFL);
     signal(SIGTERM, SIG_DFL);
     if (LLVMFuzzerRunDriver != NULL) exit(LLVMFuzzerRunDriver(&argument_count, &arguments, one_input));
@@ -305,7 +306,10 @@ int main(int count, char **words)
         void (*run)(uint8_t how, struct slice bytes);
     } targets[] = {
         {"http", fuzz_http}, {"rpc", fuzz_rpc}, {"redis", fuzz_redis}, {"frames", fuzz_frames}, {"hello", fuzz_hello}};
-    if (count == 2 && strcmp(words[1], "worker") == 0) return (int)worker_run();
+    if (count == 2 && strcmp(words[1], "worker") == 0) {
+        worker_run();
+        return EXIT_USAGE;
+    }
     for (size_t i = 0; count > 2 && i < sizeof targets / sizeof *targets; i++) {
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
     }

@@ -192,7 +192,7 @@ describe("events", function()
       assert.are.same({ "n1/1", "n1/2" }, got)
       one.happened = 12
       assert.are.same({ "lost 6", "n1/9", "n1/10", "n1/11", "n1/12" }, read(next_event, 5))
-      one.life, one.happened = 77, 1
+      one.boot_id, one.happened = 77, 1
       assert.are.same({ "lost 0 restarted", "n1/1" }, read(next_event, 2))
       one:close()
       cluster.spawn(function()
@@ -206,7 +206,7 @@ describe("events", function()
   it("of one node only, from a number on, and for a time", function()
     with(2, {}, function(client, nodes)
       nodes[2].happened = 3
-      local next_event = client:events { node = "n2", after = 1, life = 2, types = { "role" }, timeout = 0.1 }
+      local next_event = client:events { node = "n2", after = 1, boot_id = 2, types = { "role" }, timeout = 0.1 }
       assert.are.same({ "n2/2", "n2/3", "timeout", "timeout" }, read(next_event, 4))
       nodes[2].happened = 4
       assert.are.same({ "n2/4" }, read(next_event, 1))

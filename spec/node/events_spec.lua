@@ -98,7 +98,7 @@ describe("a node's events", function()
     assert.equal(all.next, now.next)
     -- One waits; it is answered by what happens, not by its time.
     local got
-    client:begin("events", { base.object { after = now.next, life = now.life, wait_ms = 60000 } },
+    client:begin("events", { base.object { after = now.next, boot_id = now.boot_id, wait_ms = 60000 } },
       function(_, result) got = result end)
     snapshot(c, 1)
     cluster.eventually("it is told", function() return got end)
@@ -127,9 +127,9 @@ describe("a node's events", function()
     c:kill "n1"
     c:start()
     client = rpc(c, "n1")
-    local after = client:events { after = before.next, life = before.life }
+    local after = client:events { after = before.next, boot_id = before.boot_id }
     assert.is_true(after.restarted)
-    assert.not_equal(before.life, after.life)
+    assert.not_equal(before.boot_id, after.boot_id)
     assert.equal(1, after.events[1].id)
     assert.is_true(client:events { after = 100000 }.restarted)
     client.socket:close()

@@ -9,6 +9,7 @@
 #include "node/node.h"
 #include "script/library.h"
 #include "script/sandbox/math.h"
+#include "worker/pool.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -37,7 +38,10 @@ int cli_main(int argc, char **argv)
     struct buffer options = {0}, next = {0};
     struct error error;
     int status = EXIT_DONE;
-    if (argc == 2 && strcmp(argv[1], "worker") == 0) return (int)worker_run();
+    if (argc == 2 && strcmp(argv[1], "worker") == 0) {
+        worker_run();
+        return EXIT_USAGE;
+    }
     numbers_verify();
     if (argc > 0) note_program(argv[0]);
     mp_write_map(&options, 1);

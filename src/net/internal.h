@@ -22,6 +22,7 @@ struct net {
     uv_async_t async;
     struct net_stream *dirty, **dirty_end;     /* streams with something to flush, in the order they got it */
     struct net_stream *leaving, **leaving_end; /* finishing streams, oldest first */
+    struct deferred *deferred, **deferred_end;
     struct net_counters counters;
     struct net_pace pace;
     bool again;          /* net_request_turn */

@@ -54,6 +54,31 @@ uint64_t net_now_us(void);                   /* monotonic, always fresh */
 uint64_t net_wall_ms(void);                  /* since 1970, never 0 */
 uint64_t net_turn_ms(const struct net *net); /* monotonic, as of the start of this turn: cheap */
 
+/* A call that waits for the end of the turn. It is embedded in its owner. */
+struct deferred {
+    struct deferred *next;
+    void (*run)(void *context);
+    void *context;
+    bool listed;
+};
+
+void net_defer(struct net *net, struct deferred *deferred);           /* does nothing if the call is listed already */
+void net_cancel_deferred(struct net *net, struct deferred *deferred); /* call it before the owner is freed */
+bool net_has_deferred(const struct net *net);
+/* For the `turn` hook. Runs the calls that are listed now, but not those that they add. False: there were none. */
+bool net_run_deferred(struct net *net);
+
+/* Limits a log line that any client can trigger. Initially zero. */
+struct log_gate {
+    uint64_t next_ms;
+    unsigned held_back;
+    uint64_t last_hash, last_ms; /* of the last text that was written */
+};
+
+/* May the line be written now? Allows one a second. If `text` is not null, the same text is allowed once a minute,
+ * unless another one came in between. */
+bool net_may_log(const struct net *net, struct log_gate *gate, const char *text);
+
 /* Never reset. */
 struct net_counters {
     uint64_t turns;               /* ends of turns */

@@ -1,9 +1,10 @@
 /*
- * The app's scripts: the machine that runs fsm.lua (the host calls it), the workers with api.lua, and the VM of the
- * membership policy. What the host asks the policy is answered at the end of the turn.
+ * The app's scripts: the machine that runs fsm.lua (the host calls it), the server, the workers with api.lua, and the
+ * VM of the membership policy. What the host asks the policy is answered at the end of the turn.
  */
+#include "node/internal.h"
+
 #include "base/memory.h"
-#include "worker/pool.h"
 #include "script/bundle.h"
 #include "script/policy.h"
 
@@ -17,23 +18,44 @@ static void script_says(void *component, const char *text)
 void app_open(struct node *node)
 {
     node->fsm = fsm_new(&node->options->settings, script_says, "fsm");
-    workers_open(node);
     node->policy = policy_vm_new(script_says, "policy");
+    const struct node_options *options = node->options;
+    const struct server_options server = {
+        .loop = &node->loop,
+        .net = node->net,
+        .fsm = node->fsm,
+        .settings = &options->settings,
+        .id = options->id,
+        .address = options->address,
+        .advertise = options->advertise,
+        .http = options->http,
+        .secret_file = options->secret_file,
+        .tls_cert = options->tls_cert,
+        .tls_key = options->tls_key,
+        .origins = options->origins.items,
+        .origin_count = options->origins.count,
+        .redis = options->redis != NULL,
+    };
+    const struct server_ports ports = ports_for_server(node);
+    node->server = server_new(&server, &ports);
+    node->workers = workers_new(&(struct workers_options){&node->loop, node->net, node->server, &options->settings,
+                                                          node->api_user, node->api_group});
 }
 
 void app_close(struct node *node)
 {
-    workers_close(node);
+    workers_free(node->workers);
+    node->workers = NULL;
     policy_vm_free(node->policy);
     node->policy = NULL;
 }
 
-static void warn_if_other(struct node *node)
+static void warn_if_other(struct node *node, struct slice bundle)
 {
     struct buffer local = {0};
     const char *path = node->options->app;
     if (path != NULL && bundle_read(path, &local, NULL) == ERROR_OK &&
-        bundle_hash(buffer_slice(&local)) != bundle_hash(buffer_slice(&node->bundle))) {
+        bundle_hash(buffer_slice(&local)) != bundle_hash(bundle)) {
         log_write(LOG_LEVEL_WARN, "app", "the app in %s is not the cluster's: the node runs the cluster's", path);
     }
     buffer_deinit(&local);
@@ -42,14 +64,14 @@ static void warn_if_other(struct node *node)
 void app_load(struct node *node)
 {
     struct error error;
-    node->load_due = false;
-    warn_if_other(node);
+    const struct slice bundle = buffer_slice(&server_app(node->server)->bundle);
+    server_api_loading(node->server);
+    warn_if_other(node, bundle);
     /* A policy that does not load fails at every question until another version comes: the membership stays as it
      * is. */
-    if (policy_vm_load(node->policy, buffer_slice(&node->bundle), &error) != ERROR_OK)
+    if (policy_vm_load(node->policy, bundle, &error) != ERROR_OK)
         log_write(LOG_LEVEL_ERROR, "policy", "%s: the membership stays as it is", error.text);
-    workers_load(node);
-    node->loaded = true;
+    workers_load(node->workers, fsm_names(node->fsm));
 }
 
 /* ---- the policy ---- */
@@ -61,7 +83,7 @@ static void decide(void *context)
     struct buffer actions = {0};
     struct error error;
     if (node->policy != NULL) {
-        if (node->load_due) app_load(node); /* the app's policy may have come in this very turn */
+        if (server_app(node->server)->load_due) app_load(node); /* the app's policy may have come in this very turn */
         enum error_code code = policy_vm_decide(node->policy, question->bytes, &actions, &error);
         host_policy_decided(node->host, question->number, buffer_slice(&actions), code != ERROR_OK ? &error : NULL);
     }

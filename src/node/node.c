@@ -7,11 +7,9 @@
 #include "node/memory_limit.h"
 #include "node/internal.h"
 
-#include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "node/monitor/overview.h"
-#include "worker/pool.h"
 #include "script/bundle.h"
 #include "script/library.h"
 #include "script/policy.h"
@@ -27,24 +25,13 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define APPLY_SLICE_US    1000
-#define SPARE_DESCRIPTORS 128 /* for the database, the other nodes, operators (places.c) and the loop */
-#define LOG_GATE_MS       1000
-#define LOG_AGAIN_MS      60000
-#define FORMER_BYTES      (4u << 20)
-#define LATER_ROUNDS      4 /* of answers that ask again within one turn */
+#define APPLY_SLICE_US 1000
+#define FORMER_BYTES   (4u << 20)
+#define LATER_ROUNDS   4 /* of answers that ask again within one turn */
 
 void __lsan_do_leak_check(void) __attribute__((weak)); /* null unless the program is linked with a leak checker */
 
 /* ---- small things ---- */
-
-/* What the node itself does not need. */
-static size_t descriptors_for_clients(const struct settings *settings)
-{
-    size_t room = net_descriptors();
-    room = room > 2 * SPARE_DESCRIPTORS ? room - SPARE_DESCRIPTORS : room / 4;
-    return settings->clients_max < room ? settings->clients_max : room;
-}
 
 static uint64_t random_number(void)
 {
@@ -71,48 +58,20 @@ static enum exit_status say(const struct error *error)
 
 /* ---- a turn ---- */
 
-/* Runs what is listed now; what is added meanwhile is for the next round. Takes one at a time, because each may
- * forget others. */
-static bool run_later(struct node *node)
-{
-    struct later boundary = {.listed = true};
-    if (node->later == NULL) return false;
-    *node->later_end = &boundary;
-    node->later_end = &boundary.next;
-    for (;;) {
-        struct later *later = node->later;
-        node->later = later->next;
-        if (node->later == NULL) node->later_end = &node->later;
-        if (later == &boundary) return true;
-        later->listed = false;
-        later->run(later->context);
-    }
-}
-
 static bool turn(void *context)
 {
     struct node *node = context;
     if (node->host == NULL || node->workers == NULL) return false;
-    run_later(node);
+    net_run_deferred(node->net);
     bool more = host_turn(node->host);
     /* A host that has more to do gets its next turn when the messages and writes of this one have left. */
-    for (int i = 0; i < LATER_ROUNDS && run_later(node) && !more; i++) more = host_turn(node->host);
+    for (int i = 0; i < LATER_ROUNDS && net_run_deferred(node->net) && !more; i++) more = host_turn(node->host);
     disk_committed(node->disk, host_committed(node->host));
-    if (node->load_due) app_load(node);
-    tasks_turn(node);
-    if (!node->caught_up) guard_catch_up(node);
+    if (server_app(node->server)->load_due) app_load(node);
+    workers_turn(node->workers, host_ready(node->host) ? host_fence_term(node->host) : 0);
+    server_turn(node->server, node->leader_commit);
     disk_flush(node->disk);
-    return more || node->later != NULL;
-}
-
-void node_later(struct node *node, struct later *later)
-{
-    if (later->listed) return;
-    later->listed = true;
-    later->next = NULL;
-    *node->later_end = later;
-    node->later_end = &later->next;
-    net_request_turn(node->net);
+    return more || net_has_deferred(node->net);
 }
 
 void node_later_bytes(struct node *node, void (*run)(void *bytes), uint64_t number, enum error_code code,
@@ -122,31 +81,7 @@ void node_later_bytes(struct node *node, void (*run)(void *bytes), uint64_t numb
     uint8_t *data = (uint8_t *)(copy + 1);
     if (bytes.size > 0) memcpy(data, bytes.data, bytes.size);
     *copy = (struct later_bytes){{.run = run, .context = copy}, node, number, code, slice_of(data, bytes.size)};
-    node_later(node, &copy->later);
-}
-
-void node_forget_later(struct node *node, struct later *later)
-{
-    if (!later->listed) return;
-    struct later **at = &node->later;
-    while (*at != later) at = &(*at)->next;
-    *at = later->next;
-    if (node->later_end == &later->next) node->later_end = at;
-    later->listed = false;
-}
-
-bool node_may_log(struct node *node, struct log_gate *gate, const char *text)
-{
-    uint64_t now = net_turn_ms(node->net), hash = text != NULL ? hash_bytes(text, strlen(text)) : 0;
-    if (text != NULL && gate->said == hash && now < gate->said_ms + LOG_AGAIN_MS) return false;
-    if (now < gate->next_ms) {
-        gate->held_back++;
-        return false;
-    }
-    if (gate->held_back > 0)
-        log_write(LOG_LEVEL_WARN, "node", "%u lines like the next one were left out", gate->held_back);
-    *gate = (struct log_gate){.next_ms = now + LOG_GATE_MS, .said = hash, .said_ms = now};
-    return true;
+    net_defer(node->net, &copy->deferred);
 }
 
 static void woken(void *context)
@@ -162,7 +97,6 @@ void node_settings(void *context, const struct settings *settings)
 {
     struct node *node = context;
     node->own->settings = *settings;
-    node->clients_max = descriptors_for_clients(settings);
 }
 
 /* ---- the end ---- */
@@ -174,6 +108,7 @@ static void stop_overdue(uv_timer_t *timer)
               node->options->settings.stop_timeout_ms);
     node->status = EXIT_FAILED;
     node->stopped = true;
+    workers_stop(node->workers);
     net_request_turn(node->net);
 }
 
@@ -187,8 +122,7 @@ static void node_stop(struct node *node, const char *why)
     node->stopping = true;
     log_write(LOG_LEVEL_INFO, "node", "%s", why);
     listener_stop_accepting(node);
-    web_shut(node);
-    redis_shut(node);
+    server_stop(node->server);
     files_hurry(node->files);
     host_stop(node->host);
     uv_timer_start(&node->stop_timer, stop_overdue, node->options->settings.stop_timeout_ms, 0);
@@ -220,8 +154,7 @@ static void watch(struct node *node)
     static const int numbers[] = {SIGTERM, SIGINT};
     uv_timer_init(&node->loop, &node->timer);
     uv_timer_init(&node->loop, &node->stop_timer);
-    uv_timer_init(&node->loop, &node->sweep);
-    node->timer.data = node->stop_timer.data = node->sweep.data = node;
+    node->timer.data = node->stop_timer.data = node;
     signal(SIGPIPE, SIG_IGN);
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         uv_signal_init(&node->loop, &node->signals[i]);
@@ -268,7 +201,7 @@ static void tell_start(struct node *node)
     mp_put_text(&map, "id", options->id);
     mp_put_text(&map, "lua", library_lua_release());
     mp_put_text(&map, "version", MOONCLAVE_VERSION);
-    events_note(node, EVENT_STARTED, buffer_slice(&data));
+    events_note(node->server, EVENT_STARTED, buffer_slice(&data));
     buffer_deinit(&data);
 }
 
@@ -306,12 +239,8 @@ static struct host *make_host(struct node *node, struct slice bundle)
  * thread before the disk thread, to which it hands steps on. */
 static void close_all(struct node *node)
 {
-    places_close(node);
-    web_shut(node);
-    redis_end(node);
-    local_close(node);
+    server_close(node->server);
     listener_close(node);
-    guard_close(node);
     app_close(node);
     peers_close(node);
     overview_close(node);
@@ -323,12 +252,10 @@ static void close_all(struct node *node)
     if (__lsan_do_leak_check != NULL) fsm_free(node->fsm); /* a large state takes seconds, and the process ends */
     divergence_dump_wait(node);
     crash_marker_close(node);
-    events_close(node);
-    run_later(node); /* answers without an owner: they free themselves */
+    net_run_deferred(node->net); /* answers without an owner: they free themselves */
     memory_free(node->door);
     uv_close((uv_handle_t *)&node->timer, NULL);
     uv_close((uv_handle_t *)&node->stop_timer, NULL);
-    uv_close((uv_handle_t *)&node->sweep, NULL);
     for (size_t i = 0; i < sizeof node->signals / sizeof *node->signals; i++)
         uv_close((uv_handle_t *)&node->signals[i], NULL);
     if (node->standard_input.loop != NULL) uv_close((uv_handle_t *)&node->standard_input, NULL);
@@ -336,14 +263,11 @@ static void close_all(struct node *node)
 
 static enum exit_status serve(struct node *node, struct slice bundle)
 {
-    static enum error_code (*const doors[])(struct node *, struct error *) = {guard_open, listener_open, web_open,
-                                                                              redis_open};
     struct disk_events events = ports_disk_events;
     struct files_events files_events = ports_files_events;
     struct error error;
     events.context = files_events.context = node;
     node->started_ms = net_turn_ms(node->net);
-    events_open(node);
     overview_open(node);
     peers_open(node);
     app_open(node);
@@ -351,13 +275,8 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     node->host = make_host(node, bundle);
     node->disk = disk_start(node->store, &events, net_wake, node->net);
     node->files = files_start(node->store, node->disk, node->options->data, &files_events, net_wake, node->net);
-    enum error_code code = ERROR_OK;
-    /* All of them, also after a failure: all are closed in the end. */
-    for (size_t i = 0; i < sizeof doors / sizeof *doors; i++) {
-        enum error_code its = doors[i](node, code == ERROR_OK ? &error : NULL);
-        if (code == ERROR_OK) code = its;
-    }
-    if (code == ERROR_OK) local_open(node);
+    enum error_code code = server_start(node->server, node->host, &error);
+    if (code == ERROR_OK) code = listener_open(node, &error);
     watch(node);
     if (code == ERROR_OK) {
         const struct node_options *options = node->options;
@@ -370,7 +289,7 @@ static enum exit_status serve(struct node *node, struct slice bundle)
         host_start(node->host, store_durable(node->store));
         net_request_turn(node->net);
         while (!node->stopped) uv_run(&node->loop, UV_RUN_ONCE);
-        workers_stop(node);
+        workers_wait(node->workers);
         log_write(LOG_LEVEL_INFO, "node", "%s: stopped", options->id);
     } else {
         node->status = say(&error);
@@ -385,22 +304,13 @@ static enum exit_status run(struct node *node, struct slice bundle)
     if (uv_loop_init(&node->loop) != 0)
         return say(&(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
     node->net = net_new(&node->loop, &hooks);
-    node->tickets = tickets_new();
-    node->clients_max = descriptors_for_clients(&node->options->settings);
     enum exit_status status = serve(node, bundle);
     net_close(node->net);
     net_drain(node->net);
     net_free(node->net);
     int busy = uv_loop_close(&node->loop);
     assert(busy == 0);
-    tickets_free(node->tickets);
-    buffer_deinit(&node->bundle);
-    buffer_deinit(&node->about);
-    buffer_deinit(&node->openapi);
-    buffer_deinit(&node->config);
-    buffer_deinit(&node->scratch);
-    buffer_deinit(&node->live_event.reply);
-    buffer_deinit(&node->live_event.text);
+    server_free(node->server);
     return status;
 }
 
@@ -464,7 +374,6 @@ enum exit_status node_run(const struct node_options *options)
     struct node node = {.options = &own, .own = &own};
     struct buffer bundle = {0};
     struct error error;
-    node.later_end = &node.later;
     open_log(options);
     enum error_code code = find_api_user(&node, &error);
     if (code == ERROR_OK && options->app != NULL) {

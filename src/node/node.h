@@ -54,7 +54,5 @@ struct node_options {
 
 /* Runs until the node is told to stop, or has to. Reports only to the log. */
 enum exit_status node_run(const struct node_options *options);
-/* `moonclave worker`. A node starts its own program with that one argument, so every main must lead here. */
-enum exit_status worker_run(void);
 
 #endif

@@ -1,6 +1,5 @@
-/* struct host_ports on libuv: passes on what the host asks for. Nothing here calls the host back. */
-#include "server/live.h"
-#include "worker/pool.h"
+/* The ports of the host and of the server: they pass on what those ask for. Nothing here calls the host back. */
+#include "node/monitor/overview.h"
 
 #include <inttypes.h>
 
@@ -75,41 +74,14 @@ static void timer_fired(uv_timer_t *handle)
 
 /* ---- answers and news ---- */
 
-static void reply(void *context, uint64_t number, const struct reply *answer)
+static void reply(void *context, uint64_t request_id, const struct reply *answer)
 {
-    struct node *node = context;
-    struct ticket ticket;
-    if (!tickets_take(node->tickets, number, &ticket)) return;
-    switch (ticket.kind) {
-    case TICKET_RPC:
-        metrics_rpc(node, &ticket);
-        client_reply(ticket.owner, ticket.id, answer);
-        break;
-    case TICKET_HTTP: web_reply(ticket.owner, answer); break;
-    case TICKET_RELAY: web_reply_routed(ticket.owner, answer); break;
-    case TICKET_CONTROL: workers_reply(ticket.owner, ticket.id, answer); break;
-    case TICKET_LIVE: live_reply(ticket.owner, answer); break;
-    case TICKET_BACKUP: backup_reply(ticket.owner, answer); break;
-    case TICKET_REDIS_WAIT: redis_waited(ticket.owner, answer); break;
-    case TICKET_REDIS_BATCH: redis_batch_reply(ticket.owner, answer); break;
-    case TICKET_EXCHANGE:
-    case TICKET_EVENTS: break; /* not the host's to answer */
-    }
+    pending_reply(((struct node *)context)->server, request_id, answer);
 }
 
-void cancel_all(struct node *node, struct ticket_list *list)
+static void event(void *context, enum event_type type, struct slice data)
 {
-    uint64_t number;
-    struct ticket ticket;
-    while (tickets_take_any(node->tickets, list, &number, &ticket)) {
-        if (ticket.kind == TICKET_LIVE) live_cancelled(ticket.owner);
-        if (ticket.kind == TICKET_EVENTS)
-            events_forget(node, number);
-        else if (ticket.kind == TICKET_EXCHANGE)
-            workers_cancel(node, &ticket);
-        else
-            host_cancel(node->host, number);
-    }
+    events_note(((struct node *)context)->server, type, data);
 }
 
 /* The host logs who leads; this logs every step of an election. */
@@ -125,13 +97,7 @@ static void role(void *context, enum raft_role now, raft_term term, const struct
 static void loaded(void *context, struct slice bundle, struct slice config)
 {
     struct node *node = context;
-    buffer_clear(&node->about);
-    buffer_clear(&node->openapi);
-    buffer_clear(&node->bundle);
-    buffer_append_slice(&node->bundle, bundle);
-    buffer_clear(&node->config);
-    buffer_append_slice(&node->config, config);
-    node->load_due = node->api_loading = true;
+    server_set_app(node->server, bundle, config);
     net_request_turn(node->net);
 }
 
@@ -139,6 +105,7 @@ static void stopped(void *context)
 {
     struct node *node = context;
     node->stopped = true;
+    workers_stop(node->workers);
     net_request_turn(node->net);
 }
 
@@ -176,7 +143,36 @@ void ports_fill(struct node *node, struct host_ports *ports)
         .stopped = stopped,
         .fatal = node_fatal,
         .log = log_line,
-        .event = events_note,
+        .event = event,
+    };
+}
+
+/* ---- what the server asks for ---- */
+
+static bool last_commands(void *context, struct buffer *out)
+{
+    struct node *node = context;
+    host_last_commands(node->host, node->former.entries, node->former.count, out);
+    return true;
+}
+
+struct server_ports ports_for_server(struct node *node)
+{
+    return (struct server_ports){
+        .context = node,
+        .status = tell_status,
+        .health = tell_health,
+        .metrics = tell_metrics,
+        .last_commands = last_commands,
+        .overview = overview_begin,
+        .backup_begin = backup_begin,
+        .backup_is_busy = backup_is_busy,
+        .backup_next = backup_next,
+        .backup_end = backup_end,
+        .send_frame = peers_send_frame,
+        .is_connected = peers_connected,
+        .renew_peers = peers_renew,
+        .drop_peers = peers_dismiss,
     };
 }
 

@@ -1,46 +1,25 @@
-/*
- * Access control on this node: base/types/access.h has the roles, operations.c the role that each operation needs.
- *
- * With a secret file (--secret-file) nodes, commands and clients authenticate by TLS with a key from that secret, or
- * by a token. The file is checked once a second. A client whose secret was removed from it, or whose token has expired,
- * stays connected, but its requests are refused. So the client knows that they were not done, and can send them again
- * on a new connection. Long requests, such as a stream of events, get no more data, and are closed.
- *
- * Without a secret, every client that reaches the port has full access, except web pages: a browser on this machine
- * would send whatever any site tells it to. Browsers mark such requests with headers that a page cannot change.
- */
-#include "server/operations.h"
-#include "node/peer/outgoing.h"
+/* See auth.h. */
+#include "server/auth.h"
 
 #include "base/memory.h"
-#include "base/msgpack/mp.h"
-#include "node/monitor/events.h"
+#include "server/internal.h"
 
-#include <assert.h>
-#include <stdio.h>
-#include <string.h>
 #include <strings.h>
 #include <sys/stat.h>
 
-#define LOOK_MS    1000
-#define GRACE_MS   5000 /* how long running requests and other nodes may continue without a valid secret */
-#define DENIED_MAX 10   /* events per second, so that refusals cannot push all other events out of the ring */
-#define ASKED_MAX  256  /* bytes of a request's name in an event */
+#define GRACE_MS 5000 /* how long running requests and other nodes may continue without a valid secret */
 
-struct guard {
-    uv_timer_t timer;
-    struct secrets secrets;                       /* none: every client has full access */
-    struct tls_certificate *certificate;          /* for the HTTP port; null: no TLS there */
-    struct stat seen, certificate_seen, key_seen; /* the files when they were last read */
-    uint64_t changed_ms;                          /* when the secrets last changed; 0: long ago */
-    uint64_t denied_ms;                           /* start of the current second of refusals */
-    unsigned denied;                              /* refusals in that second */
+struct auth {
+    struct secrets secrets;                               /* none: every client has full access */
+    struct tls_certificate *certificate;                  /* of the HTTP and Redis ports; null: they do not use TLS */
+    struct stat secrets_seen, certificate_seen, key_seen; /* the files when they were last read */
+    uint64_t changed_ms;                                  /* when the secrets last changed; 0: long ago */
 };
 
-static const struct access everybody = {.role = ROLE_ADMIN}; /* if there is no secret */
-static const struct access anybody = {.role = ROLE_ANYBODY};
+static const struct access full_access = {.role = ROLE_ADMIN}; /* if there is no secret */
+static const struct access anonymous = {.role = ROLE_ANYBODY};
 
-/* Without its port. */
+/* Returns the address without its port. */
 static struct slice host_of(struct slice address)
 {
     const char *text = (const char *)address.data;
@@ -50,251 +29,208 @@ static struct slice host_of(struct slice address)
     return slice_of(text, port ? size - 1 : address.size);
 }
 
-/* ---- the secret file ---- */
+/* ---- the secret file and the certificate ---- */
 
-/* Uses the time of the last change of any kind, so a file refused for its mode is read again after a chmod. */
-static bool same_file(const struct stat *a, const struct stat *b)
-{
-    return a->st_ino == b->st_ino && a->st_size == b->st_size && a->st_ctim.tv_sec == b->st_ctim.tv_sec &&
-           a->st_ctim.tv_nsec == b->st_ctim.tv_nsec;
-}
-
-/* Has the file changed since the last check? */
+/* Has the file changed since the last check? Any change counts, so a file that was refused for its mode is read again
+ * after a chmod. */
 static bool has_changed(const char *path, struct stat *seen)
 {
     struct stat now;
-    if (path == NULL || stat(path, &now) != 0 || same_file(&now, seen)) return false;
+    if (path == NULL || stat(path, &now) != 0) return false;
+    bool same = now.st_ino == seen->st_ino && now.st_size == seen->st_size &&
+                now.st_ctim.tv_sec == seen->st_ctim.tv_sec && now.st_ctim.tv_nsec == seen->st_ctim.tv_nsec;
     *seen = now;
-    return true;
+    return !same;
 }
 
-static enum error_code read_secrets(struct node *node, struct error *error)
+static enum error_code read_secrets(struct server *server, struct error *error)
 {
     struct secrets secrets;
-    enum error_code code = secrets_read(node->options->secret_file, &secrets, error);
-    if (code == ERROR_OK) node->guard->secrets = secrets;
+    enum error_code code = secrets_read(server->options.secret_file, &secrets, error);
+    if (code == ERROR_OK) server->auth->secrets = secrets;
     return code;
 }
 
-static enum error_code read_certificate(struct node *node, struct error *error)
+static enum error_code read_certificate(struct server *server, struct error *error)
 {
-    const struct node_options *options = node->options;
+    const struct server_options *options = &server->options;
     struct tls_certificate *certificate = tls_certificate_read(options->tls_cert, options->tls_key, error);
     if (certificate == NULL) return ERROR_USAGE;
-    tls_certificate_free(node->guard->certificate);
-    node->guard->certificate = certificate;
+    tls_certificate_free(server->auth->certificate);
+    server->auth->certificate = certificate;
     return ERROR_OK;
 }
 
-static uint64_t now_s(void)
+enum error_code auth_open(struct server *server, struct error *error)
 {
-    return net_wall_ms() / 1000;
+    const struct server_options *options = &server->options;
+    struct auth *auth = server->auth = memory_zero(1, sizeof *auth);
+    has_changed(options->secret_file, &auth->secrets_seen);
+    has_changed(options->tls_cert, &auth->certificate_seen);
+    has_changed(options->tls_key, &auth->key_seen);
+    enum error_code code = options->secret_file != NULL ? read_secrets(server, error) : ERROR_OK;
+    return code == ERROR_OK && options->tls_cert != NULL ? read_certificate(server, error) : code;
 }
+
+void auth_free(struct auth *auth)
+{
+    tls_certificate_free(auth->certificate);
+    memory_free(auth);
+}
+
+bool auth_reload(struct server *server)
+{
+    struct auth *auth = server->auth;
+    const struct server_options *options = &server->options;
+    uint64_t now_ms = net_turn_ms(server->net);
+    struct error error = {.code = ERROR_OK};
+    bool changed = has_changed(options->secret_file, &auth->secrets_seen) && read_secrets(server, &error) == ERROR_OK;
+    if (changed) {
+        auth->changed_ms = now_ms;
+        log_write(LOG_LEVEL_INFO, "node", "%s has changed; it has %zu secret%s now", options->secret_file,
+                  auth->secrets.count, auth->secrets.count == 1 ? "" : "s");
+    }
+    /* Either file may be the last to be written. */
+    bool renewed = has_changed(options->tls_cert, &auth->certificate_seen);
+    renewed |= has_changed(options->tls_key, &auth->key_seen);
+    if (renewed && read_certificate(server, &error) == ERROR_OK)
+        log_write(LOG_LEVEL_INFO, "node", "%s has changed: new connections get it", options->tls_cert);
+    if (error.code != ERROR_OK) log_write(LOG_LEVEL_ERROR, "node", "%s; the previous contents stay in use", error.text);
+    if (auth->changed_ms != 0) server->ports.renew_peers(server->ports.context);
+    if (auth->changed_ms != 0 && now_ms - auth->changed_ms >= GRACE_MS) {
+        auth->changed_ms = 0;
+        server->ports.drop_peers(server->ports.context);
+    }
+    return changed;
+}
+
+bool auth_required(const struct server *server)
+{
+    return server->auth->secrets.count > 0;
+}
+
+struct tls *auth_certificate_tls(struct server *server)
+{
+    return server->auth->certificate != NULL ? tls_serve(server->auth->certificate) : NULL;
+}
+
+/* ---- credentials that become invalid ---- */
 
 static bool has_expired(const struct access *access)
 {
-    return access->until_s != 0 && access->until_s < now_s();
+    return access->until_s != 0 && access->until_s < net_wall_ms() / 1000;
 }
 
-static bool is_revoked(const struct node *node, const struct access *access)
+static bool is_revoked(const struct server *server, const struct access *access)
 {
-    return access->until_s != 0 && host_revoked(node->host, access->name);
+    return access->until_s != 0 && host_revoked(server->host, access->name);
 }
 
-static void make_anonymous(const struct node *node, struct place *place)
+static void make_anonymous(const struct server *server, struct principal *principal)
 {
-    place->access = anybody;
-    place->credential = (struct credential){0};
-    place->dismissed_ms = net_turn_ms(node->net);
+    principal->access = anonymous;
+    principal->credential = (struct credential){0};
+    principal->invalid_since_ms = net_turn_ms(server->net);
 }
 
-bool guard_review(const struct node *node, struct place *place)
+bool auth_recheck(const struct server *server, struct principal *principal)
 {
-    if (has_expired(&place->access) || is_revoked(node, &place->access)) make_anonymous(node, place);
-    return place->dismissed_ms == 0;
+    if (has_expired(&principal->access) || is_revoked(server, &principal->access)) make_anonymous(server, principal);
+    return principal->invalid_since_ms == 0;
 }
 
-/* Clients whose secret or token is no longer valid become anonymous. */
-static void dismiss(struct node *node, bool changed)
+bool auth_grace_has_ended(const struct server *server, struct principal *principal, bool secrets_changed)
 {
-    const struct guard *guard = node->guard;
-    uint64_t now_ms = net_turn_ms(node->net);
-    struct place *next;
-    for (struct place *at = node->places.newest; at != NULL; at = next) {
-        next = at->next;
-        if (at->credential.identity[0] != 0 && (has_expired(&at->access) || is_revoked(node, &at->access) ||
-                                                (changed && !secrets_accept(&guard->secrets, &at->credential)))) {
-            make_anonymous(node, at);
-        } else if (at->dismissed_ms != 0 && now_ms - at->dismissed_ms >= GRACE_MS) {
-            at->dismissed_ms = 0;
-            if (at->idle_since_ms(at->context) == 0) at->vacate(at->context);
-        }
-    }
-}
-
-/* A node is ready before it knows all that is committed. A new leader needs an entry of its own term for that, and
- * appends tell a follower only of the entries that it has. */
-void guard_catch_up(struct node *node)
-{
-    struct raft_status status;
-    if (!node->loaded || !host_ready(node->host)) return;
-    raft_status(host_raft(node->host), &status);
-    node->caught_up = raft_log_term(host_raft(node->host), status.applied_index) == status.term &&
-                      status.applied_index >= node->leader_commit;
-    if (node->caught_up) dismiss(node, false);
-}
-
-static void look(uv_timer_t *timer)
-{
-    struct node *node = timer->data;
-    struct guard *guard = node->guard;
-    const struct node_options *options = node->options;
-    uint64_t now_ms = net_turn_ms(node->net);
-    struct error error = {.code = ERROR_OK};
-    bool changed = has_changed(options->secret_file, &guard->seen) && read_secrets(node, &error) == ERROR_OK;
-    if (changed) {
-        guard->changed_ms = now_ms;
-        log_write(LOG_LEVEL_INFO, "node", "%s has changed; it has %zu secret%s now", options->secret_file,
-                  guard->secrets.count, guard->secrets.count == 1 ? "" : "s");
-    }
-    /* Either file may be the last to be written. */
-    bool renewed = has_changed(options->tls_cert, &guard->certificate_seen);
-    renewed |= has_changed(options->tls_key, &guard->key_seen);
-    if (renewed && read_certificate(node, &error) == ERROR_OK)
-        log_write(LOG_LEVEL_INFO, "node", "%s has changed: new connections get it", options->tls_cert);
-    if (error.code != ERROR_OK) log_write(LOG_LEVEL_ERROR, "node", "%s; the previous contents stay in use", error.text);
-    dismiss(node, changed);
-    if (guard->changed_ms != 0) peers_renew(node);
-    if (guard->changed_ms != 0 && now_ms - guard->changed_ms >= GRACE_MS) {
-        guard->changed_ms = 0;
-        peers_dismiss(node);
-    }
-}
-
-enum error_code guard_open(struct node *node, struct error *error)
-{
-    const struct node_options *options = node->options;
-    struct guard *guard = memory_zero(1, sizeof *guard);
-    node->guard = guard;
-    uv_timer_init(&node->loop, &guard->timer);
-    guard->timer.data = node;
-    enum error_code code = ERROR_OK;
-    has_changed(options->secret_file, &guard->seen);
-    has_changed(options->tls_cert, &guard->certificate_seen);
-    has_changed(options->tls_key, &guard->key_seen);
-    if (options->secret_file != NULL) code = read_secrets(node, error);
-    if (code == ERROR_OK && options->tls_cert != NULL) code = read_certificate(node, error);
-    if (options->secret_file == NULL && options->tls_cert == NULL) return code;
-    uv_timer_start(&guard->timer, look, LOOK_MS, LOOK_MS);
-    signal(SIGHUP, SIG_IGN); /* tools send this after renewing a file; the next check finds the change */
-    return code;
-}
-
-static void guard_free(uv_handle_t *timer)
-{
-    struct guard *guard = timer->data;
-    tls_certificate_free(guard->certificate);
-    memory_free(guard);
-}
-
-void guard_close(struct node *node)
-{
-    node->guard->timer.data = node->guard;
-    uv_close((uv_handle_t *)&node->guard->timer, guard_free);
-    node->guard = NULL;
-}
-
-bool guard_asks(const struct node *node)
-{
-    return node->guard->secrets.count > 0;
-}
-
-struct tls *guard_serve(struct node *node)
-{
-    return node->guard->certificate != NULL ? tls_serve(node->guard->certificate) : NULL;
+    if (secrets_changed && principal->credential.identity[0] != 0 && !auth_accepts(server, &principal->credential))
+        make_anonymous(server, principal);
+    if (auth_recheck(server, principal) || net_turn_ms(server->net) - principal->invalid_since_ms < GRACE_MS)
+        return false;
+    principal->invalid_since_ms = 0;
+    return true;
 }
 
 /* ---- identities ---- */
 
-/* `known`: the key was verified earlier, and the secrets have not changed. */
-static enum error_code check(const struct node *node, const struct credential *credential, bool known,
+/* Reads the access that a credential gives, and checks it. `known` means that its key was verified earlier. */
+static enum error_code check(const struct server *server, const struct credential *credential, bool known,
                              struct access *access, struct error *error)
 {
     if (!access_parse(slice_text(credential->identity), access) ||
-        (!known && !secrets_accept(&node->guard->secrets, credential)))
+        (!known && !secrets_accept(&server->auth->secrets, credential)))
         return error_set(error, ERROR_UNAUTHORIZED, "this token is from another cluster, or was modified");
     if (has_expired(access))
         return error_set(error, ERROR_UNAUTHORIZED, "this token has expired: `moonclave token` makes a new one");
-    if (is_revoked(node, access)) return error_set(error, ERROR_UNAUTHORIZED, "this token was revoked");
+    if (is_revoked(server, access)) return error_set(error, ERROR_UNAUTHORIZED, "this token was revoked");
     return ERROR_OK;
 }
 
-enum error_code guard_still_valid(const struct node *node, const struct access *access, struct error *error)
+enum error_code auth_still_valid(const struct server *server, const struct access *access, struct error *error)
 {
-    if (access->role > ROLE_ANYBODY && !has_expired(access) && !is_revoked(node, access)) return ERROR_OK;
+    if (access->role > ROLE_ANYBODY && !has_expired(access) && !is_revoked(server, access)) return ERROR_OK;
     return error_set(error, ERROR_UNAUTHORIZED, "this token is no longer valid: `moonclave token` makes a new one");
 }
 
 static bool find_key(void *context, struct slice key_name, struct credential *credential)
 {
-    const struct node *node = context;
+    const struct server *server = context;
     struct access access;
     struct error error;
-    return secrets_find_key(&node->guard->secrets, key_name, credential) &&
-           check(node, credential, true, &access, &error) == ERROR_OK;
+    return secrets_find_key(&server->auth->secrets, key_name, credential) &&
+           check(server, credential, true, &access, &error) == ERROR_OK;
 }
 
-struct tls *guard_accept(struct node *node)
+struct tls *auth_accept(struct server *server)
 {
-    return tls_accept(find_key, node);
+    return tls_accept(find_key, server);
 }
 
-struct tls *guard_connect(struct node *node)
+struct tls *auth_connect(struct server *server)
 {
     struct credential credential;
-    if (!guard_asks(node)) return NULL;
-    secrets_credential(&node->guard->secrets, "node", &credential);
+    if (!auth_required(server)) return NULL;
+    secrets_credential(&server->auth->secrets, "node", &credential);
     return tls_connect(&credential);
 }
 
-bool guard_accepts(const struct node *node, const struct credential *credential)
+bool auth_accepts(const struct server *server, const struct credential *credential)
 {
-    return credential == NULL || secrets_accept(&node->guard->secrets, credential);
+    return credential == NULL || secrets_accept(&server->auth->secrets, credential);
 }
 
-bool guard_prefers(const struct node *node, const struct credential *credential)
+bool auth_prefers(const struct server *server, const struct credential *credential)
 {
     struct credential ours;
-    secrets_credential(&node->guard->secrets, "node", &ours);
+    secrets_credential(&server->auth->secrets, "node", &ours);
     return credential != NULL && credential_equal(credential, &ours);
 }
 
-enum error_code guard_token(struct node *node, struct place *place, struct slice token, struct error *error)
+enum error_code auth_identify_token(struct server *server, struct principal *principal, struct slice token,
+                                    struct error *error)
 {
     struct credential credential;
     struct access access;
-    if (!guard_asks(node)) return ERROR_OK;
-    place->access = anybody;
+    if (!auth_required(server)) return ERROR_OK;
+    principal->access = anonymous;
     if (!token_read(token, &credential))
         return error_set(error, ERROR_UNAUTHORIZED, "this is not a token: `moonclave token` makes one");
-    bool known = credential_equal(&place->credential, &credential); /* every HTTP request repeats the token */
-    enum error_code code = check(node, &credential, known, &access, error);
+    bool known = credential_equal(&principal->credential, &credential); /* every HTTP request repeats the token */
+    enum error_code code = check(server, &credential, known, &access, error);
     if (code != ERROR_OK) return code;
-    place->access = access;
-    place->credential = credential;
-    place->dismissed_ms = 0;
+    principal->access = access;
+    principal->credential = credential;
+    principal->invalid_since_ms = 0;
     return ERROR_OK;
 }
 
-void guard_greet(struct node *node, struct place *place, const struct net_stream *stream)
+void auth_identify_stream(struct server *server, struct principal *principal, const struct net_stream *stream)
 {
     const struct credential *credential = net_stream_credential(stream);
     struct access access;
-    place->access = place->local || !guard_asks(node) ? everybody : anybody;
-    /* Check again, because the connection may have waited at the door since its handshake. */
-    if (credential == NULL || check(node, credential, false, &access, NULL) != ERROR_OK) return;
-    place->credential = *credential;
-    place->access = access;
+    principal->access = principal->local || !auth_required(server) ? full_access : anonymous;
+    /* Check again, because the connection may have been silent for a long time since its handshake. */
+    if (credential == NULL || check(server, credential, false, &access, NULL) != ERROR_OK) return;
+    principal->credential = *credential;
+    principal->access = access;
 }
 
 /* ---- web pages ---- */
@@ -304,11 +240,11 @@ static bool same_text(struct slice a, struct slice b)
     return a.size == b.size && a.size > 0 && strncasecmp((const char *)a.data, (const char *)b.data, a.size) == 0;
 }
 
-/* An address, "localhost", or a name that this node was started with. A web page could point any other name at this
- * node (DNS rebinding). */
-static bool is_own_host(const struct node *node, struct slice host)
+/* Is the host an IP address, "localhost", or a name that this node was started with? A web page could point any other
+ * name at this node (DNS rebinding). */
+static bool is_own_host(const struct server *server, struct slice host)
 {
-    const struct node_options *options = node->options;
+    const struct server_options *options = &server->options;
     const char *own[] = {"localhost", options->address, options->advertise, options->http};
     bool number = host.size > 0;
     for (size_t i = 0; i < host.size; i++) number = number && strchr("0123456789.", host.data[i]) != NULL;
@@ -330,18 +266,19 @@ static bool is_own_origin(struct slice origin, struct slice host)
     return false;
 }
 
-const char *guard_origin(const struct node *node, const struct http_request *http)
+const char *auth_origin(const struct server *server, const struct http_request *http)
 {
     struct slice origin;
-    if (node->options->origins.count == 0) return NULL;
+    if (server->options.origin_count == 0) return NULL;
     if (http_single_header(http, "origin", &origin, NULL) != ERROR_OK) return NULL;
-    for (size_t i = 0; i < node->options->origins.count; i++) {
-        if (slice_equal(origin, slice_text(node->options->origins.items[i]))) return node->options->origins.items[i];
+    for (size_t i = 0; i < server->options.origin_count; i++) {
+        if (slice_equal(origin, slice_text(server->options.origins[i]))) return server->options.origins[i];
     }
     return NULL;
 }
 
-static enum error_code check_page(const struct node *node, const struct http_request *http, struct error *error)
+/* Refuses the requests of web pages of other sites, on a node without a secret. */
+static enum error_code check_page(const struct server *server, const struct http_request *http, struct error *error)
 {
     struct slice host, origin, site, mode;
     if (http_single_header(http, "host", &host, error) != ERROR_OK ||
@@ -349,7 +286,7 @@ static enum error_code check_page(const struct node *node, const struct http_req
         http_single_header(http, "sec-fetch-site", &site, error) != ERROR_OK ||
         http_single_header(http, "sec-fetch-mode", &mode, error) != ERROR_OK)
         return error->code;
-    if (host.size > 0 && !is_own_host(node, host_of(host)))
+    if (host.size > 0 && !is_own_host(server, host_of(host)))
         return error_set(error, ERROR_FORBIDDEN,
                          "\"%.*s\" is not a name of this node: use its address, or start it with "
                          "--advertise NAME:PORT or a --secret-file",
@@ -357,7 +294,7 @@ static enum error_code check_page(const struct node *node, const struct http_req
     bool link = slice_equal(mode, slice_text("navigate")) && slice_equal(http->method, slice_text("GET"));
     bool foreign =
         (origin.size > 0 && !is_own_origin(origin, host)) || (slice_is_listed(site, "cross-site, same-site") && !link);
-    if (!foreign || guard_origin(node, http) != NULL) return ERROR_OK;
+    if (!foreign || auth_origin(server, http) != NULL) return ERROR_OK;
     return error_set(error, ERROR_FORBIDDEN,
                      "cross-site request refused: start the node with --http-origins to "
                      "allow that site");
@@ -365,62 +302,24 @@ static enum error_code check_page(const struct node *node, const struct http_req
 
 /* ---- requests over HTTP ---- */
 
-static enum error_code identify(struct node *node, struct place *place, const struct http_request *http,
-                                struct error *error)
+enum error_code auth_identify_http(struct server *server, struct principal *principal, const struct http_request *http,
+                                   struct error *error)
 {
     static const char scheme[] = "bearer ";
     struct slice header;
-    if (!guard_asks(node)) {
-        place->access = everybody;
-        return check_page(node, http, error);
+    if (!auth_required(server)) {
+        principal->access = full_access;
+        return check_page(server, http, error);
     }
-    place->access = anybody;
-    place->dismissed_ms = 0;
+    principal->access = anonymous;
+    principal->invalid_since_ms = 0;
     if (http_single_header(http, "authorization", &header, error) != ERROR_OK) return error->code;
     if (header.size == 0) {
-        place->credential = (struct credential){0}; /* of an earlier request on this connection */
+        principal->credential = (struct credential){0}; /* an earlier request may have had a token */
         return ERROR_OK;
     }
     size_t size = strlen(scheme);
     if (header.size <= size || strncasecmp((const char *)header.data, scheme, size) != 0)
         return error_set(error, ERROR_UNAUTHORIZED, "the header must be `Authorization: Bearer TOKEN`");
-    return guard_token(node, place, slice_of(header.data + size, header.size - size), error);
-}
-
-enum error_code guard_identify(struct node *node, struct place *place, const struct http_request *http,
-                               struct slice from, struct error *error)
-{
-    enum error_code code = identify(node, place, http, error);
-    if (code != ERROR_OK) guard_note(node, EVENT_DENIED, "", http->path, from);
-    return code;
-}
-
-/* ---- audit events ---- */
-
-static bool is_flood(struct guard *guard, uint64_t now_ms)
-{
-    if (now_ms - guard->denied_ms >= 1000) {
-        guard->denied_ms = now_ms;
-        guard->denied = 0;
-    }
-    return guard->denied++ >= DENIED_MAX;
-}
-
-void guard_note(struct node *node, enum event_type type, const char *identity, struct slice asked, struct slice from)
-{
-    struct buffer data = {0};
-    if (type == EVENT_DENIED && is_flood(node->guard, net_turn_ms(node->net))) return;
-    char shown[ASKED_MAX + 1] = ""; /* without bytes that could forge a line or control a terminal */
-    for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
-        shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';
-    access_redact(shown);
-    if (type == EVENT_AUDIT && !log_as_json) /* a JSON log has all events */
-        log_write(LOG_LEVEL_INFO, "node", "%s at %.*s asks for %s", *identity != 0 ? identity : "a client",
-                  (int)from.size, from.data, shown);
-    struct mp_map map = mp_map_begin(&data);
-    mp_write_string(mp_put(&map, "address"), from);
-    mp_put_text(&map, "asked", shown);
-    mp_put_text(&map, "identity", identity);
-    events_note(node, type, buffer_slice(&data));
-    buffer_deinit(&data);
+    return auth_identify_token(server, principal, slice_of(header.data + size, header.size - size), error);
 }

@@ -1,100 +1,173 @@
 /*
- * How many clients there may be (clients_max), and which one makes room for another.
+ * See connections.h.
  *
- * A connection that has been idle for YIELDS_MS makes room for a new one, the longest idle first. If none is,
- * RESERVED more are accepted, but only for operators' requests. So clients, idle or busy, cannot keep out
- * `health`, /readyz or `remove`. A new connection's purpose is unknown until its first request, so idle ones make
- * room for the next one at once. With a secret, so do unauthenticated connections.
+ * When the node has clients_max connections, a new one evicts the connection that has been idle for longest, if that is
+ * at least IDLE_MS. Otherwise RESERVED more are accepted, but only for operators' requests. So clients, idle or busy,
+ * cannot keep out `health`, /readyz or `remove`. The purpose of a reserved connection is unknown until its first
+ * request, so an idle one is evicted at once. With a secret, so is any unauthenticated connection.
  *
- * Other nodes are not counted here, and no client takes their place.
+ * Connections between nodes are not counted here, and are never evicted.
  */
-#include "server/operations.h"
+#include "server/connections.h"
 
-#include "base/types/batch.h"
+#include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "base/types/batch.h"
+#include "server/operations.h"
 
 #include <assert.h>
 
-#define YIELDS_MS 10000
-#define RESERVED  16
+#define IDLE_MS  10000
+#define RESERVED 16
 
-/* `strangers`: only unauthenticated connections. */
-static struct place *longest_idle(const struct node *node, bool reserved, bool strangers, uint64_t *since_ms)
+/* ---- the limit ---- */
+
+size_t server_clients(const struct server *server)
 {
-    struct place *longest = NULL;
-    *since_ms = UINT64_MAX;
-    for (struct place *at = node->places.newest; at != NULL; at = at->next) {
-        if (strangers && at->access.role > ROLE_ANYBODY) continue;
-        uint64_t idle_ms = at->reserved == reserved ? at->idle_since_ms(at->context) : 0;
-        if (idle_ms == 0 || idle_ms >= *since_ms) continue;
-        longest = at;
-        *since_ms = idle_ms;
+    return server->connections.count;
+}
+
+size_t server_clients_max(const struct server *server)
+{
+    size_t setting = server->settings->clients_max;
+    return setting < server->connections.files_max ? setting : server->connections.files_max;
+}
+
+static struct connection *longest_idle(const struct server *server, bool reserved, bool only_anonymous)
+{
+    struct connection *longest = NULL;
+    for (struct connection *at = server->connections.newest; at != NULL; at = at->next) {
+        if (at->reserved != reserved || (only_anonymous && !connection_is_anonymous(at)) || at->type->is_busy(at))
+            continue;
+        if (longest == NULL || net_stream_active_ms(at->stream) < net_stream_active_ms(longest->stream)) longest = at;
     }
     return longest;
 }
 
-/* Closes the longest idle connection, if it has been idle for long enough. With a secret, unauthenticated connections
- * are closed first, and at once. */
-static bool make_room(struct node *node, bool reserved, uint64_t idle_ms)
+/* Closes one of the reserved connections, or one of the others. Returns false if none may be closed. */
+static bool evict(struct server *server, bool reserved)
 {
-    struct places *places = &node->places;
-    uint64_t now_ms = net_turn_ms(node->net), since_ms;
-    struct place *place = guard_asks(node) ? longest_idle(node, reserved, true, &since_ms) : NULL;
-    if (place != NULL)
-        idle_ms = 0;
-    else if (!reserved && now_ms < places->look_ms)
-        return false;
-    else
-        place = longest_idle(node, reserved, false, &since_ms);
-    if (place != NULL && now_ms - since_ms >= idle_ms) {
-        size_t before = places->count;
-        place->vacate(place->context);
-        assert(places->count == before - 1);
-        return true;
+    uint64_t now_ms = net_turn_ms(server->net);
+    struct connection *victim = auth_required(server) ? longest_idle(server, reserved, true) : NULL;
+    if (victim == NULL && reserved) {
+        victim = longest_idle(server, true, false);
+    } else if (victim == NULL && now_ms >= server->connections.next_evict_ms) {
+        /* The time is kept, so that a burst of new clients does not cost one search each. */
+        victim = longest_idle(server, false, false);
+        server->connections.next_evict_ms = (victim != NULL ? net_stream_active_ms(victim->stream) : now_ms) + IDLE_MS;
+        if (now_ms < server->connections.next_evict_ms) return false;
     }
-    /* No connection can have been idle for long enough before then, so a burst of new clients does not cost one search
-     * each. */
-    if (!reserved) places->look_ms = (place != NULL ? since_ms : now_ms) + idle_ms;
-    return false;
-}
-
-bool place_take(struct node *node, struct place *place)
-{
-    struct places *places = &node->places;
-    bool full = places->count >= node->clients_max && !make_room(node, false, YIELDS_MS);
-    if (full && node_may_log(node, &places->full, NULL))
-        log_write(LOG_LEVEL_WARN, "net",
-                  "there are already %zu clients (clients_max, or fewer where the limit of open "
-                  "files is low): new clients can make only operators' requests",
-                  places->count);
-    if (full && places->count >= node->clients_max + RESERVED && !make_room(node, true, 0)) return false;
-    place->reserved = full;
-    place->next = places->newest;
-    place->back = &places->newest;
-    if (place->next != NULL) place->next->back = &place->next;
-    places->newest = place;
-    places->count++;
+    if (victim == NULL) return false;
+    size_t before = server->connections.count;
+    victim->type->close(victim);
+    assert(server->connections.count == before - 1);
     return true;
 }
 
-void place_leave(struct node *node, struct place *place)
+/* ---- one connection ---- */
+
+void *connection_new(struct server *server, const struct connection_type *type, struct net_stream *stream, bool local)
 {
-    *place->back = place->next;
-    if (place->next != NULL) place->next->back = place->back;
-    node->places.count--;
+    size_t count = server->connections.count, max = server_clients_max(server);
+    bool full = count >= max && !evict(server, false);
+    if (full && net_may_log(server->net, &server->connections.full, NULL))
+        log_write(LOG_LEVEL_WARN, "net",
+                  "there are already %zu clients (clients_max, or fewer where the limit of open "
+                  "files is low): new clients can make only operators' requests",
+                  count);
+    if (server->stopping || (full && count >= max + RESERVED && !evict(server, true))) {
+        net_stream_close(stream);
+        return NULL;
+    }
+    struct connection *connection = memory_zero(1, type->size), **newest = &server->connections.newest;
+    *connection =
+        (struct connection){type, server, stream, *newest, newest, .principal.local = local, .reserved = full};
+    connection->deferred = (struct deferred){.run = type->events.received, .context = connection};
+    if (*newest != NULL) (*newest)->back = &connection->next;
+    *newest = connection;
+    server->connections.count++;
+    auth_identify_stream(server, &connection->principal, stream);
+    net_stream_bind(stream, &type->events, connection);
+    struct tls *tls = type->uses_certificate ? auth_certificate_tls(server) : NULL;
+    if (tls != NULL) net_stream_secure(stream, tls);
+    return connection;
 }
 
-void places_close(struct node *node)
+void connection_deinit(struct connection *connection)
 {
-    struct place *place;
-    while ((place = node->places.newest) != NULL) place->vacate(place->context);
+    struct server *server = connection->server;
+    net_stream_close(connection->stream);
+    connection->stream = NULL;
+    pending_cancel_all(server, &connection->pending);
+    net_cancel_deferred(server->net, &connection->deferred);
+    *connection->back = connection->next;
+    if (connection->next != NULL) connection->next->back = connection->back;
+    server->connections.count--;
 }
 
-static enum error_code check_role(struct node *node, const struct access *access, enum role needed, struct slice asked,
-                                  struct slice from, struct error *error)
+void connection_finish(struct connection *connection)
 {
+    net_stream_finish(connection->stream);
+    connection->stream = NULL;
+    connection->type->close(connection);
+}
+
+void connection_wake(void *context)
+{
+    struct connection *connection = context;
+    net_defer(connection->server->net, &connection->deferred);
+}
+
+void connection_broken(void *context, const char *why)
+{
+    struct connection *connection = context;
+    log_write(LOG_LEVEL_DEBUG, "net", "a client left: %s", why);
+    connection->type->close(connection);
+}
+
+bool connection_is_backlogged(struct connection *connection)
+{
+    size_t max = connection_is_anonymous(connection) ? connection->type->anonymous_bytes_max
+                                                     : connection->server->settings->client_queue_bytes_max;
+    if (net_stream_queued(connection->stream) <= max) return false;
+    net_stream_want_drained(connection->stream);
+    return true;
+}
+
+void connection_fail(struct connection *connection, uint64_t id, enum error_code code, const char *message)
+{
+    struct buffer body = {0};
+    reply_write_error(&body, code, message);
+    connection->type->reply(connection, id, &(struct reply){code, buffer_slice(&body)});
+    buffer_deinit(&body);
+}
+
+/* ---- access control ---- */
+
+static void audit(const struct connection *connection, enum event_type type, const char *name, struct slice asked)
+{
+    events_audit(connection->server, type, name, asked, net_stream_name(connection->stream));
+}
+
+void connection_deny(const struct connection *connection, struct slice asked)
+{
+    audit(connection, EVENT_DENIED, "", asked);
+}
+
+void connections_recheck(struct server *server, bool secrets_changed)
+{
+    for (struct connection *at = server->connections.newest, *next; at != NULL; at = next) {
+        next = at->next;
+        if (auth_grace_has_ended(server, &at->principal, secrets_changed) && at->type->is_busy(at)) at->type->close(at);
+    }
+}
+
+static enum error_code check_role(const struct connection *connection, enum role needed, struct slice asked,
+                                  struct error *error)
+{
+    const struct access *access = &connection->principal.access;
     if (access->role >= needed) return ERROR_OK;
-    guard_note(node, EVENT_DENIED, access->name, asked, from);
+    audit(connection, EVENT_DENIED, access->name, asked);
     if (access->role == ROLE_ANYBODY)
         return error_set(error, ERROR_UNAUTHORIZED, "this needs a token with the role %s: `moonclave token` makes one",
                          role_name(needed));
@@ -102,63 +175,63 @@ static enum error_code check_role(struct node *node, const struct access *access
                      access->name, role_name(access->role));
 }
 
-enum error_code place_admits(struct node *node, struct place *place, const struct operation *operation,
-                             enum role needed, struct slice asked, struct slice from, struct error *error)
+enum error_code connection_admit(struct connection *connection, const struct operation *operation, enum role needed,
+                                 struct slice asked, struct error *error)
 {
-    enum operation_access access = operation_access(operation);
+    struct server *server = connection->server;
+    const struct access *access = &connection->principal.access;
+    enum operation_access audience = operation_access(operation);
     assert(needed != ROLE_UNSET);
-    if (node->places.count <= node->clients_max) place->reserved = false; /* others have left */
-    guard_review(node, place);
-    if (check_role(node, &place->access, needed, asked, from, error) != ERROR_OK) return error->code;
-    bool has_secret = place->access.role >= ROLE_ADMIN && place->access.until_s == 0;
-    if (!node->caught_up && !has_secret && (access == ACCESS_CLIENTS || needed > ROLE_READ))
+    if (connection->reserved && server->connections.count <= server_clients_max(server)) connection->reserved = false;
+    auth_recheck(server, &connection->principal);
+    if (check_role(connection, needed, asked, error) != ERROR_OK) return error->code;
+    bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0;
+    if (!server->caught_up && !has_secret && (audience == ACCESS_CLIENTS || needed > ROLE_READ))
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node has not caught up since its start, and cannot tell yet "
                          "what a token allows: try again, or use the cluster's secret");
     bool acts = needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
-    if (acts && guard_asks(node)) guard_note(node, EVENT_AUDIT, place->access.name, asked, from);
-    if (place->local) return ERROR_OK;
-    if (access == ACCESS_LOCAL)
+    if (acts && auth_required(server)) audit(connection, EVENT_AUDIT, access->name, asked);
+    if (connection->principal.local) return ERROR_OK;
+    if (audience == ACCESS_LOCAL)
         return error_set(error, ERROR_UNAUTHORIZED, "Lua runs on a node only over the unix socket in its data folder");
-    if (place->reserved && access != ACCESS_OPERATORS)
+    if (connection->reserved && audience != ACCESS_OPERATORS)
         return error_set(error, ERROR_OVERLOADED,
-                         "this node has reached its client limit (clients_max): only "
-                         "operators' requests are served");
+                         "this node has reached its client limit (clients_max): only operators' requests are served");
     return ERROR_OK;
 }
 
-enum error_code place_may_call(struct node *node, const struct access *access, const struct request *request,
-                               struct slice from, struct error *error)
+enum error_code connection_may_name(const struct connection *connection, struct slice name, struct error *error)
 {
+    const struct server_app *app = &connection->server->app;
+    if (connection->principal.access.role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
+    /* A batch can call any name. */
+    if (slice_equal(name, slice_text(BATCH_NAME))) return check_role(connection, ROLE_ADMIN, name, error);
+    if (app->api_loading || app->load_due)
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "api.lua is loading, so the roles that it requires are not known yet: try again");
+    if (app->api_failed)
+        return error_set(error, ERROR_SCRIPT,
+                         "api.lua does not load on this node, so the roles that it requires are "
+                         "not known: see the node's log");
+    return check_role(connection, outline_access(app->outline, name), name, error);
+}
+
+enum error_code connection_may_call(const struct connection *connection, const struct request *request,
+                                    struct error *error)
+{
+    const struct access *access = &connection->principal.access;
     struct mp_reader reader = mp_reader_of(request->body);
     struct slice name;
-    uint32_t two;
     bool called = request->kind == REQUEST_COMMAND || request->kind == REQUEST_KEYED || request->kind == REQUEST_QUERY;
-    if (!called || !mp_read_array(&reader, &two) || !mp_read_string(&reader, &name)) return ERROR_OK;
-    if (place_may_name(node, access, name, from, error) != ERROR_OK) return error->code;
+    if (!called || !mp_read_array(&reader, &(uint32_t){0}) || !mp_read_string(&reader, &name)) return ERROR_OK;
+    if (connection_may_name(connection, name, error) != ERROR_OK) return error->code;
     /* Only the Redis port tells a command which names its client may not call. */
-    enum role highest = outline_access_max(node->outline);
-    if (access->role >= highest || !fsm_dispatches(node->fsm, name)) return ERROR_OK;
-    guard_note(node, EVENT_DENIED, access->name, name, from);
+    enum role highest = outline_access_max(connection->server->app.outline);
+    if (access->role >= highest || !fsm_dispatches(connection->server->fsm, name)) return ERROR_OK;
+    audit(connection, EVENT_DENIED, access->name, name);
     return error_set(error, ERROR_FORBIDDEN,
                      "%.*s can run other commands, so it needs the highest role in api.access, "
                      "which is %s: use such a token, or the Redis port",
                      (int)name.size, (const char *)name.data, role_name(highest));
-}
-
-enum error_code place_may_name(struct node *node, const struct access *access, struct slice name, struct slice from,
-                               struct error *error)
-{
-    if (access->role >= ROLE_ADMIN) return ERROR_OK; /* no app can require a higher role */
-    if (slice_equal(name, slice_text(BATCH_NAME)))   /* it can call any name */
-        return check_role(node, access, ROLE_ADMIN, name, from, error);
-    if (node->api_loading || node->load_due)
-        return error_set(error, ERROR_UNAVAILABLE,
-                         "api.lua is loading, so the roles that it requires are not known "
-                         "yet: try again");
-    if (node->api_failed)
-        return error_set(error, ERROR_SCRIPT,
-                         "api.lua does not load on this node, so the roles that it requires are "
-                         "not known: see the node's log");
-    return check_role(node, access, outline_access(node->outline, name), name, from, error);
 }

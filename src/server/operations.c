@@ -2,82 +2,33 @@
 #include "server/operations.h"
 
 #include "base/msgpack/mp.h"
-
-#include <assert.h>
-#include <string.h>
-
-static bool tell_members(struct node *node, struct buffer *out)
-{
-    host_members(node->host, out);
-    return true;
-}
-
-static bool tell_config(struct node *node, struct buffer *out)
-{
-    host_config(node->host, out);
-    return true;
-}
-
-/* What a person can call, with what the app's source says about it. */
-static bool tell_app(struct node *node, struct buffer *out)
-{
-    if (node->about.size == 0) fsm_about(node->fsm, buffer_slice(&node->bundle), &node->about);
-    buffer_append_slice(out, buffer_slice(&node->about));
-    return true;
-}
-
-static bool tell_last_commands(struct node *node, struct buffer *out)
-{
-    host_last_commands(node->host, node->former.entries, node->former.count, out);
-    return true;
-}
-
-static bool tell_flag(const char *name, bool value, struct buffer *out)
-{
-    struct mp_map map = mp_map_begin(out);
-    mp_put_boolean(&map, name, value);
-    return value;
-}
-
-/* The process is alive and its loop turns. */
-static bool tell_alive(struct node *node, struct buffer *out)
-{
-    (void)node;
-    return tell_flag("healthy", true, out);
-}
-
-/* This node can serve requests. */
-static bool tell_ready(struct node *node, struct buffer *out)
-{
-    bool takes_tokens = node->caught_up || !guard_asks(node);
-    return tell_flag("ready", node->api_tried && takes_tokens && !node->stopping && host_ready(node->host), out);
-}
+#include "server/internal.h"
 
 /* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action (guide/http.md). */
 static const struct operation operations[] = {
-    {ROLE_WRITE, "command/", "POST", "/v1/command/", .asks = REQUEST_COMMAND},
-    {ROLE_READ, "query/", "GET, HEAD, POST", "/v1/query/", .asks = REQUEST_QUERY},
-    {ROLE_READ, "live/", NULL, NULL, .asks = REQUEST_LIVE},
-    {ROLE_WRITE, "session/open", "POST", "/v1/sessions", .asks = REQUEST_SESSION, .session = SESSION_OPEN},
-    {ROLE_WRITE, "session/renew", "POST", "/v1/sessions/", .asks = REQUEST_SESSION, .session = SESSION_RENEW},
-    {ROLE_WRITE, "session/close", "DELETE", "/v1/sessions/", .asks = REQUEST_SESSION, .session = SESSION_CLOSE},
-    {ROLE_READ, "members", "GET, HEAD", "/v1/members", .does = OPERATION_TELLS, .tell = tell_members},
-    {ROLE_OPERATE, "admin/add", "POST", "/v1/members", .asks = REQUEST_ADMIN},
-    {ROLE_OPERATE, "admin/remove", "DELETE", "/v1/members/", .asks = REQUEST_ADMIN},
-    {ROLE_OPERATE, "admin/transfer", "POST", "/v1/leader/transfer", .asks = REQUEST_ADMIN},
-    {ROLE_OPERATE, "admin/snapshot", "POST", "/v1/snapshot", .asks = REQUEST_ADMIN},
-    {ROLE_READ, "config", "GET, HEAD", "/v1/config", .does = OPERATION_TELLS, .tell = tell_config},
-    {ROLE_OPERATE, "admin/config", "PATCH, PUT", "/v1/config", .asks = REQUEST_ADMIN},
-    {ROLE_ADMIN, "admin/choose", "POST", "/v1/admin/choose", .asks = REQUEST_ADMIN},
-    {ROLE_ADMIN, "admin/deploy", "POST", "/v1/admin/deploy", .asks = REQUEST_ADMIN},
-    {ROLE_ADMIN, "admin/restore", "POST", "/v1/admin/restore", .asks = REQUEST_ADMIN},
-    {ROLE_ADMIN, "admin/revoke", "POST", "/v1/admin/revoke", .asks = REQUEST_ADMIN},
-    {ROLE_ADMIN, "admin/skip", "POST", "/v1/admin/skip", .asks = REQUEST_ADMIN},
-    {ROLE_OPERATE, "admin/", "POST", "/v1/admin/", .asks = REQUEST_ADMIN},
-    {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_TELLS, .tell = tell_status},
-    {ROLE_READ, "health", "GET, HEAD", "/v1/health", .does = OPERATION_TELLS, .tell = tell_health},
-    {ROLE_READ, "app", "GET, HEAD", "/v1/app", .does = OPERATION_TELLS, .tell = tell_app},
-    {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_TELLS, .tell = tell_last_commands},
+    {ROLE_WRITE, "command/", "POST", "/v1/command/", .kind = REQUEST_COMMAND},
+    {ROLE_READ, "query/", "GET, HEAD, POST", "/v1/query/", .kind = REQUEST_QUERY},
+    {ROLE_READ, "live/", NULL, NULL, .kind = REQUEST_LIVE},
+    {ROLE_WRITE, "session/open", "POST", "/v1/sessions", .kind = REQUEST_SESSION, .session = SESSION_OPEN},
+    {ROLE_WRITE, "session/renew", "POST", "/v1/sessions/", .kind = REQUEST_SESSION, .session = SESSION_RENEW},
+    {ROLE_WRITE, "session/close", "DELETE", "/v1/sessions/", .kind = REQUEST_SESSION, .session = SESSION_CLOSE},
+    {ROLE_READ, "members", "GET, HEAD", "/v1/members", .does = OPERATION_REPORT, .report = REPORT_MEMBERS},
+    {ROLE_OPERATE, "admin/add", "POST", "/v1/members", .kind = REQUEST_ADMIN},
+    {ROLE_OPERATE, "admin/remove", "DELETE", "/v1/members/", .kind = REQUEST_ADMIN},
+    {ROLE_OPERATE, "admin/transfer", "POST", "/v1/leader/transfer", .kind = REQUEST_ADMIN},
+    {ROLE_OPERATE, "admin/snapshot", "POST", "/v1/snapshot", .kind = REQUEST_ADMIN},
+    {ROLE_READ, "config", "GET, HEAD", "/v1/config", .does = OPERATION_REPORT, .report = REPORT_CONFIG},
+    {ROLE_OPERATE, "admin/config", "PATCH, PUT", "/v1/config", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/choose", "POST", "/v1/admin/choose", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/deploy", "POST", "/v1/admin/deploy", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/restore", "POST", "/v1/admin/restore", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/revoke", "POST", "/v1/admin/revoke", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/skip", "POST", "/v1/admin/skip", .kind = REQUEST_ADMIN},
+    {ROLE_OPERATE, "admin/", "POST", "/v1/admin/", .kind = REQUEST_ADMIN},
+    {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_REPORT, .report = REPORT_STATUS},
+    {ROLE_READ, "health", "GET, HEAD", "/v1/health", .does = OPERATION_REPORT, .report = REPORT_HEALTH},
+    {ROLE_READ, "app", "GET, HEAD", "/v1/app", .does = OPERATION_REPORT, .report = REPORT_APP},
+    {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_REPORT, .report = REPORT_LAST_COMMANDS},
     {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
     {ROLE_READ, NULL, "GET, HEAD", "/v1/overview", .does = OPERATION_OVERVIEW},
     {ROLE_OPERATE, NULL, "POST", "/v1/state", .does = OPERATION_STATE},
@@ -89,9 +40,9 @@ static const struct operation operations[] = {
     {ROLE_READ, NULL, "GET, HEAD", "/v1/openapi.json", .does = OPERATION_OPENAPI},
     {ROLE_ANYBODY, "auth", NULL, NULL, .does = OPERATION_AUTH},
     {ROLE_ANYBODY, "cluster/expect", NULL, NULL, .does = OPERATION_EXPECT},
-    {ROLE_ANYBODY, NULL, "GET, HEAD", "/healthz", .does = OPERATION_TELLS, .tell = tell_alive},
-    {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz", .does = OPERATION_TELLS, .tell = tell_ready},
-    {ROLE_READ, NULL, "GET, HEAD", "/metrics", .does = OPERATION_METRICS, .tell = tell_metrics},
+    {ROLE_ANYBODY, NULL, "GET, HEAD", "/healthz", .does = OPERATION_REPORT, .report = REPORT_ALIVE},
+    {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz", .does = OPERATION_REPORT, .report = REPORT_READY},
+    {ROLE_READ, NULL, "GET, HEAD", "/metrics", .does = OPERATION_REPORT, .report = REPORT_METRICS},
 };
 #define OPERATIONS (sizeof operations / sizeof *operations)
 
@@ -128,34 +79,78 @@ const struct operation *operation_of_path(struct slice path, struct slice *rest)
 
 const struct operation *operation_with_verb(const struct operation *operation, struct slice verb)
 {
-    while (operation != NULL && !slice_is_listed(verb, operation->verbs)) operation = operation_beside(operation);
+    while (operation != NULL && !slice_is_listed(verb, operation->verbs)) operation = operation_next(operation);
     return operation;
 }
 
-const struct operation *operation_beside(const struct operation *operation)
+const struct operation *operation_next(const struct operation *operation)
 {
     const struct operation *next = operation + 1;
-    bool beside = next < operations + OPERATIONS && next->path != NULL && strcmp(next->path, operation->path) == 0;
-    return beside ? next : NULL;
+    bool same_path = next < operations + OPERATIONS && next->path != NULL && strcmp(next->path, operation->path) == 0;
+    return same_path ? next : NULL;
 }
 
 enum operation_access operation_access(const struct operation *operation)
 {
     if (operation == NULL) return ACCESS_CLIENTS;
     if (operation->does == OPERATION_EVAL || operation->does == OPERATION_CANCEL) return ACCESS_LOCAL;
-    return operation->does == OPERATION_ASKS && operation->asks != REQUEST_ADMIN ? ACCESS_CLIENTS : ACCESS_OPERATORS;
+    return operation->does == OPERATION_SUBMIT && operation->kind != REQUEST_ADMIN ? ACCESS_CLIENTS : ACCESS_OPERATORS;
+}
+
+enum metrics_route metrics_route_of(enum request_kind kind)
+{
+    static const enum metrics_route routes[] = {
+        [REQUEST_COMMAND] = METRICS_COMMAND, [REQUEST_QUERY] = METRICS_QUERY, [REQUEST_SESSION] = METRICS_SESSION,
+        [REQUEST_KEYED] = METRICS_COMMAND,   [REQUEST_ADMIN] = METRICS_ADMIN, [REQUEST_LIVE] = METRICS_QUERY,
+    };
+    return routes[kind];
 }
 
 enum metrics_route operation_route(const struct operation *operation)
 {
     if (operation == NULL) return METRICS_APP;
-    return operation->does == OPERATION_ASKS ? metrics_route_of(operation->asks) : METRICS_NODE;
+    return operation->does == OPERATION_SUBMIT ? metrics_route_of(operation->kind) : METRICS_NODE;
 }
 
-void operation_tell(void *node, const char *method, struct buffer *out)
+/* ---- reports ---- */
+
+static bool write_flag(const char *name, bool value, struct buffer *out)
 {
-    struct slice rest;
-    const struct operation *operation = operation_of_method(slice_text(method), &rest);
-    assert(operation != NULL && operation->does == OPERATION_TELLS);
-    operation->tell(node, out);
+    struct mp_map map = mp_map_begin(out);
+    mp_put_boolean(&map, name, value);
+    return value;
+}
+
+static bool is_ready(const struct server *server)
+{
+    bool takes_tokens = server->caught_up || !auth_required(server);
+    return server->app.api_tried && takes_tokens && !server->stopping && host_ready(server->host);
+}
+
+bool operation_write_report(struct server *server, enum operation_report report, struct buffer *out)
+{
+    const struct server_ports *ports = &server->ports;
+    switch (report) {
+    case REPORT_STATUS: return ports->status(ports->context, out);
+    case REPORT_HEALTH: return ports->health(ports->context, out);
+    case REPORT_METRICS: return ports->metrics(ports->context, out);
+    case REPORT_LAST_COMMANDS: return ports->last_commands(ports->context, out);
+    case REPORT_ALIVE: return write_flag("healthy", true, out);
+    case REPORT_READY: return write_flag("ready", is_ready(server), out);
+    case REPORT_MEMBERS: host_members(server->host, out); break;
+    case REPORT_CONFIG: host_config(server->host, out); break;
+    case REPORT_APP:
+        if (server->about.size == 0) fsm_about(server->fsm, buffer_slice(&server->app.bundle), &server->about);
+        buffer_append_slice(out, buffer_slice(&server->about));
+        break;
+    }
+    return true;
+}
+
+bool operation_write_for_script(struct server *server, struct slice method, struct buffer *out)
+{
+    const struct operation *operation = operation_of_method(method, &(struct slice){0});
+    if (operation == NULL || operation->does != OPERATION_REPORT || operation->role > ROLE_READ) return false;
+    operation_write_report(server, operation->report, out);
+    return true;
 }

@@ -1,62 +1,75 @@
 /*
- * What clients can ask of a node: one row for each operation, used for HTTP (routes.c) and msgpack-RPC
- * (clients.c). An app's commands and queries can also be called by their own names, unless a row has that name.
+ * What clients can ask of a node: one row for each operation, used for HTTP (http/routes.c) and msgpack-RPC (rpc.c).
+ * An app's commands and queries can also be called by their own names, unless a row has that name.
  */
 #ifndef MOONCLAVE_SERVER_OPERATIONS_H
 #define MOONCLAVE_SERVER_OPERATIONS_H
 
-#include "node/internal.h"
+#include "base/types/access.h"
+#include "server/server.h"
 
 enum operation_does {
-    OPERATION_ASKS,        /* the host: a request of the kind `asks` */
-    OPERATION_TELLS,       /* answered at once by this node: `tell` */
-    OPERATION_BACKUP,      /* backup.c */
-    OPERATION_HISTORY,     /* ... a history instead */
-    OPERATION_BACKUP_READ, /* ... its next bytes, over msgpack-RPC */
-    OPERATION_OVERVIEW,    /* overview.c */
-    OPERATION_STATE,       /* browse.c */
-    OPERATION_EVENTS,      /* events.c */
-    OPERATION_METRICS,     /* the same as text, over HTTP */
-    OPERATION_OPENAPI,     /* script/openapi.h, over HTTP */
-    OPERATION_EVAL,        /* console.c */
-    OPERATION_CANCEL,      /* ... ends the Lua that runs */
-    OPERATION_AUTH,        /* tells who the client is */
-    OPERATION_EXPECT,      /* tells which cluster the client means */
+    OPERATION_SUBMIT,      /* submits a request of the row's `kind` to the host */
+    OPERATION_REPORT,      /* answers at once with the row's `report` */
+    OPERATION_BACKUP,      /* opens a backup */
+    OPERATION_HISTORY,     /* opens the node's history, which is read like a backup */
+    OPERATION_BACKUP_READ, /* reads the next bytes of either */
+    OPERATION_OVERVIEW,    /* the data of the node's web page */
+    OPERATION_STATE,       /* one page of a table of the state */
+    OPERATION_EVENTS,      /* subscribes to the node's events */
+    OPERATION_OPENAPI,     /* describes the app's routes */
+    OPERATION_EVAL,        /* runs Lua on the node */
+    OPERATION_CANCEL,      /* ends that Lua */
+    OPERATION_AUTH,        /* identifies the client by a token */
+    OPERATION_EXPECT,      /* names the cluster that the client expects */
+};
+
+enum operation_report {
+    REPORT_MEMBERS,
+    REPORT_CONFIG,
+    REPORT_STATUS,
+    REPORT_HEALTH,
+    REPORT_APP,
+    REPORT_LAST_COMMANDS,
+    REPORT_ALIVE,
+    REPORT_READY,
+    REPORT_METRICS,
 };
 
 struct operation {
-    enum role role;     /* that one needs */
-    const char *method; /* of msgpack-RPC; null: there is none. Where it ends in '/', a name follows */
+    enum role role;     /* that the client needs */
+    const char *method; /* of msgpack-RPC, or null. If it ends in '/', a name follows */
     const char *verbs;  /* of HTTP: "GET, HEAD" */
-    const char *path;   /* of HTTP; null: there is none. Where it ends in '/', a name, an id or a number follows */
+    const char *path;   /* of HTTP, or null. If it ends in '/', a name, an id or a number follows */
     enum operation_does does;
-    enum request_kind asks;
+    enum request_kind kind;
     enum session_action session;
-    bool (*tell)(struct node *node, struct buffer *out); /* one msgpack value; false: HTTP says 503 */
+    enum operation_report report;
 };
 
-/* Null: no such row. *rest: what follows the text of the row; for a method like "admin/add" what follows the '/'. */
+/* Returns null if there is no such row. Otherwise *rest is what follows the first '/' of the method. */
 const struct operation *operation_of_method(struct slice method, struct slice *rest);
-/* The first row with this path; operation_beside returns the next one, for other verbs, or null. */
+/* Returns the first row with this path, or null. *rest is the part of the path that follows the row's. */
 const struct operation *operation_of_path(struct slice path, struct slice *rest);
-const struct operation *operation_beside(const struct operation *operation);
-const struct operation *operation_with_verb(const struct operation *operation, struct slice verb); /* null: no row */
+/* Returns the next row with the same path, which has other verbs, or null. */
+const struct operation *operation_next(const struct operation *operation);
+/* Returns this row or a later one with the same path that has the verb, or null. Accepts null. */
+const struct operation *operation_with_verb(const struct operation *operation, struct slice verb);
 
-/* Who may call it. Null is allowed: a command, query or route of the app. */
+/* Whom an operation is meant for. */
 enum operation_access {
     ACCESS_CLIENTS,   /* clients of the app */
-    ACCESS_OPERATORS, /* about the node or the cluster */
-    ACCESS_LOCAL,     /* only over the unix socket */
+    ACCESS_OPERATORS, /* it is about the node or the cluster */
+    ACCESS_LOCAL,     /* only clients of the unix socket */
 };
+/* For these two, null stands for a command, query or route of the app. */
 enum operation_access operation_access(const struct operation *operation);
-enum metrics_route operation_route(const struct operation *operation); /* of HTTP; null: METRICS_APP */
+enum metrics_route operation_route(const struct operation *operation);
+enum metrics_route metrics_route_of(enum request_kind kind);
 
-/* The functions of rows that have files of their own. */
-bool tell_status(struct node *node, struct buffer *out);  /* status.c */
-bool tell_health(struct node *node, struct buffer *out);  /* health.c: false where no leader is known */
-bool tell_metrics(struct node *node, struct buffer *out); /* metrics.c: text, not a value */
-
-/* Writes what the operation of that method tells, for scripts on the node: a port of their VMs. */
-void operation_tell(void *node, const char *method, struct buffer *out);
+/* Appends the report: one msgpack value, or text for the metrics. Returns false if HTTP is to answer 503. */
+bool operation_write_report(struct server *server, enum operation_report report, struct buffer *out);
+/* Appends the report of this RPC method for a script. Returns false unless it is a report for the role read. */
+bool operation_write_for_script(struct server *server, struct slice method, struct buffer *out);
 
 #endif

@@ -1,17 +1,19 @@
 /*
  * msgpack-RPC clients. Requests are pipelined, and answered in any order: the message id tells which one.
  *
- * The methods are the rows of operations.c, and NAME: the app's command of that name, or else its query. Params are
- * described in call.h. Methods with special params or answers:
+ * The methods are the rows of operations.c, and NAME: the app's command of that name, or else its query. options.h
+ * describes their params. These methods have special params or answers:
  *
- *   session/renew, session/close   params [{"session": n}]; renew also accepts "acknowledged": n
- *   live/NAME      a live query (base/types/request.h); its options also have "after": a tag, and "wait": seconds
- *   backup/open    a backup of this node's state (store/snapshot/backup.h), one per connection: {"bytes", "checksum",
- * "index"} backup/history the same for its history (backup.c): {"index", "last", "meta", "size", "state_hash"}
- *   backup/read    its next bytes; the empty string at the end
- *   auth           params [token]: for clients without TLS, where the node has a secret
- *   cluster/expect params [cluster id]: later requests are refused unless this node belongs to that cluster
- *   console/eval, console/cancel   Lua on this node, over its unix socket only (console.c)
+ *   session/renew    params [{"session": n}], which may also have "acknowledged": n
+ *   session/close    params [{"session": n}]
+ *   live/NAME        a live query (base/types/request.h); its options also have "after": a tag, and "wait": seconds
+ *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum", "index"}
+ *   backup/history   opens the node's history instead: {"index", "last", "meta", "size", "state_hash"}
+ *   backup/read      the next bytes of either; the empty string at the end
+ *   auth             params [token]: for clients without TLS, where the node has a secret
+ *   cluster/expect   params [cluster id]: later requests are refused unless this node belongs to that cluster
+ *   console/eval     params [text]: runs Lua on this node, over its unix socket only (repl.h)
+ *   console/cancel   ends that Lua
  *
  * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals also have
  * "rejected": true, because their codes may have the names of ours. (HTTP has its status for that.)
@@ -19,60 +21,99 @@
  * A client is not read while IN_FLIGHT_MAX of its requests wait, or more than client_queue_bytes_max of answers. Nor
  * is it read while its next request needs the roles of an api.lua that is loading.
  */
-#include "node/internal.h"
+#include "server/rpc.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "server/options.h"
-#include "node/monitor/events.h"
+#include "protocol/wire/rpc.h"
 #include "server/live.h"
 #include "server/operations.h"
-#include "worker/pool.h"
-#include "protocol/wire/rpc.h"
+#include "server/repl.h"
+#include "server/subscribers.h"
 
 #include <inttypes.h>
-#include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
-#define IN_FLIGHT_MAX      8192
-#define STRANGER_BYTES_MAX 4096       /* of a message, and of unsent answers, until a client has proven who it is */
-#define NO_ANSWER          UINT64_MAX /* as an id: a notification */
+#define IN_FLIGHT_MAX       8192
+#define ANONYMOUS_BYTES_MAX 4096       /* of a message, and of unsent answers, until a client has authenticated */
+#define NO_ANSWER           UINT64_MAX /* the id of a notification */
 
-struct client {
-    struct node *node;
-    struct place place;
-    struct net_stream *stream;
+struct rpc_client {
+    struct connection base;
     struct rpc_parser parser;
-    struct ticket_list tickets;
-    struct later later;
     struct backup *backup; /* null: none is open */
-    uint64_t backup_id;    /* of the last request about it */
+    uint64_t backup_id;    /* of the last message about the backup */
     uint64_t cluster;      /* the id of the cluster that the client expects; 0: any */
-    struct repl *repl;     /* null: it has run no Lua here */
-    bool held;             /* not read for now */
-    bool ended;            /* the client sends no more */
+    struct repl *repl;     /* null: the client has run no Lua here */
+    bool paused;           /* the client is not read for now */
 };
 
-static bool is_stranger(const struct client *client)
+/* ---- answers ---- */
+
+/* Adds "rejected": true, unless the app's error has a key of that name. */
+static void write_rejection(struct buffer *out, uint32_t id, struct slice body)
 {
-    return client->place.access.role <= ROLE_ANYBODY;
+    struct mp_reader reader = mp_reader_of(body);
+    struct slice own;
+    struct buffer flagged = {0};
+    uint32_t count;
+    if (mp_map_get(body, "rejected", &own) || !mp_read_map(&reader, &count)) {
+        rpc_write_error(out, id, body);
+        return;
+    }
+    mp_write_map(&flagged, count + 1);
+    mp_write_raw(&flagged, slice_of(reader.at, (size_t)(reader.end - reader.at)));
+    mp_write_text(&flagged, "rejected");
+    mp_write_boolean(&flagged, true);
+    rpc_write_error(out, id, buffer_slice(&flagged));
+    buffer_deinit(&flagged);
 }
 
-/* ---- what the host is asked ---- */
+static void send_reply(void *context, uint64_t id, const struct reply *reply)
+{
+    struct rpc_client *client = context;
+    if (id != NO_ANSWER) {
+        struct buffer *out = net_stream_output(client->base.stream);
+        if (reply->code == ERROR_OK)
+            rpc_write_result(out, (uint32_t)id, reply->body);
+        else if (reply->code == ERROR_REJECTED)
+            write_rejection(out, (uint32_t)id, reply->body);
+        else
+            rpc_write_error(out, (uint32_t)id, reply->body);
+    }
+    if (client->paused || client->base.ended) connection_wake(client);
+}
 
-/* Is it a command or a query of the app? */
-static enum error_code find_function(const struct node *node, struct slice name, enum request_kind *kind,
+static enum error_code send_nil(struct rpc_client *client, uint64_t id)
+{
+    send_reply(client, id, &(struct reply){ERROR_OK, slice_text("\xc0")});
+    return ERROR_OK;
+}
+
+/* Sends the value or error in `body`, and frees that. */
+static enum error_code send_body(struct rpc_client *client, uint64_t id, enum error_code code, struct buffer *body)
+{
+    send_reply(client, id, &(struct reply){code, buffer_slice(body)});
+    buffer_deinit(body);
+    return ERROR_OK;
+}
+
+/* ---- requests for the host ---- */
+
+/* Finds out whether the name is a command or a query of the app. */
+static enum error_code find_function(const struct server *server, struct slice name, enum request_kind *kind,
                                      struct error *error)
 {
-    if (!node->loaded) return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
-    *kind = fsm_has_command(node->fsm, name) ? REQUEST_COMMAND : REQUEST_QUERY;
-    if (*kind == REQUEST_COMMAND || fsm_has_query(node->fsm, name)) return ERROR_OK;
+    if (!server->app.loaded)
+        return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+    *kind = fsm_has_command(server->fsm, name) ? REQUEST_COMMAND : REQUEST_QUERY;
+    if (*kind == REQUEST_COMMAND || fsm_has_query(server->fsm, name)) return ERROR_OK;
     return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no command or query \"%.*s\"",
                      (int)(name.size < 64 ? name.size : 64), (const char *)name.data);
 }
 
-/* False: the session or `acknowledged` is missing, or not a number. */
+/* Writes the body of a request about a session. Returns false if the session is missing, or if it or `acknowledged` is
+ * not a number. */
 static bool write_session(enum session_action action, struct slice arguments, struct request *request,
                           struct buffer *out)
 {
@@ -85,25 +126,22 @@ static bool write_session(enum session_action action, struct slice arguments, st
     return valid;
 }
 
-static enum error_code ask_live(struct client *client, uint64_t id, const struct request *query, struct slice params,
-                                struct error *error)
+static void answered(const struct pending *pending, const struct reply *reply)
 {
-    const struct live_asker asker = {&client->place, &client->tickets, net_stream_name(client->stream), true, id};
-    struct call_live how = {0};
-    enum error_code code = call_read_live(params, &how, error);
-    if (code == ERROR_OK) live_begin(client->node, asker, query, &how);
-    return code;
+    struct rpc_client *client = pending->owner;
+    histogram_observe(&client->base.server->metrics.rpc[pending->route], net_now_us() - pending->began_us);
+    send_reply(client, pending->id, reply);
 }
 
 /* `operation` is null where the method is the name of a command or query. */
-static enum error_code ask(struct client *client, uint64_t id, const struct operation *operation, struct slice name,
-                           struct slice params, struct error *error)
+static enum error_code submit(struct rpc_client *client, uint64_t id, const struct operation *operation,
+                              struct slice name, struct slice params, struct error *error)
 {
-    struct node *node = client->node;
-    struct request request = {.kind = operation != NULL ? operation->asks : REQUEST_COMMAND};
-    struct buffer *body = &node->scratch;
+    struct server *server = client->base.server;
+    struct request request = {.kind = operation != NULL ? operation->kind : REQUEST_COMMAND};
+    struct buffer *body = &server->scratch;
     struct slice arguments;
-    enum error_code code = operation == NULL ? find_function(node, name, &request.kind, error) : ERROR_OK;
+    enum error_code code = operation == NULL ? find_function(server, name, &request.kind, error) : ERROR_OK;
     if (code == ERROR_OK) code = call_read_params(params, &arguments, &request, error);
     if (code != ERROR_OK) return code;
     buffer_clear(body);
@@ -115,49 +153,52 @@ static enum error_code ask(struct client *client, uint64_t id, const struct oper
         return error_set(error, ERROR_BAD_REQUEST, "params are [{\"session\": its number}]");
     }
     request.body = buffer_slice(body);
-    request.provenance.owner = access_owner(&client->place.access);
+    request.provenance.owner = access_owner(&client->base.principal.access);
     bool live = request.kind == REQUEST_LIVE;
     if (live) request.kind = REQUEST_QUERY;
-    code = place_may_call(node, &client->place.access, &request, slice_text(net_stream_name(client->stream)), error);
-    if (code != ERROR_OK) return code;
-    if (live) return ask_live(client, id, &request, params, error);
-    struct ticket ticket = {TICKET_RPC, client, id, net_now_us(), metrics_route_of(request.kind)};
-    host_submit(node->host, tickets_add(node->tickets, ticket, &client->tickets), &request);
+    if (connection_may_call(&client->base, &request, error) != ERROR_OK) return error->code;
+    if (live) {
+        struct call_live how = {0};
+        if (call_read_live(params, &how, error) != ERROR_OK) return error->code;
+        live_begin(&client->base, id, &request, &how);
+    } else {
+        const struct pending pending = {answered, client, id, NULL, net_now_us(), metrics_route_of(request.kind)};
+        pending_submit(server, &client->base.pending, pending, &request);
+    }
     return ERROR_OK;
 }
 
-/* ---- what this node answers ---- */
+/* ---- requests for this node ---- */
 
-static enum error_code tell(struct client *client, uint64_t id, const struct operation *operation)
+/* Reads params of the form [string]. */
+static bool read_one_string(struct slice params, struct slice *string)
+{
+    struct mp_reader reader = mp_reader_of(params);
+    uint32_t count;
+    return mp_read_array(&reader, &count) && count == 1 && mp_read_string(&reader, string);
+}
+
+static enum error_code report(struct rpc_client *client, uint64_t id, const struct operation *operation)
 {
     struct buffer out = {0};
-    operation->tell(client->node, &out);
-    client_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
-    buffer_deinit(&out);
-    return ERROR_OK;
-}
-
-static enum error_code poll_events(struct client *client, uint64_t id, struct slice params, struct error *error)
-{
-    struct events_ask ask;
-    enum error_code code = events_read_params(params, &ask, error);
-    if (client->ended) ask.wait_ms = 0;
-    return code == ERROR_OK ? events_poll(client->node, &client->place, id, &client->tickets, &ask, error) : code;
+    operation_write_report(client->base.server, operation->report, &out);
+    return send_body(client, id, ERROR_OK, &out);
 }
 
 static void backup_answered(void *context, const struct reply *reply)
 {
-    struct client *client = context;
-    client_reply(client, client->backup_id, reply);
+    struct rpc_client *client = context;
+    send_reply(client, client->backup_id, reply);
 }
 
-static enum error_code call_backup(struct client *client, uint64_t id, const struct operation *operation,
+static enum error_code call_backup(struct rpc_client *client, uint64_t id, const struct operation *operation,
                                    struct slice params, struct error *error)
 {
+    const struct server_ports *ports = &client->base.server->ports;
     bool opens = operation->does != OPERATION_BACKUP_READ, history = operation->does == OPERATION_HISTORY;
     struct request options = {0};
     struct slice arguments;
-    if (backup_is_busy(client->backup))
+    if (ports->backup_is_busy(client->backup))
         return error_set(error, ERROR_BAD_REQUEST, "a backup is read one request at a time");
     if (!opens && client->backup == NULL)
         return error_set(error, ERROR_BAD_REQUEST, "no backup is open on this connection: call backup/open first");
@@ -165,75 +206,61 @@ static enum error_code call_backup(struct client *client, uint64_t id, const str
     if (code != ERROR_OK) return code;
     client->backup_id = id;
     if (!opens) {
-        backup_next(client->backup);
+        ports->backup_next(client->backup);
         return ERROR_OK;
     }
-    backup_end(client->backup);
-    client->backup = backup_begin(client->node, history ? NULL : &options, backup_answered, client, error);
+    ports->backup_end(client->backup);
+    client->backup = ports->backup_begin(ports->context, history ? NULL : &options, backup_answered, client, error);
     return client->backup != NULL ? ERROR_OK : error->code;
 }
 
-static enum error_code eval(struct client *client, uint64_t id, struct slice params, struct error *error)
+static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
 {
-    if (client->repl == NULL) client->repl = repl_new(client->node, client);
-    return repl_eval(client->repl, id, params, error);
+    struct slice text;
+    if (!read_one_string(params, &text))
+        return error_set(error, ERROR_BAD_REQUEST, "params are [text], the Lua to run");
+    if (client->repl == NULL) client->repl = repl_new(&client->base);
+    return repl_eval(client->repl, id, text, error);
 }
 
-static enum error_code answer_nil(struct client *client, uint64_t id)
+static enum error_code authenticate(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
 {
-    static const uint8_t nil = 0xc0;
-    client_reply(client, id, &(struct reply){ERROR_OK, slice_of(&nil, 1)});
-    return ERROR_OK;
-}
-
-static enum error_code cancel(struct client *client, uint64_t id)
-{
-    repl_cancel(client->repl);
-    return answer_nil(client, id);
-}
-
-static enum error_code authenticate(struct client *client, uint64_t id, struct slice params, struct error *error)
-{
-    struct mp_reader reader = mp_reader_of(params);
     struct slice token;
-    uint32_t count;
-    if (!mp_read_array(&reader, &count) || count != 1 || !mp_read_string(&reader, &token))
-        return error_set(error, ERROR_BAD_REQUEST, "params are [token]");
-    if (guard_token(client->node, &client->place, token, error) == ERROR_OK) return answer_nil(client, id);
-    guard_note(client->node, EVENT_DENIED, "", slice_text("auth"), slice_text(net_stream_name(client->stream)));
+    if (!read_one_string(params, &token)) return error_set(error, ERROR_BAD_REQUEST, "params are [token]");
+    if (auth_identify_token(client->base.server, &client->base.principal, token, error) == ERROR_OK)
+        return send_nil(client, id);
+    connection_deny(&client->base, slice_text("auth"));
     return error->code;
 }
 
-/* ---- the cluster that the client means ---- */
+/* ---- the cluster that the client expects ---- */
 
-static enum error_code expect_cluster(struct client *client, uint64_t id, struct slice params, struct error *error)
+static enum error_code expect_cluster(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
 {
-    struct mp_reader reader = mp_reader_of(params);
-    struct slice given = {0};
-    uint32_t count;
+    struct slice given;
     char digits[17] = "";
-    if (mp_read_array(&reader, &count) && count == 1 && mp_read_string(&reader, &given) && given.size == 16)
-        memcpy(digits, given.data, given.size);
+    if (read_one_string(params, &given) && given.size == 16) memcpy(digits, given.data, given.size);
     if (strspn(digits, "0123456789abcdef") != 16)
         return error_set(error, ERROR_BAD_REQUEST, "params are [the cluster's id], which has 16 hexadecimal digits");
     client->cluster = strtoull(digits, NULL, 16);
-    return answer_nil(client, id);
+    return send_nil(client, id);
 }
 
-/* A blank node may tell about itself. It must not keep requests, because it may yet join another cluster. */
-static bool is_astray(const struct client *client, const struct operation *operation)
+/* Must the request be refused because the client expects another cluster? An uninitialized node may report about
+ * itself. It must not keep requests, because it may yet join another cluster. */
+static bool is_wrong_cluster(const struct rpc_client *client, const struct operation *operation)
 {
-    if (client->cluster == 0 || is_stranger(client)) return false;
-    uint64_t own = host_cluster(client->node->host);
-    enum operation_does does = operation != NULL ? operation->does : OPERATION_ASKS;
+    if (client->cluster == 0 || connection_is_anonymous(&client->base)) return false;
+    uint64_t own = host_cluster(client->base.server->host);
+    enum operation_does does = operation != NULL ? operation->does : OPERATION_SUBMIT;
     if (own == client->cluster || does == OPERATION_AUTH || does == OPERATION_EXPECT) return false;
-    return own != 0 || does == OPERATION_ASKS || does == OPERATION_BACKUP;
+    return own != 0 || does == OPERATION_SUBMIT || does == OPERATION_BACKUP;
 }
 
 /* The field `cluster` tells this error from others with the same code. */
-static enum error_code refuse_astray(struct client *client, uint64_t id)
+static enum error_code refuse_wrong_cluster(struct rpc_client *client, uint64_t id)
 {
-    uint64_t own = host_cluster(client->node->host);
+    uint64_t own = host_cluster(client->base.server->host);
     char text[128] = "the node at this address does not belong to a cluster yet";
     struct buffer body = {0};
     if (own != 0)
@@ -243,235 +270,143 @@ static enum error_code refuse_astray(struct client *client, uint64_t id)
     mp_put_hex(&map, "cluster", own);
     mp_put_text(&map, "code", error_name(ERROR_ID_MISMATCH));
     mp_put_text(&map, "message", text);
-    client_reply(client, id, &(struct reply){ERROR_ID_MISMATCH, buffer_slice(&body)});
-    buffer_deinit(&body);
-    return ERROR_OK;
+    return send_body(client, id, ERROR_ID_MISMATCH, &body);
 }
 
-/* ---- which one ---- */
+/* ---- dispatch ---- */
 
-static enum error_code serve(struct client *client, uint64_t id, const struct rpc_message *message, struct error *error)
+static enum error_code serve(struct rpc_client *client, uint64_t id, const struct rpc_message *message,
+                             struct error *error)
 {
     struct slice name = message->method, params = message->params;
     const struct operation *operation = operation_of_method(message->method, &name);
-    if (is_astray(client, operation)) return refuse_astray(client, id);
-    bool only_reads = client->place.access.role == ROLE_READ; /* a stranger must not learn which names exist */
-    enum role needed = operation != NULL                                        ? operation->role
-                       : only_reads && fsm_has_command(client->node->fsm, name) ? ROLE_WRITE
-                                                                                : ROLE_READ;
-    enum error_code code = place_admits(client->node, &client->place, operation, needed, message->method,
-                                        slice_text(net_stream_name(client->stream)), error);
+    if (is_wrong_cluster(client, operation)) return refuse_wrong_cluster(client, id);
+    bool only_reads =
+        client->base.principal.access.role == ROLE_READ; /* an anonymous client must not learn which names exist */
+    enum role needed = operation != NULL                                               ? operation->role
+                       : only_reads && fsm_has_command(client->base.server->fsm, name) ? ROLE_WRITE
+                                                                                       : ROLE_READ;
+    enum error_code code = connection_admit(&client->base, operation, needed, message->method, error);
     if (code != ERROR_OK) return code;
-    switch (operation != NULL ? operation->does : OPERATION_ASKS) {
-    case OPERATION_TELLS: return tell(client, id, operation);
+    switch (operation != NULL ? operation->does : OPERATION_SUBMIT) {
+    case OPERATION_REPORT: return report(client, id, operation);
     case OPERATION_BACKUP:
     case OPERATION_HISTORY:
     case OPERATION_BACKUP_READ: return call_backup(client, id, operation, params, error);
-    case OPERATION_EVENTS: return poll_events(client, id, params, error);
+    case OPERATION_EVENTS: return subscribers_poll(&client->base, id, params, error);
     case OPERATION_EVAL: return eval(client, id, params, error);
-    case OPERATION_CANCEL: return cancel(client, id);
+    case OPERATION_CANCEL: repl_cancel(client->repl); return send_nil(client, id);
     case OPERATION_AUTH: return authenticate(client, id, params, error);
     case OPERATION_EXPECT: return expect_cluster(client, id, params, error);
-    default: return ask(client, id, operation, name, params, error);
+    default: return submit(client, id, operation, name, params, error);
     }
 }
 
-static void client_close(void *context)
-{
-    struct client *client = context;
-    struct node *node = client->node;
-    net_stream_close(client->stream);
-    cancel_all(node, &client->tickets);
-    node_forget_later(node, &client->later);
-    backup_end(client->backup);
-    repl_free(client->repl);
-    place_leave(node, &client->place);
-    memory_free(client);
-}
-
-/* Sends the answers that are queued, then closes. */
-static void client_finish(struct client *client)
-{
-    net_stream_finish(client->stream);
-    client->stream = NULL;
-    client_close(client);
-}
-
-/* ---- bytes in ---- */
+/* ---- input ---- */
 
 /* The message is incomplete and will not be read, but its id has arrived: the client is told why the connection
  * ends. */
-static void answer_too_large(struct client *client, const char *why)
+static void answer_too_large(struct rpc_client *client, const char *why)
 {
-    struct mp_reader reader = mp_reader_of(net_stream_input(client->stream));
+    struct mp_reader reader = mp_reader_of(net_stream_input(client->base.stream));
     uint32_t count;
     uint64_t type, id;
     if (mp_read_array(&reader, &count) && mp_read_u64(&reader, &type) && type == RPC_REQUEST &&
         mp_read_u64(&reader, &id) && id <= UINT32_MAX)
-        client_fail(client, id, is_stranger(client) ? ERROR_UNAUTHORIZED : ERROR_TOO_LARGE, why);
+        connection_fail(&client->base, id,
+                        connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : ERROR_TOO_LARGE, why);
 }
 
-static bool must_wait(struct client *client)
+static bool waits_for_roles(const struct rpc_client *client, struct slice method)
 {
-    if (client->tickets.count >= IN_FLIGHT_MAX) return true; /* the next answer calls pump again */
-    size_t most = is_stranger(client) ? STRANGER_BYTES_MAX : client->node->options->settings.client_queue_bytes_max;
-    if (net_stream_queued(client->stream) <= most) return false;
-    net_stream_want_drained(client->stream);
-    return true;
-}
-
-static bool waits_for_roles(const struct client *client, struct slice method)
-{
-    const struct node *node = client->node;
-    return node->api_loading && node->caught_up && !is_stranger(client) && client->place.access.role < ROLE_ADMIN &&
+    const struct server *server = client->base.server;
+    return server->app.api_loading && server->caught_up && !connection_is_anonymous(&client->base) &&
+           client->base.principal.access.role < ROLE_ADMIN &&
            operation_access(operation_of_method(method, &(struct slice){0})) == ACCESS_CLIENTS;
-}
-
-void client_resume_all(struct node *node)
-{
-    for (const struct place *at = node->places.newest; at != NULL; at = at->next) {
-        struct client *client = at->vacate == client_close ? at->context : NULL;
-        if (client != NULL && client->held) node_later(node, &client->later);
-    }
 }
 
 static void pump(void *context)
 {
-    struct client *client = context;
+    struct rpc_client *client = context;
+    struct connection *connection = &client->base;
+    struct server *server = connection->server;
     struct rpc_message message;
     struct error error;
-    for (;;) {
-        client->held = must_wait(client);
-        if (client->held) {
-            net_stream_pause(client->stream);
-            return;
-        }
+    /* The next answer, or the stream's `drained` event, resumes a paused client. */
+    while (!(client->paused = connection->pending.count >= IN_FLIGHT_MAX || connection_is_backlogged(connection))) {
         size_t size;
-        struct slice input = net_stream_input(client->stream);
-        bool stranger = is_stranger(client);
-        struct mp_limits limits =
-            rpc_limits(stranger ? STRANGER_BYTES_MAX : client->node->options->settings.frame_bytes_max);
-        limits.bytes_note = stranger ? " (before `auth`)" : " (frame_bytes_max)";
+        bool anonymous = connection_is_anonymous(connection);
+        struct mp_limits limits = rpc_limits(anonymous ? ANONYMOUS_BYTES_MAX : server->settings->frame_bytes_max);
+        limits.bytes_note = anonymous ? " (before `auth`)" : " (frame_bytes_max)";
+        struct slice input = net_stream_input(connection->stream);
         enum error_code code = rpc_next(&client->parser, input, &limits, &message, &size, &error);
         if (code == ERROR_OK && size > 0 && message.type == RPC_RESPONSE)
             code = error_set(&error, ERROR_BAD_REQUEST, "rpc: a client sends requests, this is a response");
         if (code != ERROR_OK) {
-            if (node_may_log(client->node, &client->node->bad_client, NULL))
-                log_write(LOG_LEVEL_WARN, "rpc", "closed a client, %s: %s", net_stream_name(client->stream),
+            if (net_may_log(server->net, &server->bad_client, NULL))
+                log_write(LOG_LEVEL_WARN, "rpc", "closed a client, %s: %s", net_stream_name(connection->stream),
                           error.text);
             if (code == ERROR_TOO_LARGE) answer_too_large(client, error.text);
-            client_finish(client);
+            connection_finish(connection);
             return;
         }
-        if (size == 0) break;
-        if (waits_for_roles(client, message.method)) {
-            client->held = true;
-            net_stream_pause(client->stream);
-            return;
-        }
+        if (size == 0 || (client->paused = waits_for_roles(client, message.method))) break;
         uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
-        if (serve(client, id, &message, &error) != ERROR_OK) client_fail(client, id, error.code, error.text);
-        net_stream_consume(client->stream, size);
+        if (serve(client, id, &message, &error) != ERROR_OK) connection_fail(connection, id, error.code, error.text);
+        net_stream_consume(connection->stream, size);
     }
-    if (client->ended && client->tickets.count == 0 && !backup_is_busy(client->backup) && !repl_runs(client->repl))
-        client_finish(client);
+    if (client->paused)
+        net_stream_pause(connection->stream);
+    else if (connection->ended && connection->pending.count == 0 && !server->ports.backup_is_busy(client->backup) &&
+             !repl_runs(client->repl))
+        connection_finish(connection);
     else
-        net_stream_resume(client->stream);
+        net_stream_resume(connection->stream);
 }
 
 static void ended(void *context)
 {
-    struct client *client = context;
-    client->ended = true;
-    events_hurry(client->node, client);
+    struct rpc_client *client = context;
+    client->base.ended = true;
+    subscribers_end_waits(&client->base);
     pump(client);
 }
 
-static void drained(void *context)
+/* ---- connections ---- */
+
+static bool is_busy(const void *context)
 {
-    struct client *client = context;
-    node_later(client->node, &client->later);
+    const struct rpc_client *client = context;
+    return client->base.pending.count > 0 || client->backup != NULL || client->repl != NULL;
 }
 
-static void closed(void *context, const char *why)
+static void close_client(void *context)
 {
-    (void)why;
-    client_close(context);
+    struct rpc_client *client = context;
+    connection_deinit(&client->base);
+    client->base.server->ports.backup_end(client->backup);
+    repl_free(client->repl);
+    memory_free(client);
 }
 
-/* ---- a client's life ---- */
+static const struct connection_type rpc_type = {
+    .size = sizeof(struct rpc_client),
+    .events = {pump, ended, connection_wake, connection_broken},
+    .anonymous_bytes_max = ANONYMOUS_BYTES_MAX,
+    .is_busy = is_busy,
+    .close = close_client,
+    .reply = send_reply,
+};
 
-static const struct net_stream_events stream_events = {pump, ended, drained, closed};
-
-static uint64_t idle_since_ms(const void *context)
+void rpc_accept(struct server *server, struct net_stream *stream, bool local)
 {
-    const struct client *client = context;
-    bool busy = client->tickets.count > 0 || client->backup != NULL || client->repl != NULL;
-    return busy ? 0 : net_stream_active_ms(client->stream);
+    struct rpc_client *client = connection_new(server, &rpc_type, stream, local);
+    if (client != NULL) pump(client);
 }
 
-void client_begin(struct node *node, struct net_stream *stream, bool local)
+void rpc_resume_all(struct server *server)
 {
-    struct client *client = memory_zero(1, sizeof *client);
-    client->place =
-        (struct place){.local = local, .idle_since_ms = idle_since_ms, .vacate = client_close, .context = client};
-    if (node->stopping || !place_take(node, &client->place)) {
-        net_stream_close(stream);
-        memory_free(client);
-        return;
+    for (struct connection *at = server->connections.newest; at != NULL; at = at->next) {
+        if (at->type == &rpc_type && ((struct rpc_client *)at)->paused) connection_wake(at);
     }
-    client->node = node;
-    client->stream = stream;
-    guard_greet(node, &client->place, stream);
-    client->later = (struct later){.run = pump, .context = client};
-    net_stream_bind(stream, &stream_events, client);
-    pump(client);
-}
-
-/* Adds "rejected": true, unless the app's error has a key of that name. */
-static void write_rejection(struct buffer *out, uint32_t id, struct slice body)
-{
-    struct mp_reader reader = mp_reader_of(body);
-    struct slice own;
-    struct buffer marked = {0};
-    uint32_t count;
-    if (mp_map_get(body, "rejected", &own) || !mp_read_map(&reader, &count)) {
-        rpc_write_error(out, id, body);
-        return;
-    }
-    mp_write_map(&marked, count + 1);
-    mp_write_raw(&marked, slice_of(reader.at, (size_t)(reader.end - reader.at)));
-    mp_write_text(&marked, "rejected");
-    mp_write_boolean(&marked, true);
-    rpc_write_error(out, id, buffer_slice(&marked));
-    buffer_deinit(&marked);
-}
-
-void client_reply(void *context, uint64_t id, const struct reply *reply)
-{
-    struct client *client = context;
-    if (id != NO_ANSWER) {
-        struct buffer *out = net_stream_output(client->stream);
-        if (reply->code == ERROR_OK)
-            rpc_write_result(out, (uint32_t)id, reply->body);
-        else if (reply->code == ERROR_REJECTED)
-            write_rejection(out, (uint32_t)id, reply->body);
-        else
-            rpc_write_error(out, (uint32_t)id, reply->body);
-    }
-    if (client->held || client->ended) node_later(client->node, &client->later);
-}
-
-void client_fail(struct client *client, uint64_t id, enum error_code code, const char *message)
-{
-    struct buffer body = {0};
-    reply_write_error(&body, code, message);
-    client_reply(client, id, &(struct reply){code, buffer_slice(&body)});
-    buffer_deinit(&body);
-}
-
-/* The client neither sends nor reads any more. */
-bool client_is_gone(const struct client *client)
-{
-    return client->ended && net_stream_hung_up(client->stream);
 }

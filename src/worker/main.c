@@ -10,7 +10,7 @@
 #include "net/net.h"
 #include "worker/http_client.h"
 #include "worker/protocol.h"
-#include "node/node.h"
+#include "worker/pool.h"
 #include "script/api/api.h"
 
 #include <dirent.h>
@@ -25,7 +25,6 @@
 #define READ_BYTES         (256 * 1024)
 #define GATHER_US          1000 /* in a longer turn, the node gets the first messages meanwhile */
 #define BUCKETS            4093 /* of sleepers */
-#define NOTHING            ((struct slice){0})
 #define NOTE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
 
 void __lsan_do_leak_check(void) __attribute__((weak)); /* null without AddressSanitizer */
@@ -48,7 +47,7 @@ static void end(int unused)
 {
     (void)unused;
     kill(-getpid(), SIGKILL);
-    _exit(EXIT_FAILED);
+    _exit(EXIT_FAILURE);
 }
 
 static void beat(void)
@@ -395,17 +394,17 @@ static void close_other_files(void)
     closedir(folder);
 }
 
-enum exit_status worker_run(void)
+void worker_run(void)
 {
     self.page = mmap(NULL, sizeof *self.page, PROT_READ | PROT_WRITE, MAP_SHARED, LINK_PAGE, 0);
     if (self.page == MAP_FAILED || fcntl(LINK_SOCKET, F_SETFD, FD_CLOEXEC) != 0) {
         fputs("moonclave: a node starts its workers by itself: see --api-workers in `moonclave help start`\n", stderr);
-        return EXIT_USAGE;
+        return;
     }
     prctl(PR_SET_NAME, "moonclave-api");
     close_other_files();
     catch_signals();
-    if (uv_loop_init(&self.loop) != 0 || uv_poll_init(&self.loop, &self.socket, LINK_SOCKET) != 0) return EXIT_FAILED;
+    if (uv_loop_init(&self.loop) != 0 || uv_poll_init(&self.loop, &self.socket, LINK_SOCKET) != 0) end(0);
     fcntl(LINK_SOCKET, F_SETFL, 0); /* libuv has made it non-blocking */
     uv_poll_start(&self.socket, UV_READABLE, readable);
     uv_timer_init(&self.loop, &self.alarm);

@@ -1,49 +1,48 @@
-/* The processes that run api.lua, as the rest of the node sees them. README.md says how they live. */
+/*
+ * The processes that run api.lua, as the node sees them. The pool registers with the server, which then passes it the
+ * requests for the app's routes and the events for api.on_event. README.md says how workers start and end.
+ */
 #ifndef MOONCLAVE_WORKER_POOL_H
 #define MOONCLAVE_WORKER_POOL_H
 
-#include "server/http/connection.h"
+#include "server/server.h"
 
-struct link_page;
 struct health_report;
+struct workers;
 
-void workers_open(struct node *node);
-/* Tries node->bundle in a new worker. node->api_loading is set until node->outline or node->api_failed is. */
-void workers_load(struct node *node);
-void workers_stop(struct node *node); /* runs the loop until they have ended */
-void workers_close(struct node *node);
+/* All pointers are borrowed until workers_free. */
+struct workers_options {
+    uv_loop_t *loop;
+    struct net *net;
+    struct server *server;
+    const struct settings *settings; /* the node changes them in place */
+    uint64_t user, group;            /* that workers run as; user 0: the node's own */
+};
 
-/* Has a worker answer the request. If none can, or api.lua is loading, web_dispatch gets the request again later. */
-void workers_serve(struct node *node, struct web_connection *connection, const struct http_request *http,
-                   size_t literals);
-void workers_cancel(struct node *node, const struct ticket *exchange); /* the client is gone */
-void workers_reply(void *worker, uint64_t ticket, const struct reply *reply);
-/* For api.on_event: one worker hears each event. Call workers_event only while workers_listen. */
-bool workers_listen(const struct node *node);
-void workers_event(struct node *node, struct slice event);
+struct workers *workers_new(const struct workers_options *options);
+/* Loads the api.lua of server_app in a new worker, and tells the server the outcome. `names` is from fsm_names. */
+void workers_load(struct workers *pool, struct slice names);
+/* Call it after each turn. `term` is the term in which this node leads and is ready; 0: api.tasks must not run. */
+void workers_turn(struct workers *pool, uint64_t term);
+/* The host answers nothing any more: the workers get a second to finish their handlers, and are then stopped. */
+void workers_stop(struct workers *pool);
+/* Runs the loop until all workers have ended. Call it after workers_stop. */
+void workers_wait(struct workers *pool);
+void workers_free(struct workers *pool);
 
 struct workers_report {
-    uint64_t serving, wanted, faults, requests;
-    const char *fault; /* of the last minute; null: none */
+    uint64_t serving;  /* processes */
+    uint64_t faults;   /* since the start of the node */
+    uint64_t requests; /* that wait for a handler's answer */
 };
-struct workers_report workers_report(const struct node *node);
+struct workers_report workers_report(const struct workers *pool);
+/* Appends the list `tasks` of the node's status. */
+void workers_write_tasks(const struct workers *pool, struct buffer *out);
+/* Adds the recent failures of workers and tasks to the node's health report. */
+void workers_add_problems(const struct workers *pool, struct health_report *report);
 
-struct worker *workers_first(const struct node *node);   /* the oldest that serves; null: none does */
-void worker_lead(struct worker *worker, raft_term term); /* sends LINK_LEAD */
-
-/* tasks.c. Those with a worker do nothing, and return false, unless that worker has the tasks. */
-void tasks_turn(struct node *node);
-void tasks_cancel(struct node *node, struct worker *worker);
-bool tasks_ended(struct node *node, const struct worker *worker); /* after tasks_cancel */
-bool tasks_told(struct node *node, const struct worker *worker, struct slice state);
-void tasks_status(const struct node *node, struct buffer *out);
-void tasks_health(const struct node *node, struct health_report *report);
-
-void client_resume_all(struct node *node); /* clients.c: api.lua is no longer loading */
-
-/* spawn.c. Returns 0, or an errno. The worker leads a process group. */
-int worker_spawn(pid_t *pid, int *socket, struct link_page **page);
-/* Has the process ended? Does not wait. Logs the signal of a crash under the id `fault`, unless that is empty. */
-bool worker_reap(pid_t pid, const char *fault);
+/* The main function of `moonclave worker`. A node starts its own program with that one argument, so every program that
+ * runs a node must lead here. Returns only if no node has started the process, after it has said so on stderr. */
+void worker_run(void);
 
 #endif

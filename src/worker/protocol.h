@@ -62,6 +62,7 @@ struct link_page {
 /* Writes `what` and the script that the page names, in printable ASCII: "stalled in GET /kv/:key". Returns `text`. */
 const char *link_describe_fault(const struct link_page *page, struct slice what, char text[LINK_FAULT_MAX]);
 
+#define NOTHING ((struct slice){0})
 /* Appends a message whose body is `first` and `second`. */
 void link_write(struct buffer *out, struct link_head head, struct slice first, struct slice second);
 /* These take from the front of the bytes. false: there are too few. *head is zero until a whole head has come. */

@@ -2,37 +2,43 @@
  * When and where api.tasks run: in one worker, while this node leads and is ready. Tasks start only after the last
  * worker that ran them has cancelled them or has died, because a term cannot fence two workers of one leader.
  */
-#include "worker/pool.h"
+#include "worker/internal.h"
 
 #include "base/msgpack/mp.h"
 #include "host/requests/health_report.h"
+#include "server/auth.h"
 
 #define FAILURE_MS 60000 /* health mentions a failure for this long */
 
-void tasks_turn(struct node *node)
+static void send_term(struct worker *worker, uint64_t term)
 {
-    struct tasks *tasks = &node->tasks;
-    uint64_t term = !node->api_loading && host_ready(node->host) ? host_fence_term(node->host) : 0;
-    if (term == tasks->term) return;
-    tasks_cancel(node, tasks->worker);
-    if (tasks->worker != NULL || (tasks->worker = workers_first(node)) == NULL) return;
-    tasks->term = term;
-    worker_lead(tasks->worker, term);
+    worker->pool->tasks.term = term;
+    worker_send(worker, (struct link_head){.type = LINK_LEAD, .number = term}, NOTHING, NOTHING);
 }
 
-void tasks_cancel(struct node *node, struct worker *worker)
+void tasks_set_term(struct workers *pool, uint64_t term, struct worker *candidate)
 {
-    if (node->tasks.worker != worker || node->tasks.term == 0) return;
-    node->tasks.term = 0;
-    buffer_deinit(&node->tasks.state);
-    worker_lead(worker, 0);
+    if (term == pool->tasks.term) return;
+    if (pool->tasks.worker != NULL)
+        tasks_cancel(pool->tasks.worker);
+    else if (candidate != NULL)
+        send_term(pool->tasks.worker = candidate, term);
 }
 
-bool tasks_ended(struct node *node, const struct worker *worker)
+void tasks_cancel(struct worker *worker)
 {
-    if (node->tasks.worker != worker || node->tasks.term != 0) return false;
-    node->tasks.worker = NULL;
-    net_request_turn(node->net);
+    struct workers *pool = worker->pool;
+    if (pool->tasks.worker != worker || pool->tasks.term == 0) return;
+    buffer_deinit(&pool->tasks.state);
+    send_term(worker, 0);
+}
+
+bool tasks_ended(const struct worker *worker)
+{
+    struct workers *pool = worker->pool;
+    if (pool->tasks.worker != worker || pool->tasks.term != 0) return false;
+    pool->tasks.worker = NULL;
+    net_request_turn(pool->net);
     return true;
 }
 
@@ -47,31 +53,32 @@ static void keep_without_errors(struct buffer *out, struct slice state)
     while (mp_skip(&rows, &row)) mp_write_masked(out, row, "error", "see the node's log");
 }
 
-bool tasks_told(struct node *node, const struct worker *worker, struct slice state)
+bool tasks_set_state(const struct worker *worker, struct slice state)
 {
+    struct workers *pool = worker->pool;
     const struct mp_limits limits = {.depth = 3, .elements = 1 << 16, .bytes = 1 << 20};
-    if (node->tasks.worker != worker || mp_check(state, &limits, NULL) != ERROR_OK) return false;
-    buffer_clear(&node->tasks.state);
-    if (node->tasks.term == 0) return true;
-    if (guard_asks(node))
-        keep_without_errors(&node->tasks.state, state);
+    if (pool->tasks.worker != worker || mp_check(state, &limits, NULL) != ERROR_OK) return false;
+    buffer_clear(&pool->tasks.state);
+    if (pool->tasks.term == 0) return true;
+    if (auth_required(pool->server))
+        keep_without_errors(&pool->tasks.state, state);
     else
-        buffer_append_slice(&node->tasks.state, state);
+        buffer_append_slice(&pool->tasks.state, state);
     return true;
 }
 
-void tasks_status(const struct node *node, struct buffer *out)
+void workers_write_tasks(const struct workers *pool, struct buffer *out)
 {
-    if (node->tasks.state.size > 0)
-        mp_write_raw(out, buffer_slice(&node->tasks.state));
+    if (pool->tasks.state.size > 0)
+        mp_write_raw(out, buffer_slice(&pool->tasks.state));
     else
         mp_write_array(out, 0);
 }
 
-/* Only a note once the task runs again. */
-void tasks_health(const struct node *node, struct health_report *report)
+/* A failure is only a note, not a problem, once the task runs again. */
+void tasks_add_problems(const struct workers *pool, struct health_report *report)
 {
-    struct mp_reader rows = mp_reader_of(buffer_slice(&node->tasks.state));
+    struct mp_reader rows = mp_reader_of(buffer_slice(&pool->tasks.state));
     struct slice row, name, state, error;
     uint64_t failed_ms;
     if (!mp_read_array(&rows, &(uint32_t){0})) return;

@@ -65,7 +65,7 @@ local TYPES = { function(value)
   return true
 end, 'a list of names, as in { "role", "leader" }' }
 local NUMBER = { function(value) return math.type(value) == "integer" and value >= 0 end, "a whole number from 0" }
-M.EVENTS = { types = TYPES, node = TEXT, address = TEXT, after = NUMBER, life = NUMBER, timeout = SECONDS }
+M.EVENTS = { types = TYPES, node = TEXT, address = TEXT, after = NUMBER, boot_id = NUMBER, timeout = SECONDS }
 
 local function names_of(rows)
   local list = {}

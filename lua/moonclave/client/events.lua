@@ -11,7 +11,7 @@ local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- while no node can be asked
 
 ---@class moonclave.client.event
 ---@field id? integer     the event's number since the node started; nil for "lost"
----@field life? integer   when the node started, in milliseconds
+---@field boot_id? integer   when the node started, in milliseconds
 ---@field node? string    the node that reports the event
 ---@field time_ms? integer
 ---@field type string     "role", "leader", "configuration" ...; "lost": some events were missed
@@ -22,8 +22,8 @@ local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- while no node can be asked
 ---@field types? string[]   only these
 ---@field node? string      ask only this node; default: any node, and another when that one fails
 ---@field address? string
----@field after? integer    with node and life: events after this one; default: from now on
----@field life? integer
+---@field after? integer    with node and boot_id: events after this one; default: from now on
+---@field boot_id? integer
 ---@field timeout? number   seconds to wait for each event, then nil, err; default: no limit
 
 local stream = {}
@@ -65,19 +65,21 @@ local function take(self, address, answer)
   end
   self.told = address
   for _, event in ipairs(answer.events) do
-    event.life = answer.life
+    event.boot_id = answer.boot_id
     add(self, event)
   end
-  place.after, place.life = answer.next, answer.life
+  place.after, place.boot_id = answer.next, answer.boot_id
 end
 
 -- One long poll. true: go on; nil, err: asking again is useless.
 local function poll(self, address, deadline)
   local client, options = self.client, self.options
   local wait = math.min(POLL_S, deadline - channel.clock())
-  local place = self.places[address] or (self.told and {}) or { after = options.after, life = options.life }
+  local place = self.places[address] or (self.told and {})
+    or { after = options.after, boot_id = options.boot_id }
   self.places[address] = place
-  local ask = { after = place.after, life = place.life, types = options.types, wait_ms = math.floor(wait * 1000) }
+  local ask = { after = place.after, boot_id = place.boot_id, types = options.types,
+    wait_ms = math.floor(wait * 1000) }
   local answer, err = asking.ask(client, { name = "events", method = "events", safe = true, effect = false,
     target = address, params = "\x91" .. channel.pack(channel.object(ask)) }, channel.clock() + wait + client.timeout)
   if type(answer) == "table" and type(answer.events) == "table" then

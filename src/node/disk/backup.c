@@ -27,7 +27,7 @@ struct backup {
     struct backup *next;
     backup_answer *answer;
     void *context;
-    struct ticket_list tickets;
+    struct pending_list pending;
     enum stage stage;
     bool pinned, history;
     raft_index index;
@@ -64,9 +64,12 @@ static uint64_t begin_read(struct backup *backup)
     return backup->token = OWN_TOKEN | ++backup->node->backup_token;
 }
 
-struct backup *backup_begin(struct node *node, const struct request *options, backup_answer *answer, void *context,
+static void snapshot_taken(const struct pending *pending, const struct reply *reply);
+
+struct backup *backup_begin(void *owner, const struct request *options, backup_answer *answer, void *context,
                             struct error *error)
 {
+    struct node *node = owner;
     if (!has_room(node)) {
         error_set(error, ERROR_OVERLOADED, "two backups of this node are being made already: try again later");
         return NULL;
@@ -90,8 +93,7 @@ struct backup *backup_begin(struct node *node, const struct request *options, ba
                               .consistency = options->consistency,
                               .timeout_ms = options->timeout_ms,
                               .body = buffer_slice(&body)};
-    struct ticket ticket = {.kind = TICKET_BACKUP, .owner = backup};
-    host_submit(node->host, tickets_add(node->tickets, ticket, &backup->tickets), &request);
+    pending_submit(node->server, &backup->pending, (struct pending){snapshot_taken, .owner = backup}, &request);
     buffer_deinit(&body);
     return backup;
 }
@@ -100,7 +102,7 @@ void backup_end(struct backup *backup)
 {
     if (backup == NULL) return;
     struct backup **at = &backup->node->backups;
-    cancel_all(backup->node, &backup->tickets);
+    pending_cancel_all(backup->node->server, &backup->pending);
     while (*at != backup) at = &(*at)->next;
     *at = backup->next;
     enter(backup, DONE);
@@ -135,9 +137,9 @@ static bool read_head(struct slice body, struct backup_head *head)
 }
 
 /* Called from within the host. The snapshot is the newest: only jobs given to its thread from now on can delete it. */
-void backup_reply(void *context, const struct reply *reply)
+static void snapshot_taken(const struct pending *pending, const struct reply *reply)
 {
-    struct backup *backup = context;
+    struct backup *backup = pending->owner;
     struct backup_head head = {0};
     struct buffer body = {0};
     if (reply->code != ERROR_OK) {

@@ -5,7 +5,7 @@
  * The node's own problems are rows of a table over the status map: what the host adds to its status can become a
  * problem by one more row.
  */
-#include "worker/pool.h"
+#include "node/internal.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
@@ -258,19 +258,9 @@ static void add_clocks(struct node *node, struct health_report *report)
                                  : "it follows a majority's clocks once they have stayed there for a while");
 }
 
-/* Only a note once the worker is replaced. */
-static void add_workers(const struct node *node, struct health_report *report)
+bool tell_health(void *context, struct buffer *out)
 {
-    struct workers_report workers = workers_report(node);
-    if (workers.fault != NULL)
-        health_report_add(report, "worker", report->id, false, workers.serving >= workers.wanted && !node->api_failed,
-                          "had a worker that %s", workers.fault);
-    else if (node->api_failed && node->options->settings.api_workers > 0)
-        health_report_add(report, "worker", report->id, false, false, "cannot load api.lua: see its log");
-}
-
-bool tell_health(struct node *node, struct buffer *out)
-{
+    struct node *node = context;
     struct health_report *report = memory_zero(1, sizeof *report);
     struct raft_status status = {0};
     const struct raft *raft = host_raft(node->host);
@@ -290,8 +280,7 @@ bool tell_health(struct node *node, struct buffer *out)
         health_report_add(report, "uninitialized", report->id, true, false,
                           "is not a member yet: it waits for the other nodes of --peers, or to be let in");
     add_own_problems(node, report);
-    add_workers(node, report);
-    tasks_health(node, report);
+    workers_add_problems(node->workers, report);
     add_loss(node, report);
     add_dropped(node, report);
     add_divergence(node, report);

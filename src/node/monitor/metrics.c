@@ -2,8 +2,7 @@
 #include "node/monitor/metrics.h"
 
 #include "base/msgpack/mp.h"
-#include "node/monitor/events.h"
-#include "worker/pool.h"
+#include "node/internal.h"
 #include "script/library.h"
 
 #include <dirent.h>
@@ -21,29 +20,6 @@ static const char *const route_names[METRICS_ROUTES] = {
     [METRICS_APP] = "app",         [METRICS_COMMAND] = "command", [METRICS_QUERY] = "query",
     [METRICS_SESSION] = "session", [METRICS_ADMIN] = "admin",     [METRICS_NODE] = "node",
 };
-
-/* ---- counting ---- */
-
-enum metrics_route metrics_route_of(enum request_kind kind)
-{
-    static const enum metrics_route routes[] = {
-        [REQUEST_COMMAND] = METRICS_COMMAND, [REQUEST_QUERY] = METRICS_QUERY, [REQUEST_SESSION] = METRICS_SESSION,
-        [REQUEST_KEYED] = METRICS_COMMAND,   [REQUEST_ADMIN] = METRICS_ADMIN, [REQUEST_LIVE] = METRICS_QUERY,
-    };
-    return routes[kind];
-}
-
-void metrics_http(struct node *node, enum metrics_route route, uint64_t began_us, int status)
-{
-    int class = status / 100;
-    node->metrics.responses[class >= 1 && class <= 5 ? class : 0]++;
-    histogram_observe(&node->metrics.http[route], net_now_us() - began_us);
-}
-
-void metrics_rpc(struct node *node, const struct ticket *ticket)
-{
-    histogram_observe(&node->metrics.rpc[ticket->route], net_now_us() - ticket->began_us);
-}
 
 /* ---- the format ---- */
 
@@ -181,10 +157,11 @@ static void write_host(struct node *node, struct buffer *out)
 {
     struct host_load load = host_load(node->host);
     struct host_counters host = host_counters(node->host);
-    struct workers_report workers = workers_report(node);
+    struct workers_report workers = workers_report(node->workers);
     const struct host_divergence *divergence = host_divergence(node->host);
     const struct row rows[] = {
-        {"ready", "1: it can serve requests", node->api_tried && !node->stopping && host_ready(node->host)},
+        {"ready", "1: it can serve requests",
+         server_app(node->server)->api_tried && !node->stopping && host_ready(node->host)},
         {"api_workers", "processes that serve api.lua", workers.serving},
         {"api_requests", "that wait for a handler's answer", workers.requests},
         {"api_worker_faults_total", "workers that stalled, crashed or did not start", workers.faults},
@@ -237,12 +214,13 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
     struct net_counters net = net_counters(node->net);
     struct disk_counters disk = disk_counters(node->disk);
     struct files_counters files = files_counters(node->files);
+    const struct server_metrics *server = server_metrics(node->server);
     const struct {
         const char *key; /* in the status */
         struct row row;  /* without a name: only there */
     } rows[] = {
         {"accepts_failed", {"net_accept_failures_total", "connections that could not be accepted", net.accepts_failed}},
-        {"clients", {"clients", "connections of clients", node->places.count}},
+        {"clients", {"clients", "connections of clients", server_clients(node->server)}},
         {"disk_batches", {.value = disk.batches}},
         {"disk_bytes", {"disk_written_bytes_total", "of log entries", disk.store.bytes}},
         {"disk_checkpoints", {"disk_checkpoints_total", "of the write-ahead log", disk.store.checkpoints}},
@@ -259,14 +237,14 @@ void metrics_write_io(struct node *node, struct mp_map *status, struct buffer *o
         {"net_turns", {"turns_total", "of the event loop", net.turns}},
         {"net_write_bytes", {"net_written_bytes_total", "to them", net.write_bytes}},
         {"net_writes", {"net_writes_total", "write calls", net.writes}},
-        {"redis_commands", {"redis_commands_total", "read on the Redis port", node->metrics.redis_commands}},
+        {"redis_commands", {"redis_commands_total", "read on the Redis port", server->redis_commands}},
         {"snapshot_jobs", {"snapshot_jobs", "that wait", files.waiting}},
         {"snapshot_read_bytes", {"snapshot_read_bytes_total", "for others, or to restore", files.read_bytes}},
         {"snapshot_refusals", {"snapshot_refusals_total", "by a full disk", files.refusals}},
         {"snapshot_written_bytes", {"snapshot_written_bytes_total", "its own and received", files.written_bytes}},
         {"snapshots_installed", {"snapshots_installed_total", "that came from a leader", files.installed}},
         {"snapshots_taken", {"snapshots_taken_total", "by this node", files.taken}},
-        {"tickets", {.value = tickets_count(node->tickets)}},
+        {"tickets", {.value = server->pending}},
         {"turn_us_max",
          {"turn_longest_seconds", "the longest turn of the last ten to twenty seconds", net.turn_us_max}},
         {"writes_per_turn_max", {.value = net.writes_per_turn_max}},
@@ -315,12 +293,12 @@ static void write_process(struct buffer *out)
 /* Families with a series for each event type, class of status and route. */
 static void write_series(struct node *node, struct buffer *out)
 {
-    const struct metrics *metrics = &node->metrics;
+    const struct server_metrics *metrics = server_metrics(node->server);
     char label[64];
     family(out, "events_total", "events by type");
     for (int i = 0; i < EVENT_TYPES; i++) {
         snprintf(label, sizeof label, "type=\"%s\"", event_name((enum event_type)i));
-        sample(out, "events_total", "", label, events_count(node, (enum event_type)i));
+        sample(out, "events_total", "", label, events_count(node->server, (enum event_type)i));
     }
     family(out, "http_responses_total", "by the class of their status");
     for (int i = 1; i <= 5; i++) {
@@ -359,8 +337,9 @@ static void write_timings(struct node *node, struct buffer *out)
     }
 }
 
-bool tell_metrics(struct node *node, struct buffer *out)
+bool tell_metrics(void *context, struct buffer *out)
 {
+    struct node *node = context;
     family(out, "info", "the node and its versions");
     buffer_append_format(out, "moonclave_info{id=\"%s\",lua=\"%s\",version=\"%s\"} 1\n", node->options->id,
                          library_lua_release(), MOONCLAVE_VERSION);

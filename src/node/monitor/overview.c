@@ -9,6 +9,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/wire/wire.h"
+#include "server/http/exchange.h"
 
 #include <string.h>
 
@@ -92,10 +93,8 @@ static void answer_all(struct node *node, struct slice leader)
         mp_write_raw(mp_put(&map, "leader"), leader);
     write_view(node, mp_put(&map, "node"));
     for (uint64_t at = 0, number; at < waiting.size; at += sizeof number) {
-        struct ticket ticket;
         memcpy(&number, waiting.data + at, sizeof number);
-        if (tickets_take(node->tickets, number, &ticket))
-            web_reply(ticket.owner, &(struct reply){ERROR_OK, buffer_slice(&out)});
+        pending_reply(node->server, number, &(struct reply){ERROR_OK, buffer_slice(&out)});
     }
     buffer_deinit(&waiting);
     buffer_deinit(&out);
@@ -106,11 +105,12 @@ static void give_up(uv_timer_t *timer)
     answer_all(timer->data, slice_of(&nil, 1));
 }
 
-void overview_begin(struct node *node, struct web_connection *connection)
+void overview_begin(void *context, struct web_connection *connection)
 {
+    struct node *node = context;
     struct overview *overview = node->overview;
     struct raft_status status = status_of(node);
-    uint64_t number = web_wait(connection, TICKET_HTTP);
+    uint64_t number = web_wait(connection);
     buffer_append(&overview->waiting, &number, sizeof number);
     if (overview->waiting.size > sizeof number) return; /* the leader has been asked already */
     bool follows = status.role != RAFT_LEADER && !raft_id_none(&status.leader);

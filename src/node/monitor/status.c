@@ -3,7 +3,7 @@
  * result is one canonical value.
  */
 #include "base/msgpack/mp.h"
-#include "worker/pool.h"
+#include "node/internal.h"
 
 struct status {
     struct mp_map map;
@@ -40,8 +40,9 @@ static void write_address(struct buffer *out, const char *address)
         mp_write_nil(out);
 }
 
-bool tell_status(struct node *node, struct buffer *out)
+bool tell_status(void *context, struct buffer *out)
 {
+    struct node *node = context;
     struct buffer host = {0};
     host_status(node->host, &host);
     struct status status = {.map = mp_map_begin(out), .host = mp_reader_of(buffer_slice(&host))};
@@ -57,7 +58,7 @@ bool tell_status(struct node *node, struct buffer *out)
     mp_put_u64(&process, "pid", (uint64_t)uv_os_getpid());
     mp_put_u64(&process, "resident_bytes", resident);
     write_address(put_own(&status, "redis"), node->options->redis);
-    tasks_status(node, put_own(&status, "tasks"));
+    workers_write_tasks(node->workers, put_own(&status, "tasks"));
     mp_write_u64(put_own(&status, "uptime_ms"), uv_now(&node->loop) - node->started_ms);
     copy_before(&status, NULL);
     buffer_deinit(&host);

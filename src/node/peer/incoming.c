@@ -25,7 +25,7 @@ static void incoming_close(struct incoming *incoming)
     if (incoming->next != NULL) incoming->next->back = incoming->back;
     incoming->stream = NULL;
     const struct raft_id id = raft_id_of(incoming->accepted ? incoming->from.id : "");
-    if (incoming->accepted && !incoming_from(incoming->node, &id)) redis_peer_closed(incoming->node, &id);
+    if (incoming->accepted && !incoming_from(incoming->node, &id)) server_peer_closed(incoming->node->server, &id);
     if (!incoming->reading) memory_free(incoming);
 }
 
@@ -45,7 +45,7 @@ static void refuse(struct incoming *incoming, enum error_code code, const char *
 static void replace_older(struct incoming *incoming)
 {
     struct incoming *next;
-    bool renews = guard_asks(incoming->node);
+    bool renews = auth_required(incoming->node->server);
     for (struct incoming *at = incoming->node->peers->incoming; at != NULL; at = next) {
         next = at->next;
         if (at == incoming || !at->accepted || strcmp(at->from.id, incoming->from.id) != 0) continue;
@@ -62,7 +62,7 @@ static bool greeted(struct incoming *incoming, const struct hello *hello)
     if (code != ERROR_OK) {
         bool for_now = code == ERROR_UNAVAILABLE;
         struct log_gate *gate = &node->peers->refusals[hash_bytes(error.text, strlen(error.text)) % 8];
-        if (for_now || node_may_log(node, gate, error.text))
+        if (for_now || net_may_log(node->net, gate, error.text))
             log_write(for_now ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, "net", "refused %s at %s: %s", hello->identity.id,
                       hello->address, error.text);
         refuse(incoming, code, error.text);
@@ -108,7 +108,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     case WIRE_SUBSCRIPTIONS:
     case WIRE_SUBSCRIPTIONS_ACK: {
         const struct raft_id from = raft_id_of(incoming->from.id);
-        redis_peer_frame(incoming->node, &from, frame);
+        server_peer_frame(incoming->node->server, &from, frame);
         return true;
     }
     default: break;
@@ -140,7 +140,7 @@ static void received(void *context)
         return;
     }
     if (fine) return;
-    if (node_may_log(node, &node->peers->gate, NULL))
+    if (net_may_log(node->net, &node->peers->gate, NULL))
         log_write(LOG_LEVEL_WARN, "net", "closed the connection of a node, %s%s%s: %s", incoming->from.id,
                   incoming->accepted ? " at " : "", net_stream_name(incoming->stream), error.text);
     incoming_close(incoming);
@@ -209,6 +209,6 @@ void incoming_dismiss(struct node *node)
     struct incoming *next;
     for (struct incoming *at = node->peers->incoming; at != NULL; at = next) {
         next = at->next;
-        if (!guard_accepts(node, net_stream_credential(at->stream))) incoming_close(at);
+        if (!auth_accepts(node->server, net_stream_credential(at->stream))) incoming_close(at);
     }
 }

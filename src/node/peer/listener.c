@@ -10,6 +10,7 @@
 
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #define WAITING_MIN    16 /* independent of clients_max, because other nodes connect here too */
 #define BEYOND_CLIENTS 64 /* connections besides clients_max: half of the descriptors that node.c keeps spare */
@@ -22,16 +23,18 @@ struct knock {
 
 struct door {
     struct net_listener *listener;
-    struct knock *longest, **end; /* in order of arrival */
+    struct net_listener *http, *redis, *local; /* null: there is no such port */
+    struct knock *longest, **end;              /* in order of arrival */
     size_t waiting;
     struct log_gate strange;
+    char local_path[4096];
 };
 
 static void say_closed(struct node *node, const struct net_stream *stream, const char *why)
 {
-    if (guard_asks(node))
-        guard_note(node, EVENT_DENIED, "", slice_text("connect"), slice_text(net_stream_name(stream)));
-    if (node_may_log(node, &node->door->strange, NULL))
+    if (auth_required(node->server))
+        events_audit(node->server, EVENT_DENIED, "", slice_text("connect"), net_stream_name(stream));
+    if (net_may_log(node->net, &node->door->strange, NULL))
         log_write(LOG_LEVEL_WARN, "net", "closed a connection from %s: %s", net_stream_name(stream), why);
 }
 
@@ -77,18 +80,19 @@ static void received(void *context)
     uint8_t first = net_stream_input(stream).data[0];
     enum wire_protocol language = wire_protocol_of(first);
     const struct credential *credential = net_stream_credential(stream);
-    if (language == WIRE_PROTOCOL_TLS && credential == NULL && guard_asks(node)) {
-        net_stream_secure(stream, guard_accept(node)); /* called again with the decrypted bytes */
+    if (language == WIRE_PROTOCOL_TLS && credential == NULL && auth_required(node->server)) {
+        net_stream_secure(stream, auth_accept(node->server)); /* called again with the decrypted bytes */
         return;
     }
     knock_free(knock);
-    bool is_node = credential != NULL && strcmp(credential->identity, "node") == 0 && guard_accepts(node, credential);
-    if (language == WIRE_PROTOCOL_NODE && guard_asks(node) && !is_node)
+    bool is_node =
+        credential != NULL && strcmp(credential->identity, "node") == 0 && auth_accepts(node->server, credential);
+    if (language == WIRE_PROTOCOL_NODE && auth_required(node->server) && !is_node)
         refuse_node(node, stream);
     else if (language == WIRE_PROTOCOL_NODE)
         peers_incoming(node, stream);
     else if (language == WIRE_PROTOCOL_RPC)
-        client_begin(node, stream, false);
+        server_accept(node->server, SERVER_RPC, stream);
     else
         turn_away(node, stream, first, language);
 }
@@ -110,9 +114,9 @@ static void close_longest(struct door *door)
 
 /* Connections at the door, and those that are being closed, have no place. They must not take the store's
  * descriptors. */
-void listener_shed(struct node *node)
+static void listener_shed(struct node *node)
 {
-    if (net_counters(node->net).streams <= node->clients_max + BEYOND_CLIENTS) return;
+    if (net_counters(node->net).streams <= server_clients_max(node->server) + BEYOND_CLIENTS) return;
     if (node->door->waiting > WAITING_MIN)
         close_longest(node->door);
     else
@@ -123,7 +127,8 @@ static void accepted(void *context, struct net_stream *stream)
 {
     struct node *node = context;
     struct door *door = node->door;
-    if (door->waiting >= WAITING_MIN && node->places.count + door->waiting >= node->clients_max)
+    if (door->waiting >= WAITING_MIN &&
+        server_clients(node->server) + door->waiting >= server_clients_max(node->server))
         close_longest(door);
     else
         listener_shed(node);
@@ -137,32 +142,66 @@ static void accepted(void *context, struct net_stream *stream)
     net_stream_bind(stream, &stream_events, knock);
 }
 
+static void accepted_http(void *context, struct net_stream *stream)
+{
+    struct node *node = context;
+    listener_shed(node);
+    server_accept(node->server, SERVER_HTTP, stream);
+}
+
+static void accepted_redis(void *context, struct net_stream *stream)
+{
+    struct node *node = context;
+    listener_shed(node);
+    server_accept(node->server, SERVER_REDIS, stream);
+}
+
+static void accepted_local(void *node, struct net_stream *stream)
+{
+    server_accept(((struct node *)node)->server, SERVER_LOCAL, stream);
+}
+
+/* Listens on "host:port", unless the address is null. An error names the flag that the address came from. */
+static enum error_code listener_listen(struct node *node, const char *address, const char *flag, net_accept accept,
+                                       struct net_listener **listener, struct error *error)
+{
+    char host[ADDRESS_MAX + 1];
+    uint16_t port;
+    if (address == NULL) return ERROR_OK;
+    if (!raft_address_split(address, host, &port))
+        return error_set(error, ERROR_USAGE, "%s %s: an address is HOST:PORT", flag, address);
+    return net_listen(node->net, host, port, accept, node, listener, error);
+}
+
 enum error_code listener_open(struct node *node, struct error *error)
 {
-    node->door = memory_zero(1, sizeof *node->door);
-    node->door->end = &node->door->longest;
-    return listener_listen(node, node->options->address, "--addr", accepted, &node->door->listener, error);
+    const struct node_options *options = node->options;
+    struct door *door = node->door = memory_zero(1, sizeof *door);
+    door->end = &door->longest;
+    if (listener_listen(node, options->address, "--addr", accepted, &door->listener, error) != ERROR_OK ||
+        listener_listen(node, options->http, "--http", accepted_http, &door->http, error) != ERROR_OK ||
+        listener_listen(node, options->redis, "--redis", accepted_redis, &door->redis, error) != ERROR_OK)
+        return error->code;
+    snprintf(door->local_path, sizeof door->local_path, "%s/control.sock", options->data);
+    if (net_listen_local(node->net, door->local_path, accepted_local, node, &door->local, error) != ERROR_OK)
+        log_write(LOG_LEVEL_WARN, "node", "%s: `moonclave repl` cannot run Lua on this node", error->text);
+    return ERROR_OK;
 }
 
 void listener_stop_accepting(struct node *node)
 {
     net_listener_close(node->door->listener);
-    node->door->listener = NULL;
+    net_listener_close(node->door->http);
+    net_listener_close(node->door->redis);
+    node->door->listener = node->door->http = node->door->redis = NULL;
 }
 
 void listener_close(struct node *node)
 {
     struct door *door = node->door;
+    if (door == NULL) return; /* the start has failed earlier */
     listener_stop_accepting(node);
+    if (door->local != NULL) (void)unlink(door->local_path);
+    net_listener_close(door->local);
     while (door->longest != NULL) close_longest(door);
-}
-
-enum error_code listener_listen(struct node *node, const char *address, const char *flag, net_accept accept,
-                                struct net_listener **listener, struct error *error)
-{
-    char host[ADDRESS_MAX + 1];
-    uint16_t port;
-    if (!raft_address_split(address, host, &port))
-        return error_set(error, ERROR_USAGE, "%s %s: an address is HOST:PORT", flag, address);
-    return net_listen(node->net, host, port, accept, node, listener, error);
 }

@@ -30,23 +30,25 @@ static bool room_for(struct outgoing *peer)
 {
     struct node *node = peer->node;
     if (net_stream_queued(peer->stream) <= node->options->settings.peer_queue_bytes_max) return true;
-    if (node_may_log(node, &peer->gate, NULL))
+    if (net_may_log(node->net, &peer->gate, NULL))
         log_write(LOG_LEVEL_WARN, "net", "%s at %s does not read: messages to it are dropped", peer->id.text,
                   peer->address);
-    node_later(node, &peer->later);
+    net_defer(node->net, &peer->later);
     return false;
 }
 
-bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame)
+bool peers_send_frame(void *context, const struct raft_id *to, const struct wire_frame *frame)
 {
+    struct node *node = context;
     struct outgoing *peer = peers_find(node->peers, to);
     if (peer == NULL || !peer->ready || !room_for(peer)) return false;
     wire_encode(frame, net_stream_output(peer->stream));
     return true;
 }
 
-bool peers_connected(struct node *node, const struct raft_id *id)
+bool peers_connected(void *context, const struct raft_id *id)
 {
+    struct node *node = context;
     const struct outgoing *peer = peers_find(node->peers, id);
     return peer != NULL && peer->ready;
 }
@@ -163,7 +165,7 @@ static void attempt_failed(void *context, const char *why)
 static void give_up(struct outgoing *peer, enum log_level level, const char *why)
 {
     bool was_ready = peer->ready;
-    if (level == LOG_LEVEL_DEBUG || node_may_log(peer->node, &peer->gate, why))
+    if (level == LOG_LEVEL_DEBUG || net_may_log(peer->node->net, &peer->gate, why))
         log_write(level, "net", "no connection to %s%s%s: %s", peer->id.text, raft_id_none(&peer->id) ? "" : " at ",
                   peer->address, why);
     disconnect(peer);
@@ -187,7 +189,7 @@ static void outgoing_free(struct outgoing *peer)
 {
     if (peer == NULL) return;
     outgoing_free(peer->next);
-    node_forget_later(peer->node, &peer->later);
+    net_cancel_deferred(peer->node->net, &peer->later);
     net_stream_close(peer->stream);
     net_peer_close(peer->connection);
     memory_free(peer);
@@ -234,7 +236,7 @@ static void greeted(struct outgoing *peer, const struct hello *hello)
     net_peer_confirm(peer->connection);
     if (peer->former != NULL) take_place(peer);
     if (!first) return;
-    redis_peer_reached(node, &peer->id);
+    server_peer_connected(node->server, &peer->id);
     host_peer_reached(node->host, &peer->id);
 }
 
@@ -293,7 +295,7 @@ static void connected(void *context, struct net_stream *stream)
     peer->stream = stream;
     peer->ready = peer->magic_seen = false;
     net_stream_bind(stream, &stream_events, peer);
-    struct tls *tls = guard_connect(node);
+    struct tls *tls = auth_connect(node->server);
     if (tls != NULL) net_stream_secure(stream, tls);
     net_stream_set_ack_timeout(stream, patience_ms < GIVE_UP_MS_MIN ? GIVE_UP_MS_MIN : (unsigned)patience_ms);
     buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
@@ -312,7 +314,7 @@ static struct outgoing *outgoing_new(struct node *node, const struct host_peer *
     (void)valid;
     peer->node = node;
     peer->id = wanted->id;
-    peer->later = (struct later){.run = tell_lost, .context = peer};
+    peer->later = (struct deferred){.run = tell_lost, .context = peer};
     snprintf(peer->address, sizeof peer->address, "%s", wanted->address);
     uint64_t seed = hash_seeded(wanted->address, strlen(wanted->address), net_now_us());
     peer->connection = net_peer_new(node->net, host, port, seed, &peer_events, peer);
@@ -367,12 +369,14 @@ static void set_peers(struct node *node, const struct host_peer *list, size_t co
 
 /* ---- a new secret ---- */
 
-void peers_renew(struct node *node)
+void peers_renew(void *context)
 {
+    struct node *node = context;
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
         struct outgoing *peer = peers->outgoing[i];
-        if (!peer->ready || peer->next != NULL || guard_prefers(node, net_stream_credential(peer->stream))) continue;
+        if (!peer->ready || peer->next != NULL || auth_prefers(node->server, net_stream_credential(peer->stream)))
+            continue;
         struct host_peer same = {.id = peer->id};
         snprintf(same.address, sizeof same.address, "%s", peer->address);
         peer->next = outgoing_new(node, &same);
@@ -380,12 +384,13 @@ void peers_renew(struct node *node)
     }
 }
 
-void peers_dismiss(struct node *node)
+void peers_dismiss(void *context)
 {
+    struct node *node = context;
     struct peers *peers = node->peers;
     for (size_t i = 0; i < peers->count; i++) {
         struct outgoing *peer = peers->outgoing[i];
-        if (peer->stream != NULL && !guard_accepts(node, net_stream_credential(peer->stream)))
+        if (peer->stream != NULL && !auth_accepts(node->server, net_stream_credential(peer->stream)))
             give_up(peer, LOG_LEVEL_WARN, "its secret is no longer accepted here");
     }
     incoming_dismiss(node);
@@ -402,7 +407,7 @@ void peers_open(struct node *node)
 {
     node->peers = memory_zero(1, sizeof *node->peers);
     node->peers->node = node;
-    node->peers->set_later = (struct later){.run = set_wanted, .context = node->peers};
+    node->peers->set_later = (struct deferred){.run = set_wanted, .context = node->peers};
 }
 
 void peers_close(struct node *node)
@@ -410,7 +415,7 @@ void peers_close(struct node *node)
     struct peers *peers = node->peers;
     set_peers(node, NULL, 0);
     incoming_close_all(node);
-    node_forget_later(node, &peers->set_later);
+    net_cancel_deferred(node->net, &peers->set_later);
     memory_free(peers->outgoing);
     memory_free(peers->wanted);
     wire_entries_deinit(&peers->entries);
@@ -425,5 +430,5 @@ void peers_want(void *context, const struct host_peer *list, size_t count)
     peers->wanted = memory_resize(peers->wanted, count + 1, sizeof *peers->wanted);
     memcpy(peers->wanted, list, count * sizeof *list);
     peers->wanted_count = count;
-    node_later(node, &peers->set_later);
+    net_defer(node->net, &peers->set_later);
 }

@@ -20,7 +20,7 @@ struct outgoing {
     bool ready; /* its hello was accepted: messages may be sent */
     bool failed_before;
     struct outgoing *next, *former; /* next: takes the place of this one when it is ready, and has it as `former` */
-    struct later later;             /* messages were dropped: tells the host */
+    struct deferred later;          /* messages were dropped: tells the host */
     struct log_gate gate;
 };
 
@@ -33,7 +33,7 @@ struct peers {
     struct incoming *incoming;
     struct host_peer *wanted; /* by the host; connected once it has returned */
     size_t wanted_count;
-    struct later set_later;
+    struct deferred set_later;
     struct wire_entries entries; /* reused for every frame decoded */
     struct log_gate gate;
     struct log_gate refusals[8]; /* by the text */

@@ -1,5 +1,5 @@
 /* POST /v1/state: one page of one table of this node's state. The work does not depend on the size of the table. */
-#include "node/monitor/overview.h"
+#include "server/http/connection.h"
 
 #include "base/msgpack/mp.h"
 #include "state/state.h"
@@ -92,18 +92,18 @@ static void write_page(const struct page *page, raft_index index, struct buffer 
     buffer_deinit(&items);
 }
 
-enum error_code browse_state(struct node *node, struct slice asked, struct buffer *out, struct error *error)
+enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out, struct error *error)
 {
-    const struct state *state = fsm_state(node->fsm);
-    if (!node->loaded || state_is_open(state) || host_load(node->host).restoring ||
-        host_divergence(node->host)->consistency != HOST_CONSISTENT)
+    const struct state *state = fsm_state(server->fsm);
+    if (!server->app.loaded || state_is_open(state) || host_load(server->host).restoring ||
+        host_divergence(server->host)->consistency != HOST_CONSISTENT)
         return error_set(error, ERROR_UNAVAILABLE, "this node is loading, migrating or repairing its state: try again");
     struct page page = {.table = state_root(state), .limit = LIMIT};
     struct mp_reader reader = mp_reader_of(asked);
     uint32_t count = 0;
     bool valid = asked.size == 0 || mp_read_map(&reader, &count);
     for (; valid && count > 0; count--) valid = read_option(&reader, &page);
-    if (valid && page.table != NULL) write_page(&page, host_applied(node->host).index, out);
+    if (valid && page.table != NULL) write_page(&page, host_applied(server->host).index, out);
     state_pack((struct state *)state, 0); /* reading has unpacked records; the content stays as it is */
     if (!valid)
         return error_set(error, ERROR_BAD_REQUEST,

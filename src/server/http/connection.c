@@ -10,12 +10,10 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/http/http.h"
-#include "server/live.h"
-#include "worker/pool.h"
+#include "server/operations.h"
 
 #include <assert.h>
 #include <inttypes.h>
-#include <string.h>
 
 #define INPUT_AHEAD   (64 * 1024)
 #define ANSWERS_AHEAD (64 * 1024)
@@ -24,185 +22,91 @@
 #define SWEEP_MS_MIN  20
 #define SWEEP_MS_MAX  1000
 
-struct web_connection {
-    struct node *node;
-    struct place place;
-    struct net_stream *stream; /* null: gone, to be freed when it is no longer pumped */
-    struct http_connection *parser;
-    struct later later;
-    struct ticket_list tickets;
-    bool busy;    /* a request is being answered */
-    bool live;    /* ... a live query, which ends when the client sends no more */
-    bool endless; /* ... with a stream, so no other request follows and the parser can go */
-    bool pumping;
-    bool ended;                      /* the client sends no more */
-    const struct web_source *source; /* of an answer that comes in pieces; null: there is none */
-    void *source_context;
-    uint64_t quiet_since_ms; /* no whole request since then */
-    uint64_t began_us;       /* the request being answered, and what it is about */
-    enum metrics_route route;
-    const char *origin; /* of the page that asks and may read the answer; null: none */
-};
+static const struct connection_type web_type;
 
 /* ---- the end of a connection ---- */
 
-static uint64_t idle_since_ms(const void *context)
+static bool is_busy(const void *connection)
 {
-    const struct web_connection *connection = context;
-    return connection->busy ? 0 : net_stream_active_ms(connection->stream);
+    return ((const struct web_connection *)connection)->busy;
 }
 
-/* Also cancels everything that would have been answered on the connection. */
-void web_break(void *context)
+/* Frees what is no longer needed, unless the current request is in use. The parser is most of a connection's memory. */
+static void release_memory(struct web_connection *connection)
+{
+    bool closed = connection->base.stream == NULL;
+    if (connection->pumping || (!closed && !connection->endless)) return;
+    http_connection_free(connection->parser);
+    connection->parser = NULL;
+    if (closed) memory_free(connection);
+}
+
+void web_close(void *context)
 {
     struct web_connection *connection = context;
-    struct node *node = connection->node;
-    const struct web_source *source = connection->source;
-    net_stream_close(connection->stream);
-    cancel_all(node, &connection->tickets);
-    node_forget_later(node, &connection->later);
-    connection->source = NULL;
-    if (source != NULL) source->gone(connection->source_context);
-    place_leave(node, &connection->place);
-    connection->stream = NULL;
-    if (connection->pumping) return; /* pump frees it */
-    http_connection_free(connection->parser);
-    memory_free(connection);
+    connection_deinit(&connection->base);
+    if (connection->source.gone != NULL) connection->source.gone(connection->source.context);
+    release_memory(connection);
 }
 
-/* Queued bytes are still sent. */
-void web_finish(struct web_connection *connection)
+static bool is_overdue(const struct web_connection *connection, uint64_t now_ms)
 {
-    net_stream_finish(connection->stream);
-    connection->stream = NULL;
-    web_break(connection);
-}
-
-static bool overdue(const struct web_connection *connection, uint64_t now_ms)
-{
-    uint64_t idle_ms = connection->node->options->settings.http_idle_ms;
-    bool hurries = connection->place.reserved && !connection->busy;
-    if (hurries && now_ms - net_stream_active_ms(connection->stream) > RESERVED_MS) return true;
-    if (net_stream_queued(connection->stream) > 0) return now_ms - net_stream_active_ms(connection->stream) > idle_ms;
+    uint64_t idle_ms = connection->base.server->settings->http_idle_ms;
+    bool wastes_reserve = connection->base.reserved && !connection->busy;
+    if (wastes_reserve && now_ms - net_stream_active_ms(connection->base.stream) > RESERVED_MS) return true;
+    if (net_stream_queued(connection->base.stream) > 0)
+        return now_ms - net_stream_active_ms(connection->base.stream) > idle_ms;
     return !connection->busy && now_ms - connection->quiet_since_ms > idle_ms;
 }
 
 static void sweep(uv_timer_t *timer)
 {
-    struct node *node = timer->data;
-    uint64_t now_ms = net_turn_ms(node->net);
+    struct server *server = timer->data;
     bool any = false;
-    struct place *next;
-    for (struct place *at = node->places.newest; at != NULL; at = next) {
+    for (struct connection *at = server->connections.newest, *next; at != NULL; at = next) {
         next = at->next;
-        if (at->vacate != web_break) continue; /* of msgpack-RPC */
-        if (overdue(at->context, now_ms))
-            web_break(at->context);
-        else
-            any = true;
+        if (at->type != &web_type) continue;
+        any = true;
+        if (is_overdue((struct web_connection *)at, net_turn_ms(server->net))) web_close(at);
     }
-    if (any) return;
-    uv_timer_stop(timer);
+    if (!any) uv_timer_stop(timer);
 }
 
-/* ---- bytes in ---- */
-
-/* Without port and brackets; an IPv4 client of an IPv6 socket ("::ffff:127.0.0.1") as IPv4. */
-static struct slice address_of(const struct web_connection *connection)
-{
-    static const char mapped[] = "::ffff:";
-    const char *name = net_stream_name(connection->stream), *port = strrchr(name, ':');
-    size_t size = port != NULL ? (size_t)(port - name) : strlen(name);
-    if (name[0] == '[') {
-        name++;
-        size -= 2;
-    }
-    size_t skipped = strncmp(name, mapped, sizeof mapped - 1) == 0 && strchr(name, '.') != NULL ? sizeof mapped - 1 : 0;
-    return slice_of(name + skipped, size - skipped);
-}
+/* ---- input ---- */
 
 /* After bytes that are not valid HTTP, nothing on this connection can be understood. */
 static void refuse(struct web_connection *connection, enum error_code code, const struct error *error)
 {
     int status = http_error_status(connection->parser, code);
-    log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s", net_stream_name(connection->stream),
+    log_write(LOG_LEVEL_DEBUG, "http", "refused a request from %s: %s", net_stream_name(connection->base.stream),
               error->text);
-    http_write_error(net_stream_output(connection->stream), code, status, error->text, false, false);
-    web_finish(connection);
+    http_write_error(net_stream_output(connection->base.stream), code, status, error->text, false, false);
+    connection_finish(&connection->base);
 }
 
-static enum error_code let_in(struct web_connection *connection, const struct http_request *http,
-                              const struct operation *operation, struct error *error)
+enum error_code web_identify(struct web_connection *connection, const struct http_request *http, struct error *error)
 {
-    struct node *node = connection->node;
-    const struct operation *asked = operation_with_verb(operation, http->method);
-    struct slice from = slice_text(net_stream_name(connection->stream));
-    /* The app's own routes need what their verb suggests. */
-    enum role needed = asked != NULL                                           ? asked->role
-                       : operation == NULL && outline_is_public(node->outline) ? ROLE_ANYBODY
-                       : slice_is_listed(http->method, "GET, HEAD")            ? ROLE_READ
-                                                                               : ROLE_WRITE;
-    if (guard_identify(node, &connection->place, http, from, error) != ERROR_OK) return error->code;
-    return place_admits(node, &connection->place, operation, needed, http->path, from, error);
+    enum error_code code = auth_identify_http(connection->base.server, &connection->base.principal, http, error);
+    if (code != ERROR_OK) connection_deny(&connection->base, http->path);
+    return code;
 }
 
-/* What a browser asks before it sends a request of another origin (Fetch standard, CORS-preflight). */
-static bool answer_preflight(struct web_connection *connection, const struct http_request *http)
-{
-    struct slice method;
-    if (connection->origin == NULL || !slice_equal(http->method, slice_text("OPTIONS")) ||
-        http_single_header(http, "access-control-request-method", &method, NULL) != ERROR_OK || method.size == 0)
-        return false;
-    const struct http_header headers[] = {
-        {slice_text("access-control-allow-methods"), slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
-        {slice_text("access-control-allow-headers"),
-         slice_text("authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
-                    "last-event-id")},
-        {slice_text("access-control-max-age"), slice_text("600")},
-    };
-    web_send(connection, &(struct http_response){.status = 204, .headers = headers, .header_count = 3});
-    return true;
-}
-
-/* A body is kept in memory until it is complete: not for strangers. */
-static bool may_go_on(struct web_connection *connection, struct error *error)
+/* A body is kept in memory until it is complete. So anonymous clients may send one only if the app is public. */
+static bool may_send_body(struct web_connection *connection, struct error *error)
 {
     const struct http_request *head = http_head(connection->parser);
-    struct slice from = slice_text(net_stream_name(connection->stream));
-    if (head == NULL || outline_is_public(connection->node->outline)) return true;
-    if (guard_identify(connection->node, &connection->place, head, from, error) != ERROR_OK) return false;
-    if (connection->place.access.role > ROLE_ANYBODY) return true;
-    guard_note(connection->node, EVENT_DENIED, "", head->path, from);
+    if (head == NULL || outline_is_public(connection->base.server->app.outline)) return true;
+    if (web_identify(connection, head, error) != ERROR_OK) return false;
+    if (!connection_is_anonymous(&connection->base)) return true;
+    connection_deny(&connection->base, head->path);
     error_set(error, ERROR_UNAUTHORIZED, "this needs a token: `moonclave token` makes one");
     return false;
 }
 
-void web_dispatch(struct web_connection *connection, const struct http_request *request)
-{
-    struct node *node = connection->node;
-    struct slice rest;
-    struct error error;
-    const struct operation *operation = operation_of_path(request->path, &rest);
-    connection->route = operation_route(operation);
-    struct http_request asked = *request;
-    asked.address = address_of(connection);
-    asked.access = &connection->place.access;
-    connection->origin = guard_origin(node, request);
-    if (answer_preflight(connection, request)) return;
-    if (operation == NULL && pages_serve(node, connection, request)) return;
-    if (operation == NULL && node->api_loading)
-        workers_serve(node, connection, &asked, 0); /* waits for the new routes */
-    else if (let_in(connection, &asked, operation, &error) == ERROR_OK)
-        route_request(node, connection, &asked, operation, rest);
-    else
-        live_refuse(connection, live_is_stream(&asked), error.code == ERROR_OVERLOADED ? 503 : 0, error.code,
-                    error.text);
-}
-
-/* Reads one request, or as much of it as has arrived. True: call again. */
+/* Reads one request, or as much of it as has arrived. Returns true if the caller is to call again. */
 static bool take_request(struct web_connection *connection)
 {
-    struct net_stream *stream = connection->stream;
+    struct net_stream *stream = connection->base.stream;
     if (stream == NULL || connection->busy) return false;
     if (net_stream_queued(stream) > ANSWERS_AHEAD) {
         net_stream_want_drained(stream);
@@ -210,7 +114,7 @@ static bool take_request(struct web_connection *connection)
     }
     struct slice input = net_stream_input(stream);
     if (input.size == 0) {
-        if (connection->ended) web_finish(connection);
+        if (connection->base.ended) connection_finish(&connection->base);
         return false;
     }
     size_t consumed;
@@ -224,24 +128,16 @@ static bool take_request(struct web_connection *connection)
     if (request != NULL) {
         connection->busy = true;
         connection->began_us = net_now_us();
-        web_dispatch(connection, request);
-    } else if (!may_go_on(connection, &error)) {
+        connection->handler(connection, request);
+    } else if (!may_send_body(connection, &error)) {
         refuse(connection, error.code, &error);
         return false;
     } else if (http_expects_continue(connection->parser)) {
         buffer_append_text(net_stream_output(stream), HTTP_CONTINUE);
     }
     /* The request may point into the input, which is therefore consumed last. */
-    if (connection->stream != NULL) net_stream_consume(stream, consumed);
+    if (connection->base.stream != NULL) net_stream_consume(stream, consumed);
     return consumed > 0;
-}
-
-/* The parser is most of a connection's memory. While the connection is pumped, its request is in use. */
-static void drop_parser(struct web_connection *connection)
-{
-    if (!connection->endless || connection->pumping) return;
-    http_connection_free(connection->parser);
-    connection->parser = NULL;
 }
 
 static void pump(void *context)
@@ -251,123 +147,105 @@ static void pump(void *context)
     connection->pumping = true;
     while (take_request(connection)) continue;
     connection->pumping = false;
-    if (connection->stream == NULL) {
-        http_connection_free(connection->parser);
-        memory_free(connection);
-        return;
-    }
-    drop_parser(connection);
-    if (net_stream_input(connection->stream).size > INPUT_AHEAD)
-        net_stream_pause(connection->stream);
+    struct net_stream *stream = connection->base.stream;
+    release_memory(connection);
+    if (stream == NULL) return;
+    if (net_stream_input(stream).size > INPUT_AHEAD)
+        net_stream_pause(stream);
     else
-        net_stream_resume(connection->stream);
+        net_stream_resume(stream);
 }
 
 static void ended(void *context)
 {
     struct web_connection *connection = context;
-    connection->ended = true;
-    if (!connection->busy || connection->live) web_finish(connection);
+    connection->base.ended = true;
+    if (!connection->busy || connection->live) connection_finish(&connection->base);
 }
 
 static void drained(void *context)
 {
     struct web_connection *connection = context;
-    if (connection->source != NULL)
-        connection->source->wanted(connection->source_context);
+    if (connection->source.wanted != NULL)
+        connection->source.wanted(connection->source.context);
     else
-        node_later(connection->node, &connection->later);
+        connection_wake(connection);
 }
 
-static void closed(void *context, const char *why)
+static void reply_to_message(void *connection, uint64_t id, const struct reply *reply)
 {
-    struct web_connection *connection = context;
-    log_write(LOG_LEVEL_DEBUG, "http", "a client left: %s", why);
-    web_break(connection);
+    (void)id;
+    web_reply(connection, reply);
 }
 
-static const struct net_stream_events stream_events = {pump, ended, drained, closed};
+static const struct connection_type web_type = {
+    .size = sizeof(struct web_connection),
+    .events = {pump, ended, drained, connection_broken},
+    .uses_certificate = true,
+    .is_busy = is_busy,
+    .close = web_close,
+    .reply = reply_to_message,
+};
 
-static void accepted(void *context, struct net_stream *stream)
+void web_accept(struct server *server, struct net_stream *stream, web_handler *handler)
 {
-    struct node *node = context;
-    listener_shed(node);
-    struct web_connection *connection = memory_zero(1, sizeof *connection);
-    connection->place = (struct place){.idle_since_ms = idle_since_ms, .vacate = web_break, .context = connection};
-    if (!place_take(node, &connection->place)) {
-        net_stream_close(stream);
-        memory_free(connection);
-        return;
-    }
-    struct http_parser_limits limits = {
-        .head_bytes_max = node->options->settings.http_head_bytes_max,
-        .body_bytes_max = node->options->settings.http_body_bytes_max,
+    const struct http_parser_limits limits = {
+        .head_bytes_max = server->settings->http_head_bytes_max,
+        .body_bytes_max = server->settings->http_body_bytes_max,
     };
-    connection->node = node;
-    connection->stream = stream;
+    struct web_connection *connection = connection_new(server, &web_type, stream, false);
+    if (connection == NULL) return;
     connection->parser = http_connection_new(&limits);
-    connection->later = (struct later){.run = pump, .context = connection};
-    connection->quiet_since_ms = net_turn_ms(node->net);
-    net_stream_bind(stream, &stream_events, connection);
-    struct tls *tls = guard_serve(node);
-    if (tls != NULL) net_stream_secure(stream, tls);
-    if (uv_is_active((uv_handle_t *)&node->sweep)) return;
-    uint64_t every_ms = node->options->settings.http_idle_ms / 8;
+    connection->handler = handler;
+    connection->quiet_since_ms = net_turn_ms(server->net);
+    if (uv_is_active((uv_handle_t *)&server->sweep_timer)) return;
+    uint64_t every_ms = server->settings->http_idle_ms / 8;
     if (every_ms < SWEEP_MS_MIN) every_ms = SWEEP_MS_MIN;
     if (every_ms > SWEEP_MS_MAX) every_ms = SWEEP_MS_MAX;
-    uv_timer_start(&node->sweep, sweep, every_ms, every_ms);
+    uv_timer_start(&server->sweep_timer, sweep, every_ms, every_ms);
 }
 
-/* ---- the port ---- */
-
-enum error_code web_open(struct node *node, struct error *error)
-{
-    if (node->options->http == NULL) return ERROR_OK;
-    return listener_listen(node, node->options->http, "--http", accepted, &node->http, error);
-}
-
-void web_shut(struct node *node)
-{
-    net_listener_close(node->http);
-    node->http = NULL;
-}
-
-/* ---- answers out ---- */
+/* ---- answers ---- */
 
 /* Can another request follow this answer? */
-static bool goes_on(const struct web_connection *connection)
+static bool keeps_alive(const struct web_connection *connection)
 {
-    return http_keep_alive(connection->parser) && !connection->node->stopping && !connection->place.reserved;
+    return http_keep_alive(connection->parser) && !connection->base.server->stopping && !connection->base.reserved;
 }
 
-/* The request is answered: the next one may follow. */
+static void count_response(const struct web_connection *connection, int status)
+{
+    struct server_metrics *metrics = &connection->base.server->metrics;
+    metrics->responses[status >= 100 && status < 600 ? status / 100 : 0]++;
+    histogram_observe(&metrics->http[connection->route], net_now_us() - connection->began_us);
+}
+
+/* Ends the current request, so that the next one may follow. */
 static void answered(struct web_connection *connection)
 {
-    struct node *node = connection->node;
-    bool keep_alive = goes_on(connection);
     connection->busy = connection->live = false;
-    connection->quiet_since_ms = net_turn_ms(node->net);
-    if (!keep_alive) {
-        web_finish(connection);
-    } else if (!connection->pumping && (connection->ended || net_stream_input(connection->stream).size > 0)) {
-        node_later(node, &connection->later); /* this may be called from within the host */
+    connection->source = (struct web_source){0};
+    connection->quiet_since_ms = net_turn_ms(connection->base.server->net);
+    if (!keeps_alive(connection)) {
+        connection_finish(&connection->base);
+    } else if (!connection->pumping && (connection->base.ended || net_stream_input(connection->base.stream).size > 0)) {
+        connection_wake(connection); /* this may be called from within the host */
     }
 }
 
 void web_send(struct web_connection *connection, const struct http_response *response)
 {
-    assert(connection->busy && connection->stream != NULL);
-    struct node *node = connection->node;
-    bool keep_alive = goes_on(connection);
-    connection->source = NULL;
+    assert(connection->busy && connection->base.stream != NULL);
+    bool keep_alive = keeps_alive(connection);
     struct http_response sent = *response;
     sent.origin = connection->origin;
-    http_write_response(net_stream_output(connection->stream), &sent, keep_alive, http_head_only(connection->parser));
-    metrics_http(node, connection->route, connection->began_us, response->status);
+    http_write_response(net_stream_output(connection->base.stream), &sent, keep_alive,
+                        http_head_only(connection->parser));
+    count_response(connection, response->status);
     answered(connection);
 }
 
-/* `error`: as in a reply. */
+/* `error` is a map, as in a reply. */
 static void send_error(struct web_connection *connection, int status, const char *allowed, struct slice error)
 {
     struct buffer body = {0};
@@ -380,7 +258,7 @@ static void send_error(struct web_connection *connection, int status, const char
     buffer_deinit(&body);
 }
 
-void web_reply(void *connection, const struct reply *reply)
+void web_reply(struct web_connection *connection, const struct reply *reply)
 {
     if (reply->code == ERROR_OK)
         web_send(connection, &(struct http_response){.status = 200, .kind = HTTP_BODY_VALUE, .body = reply->body});
@@ -402,94 +280,90 @@ static void send_failure_to_log(struct web_connection *connection, int status, s
     (void)mp_get_string(failure, "message", &message);
     (void)mp_get_string(failure, "traceback", &traceback);
     log_write(LOG_LEVEL_ERROR, "app", "a command or query for %s failed: %.*s | %.*s",
-              net_stream_name(connection->stream), (int)message.size, (const char *)message.data, (int)traceback.size,
-              (const char *)traceback.data);
-    web_fail(connection, status, NULL, ERROR_COMMAND_FAILED,
-             "a command or query of the app failed, and changed nothing: the node's log says where and why");
+              net_stream_name(connection->base.stream), (int)message.size, (const char *)message.data,
+              (int)traceback.size, (const char *)traceback.data);
+    web_fail_with(connection, status, NULL, ERROR_COMMAND_FAILED,
+                  "a command or query of the app failed, and changed nothing: the node's log says where and why");
 }
 
 void web_send_routed(struct web_connection *connection, const struct http_response *response)
 {
     struct slice failure;
-    if (!guard_review(connection->node, &connection->place))
-        web_break(connection);
+    if (!auth_recheck(connection->base.server, &connection->base.principal))
+        web_close(connection);
     else if (response->status >= 400 && response->kind == HTTP_BODY_VALUE &&
-             connection->place.access.role < ROLE_OPERATE && is_failure(response->body, &failure))
+             connection->base.principal.access.role < ROLE_OPERATE && is_failure(response->body, &failure))
         send_failure_to_log(connection, response->status, failure);
     else
         web_send(connection, response);
 }
 
-void web_reply_routed(void *context, const struct reply *reply)
+static void relay_answered(const struct pending *pending, const struct reply *reply)
 {
-    struct web_connection *connection = context;
-    if (reply->code == ERROR_COMMAND_FAILED && connection->place.access.role < ROLE_OPERATE)
+    struct web_connection *connection = pending->owner;
+    if (reply->code == ERROR_COMMAND_FAILED && connection->base.principal.access.role < ROLE_OPERATE)
         send_failure_to_log(connection, reply_http_status(reply), reply->body);
     else
         web_reply(connection, reply);
 }
 
-void web_fail(struct web_connection *connection, int status, const char *allowed, enum error_code code,
-              const char *message)
+void web_relay(struct web_connection *connection, const struct request *request)
+{
+    const struct pending pending = {relay_answered, .owner = connection};
+    pending_submit(connection->base.server, &connection->base.pending, pending, request);
+}
+
+void web_fail(struct web_connection *connection, enum error_code code, const char *message)
+{
+    web_fail_with(connection, error_http_status(code), NULL, code, message);
+}
+
+void web_fail_with(struct web_connection *connection, int status, const char *allowed, enum error_code code,
+                   const char *message)
 {
     struct buffer error = {0};
     reply_write_error(&error, code, message);
-    send_error(connection, status != 0 ? status : error_http_status(code), allowed, buffer_slice(&error));
+    send_error(connection, status, allowed, buffer_slice(&error));
     buffer_deinit(&error);
 }
 
-struct place *web_place(struct web_connection *connection)
+uint64_t web_hold(struct web_connection *connection, struct pending pending)
 {
-    return &connection->place;
+    return pending_add(connection->base.server, &connection->base.pending, pending);
 }
 
-uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind)
+static void wait_answered(const struct pending *pending, const struct reply *reply)
 {
-    return web_wait_for(connection, kind, connection);
+    web_reply(pending->owner, reply);
 }
 
-struct live_asker web_asker(struct web_connection *connection)
+uint64_t web_wait(struct web_connection *connection)
 {
-    connection->live = true;
-    return (struct live_asker){&connection->place, &connection->tickets, net_stream_name(connection->stream), false, 0};
+    return web_hold(connection, (struct pending){wait_answered, .owner = connection});
 }
 
-uint64_t web_wait_for(struct web_connection *connection, enum ticket_kind kind, void *owner)
+enum error_code web_may_administer(struct web_connection *connection, struct slice action, struct error *error)
 {
-    return tickets_add(connection->node->tickets, (struct ticket){.kind = kind, .owner = owner}, &connection->tickets);
-}
-
-/* A route of the app must not lend a client more than its token allows. */
-enum error_code web_may_order(struct web_connection *connection, struct slice action, struct error *error)
-{
-    struct node *node = connection->node;
     char method[64];
-    struct slice rest;
     snprintf(method, sizeof method, "admin/%.*s", (int)(action.size < 50 ? action.size : 50), action.data);
-    const struct operation *operation = operation_of_method(slice_text(method), &rest);
-    return place_admits(node, &connection->place, operation, operation != NULL ? operation->role : ROLE_OPERATE,
-                        slice_text(method), slice_text(net_stream_name(connection->stream)), error);
+    const struct operation *operation = operation_of_method(slice_text(method), &(struct slice){0});
+    enum role needed = operation != NULL ? operation->role : ROLE_OPERATE;
+    return connection_admit(&connection->base, operation, needed, slice_text(method), error);
 }
 
 /* ---- an answer in pieces ---- */
 
-void web_feed(struct web_connection *connection, const struct web_source *source, void *context)
-{
-    connection->source = source;
-    connection->source_context = context;
-}
-
 void web_begin_body(struct web_connection *connection, const char *headers, uint64_t size)
 {
-    struct buffer *out = net_stream_output(connection->stream);
-    assert(connection->busy && connection->source != NULL);
+    struct buffer *out = net_stream_output(connection->base.stream);
+    assert(connection->busy);
     buffer_append_format(out, "HTTP/1.1 200 OK\r\n%s", headers);
     http_write_origin(out, connection->origin);
-    if (size == WEB_ENDLESS || !goes_on(connection)) buffer_append_text(out, "connection: close\r\n");
+    if (size == WEB_ENDLESS || !keeps_alive(connection)) buffer_append_text(out, "connection: close\r\n");
     if (size != WEB_ENDLESS) buffer_append_format(out, "content-length: %" PRIu64 "\r\n", size);
     buffer_append_text(out, "\r\n");
-    net_stream_want_drained(connection->stream);
-    metrics_http(connection->node, connection->route, connection->began_us, 200);
+    net_stream_want_drained(connection->base.stream);
+    count_response(connection, 200);
 }
 
 void web_begin_events(struct web_connection *connection)
@@ -498,26 +372,24 @@ void web_begin_events(struct web_connection *connection)
                    "content-type: text/event-stream\r\ncache-control: no-store\r\n"
                    "x-accel-buffering: no\r\n" /* nginx would hold events back until it has some kilobytes */,
                    WEB_ENDLESS);
-    buffer_append_text(net_stream_output(connection->stream), "retry: 1000\n\n");
+    buffer_append_text(net_stream_output(connection->base.stream), "retry: 1000\n\n");
     connection->endless = true;
-    drop_parser(connection);
+    release_memory(connection);
 }
 
-void web_give(struct web_connection *connection, struct slice bytes, bool last)
+void web_write(struct web_connection *connection, struct slice bytes, bool last)
 {
-    assert(connection->busy && connection->source != NULL);
-    buffer_append_slice(net_stream_output(connection->stream), bytes);
-    if (last) {
-        connection->source = NULL;
+    assert(connection->busy);
+    buffer_append_slice(net_stream_output(connection->base.stream), bytes);
+    if (last)
         answered(connection);
-    } else {
-        net_stream_want_drained(connection->stream);
-    }
+    else
+        net_stream_want_drained(connection->base.stream);
 }
 
 struct buffer *web_body(struct web_connection *connection)
 {
-    struct net_stream *stream = connection->stream;
+    struct net_stream *stream = connection->base.stream;
     if (net_stream_queued(stream) <= BODY_AHEAD) return net_stream_output(stream);
     net_stream_want_drained(stream);
     return NULL;

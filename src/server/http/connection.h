@@ -1,58 +1,69 @@
-/* One HTTP exchange as routes.c sees it. */
+/* An HTTP connection, as the files of server/ see it. exchange.h has the functions that the rest of the node uses. */
 #ifndef MOONCLAVE_SERVER_HTTP_CONNECTION_H
 #define MOONCLAVE_SERVER_HTTP_CONNECTION_H
 
-#include "node/monitor/events.h"
-#include "node/internal.h"
-#include "server/operations.h"
+#include "server/connections.h"
+#include "server/http/exchange.h"
 
-struct web_connection;
+/* Must answer the request, now or later. The request is borrowed for the call. */
+typedef void web_handler(struct web_connection *connection, const struct http_request *http);
 
-/* ---- pages.c ---- */
-/* Answers with a file of the node's page or of the guide. False: the request is for something else. */
-bool pages_serve(struct node *node, struct web_connection *connection, const struct http_request *http);
-
-/* ---- download.c ---- */
-/* A backup as the answer to this request. OVERLOADED: too many are being made already. */
-enum error_code download_begin(struct node *node, struct web_connection *connection, const struct request *options,
-                               struct error *error);
-
-/* Answers one request: exactly one of the calls below follows, now or later. `operation` and `rest` are what
- * operation_of_path returned for its path. */
-void route_request(struct node *node, struct web_connection *connection, const struct http_request *http,
-                   const struct operation *operation, struct slice rest);
-
-void web_send(struct web_connection *connection, const struct http_response *response);
-/* The answer of a route of api.lua. Below the role operate, the text and traceback of a `command_failed` go to the log
- * instead. If the client's token is no longer valid, the connection is closed: a refusal would claim that nothing was
- * done. */
-void web_send_routed(struct web_connection *connection, const struct http_response *response);
-/* `status` 0: that of the code. `allowed`: the verbs for a 405, or null. */
-void web_fail(struct web_connection *connection, int status, const char *allowed, enum error_code code,
-              const char *message);
-/* An answer whose body comes in pieces. `wanted` is called each time everything given so far was sent; `gone`, the
- * last call, if the connection ends before the answer does. */
+/* The producer of a body that comes in pieces. */
 struct web_source {
-    void (*wanted)(void *context);
-    void (*gone)(void *context);
+    void (*wanted)(void *context); /* all that was written has been sent; may be null */
+    void (*gone)(void *context);   /* the connection has ended before the answer; may be null */
+    void *context;
 };
-void web_feed(struct web_connection *connection, const struct web_source *source, void *context); /* null: no more */
-/* `headers` are whole lines, `size` is the body's, or WEB_ENDLESS: the body ends with the connection. */
+
+struct web_connection {
+    struct connection base;
+    struct http_connection *parser;
+    web_handler *handler;
+    bool busy;                /* a request is being answered */
+    bool live;                /* that request is a live query, which ends when the client sends no more */
+    bool endless;             /* its answer is a stream of events, so no other request follows */
+    bool pumping;             /* input is being served, so the connection must not be freed yet */
+    struct web_source source; /* zero unless the answer comes in pieces */
+    uint64_t quiet_since_ms;  /* no whole request has come since then */
+    uint64_t began_us;        /* these two are for the metrics of the current request */
+    enum metrics_route route;
+    const char *origin; /* of the web page that asks and may read the answer; null: none */
+};
+
+/* ---- connection.c ---- */
+
+void web_accept(struct server *server, struct net_stream *stream, web_handler *handler); /* takes the stream */
+void web_close(void *connection); /* closes at once: the rest of the answer is not sent */
+/* Sets the client's identity from the request, and records a refusal. See auth_identify_http. */
+enum error_code web_identify(struct web_connection *connection, const struct http_request *http, struct error *error);
+void web_send(struct web_connection *connection, const struct http_response *response);
+/* Answers with an error and this status. `allowed` is the value of an Allow header, or null. */
+void web_fail_with(struct web_connection *connection, int status, const char *allowed, enum error_code code,
+                   const char *message);
+
+/* Begins an answer whose body comes from connection->source. `headers` are whole lines. `size` is that of the body, or
+ * WEB_ENDLESS if the body ends with the connection. */
 #define WEB_ENDLESS UINT64_MAX
 void web_begin_body(struct web_connection *connection, const char *headers, uint64_t size);
-void web_begin_events(struct web_connection *connection); /* an endless body of server-sent events */
-void web_give(struct web_connection *connection, struct slice bytes, bool last);
-/* Where to append to an endless body; null: the client is behind, and `wanted` follows. */
+void web_begin_events(struct web_connection *connection); /* begins an endless body of server-sent events */
+/* Appends to the body. `wanted` follows, unless these bytes are the last. */
+void web_write(struct web_connection *connection, struct slice bytes, bool last);
+/* Returns where to append to an endless body. Null: the client is behind, and `wanted` follows. */
 struct buffer *web_body(struct web_connection *connection);
-void web_finish(struct web_connection *connection); /* closes it after what was given */
-void web_break(void *connection);                   /* closes it: the rest of the answer does not come */
-struct place *web_place(struct web_connection *connection);
-/* A ticket for the answer. */
-uint64_t web_wait(struct web_connection *connection, enum ticket_kind kind);
-uint64_t web_wait_for(struct web_connection *connection, enum ticket_kind kind, void *owner);
-/* Checks the client's role, and routes its request. */
-void web_dispatch(struct web_connection *connection, const struct http_request *request);
-/* May the client have this action of cluster.admin done? */
-enum error_code web_may_order(struct web_connection *connection, struct slice action, struct error *error);
+
+/* ---- static.c ---- */
+
+/* Answers with a file of the node's page or of the guide. Returns false if the request is for something else. */
+bool static_serve(struct web_connection *connection, const struct http_request *http);
+
+/* ---- download.c ---- */
+
+/* Answers with a backup. OVERLOADED: too many backups are open. */
+enum error_code download_begin(struct web_connection *connection, const struct request *options, struct error *error);
+
+/* ---- browse.c ---- */
+
+/* Writes one page of a table of the state. `asked` is a msgpack map, or empty. BAD_REQUEST, NOT_FOUND, UNAVAILABLE. */
+enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out, struct error *error);
 
 #endif

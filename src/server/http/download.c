@@ -5,10 +5,9 @@
 #include "base/msgpack/mp.h"
 
 #include <inttypes.h>
-#include <stdio.h>
 
 struct download {
-    struct node *node;
+    const struct server_ports *ports;
     struct web_connection *connection;
     struct backup *backup;
     uint64_t left; /* bytes of the body still to come; 0: the answer has not begun */
@@ -17,14 +16,14 @@ struct download {
 static void end(void *context)
 {
     struct download *download = context;
-    backup_end(download->backup);
+    download->ports->backup_end(download->backup);
     memory_free(download);
 }
 
 static void wanted(void *context)
 {
     struct download *download = context;
-    if (!backup_is_busy(download->backup)) backup_next(download->backup);
+    if (!download->ports->backup_is_busy(download->backup)) download->ports->backup_next(download->backup);
 }
 
 static void begin_body(struct download *download, struct slice head)
@@ -51,13 +50,13 @@ static void answered(void *context, const struct reply *reply)
     struct mp_reader reader = mp_reader_of(reply->body);
     struct slice bytes;
     bool begun = download->left > 0;
-    if (!guard_review(download->node, web_place(connection))) {
-        web_break(connection); /* ends the download, too */
+    if (!auth_recheck(connection->base.server, &connection->base.principal)) {
+        web_close(connection); /* ends the download, too */
     } else if (reply->code != ERROR_OK) {
-        web_feed(connection, NULL, NULL);
+        connection->source = (struct web_source){0};
         end(download);
         if (begun)
-            web_break(connection);
+            web_close(connection);
         else
             web_reply(connection, reply);
     } else if (!begun) {
@@ -66,22 +65,20 @@ static void answered(void *context, const struct reply *reply)
         download->left -= bytes.size;
         bool last = download->left == 0;
         if (last) end(download);
-        web_give(connection, bytes, last);
+        web_write(connection, bytes, last);
     }
 }
 
-enum error_code download_begin(struct node *node, struct web_connection *connection, const struct request *options,
-                               struct error *error)
+enum error_code download_begin(struct web_connection *connection, const struct request *options, struct error *error)
 {
-    static const struct web_source source = {wanted, end};
-    struct download *download = memory_zero(1, sizeof *download);
-    download->node = node;
-    download->connection = connection;
-    download->backup = backup_begin(node, options, answered, download, error);
+    const struct server_ports *ports = &connection->base.server->ports;
+    struct download *download = memory_alloc(sizeof *download);
+    *download = (struct download){ports, .connection = connection};
+    download->backup = ports->backup_begin(ports->context, options, answered, download, error);
     if (download->backup == NULL) {
         memory_free(download);
         return error->code;
     }
-    web_feed(connection, &source, download);
+    connection->source = (struct web_source){wanted, end, download};
     return ERROR_OK;
 }

@@ -1,23 +1,20 @@
-/* HTTP requests: a route of the app's api.lua, or one of the operations that every app has. */
+/* Routes an HTTP request: to a static file, to a route of the app's api.lua, or to one of the node's operations. */
 #include "base/msgpack/mp.h"
 #include "base/uri.h"
 #include "protocol/http/http.h"
 #include "protocol/http/json.h"
-#include "server/options.h"
-#include "server/live.h"
-#include "node/monitor/overview.h"
-#include "worker/pool.h"
 #include "script/openapi.h"
-
-#include <stdio.h>
-#include <string.h>
+#include "server/http/connection.h"
+#include "server/live.h"
+#include "server/operations.h"
+#include "server/subscribers.h"
 
 struct call {
-    struct node *node;
+    struct server *server;
     struct web_connection *connection;
     const struct http_request *http;
     const struct operation *operation;
-    struct slice rest; /* of the path: a name, an id or a number */
+    struct slice rest; /* what follows the row's path: a name, an id or a number */
 };
 
 /* ---- requests for the host ---- */
@@ -33,12 +30,12 @@ static enum error_code read_json(const struct http_request *http, bool for_app, 
     return code == ERROR_OK ? code : error_set(error, code, "the body, read as JSON: %.400s", why.text);
 }
 
-/* [name, arguments]: the arguments are the body's JSON, or the remaining parameters of the query string. */
+/* Writes [name, arguments]. The arguments are the body's JSON, or the remaining parameters of the query string. */
 static enum error_code write_call(const struct call *call, struct slice arguments, struct buffer *out,
                                   struct error *error)
 {
     const char *name = strchr(call->operation->method, '/') + 1;
-    enum request_kind kind = call->operation->asks;
+    enum request_kind kind = call->operation->kind;
     struct slice body = call->http->body;
     struct buffer decoded = {0};
     enum error_code code = uri_percent_decode(call->rest, false, &decoded);
@@ -91,7 +88,7 @@ static enum error_code write_session(const struct call *call, struct request *re
                      "all before it, the client has}, or empty");
 }
 
-/* A `wait` that call_take_live has left is a mistake, unless the query declares it. `body`: from write_call. */
+/* A `wait` that call_take_live has left is a mistake, unless the query declares it. `body` is from write_call. */
 static enum error_code check_wait(const struct fsm *fsm, struct slice arguments, struct slice body, struct error *error)
 {
     struct mp_reader reader = mp_reader_of(body);
@@ -107,10 +104,10 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
                      "with live. If the query has an argument named wait, declare it in fsm.arguments");
 }
 
-static enum error_code ask(const struct call *call, struct error *error)
+static enum error_code submit(const struct call *call, struct error *error)
 {
     const struct http_request *http = call->http;
-    struct request request = {.kind = call->operation->asks, .provenance.owner = access_owner(http->access)};
+    struct request request = {.kind = call->operation->kind, .provenance.owner = access_owner(http->access)};
     struct buffer arguments = {0}, body = {0};
     struct call_live live = {0};
     bool is_query = request.kind == REQUEST_QUERY, is_session = request.kind == REQUEST_SESSION;
@@ -121,13 +118,14 @@ static enum error_code ask(const struct call *call, struct error *error)
         code = is_session ? write_session(call, &request, &body, error)
                           : write_call(call, buffer_slice(&arguments), &body, error);
     request.body = buffer_slice(&body);
-    if (code == ERROR_OK) code = place_may_call(call->node, http->access, &request, http->address, error);
+    if (code == ERROR_OK) code = connection_may_call(&call->connection->base, &request, error);
     if (code == ERROR_OK && arguments.size > 0)
-        code = check_wait(call->node->fsm, buffer_slice(&arguments), request.body, error);
-    if (code == ERROR_OK && live.asked)
-        live_begin(call->node, web_asker(call->connection), &request, &live);
+        code = check_wait(call->server->fsm, buffer_slice(&arguments), request.body, error);
+    call->connection->live = code == ERROR_OK && live.asked;
+    if (call->connection->live)
+        live_begin(&call->connection->base, 0, &request, &live);
     else if (code == ERROR_OK)
-        host_submit(call->node->host, web_wait(call->connection, TICKET_HTTP), &request);
+        host_submit(call->server->host, web_wait(call->connection), &request);
     buffer_deinit(&arguments);
     buffer_deinit(&body);
     return code;
@@ -136,17 +134,17 @@ static enum error_code ask(const struct call *call, struct error *error)
 /* ---- requests for this node ---- */
 
 /* Probes and metrics (no RPC method) accept any query string. */
-static enum error_code tell(const struct call *call, struct error *error)
+static enum error_code report(const struct call *call, struct error *error)
 {
     static const char format[] = "text/plain; version=0.0.4; charset=utf-8";
     const struct http_header type = {slice_text("content-type"), slice_text(format)};
-    bool is_text = call->operation->does == OPERATION_METRICS;
+    bool is_text = call->operation->report == REPORT_METRICS;
     struct request unused = {0};
     struct buffer out = {0};
     enum error_code code = ERROR_OK;
     if (call->operation->method != NULL) code = call_read_query(call->http->query, &unused, NULL, error);
     if (code != ERROR_OK) return code;
-    int status = call->operation->tell(call->node, &out) ? 200 : 503;
+    int status = operation_write_report(call->server, call->operation->report, &out) ? 200 : 503;
     const struct http_response response = {
         status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out), NULL};
     web_send(call->connection, &response);
@@ -156,17 +154,18 @@ static enum error_code tell(const struct call *call, struct error *error)
 
 static enum error_code describe_app(const struct call *call, struct error *error)
 {
-    struct node *node = call->node;
-    if (!node->loaded || node->load_due)
+    struct server *server = call->server;
+    if (!server->app.loaded || server->app.load_due)
         return error_set(error, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
-    if (node->api_failed)
+    if (server->app.api_failed)
         return error_set(error, ERROR_SCRIPT,
                          "api.lua does not load on this node, so its routes are not known: see "
                          "the node's log");
     enum error_code code = ERROR_OK;
-    if (node->openapi.size == 0)
-        code = openapi_write(node->fsm, buffer_slice(&node->bundle), node->outline, &node->openapi, error);
-    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){.body = buffer_slice(&node->openapi)});
+    if (server->openapi.size == 0)
+        code =
+            openapi_write(server->fsm, buffer_slice(&server->app.bundle), server->app.outline, &server->openapi, error);
+    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){.body = buffer_slice(&server->openapi)});
     return code;
 }
 
@@ -174,22 +173,13 @@ static enum error_code begin_backup(const struct call *call, struct error *error
 {
     struct request options = {0};
     enum error_code code = call_read_query(call->http->query, &options, NULL, error);
-    return code == ERROR_OK ? download_begin(call->node, call->connection, &options, error) : code;
-}
-
-static enum error_code begin_events(const struct call *call, struct error *error)
-{
-    struct events_ask ask;
-    struct slice last_id;
-    enum error_code code = http_single_header(call->http, "last-event-id", &last_id, error);
-    if (code == ERROR_OK) code = events_read_query(call->http->query, last_id, &ask, error);
-    return code == ERROR_OK ? events_stream(call->node, call->connection, &ask, error) : code;
+    return code == ERROR_OK ? download_begin(call->connection, &options, error) : code;
 }
 
 static enum error_code begin_overview(const struct call *call, struct error *error)
 {
     enum error_code code = call_read_query(call->http->query, &(struct request){0}, NULL, error);
-    if (code == ERROR_OK) overview_begin(call->node, call->connection);
+    if (code == ERROR_OK) call->server->ports.overview(call->server->ports.context, call->connection);
     return code;
 }
 
@@ -199,7 +189,7 @@ static enum error_code browse(const struct call *call, struct error *error)
     if (call->http->query.size > 0)
         return error_set(error, ERROR_BAD_REQUEST, "this path has no parameters: send the options as a JSON body");
     enum error_code code = call->http->body.size > 0 ? read_json(call->http, false, &asked, error) : ERROR_OK;
-    if (code == ERROR_OK) code = browse_state(call->node, buffer_slice(&asked), &out, error);
+    if (code == ERROR_OK) code = browse_state(call->server, buffer_slice(&asked), &out, error);
     if (code == ERROR_OK) web_reply(call->connection, &(struct reply){ERROR_OK, buffer_slice(&out)});
     buffer_deinit(&asked);
     buffer_deinit(&out);
@@ -209,19 +199,19 @@ static enum error_code browse(const struct call *call, struct error *error)
 static enum error_code serve(const struct call *call, struct error *error)
 {
     switch (call->operation->does) {
-    case OPERATION_ASKS: return ask(call, error);
+    case OPERATION_SUBMIT: return submit(call, error);
     case OPERATION_OVERVIEW: return begin_overview(call, error);
     case OPERATION_STATE: return browse(call, error);
     case OPERATION_OPENAPI: return describe_app(call, error);
     case OPERATION_BACKUP: return begin_backup(call, error);
-    case OPERATION_EVENTS: return begin_events(call, error);
-    default: return tell(call, error);
+    case OPERATION_EVENTS: return subscribers_stream(call->connection, call->http, error);
+    default: return report(call, error);
     }
 }
 
-/* ---- which one ---- */
+/* ---- dispatch ---- */
 
-/* Segments of the path that are written in the table. */
+/* Counts the segments of the row's path. A route of the app must have as many fixed segments to take precedence. */
 static size_t segments_of(const struct operation *operation)
 {
     size_t count = 0;
@@ -229,39 +219,109 @@ static size_t segments_of(const struct operation *operation)
     return count;
 }
 
-/* The path exists, but not with this verb: names the verbs that it has. */
+/* Answers 405 for a path that exists with other verbs, and names those. */
 static void refuse_verb(struct web_connection *connection, const struct operation *operation)
 {
     char verbs[64] = "", message[128];
-    for (; operation != NULL; operation = operation_beside(operation)) {
+    for (; operation != NULL; operation = operation_next(operation)) {
         size_t size = strlen(verbs);
         snprintf(verbs + size, sizeof verbs - size, "%s%s", size > 0 ? ", " : "", operation->verbs);
     }
     snprintf(message, sizeof message, "this path allows only %s", verbs);
-    web_fail(connection, 405, verbs, ERROR_BAD_REQUEST, message);
+    web_fail_with(connection, 405, verbs, ERROR_BAD_REQUEST, message);
 }
 
-void route_request(struct node *node, struct web_connection *connection, const struct http_request *http,
-                   const struct operation *operation, struct slice rest)
+/* `operation` and `rest` are what operation_of_path has returned. */
+static void route(struct web_connection *connection, const struct http_request *http, const struct operation *operation,
+                  struct slice rest)
 {
+    struct server *server = connection->base.server;
     const struct operation *asked = operation_with_verb(operation, http->method);
     struct error error;
     bool path_known = false;
-    bool needs_roles = node->api_loading && asked != NULL &&
+    bool needs_roles = server->app.api_loading && asked != NULL &&
                        (asked->does == OPERATION_OPENAPI ||
                         (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
-    if (needs_roles || outline_serves(node->outline, http, segments_of(operation), &path_known)) {
-        workers_serve(node, connection, http, segments_of(operation));
+    if (needs_roles || outline_serves(server->app.outline, http, segments_of(operation), &path_known)) {
+        server->api.serve(server->api.context, connection, http, segments_of(operation));
     } else if (asked != NULL) {
-        const struct call call = {node, connection, http, asked, rest};
-        if (serve(&call, &error) != ERROR_OK) live_refuse(connection, live_is_stream(http), 0, error.code, error.text);
+        const struct call call = {server, connection, http, asked, rest};
+        if (serve(&call, &error) != ERROR_OK) web_refuse(connection, http, error.code, error.text);
     } else if (operation != NULL) {
         refuse_verb(connection, operation);
-    } else if (!node->loaded) {
-        web_fail(connection, 0, NULL, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+    } else if (!server->app.loaded) {
+        web_fail(connection, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
     } else if (path_known) {
-        web_fail(connection, 405, NULL, ERROR_BAD_REQUEST, "this path does not allow this method");
+        web_fail_with(connection, 405, NULL, ERROR_BAD_REQUEST, "this path does not allow this method");
     } else {
-        web_fail(connection, 0, NULL, ERROR_NOT_FOUND, "no such path");
+        web_fail(connection, ERROR_NOT_FOUND, "no such path");
     }
+}
+
+/* Returns the client's address without port and brackets. An IPv4 client of an IPv6 socket ("::ffff:127.0.0.1") is
+ * shown as IPv4. */
+static struct slice address_of(const struct web_connection *connection)
+{
+    static const char mapped[] = "::ffff:";
+    const char *name = net_stream_name(connection->base.stream), *port = strrchr(name, ':');
+    size_t size = port != NULL ? (size_t)(port - name) : strlen(name);
+    if (name[0] == '[') {
+        name++;
+        size -= 2;
+    }
+    size_t skipped = strncmp(name, mapped, sizeof mapped - 1) == 0 && strchr(name, '.') != NULL ? sizeof mapped - 1 : 0;
+    return slice_of(name + skipped, size - skipped);
+}
+
+/* Answers what a browser asks before it sends a request of another origin (CORS preflight in the Fetch standard).
+ * Returns false for any other request. */
+static bool answer_preflight(struct web_connection *connection, const struct http_request *http)
+{
+    struct slice method;
+    if (connection->origin == NULL || !slice_equal(http->method, slice_text("OPTIONS")) ||
+        http_single_header(http, "access-control-request-method", &method, NULL) != ERROR_OK || method.size == 0)
+        return false;
+    const struct http_header headers[] = {
+        {slice_text("access-control-allow-methods"), slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
+        {slice_text("access-control-allow-headers"),
+         slice_text("authorization, content-type, idempotency-key, moonclave-session, moonclave-sequence, "
+                    "last-event-id")},
+        {slice_text("access-control-max-age"), slice_text("600")},
+    };
+    web_send(connection, &(struct http_response){.status = 204, .headers = headers, .header_count = 3});
+    return true;
+}
+
+static enum error_code admit(struct web_connection *connection, const struct http_request *http,
+                             const struct operation *operation, struct error *error)
+{
+    const struct operation *asked = operation_with_verb(operation, http->method);
+    /* The app's own routes need the role that their verb suggests. */
+    enum role needed = slice_is_listed(http->method, "GET, HEAD") ? ROLE_READ : ROLE_WRITE;
+    if (asked != NULL) needed = asked->role;
+    if (operation == NULL && outline_is_public(connection->base.server->app.outline)) needed = ROLE_ANYBODY;
+    if (web_identify(connection, http, error) != ERROR_OK) return error->code;
+    return connection_admit(&connection->base, operation, needed, http->path, error);
+}
+
+void web_dispatch(struct web_connection *connection, const struct http_request *request)
+{
+    struct server *server = connection->base.server;
+    struct http_request http = *request;
+    struct slice rest;
+    struct error error;
+    const struct operation *operation = operation_of_path(http.path, &rest);
+    http.address = address_of(connection);
+    http.access = &connection->base.principal.access;
+    connection->route = operation_route(operation);
+    connection->origin = auth_origin(server, &http);
+    if (answer_preflight(connection, &http) || (operation == NULL && static_serve(connection, &http))) return;
+    if (operation == NULL && server->app.api_loading)
+        server->api.serve(server->api.context, connection, &http, 0); /* waits for the new routes */
+    else if (admit(connection, &http, operation, &error) == ERROR_OK)
+        route(connection, &http, operation, rest);
+    else if (error.code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on clients, not on requests */
+        web_fail_with(connection, 503, NULL, error.code, error.text);
+    else
+        web_refuse(connection, &http, error.code, error.text);
 }

@@ -7,16 +7,13 @@
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "server/http/connection.h"
 #include "script/library.h"
-
-#include <stdio.h>
-#include <string.h>
+#include "server/http/connection.h"
 
 #define FILE_MAX 64
 #define HTML     "text/html; charset=utf-8"
 
-/* The first row that begins the path counts. `literals`: how many segments a route of the app must name to win. */
+/* The first row that begins the path counts. A route of the app with at least `literals` fixed segments wins. */
 static const struct site {
     const char *path, *folder;
     size_t literals;
@@ -29,14 +26,10 @@ static const char *const types[][2] = {
     {".svg", "image/svg+xml"},
 };
 
-struct reader {
-    struct web_connection *connection; /* null: gone */
-    struct reader *next;
-};
-
 static struct topic {
     uv_work_t work;
-    struct reader *readers; /* that wait for it; null: it is made */
+    struct server *server;
+    struct buffer readers; /* the request ids of those that wait for the HTML; empty: it is made */
     char name[FILE_MAX + 1];
     struct buffer html;
     struct error error;
@@ -83,36 +76,27 @@ static void send_made(struct web_connection *connection, const struct topic *top
     if (topic->error.code == ERROR_OK)
         send_text(connection, HTML, buffer_slice(&topic->html));
     else
-        web_fail(connection, 0, NULL, ERROR_INTERNAL, topic->error.text);
+        web_fail(connection, ERROR_INTERNAL, topic->error.text);
 }
 
 static void made(uv_work_t *work, int status)
 {
     (void)status;
     struct topic *topic = work->data;
-    struct reader *reader = topic->readers, *next;
-    topic->readers = NULL;
-    for (; reader != NULL; reader = next) {
-        if (reader->connection != NULL) send_made(reader->connection, topic);
-        next = reader->next;
-        memory_free(reader);
+    for (uint64_t at = 0, request_id; at < topic->readers.size; at += sizeof request_id) {
+        memcpy(&request_id, topic->readers.data + at, sizeof request_id);
+        const struct pending *reader = pending_find(topic->server, request_id);
+        if (reader == NULL) continue; /* the client has left */
+        struct web_connection *connection = reader->owner;
+        pending_remove(topic->server, request_id);
+        send_made(connection, topic);
     }
+    buffer_deinit(&topic->readers);
 }
 
-static void wanted(void *reader)
+/* All readers of a topic share one job, so that anonymous clients cannot fill the pool. */
+static void send_topic(struct web_connection *connection, const char *name)
 {
-    (void)reader;
-}
-
-static void gone(void *reader)
-{
-    ((struct reader *)reader)->connection = NULL;
-}
-
-/* All readers of a topic share one job, so that strangers cannot fill the pool. */
-static void send_topic(struct node *node, struct web_connection *connection, const char *name)
-{
-    static const struct web_source source = {wanted, gone};
     struct topic *topic = find_topic(name);
     if (topic == NULL) {
         topic = memory_zero(1, sizeof *topic);
@@ -120,15 +104,13 @@ static void send_topic(struct node *node, struct web_connection *connection, con
         snprintf(topic->name, sizeof topic->name, "%s", name);
         topic->next = topics;
         topics = topic;
-        uv_queue_work(node->sweep.loop, &topic->work, make, made);
-    } else if (topic->readers == NULL) {
+        topic->server = connection->base.server;
+        uv_queue_work(topic->server->options.loop, &topic->work, make, made);
+    } else if (topic->readers.size == 0) {
         send_made(connection, topic);
         return;
     }
-    struct reader *reader = memory_zero(1, sizeof *reader);
-    *reader = (struct reader){connection, topic->readers};
-    topic->readers = reader;
-    web_feed(connection, &source, reader);
+    buffer_append(&topic->readers, &(uint64_t){web_wait(connection)}, sizeof(uint64_t));
 }
 
 /* ---- paths ---- */
@@ -144,8 +126,8 @@ static const struct site *site_of(struct slice path)
     }
 }
 
-/* A name has no slash, so it cannot leave its folder. False: there is no such file. */
-static bool send_file(struct node *node, struct web_connection *connection, const char *folder, struct slice asked)
+/* Returns false if there is no such file. A name has no slash, so it cannot leave its folder. */
+static bool send_file(struct web_connection *connection, const char *folder, struct slice asked)
 {
     char name[FILE_MAX + 1], file[FILE_MAX + 32];
     snprintf(name, sizeof name, "%.*s", (int)asked.size, asked.data);
@@ -160,23 +142,24 @@ static bool send_file(struct node *node, struct web_connection *connection, cons
     struct buffer text = {0};
     bool found = *name == 0 || ((is_topic || type != NULL) && library_read(file, &text));
     if (found && is_topic)
-        send_topic(node, connection, name);
+        send_topic(connection, name);
     else if (found)
         send_text(connection, type, buffer_slice(&text));
     buffer_deinit(&text);
     return found;
 }
 
-bool pages_serve(struct node *node, struct web_connection *connection, const struct http_request *http)
+bool static_serve(struct web_connection *connection, const struct http_request *http)
 {
+    const struct server_app *app = &connection->base.server->app;
     const struct site *site = site_of(http->path);
     bool path_known;
     if (site == NULL || !slice_is_listed(http->method, "GET, HEAD")) return false;
-    if (site->literals == 0 && (!node->loaded || node->load_due || node->api_loading)) return false;
-    if (outline_serves(node->outline, http, site->literals, &path_known)) return false;
+    if (site->literals == 0 && (!app->loaded || app->load_due || app->api_loading)) return false;
+    if (outline_serves(app->outline, http, site->literals, &path_known)) return false;
     size_t size = strlen(site->path) + 1;
     if (http->path.size >= size)
-        return send_file(node, connection, site->folder, slice_of(http->path.data + size, http->path.size - size));
+        return send_file(connection, site->folder, slice_of(http->path.data + size, http->path.size - size));
     char folder[16]; /* links are relative, so the path needs its slash */
     snprintf(folder, sizeof folder, "%s/", strrchr(site->path, '/') + 1);
     const struct http_header location = {slice_text("location"), slice_text(folder)};

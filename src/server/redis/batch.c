@@ -23,7 +23,7 @@ struct queue {
 
 /* A request of the door. One without clients opens or renews the session. */
 struct batch {
-    struct redis *door;
+    struct redis *redis;
     struct batch *next; /* the next newer one */
     enum redis_lane lane;
     struct queue clients;
@@ -33,8 +33,8 @@ struct batch {
 struct redis_batches {
     struct queue lanes[LANES];
     struct batch *flying;
-    struct ticket_list tickets;
-    struct later later;
+    struct pending_list pending;
+    struct deferred deferred;
     struct buffer calls, body;
     uint64_t session; /* 0: none is open */
     uint64_t sequence, unacknowledged, seed;
@@ -56,36 +56,37 @@ static struct redis_client *take_first(struct queue *queue)
 
 /* ---- sending ---- */
 
-static struct batch *batch_new(struct redis *door, enum redis_lane lane)
+static void answered(const struct pending *pending, const struct reply *reply);
+
+static struct batch *batch_new(struct redis *redis, enum redis_lane lane)
 {
-    struct batch **end = &door->batches->flying, *batch = memory_zero(1, sizeof *batch);
+    struct batch **end = &redis->batches->flying, *batch = memory_zero(1, sizeof *batch);
     while (*end != NULL) end = &(*end)->next;
-    *batch = (struct batch){.door = door, .lane = lane};
-    buffer_clear(&door->batches->body);
+    *batch = (struct batch){.redis = redis, .lane = lane};
+    buffer_clear(&redis->batches->body);
     return *end = batch;
 }
 
 static void submit(struct batch *batch, struct request request)
 {
-    struct node *node = batch->door->node;
-    const struct ticket ticket = {.kind = TICKET_REDIS_BATCH, .owner = batch};
-    request.body = buffer_slice(&batch->door->batches->body);
+    const struct pending pending = {answered, .owner = batch};
+    request.body = buffer_slice(&batch->redis->batches->body);
     request.provenance.owner = OWNER_NODE;
-    host_submit(node->host, tickets_add(node->tickets, ticket, &batch->door->batches->tickets), &request);
+    pending_submit(batch->redis->server, &batch->redis->batches->pending, pending, &request);
 }
 
-static void send_session(struct redis *door, enum session_action action, uint64_t acknowledged)
+static void send_session(struct redis *redis, enum session_action action, uint64_t acknowledged)
 {
-    struct batch *batch = batch_new(door, action == SESSION_OPEN ? LANE_WRITE : LANES);
-    session_body_write(&door->batches->body, action, acknowledged);
-    submit(batch, (struct request){.kind = REQUEST_SESSION, .session = door->batches->session});
+    struct batch *batch = batch_new(redis, action == SESSION_OPEN ? LANE_WRITE : LANES);
+    session_body_write(&redis->batches->body, action, acknowledged);
+    submit(batch, (struct request){.kind = REQUEST_SESSION, .session = redis->batches->session});
 }
 
-static void send_batch(struct redis *door, enum redis_lane lane)
+static void send_batch(struct redis *redis, enum redis_lane lane)
 {
-    struct redis_batches *batches = door->batches;
-    struct batch *batch = batch_new(door, lane);
-    size_t most = door->node->options->settings.entry_bytes_max / 2;
+    struct redis_batches *batches = redis->batches;
+    struct batch *batch = batch_new(redis, lane);
+    size_t most = redis->server->settings->entry_bytes_max / 2;
     uint32_t count = 0;
     bool full = false;
     if (most > BATCH_BYTES) most = BATCH_BYTES;
@@ -93,7 +94,7 @@ static void send_batch(struct redis *door, enum redis_lane lane)
     for (struct redis_client *client; !full && (client = take_first(&batches->lanes[lane])) != NULL;) {
         struct slice call;
         client->taken = 0;
-        bool wanted = client->stream != NULL || client->detached;
+        bool wanted = client->base.stream != NULL || client->detached;
         for (size_t at = client->steps_done; wanted && redis_next_call(client, &at, &call);) {
             full = count == CALLS_MAX || (count > 0 && batches->calls.size + call.size > most);
             if (full) break;
@@ -124,48 +125,48 @@ static uint64_t answered_up_to(const struct redis_batches *batches)
 }
 
 /* While a lane waits, its next batch grows. */
-static bool may_send(const struct redis *door, enum redis_lane lane)
+static bool may_send(const struct redis *redis, enum redis_lane lane)
 {
-    const struct redis_batches *batches = door->batches;
+    const struct redis_batches *batches = redis->batches;
     unsigned flying = 0;
     for (const struct batch *batch = batches->flying; batch != NULL; batch = batch->next) flying += batch->lane == lane;
     if (lane != LANE_WRITE) return flying < IN_FLIGHT_MAX;
     if (batches->session == 0) return flying == 0;
     return flying < IN_FLIGHT_MAX &&
-           batches->sequence - answered_up_to(batches) < host_settings(door->node->host)->session_window;
+           batches->sequence - answered_up_to(batches) < host_settings(redis->server->host)->session_window;
 }
 
-static void acknowledge(struct redis *door)
+static void acknowledge(struct redis *redis)
 {
-    struct redis_batches *batches = door->batches;
-    uint64_t share = host_settings(door->node->host)->session_bytes_max / SESSION_SHARES;
+    struct redis_batches *batches = redis->batches;
+    uint64_t share = host_settings(redis->server->host)->session_bytes_max / SESSION_SHARES;
     if (batches->session == 0 || (batches->unacknowledged < UNACKNOWLEDGED_MAX && batches->unacknowledged < share))
         return;
     batches->unacknowledged = 0;
-    send_session(door, SESSION_RENEW, answered_up_to(batches));
+    send_session(redis, SESSION_RENEW, answered_up_to(batches));
 }
 
 static void send_lanes(void *context)
 {
-    struct redis *door = context;
-    struct redis_batches *batches = door->batches;
-    acknowledge(door); /* first, because it makes room for the batches */
+    struct redis *redis = context;
+    struct redis_batches *batches = redis->batches;
+    acknowledge(redis); /* first, because it makes room for the batches */
     for (enum redis_lane lane = 0; lane < LANES; lane++) {
-        while (batches->lanes[lane].first != NULL && may_send(door, lane)) {
+        while (batches->lanes[lane].first != NULL && may_send(redis, lane)) {
             if (lane == LANE_WRITE && batches->session == 0)
-                send_session(door, SESSION_OPEN, 0);
+                send_session(redis, SESSION_OPEN, 0);
             else
-                send_batch(door, lane);
+                send_batch(redis, lane);
         }
     }
 }
 
 void batches_add(struct redis_client *client)
 {
-    struct redis_batches *batches = client->door->batches;
+    struct redis_batches *batches = client->redis->batches;
     client->stage = REDIS_QUEUED;
     append(&batches->lanes[client->writes ? LANE_WRITE : client->stale ? LANE_STALE : LANE_READ], client);
-    node_later(client->door->node, &batches->later);
+    net_defer(client->redis->server->net, &batches->deferred);
 }
 
 /* ---- answers ---- */
@@ -207,10 +208,10 @@ static bool session_is_lost(enum error_code code)
     return code == ERROR_SESSION_EXPIRED || code == ERROR_SEQUENCE_TOO_OLD;
 }
 
-void redis_batch_reply(void *context, const struct reply *reply)
+static void answered(const struct pending *pending, const struct reply *reply)
 {
-    struct batch *batch = context;
-    struct redis_batches *batches = batch->door->batches;
+    struct batch *batch = pending->owner;
+    struct redis_batches *batches = batch->redis->batches;
     struct batch **at = &batches->flying;
     while (*at != batch) at = &(*at)->next;
     *at = batch->next;
@@ -225,25 +226,25 @@ void redis_batch_reply(void *context, const struct reply *reply)
         fail(&batch->clients, reply, false);
     }
     if (batch->sequence != 0) batches->unacknowledged += reply->body.size;
-    node_later(batch->door->node, &batches->later);
+    net_defer(batch->redis->server->net, &batches->deferred);
     memory_free(batch);
 }
 
 /* ---- life ---- */
 
-void batches_open(struct redis *door)
+void batches_open(struct redis *redis)
 {
-    door->batches = memory_zero(1, sizeof *door->batches);
-    door->batches->later = (struct later){.run = send_lanes, .context = door};
-    door->batches->seed = net_now_us();
+    redis->batches = memory_zero(1, sizeof *redis->batches);
+    redis->batches->deferred = (struct deferred){.run = send_lanes, .context = redis};
+    redis->batches->seed = net_now_us();
 }
 
 /* All connections are closed. */
-void batches_close(struct redis *door)
+void batches_close(struct redis *redis)
 {
-    struct redis_batches *batches = door->batches;
-    cancel_all(door->node, &batches->tickets);
-    node_forget_later(door->node, &batches->later);
+    struct redis_batches *batches = redis->batches;
+    pending_cancel_all(redis->server, &batches->pending);
+    net_cancel_deferred(redis->server->net, &batches->deferred);
     for (struct batch *batch; (batch = batches->flying) != NULL; memory_free(batch)) {
         batches->flying = batch->next;
         share_out(&batch->clients, (struct slice){0});

@@ -46,7 +46,7 @@ static inline int compare_names(const void *a, const void *b)
 const struct fsm_redis *redis_app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX])
 {
     size_t count;
-    const struct fsm_redis *rows = fsm_redis_rows(call->client->door->node->fsm, &count);
+    const struct fsm_redis *rows = fsm_redis_rows(call->client->redis->server->fsm, &count);
     return count > 0 ? bsearch(name, rows, count, sizeof *rows, compare_names) : NULL;
 }
 
@@ -95,13 +95,11 @@ bool redis_integer(struct redis_call *call, size_t at, int64_t *value)
 static bool admits(struct redis_call *call, enum role needed, struct slice name)
 {
     struct redis_client *client = call->client;
-    struct node *node = client->door->node;
-    const struct access *access = &client->place.access;
+    const struct access *access = &client->base.principal.access;
     struct error error;
-    if (access->role >= ROLE_ADMIN && access->until_s == 0 && !client->place.reserved) return true;
-    struct slice from = slice_text(net_stream_name(client->stream));
-    enum error_code code = place_admits(node, &client->place, NULL, needed, call->words[0], from, &error);
-    if (code == ERROR_OK && name.size > 0) code = place_may_name(node, access, name, from, &error);
+    if (access->role >= ROLE_ADMIN && access->until_s == 0 && !client->base.reserved) return true;
+    enum error_code code = connection_admit(&client->base, NULL, needed, call->words[0], &error);
+    if (code == ERROR_OK && name.size > 0) code = connection_may_name(&client->base, name, &error);
     if (code == ERROR_UNAVAILABLE)
         redis_await(call);
     else if (code == ERROR_UNAUTHORIZED)
@@ -160,7 +158,7 @@ static void queue(struct redis_call *call, const struct fsm_redis *row)
 /* In an app without fsm.redis, the words are names and values. false: the app has no such command or query. */
 static bool call_named(struct redis_call *call, struct slice name)
 {
-    const struct fsm *fsm = call->client->door->node->fsm;
+    const struct fsm *fsm = call->client->redis->server->fsm;
     bool query = !fsm_has_command(fsm, name);
     if (query && !fsm_has_query(fsm, name)) return false;
     if (!admits(call, query ? ROLE_READ : ROLE_WRITE, name)) return true;
@@ -177,13 +175,13 @@ static bool call_named(struct redis_call *call, struct slice name)
 
 static void call_unlisted(struct redis_call *call)
 {
-    const struct node *node = call->client->door->node;
+    const struct server *server = call->client->redis->server;
     char name[FSM_REDIS_NAME_MAX];
     const struct slice lower = slice_text(redis_name(call->words[0], false, name));
     size_t listed;
-    fsm_redis_rows(node->fsm, &listed);
+    fsm_redis_rows(server->fsm, &listed);
     if (!admits(call, ROLE_READ, (struct slice){0})) return; /* a stranger must not learn which names exist */
-    if (!node->caught_up)                                    /* the app may be an older version, or missing */
+    if (!server->caught_up)                                  /* the app may be an older version, or missing */
         redis_await(call);
     else if (listed > 0 || call->client->multi || !(call_named(call, call->words[0]) || call_named(call, lower)))
         unknown(call);
@@ -239,7 +237,7 @@ static void multi(struct redis_call *call)
 {
     if (call->client->multi) {
         resp_error(&call->out, "ERR MULTI calls can not be nested");
-    } else if (redis_app_row(call, EXEC) == NULL && call->client->door->node->caught_up) {
+    } else if (redis_app_row(call, EXEC) == NULL && call->client->redis->server->caught_up) {
         call_unlisted(call);
     } else {
         call->client->multi = true;
@@ -401,10 +399,10 @@ static bool authenticate(struct redis_call *call, struct slice token)
 {
     struct redis_client *client = call->client;
     struct error error;
-    const struct access before = client->place.access;
-    if (guard_token(client->door->node, &client->place, token, &error) == ERROR_OK) return true;
-    client->place.access = before;
-    guard_note(client->door->node, EVENT_DENIED, "", slice_text("AUTH"), slice_text(net_stream_name(client->stream)));
+    const struct access before = client->base.principal.access;
+    if (auth_identify_token(client->redis->server, &client->base.principal, token, &error) == ERROR_OK) return true;
+    client->base.principal.access = before;
+    connection_deny(&client->base, slice_text("AUTH"));
     resp_error(&call->out, "WRONGPASS invalid username-password pair: %s", error.text);
     return false;
 }
@@ -413,7 +411,7 @@ static void auth(struct redis_call *call)
 {
     if (call->count > 3)
         resp_error(&call->out, "ERR syntax error");
-    else if (call->count == 2 && !guard_asks(call->client->door->node))
+    else if (call->count == 2 && !auth_required(call->client->redis->server))
         resp_error(&call->out, "ERR AUTH <password> called without any password configured for the default user. "
                                "Are you sure your configuration is correct?");
     else if (authenticate(call, call->words[call->count - 1]))
@@ -508,8 +506,8 @@ static void reset(struct redis_call *call)
     redis_forget(client);
     client->three = client->stale = false;
     client->database = 0;
-    client->place.credential = (struct credential){0};
-    guard_greet(client->door->node, &client->place, client->stream);
+    client->base.principal.credential = (struct credential){0};
+    auth_identify_stream(client->redis->server, &client->base.principal, client->base.stream);
     resp_status(&call->out, "RESET");
 }
 
@@ -573,7 +571,8 @@ void redis_serve(struct redis_call *call)
     unsigned flags = own != NULL ? own->flags : 0;
     const struct slice protected = slice_text(flags & REDIS_CHANNELS ? REDIS_CHANNELS_NAME : "");
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
-    bool admitted = (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->place.access.role >= ROLE_READ);
+    bool admitted =
+        (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->base.principal.access.role >= ROLE_READ);
     if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {
         resp_error(&call->out,
                    "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "

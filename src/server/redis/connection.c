@@ -13,12 +13,12 @@
 
 #include <assert.h>
 
-#define STEPS_BYTES        65536   /* no further command is read into the steps */
-#define AHEAD_BYTES        1048576 /* of input, while the connection waits */
-#define KEPT_BYTES         4096    /* of the steps' memory, between commands */
-#define STRANGER_BYTES_MAX 16384   /* of a command, of input and of unsent replies, until a client has given a token */
-#define BATCH_HEAD_BYTES   64
-#define SERVING_US         250 /* for the door's own replies to one connection; then the others have their turn */
+#define STEPS_BYTES         65536   /* no further command is read into the steps */
+#define AHEAD_BYTES         1048576 /* of input, while the connection waits */
+#define KEPT_BYTES          4096    /* of the steps' memory, between commands */
+#define ANONYMOUS_BYTES_MAX 16384   /* of a command, of input and of unsent replies, until a client has given a token */
+#define BATCH_HEAD_BYTES    64
+#define SERVING_US          250 /* for the door's own replies to one connection; then the others have their turn */
 
 struct redis_wait {
     struct buffer query;     /* a batch; without a call for redis_await */
@@ -33,19 +33,14 @@ struct redis_wait {
 
 struct resp_writer redis_writer(struct redis_client *client)
 {
-    struct buffer *out = client->announced != 0 ? &client->held : net_stream_output(client->stream);
-    return (struct resp_writer){out, client->three, channels_receivers, client->door};
-}
-
-static bool is_stranger(const struct redis_client *client)
-{
-    return client->place.access.role <= ROLE_ANYBODY;
+    struct buffer *out = client->announced != 0 ? &client->held : net_stream_output(client->base.stream);
+    return (struct resp_writer){out, client->three, channels_receivers, client->redis};
 }
 
 size_t redis_bytes_max(const struct redis_client *client)
 {
-    size_t most = client->door->node->options->settings.entry_bytes_max - BATCH_HEAD_BYTES;
-    return is_stranger(client) && most > STRANGER_BYTES_MAX ? STRANGER_BYTES_MAX : most;
+    size_t most = client->redis->server->settings->entry_bytes_max - BATCH_HEAD_BYTES;
+    return connection_is_anonymous(&client->base) && most > ANONYMOUS_BYTES_MAX ? ANONYMOUS_BYTES_MAX : most;
 }
 
 /* ---- steps ---- */
@@ -78,10 +73,10 @@ size_t redis_begin_step(struct redis_client *client, struct slice name, bool que
 
 void redis_add_denied(struct redis_client *client, size_t begun)
 {
-    const struct outline *outline = client->door->node->outline;
-    if (outline_denied(outline, client->place.access.role, NULL) == 0) return;
+    const struct outline *outline = client->redis->server->app.outline;
+    if (outline_denied(outline, client->base.principal.access.role, NULL) == 0) return;
     client->steps.data[begun + sizeof(struct step)]++; /* the head of the call's array: one more element */
-    outline_denied(outline, client->place.access.role, &client->steps);
+    outline_denied(outline, client->base.principal.access.role, &client->steps);
 }
 
 void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, bool query)
@@ -135,11 +130,11 @@ static void set_arguments(struct redis_client *client, struct slice arguments)
 }
 
 /* Tells the app that the client of this call no longer waits. Nobody gets the reply. */
-static void abandon(struct redis *door, struct slice call, struct slice arguments)
+static void abandon(struct redis *redis, struct slice call, struct slice arguments)
 {
-    if (door->listener == NULL) return; /* a node that stops takes no more requests */
+    if (redis->server->stopping) return; /* a node that stops takes no more requests */
     struct redis_client *client = memory_zero(1, sizeof *client);
-    *client = (struct redis_client){.door = door, .detached = true, .writes = true};
+    *client = (struct redis_client){.redis = redis, .detached = true, .writes = true};
     append_changed(&client->steps, STEP_CALL, call, arguments);
     batches_add(client);
 }
@@ -150,9 +145,9 @@ static void end_wait(struct redis_client *client)
     if (client->wait == NULL) return;
     if (client->wait->abandoned.size > 0) {
         step_at(client, client->steps_done, &call);
-        abandon(client->door, call, buffer_slice(&client->wait->abandoned));
+        abandon(client->redis, call, buffer_slice(&client->wait->abandoned));
     }
-    client->door->blocked -= client->wait->otherwise.size > 0;
+    client->redis->blocked -= client->wait->otherwise.size > 0;
     buffer_deinit(&client->wait->expired);
     buffer_deinit(&client->wait->abandoned);
     buffer_deinit(&client->wait->query);
@@ -168,7 +163,7 @@ static void pass_step(struct redis_client *client)
     end_wait(client);
     client->steps_done += sizeof(struct step) + step_at(client, client->steps_done, &bytes).size;
     while (client->steps_done < client->steps.size && step_at(client, client->steps_done, &bytes).kind == STEP_REPLY) {
-        buffer_append_slice(net_stream_output(client->stream), bytes);
+        buffer_append_slice(net_stream_output(client->base.stream), bytes);
         client->steps_done += sizeof(struct step) + bytes.size;
     }
 }
@@ -182,7 +177,7 @@ static void begin_wait(struct redis_client *client, uint64_t until_ms, uint32_t 
     client->wait->until_ms = until_ms;
     client->stage = REDIS_WAITS;
     batch_begin(&client->wait->query, 0, calls);
-    node_later(client->door->node, &client->later);
+    connection_wake(client);
 }
 
 void redis_await(struct redis_call *call)
@@ -214,7 +209,7 @@ static bool block(struct redis_client *client, struct slice result)
     bool last = client->wait != NULL && client->wait->last;
     if (client->wait != NULL) buffer_clear(&client->wait->abandoned); /* the app has answered */
     if (!mp_get_string(result, "block", &query)) return false;
-    uint64_t until_ms = timeout_ends_ms(result, net_turn_ms(client->door->node->net));
+    uint64_t until_ms = timeout_ends_ms(result, net_turn_ms(client->redis->server->net));
     begin_wait(client, client->wait != NULL ? client->wait->until_ms : until_ms, 1);
     struct buffer *out = &client->wait->query;
     mp_write_array(out, 4);
@@ -223,31 +218,11 @@ static bool block(struct redis_client *client, struct slice result)
     mp_write_integer(out, client->database);
     mp_write_raw(out, mp_map_get(result, "arguments", &value) ? value : nil);
     buffer_append_slice(&client->wait->otherwise, mp_map_get(result, "otherwise", &value) ? value : nil);
-    client->door->blocked++;
+    client->redis->blocked++;
     if (mp_map_get(result, "expired", &value) && !last) buffer_append_slice(&client->wait->expired, value);
     if (mp_map_get(result, "abandoned", &value)) buffer_append_slice(&client->wait->abandoned, value);
     if (mp_map_get(result, "retry", &value)) set_arguments(client, value);
     return true;
-}
-
-/* A stale result can only cause an attempt too many: the state of this node follows the cluster's. */
-static void ask(struct redis_client *client)
-{
-    struct node *node = client->door->node;
-    struct redis_wait *wait = client->wait;
-    uint64_t now_ms = wait->asked_ms = net_turn_ms(node->net);
-    uint64_t left_ms = wait->until_ms > now_ms ? wait->until_ms - now_ms : 0;
-    struct request request = {.kind = REQUEST_LIVE};
-    if (wait->otherwise.size > 0) {
-        request.consistency = CONSISTENCY_STALE;
-        if (left_ms < node->options->settings.request_timeout_ms) request.timeout_ms = (uint32_t)left_ms + 1;
-    }
-    buffer_clear(&node->scratch);
-    buffer_append_slice(&node->scratch, buffer_slice(&wait->query));
-    live_body_end(&node->scratch, slice_text(wait->tag), left_ms < LIVE_WAIT_MS_MAX ? left_ms : LIVE_WAIT_MS_MAX);
-    request.body = buffer_slice(&node->scratch);
-    const struct ticket ticket = {.kind = TICKET_REDIS_WAIT, .owner = client};
-    host_submit(node->host, tickets_add(node->tickets, ticket, &client->tickets), &request);
 }
 
 static void give(struct redis_client *client, const struct reply *reply)
@@ -270,7 +245,7 @@ static void time_out(struct redis_client *client)
 static void blocked_waited(struct redis_client *client, struct reply reply)
 {
     struct redis_wait *wait = client->wait;
-    uint64_t now_ms = net_turn_ms(client->door->node->net);
+    uint64_t now_ms = net_turn_ms(client->redis->server->net);
     struct slice tag, result;
     bool ready = false;
     if (reply.code == ERROR_OK && mp_get_string(reply.body, "tag", &tag))
@@ -281,8 +256,8 @@ static void blocked_waited(struct redis_client *client, struct reply reply)
     }
     /* A prompt refusal would be repeated without a pause. */
     bool leaderless = (reply.code == ERROR_UNAVAILABLE || reply.code == ERROR_TIMEOUT) && now_ms > wait->asked_ms;
-    guard_review(client->door->node, &client->place);
-    if (is_stranger(client)) /* its token has become invalid meanwhile */
+    auth_recheck(client->redis->server, &client->base.principal);
+    if (connection_is_anonymous(&client->base)) /* its token has become invalid meanwhile */
         give(client, &(struct reply){.code = ERROR_UNAUTHORIZED});
     else if (reply.code != ERROR_OK && !leaderless)
         give(client, &reply);
@@ -292,9 +267,9 @@ static void blocked_waited(struct redis_client *client, struct reply reply)
         client->stage = REDIS_WAITS;
 }
 
-void redis_waited(void *context, const struct reply *reply)
+static void wait_answered(const struct pending *pending, const struct reply *reply)
 {
-    struct redis_client *client = context;
+    struct redis_client *client = pending->owner;
     client->stage = REDIS_RESUMES;
     if (reply->code == ERROR_SHUTTING_DOWN) {
         redis_answer(client, reply);
@@ -305,7 +280,26 @@ void redis_waited(void *context, const struct reply *reply)
         if (reply->code == ERROR_SCRIPT) client->awaited = AWAIT_NO_APP;
         end_wait(client);
     }
-    node_later(client->door->node, &client->later);
+    connection_wake(client);
+}
+
+/* A stale result can only cause an attempt too many: the state of this node follows the cluster's. */
+static void ask(struct redis_client *client)
+{
+    struct server *server = client->redis->server;
+    struct redis_wait *wait = client->wait;
+    uint64_t now_ms = wait->asked_ms = net_turn_ms(server->net);
+    uint64_t left_ms = wait->until_ms > now_ms ? wait->until_ms - now_ms : 0;
+    struct request request = {.kind = REQUEST_LIVE};
+    if (wait->otherwise.size > 0) {
+        request.consistency = CONSISTENCY_STALE;
+        if (left_ms < server->settings->request_timeout_ms) request.timeout_ms = (uint32_t)left_ms + 1;
+    }
+    buffer_clear(&server->scratch);
+    buffer_append_slice(&server->scratch, buffer_slice(&wait->query));
+    live_body_end(&server->scratch, slice_text(wait->tag), left_ms < LIVE_WAIT_MS_MAX ? left_ms : LIVE_WAIT_MS_MAX);
+    request.body = buffer_slice(&server->scratch);
+    pending_submit(server, &client->base.pending, (struct pending){wait_answered, .owner = client}, &request);
 }
 
 /* ---- answers ---- */
@@ -318,14 +312,14 @@ static void answer_closed(struct redis_client *client, const struct reply *reply
     bool blocks = step_at(client, client->steps_done - call.size - sizeof(struct step), &call).kind == STEP_BLOCKS;
     if (blocks && reply->code == ERROR_OK && mp_get_string(reply->body, "block", &query) &&
         mp_map_get(reply->body, "abandoned", &arguments))
-        abandon(client->door, call, arguments);
+        abandon(client->redis, call, arguments);
 }
 
 /* A node that stops does not answer what it has not done: clients send that again on their next connection. */
 void redis_answer(struct redis_client *client, const struct reply *reply)
 {
     struct slice call;
-    if (client->stream == NULL) {
+    if (client->base.stream == NULL) {
         answer_closed(client, reply);
         return;
     }
@@ -338,7 +332,7 @@ void redis_answer(struct redis_client *client, const struct reply *reply)
     enum step_kind kind = step_at(client, client->steps_done, &call).kind;
     if (kind == STEP_WATCH && reply->code == ERROR_OK) {
         redis_watch(client, reply->body);
-        buffer_append_text(net_stream_output(client->stream), "+OK\r\n");
+        buffer_append_text(net_stream_output(client->base.stream), "+OK\r\n");
         pass_step(client);
     } else if (kind == STEP_EXEC) {
         redis_executed(client, reply);
@@ -351,24 +345,15 @@ void redis_answer(struct redis_client *client, const struct reply *reply)
 void redis_resume(struct redis_client *client)
 {
     if (client->stage == REDIS_QUEUED) client->stage = REDIS_RESUMES;
-    if (client->stream != NULL)
-        node_later(client->door->node, &client->later);
-    else if (client->detached && client->steps_done < client->steps.size && client->door->listener != NULL)
+    if (client->base.stream != NULL)
+        connection_wake(client);
+    else if (client->detached && client->steps_done < client->steps.size && !client->redis->server->stopping)
         batches_add(client);
     else
         redis_free(client);
 }
 
 /* ---- bytes in ---- */
-
-/* false: the connection goes on when its replies have been sent. */
-static bool has_room(struct redis_client *client)
-{
-    size_t most = client->door->node->options->settings.client_queue_bytes_max;
-    if (net_stream_queued(client->stream) <= (is_stranger(client) ? STRANGER_BYTES_MAX : most)) return true;
-    net_stream_want_drained(client->stream);
-    return false;
-}
 
 static void add_reply(struct redis_client *client, struct slice reply)
 {
@@ -380,55 +365,47 @@ static void add_reply(struct redis_client *client, struct slice reply)
 /* Serves commands until one must wait. true: all complete ones are served. */
 static bool read_commands(struct redis_client *client)
 {
-    struct redis *door = client->door;
+    struct redis *redis = client->redis;
     uint64_t until_us = 0;
     while (!client->sealed && !client->quits && client->announced == 0 && client->steps.size < STEPS_BYTES &&
-           has_room(client)) {
-        struct redis_call call = {client, .out = {&door->reply, client->three, channels_receivers, door}};
+           !connection_is_backlogged(&client->base)) {
+        struct redis_call call = {client, .out = {&redis->reply, client->three, channels_receivers, redis}};
         struct error error;
         size_t used;
-        buffer_clear(&door->reply);
-        enum error_code code = resp_parse(&client->parser, net_stream_input(client->stream), redis_bytes_max(client),
-                                          &door->command, &used, &error);
+        buffer_clear(&redis->reply);
+        enum error_code code = resp_parse(&client->parser, net_stream_input(client->base.stream),
+                                          redis_bytes_max(client), &redis->command, &used, &error);
         if (code == ERROR_OK && used == 0) return true;
         if (code != ERROR_OK) {
             resp_error(&call.out, "ERR %s", error.text);
             client->quits = code == ERROR_BAD_REQUEST;
             client->aborted = client->multi;
-        } else if (door->command.count > 0) {
-            call.words = door->command.words;
-            call.count = door->command.count;
+        } else if (redis->command.count > 0) {
+            call.words = redis->command.words;
+            call.count = redis->command.count;
             redis_serve(&call);
             if (call.again) break;
             if (client->announced != 0) remote_hold(client);
             client->awaited = AWAIT_NONE;
-            door->node->metrics.redis_commands++;
+            redis->server->metrics.redis_commands++;
         }
-        net_stream_consume(client->stream, used);
-        if (door->reply.size == 0) continue;
-        add_reply(client, buffer_slice(&door->reply));
+        net_stream_consume(client->base.stream, used);
+        if (redis->reply.size == 0) continue;
+        add_reply(client, buffer_slice(&redis->reply));
         if (until_us == 0) {
             until_us = net_now_us() + SERVING_US;
         } else if (net_now_us() >= until_us) {
-            node_later(door->node, &client->later);
+            connection_wake(client);
             break;
         }
     }
     return false;
 }
 
-static void finish(struct redis_client *client)
-{
-    struct net_stream *stream = client->stream;
-    client->stream = NULL;
-    redis_close(client);
-    net_stream_finish(stream);
-}
-
 static void go_on(struct redis_client *client)
 {
     if (client->stage == REDIS_RESUMES && client->steps_done == client->steps.size) {
-        if (client->steps.capacity > KEPT_BYTES && net_stream_input(client->stream).size == 0)
+        if (client->steps.capacity > KEPT_BYTES && net_stream_input(client->base.stream).size == 0)
             buffer_deinit(&client->steps);
         client->steps.size = client->steps_done = 0;
         client->writes = client->sealed = false;
@@ -437,17 +414,18 @@ static void go_on(struct redis_client *client)
     bool starves = client->stage == REDIS_READS && read_commands(client);
     if (client->stage == REDIS_READS && client->steps.size > 0) client->stage = REDIS_RESUMES;
     bool blocked = client->wait != NULL && client->wait->otherwise.size > 0 && client->stage != REDIS_QUEUED;
-    if ((client->stage == REDIS_READS && (client->quits || (client->ended && starves))) || (client->ended && blocked)) {
-        finish(client);
+    if ((client->stage == REDIS_READS && (client->quits || (client->base.ended && starves))) ||
+        (client->base.ended && blocked)) {
+        connection_finish(&client->base);
         return;
     }
-    if (client->stage == REDIS_RESUMES && has_room(client)) batches_add(client);
-    if (client->stage == REDIS_WAITS && client->tickets.count == 0) ask(client);
-    size_t ahead = is_stranger(client) ? STRANGER_BYTES_MAX : AHEAD_BYTES;
-    if (!starves && net_stream_input(client->stream).size > ahead)
-        net_stream_pause(client->stream);
+    if (client->stage == REDIS_RESUMES && !connection_is_backlogged(&client->base)) batches_add(client);
+    if (client->stage == REDIS_WAITS && client->base.pending.count == 0) ask(client);
+    size_t ahead = connection_is_anonymous(&client->base) ? ANONYMOUS_BYTES_MAX : AHEAD_BYTES;
+    if (!starves && net_stream_input(client->base.stream).size > ahead)
+        net_stream_pause(client->base.stream);
     else
-        net_stream_resume(client->stream);
+        net_stream_resume(client->base.stream);
 }
 
 /* ---- a connection's life ---- */
@@ -464,20 +442,8 @@ static void pump(void *context)
 static void ended(void *context)
 {
     struct redis_client *client = context;
-    client->ended = true;
+    client->base.ended = true;
     pump(client);
-}
-
-static void drained(void *context)
-{
-    struct redis_client *client = context;
-    node_later(client->door->node, &client->later);
-}
-
-static void closed(void *client, const char *why)
-{
-    (void)why;
-    redis_close(client);
 }
 
 void redis_free(struct redis_client *client)
@@ -489,81 +455,59 @@ void redis_free(struct redis_client *client)
 void redis_close(void *context)
 {
     struct redis_client *client = context;
-    struct node *node = client->door->node;
-    net_stream_close(client->stream);
-    client->stream = NULL;
-    client->door->clients--;
-    cancel_all(node, &client->tickets);
-    node_forget_later(node, &client->later);
-    place_leave(node, &client->place);
+    connection_deinit(&client->base);
+    client->redis->clients--;
     end_wait(client);
     remote_forget(client);
     redis_forget(client);
     if (client->stage != REDIS_QUEUED) redis_free(client);
 }
 
-static uint64_t idle_since_ms(const void *context)
+static bool is_busy(const void *context)
 {
     const struct redis_client *client = context;
-    return client->stage != REDIS_READS || client->subscriptions > 0 ? 0 : net_stream_active_ms(client->stream);
+    return client->stage != REDIS_READS || client->subscriptions > 0;
 }
 
-static void accepted(void *context, struct net_stream *stream)
+void redis_accept(struct server *server, struct net_stream *stream)
 {
-    static const struct net_stream_events events = {pump, ended, drained, closed};
-    struct node *node = context;
-    listener_shed(node);
-    struct redis_client *client = memory_zero(1, sizeof *client);
-    client->place = (struct place){.idle_since_ms = idle_since_ms, .vacate = redis_close, .context = client};
-    if (!place_take(node, &client->place)) {
-        net_stream_close(stream);
-        memory_free(client);
-        return;
-    }
-    client->door = node->redis;
-    client->stream = stream;
-    client->later = (struct later){.run = pump, .context = client};
-    client->id = ++node->redis->last_id;
-    client->began_ms = net_turn_ms(node->net);
-    node->redis->clients++;
-    guard_greet(node, &client->place, stream);
-    net_stream_bind(stream, &events, client);
-    struct tls *tls = guard_serve(node);
-    if (tls != NULL) net_stream_secure(stream, tls);
+    static const struct connection_type type = {
+        .size = sizeof(struct redis_client),
+        .events = {pump, ended, connection_wake, connection_broken},
+        .uses_certificate = true,
+        .anonymous_bytes_max = ANONYMOUS_BYTES_MAX,
+        .is_busy = is_busy,
+        .close = redis_close,
+    };
+    struct redis_client *client = connection_new(server, &type, stream, false);
+    if (client == NULL) return;
+    client->redis = server->redis;
+    client->id = ++server->redis->last_id;
+    client->began_ms = net_turn_ms(server->net);
+    server->redis->clients++;
 }
 
 /* ---- the port ---- */
 
-enum error_code redis_open(struct node *node, struct error *error)
+void redis_open(struct server *server)
 {
-    if (node->options->redis == NULL) return ERROR_OK;
-    struct redis *door = node->redis = memory_zero(1, sizeof *door);
-    door->node = node;
-    batches_open(door);
-    channels_open(door);
-    remote_open(door);
-    return listener_listen(node, node->options->redis, "--redis", accepted, &door->listener, error);
+    struct redis *redis = server->redis = memory_zero(1, sizeof *redis);
+    redis->server = server;
+    batches_open(redis);
+    channels_open(redis);
+    remote_open(redis);
 }
 
-void redis_shut(struct node *node)
+void redis_end(struct server *server)
 {
-    if (node->redis == NULL) return;
-    net_listener_close(node->redis->listener);
-    node->redis->listener = NULL;
-}
-
-void redis_end(struct node *node)
-{
-    struct redis *door = node->redis;
-    if (door == NULL) return;
-    assert(door->clients == 0);
-    redis_shut(node);
-    fsm_subscribe(node->fsm, NULL);
-    batches_close(door);
-    remote_close(door);
-    resp_command_deinit(&door->command);
-    buffer_deinit(&door->reply);
-    memory_free(door->subscriptions);
-    memory_free(door);
-    node->redis = NULL;
+    struct redis *redis = server->redis;
+    assert(redis->clients == 0);
+    fsm_subscribe(server->fsm, NULL);
+    batches_close(redis);
+    remote_close(redis);
+    resp_command_deinit(&redis->command);
+    buffer_deinit(&redis->reply);
+    memory_free(redis->subscriptions);
+    memory_free(redis);
+    server->redis = NULL;
 }

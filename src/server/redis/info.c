@@ -8,21 +8,22 @@
 
 static void describe_client(const struct redis_client *client, struct buffer *out)
 {
-    uint64_t now_ms = net_turn_ms(client->door->node->net);
-    buffer_append_format(out,
-                         "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
-                         "resp=%d\n",
-                         client->id, net_stream_name(client->stream), client->name ? client->name : "",
-                         (now_ms - client->began_ms) / 1000, (now_ms - net_stream_active_ms(client->stream)) / 1000,
-                         client->database, client->subscriptions,
-                         client->place.access.name[0] ? client->place.access.name : "default", client->three ? 3 : 2);
+    uint64_t now_ms = net_turn_ms(client->redis->server->net);
+    buffer_append_format(
+        out,
+        "id=%" PRIu64 " addr=%s name=%s age=%" PRIu64 " idle=%" PRIu64 " db=%u sub=%zu user=%s "
+        "resp=%d\n",
+        client->id, net_stream_name(client->base.stream), client->name ? client->name : "",
+        (now_ms - client->began_ms) / 1000, (now_ms - net_stream_active_ms(client->base.stream)) / 1000,
+        client->database, client->subscriptions,
+        client->base.principal.access.name[0] ? client->base.principal.access.name : "default", client->three ? 3 : 2);
 }
 
 /* Below the role operate, a client sees only the connections that have a token of its own name. */
-static bool may_see(const struct redis_client *client, const struct place *other)
+static bool may_see(const struct redis_client *client, const struct connection *other)
 {
-    const struct access *access = &client->place.access;
-    return access->role >= ROLE_OPERATE || strcmp(access->name, other->access.name) == 0;
+    const struct access *access = &client->base.principal.access;
+    return access->role >= ROLE_OPERATE || strcmp(access->name, other->principal.access.name) == 0;
 }
 
 void server_client(struct redis_call *call)
@@ -43,9 +44,9 @@ void server_client(struct redis_call *call)
         resp_status(&call->out, "OK");
     } else if ((all || redis_is(what, "INFO")) && bare) {
         struct buffer text = {0};
-        for (const struct place *at = client->door->node->places.newest; at != NULL; at = at->next) {
-            if (at->vacate == redis_close && (all ? may_see(client, at) : at->context == client))
-                describe_client(at->context, &text);
+        for (const struct connection *at = client->redis->server->connections.newest; at != NULL; at = at->next) {
+            if (at->type == client->base.type && (all ? may_see(client, at) : at == &client->base))
+                describe_client((const struct redis_client *)at, &text);
         }
         resp_verbatim(&call->out, buffer_slice(&text));
         buffer_deinit(&text);
@@ -73,7 +74,7 @@ void server_command(struct redis_call *call)
     const struct resp_writer out = {.out = &described, .three = call->out.three};
     size_t owns, apps, count = 0;
     const struct redis_command *own = redis_own_rows(&owns);
-    const struct fsm_redis *app = fsm_redis_rows(call->client->door->node->fsm, &apps);
+    const struct fsm_redis *app = fsm_redis_rows(call->client->redis->server->fsm, &apps);
     for (size_t i = 0; i < owns; i++) {
         if (redis_app_row(call, own[i].name) != NULL) continue;
         describe_command(&out, own[i].name, own[i].arity, "fast");
@@ -135,23 +136,23 @@ __attribute__((format(printf, 4, 5))) static void info_section(const struct redi
 /* Every node takes writes, so each says that it is a master. */
 void server_info(struct redis_call *call)
 {
-    const struct redis *door = call->client->door;
-    const struct node *node = door->node;
-    const struct host_load load = host_load(node->host);
+    const struct redis *redis = call->client->redis;
+    const struct server *server = redis->server;
+    const struct host_load load = host_load(server->host);
     struct buffer text = {0};
     info_section(call, &text, "Server",
                  "redis_version:" REDIS_VERSION "\r\nredis_mode:standalone\r\nmoonclave_version:" MOONCLAVE_VERSION
                  "\r\nmoonclave_node:%s\r\nprocess_id:%d\r\nuptime_in_seconds:%" PRIu64,
-                 node->options->id, (int)uv_os_getpid(), (net_turn_ms(node->net) - node->started_ms) / 1000);
+                 server->options.id, (int)uv_os_getpid(), (net_turn_ms(server->net) - server->started_ms) / 1000);
     info_section(call, &text, "Clients", "connected_clients:%" PRIu64 "\r\nmaxclients:%zu\r\nblocked_clients:%" PRIu64,
-                 door->clients, node->clients_max, door->blocked);
+                 redis->clients, server_clients_max(server), redis->blocked);
     info_section(call, &text, "Memory",
                  "used_memory:%" PRIu64 "\r\nmaxmemory:%" PRIu64 "\r\nmaxmemory_policy:noeviction", load.state_bytes,
                  load.state_bytes_max);
     info_section(call, &text, "Persistence", "loading:0\r\naof_enabled:1");
     info_section(call, &text, "Stats", "total_connections_received:%" PRIu64 "\r\ntotal_commands_processed:%" PRIu64,
-                 door->last_id, node->metrics.redis_commands);
-    info_section(call, &text, "Replication", "role:master\r\nmoonclave_is_leader:%d", host_is_leader(node->host));
+                 redis->last_id, server->metrics.redis_commands);
+    info_section(call, &text, "Replication", "role:master\r\nmoonclave_is_leader:%d", host_is_leader(server->host));
     info_section(call, &text, "Cluster", "cluster_enabled:0");
     resp_verbatim(&call->out, buffer_slice(&text));
     buffer_deinit(&text);
@@ -160,14 +161,14 @@ void server_info(struct redis_call *call)
 /* Each write that was answered is on the disks of a majority: on one node, and on so many others. */
 void server_wait(struct redis_call *call)
 {
-    struct node *node = call->client->door->node;
+    struct server *server = call->client->redis->server;
     struct slice member, role;
     int64_t number, voters = 0;
     uint32_t count = 0;
     if (!redis_integer(call, 1, &number) || !redis_integer(call, 2, &number)) return;
-    buffer_clear(&node->scratch);
-    host_members(node->host, &node->scratch);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&node->scratch));
+    buffer_clear(&server->scratch);
+    host_members(server->host, &server->scratch);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&server->scratch));
     for (mp_read_array(&reader, &count); count > 0 && mp_skip(&reader, &member); count--)
         voters += mp_get_string(member, "role", &role) && redis_is(role, "voter");
     resp_integer(&call->out, voters / 2);

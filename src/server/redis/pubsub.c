@@ -81,12 +81,12 @@ static int compare(const struct subscription *a, const struct subscription *b)
 }
 
 /* Where it is, or belongs. Without a client and a peer: the first of that name. */
-static size_t place_of(const struct redis *door, const struct subscription *wanted)
+static size_t place_of(const struct redis *redis, const struct subscription *wanted)
 {
-    size_t low = 0, high = door->subscription_count;
+    size_t low = 0, high = redis->subscription_count;
     while (low < high) {
         size_t middle = (low + high) / 2;
-        if (compare(door->subscriptions[middle], wanted) < 0)
+        if (compare(redis->subscriptions[middle], wanted) < 0)
             low = middle + 1;
         else
             high = middle;
@@ -94,33 +94,33 @@ static size_t place_of(const struct redis *door, const struct subscription *want
     return low;
 }
 
-static bool is_at(const struct redis *door, size_t at, const struct subscription *wanted)
+static bool is_at(const struct redis *redis, size_t at, const struct subscription *wanted)
 {
-    return at < door->subscription_count && compare(door->subscriptions[at], wanted) == 0;
+    return at < redis->subscription_count && compare(redis->subscriptions[at], wanted) == 0;
 }
 
-static bool is_name_at(const struct redis *door, size_t at, const struct subscription *wanted)
+static bool is_name_at(const struct redis *redis, size_t at, const struct subscription *wanted)
 {
-    return at < door->subscription_count && compare_names(door->subscriptions[at], wanted) == 0;
+    return at < redis->subscription_count && compare_names(redis->subscriptions[at], wanted) == 0;
 }
 
-static size_t first_pattern(const struct redis *door)
+static size_t first_pattern(const struct redis *redis)
 {
-    return place_of(door, &(struct subscription){.pattern = true});
+    return place_of(redis, &(struct subscription){.pattern = true});
 }
 
-static void add(struct redis *door, size_t at, struct subscription wanted)
+static void add(struct redis *redis, size_t at, struct subscription wanted)
 {
     struct subscription *copy = memory_alloc(sizeof *copy + wanted.name.size);
     *copy = wanted;
     copy->name.data = memcpy(copy + 1, wanted.name.data, wanted.name.size);
-    door->subscriptions = memory_grow(door->subscriptions, door->subscription_count, &door->subscription_capacity,
-                                      sizeof(struct subscription *));
-    memmove(door->subscriptions + at + 1, door->subscriptions + at,
-            (door->subscription_count++ - at) * sizeof(struct subscription *));
-    door->subscriptions[at] = copy;
+    redis->subscriptions = memory_grow(redis->subscriptions, redis->subscription_count, &redis->subscription_capacity,
+                                       sizeof(struct subscription *));
+    memmove(redis->subscriptions + at + 1, redis->subscriptions + at,
+            (redis->subscription_count++ - at) * sizeof(struct subscription *));
+    redis->subscriptions[at] = copy;
     if (wanted.client == NULL) return;
-    wanted.client->announced = remote_announce(door, true, wanted.pattern, wanted.name);
+    wanted.client->announced = remote_announce(redis, true, wanted.pattern, wanted.name);
     wanted.client->subscriptions++;
     wanted.client->subscribed_bytes += SUBSCRIPTION_BYTES + wanted.name.size;
 }
@@ -129,51 +129,51 @@ static void release(struct subscription *subscription)
 {
     struct redis_client *client = subscription->client;
     if (client != NULL) {
-        client->announced = remote_announce(client->door, false, subscription->pattern, subscription->name);
+        client->announced = remote_announce(client->redis, false, subscription->pattern, subscription->name);
         client->subscriptions--;
         client->subscribed_bytes -= SUBSCRIPTION_BYTES + subscription->name.size;
     }
     memory_free(subscription);
 }
 
-static void remove_at(struct redis *door, size_t at)
+static void remove_at(struct redis *redis, size_t at)
 {
-    release(door->subscriptions[at]);
-    memmove(door->subscriptions + at, door->subscriptions + at + 1,
-            (--door->subscription_count - at) * sizeof(struct subscription *));
+    release(redis->subscriptions[at]);
+    memmove(redis->subscriptions + at, redis->subscriptions + at + 1,
+            (--redis->subscription_count - at) * sizeof(struct subscription *));
 }
 
 /* ---- other nodes ---- */
 
-void channels_announce_all(struct redis *door)
+void channels_announce_all(struct redis *redis)
 {
-    for (size_t i = 0; i < door->subscription_count; i++) {
-        const struct subscription *one = door->subscriptions[i];
-        if (one->client != NULL) remote_announce(door, true, one->pattern, one->name);
+    for (size_t i = 0; i < redis->subscription_count; i++) {
+        const struct subscription *one = redis->subscriptions[i];
+        if (one->client != NULL) remote_announce(redis, true, one->pattern, one->name);
     }
 }
 
-void channels_change_remote(struct redis *door, uint64_t peer, bool added, bool pattern, struct slice name)
+void channels_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name)
 {
     const struct subscription wanted = {pattern, name, .peer = peer};
-    size_t at = place_of(door, &wanted);
+    size_t at = place_of(redis, &wanted);
     if (added)
-        add(door, at, wanted);
-    else if (is_at(door, at, &wanted))
-        remove_at(door, at);
+        add(redis, at, wanted);
+    else if (is_at(redis, at, &wanted))
+        remove_at(redis, at);
 }
 
-void channels_forget_remote(struct redis *door, uint64_t peer)
+void channels_forget_remote(struct redis *redis, uint64_t peer)
 {
     size_t kept = 0;
-    for (size_t i = 0; i < door->subscription_count; i++) {
-        struct subscription *one = door->subscriptions[i];
+    for (size_t i = 0; i < redis->subscription_count; i++) {
+        struct subscription *one = redis->subscriptions[i];
         if (one->peer == peer)
             release(one);
         else
-            door->subscriptions[kept++] = one;
+            redis->subscriptions[kept++] = one;
     }
-    door->subscription_count = kept;
+    redis->subscription_count = kept;
 }
 
 /* ---- commands ---- */
@@ -200,13 +200,13 @@ void channels_subscribe(struct redis_call *call)
     }
     for (size_t i = 1; i < call->count; i++) {
         wanted.name = call->words[i];
-        size_t at = place_of(client->door, &wanted);
+        size_t at = place_of(client->redis, &wanted);
         if (client->subscribed_bytes > redis_bytes_max(client)) {
             resp_error(&call->out, "ERR this connection has too many subscriptions: open another");
         } else if (wanted.pattern && wanted.name.size > NAME_BYTES_MAX) {
             resp_error(&call->out, "ERR a pattern has at most %d bytes", NAME_BYTES_MAX);
         } else {
-            if (!is_at(client->door, at, &wanted)) add(client->door, at, wanted);
+            if (!is_at(client->redis, at, &wanted)) add(client->redis, at, wanted);
             confirm(call, wanted.pattern ? "psubscribe" : "subscribe", &wanted.name, client->subscriptions);
         }
     }
@@ -215,18 +215,18 @@ void channels_subscribe(struct redis_call *call)
 /* With a call: those of one kind, and confirms each. */
 static void leave(struct redis_client *client, struct redis_call *call, bool pattern, const char *what)
 {
-    struct redis *door = client->door;
+    struct redis *redis = client->redis;
     size_t kept = 0;
-    for (size_t i = 0; i < door->subscription_count; i++) {
-        struct subscription *one = door->subscriptions[i];
+    for (size_t i = 0; i < redis->subscription_count; i++) {
+        struct subscription *one = redis->subscriptions[i];
         if (one->client != client || (call != NULL && one->pattern != pattern)) {
-            door->subscriptions[kept++] = one;
+            redis->subscriptions[kept++] = one;
             continue;
         }
         if (call != NULL) confirm(call, what, &one->name, client->subscriptions - 1);
         release(one);
     }
-    door->subscription_count = kept;
+    redis->subscription_count = kept;
 }
 
 void channels_leave(struct redis_client *client)
@@ -237,27 +237,27 @@ void channels_leave(struct redis_client *client)
 void channels_unsubscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
-    struct redis *door = client->door;
+    struct redis *redis = client->redis;
     struct subscription wanted = {.pattern = redis_is(call->words[0], "PUNSUBSCRIBE"), .client = client};
     const char *what = wanted.pattern ? "punsubscribe" : "unsubscribe";
     if (call->count == 1) leave(client, call, wanted.pattern, what);
     if (call->count == 1 && call->out.out->size == 0) confirm(call, what, NULL, client->subscriptions);
     for (size_t i = 1; i < call->count; i++) {
         wanted.name = call->words[i];
-        size_t at = place_of(door, &wanted);
-        if (is_at(door, at, &wanted)) remove_at(door, at);
+        size_t at = place_of(redis, &wanted);
+        if (is_at(redis, at, &wanted)) remove_at(redis, at);
         confirm(call, what, &wanted.name, client->subscriptions);
     }
 }
 
 /* The different names from `at` to `end` that match the pattern, if there is one. Writes them if `out` is given. */
-static size_t list_names(const struct redis *door, size_t at, size_t end, const struct slice *pattern,
+static size_t list_names(const struct redis *redis, size_t at, size_t end, const struct slice *pattern,
                          const struct resp_writer *out)
 {
     size_t count = 0;
     for (; at < end; at++) {
-        const struct subscription *one = door->subscriptions[at];
-        if (at > 0 && compare_names(door->subscriptions[at - 1], one) == 0) continue;
+        const struct subscription *one = redis->subscriptions[at];
+        if (at > 0 && compare_names(redis->subscriptions[at - 1], one) == 0) continue;
         if (pattern != NULL && !channels_match(*pattern, one->name)) continue;
         if (out != NULL) resp_string(out, one->name);
         count++;
@@ -267,22 +267,22 @@ static size_t list_names(const struct redis *door, size_t at, size_t end, const 
 
 void channels_describe(struct redis_call *call)
 {
-    const struct redis *door = call->client->door;
-    size_t patterns = first_pattern(door);
-    if (!door->node->caught_up) { /* it has just started, and may not have heard from the other nodes */
+    const struct redis *redis = call->client->redis;
+    size_t patterns = first_pattern(redis);
+    if (!redis->server->caught_up) { /* it has just started, and may not have heard from the other nodes */
         redis_await(call);
     } else if (redis_is(call->words[1], "CHANNELS") && call->count <= 3) {
         const struct slice *pattern = call->count == 3 ? &call->words[2] : NULL;
-        resp_head(&call->out, RESP_ARRAY, list_names(door, 0, patterns, pattern, NULL));
-        list_names(door, 0, patterns, pattern, &call->out);
+        resp_head(&call->out, RESP_ARRAY, list_names(redis, 0, patterns, pattern, NULL));
+        list_names(redis, 0, patterns, pattern, &call->out);
     } else if (redis_is(call->words[1], "NUMPAT") && call->count == 2) {
-        resp_integer(&call->out, (int64_t)list_names(door, patterns, door->subscription_count, NULL, NULL));
+        resp_integer(&call->out, (int64_t)list_names(redis, patterns, redis->subscription_count, NULL, NULL));
     } else if (redis_is(call->words[1], "NUMSUB")) {
         resp_head(&call->out, RESP_ARRAY, 2 * (call->count - 2));
         for (size_t i = 2; i < call->count; i++) {
             const struct subscription wanted = {.name = call->words[i]};
-            size_t first = place_of(door, &wanted), at = first;
-            while (is_name_at(door, at, &wanted)) at++;
+            size_t first = place_of(redis, &wanted), at = first;
+            while (is_name_at(redis, at, &wanted)) at++;
             resp_string(&call->out, wanted.name);
             resp_integer(&call->out, (int64_t)(at - first));
         }
@@ -295,20 +295,21 @@ void channels_describe(struct redis_call *call)
 
 static void drop(struct redis_client *client, const char *why)
 {
-    struct node *node = client->door->node;
-    if (!client->dropped && node_may_log(node, &node->bad_client, NULL))
-        log_write(LOG_LEVEL_WARN, "redis", "closed a subscriber, %s: %s", net_stream_name(client->stream), why);
+    struct server *server = client->redis->server;
+    if (!client->dropped && net_may_log(server->net, &server->bad_client, NULL))
+        log_write(LOG_LEVEL_WARN, "redis", "closed a subscriber, %s: %s", net_stream_name(client->base.stream), why);
     client->dropped = true;
-    node_later(node, &client->later);
+    connection_wake(client);
 }
 
 /* While a new api.lua loads, the roles of the last one apply. */
 static bool may_listen(struct redis_client *client)
 {
-    const struct node *node = client->door->node;
-    guard_review(node, &client->place);
-    enum role needed = node->api_failed ? ROLE_ADMIN : outline_access(node->outline, slice_text(REDIS_CHANNELS_NAME));
-    return client->place.access.role >= ROLE_READ && client->place.access.role >= needed;
+    const struct server *server = client->redis->server;
+    auth_recheck(server, &client->base.principal);
+    enum role needed =
+        server->app.api_failed ? ROLE_ADMIN : outline_access(server->app.outline, slice_text(REDIS_CHANNELS_NAME));
+    return client->base.principal.access.role >= ROLE_READ && client->base.principal.access.role >= needed;
 }
 
 static void deliver(const struct subscription *to, struct slice channel, struct slice message)
@@ -316,8 +317,8 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
     struct redis_client *client = to->client;
     if (client == NULL) return;
     if (!may_listen(client)) drop(client, "its token is no longer valid, or lacks the role that the app asks for");
-    size_t unread = net_stream_queued(client->stream) + client->held.size;
-    if (unread > client->door->node->options->settings.client_queue_bytes_max)
+    size_t unread = net_stream_queued(client->base.stream) + client->held.size;
+    if (unread > client->redis->server->settings->client_queue_bytes_max)
         drop(client, "it does not read its messages (client_queue_bytes_max)");
     if (client->dropped) return;
     const struct resp_writer out = redis_writer(client);
@@ -329,43 +330,43 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
 }
 
 /* Delivers the message to this node's subscribers. Without a message it counts those of all nodes. */
-static uint64_t reach(const struct redis *door, struct slice channel, const struct slice *message)
+static uint64_t reach(const struct redis *redis, struct slice channel, const struct slice *message)
 {
     const struct subscription wanted = {.name = channel};
     uint64_t count = 0;
-    for (size_t at = place_of(door, &wanted); is_name_at(door, at, &wanted); at++, count++) {
-        if (message != NULL) deliver(door->subscriptions[at], channel, *message);
+    for (size_t at = place_of(redis, &wanted); is_name_at(redis, at, &wanted); at++, count++) {
+        if (message != NULL) deliver(redis->subscriptions[at], channel, *message);
     }
-    for (size_t at = first_pattern(door); at < door->subscription_count; at++) {
-        if (message != NULL && door->subscriptions[at]->client == NULL) continue;
-        if (!channels_match(door->subscriptions[at]->name, channel)) continue;
-        if (message != NULL) deliver(door->subscriptions[at], channel, *message);
+    for (size_t at = first_pattern(redis); at < redis->subscription_count; at++) {
+        if (message != NULL && redis->subscriptions[at]->client == NULL) continue;
+        if (!channels_match(redis->subscriptions[at]->name, channel)) continue;
+        if (message != NULL) deliver(redis->subscriptions[at], channel, *message);
         count++;
     }
     return count;
 }
 
-uint64_t channels_receivers(void *door, struct slice channel)
+uint64_t channels_receivers(void *redis, struct slice channel)
 {
-    return reach(door, channel, NULL);
+    return reach(redis, channel, NULL);
 }
 
-static void published(void *door, struct slice channel, struct slice message)
+static void published(void *redis, struct slice channel, struct slice message)
 {
-    reach(door, channel, &message);
+    reach(redis, channel, &message);
 }
 
 static void skipped(void *context)
 {
-    const struct redis *door = context;
-    for (size_t i = 0; i < door->subscription_count; i++) {
-        struct redis_client *client = door->subscriptions[i]->client;
+    const struct redis *redis = context;
+    for (size_t i = 0; i < redis->subscription_count; i++) {
+        struct redis_client *client = redis->subscriptions[i]->client;
         if (client != NULL) drop(client, "this node has restored a snapshot, which holds no messages");
     }
 }
 
-void channels_open(struct redis *door)
+void channels_open(struct redis *redis)
 {
-    door->subscriber = (struct fsm_subscriber){door, published, skipped};
-    fsm_subscribe(door->node->fsm, &door->subscriber);
+    redis->subscriber = (struct fsm_subscriber){redis, published, skipped};
+    fsm_subscribe(redis->server->fsm, &redis->subscriber);
 }

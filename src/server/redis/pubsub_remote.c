@@ -36,13 +36,13 @@ struct peer {
 };
 
 struct redis_remote {
-    struct redis *door;
+    struct redis *redis;
     struct peer *peers;
     struct peer *only; /* `changes` is a part of the whole list, for this peer; null: it is for all */
     struct buffer changes;
     uint64_t sequence, last_number;
     struct redis_client *held; /* linked by next_held */
-    struct later later;
+    struct deferred deferred;
     uv_timer_t timer;
 };
 
@@ -57,6 +57,12 @@ static struct peer *peer_of(struct redis_remote *remote, const struct raft_id *i
     return *at;
 }
 
+static bool is_connected(const struct redis_remote *remote, const struct peer *peer)
+{
+    const struct server_ports *ports = &remote->redis->server->ports;
+    return ports->is_connected(ports->context, &peer->id);
+}
+
 /* ---- clients that wait for acknowledgements ---- */
 
 /* The sequence up to which all peers that answer have acknowledged. */
@@ -64,8 +70,8 @@ static uint64_t acknowledged_up_to(const struct redis_remote *remote)
 {
     uint64_t sequence = remote->sequence;
     for (const struct peer *peer = remote->peers; peer != NULL; peer = peer->next) {
-        bool awaited = peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS &&
-                       peers_connected(remote->door->node, &peer->id);
+        bool awaited =
+            peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS && is_connected(remote, peer);
         if (awaited && peer->acknowledged < sequence) sequence = peer->acknowledged;
     }
     return sequence;
@@ -81,22 +87,22 @@ static void release_clients(struct redis_remote *remote)
         }
         *at = client->next_held;
         client->announced = 0;
-        buffer_append_slice(net_stream_output(client->stream), buffer_slice(&client->held));
+        buffer_append_slice(net_stream_output(client->base.stream), buffer_slice(&client->held));
         buffer_deinit(&client->held);
-        node_later(remote->door->node, &client->later);
+        connection_wake(client);
     }
 }
 
 void remote_hold(struct redis_client *client)
 {
-    client->next_held = client->door->remote->held;
-    client->door->remote->held = client;
+    client->next_held = client->redis->remote->held;
+    client->redis->remote->held = client;
 }
 
 void remote_forget(struct redis_client *client)
 {
     if (client->announced == 0) return;
-    struct redis_client **at = &client->door->remote->held;
+    struct redis_client **at = &client->redis->remote->held;
     while (*at != client) at = &(*at)->next_held;
     *at = client->next_held;
     buffer_deinit(&client->held);
@@ -107,13 +113,14 @@ void remote_forget(struct redis_client *client)
 /* A frame that cannot be sent leaves a gap, which the peer finds with the next one. */
 static void send_changes(struct redis_remote *remote)
 {
+    const struct server_ports *ports = &remote->redis->server->ports;
     struct wire_frame frame = {WIRE_SUBSCRIPTIONS, .subscriptions.changes = buffer_slice(&remote->changes)};
     remote->sequence++;
     for (struct peer *peer = remote->peers; peer != NULL; peer = peer->next) {
         if (remote->only != NULL && peer != remote->only) continue;
         frame.subscriptions.previous = peer->sent;
         frame.subscriptions.sequence = peer->sent = remote->sequence;
-        (void)peers_send_frame(remote->door->node, &peer->id, &frame);
+        ports->send_frame(ports->context, &peer->id, &frame);
     }
     buffer_deinit(&remote->changes);
 }
@@ -123,14 +130,15 @@ static void send_list(struct redis_remote *remote, struct peer *peer)
     if (remote->changes.size > 0) send_changes(remote);
     remote->only = peer;
     peer->sent = 0;
-    channels_announce_all(remote->door);
+    channels_announce_all(remote->redis);
     send_changes(remote);
     remote->only = NULL;
 }
 
-static void send_ack(struct node *node, const struct raft_id *to, uint64_t sequence)
+static void send_ack(struct server *server, const struct raft_id *to, uint64_t sequence)
 {
-    (void)peers_send_frame(node, to, &(struct wire_frame){WIRE_SUBSCRIPTIONS_ACK, .subscriptions_ack = {sequence}});
+    const struct wire_frame frame = {WIRE_SUBSCRIPTIONS_ACK, .subscriptions_ack = {sequence}};
+    server->ports.send_frame(server->ports.context, to, &frame);
 }
 
 static void end_turn(void *context)
@@ -141,33 +149,33 @@ static void end_turn(void *context)
 }
 
 /* A name is shorter than entry_bytes_max, and a frame has room for that. */
-uint64_t remote_announce(struct redis *door, bool added, bool pattern, struct slice name)
+uint64_t remote_announce(struct redis *redis, bool added, bool pattern, struct slice name)
 {
-    struct redis_remote *remote = door->remote;
+    struct redis_remote *remote = redis->remote;
     if (remote->peers == NULL) return 0;
-    size_t most = door->node->options->settings.entry_bytes_max / 2;
+    size_t most = redis->server->settings->entry_bytes_max / 2;
     if (remote->changes.size > 0 && remote->changes.size + name.size > most) send_changes(remote);
     mp_write_boolean(&remote->changes, added);
     mp_write_boolean(&remote->changes, pattern);
     mp_write_string(&remote->changes, name);
-    node_later(door->node, &remote->later);
+    net_defer(redis->server->net, &remote->deferred);
     return remote->sequence + 1;
 }
 
-void redis_peer_reached(struct node *node, const struct raft_id *id)
+void server_peer_connected(struct server *server, const struct raft_id *id)
 {
-    if (node->redis == NULL) return;
-    struct peer *peer = peer_of(node->redis->remote, id);
+    if (server->redis == NULL) return;
+    struct peer *peer = peer_of(server->redis->remote, id);
     peer->unanswered_ticks = 0;
-    send_list(node->redis->remote, peer);
-    if (peer->received != 0) send_ack(node, id, peer->received); /* it could not be sent before */
+    send_list(server->redis->remote, peer);
+    if (peer->received != 0) send_ack(server, id, peer->received); /* it could not be sent before */
 }
 
 /* ---- receiving ---- */
 
 static void forget_list(struct redis_remote *remote, struct peer *peer)
 {
-    if (peer->received != 0) channels_forget_remote(remote->door, peer->number);
+    if (peer->received != 0) channels_forget_remote(remote->redis, peer->number);
     peer->received = 0;
 }
 
@@ -178,13 +186,13 @@ static void take_changes(struct redis_remote *remote, struct peer *peer, const s
     bool added, pattern;
     if (frame->previous == 0) forget_list(remote, peer);
     if (frame->previous != peer->received || frame->sequence == 0) {
-        send_ack(remote->door->node, &peer->id, 0);
+        send_ack(remote->redis->server, &peer->id, 0);
         return;
     }
     while (mp_read_boolean(&reader, &added) && mp_read_boolean(&reader, &pattern) && mp_read_string(&reader, &name))
-        channels_change_remote(remote->door, peer->number, added, pattern, name);
+        channels_change_remote(remote->redis, peer->number, added, pattern, name);
     peer->received = frame->sequence;
-    send_ack(remote->door->node, &peer->id, peer->received);
+    send_ack(remote->redis->server, &peer->id, peer->received);
 }
 
 static void take_ack(struct redis_remote *remote, struct peer *peer, uint64_t sequence)
@@ -194,16 +202,16 @@ static void take_ack(struct redis_remote *remote, struct peer *peer, uint64_t se
         send_list(remote, peer);
     else if (sequence <= peer->sent) /* a later one was meant for an earlier process of this node */
         peer->acknowledged = sequence;
-    node_later(remote->door->node, &remote->later);
+    net_defer(remote->redis->server->net, &remote->deferred);
 }
 
-void redis_peer_frame(struct node *node, const struct raft_id *from, const struct wire_frame *frame)
+void server_peer_frame(struct server *server, const struct raft_id *from, const struct wire_frame *frame)
 {
-    if (node->redis == NULL) {
-        if (frame->type == WIRE_SUBSCRIPTIONS) send_ack(node, from, frame->subscriptions.sequence);
+    if (server->redis == NULL) {
+        if (frame->type == WIRE_SUBSCRIPTIONS) send_ack(server, from, frame->subscriptions.sequence);
         return;
     }
-    struct redis_remote *remote = node->redis->remote;
+    struct redis_remote *remote = server->redis->remote;
     struct peer *peer = peer_of(remote, from);
     peer->silent_ticks = 0;
     if (frame->type == WIRE_SUBSCRIPTIONS)
@@ -212,13 +220,13 @@ void redis_peer_frame(struct node *node, const struct raft_id *from, const struc
         take_ack(remote, peer, frame->subscriptions_ack.sequence);
 }
 
-void redis_peer_closed(struct node *node, const struct raft_id *id)
+void server_peer_closed(struct server *server, const struct raft_id *id)
 {
-    if (node->redis == NULL) return;
-    struct peer *peer = peer_of(node->redis->remote, id);
-    forget_list(node->redis->remote, peer);
+    if (server->redis == NULL) return;
+    struct peer *peer = peer_of(server->redis->remote, id);
+    forget_list(server->redis->remote, peer);
     peer->unanswered_ticks = LATE_TICKS;
-    node_later(node, &node->redis->remote->later);
+    net_defer(server->net, &server->redis->remote->deferred);
 }
 
 /* ---- time ---- */
@@ -230,7 +238,7 @@ static void tick(uv_timer_t *timer)
     for (struct peer **at = &remote->peers, *peer; (peer = *at) != NULL;) {
         if (peer->acknowledged < peer->sent && peer->unanswered_ticks < LATE_TICKS) peer->unanswered_ticks++;
         if (++peer->silent_ticks >= SILENT_TICKS) forget_list(remote, peer);
-        if (peer->received != 0 || peers_connected(remote->door->node, &peer->id)) {
+        if (peer->received != 0 || is_connected(remote, peer)) {
             at = &peer->next;
         } else {
             *at = peer->next;
@@ -238,33 +246,28 @@ static void tick(uv_timer_t *timer)
         }
     }
     send_changes(remote);
-    node_later(remote->door->node, &remote->later);
+    net_defer(remote->redis->server->net, &remote->deferred);
 }
 
-void remote_open(struct redis *door)
+void remote_open(struct redis *redis)
 {
-    struct redis_remote *remote = door->remote = memory_zero(1, sizeof *remote);
-    remote->door = door;
-    remote->later = (struct later){.run = end_turn, .context = remote};
-    uv_timer_init(&door->node->loop, &remote->timer);
+    struct redis_remote *remote = redis->remote = memory_zero(1, sizeof *remote);
+    remote->redis = redis;
+    remote->deferred = (struct deferred){.run = end_turn, .context = remote};
+    uv_timer_init(redis->server->options.loop, &remote->timer);
     remote->timer.data = remote;
     uv_timer_start(&remote->timer, tick, TICK_MS, TICK_MS);
 }
 
-static void closed(uv_handle_t *timer)
+void remote_close(struct redis *redis)
 {
-    memory_free(timer->data);
-}
-
-void remote_close(struct redis *door)
-{
-    struct redis_remote *remote = door->remote;
+    struct redis_remote *remote = redis->remote;
     assert(remote->held == NULL);
     for (struct peer *peer; (peer = remote->peers) != NULL; memory_free(peer)) {
         remote->peers = peer->next;
         forget_list(remote, peer);
     }
-    node_forget_later(door->node, &remote->later);
+    net_cancel_deferred(redis->server->net, &remote->deferred);
     buffer_deinit(&remote->changes);
-    uv_close((uv_handle_t *)&remote->timer, closed);
+    uv_close((uv_handle_t *)&remote->timer, net_free_data);
 }

@@ -14,8 +14,8 @@
 #ifndef MOONCLAVE_SERVER_REDIS_REDIS_H
 #define MOONCLAVE_SERVER_REDIS_REDIS_H
 
-#include "node/internal.h"
 #include "protocol/resp/resp.h"
+#include "server/connections.h"
 
 #define REDIS_DATABASES 16
 #define REDIS_VERSION   "7.0.15" /* whose replies these are: clients choose their commands by it */
@@ -56,24 +56,21 @@ struct redis_queue {
 };
 
 struct redis_client {
-    struct redis *door;
-    struct place place;
-    struct net_stream *stream; /* null: the connection is closed, and a lane or a batch frees this */
+    struct connection base; /* without a stream, the lane or batch that holds this client frees it */
+    struct redis *redis;
     struct resp_parser parser;
-    struct later later;
     enum redis_stage stage;
     struct buffer steps;
-    size_t steps_done;         /* bytes */
-    bool writes;               /* one of the steps is a command */
-    bool sealed;               /* no step may follow the last one */
-    struct redis_client *next; /* in its lane or batch */
-    uint32_t taken;            /* calls in that batch */
-    struct redis_wait *wait;   /* null: it does not wait for a live query */
-    struct ticket_list tickets;
+    size_t steps_done;                                                   /* bytes */
+    bool writes;                                                         /* one of the steps is a command */
+    bool sealed;                                                         /* no step may follow the last one */
+    struct redis_client *next;                                           /* in its lane or batch */
+    uint32_t taken;                                                      /* calls in that batch */
+    struct redis_wait *wait;                                             /* null: it does not wait for a live query */
     enum { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED, AWAIT_NO_APP } awaited; /* by the next command: redis_await */
-    bool ended, quits; /* the client sends no more; the connection ends after the last step */
-    bool detached;     /* it never had a connection, and only sends the call for an abandoned wait */
-    bool dropped;      /* it has missed a message: its `later` closes it */
+    bool quits;                                                          /* the connection ends after the last step */
+    bool detached; /* it never had a connection, and only sends the call for an abandoned wait */
+    bool dropped;  /* it has missed a message: its `later` closes it */
 
     uint64_t id, began_ms;
     char *name;        /* null: it has none */
@@ -92,8 +89,7 @@ struct redis_client {
 enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
 
 struct redis {
-    struct node *node;
-    struct net_listener *listener;
+    struct server *server;
     struct resp_command command;        /* being served */
     struct buffer reply;                /* ... and what the door itself answers */
     uint64_t last_id, clients, blocked; /* blocked: clients whose command waits */
@@ -129,7 +125,10 @@ struct redis_command {
 };
 
 /* ---- redis.c ---- */
-struct resp_writer redis_writer(struct redis_client *client); /* to the connection, past the steps */
+void redis_open(struct server *server);
+void redis_end(struct server *server);                               /* call it after all connections are closed */
+void redis_accept(struct server *server, struct net_stream *stream); /* takes the stream */
+struct resp_writer redis_writer(struct redis_client *client);        /* to the connection, past the steps */
 void redis_close(void *client);
 void redis_free(struct redis_client *client);
 size_t redis_bytes_max(const struct redis_client *client); /* of one call */
@@ -146,8 +145,8 @@ void redis_answer(struct redis_client *client, const struct reply *reply); /* of
 void redis_resume(struct redis_client *client);                            /* after its batch */
 
 /* ---- redis_batch.c ---- */
-void batches_open(struct redis *door);
-void batches_close(struct redis *door);
+void batches_open(struct redis *redis);
+void batches_close(struct redis *redis);
 void batches_add(struct redis_client *client); /* it has steps */
 
 /* ---- redis_commands.c ---- */
@@ -174,24 +173,24 @@ void server_info(struct redis_call *call);
 void server_wait(struct redis_call *call);
 
 /* ---- redis_channels.c ---- */
-void channels_open(struct redis *door);
+void channels_open(struct redis *redis);
 void channels_subscribe(struct redis_call *call);
 void channels_unsubscribe(struct redis_call *call);
 void channels_describe(struct redis_call *call);
 void channels_leave(struct redis_client *client);
-uint64_t channels_receivers(void *door, struct slice channel);
+uint64_t channels_receivers(void *redis, struct slice channel);
 bool channels_match(struct slice pattern, struct slice text);
 /* Calls remote_announce for each subscription of this node's clients. */
-void channels_announce_all(struct redis *door);
+void channels_announce_all(struct redis *redis);
 /* A client of another node has subscribed or unsubscribed. `peer` is a number for that node, from 1. */
-void channels_change_remote(struct redis *door, uint64_t peer, bool added, bool pattern, struct slice name);
-void channels_forget_remote(struct redis *door, uint64_t peer);
+void channels_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name);
+void channels_forget_remote(struct redis *redis, uint64_t peer);
 
 /* ---- redis_remote.c ---- */
-void remote_open(struct redis *door);
-void remote_close(struct redis *door);
+void remote_open(struct redis *redis);
+void remote_close(struct redis *redis);
 /* Tells the other nodes about a change of a subscription. Returns the number for client->announced. */
-uint64_t remote_announce(struct redis *door, bool added, bool pattern, struct slice name);
+uint64_t remote_announce(struct redis *redis, bool added, bool pattern, struct slice name);
 /* Lets the client wait until the other nodes have client->announced; then sends client->held, and runs its `later`. */
 void remote_hold(struct redis_client *client);
 void remote_forget(struct redis_client *client); /* it is being closed */

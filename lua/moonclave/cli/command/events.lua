@@ -17,12 +17,12 @@ local function line(event)
 end
 
 local function print_answer(place, answer, options)
-  if place.life and answer.life ~= place.life then
+  if place.boot_id and answer.boot_id ~= place.boot_id then
     io.stderr:write "moonclave: events: the node has restarted: the last events before that may be missing\n"
   elseif (answer.lost or 0) > 0 and (place.after or 0) > 0 then
     io.stderr:write(("moonclave: events: %d are lost: the node keeps only the newest\n"):format(answer.lost))
   end
-  place.life, place.after = answer.life, answer.next
+  place.boot_id, place.after = answer.boot_id, answer.next
   for _, event in ipairs(answer.events) do
     io.stdout:write(options.json and printer.json(event) or line(event), "\n")
   end

@@ -1,10 +1,13 @@
 /*
- * Starts a worker process. posix_spawn does not copy the node's page tables as fork does, which would stop a node with
+ * The node's end of a worker process: its start, its messages and its end.
+ *
+ * posix_spawn does not copy the node's page tables as fork does, which would stop a node with
  * a large state for a long time. The program comes from /proc/self/exe: its file may have been replaced by now.
  */
+#include "worker/internal.h"
+
+#include "base/log.h"
 #include "base/memory.h"
-#include "worker/protocol.h"
-#include "worker/pool.h"
 
 #include <fcntl.h>
 #include <spawn.h>
@@ -46,29 +49,49 @@ static int execute(int socket, int page, int program, pid_t *pid)
     return failure;
 }
 
-int worker_spawn(pid_t *pid, int *socket, struct link_page **page)
+int worker_spawn(struct worker *worker)
 {
+    struct link_page **page = &worker->page;
     int pair[2] = {-1, -1}, program = open("/proc/self/exe", O_RDONLY | O_CLOEXEC);
     int memory = memfd_create("moonclave", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     bool made = program >= 0 && memory >= 0 && ftruncate(memory, sizeof **page) == 0 &&
                 fcntl(memory, F_ADD_SEALS, F_SEAL_SHRINK) == 0 && /* or a worker could crash the node */
                 socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) == 0 &&
                 (*page = mmap(NULL, sizeof **page, PROT_READ | PROT_WRITE, MAP_SHARED, memory, 0)) != MAP_FAILED;
-    int failure = made ? execute(pair[1], memory, program, pid) : errno;
+    int failure = made ? execute(pair[1], memory, program, &worker->pid) : errno;
     const int spent[] = {program, memory, pair[1], failure != 0 ? pair[0] : -1};
     for (size_t i = 0; i < sizeof spent / sizeof *spent; i++) {
         if (spent[i] >= 0) close(spent[i]);
     }
     if (made && failure != 0) munmap(*page, sizeof **page);
-    *socket = pair[0];
+    if (failure == 0) worker->stream = net_stream_open(worker->pool->net, pair[0]);
     return failure;
 }
 
-bool worker_reap(pid_t pid, const char *fault)
+void worker_send(struct worker *worker, struct link_head head, struct slice first, struct slice second)
+{
+    worker->messages_sent++;
+    link_write(net_stream_output(worker->stream), head, first, second);
+}
+
+bool worker_is_full(const struct worker *worker)
+{
+    return net_stream_queued(worker->stream) > worker->pool->settings->waiting_bytes_max;
+}
+
+void worker_kill(struct worker *worker)
+{
+    kill(-worker->pid, SIGKILL);
+    kill(worker->pid, SIGKILL); /* it may have left its group */
+    net_stream_close(worker->stream);
+    munmap(worker->page, sizeof *worker->page);
+}
+
+bool worker_reap(const struct worker *worker)
 {
     int status = 0;
-    if (waitpid(pid, &status, WNOHANG) == 0) return false;
-    if (fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL) /* the node itself sends SIGKILL */
-        log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", fault, strsignal(WTERMSIG(status)));
+    if (waitpid(worker->pid, &status, WNOHANG) == 0) return false;
+    if (worker->fault[0] != 0 && WIFSIGNALED(status) && WTERMSIG(status) != SIGKILL) /* the node itself sends SIGKILL */
+        log_write(LOG_LEVEL_ERROR, "app", "id %s: the signal was %s", worker->fault, strsignal(WTERMSIG(status)));
     return true;
 }

@@ -1,0 +1,66 @@
+/* Calls that wait for the end of the turn, and the limit on repeated log lines. See net.h. */
+#include "net/internal.h"
+
+#include "base/hash.h"
+#include "base/log.h"
+
+#include <string.h>
+
+#define LOG_GATE_MS  1000
+#define LOG_AGAIN_MS 60000
+
+void net_defer(struct net *net, struct deferred *deferred)
+{
+    if (deferred->listed) return;
+    deferred->listed = true;
+    deferred->next = NULL;
+    *net->deferred_end = deferred;
+    net->deferred_end = &deferred->next;
+    net_request_turn(net);
+}
+
+void net_cancel_deferred(struct net *net, struct deferred *deferred)
+{
+    if (!deferred->listed) return;
+    struct deferred **at = &net->deferred;
+    while (*at != deferred) at = &(*at)->next;
+    *at = deferred->next;
+    if (net->deferred_end == &deferred->next) net->deferred_end = at;
+    deferred->listed = false;
+}
+
+bool net_has_deferred(const struct net *net)
+{
+    return net->deferred != NULL;
+}
+
+/* Takes one call at a time from the list, because each may cancel others. */
+bool net_run_deferred(struct net *net)
+{
+    struct deferred boundary = {.listed = true};
+    if (net->deferred == NULL) return false;
+    *net->deferred_end = &boundary;
+    net->deferred_end = &boundary.next;
+    for (;;) {
+        struct deferred *deferred = net->deferred;
+        net->deferred = deferred->next;
+        if (net->deferred == NULL) net->deferred_end = &net->deferred;
+        if (deferred == &boundary) return true;
+        deferred->listed = false;
+        deferred->run(deferred->context);
+    }
+}
+
+bool net_may_log(const struct net *net, struct log_gate *gate, const char *text)
+{
+    uint64_t now = net_turn_ms(net), hash = text != NULL ? hash_bytes(text, strlen(text)) : 0;
+    if (text != NULL && gate->last_hash == hash && now < gate->last_ms + LOG_AGAIN_MS) return false;
+    if (now < gate->next_ms) {
+        gate->held_back++;
+        return false;
+    }
+    if (gate->held_back > 0)
+        log_write(LOG_LEVEL_WARN, "node", "%u lines like the next one were left out", gate->held_back);
+    *gate = (struct log_gate){.next_ms = now + LOG_GATE_MS, .last_hash = hash, .last_ms = now};
+    return true;
+}

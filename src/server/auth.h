@@ -1,0 +1,69 @@
+/*
+ * Authentication of clients and of other nodes. base/types/access.h has the roles, and operations.c has the role that
+ * each operation needs.
+ *
+ * With a secret file (--secret-file), nodes, commands and clients authenticate by TLS with a key from that secret, or
+ * by a token. A client whose secret was removed from the file, or whose token has expired, stays connected, but its
+ * requests are refused. So the client knows that they were not done, and can send them again on a new connection. Long
+ * requests, such as a stream of events, get no more data, and are closed.
+ *
+ * Without a secret, every client that reaches the port has full access, except web pages: a browser on this machine
+ * would send whatever any site tells it to. Browsers give such requests headers that a page cannot change.
+ */
+#ifndef MOONCLAVE_SERVER_AUTH_H
+#define MOONCLAVE_SERVER_AUTH_H
+
+#include "base/types/access.h"
+#include "server/server.h"
+
+/* ---- for the connections between nodes ---- */
+
+bool auth_required(const struct server *server); /* false: there is no secret, so every client has full access */
+/* These two return TLS with a key from the secret, which the caller owns. auth_connect returns null without a secret.
+ */
+struct tls *auth_accept(struct server *server);
+struct tls *auth_connect(struct server *server);
+/* Is the credential still valid? Null is accepted: such a connection was made without a secret. */
+bool auth_accepts(const struct server *server, const struct credential *credential);
+/* Is it the credential that a node derives from the first secret in the file? */
+bool auth_prefers(const struct server *server, const struct credential *credential);
+
+/* ---- within server/ ---- */
+
+struct auth;
+
+/* Who the client of a connection is. */
+struct principal {
+    struct access access;
+    struct credential credential; /* what proved it; its identity is empty if there is none */
+    uint64_t invalid_since_ms;    /* when the credential became invalid; 0: it is valid, or there is none */
+    bool local;                   /* the client uses the unix socket, and has full access */
+};
+
+enum error_code auth_open(struct server *server, struct error *error); /* reads the secret file and the certificate */
+void auth_free(struct auth *auth);
+/* Reads the files again if they have changed. Call it once a second. Returns true if the secrets are new. */
+bool auth_reload(struct server *server);
+struct tls *auth_certificate_tls(struct server *server); /* for a new connection; null: there is no certificate */
+
+/* Sets the identity of a new connection, from its TLS handshake if it had one. */
+void auth_identify_stream(struct server *server, struct principal *principal, const struct net_stream *stream);
+/* Sets the identity from a token. UNAUTHORIZED: the token is not valid, and the client is anonymous now. */
+enum error_code auth_identify_token(struct server *server, struct principal *principal, struct slice token,
+                                    struct error *error);
+/* Sets the identity from the headers. UNAUTHORIZED: the token is not valid. FORBIDDEN: another site's page asks. */
+enum error_code auth_identify_http(struct server *server, struct principal *principal, const struct http_request *http,
+                                   struct error *error);
+/* Returns the request's origin if --http-origins lists it, or else null. */
+const char *auth_origin(const struct server *server, const struct http_request *http);
+
+/* Makes the client anonymous if its token has expired or was revoked. Call it before a client that was identified
+ * earlier is served, or is sent more data. Returns false if the client has lost the identity that it had. */
+bool auth_recheck(const struct server *server, struct principal *principal);
+/* Does auth_recheck, and also checks the client's secret if `secrets_changed`. Returns true, once, when the client has
+ * been without its identity for the grace period. */
+bool auth_grace_has_ended(const struct server *server, struct principal *principal, bool secrets_changed);
+/* Checks a request that was admitted earlier. UNAUTHORIZED: its token or secret is no longer valid. */
+enum error_code auth_still_valid(const struct server *server, const struct access *access, struct error *error);
+
+#endif

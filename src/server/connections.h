@@ -1,0 +1,70 @@
+/* What the connections of all three protocols share: the limit on their number, and the checks of their requests. */
+#ifndef MOONCLAVE_SERVER_CONNECTIONS_H
+#define MOONCLAVE_SERVER_CONNECTIONS_H
+
+#include "server/internal.h"
+
+struct operation;
+
+/* What differs between the protocols. Each function gets the connection. */
+struct connection_type {
+    size_t size;                     /* of the protocol's struct, which begins with a struct connection */
+    struct net_stream_events events; /* `received` also runs after connection_wake */
+    bool uses_certificate;           /* the connection uses TLS if the node has --tls-cert */
+    size_t anonymous_bytes_max;      /* of unsent answers, until the client has authenticated */
+    bool (*is_busy)(const void *connection);
+    void (*close)(void *connection); /* must call connection_deinit, and frees the connection now or later */
+    /* Answers the message `id`. Null for Redis, whose requests are answered in batches. */
+    void (*reply)(void *connection, uint64_t id, const struct reply *reply);
+};
+
+struct connection {
+    const struct connection_type *type;
+    struct server *server;
+    struct net_stream *stream;       /* null: the connection is closed, but not freed yet */
+    struct connection *next, **back; /* back: the pointer that leads here */
+    struct principal principal;
+    struct pending_list pending;
+    struct deferred deferred;
+    bool ended;    /* the client sends no more */
+    bool reserved; /* the connection is beyond clients_max, so only operators' requests are served */
+};
+
+/* Takes the stream, and returns a zeroed struct of the type's size. Another connection may be evicted for it. Returns
+ * null, and closes the stream, if there are too many clients or the server stops. */
+void *connection_new(struct server *server, const struct connection_type *type, struct net_stream *stream, bool local);
+/* Closes the stream and cancels the connection's requests. */
+void connection_deinit(struct connection *connection);
+/* Closes the connection, but still sends what is queued. */
+void connection_finish(struct connection *connection);
+/* Makes the connection read its input again at the end of the turn. */
+void connection_wake(void *connection);
+void connection_broken(void *connection, const char *why); /* for net_stream_events.closed */
+/* Returns true if the client has too many unread answers. The stream's `drained` event then follows. */
+bool connection_is_backlogged(struct connection *connection);
+/* Answers the message `id` with an error. */
+void connection_fail(struct connection *connection, uint64_t id, enum error_code code, const char *message);
+/* Records a DENIED event for a client that has no identity. `asked` names its request. */
+void connection_deny(const struct connection *connection, struct slice asked);
+
+/* Makes clients with an invalid token anonymous, and ends their long requests after a grace period. */
+void connections_recheck(struct server *server, bool secrets_changed);
+
+/* Checks that the client may request the operation, which is null for a request to the app. Every request of every
+ * protocol passes this check. `asked` names the request in events.
+ * UNAUTHORIZED, FORBIDDEN; OVERLOADED: there are too many clients; UNAVAILABLE: the node has not caught up. */
+enum error_code connection_admit(struct connection *connection, const struct operation *operation, enum role needed,
+                                 struct slice asked, struct error *error);
+/* Checks that api.access lets the client call the command or query of this name.
+ * UNAUTHORIZED, FORBIDDEN; UNAVAILABLE: api.lua is loading; SCRIPT: api.lua does not load. */
+enum error_code connection_may_name(const struct connection *connection, struct slice name, struct error *error);
+/* Applies connection_may_name to a command or query. Other kinds of requests pass. */
+enum error_code connection_may_call(const struct connection *connection, const struct request *request,
+                                    struct error *error);
+
+static inline bool connection_is_anonymous(const struct connection *connection)
+{
+    return connection->principal.access.role <= ROLE_ANYBODY;
+}
+
+#endif

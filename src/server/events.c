@@ -1,0 +1,69 @@
+/* Records events in the ring and in a JSON log. See events.h. */
+#include "server/events.h"
+
+#include "base/msgpack/mp.h"
+#include "protocol/http/json.h"
+#include "server/internal.h"
+
+#define DENIED_MAX 10  /* events per second, so that refusals cannot push all other events out of the ring */
+#define ASKED_MAX  256 /* bytes of a request's name in an event */
+
+void events_note(struct server *server, enum event_type type, struct slice data)
+{
+    struct events *events = &server->events;
+    struct kept_event *kept = &events->ring[++events->newest % events->ring_size];
+    kept->time_ms = net_wall_ms();
+    kept->type = type;
+    buffer_clear(&kept->data);
+    buffer_append_slice(&kept->data, data);
+    events->counts[type]++;
+    if (log_as_json) {
+        struct buffer json = {0};
+        if (json_from_value(data, &json, NULL) == ERROR_OK)
+            log_write_event(event_name(type), (const char *)json.data, json.size);
+        buffer_deinit(&json);
+    }
+    events_wake(server);
+}
+
+static bool is_flood(struct events *events, uint64_t now_ms)
+{
+    if (now_ms - events->denied_ms >= 1000) {
+        events->denied_ms = now_ms;
+        events->denied = 0;
+    }
+    return events->denied++ >= DENIED_MAX;
+}
+
+void events_audit(struct server *server, enum event_type type, const char *identity, struct slice asked,
+                  const char *address)
+{
+    struct buffer data = {0};
+    if (type == EVENT_DENIED && is_flood(&server->events, net_turn_ms(server->net))) return;
+    char shown[ASKED_MAX + 1] = ""; /* without bytes that could forge a line or control a terminal */
+    for (size_t i = 0; i < asked.size && i < ASKED_MAX; i++)
+        shown[i] = asked.data[i] >= ' ' && asked.data[i] <= '~' ? (char)asked.data[i] : '?';
+    access_redact(shown);
+    if (type == EVENT_AUDIT && !log_as_json) /* a JSON log has all events */
+        log_write(LOG_LEVEL_INFO, "node", "%s at %s asks for %s", *identity != 0 ? identity : "a client", address,
+                  shown);
+    struct mp_map map = mp_map_begin(&data);
+    mp_put_text(&map, "address", address);
+    mp_put_text(&map, "asked", shown);
+    mp_put_text(&map, "identity", identity);
+    events_note(server, type, buffer_slice(&data));
+    buffer_deinit(&data);
+}
+
+void events_wake(struct server *server)
+{
+    struct events *events = &server->events;
+    bool for_api = server->app.api_loading || outline_hears_events(server->app.outline);
+    if (!for_api) events->api_after = events->newest;
+    if (!server->closed && (for_api || events->subscribers != NULL)) net_defer(server->net, &events->deferred);
+}
+
+uint64_t events_count(const struct server *server, enum event_type type)
+{
+    return server->events.counts[type];
+}

@@ -1,0 +1,88 @@
+/*
+ * The state of a server. Only files under server/ include this header.
+ *
+ * The host must not be called from within one of its ports. So whatever follows from an answer, such as reading a
+ * connection's next request, is passed to net_defer and done at the end of the turn.
+ */
+#ifndef MOONCLAVE_SERVER_INTERNAL_H
+#define MOONCLAVE_SERVER_INTERNAL_H
+
+#include "base/types/access.h"
+#include "host/host.h"
+#include "script/api/api.h"
+#include "script/fsm/fsm.h"
+#include "server/auth.h"
+#include "server/events.h"
+#include "server/pending.h"
+#include "server/server.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#define NAME_MAX_BYTES 256 /* of a command or query */
+
+struct kept_event {
+    uint64_t time_ms;
+    enum event_type type;
+    struct buffer data;
+};
+
+struct events {
+    struct kept_event *ring; /* the newest events, each at its number modulo ring_size */
+    size_t ring_size;
+    uint64_t newest; /* the number of the last event; 0: there is none yet */
+    uint64_t boot_id;
+    uint64_t counts[EVENT_TYPES];
+    uint64_t denied_ms; /* when the current second of DENIED events began */
+    unsigned denied;    /* DENIED events in that second */
+
+    struct subscriber *subscribers;
+    size_t subscriber_count;
+    uint64_t api_after;       /* the last event that api.on_event has got */
+    struct deferred deferred; /* serves the subscribers */
+    uv_timer_t timer;         /* for the next heartbeat or end of a wait */
+};
+
+struct server {
+    struct server_options options;
+    struct server_ports ports;
+    struct server_api api;
+    struct net *net;
+    struct fsm *fsm;
+    struct host *host; /* null before server_start */
+    const struct settings *settings;
+    uint64_t started_ms;
+    bool caught_up; /* at least once since the start, so revoked names and the app's roles are known */
+    bool stopping, closed;
+
+    struct server_app app;
+    struct buffer about, openapi; /* descriptions of the app, kept until it changes; empty: not made yet */
+    struct auth *auth;
+    struct events events;
+    struct redis *redis; /* null: there is no Redis port */
+    struct server_metrics metrics;
+
+    struct {
+        struct pending_slot *slots;
+        size_t count, capacity;
+        uint32_t free; /* the first free slot + 1; 0: none */
+    } pending;
+    struct {
+        struct connection *newest;
+        size_t count;
+        size_t files_max;       /* how many of them the limit of open files allows */
+        uint64_t next_evict_ms; /* before this time, no connection has been idle for long enough to be evicted */
+        struct log_gate full;
+    } connections;
+    struct live_event {
+        struct buffer reply, text;
+        char tag[LIVE_TAG_MAX];
+    } live_event; /* the last reply to a live query's stream, and the server-sent event that was made of it */
+
+    uv_timer_t auth_timer;  /* checks the secret file and the certificate for changes */
+    uv_timer_t sweep_timer; /* closes idle HTTP connections */
+    struct log_gate bad_client;
+    struct buffer scratch; /* for use within one call */
+};
+
+#endif

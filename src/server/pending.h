@@ -1,0 +1,42 @@
+/*
+ * Requests that wait for an answer on this node. Each has a request id, which leads the answer back to the connection
+ * or script that asked. No id is used twice, so an answer that comes too late finds nothing, and never another request.
+ */
+#ifndef MOONCLAVE_SERVER_PENDING_H
+#define MOONCLAVE_SERVER_PENDING_H
+
+#include "server/server.h"
+
+struct pending {
+    /* Gets the answer, often from within the host. Null if the request is never passed to pending_reply. */
+    void (*reply)(const struct pending *pending, const struct reply *reply);
+    void *owner;
+    uint64_t id;                 /* the owner's own number for the request, such as the id of an RPC message */
+    void (*cancel)(void *owner); /* called by pending_cancel_all; may be null */
+    uint64_t began_us;           /* these two are for the metrics of msgpack-RPC */
+    enum metrics_route route;
+};
+
+/* The requests that are cancelled together, such as those of one connection. Initially zero. */
+struct pending_list {
+    uint32_t first; /* slot + 1; 0: the list is empty */
+    uint32_t count;
+};
+
+/* Returns the id of the new request, which is never 0. */
+uint64_t pending_add(struct server *server, struct pending_list *list, struct pending pending);
+/* Adds a request and submits it to the host, which may answer within this call. */
+void pending_submit(struct server *server, struct pending_list *list, struct pending pending,
+                    const struct request *request);
+/* Returns null if the request no longer waits. The pointer is valid until the next request is added. */
+const struct pending *pending_find(const struct server *server, uint64_t request_id);
+/* Removes the request and calls its `reply`. Does nothing if the request no longer waits. */
+void pending_reply(struct server *server, uint64_t request_id, const struct reply *reply);
+/* Does pending_reply with an error. `message` may be null. */
+void pending_fail(struct server *server, uint64_t request_id, enum error_code code, const char *message);
+/* Removes the request without a callback. Does nothing if the request no longer waits. */
+void pending_remove(struct server *server, uint64_t request_id);
+/* Removes all requests of the list, also from the host, and calls their `cancel`. */
+void pending_cancel_all(struct server *server, struct pending_list *list);
+
+#endif

@@ -1,0 +1,161 @@
+/* Starts and stops the parts of a server, and keeps what it knows about the app. See server.h. */
+#include "server/server.h"
+
+#include "base/memory.h"
+#include "server/http/connection.h"
+#include "server/redis/redis.h"
+#include "server/rpc.h"
+#include "server/subscribers.h"
+
+#define SPARE_FILES  128 /* descriptors for the store, the other nodes, operators and the loop */
+#define AUTH_TICK_MS 1000
+
+/* ---- starting and stopping ---- */
+
+struct server *server_new(const struct server_options *options, const struct server_ports *ports)
+{
+    struct server *server = memory_zero(1, sizeof *server);
+    size_t files = net_descriptors();
+    server->options = *options;
+    server->ports = *ports;
+    server->net = options->net;
+    server->fsm = options->fsm;
+    server->settings = options->settings;
+    server->started_ms = net_turn_ms(server->net);
+    server->connections.files_max = files > 2 * SPARE_FILES ? files - SPARE_FILES : files / 4;
+    uv_timer_init(options->loop, &server->auth_timer);
+    uv_timer_init(options->loop, &server->sweep_timer);
+    server->auth_timer.data = server->sweep_timer.data = server;
+    server->events.boot_id = net_wall_ms();
+    server->events.ring_size = server->settings->events_max;
+    server->events.ring = memory_zero(server->events.ring_size, sizeof *server->events.ring);
+    subscribers_open(server);
+    if (options->redis) redis_open(server);
+    return server;
+}
+
+void server_set_api(struct server *server, const struct server_api *api)
+{
+    server->api = *api;
+}
+
+static void auth_tick(uv_timer_t *timer)
+{
+    connections_recheck(timer->data, auth_reload(timer->data));
+}
+
+enum error_code server_start(struct server *server, struct host *host, struct error *error)
+{
+    server->host = host;
+    if (server->options.secret_file != NULL || server->options.tls_cert != NULL) {
+        uv_timer_start(&server->auth_timer, auth_tick, AUTH_TICK_MS, AUTH_TICK_MS);
+        signal(SIGHUP, SIG_IGN); /* tools send it after they renew a file; the next tick finds the change */
+    }
+    return auth_open(server, error);
+}
+
+/* A node is ready before it knows all that is committed. A new leader needs an entry of its own term for that, and
+ * appends tell a follower only about the entries that it has. */
+void server_turn(struct server *server, uint64_t leader_commit)
+{
+    struct raft_status status;
+    if (server->caught_up || !server->app.loaded || !host_ready(server->host)) return;
+    raft_status(host_raft(server->host), &status);
+    server->caught_up = raft_log_term(host_raft(server->host), status.applied_index) == status.term &&
+                        status.applied_index >= leader_commit;
+    if (server->caught_up) connections_recheck(server, false);
+}
+
+void server_stop(struct server *server)
+{
+    server->stopping = true;
+}
+
+void server_close(struct server *server)
+{
+    server->stopping = true;
+    for (struct connection *at; (at = server->connections.newest) != NULL;) at->type->close(at);
+    if (server->redis != NULL) redis_end(server);
+    subscribers_close(server);
+    uv_close((uv_handle_t *)&server->auth_timer, NULL);
+    uv_close((uv_handle_t *)&server->sweep_timer, NULL);
+    server->closed = true;
+}
+
+void server_free(struct server *server)
+{
+    auth_free(server->auth);
+    for (size_t i = 0; i < server->events.ring_size; i++) buffer_deinit(&server->events.ring[i].data);
+    memory_free(server->events.ring);
+    outline_free(server->app.outline);
+    buffer_deinit(&server->app.bundle);
+    buffer_deinit(&server->app.config);
+    buffer_deinit(&server->about);
+    buffer_deinit(&server->openapi);
+    buffer_deinit(&server->live_event.reply);
+    buffer_deinit(&server->live_event.text);
+    buffer_deinit(&server->scratch);
+    memory_free(server->pending.slots);
+    memory_free(server);
+}
+
+void server_accept(struct server *server, enum server_protocol protocol, struct net_stream *stream)
+{
+    if (protocol == SERVER_HTTP)
+        web_accept(server, stream, web_dispatch);
+    else if (protocol == SERVER_REDIS)
+        redis_accept(server, stream);
+    else
+        rpc_accept(server, stream, protocol == SERVER_LOCAL);
+}
+
+const struct server_metrics *server_metrics(const struct server *server)
+{
+    return &server->metrics;
+}
+
+/* ---- the app ---- */
+
+const struct server_app *server_app(const struct server *server)
+{
+    return &server->app;
+}
+
+void server_set_app(struct server *server, struct slice bundle, struct slice config)
+{
+    struct server_app *app = &server->app;
+    buffer_clear(&server->about);
+    buffer_clear(&server->openapi);
+    buffer_clear(&app->bundle);
+    buffer_append_slice(&app->bundle, bundle);
+    buffer_clear(&app->config);
+    buffer_append_slice(&app->config, config);
+    app->load_due = app->api_loading = true;
+}
+
+void server_api_loading(struct server *server)
+{
+    server->app.load_due = false;
+    server->app.loaded = server->app.api_loading = true;
+}
+
+static void end_loading(struct server *server, bool failed)
+{
+    server->app.api_loading = false;
+    server->app.api_tried = true;
+    server->app.api_failed = failed;
+    rpc_resume_all(server);
+}
+
+void server_api_loaded(struct server *server, struct outline *outline)
+{
+    outline_free(server->app.outline);
+    server->app.outline = outline;
+    buffer_clear(&server->openapi);
+    end_loading(server, false);
+}
+
+void server_api_failed(struct server *server)
+{
+    end_loading(server, true);
+}

@@ -1,0 +1,163 @@
+/*
+ * The part of a node that serves clients over msgpack-RPC, HTTP and the Redis protocol.
+ *
+ * The node accepts connections and passes them to the server. The server submits their requests to the host, and asks
+ * the node for everything else through `struct server_ports`. All functions run on the thread of the loop.
+ */
+#ifndef MOONCLAVE_SERVER_SERVER_H
+#define MOONCLAVE_SERVER_SERVER_H
+
+#include "base/histogram.h"
+#include "base/types/request.h"
+#include "base/types/settings.h"
+#include "net/net.h"
+
+struct backup;
+struct fsm;
+struct host;
+struct outline;
+struct raft_id;
+struct server;
+struct web_connection;
+struct wire_frame;
+
+/* All pointers are borrowed until server_free. */
+struct server_options {
+    uv_loop_t *loop;
+    struct net *net;
+    struct fsm *fsm;
+    const struct settings *settings;        /* the node changes them in place */
+    const char *id;                         /* of the node */
+    const char *address, *advertise, *http; /* HOST:PORT, or null: the names that a Host header may have */
+    const char *secret_file;                /* null: every client has full access */
+    const char *tls_cert, *tls_key;         /* null: the HTTP and Redis ports do not use TLS */
+    const char *const *origins;             /* of the web pages that may send requests */
+    size_t origin_count;
+    bool redis; /* the node has a Redis port */
+};
+
+/* Receives {"bytes", "checksum", "index"} when a backup is ready, and then a string with the next bytes for each
+ * backup_next. The string is empty after the end. After an error nothing more can be read. */
+typedef void backup_answer(void *context, const struct reply *reply);
+
+/* What the server needs from the node. */
+struct server_ports {
+    void *context;
+
+    /* Each of these appends a report: one msgpack value, or text for the metrics. False makes HTTP answer 503. */
+    bool (*status)(void *context, struct buffer *out);
+    bool (*health)(void *context, struct buffer *out);
+    bool (*metrics)(void *context, struct buffer *out);
+    bool (*last_commands)(void *context, struct buffer *out);
+    /* Answers GET /v1/overview later. */
+    void (*overview)(void *context, struct web_connection *connection);
+
+    /* Begins a backup with the consistency and timeout of `options`, or the node's history if `options` is null.
+     * Returns null, with OVERLOADED, if too many backups are open. */
+    struct backup *(*backup_begin)(void *context, const struct request *options, backup_answer *answer,
+                                   void *answer_context, struct error *error);
+    bool (*backup_is_busy)(const struct backup *backup); /* an answer is still to come; accepts null */
+    void (*backup_next)(struct backup *backup);          /* must not be called while the backup is busy */
+    void (*backup_end)(struct backup *backup);           /* frees the backup; accepts null */
+
+    /* Sends a frame to another node. False means that the frame was certainly not sent. */
+    bool (*send_frame)(void *context, const struct raft_id *to, const struct wire_frame *frame);
+    bool (*is_connected)(void *context, const struct raft_id *peer);
+    /* After the secret file has changed, the server calls `renew_peers` once a second for a grace period. Then it calls
+     * `drop_peers`, which closes the connections between nodes that still use a removed secret. */
+    void (*renew_peers)(void *context);
+    void (*drop_peers)(void *context);
+};
+
+/* What runs api.lua: the pool of workers. */
+struct server_api {
+    void *context;
+    /* Takes a request for a route of api.lua, or any request that must wait until api.lua is loaded. A route must have
+     * at least `literals` fixed segments to match. */
+    void (*serve)(void *context, struct web_connection *connection, const struct http_request *http, size_t literals);
+    bool (*takes_events)(void *context);              /* api.on_event can be given an event now */
+    void (*event)(void *context, struct slice event); /* one msgpack value */
+};
+
+/* ---- starting and stopping ---- */
+
+/* The new server records events, but serves no clients before server_start. */
+struct server *server_new(const struct server_options *options, const struct server_ports *ports);
+void server_set_api(struct server *server, const struct server_api *api);
+/* Borrows the host, and reads the secret file and the certificate. USAGE: one of these files is not valid. */
+enum error_code server_start(struct server *server, struct host *host, struct error *error);
+/* Call it after each turn. `leader_commit` is the commit index in the last hello of a leader. */
+void server_turn(struct server *server, uint64_t leader_commit);
+/* From now on, the server refuses new connections, and closes each HTTP connection after its answer. */
+void server_stop(struct server *server);
+/* Closes all connections and cancels their requests. The host must still exist. */
+void server_close(struct server *server);
+/* Call it after server_close, when the loop has closed its handles. */
+void server_free(struct server *server);
+
+/* ---- clients ---- */
+
+enum server_protocol {
+    SERVER_RPC,
+    SERVER_LOCAL, /* msgpack-RPC over the unix socket: the client has full access */
+    SERVER_HTTP,
+    SERVER_REDIS,
+};
+
+/* Takes the stream, including input that is not consumed yet. Closes it if there are too many clients. */
+void server_accept(struct server *server, enum server_protocol protocol, struct net_stream *stream);
+size_t server_clients(const struct server *server); /* open connections */
+/* Returns the setting clients_max, or less if the process may not open so many files. */
+size_t server_clients_max(const struct server *server);
+
+/* ---- the app ---- */
+
+/* What the server knows about the app that the cluster runs. */
+struct server_app {
+    struct buffer bundle, config;
+    struct outline *outline; /* the routes and roles of the last api.lua that has loaded; null: there is none */
+    bool load_due;           /* the bundle is new, and the node has not begun to load its scripts */
+    bool loaded;             /* the node has had an app at least once */
+    bool api_loading;        /* the routes and roles of the bundle's api.lua are not known yet */
+    bool api_failed;         /* the bundle's api.lua does not load, so its roles stay unknown */
+    bool api_tried;          /* loading has ended at least once */
+};
+
+const struct server_app *server_app(const struct server *server);
+/* The host has loaded an app. Copies both slices, and sets `load_due`. */
+void server_set_app(struct server *server, struct slice bundle, struct slice config);
+/* The node begins to load the app's scripts. One of the next two calls follows, unless another app comes first. */
+void server_api_loading(struct server *server);
+void server_api_loaded(struct server *server, struct outline *outline); /* takes it; null: the app has no api.lua */
+void server_api_failed(struct server *server);
+
+/* ---- other nodes, which share the subscriptions of their Redis clients ---- */
+
+void server_peer_connected(struct server *server, const struct raft_id *id); /* a new connection takes frames */
+void server_peer_closed(struct server *server, const struct raft_id *id);    /* its last connection to us has ended */
+/* Takes a frame of the type SUBSCRIPTIONS or SUBSCRIPTIONS_ACK. */
+void server_peer_frame(struct server *server, const struct raft_id *from, const struct wire_frame *frame);
+
+/* ---- metrics ---- */
+
+/* Kinds of requests. Each has its own series in the histogram of its protocol. */
+enum metrics_route {
+    METRICS_APP, /* a route of api.lua */
+    METRICS_COMMAND,
+    METRICS_QUERY,
+    METRICS_SESSION,
+    METRICS_ADMIN,
+    METRICS_NODE, /* about the node itself */
+    METRICS_ROUTES,
+};
+
+struct server_metrics {
+    struct histogram http[METRICS_ROUTES], rpc[METRICS_ROUTES]; /* the time from a request to its answer */
+    uint64_t responses[6];                                      /* of HTTP, by status / 100; 0: any other status */
+    uint64_t redis_commands;
+    uint64_t pending; /* requests that wait for an answer now */
+};
+
+const struct server_metrics *server_metrics(const struct server *server);
+
+#endif

@@ -1,0 +1,360 @@
+/* See subscribers.h. */
+#include "server/subscribers.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "base/uri.h"
+#include "protocol/http/json.h"
+#include "server/http/connection.h"
+#include "server/options.h"
+
+#include <inttypes.h>
+
+#define SUBSCRIBERS_MAX 1024
+#define HEARTBEAT_MS    15000 /* between comments on a stream without events */
+#define WAIT_MS_MAX     60000
+#define POLL_EVENTS_MAX 256 /* in one answer */
+#define STREAM_SLICE    16  /* events written to a stream in one turn */
+
+/* The keys of an event's data that need the role operate. */
+static const char *const private_keys[EVENT_TYPES] = {
+    [EVENT_AUDIT] = "address, asked, identity",
+    [EVENT_DENIED] = "address, asked, identity",
+    [EVENT_TIMER_FAILED] = "message",
+};
+
+/* What a subscriber asks for, and how far it has read. */
+struct cursor {
+    uint64_t after;   /* the number of the last event that it has; UINT64_MAX: it wants those from now on */
+    uint64_t boot_id; /* of the process that has given that number; 0: not known */
+    uint64_t types;   /* a bit for each type that it wants */
+    uint64_t wait_ms; /* until a poll is answered without events, or a stream gets its first heartbeat */
+    uint64_t max;     /* events in the answer to a poll */
+    uint64_t lost;    /* events that it has missed, and was not told about yet */
+};
+
+struct subscriber {
+    struct subscriber *next, **back; /* back: the pointer that leads here */
+    struct connection *connection;
+    struct cursor cursor;
+    bool restarted;      /* the node was restarted since its last event, and it was not told yet */
+    uint64_t due_ms;     /* the end of its wait, or its next heartbeat */
+    uint64_t request_id; /* of a poll; 0: it is a stream over HTTP */
+};
+
+/* ---- serving subscribers ---- */
+
+static void subscriber_free(void *context)
+{
+    struct subscriber *subscriber = context;
+    *subscriber->back = subscriber->next;
+    if (subscriber->next != NULL) subscriber->next->back = subscriber->back;
+    subscriber->connection->server->events.subscriber_count--;
+    memory_free(subscriber);
+}
+
+/* Moves the cursor to the next event of a wanted type, and returns that. Without one, moves it to the newest event and
+ * returns null. Missed events are counted whatever their type, which is no longer known. */
+static const struct kept_event *take_next(const struct events *events, struct cursor *cursor)
+{
+    uint64_t oldest = events->newest > events->ring_size ? events->newest - events->ring_size + 1 : 1;
+    if (cursor->after + 1 < oldest) {
+        cursor->lost += oldest - 1 - cursor->after;
+        cursor->after = oldest - 1;
+    }
+    while (cursor->after < events->newest) {
+        const struct kept_event *kept = &events->ring[++cursor->after % events->ring_size];
+        if (cursor->types & UINT64_C(1) << kept->type) return kept;
+    }
+    return NULL;
+}
+
+/* Writes the event of this number as a subscriber with this role may see it. */
+static void write_event(const struct server *server, uint64_t number, enum role role, struct buffer *out)
+{
+    const struct kept_event *kept = &server->events.ring[number % server->events.ring_size];
+    const char *hidden = role >= ROLE_OPERATE ? NULL : private_keys[kept->type];
+    struct mp_map map = mp_map_begin(out);
+    if (hidden != NULL)
+        mp_write_masked(mp_put(&map, "data"), buffer_slice(&kept->data), hidden, "(needs the role operate)");
+    else
+        mp_write_raw(mp_put(&map, "data"), buffer_slice(&kept->data));
+    mp_put_u64(&map, "id", number);
+    mp_put_text(&map, "node", server->options.id);
+    mp_put_u64(&map, "time_ms", kept->time_ms);
+    mp_put_text(&map, "type", event_name(kept->type));
+}
+
+static void serve_api(struct server *server)
+{
+    struct cursor cursor = {.after = server->events.api_after, .types = UINT64_MAX};
+    while (server->api.takes_events(server->api.context) && take_next(&server->events, &cursor) != NULL) {
+        buffer_clear(&server->scratch);
+        write_event(server, cursor.after, ROLE_ADMIN, &server->scratch);
+        server->api.event(server->api.context, buffer_slice(&server->scratch));
+    }
+    server->events.api_after = cursor.after;
+}
+
+static void poll_answered(const struct pending *pending, const struct reply *reply)
+{
+    struct subscriber *subscriber = pending->owner;
+    subscriber->connection->type->reply(subscriber->connection, pending->id, reply);
+    subscriber_free(subscriber);
+}
+
+static void serve_poll(struct server *server, struct subscriber *subscriber, uint64_t now_ms)
+{
+    struct cursor *cursor = &subscriber->cursor;
+    struct buffer list = {0}, body = {0};
+    uint32_t count = 0;
+    for (; count < cursor->max && take_next(&server->events, cursor) != NULL; count++)
+        write_event(server, cursor->after, subscriber->connection->principal.access.role, &list);
+    if (count == 0 && cursor->lost == 0 && !subscriber->restarted && now_ms < subscriber->due_ms) return;
+    struct mp_map map = mp_map_begin(&body);
+    mp_put_u64(&map, "boot_id", server->events.boot_id);
+    mp_write_array(mp_put(&map, "events"), count);
+    buffer_append_slice(&body, buffer_slice(&list));
+    mp_put_u64(&map, "lost", cursor->lost);
+    mp_put_u64(&map, "next", cursor->after);
+    mp_put_boolean(&map, "restarted", subscriber->restarted);
+    pending_reply(server, subscriber->request_id, &(struct reply){ERROR_OK, buffer_slice(&body)});
+    buffer_deinit(&list);
+    buffer_deinit(&body);
+}
+
+/* Writes at most STREAM_SLICE events, and no more than the connection takes. The rest stay in the ring. */
+static void serve_stream(struct server *server, struct subscriber *subscriber, uint64_t now_ms)
+{
+    struct web_connection *connection = (struct web_connection *)subscriber->connection;
+    struct cursor *cursor = &subscriber->cursor;
+    const struct kept_event *kept = NULL;
+    struct buffer *out, json = {0};
+    int slice = STREAM_SLICE;
+    while ((out = web_body(connection)) != NULL && slice-- > 0 && (kept = take_next(&server->events, cursor)) != NULL) {
+        if (cursor->lost > 0 || subscriber->restarted) {
+            buffer_append_format(out, "event: lost\ndata: {\"lost\":%" PRIu64 ",\"restarted\":%s}\n\n", cursor->lost,
+                                 subscriber->restarted ? "true" : "false");
+            cursor->lost = 0;
+            subscriber->restarted = false;
+        }
+        buffer_clear(&server->scratch);
+        buffer_clear(&json);
+        write_event(server, cursor->after, connection->base.principal.access.role, &server->scratch);
+        if (json_from_value(buffer_slice(&server->scratch), &json, NULL) != ERROR_OK) continue;
+        buffer_append_format(out, "id: %" PRIu64 ".%" PRIu64 "\nevent: %s\ndata: %.*s\n\n", server->events.boot_id,
+                             cursor->after, event_name(kept->type), (int)json.size, json.data);
+        subscriber->due_ms = now_ms + HEARTBEAT_MS;
+    }
+    if (out != NULL && kept != NULL) events_wake(server);
+    if (out != NULL && now_ms >= subscriber->due_ms) buffer_append_text(out, ":\n\n");
+    if (now_ms >= subscriber->due_ms) subscriber->due_ms = now_ms + HEARTBEAT_MS;
+    buffer_deinit(&json);
+}
+
+static void timer_fired(uv_timer_t *timer)
+{
+    events_wake(timer->data);
+}
+
+/* Sets the timer for the first heartbeat or end of a wait. */
+static void arm(struct events *events, uint64_t now_ms)
+{
+    uint64_t first_ms = UINT64_MAX;
+    for (const struct subscriber *at = events->subscribers; at != NULL; at = at->next) {
+        if (at->due_ms < first_ms) first_ms = at->due_ms;
+    }
+    if (first_ms == UINT64_MAX)
+        uv_timer_stop(&events->timer);
+    else
+        uv_timer_start(&events->timer, timer_fired, first_ms > now_ms ? first_ms - now_ms : 1, 0);
+}
+
+static void serve_all(void *context)
+{
+    struct server *server = context;
+    uint64_t now_ms = net_turn_ms(server->net);
+    struct error error;
+    serve_api(server);
+    for (struct subscriber *at = server->events.subscribers, *next; at != NULL; at = next) {
+        next = at->next;
+        bool valid = auth_still_valid(server, &at->connection->principal.access, &error) == ERROR_OK;
+        if (at->request_id != 0 && valid)
+            serve_poll(server, at, now_ms);
+        else if (at->request_id != 0)
+            pending_fail(server, at->request_id, error.code, error.text);
+        else if (valid)
+            serve_stream(server, at, now_ms);
+        else
+            connection_finish(at->connection);
+    }
+    arm(&server->events, now_ms);
+}
+
+void subscribers_open(struct server *server)
+{
+    server->events.deferred = (struct deferred){.run = serve_all, .context = server};
+    uv_timer_init(server->options.loop, &server->events.timer);
+    server->events.timer.data = server;
+}
+
+void subscribers_close(struct server *server)
+{
+    net_cancel_deferred(server->net, &server->events.deferred);
+    uv_close((uv_handle_t *)&server->events.timer, NULL);
+}
+
+/* ---- what a client asks for ---- */
+
+static enum error_code set_types(struct slice list, uint64_t *types, struct error *error)
+{
+    struct slice wrong;
+    if (event_types_of(list, types, &wrong)) return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST, "there is no type of event \"%.*s\"",
+                     (int)(wrong.size < 64 ? wrong.size : 64), (const char *)wrong.data);
+}
+
+/* Reads "leader,role", or a list of names. */
+static bool read_types(struct mp_reader reader, uint64_t *types, struct error *error)
+{
+    struct mp_item item;
+    struct slice name;
+    if (mp_read(&reader, &item) && item.type == MP_STRING) return set_types(item.string, types, error) == ERROR_OK;
+    bool valid = item.type == MP_ARRAY;
+    if (valid && item.count > 0) *types = 0;
+    for (uint32_t i = 0; valid && i < item.count; i++) {
+        uint64_t one = 0;
+        valid = mp_read_string(&reader, &name) && name.size > 0;
+        if (valid && set_types(name, &one, error) != ERROR_OK) return false;
+        *types |= one;
+    }
+    if (!valid) error_set(error, ERROR_BAD_REQUEST, "`types` is a list of names");
+    return valid;
+}
+
+static enum error_code read_params(struct slice params, struct cursor *cursor, struct error *error)
+{
+    struct mp_reader reader = mp_reader_of(params);
+    struct slice map, value;
+    uint32_t count = 0;
+    if (!mp_read_array(&reader, &count) || count > 2)
+        return error_set(error, ERROR_BAD_REQUEST, "params are [] or [{after, boot_id, types, wait_ms, max}]");
+    if (count == 0 || !mp_skip(&reader, &map)) return ERROR_OK;
+    const struct {
+        const char *key;
+        uint64_t *number;
+        uint64_t max;
+    } rows[] = {
+        {"after", &cursor->after, INT64_MAX},
+        {"boot_id", &cursor->boot_id, INT64_MAX},
+        {"max", &cursor->max, POLL_EVENTS_MAX},
+        {"wait_ms", &cursor->wait_ms, WAIT_MS_MAX},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        if (!mp_map_get(map, rows[i].key, &value)) continue;
+        struct mp_reader at = mp_reader_of(value);
+        if (!mp_read_u64(&at, rows[i].number))
+            return error_set(error, ERROR_BAD_REQUEST, "`%s` is a whole number from 0", rows[i].key);
+        if (*rows[i].number > rows[i].max) *rows[i].number = rows[i].max;
+    }
+    if (cursor->max == 0) cursor->max = 1;
+    if (mp_map_get(map, "types", &value) && !read_types(mp_reader_of(value), &cursor->types, error))
+        return ERROR_BAD_REQUEST;
+    return ERROR_OK;
+}
+
+/* Reads "BOOT_ID.NUMBER", as serve_stream writes it. */
+static bool read_last_id(struct slice id, struct cursor *cursor)
+{
+    const uint8_t *dot = memchr(id.data, '.', id.size);
+    size_t size = dot != NULL ? (size_t)(dot - id.data) : 0;
+    return dot != NULL && call_number(slice_of(id.data, size), &cursor->boot_id) &&
+           call_number(slice_of(dot + 1, id.size - size - 1), &cursor->after);
+}
+
+static enum error_code read_query(struct slice query, struct slice last_id, struct cursor *cursor, struct error *error)
+{
+    struct buffer map = {0};
+    struct slice key, value;
+    uint32_t count = 0;
+    enum error_code code = uri_query_to_value(query, &map);
+    if (code != ERROR_OK) error_set(error, code, "%s", URI_QUERY_MALFORMED);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&map));
+    if (code == ERROR_OK) (void)mp_read_map(&reader, &count);
+    for (; code == ERROR_OK && count > 0 && mp_read_string(&reader, &key) && mp_read_string(&reader, &value); count--) {
+        if (slice_equal(key, slice_text("types")))
+            code = set_types(value, &cursor->types, error);
+        else if (!slice_equal(key, slice_text("after")) || !call_number(value, &cursor->after))
+            code = error_set(error, ERROR_BAD_REQUEST, "an event stream takes ?types=A,B and ?after=NUMBER");
+    }
+    buffer_deinit(&map);
+    if (code != ERROR_OK || last_id.size == 0 || read_last_id(last_id, cursor)) return code;
+    return error_set(error, ERROR_BAD_REQUEST, "Last-Event-ID is the id of an event of this stream");
+}
+
+/* ---- new subscribers ---- */
+
+/* A number from an earlier process, or one that is not reached yet, means nothing here. Such a subscriber gets all
+ * events that are kept. */
+static struct subscriber *subscribe(struct connection *connection, struct cursor cursor, struct error *error)
+{
+    struct server *server = connection->server;
+    struct events *events = &server->events;
+    if (events->subscriber_count == SUBSCRIBERS_MAX) {
+        error_set(error, ERROR_OVERLOADED, "this node has %d listeners to its events and accepts no more",
+                  SUBSCRIBERS_MAX);
+        return NULL;
+    }
+    if (cursor.after == UINT64_MAX) cursor.after = events->newest;
+    bool restarted = cursor.after > events->newest || (cursor.boot_id != 0 && cursor.boot_id != events->boot_id);
+    if (restarted) cursor.after = 0;
+    struct subscriber *subscriber = memory_alloc(sizeof *subscriber);
+    *subscriber =
+        (struct subscriber){events->subscribers, &events->subscribers, connection, cursor, .restarted = restarted};
+    subscriber->due_ms = net_turn_ms(server->net) + cursor.wait_ms;
+    if (subscriber->next != NULL) subscriber->next->back = &subscriber->next;
+    events->subscribers = subscriber;
+    events->subscriber_count++;
+    events_wake(server);
+    return subscriber;
+}
+
+enum error_code subscribers_poll(struct connection *connection, uint64_t id, struct slice params, struct error *error)
+{
+    struct cursor cursor = {.after = UINT64_MAX, .types = UINT64_MAX, .max = POLL_EVENTS_MAX};
+    if (read_params(params, &cursor, error) != ERROR_OK) return error->code;
+    if (connection->ended) cursor.wait_ms = 0;
+    struct subscriber *subscriber = subscribe(connection, cursor, error);
+    if (subscriber == NULL) return error->code;
+    const struct pending pending = {poll_answered, subscriber, id, .cancel = subscriber_free};
+    subscriber->request_id = pending_add(connection->server, &connection->pending, pending);
+    return ERROR_OK;
+}
+
+void subscribers_end_waits(const struct connection *connection)
+{
+    for (struct subscriber *at = connection->server->events.subscribers; at != NULL; at = at->next) {
+        if (at->connection == connection) at->due_ms = 0;
+    }
+    events_wake(connection->server);
+}
+
+static void wanted(void *subscriber)
+{
+    events_wake(((struct subscriber *)subscriber)->connection->server);
+}
+
+enum error_code subscribers_stream(struct web_connection *connection, const struct http_request *http,
+                                   struct error *error)
+{
+    struct cursor cursor = {.after = UINT64_MAX, .types = UINT64_MAX, .wait_ms = HEARTBEAT_MS};
+    struct slice last_id;
+    if (http_single_header(http, "last-event-id", &last_id, error) != ERROR_OK ||
+        read_query(http->query, last_id, &cursor, error) != ERROR_OK)
+        return error->code;
+    struct subscriber *subscriber = subscribe(&connection->base, cursor, error);
+    if (subscriber == NULL) return error->code;
+    connection->source = (struct web_source){wanted, subscriber_free, subscriber};
+    web_begin_events(connection);
+    return ERROR_OK;
+}

@@ -1,0 +1,107 @@
+/* The state of the pool of workers, on the node's side. Only files under worker/ include this header. */
+#ifndef MOONCLAVE_WORKER_INTERNAL_H
+#define MOONCLAVE_WORKER_INTERNAL_H
+
+#include "server/pending.h"
+#include "worker/pool.h"
+#include "worker/protocol.h"
+
+#define FAULT_MS 60000 /* for this long a fault lengthens the pause before a restart, and health mentions it */
+
+/* A list of HTTP requests for handlers, oldest first. */
+struct jobs {
+    struct job *first, **end;
+    size_t count;
+    struct worker *worker; /* null: the jobs wait for a worker */
+};
+
+enum worker_state {
+    WORKER_LOADING,
+    WORKER_SERVING,
+    WORKER_RETIRED, /* finishes the jobs that it has begun */
+    WORKER_STOPPING,
+    WORKER_DEAD, /* killed, but not reaped yet */
+};
+
+struct worker {
+    struct worker *next;
+    struct workers *pool;
+    enum worker_state state;
+    pid_t pid;
+    struct net_stream *stream;
+    struct link_page *page;
+    struct jobs jobs;
+    struct pending_list pending;       /* its requests to the host */
+    uint64_t messages_sent, jobs_sent; /* to the worker */
+    uint64_t beat, taken;              /* as the page had them at the last tick */
+    unsigned quiet_ticks;              /* without progress */
+    unsigned ending_ticks;             /* since its fault or LINK_STOP */
+    char fault[17];                    /* the id of its fault in the log and in answers; empty: it had none */
+};
+
+struct workers {
+    struct workers_options options;
+    struct net *net;
+    struct server *server;
+    const struct settings *settings;
+    const struct server_app *app;
+
+    struct worker *all;         /* oldest first */
+    struct worker *trial;       /* loads the newest bundle; null: none does */
+    bool untried;               /* it is not known yet whether the newest bundle loads */
+    bool stopped;               /* the host answers nothing any more */
+    struct buffer newest, good; /* LINK_LOAD for the newest bundle, and for the last one that has loaded; or empty */
+    struct jobs waiting;
+    size_t job_bytes; /* of all jobs */
+    struct {
+        struct worker *worker; /* runs the tasks, or is cancelling them; null: none does */
+        uint64_t term;         /* 0: the tasks are cancelled */
+        struct buffer state;   /* as the worker has reported it */
+    } tasks;
+
+    uv_timer_t tick;          /* checks the workers for stalls */
+    uv_timer_t pause;         /* delays the next start after a fault, or the end of the workers after workers_stop */
+    struct deferred maintain; /* starts and stops processes */
+    uint64_t faults, faults_in_a_row, fault_ms;
+    char fault[160];       /* describes the last one */
+    struct buffer scratch; /* for use within one call */
+};
+
+/* ---- process.c ---- */
+
+/* Starts the process, which leads a process group, and sets `pid`, `stream` and `page`. Returns 0, or an errno. */
+int worker_spawn(struct worker *worker);
+/* Queues a message whose body is `first` and `second`. */
+void worker_send(struct worker *worker, struct link_head head, struct slice first, struct slice second);
+bool worker_is_full(const struct worker *worker); /* it has not read more than waiting_bytes_max of messages */
+/* Kills the process group, and releases the stream and the page. */
+void worker_kill(struct worker *worker);
+/* Returns true if the process has ended, and logs the signal of a crash. Does not wait. */
+bool worker_reap(const struct worker *worker);
+
+/* ---- tasks.c: the last three do nothing, and return false, unless that worker has the tasks ---- */
+
+/* Runs the tasks in `term`, or cancels them if it is 0. They start in `candidate`, which may be null. */
+void tasks_set_term(struct workers *pool, uint64_t term, struct worker *candidate);
+void tasks_add_problems(const struct workers *pool, struct health_report *report);
+void tasks_cancel(struct worker *worker);
+bool tasks_ended(const struct worker *worker); /* the worker has confirmed tasks_cancel, or has died */
+bool tasks_set_state(const struct worker *worker, struct slice state);
+
+/* ---- dispatch.c ---- */
+
+/* For server_api.serve. If no worker serves, or api.lua is loading, the request waits for dispatch_waiting. */
+void dispatch_serve(void *pool, struct web_connection *connection, const struct http_request *http, size_t literals);
+/* Refuses the jobs that wait for a worker. With ERROR_OK it routes each of them again, because routes and roles may
+ * have changed meanwhile. */
+void dispatch_waiting(struct workers *pool, enum error_code refusal, const char *message);
+/* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another worker. */
+void dispatch_recall(struct worker *worker);
+/* These two answer jobs with an error that names the worker's fault. An unknown `exchange` is ignored. */
+void dispatch_fail(struct worker *worker, uint64_t exchange);
+void dispatch_fail_all(struct worker *worker);
+/* These two take a worker's LINK_RESPOND, and its LINK_SUBMIT or LINK_RELAY. False: the message is not valid. */
+bool dispatch_response(struct worker *worker, uint64_t exchange, struct slice body);
+bool dispatch_request(struct worker *worker, const struct link_head *head, struct slice body);
+
+#endif
