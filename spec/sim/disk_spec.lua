@@ -26,8 +26,8 @@ describe("clusters on the real store #seeds", function()
       SEEDS, sums.virtual_us / 3.6e9, sums.steps, sums["coverage.starts"], found.cpu))
     if SEEDS < 200 then return end -- too few to reach everything
     for _, name in ipairs { "store_crashes", "store_failed_opens", "store_kept_doubts", "store_checkpoints",
-      "store_power_cuts", "store_rots_refused", "store_rots_harmless", "store_rots_untold", "store_rots_dropped",
-      "store_tears_dropped", "refusals", "disk_errors", "lost_writes", "rots", "rots_read", "lost_tails", "wrecks" } do
+      "store_power_cuts", "store_rots_refused", "store_rots_harmless", "store_rots_undetectable", "store_rots_dropped",
+      "store_tears_dropped", "refusals", "disk_errors", "lost_writes", "rots", "rots_read", "lost_tails", "disks_abandoned" } do
       assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
     end
     assert.is_true(sums["state.fault blackout, someone leads"] > 0, "no blackout was played")
@@ -82,7 +82,7 @@ describe("faults #seeds", function()
   end
 
   it("of the model's disk: what has rotted is noticed by a read or the next start, and never cut off", function()
-    met({ last = 200 }, { "rots", "rots_read", "wrecks" })
+    met({ last = 200 }, { "rots", "rots_read", "disks_abandoned" })
   end)
 
   it("of clocks: rates change for a while, walls jump both ways", function()

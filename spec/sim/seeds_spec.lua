@@ -49,7 +49,7 @@ describe("simulated clusters #seeds", function()
     local found = search.seeds(options)
     assert.are.equal(0, #found.violations, complain(found, options))
     assert.is_true(found.sums["coverage.poison_strikes"] > 0)
-    assert.is_true(found.sums["coverage.poison_deaths"] >= 2 * found.sums["coverage.poison_strikes"])
+    assert.is_true(found.sums["coverage.poison_crashes"] >= 2 * found.sums["coverage.poison_strikes"])
     assert.is_true(found.sums["coverage.poison_skips"] > 0)
   end)
 

@@ -175,13 +175,6 @@ static unsigned check_node(lua_State *L, const struct box *box, int at)
     return (unsigned)node;
 }
 
-static uint64_t check_us(lua_State *L, int at)
-{
-    lua_Integer us = luaL_checkinteger(L, at);
-    luaL_argcheck(L, us >= 0, at, "a time cannot be negative");
-    return (uint64_t)us;
-}
-
 static int box_now(lua_State *L)
 {
     lua_pushinteger(L, (lua_Integer)sim_now_us(to_box(L)->sim));
@@ -251,97 +244,37 @@ static int box_live_reply(lua_State *L)
     return 1;
 }
 
-/* Methods that do something to a node, to a node for a while, or to the connection from one node to another. */
-static const struct order {
-    const char *name;
-    void (*node)(struct sim *sim, unsigned node);
-    void (*length)(struct sim *sim, unsigned node, uint64_t length_us);
-    void (*pair)(struct sim *sim, unsigned from, unsigned to);
-} orders[] = {
-    {"crash", .node = sim_crash},
-    {"stop", .node = sim_stop},
-    {"start", .node = sim_start},
-    {"disk_fail", .node = sim_disk_fail},
-    {"pause", .length = sim_pause},
-    {"disk_full", .length = sim_disk_full},
-    {"disk_slow", .length = sim_disk_slow},
-    {"disk_stall", .length = sim_disk_stall},
-    {"cut", .pair = sim_cut},
-    {"mend", .pair = sim_mend},
-    {"refuse", .pair = sim_refuse},
-};
-
-static int box_order(lua_State *L)
+/* inject(name, node, amount): see SIM_INJECTION_TABLE */
+static int box_inject(lua_State *L)
 {
-    const struct order *order = lua_touserdata(L, lua_upvalueindex(1));
+#define X(name) #name,
+    static const char *const names[] = {SIM_INJECTION_TABLE(X) NULL};
+#undef X
     struct box *box = to_box(L);
-    unsigned node = check_node(L, box, 2), to = order->pair ? check_node(L, box, 3) : 0;
-    uint64_t length_us = order->length ? check_us(L, 3) : 0;
+    enum sim_injection what = (enum sim_injection)luaL_checkoption(L, 2, NULL, names);
+    unsigned node = check_node(L, box, 3);
+    lua_Integer amount = what >= SIM_INJECT_cut ? check_node(L, box, 4) : luaL_optinteger(L, 4, 0);
     box_enter(L);
-    if (order->node) order->node(box->sim, node);
-    if (order->length) order->length(box->sim, node, length_us);
-    if (order->pair) order->pair(box->sim, node, to);
+    sim_inject(box->sim, what, node, amount);
     box_leave(L, box);
     return 0;
 }
 
-/* snapshot(node) -> number */
-static int box_snapshot(lua_State *L)
+/* admin(node, bundle) -> number; deploys the bundle, or takes a snapshot if it is "" */
+static int box_admin(lua_State *L)
 {
     struct box *box = to_box(L);
-    return push_asked(L, sim_snapshot(box->sim, check_node(L, box, 2)));
+    return push_asked(L, sim_admin(box->sim, check_node(L, box, 2), check_slice(L, 3)));
 }
 
-/* snapshot_done(number) -> nil, or code, index, size */
-static int box_snapshot_done(lua_State *L)
+/* admin_done(number) -> nil, or a table: {result}, {error}, or empty if the node has died */
+static int box_admin_done(lua_State *L)
 {
-    enum error_code code;
-    uint64_t index, size;
-    if (!sim_snapshot_done(to_box(L)->sim, (uint64_t)luaL_checkinteger(L, 2), &code, &index, &size)) return 0;
-    lua_pushstring(L, error_name(code));
-    lua_pushinteger(L, (lua_Integer)index);
-    lua_pushinteger(L, (lua_Integer)size);
-    return 3;
-}
-
-/* deploy(node, bundle) -> number */
-static int box_deploy(lua_State *L)
-{
-    struct box *box = to_box(L);
-    return push_asked(L, sim_deploy(box->sim, check_node(L, box, 2), check_slice(L, 3)));
-}
-
-/* deploy_done(number) -> nil, or code, and the reply's body or nil */
-static int box_deploy_done(lua_State *L)
-{
-    enum error_code code;
-    struct slice body;
-    if (!sim_deploy_done(to_box(L)->sim, (uint64_t)luaL_checkinteger(L, 2), &code, &body)) return 0;
-    lua_pushstring(L, error_name(code));
-    struct mp_reader reader = mp_reader_of(body);
-    if (body.size == 0 || !value_push(L, &reader)) lua_pushnil(L);
-    return 2;
-}
-
-static int box_mend_all(lua_State *L)
-{
-    sim_mend_all(to_box(L)->sim);
-    return 0;
-}
-
-static int box_clock_jump(lua_State *L)
-{
-    struct box *box = to_box(L);
-    sim_clock_jump(box->sim, check_node(L, box, 2), luaL_checkinteger(L, 3));
-    return 0;
-}
-
-static int box_loss(lua_State *L)
-{
-    lua_Integer permille = luaL_checkinteger(L, 2);
-    luaL_argcheck(L, permille >= 0 && permille <= 1000, 2, "permille: 0 to 1000");
-    sim_loss(to_box(L)->sim, (unsigned)permille);
-    return 0;
+    struct reply reply;
+    if (!sim_admin_done(to_box(L)->sim, (uint64_t)luaL_checkinteger(L, 2), &reply)) return 0;
+    lua_newtable(L);
+    if (reply.body.size > 0) set_value(L, reply.code == ERROR_OK ? "result" : "error", reply.body);
+    return 1;
 }
 
 static int box_up(lua_State *L)
@@ -457,13 +390,9 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"so_far", box_so_far},
         {"violated", box_violated},
         {"ask", box_ask},
-        {"snapshot", box_snapshot},
-        {"snapshot_done", box_snapshot_done},
-        {"deploy", box_deploy},
-        {"deploy_done", box_deploy_done},
-        {"mend_all", box_mend_all},
-        {"clock_jump", box_clock_jump},
-        {"loss", box_loss},
+        {"admin", box_admin},
+        {"admin_done", box_admin_done},
+        {"inject", box_inject},
         {"up", box_up},
         {"leader", box_leader},
         {"settled", box_settled},
@@ -481,12 +410,7 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {NULL, NULL},
     };
     define_type(L, SIM_BOX, methods);
-    luaL_getmetatable(L, SIM_BOX);
-    for (size_t i = 0; i < sizeof orders / sizeof *orders; i++) {
-        lua_pushlightuserdata(L, (void *)(uintptr_t)&orders[i]);
-        lua_pushcclosure(L, box_order, 1);
-        lua_setfield(L, -2, orders[i].name);
-    }
+
     luaL_newlib(L, functions);
     value_push_object_function(L);
     lua_setfield(L, -2, "object");

@@ -7,7 +7,7 @@
 #include <assert.h>
 #include <string.h>
 
-#define ORDER_TIMEOUT_MS 30000
+#define ADMIN_TIMEOUT_MS 30000
 
 uint64_t sim_now_us(const struct sim *sim)
 {
@@ -46,130 +46,68 @@ struct reply sim_live_reply(const struct sim *sim)
     return (struct reply){sim->clients.live.code, buffer_slice(&sim->clients.live.reply)};
 }
 
-uint64_t sim_snapshot(struct sim *sim, unsigned node)
+uint64_t sim_admin(struct sim *sim, unsigned node, struct slice bundle)
 {
     if (!node_up(node_at(sim, node))) return 0;
-    order_give(sim, &(struct sim_order){
-                        .action = ACTION_SNAPSHOT, .subject = NOBODY, .node = node, .timeout_ms = ORDER_TIMEOUT_MS});
+    struct sim_admin_request admin = {ACTION_SNAPSHOT, .subject = SIM_NOBODY, .node = node,
+                                      .timeout_ms = ADMIN_TIMEOUT_MS};
+    if (bundle.size > 0) {
+        admin.action = ACTION_DEPLOY;
+        admin.deploy = (struct sim_deploy){.version = versions_add(sim, bundle), .any = true};
+    }
+    buffer_clear(&sim->operators.reply);
+    sim_admin_send(sim, &admin);
     return sim->operators.count;
 }
 
-bool sim_snapshot_done(const struct sim *sim, uint64_t number, enum error_code *code, uint64_t *index, uint64_t *size)
+bool sim_admin_done(const struct sim *sim, uint64_t number, struct reply *reply)
 {
     assert(number > 0 && number <= sim->operators.count);
-    const struct sim_order *order = &sim->operators.orders[number - 1];
-    *code = order->outcome == OUTCOME_ANSWERED ? ERROR_OK : order->code ? order->code : ERROR_UNAVAILABLE;
-    *index = order->taken_index;
-    *size = order->taken_size;
-    return order->outcome != OUTCOME_PENDING;
+    const struct sim_admin_request *admin = &sim->operators.requests[number - 1];
+    *reply = (struct reply){admin->code, buffer_slice(&sim->operators.reply)};
+    return admin->outcome != OUTCOME_PENDING;
 }
 
-uint64_t sim_deploy(struct sim *sim, unsigned node, struct slice bundle)
-{
-    if (!node_up(node_at(sim, node))) return 0;
-    order_give(sim, &(struct sim_order){.action = ACTION_DEPLOY,
-                                        .subject = NOBODY,
-                                        .node = node,
-                                        .timeout_ms = ORDER_TIMEOUT_MS,
-                                        .deploy = {.version = versions_add(sim, bundle), .any = true}});
-    return sim->operators.count;
-}
-
-bool sim_deploy_done(const struct sim *sim, uint64_t number, enum error_code *code, struct slice *body)
-{
-    uint64_t index, size;
-    bool done = sim_snapshot_done(sim, number, code, &index, &size);
-    bool answered = sim->operators.orders[number - 1].replied;
-    *body = answered ? buffer_slice(&sim->deploys.reply) : slice_of(NULL, 0);
-    return done;
-}
-
-/* ---- nodes ---- */
-
-void sim_crash(struct sim *sim, unsigned node)
-{
-    node_crash(node_at(sim, node));
-    sim->nodes[node].held = true;
-}
-
-void sim_stop(struct sim *sim, unsigned number)
+void sim_inject(struct sim *sim, enum sim_injection what, unsigned number, int64_t amount)
 {
     struct sim_node *node = node_at(sim, number);
-    if (!node->host) node->held = true;
-    if (node_up(node) && !node->stopping) faults_stop(node);
+    uint64_t until_us = sim->world.now_us + (uint64_t)amount;
+    unsigned other = what >= SIM_INJECT_cut ? node_at(sim, (unsigned)amount)->number : number;
+    switch (what) {
+    case SIM_INJECT_crash:
+        node_crash(node);
+        node->held = true;
+        break;
+    case SIM_INJECT_stop:
+        if (!node->host) node->held = true;
+        if (node_up(node) && !node->stopping) faults_stop(node);
+        break;
+    case SIM_INJECT_start:
+        if (node->host) break;
+        node->held = false;
+        node_start_after(node, 0);
+        break;
+    case SIM_INJECT_heal:
+        memset(sim->network.blocked, 0, sizeof sim->network.blocked);
+        memset(sim->network.refused_until_us, 0, sizeof sim->network.refused_until_us);
+        sim->plan.drop = 0;
+        break;
+    case SIM_INJECT_loss: sim->plan.drop = (unsigned)amount; break;
+    case SIM_INJECT_clock_jump: clocks_set(node, node->wall_offset_ms + amount); break;
+    case SIM_INJECT_pause: node->paused_until_us = until_us; break;
+    case SIM_INJECT_disk_full: node->disk.full_until_us = until_us; break;
+    case SIM_INJECT_disk_slow: node->disk.slow_until_us = until_us; break;
+    case SIM_INJECT_disk_stall: node->disk.stalled_until_us = until_us; break;
+    case SIM_INJECT_disk_fail: node->disk.fail_next = true; break;
+    case SIM_INJECT_cut: sim->network.blocked[number][other] = other != number; break;
+    case SIM_INJECT_mend: sim->network.blocked[number][other] = false; break;
+    case SIM_INJECT_refuse:
+        if (other != number) network_refuse(sim, number, other, UINT64_MAX - sim->world.now_us);
+        break;
+    }
 }
 
-void sim_start(struct sim *sim, unsigned number)
-{
-    struct sim_node *node = node_at(sim, number);
-    if (node->host) return;
-    node->held = false;
-    node_start_after(node, 0);
-}
-
-void sim_pause(struct sim *sim, unsigned node, uint64_t length_us)
-{
-    node_at(sim, node)->paused_until_us = sim->world.now_us + length_us;
-}
-
-void sim_clock_jump(struct sim *sim, unsigned node, int64_t wall_ms)
-{
-    clocks_set(node_at(sim, node), node_at(sim, node)->wall_offset_ms + wall_ms);
-}
-
-/* ---- network ---- */
-
-void sim_cut(struct sim *sim, unsigned from, unsigned to)
-{
-    if (node_at(sim, from) != node_at(sim, to)) sim->network.blocked[from][to] = true;
-}
-
-void sim_refuse(struct sim *sim, unsigned a, unsigned b)
-{
-    if (node_at(sim, a) != node_at(sim, b)) network_refuse(sim, a, b, UINT64_MAX - sim->world.now_us);
-}
-
-void sim_mend(struct sim *sim, unsigned from, unsigned to)
-{
-    assert(node_at(sim, from) && node_at(sim, to));
-    sim->network.blocked[from][to] = false;
-}
-
-void sim_mend_all(struct sim *sim)
-{
-    memset(sim->network.blocked, 0, sizeof sim->network.blocked);
-    memset(sim->network.refused_until_us, 0, sizeof sim->network.refused_until_us);
-    sim->plan.drop = 0;
-}
-
-void sim_loss(struct sim *sim, unsigned permille)
-{
-    sim->plan.drop = permille;
-}
-
-/* ---- disks ---- */
-
-void sim_disk_full(struct sim *sim, unsigned node, uint64_t length_us)
-{
-    node_at(sim, node)->disk.full_until_us = sim->world.now_us + length_us;
-}
-
-void sim_disk_slow(struct sim *sim, unsigned node, uint64_t length_us)
-{
-    node_at(sim, node)->disk.slow_until_us = sim->world.now_us + length_us;
-}
-
-void sim_disk_stall(struct sim *sim, unsigned node, uint64_t length_us)
-{
-    node_at(sim, node)->disk.stands_until_us = sim->world.now_us + length_us;
-}
-
-void sim_disk_fail(struct sim *sim, unsigned node)
-{
-    node_at(sim, node)->disk.fail_next = true;
-}
-
-/* ---- looking ---- */
+/* ---- the cluster's state ---- */
 
 bool sim_up(const struct sim *sim, unsigned node)
 {

@@ -13,15 +13,14 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Defined in internal.h, for this folder only. */
+/* Only the simulator sees their fields. */
 struct sim;
 struct sim_event;
-struct sim_ledger;
 struct sim_node;
-struct sim_order;
+struct sim_admin_request;
 
 #define SIM_NODES_MAX 7
-#define SIM_NOBODY    UINT32_MAX
+#define SIM_NOBODY    UINT32_MAX /* in place of a node's number */
 
 /* One row per kind: its name, and the meaning of its fields. `node` is where it happens unless stated otherwise. */
 /* clang-format off */
@@ -99,7 +98,7 @@ struct sim_moment {
     struct slice body; /* msgpack */
     const struct raft_message *message;
     const struct sim_node_state *state, *before;
-    const struct sim_moment_request *request;
+    struct sim_moment_request request;
     const bool (*cut)[SIM_NODES_MAX]; /* [from][to]: blocked */
 };
 

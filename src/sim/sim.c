@@ -4,6 +4,7 @@
 #include "sim/sim.h"
 
 #include "base/memory.h"
+#include "script/policy.h"
 #include "sim/internal.h"
 
 #include <assert.h>
@@ -13,55 +14,47 @@
 /* A cluster driven by hand is healthy, except for the faults that are asked for. */
 #define MANUAL_CALM (~(1u << SIM_CALM_jitter | 1u << SIM_CALM_drift))
 
-static void sim_begin(struct sim *sim)
+struct sim *sim_new(const struct sim_options *options)
 {
-    const struct sim_options *options = &sim->options;
-    sim->result = &sim->outcome;
-    sim->outcome = (struct sim_result){.ok = true};
+    struct sim *sim = memory_zero(1, sizeof *sim);
+    sim->options = *options;
+    if (options->manual) sim->options.trim.calm |= MANUAL_CALM;
+    sim->result.ok = true;
     sim->blobs_before = blob_count();
-    sim->own = options->workload ? NULL : sim_extension;
-    assert(sim->own || options->workload);
+    sim->extension = options->workload && !options->divergence ? NULL : sim_extension;
+    assert(sim->extension || options->workload);
     world_init(&sim->world, options->seed);
     plan_draw(sim);
     buffer_append_slice(&sim->bundle, options->bundle);
-    if (sim->own) sim->own->prepare(sim);
+    if (sim->extension) sim->extension->prepare(sim);
     versions_add(sim, buffer_slice(&sim->bundle));
     if (options->next.size > 0) versions_add(sim, options->next);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         node_init(sim, n);
         if (n < sim->plan.founders) node_start_after(&sim->nodes[n], draw(sim, STREAM_NODES, sim->plan.election_us));
     }
-    sim->network.stranded = NOBODY;
-    if (options->manual) return;
+    sim->network.stranded = SIM_NOBODY;
+    if (options->manual) return sim;
     clients_begin(sim);
     faults_begin(sim);
-    settings_begin_orders(sim);
-    if (sim->own) sim->own->begin(sim);
+    settings_schedule(sim);
+    if (sim->extension) sim->extension->begin(sim);
     deploys_begin(sim);
     clocks_begin(sim);
-    divergence_begin(sim);
     world_push(&sim->world, sim->plan.safety_us, EVENT_PHASE, 0);
-}
-
-struct sim *sim_new(const struct sim_options *options)
-{
-    struct sim *sim = memory_zero(1, sizeof *sim);
-    sim->options = *options;
-    if (options->manual) sim->options.trim.calm |= MANUAL_CALM;
-    sim_begin(sim);
     return sim;
 }
 
-void sim_on_own(struct sim *sim, struct sim_event *event)
+void sim_on_extension(struct sim *sim, struct sim_event *event)
 {
-    sim->own->event(sim, event);
+    sim->extension->event(sim, event);
 }
 
 static void discard(const struct sim_event *event)
 {
     if (event->kind == EVENT_DELIVER) network_packet_drop(event->data);
     if (event->kind == EVENT_DISK_REPORT) disk_report_free(event->data);
-    if (event->kind == EVENT_POLICY) memory_free(event->data);
+    if (event->kind == EVENT_POLICY) blob_unref(event->data);
 }
 
 static void dispatch(struct sim *sim, struct sim_event *event)
@@ -76,7 +69,7 @@ static void dispatch(struct sim *sim, struct sim_event *event)
     };
     const struct sim_node *node = &sim->nodes[event->node];
     bool dead = !node->host && event->kind != EVENT_START;
-    if (event->lifetime != 0 && (event->lifetime != node->lifetime || dead)) {
+    if (event->boot_id != 0 && (event->boot_id != node->boot_id || dead)) {
         discard(event);
         return;
     }
@@ -89,14 +82,14 @@ static void dispatch(struct sim *sim, struct sim_event *event)
 
 bool sim_advance(struct sim *sim, uint64_t until_us)
 {
-    record_look(sim); /* changes made by hand */
+    record_changes(sim); /* changes made by hand */
     struct sim_event event;
     while (!sim->over && world_pop(&sim->world, until_us, &event)) {
-        sim->result->events++;
+        sim->result.events++;
         dispatch(sim, &event);
-        record_look(sim);
-        if (sim->options.steps_max && (sim->result->events & 63) == 0 && sim_steps(sim) >= sim->options.steps_max) {
-            sim->result->cut = true;
+        record_changes(sim);
+        if (sim->options.steps_max && (sim->result.events & 63) == 0 && sim_steps(sim) >= sim->options.steps_max) {
+            sim->result.cut = true;
             sim->over = true;
         }
     }
@@ -104,42 +97,39 @@ bool sim_advance(struct sim *sim, uint64_t until_us)
     return !sim->over;
 }
 
-static void sim_end(struct sim *sim)
+void sim_finish(struct sim *sim, struct sim_result *result)
 {
     sim->over = true;
-    record_look(sim);
+    record_changes(sim);
     clients_end(sim);
     sim_so_far(sim);
     sim->phase = PHASE_OVER;
     for (unsigned n = 0; n < sim->plan.nodes; n++) node_deinit(&sim->nodes[n]);
     struct sim_event event;
     while (world_pop(&sim->world, UINT64_MAX, &event)) discard(&event);
-    sim->result->trace_hash = sim->world.trace_hash;
-    world_deinit(&sim->world);
+    sim->result.trace_hash = sim->world.trace_hash;
+    memory_free(sim->world.heap);
     clients_deinit(sim);
-    orders_end(sim);
-    settings_deinit(sim);
-    policy_end(sim);
-    if (sim->own) sim->own->end(sim);
+    memory_free(sim->operators.requests);
+    buffer_deinit(&sim->operators.reply);
+    memory_free(sim->settings.seen);
+    memory_free(sim->settings.moments);
+    policy_vm_free(sim->policy);
+    if (sim->extension) sim->extension->end(sim);
     deploys_end(sim);
-    memory_free(sim->divergence.taints);
+    buffer_deinit(&sim->struck);
     ledger_deinit(&sim->ledger);
     buffer_deinit(&sim->bundle);
     /* Another cluster may exist beside this one, and hold payloads. */
     if (!sim->options.manual && blob_count() != sim->blobs_before)
         violate(sim, NULL, "payload_left", "%zu payloads are left at shutdown", blob_count() - sim->blobs_before);
-}
-
-void sim_finish(struct sim *sim, struct sim_result *result)
-{
-    sim_end(sim);
-    if (result) *result = sim->outcome;
+    if (result) *result = sim->result;
     memory_free(sim);
 }
 
 const struct sim_result *sim_so_far(struct sim *sim)
 {
-    struct sim_result *result = sim->result;
+    struct sim_result *result = &sim->result;
     result->nodes = sim->plan.founders;
     result->steps = sim_steps(sim);
     result->virtual_us = sim->world.now_us;
@@ -154,7 +144,7 @@ uint64_t sim_steps(const struct sim *sim)
     uint64_t steps = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        steps += node->steps_of_former_lives + (node->host ? host_counters(node->host).steps : 0);
+        steps += node->earlier_steps + (node->host ? host_counters(node->host).steps : 0);
     }
     return steps;
 }
@@ -162,21 +152,21 @@ uint64_t sim_steps(const struct sim *sim)
 /* A majority of every configuration that may still decide something, and perhaps some more nodes. */
 static uint32_t draw_healthy(struct sim *sim)
 {
-    unsigned order[SIM_NODES_MAX], count = 0, least = 0;
+    unsigned shuffled[SIM_NODES_MAX], count = 0, min = 0;
     struct sim_electorates electorates;
     uint32_t healthy = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
-        if (!sim->nodes[n].wiped && !sim->nodes[n].idle) order[count++] = n;
+        if (!sim->nodes[n].wiped && !sim->nodes[n].idle) shuffled[count++] = n;
     }
     for (unsigned i = count - 1; i > 0; i--) {
-        unsigned j = (unsigned)draw(sim, STREAM_FAULTS, i + 1), held = order[i];
-        order[i] = order[j];
-        order[j] = held;
+        unsigned j = (unsigned)draw(sim, STREAM_FAULTS, i + 1), held = shuffled[i];
+        shuffled[i] = shuffled[j];
+        shuffled[j] = held;
     }
     electorates_draw_up(sim, NULL, &electorates);
-    while (least < count && !electorates_have(&electorates, healthy)) healthy |= 1u << order[least++];
-    unsigned size = (unsigned)draw_between(sim, STREAM_FAULTS, least, count);
-    for (unsigned i = least; i < size; i++) healthy |= 1u << order[i];
+    while (min < count && !electorates_have(&electorates, healthy)) healthy |= 1u << shuffled[min++];
+    unsigned size = (unsigned)draw_between(sim, STREAM_FAULTS, min, count);
+    for (unsigned i = min; i < size; i++) healthy |= 1u << shuffled[i];
     return healthy;
 }
 
@@ -184,18 +174,17 @@ static uint32_t draw_healthy(struct sim *sim)
 static uint64_t patience_us(const struct sim *sim)
 {
     const struct sim_plan *plan = &sim->plan;
-    uint64_t trip =
-        2 * plan->latency_most_us + plan->write_most_us + plan->report_most_us + 4 * plan->turn_most_us + 100;
+    uint64_t trip = 2 * plan->latency_max_us + plan->write_max_us + plan->report_max_us + 4 * plan->turn_max_us + 100;
     raft_index longest = sim->ledger.committed;
     for (unsigned n = 0; n < plan->nodes; n++) {
-        if (sim->nodes[n].disk.intended_count > longest) longest = sim->nodes[n].disk.intended_count;
+        if (sim->nodes[n].disk.intended.count > longest) longest = sim->nodes[n].disk.intended.count;
     }
     uint64_t state = 0; /* a snapshot may have to be sent in chunks */
     for (size_t i = 0; i < sim->ledger.taken_count; i++) {
         if (sim->ledger.taken[i].bytes.size > state) state = sim->ledger.taken[i].bytes.size;
     }
     uint64_t pieces = state / plan->settings.snapshot_chunk_bytes + (state > 0 ? 10 : 0);
-    return 60 * plan->slowest_us + 2 * plan->late_most_us + 2 * trip * (longest + 20 + 2 * pieces);
+    return 60 * plan->slowest_us + 2 * plan->late_max_us + 2 * trip * (longest + 20 + 2 * pieces);
 }
 
 static void poll_again(struct sim *sim)
@@ -207,32 +196,33 @@ static void poll_again(struct sim *sim)
 static void begin_majority(struct sim *sim)
 {
     unsigned nodes = sim->plan.nodes;
-    uint32_t healthy = draw_healthy(sim);
-    for (unsigned n = 0; n < nodes; n++) sim->healthy[n] = sim->network.calm[n] = healthy >> n & 1;
+    bool *healthy = sim->network.calm;
+    sim->healthy = draw_healthy(sim);
+    for (unsigned n = 0; n < nodes; n++) healthy[n] = sim->healthy >> n & 1;
 
     sim->phase = PHASE_MAJORITY;
     memset(sim->network.refused_until_us, 0, sizeof sim->network.refused_until_us);
-    sim->network.stranded = NOBODY;
+    sim->network.stranded = SIM_NOBODY;
     for (unsigned n = 0; n < nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         uint64_t fate = draw(sim, STREAM_FAULTS, 5);
-        if (!sim->healthy[n] && fate == 0) {
+        if (!healthy[n] && fate == 0) {
             node->held = true;
             node_crash(node);
         } else {
             faults_heal_node(node);
         }
         for (unsigned other = 0; other < nodes; other++) {
-            if (sim->healthy[n] && sim->healthy[other]) network_heal(sim, n, other);
-            if (sim->healthy[n] || !sim->healthy[other]) continue;
+            if (healthy[n] && healthy[other]) network_heal(sim, n, other);
+            if (healthy[n] || !healthy[other]) continue;
             sim->network.blocked[n][other] = fate == 1 || fate == 2;
             sim->network.blocked[other][n] = fate == 1 || fate == 3;
         }
-        TRACE(sim, node, "--- majority phase: %s %u", sim->healthy[n] ? "healthy" : "fate", (unsigned)fate);
+        TRACE(sim, node, "--- majority phase: %s %u", healthy[n] ? "healthy" : "fate", (unsigned)fate);
     }
     sim->clients.phase_us = sim->world.now_us;
     sim->clients.ok_since_phase = 0;
-    if (sim->own) sim->own->wake(sim);
+    if (sim->extension) sim->extension->wake(sim);
     sim->phase_deadline_us = sim->world.now_us + patience_us(sim);
     poll_again(sim);
 }
@@ -262,13 +252,12 @@ static void begin_convergence(struct sim *sim)
     poll_again(sim);
 }
 
+/* Do the healed nodes still include a majority of every possible set of voters? */
 static bool healthy_decide(struct sim *sim)
 {
     struct sim_electorates electorates;
-    uint32_t healthy = 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) healthy |= (uint32_t)sim->healthy[n] << n;
     electorates_draw_up(sim, NULL, &electorates);
-    return electorates_have(&electorates, healthy);
+    return electorates_have(&electorates, sim->healthy);
 }
 
 static void check_calm(struct sim *sim)
@@ -300,7 +289,7 @@ static bool need_all_voters(struct sim *sim, bool only_healthy)
     uint32_t sure = 0, unsure = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *node = &sim->nodes[n];
-        if ((only_healthy && !sim->healthy[n]) || !node_up(node) || !host_raft(node->host)) continue;
+        if ((only_healthy && !(sim->healthy >> n & 1)) || !node_up(node) || !host_raft(node->host)) continue;
         *(node_status(node).dropped.index == 0 ? &sure : &unsure) |= 1u << n;
     }
     electorates_draw_up(sim, NULL, &electorates);
@@ -331,13 +320,14 @@ static bool is_blocked(struct sim *sim)
 
 /* First there must be progress. Then, once late messages have arrived, a healed leader must stay leader, whatever the
  * nodes do that can still disturb it. */
-static void go_on_with_majority(struct sim *sim, bool late)
+static void poll_majority(struct sim *sim, bool late)
 {
     uint64_t now_us = sim->world.now_us;
-    if (divergence_is_open(sim)) { /* the majority may not agree, and its leader may have to go */
+    if (sim->extension &&
+        sim->extension->is_diverged(sim)) { /* the majority may not agree, and its leader may have to go */
         bool settled = now_us >= sim->clients.phase_us + 12 * sim->plan.slowest_us;
         if (settled && now_us >= sim->operators.settled_us) begin_convergence(sim);
-    } else if (sim->clients.ok_since_phase == 0 || (sim->own && sim->own->deadly(sim))) {
+    } else if (sim->clients.ok_since_phase == 0 || (sim->extension && sim->extension->is_poisoned(sim))) {
         if (late && need_all_voters(sim, true)) {
             begin_convergence(sim);
         } else if (late) {
@@ -345,13 +335,13 @@ static void go_on_with_majority(struct sim *sim, bool late)
                     now_us - sim->clients.phase_us);
         }
     } else if (sim->settled_us == 0) {
-        sim->result->recovery_us = now_us - sim->clients.phase_us;
-        sim->settled_us = now_us + 4 * sim->plan.slowest_us + sim->plan.late_most_us;
+        sim->result.recovery_us = now_us - sim->clients.phase_us;
+        sim->settled_us = now_us + 4 * sim->plan.slowest_us + sim->plan.late_max_us;
     } else if (now_us < sim->operators.settled_us && sim->calm_term == 0) {
         sim->settled_us = now_us; /* orders of operators may still take effect */
     } else if (now_us >= sim->settled_us && sim->calm_term == 0) {
         const struct sim_node *leader = node_leading(sim);
-        if (leader && sim->healthy[leader->number] && agreement_preferred(sim, leader, true))
+        if (leader && (sim->healthy >> leader->number & 1) && agreement_preferred(sim, leader, true))
             note_leader(sim, leader);
         else
             begin_convergence(sim);
@@ -393,7 +383,7 @@ static void begin_calm(struct sim *sim)
 }
 
 /* true, at most twice: more has been applied since the last deadline, as by a server that could only join late. */
-static bool goes_on(struct sim *sim)
+static bool still_progresses(struct sim *sim)
 {
     raft_index applied = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
@@ -414,7 +404,7 @@ void sim_on_phase(struct sim *sim, struct sim_event *event)
     bool late = sim->world.now_us >= sim->phase_deadline_us;
     switch (sim->phase) {
     case PHASE_SAFETY: begin_majority(sim); break;
-    case PHASE_MAJORITY: go_on_with_majority(sim, late); break;
+    case PHASE_MAJORITY: poll_majority(sim, late); break;
     case PHASE_CONVERGENCE:
         if (sim_agrees(sim, true) && !sim->was_calm) {
             begin_calm(sim);
@@ -424,7 +414,7 @@ void sim_on_phase(struct sim *sim, struct sim_event *event)
         } else if (late && is_blocked(sim)) {
             COVER(sim, store_runs_blocked);
             sim->over = true;
-        } else if (late && goes_on(sim)) {
+        } else if (late && still_progresses(sim)) {
             sim->phase_deadline_us += patience_us(sim) / 2;
             poll_again(sim);
         } else if (late) {

@@ -135,27 +135,26 @@ struct sim_options {
     enum sim_policy policy;
     const struct sim_workload *workload; /* null: the simulator's own (own.h), if there is one */
     struct sim_trim trim;                /* its arrays are borrowed until sim_finish */
-    /* A fault strikes, in words ("n2 for 0.250 s"); may be null. */
-    void (*struck)(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what);
-    void *struck_context;
     enum sim_deploying deploys;
-    struct slice next; /* a bundle that is deployed at some moment of the run; empty: none */
-    /* That version runs: "n2, at index 57"; may be null. */
-    void (*deployed)(void *context, uint64_t at_us, const char *what);
-    void *deployed_context;
-    bool restores;       /* operators also restore backups; only with the own workload */
-    bool copies;         /* the data folders of a majority are replaced by former copies, which ends the run (own.h) */
-    bool divergence;     /* nodes compare their states, and some diverge (divergence.c); false: drawn */
+    struct slice bundle; /* an app for the fsm VM; empty: the extension's machine */
+    struct slice next;   /* a bundle that is deployed at some moment of the run; empty: none */
     bool late;           /* half of the messages between nodes are late, so that elections meet many old ones */
-    bool manual;         /* no faults, clients or phases: everything comes from the calls below */
-    uint64_t steps_max;  /* the run ends after so many core steps, without a verdict on progress; 0: never */
-    bool outcome_only;   /* check only what clients and disks notice: is a mutant harmful? */
-    bool poison;         /* a command kills each node that applies it, until it is skipped (own.h) */
-    struct slice bundle; /* an app for the fsm VM; empty: the own workload's machine */
-    void (*trace)(void *context, const char *line); /* a readable line per event; null: none */
-    void *trace_context;
-    void (*moment)(void *context, const struct sim_moment *moment); /* moment.h; null: none, and it costs nothing */
-    void *moment_context;
+    bool manual;         /* there are no faults, clients or phases: everything comes from the calls below */
+    uint64_t steps_max;  /* the run ends after so many core steps, without a check of progress; 0: never */
+    bool outcome_only;   /* check only what clients and disks notice, to show that a mutant does harm */
+
+    /* These need the extension. */
+    bool restores;   /* operators also restore backups */
+    bool copies;     /* the data folders of a majority are replaced by older copies, which ends the run */
+    bool divergence; /* nodes compare their states, and some diverge; false: drawn */
+    bool poison;     /* a command kills each node that applies it, until it is skipped */
+
+    /* Observers, each of which may be null. `what` describes a fault: "n2 for 0.250 s". */
+    void *context;
+    void (*struck)(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what);
+    void (*deployed)(void *context, uint64_t at_us, uint64_t index); /* another version of the app runs */
+    void (*trace)(void *context, const char *line);                  /* a readable line for each event */
+    void (*moment)(void *context, const struct sim_moment *moment);
 };
 
 /* What a run has met: one row per counter. */
@@ -179,20 +178,22 @@ struct sim_options {
     X(snapshots_taken) X(snapshots_abandoned) /* begun and abandoned */ X(snapshots_installed) \
     X(snapshots_restored) /* into a machine, at a start or after an install */ X(starts_restored) \
     X(snapshot_offers) X(chunks) X(chunks_lost) X(snapshots_resumed) /* part of it was there */ X(compactions) \
-    X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ X(wrecks) /* nodes that stay down for that */ \
+    X(lost_tails) X(rots) X(rots_read) /* noticed by a running node */ X(disks_abandoned) /* nodes that stay down for that */ \
     X(clock_rates) X(clocks_set) /* to another day or year */ \
     X(divergences) X(divergences_found) X(divergences_repaired) X(divergences_disputed) X(divergences_chosen) \
     X(moves) X(moves_all) /* to other addresses */ \
-    X(poison_strikes) X(poison_deaths) X(poison_skips) X(poison_deploys) /* with the option `poison` only */ \
+    X(poison_strikes) X(poison_crashes) X(poison_skips) X(poison_deploys) /* with the option `poison` only */ \
     X(retries) X(retries_answered) X(retries_past_leader) /* after the first leader has died */ \
     X(kept_replies)     /* answered without being done again */ \
     X(kept_replies_salted) /* although the command's bytes differ */ \
-    X(swallowed) X(told_expired) X(told_forgotten) X(told_reused) X(told_busy) /* by the machine */ \
+    X(replies_lost) X(refused_expired) X(refused_too_old) X(refused_conflict) X(refused_busy) /* by the machine */ \
+    X(in_session_run) X(in_session_again) X(in_session_expired) X(in_session_too_old) X(in_session_conflict) \
+    X(in_session_full) X(keyed_run) X(keyed_again) X(keyed_conflict) X(keyed_full) /* what becomes of a command */ \
     X(sessions_foreign) /* named by another owner */ X(keys_alike) /* of different owners */ \
     X(session_requests_ok) X(sessions_opened) X(sessions_expired) X(sessions_closed) X(keys) X(keys_forgotten) \
     X(settings_changed) X(settings_refused) /* by the entry itself */ X(settings_of_nodes) \
     X(policy_asked) X(policy_done) X(policy_refused) X(policy_failed) /* views, what was done or refused */ \
-    X(policy_promotions) X(policy_losses) /* voters more and less */ X(policy_handovers) \
+    X(policy_promotions) X(policy_losses) /* voters more and less */ X(policy_transfers) \
     X(deploys_asked) X(deploys_again) /* the same once more */ X(deploys_done) X(deploys_same) /* it already runs */ \
     X(deploys_stale) /* another one was to be replaced */ X(deploys_failed) /* by its code */ \
     X(deploys_restored) /* with a snapshot */ X(deploys_in_snapshot) /* while one is taken */ \
@@ -202,7 +203,7 @@ struct sim_options {
     X(store_failed_opens)  /* because of a crash or an I/O error */ \
     X(store_kept_doubts)   /* durable, though never reported */ \
     X(store_checkpoints) X(store_power_cuts) \
-    X(store_rots_refused) X(store_rots_harmless) X(store_rots_untold) \
+    X(store_rots_refused) X(store_rots_harmless) X(store_rots_undetectable) \
     X(store_rots_dropped) /* a node goes on without its last batch */ X(store_tears_dropped) \
     X(store_runs_blocked) /* by a dropped batch, while a voter is lost for good */ \
     /* of the fsm VM only */ \
@@ -270,30 +271,32 @@ uint64_t sim_ask(struct sim *sim, unsigned node, const struct sim_ask *ask);
 bool sim_live(struct sim *sim, unsigned node, struct slice body);
 struct reply sim_live_reply(const struct sim *sim); /* an empty body: not answered yet */
 
-/* Asks a node to take a snapshot; returns a number for sim_snapshot_done, 0: the node is down. */
-uint64_t sim_snapshot(struct sim *sim, unsigned node);
-/* Deploys a bundle through a node, whichever version runs; returns a number for sim_deploy_done, 0: the node is
- * down. */
-uint64_t sim_deploy(struct sim *sim, unsigned node, struct slice bundle);
-/* false: not answered yet. The body is that of the newest reply, valid until the next one. */
-bool sim_deploy_done(const struct sim *sim, uint64_t number, enum error_code *code, struct slice *body);
-/* false: not answered yet. OK: the snapshot's index and size; UNAVAILABLE: the node has died. */
-bool sim_snapshot_done(const struct sim *sim, uint64_t number, enum error_code *code, uint64_t *index, uint64_t *size);
+/* Deploys a bundle through a node, or with an empty bundle has the node take a snapshot. Returns a number for
+ * sim_admin_done, or 0 if the node is down. */
+uint64_t sim_admin(struct sim *sim, unsigned node, struct slice bundle);
+/* Has the newest request ended? The reply is valid until the next one. Its body is empty if the node has died. */
+bool sim_admin_done(const struct sim *sim, uint64_t number, struct reply *reply);
 
-void sim_crash(struct sim *sim, unsigned node); /* unsynced writes may be lost; the node stays down */
-void sim_stop(struct sim *sim, unsigned node);  /* gracefully; the node stays down */
-void sim_start(struct sim *sim, unsigned node); /* if it is down */
-void sim_pause(struct sim *sim, unsigned node, uint64_t length_us);
-void sim_cut(struct sim *sim, unsigned from, unsigned to); /* one way */
-void sim_refuse(struct sim *sim, unsigned a, unsigned b);  /* closes and refuses their connections until sim_mend_all */
-void sim_mend(struct sim *sim, unsigned from, unsigned to);
-void sim_mend_all(struct sim *sim);
-void sim_disk_full(struct sim *sim, unsigned node, uint64_t length_us);
-void sim_disk_slow(struct sim *sim, unsigned node, uint64_t length_us);
-void sim_disk_stall(struct sim *sim, unsigned node, uint64_t length_us); /* what begins meanwhile ends later */
-void sim_disk_fail(struct sim *sim, unsigned node);                      /* its next write or read */
-void sim_clock_jump(struct sim *sim, unsigned node, int64_t wall_ms);
-void sim_loss(struct sim *sim, unsigned permille); /* of messages between any two nodes */
+/* What can be done to a node or the network, and the meaning of `amount`. From `cut` on it is another node. */
+/* clang-format off */
+#define SIM_INJECTION_TABLE(X) \
+    X(crash) X(stop) X(start) /* a node stays down until it is started */ \
+    X(pause) X(disk_full) X(disk_slow) X(disk_stall) /* for so many microseconds */ \
+    X(disk_fail)              /* the next write or read fails */ \
+    X(clock_jump)             /* the wall clock jumps by so many milliseconds */ \
+    X(loss)                   /* so many of a thousand messages between any two nodes are lost */ \
+    X(heal)                   /* ends all cuts, refusals and loss */ \
+    X(cut) X(mend)            /* in one direction */ \
+    X(refuse)                 /* closes the connection, and refuses new ones */
+/* clang-format on */
+
+enum sim_injection {
+#define X(name) SIM_INJECT_##name,
+    SIM_INJECTION_TABLE(X)
+#undef X
+};
+
+void sim_inject(struct sim *sim, enum sim_injection what, unsigned node, int64_t amount);
 
 bool sim_up(const struct sim *sim, unsigned node);
 int sim_leader(struct sim *sim);   /* of the highest term, among those up; -1: none */

@@ -33,7 +33,7 @@ void trace_line(struct sim *sim, const struct sim_node *node, const char *format
     va_start(arguments, format);
     vsnprintf(line + size, sizeof line - (size_t)size, format, arguments);
     va_end(arguments);
-    sim->options.trace(sim->options.trace_context, line);
+    sim->options.trace(sim->options.context, line);
 }
 
 static void mix_message(struct sim *sim, const struct raft_message *message)

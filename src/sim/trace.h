@@ -1,9 +1,14 @@
-/* The trace (trace.c): what goes into its hash, and its lines. */
+/*
+ * Three accounts of a run. The trace hash is always kept, and shows whether two runs are the same. Lines of text and
+ * the moments of moment.h are made only on request; they draw nothing and change nothing.
+ */
 #ifndef MOONCLAVE_SIM_TRACE_H
 #define MOONCLAVE_SIM_TRACE_H
 
 #include "raft/types.h"
 #include "sim/moment.h"
+
+/* ---- trace.c ---- */
 
 enum sim_trace {
     TRACE_START,
@@ -39,12 +44,47 @@ enum sim_trace {
     TRACE_STATE_NOTE
 };
 
-void trace_mix(struct sim *sim, uint64_t value);
-void trace_event(struct sim *sim, enum sim_trace what, unsigned node, uint64_t a, uint64_t b);
+void trace_mix(struct sim *sim, uint64_t value); /* adds a value to the hash */
+void trace_event(struct sim *sim, enum sim_trace what, unsigned node, uint64_t a,
+                 uint64_t b); /* adds these, and the time */
+/* Adds a message to the hash, and writes its line. */
 void trace_message(struct sim *sim, const struct sim_node *from, const struct sim_node *to,
                    const struct raft_message *message, bool sent);
 void trace_line(struct sim *sim, const struct sim_node *node, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+/* Writes a line, if the options ask for lines. The node may be null. */
 #define TRACE(sim, ...) ((sim)->options.trace ? trace_line((sim), __VA_ARGS__) : (void)0)
+
+/* ---- record.c ---- */
+
+enum sim_node_fault {
+    NODE_PAUSED,
+    NODE_FULL,
+    NODE_SLOW,
+    NODE_BROKEN,
+    NODE_DOOMED,
+    NODE_WIPED,
+    NODE_CLOCK,
+    NODE_FAULTS
+};
+
+/* What record_changes saw last. */
+struct sim_recorder {
+    struct sim_node_state nodes[SIM_NODES_MAX];
+    uint64_t faults[SIM_NODES_MAX][NODE_FAULTS]; /* a time, an offset or a flag; 0: the node does not have that fault */
+    bool stopping[SIM_NODES_MAX];
+    bool cut[SIM_NODES_MAX][SIM_NODES_MAX];
+    unsigned phase;
+    uint64_t messages; /* numbers the packets */
+    bool begun;
+};
+
+void record_changes(struct sim *sim);     /* after every event: phases, partitions, faults and states of all nodes */
+void record_state(struct sim_node *node); /* after every call of its host */
+unsigned record_node_number(struct sim *sim, const struct raft_id *id); /* node + 1; 0: none */
+void record_moment(struct sim *sim, const struct sim_node *node, struct sim_moment moment);
+/* Records a moment with the given fields, if the options ask for moments. The node may be null. */
+#define RECORD(sim, node, what, ...) \
+    ((sim)->options.moment ? record_moment((sim), (node), (struct sim_moment){MOMENT_##what, __VA_ARGS__}) : (void)0)
 
 #endif

@@ -262,7 +262,7 @@ end
 ---Crashes a node: unsynced writes may be lost. It stays down until `restart`.
 ---@param node string
 function cluster:crash(node)
-  self.box:crash(node_number(self, node))
+  self.box:inject("crash", node_number(self, node))
   check_violation(self)
 end
 
@@ -270,7 +270,7 @@ end
 ---@param node string
 function cluster:stop(node)
   local number = node_number(self, node)
-  self.box:stop(number)
+  self.box:inject("stop", number)
   until_true(self, function() return not self.box:up(number) end, node .. " did not stop")
 end
 
@@ -279,7 +279,7 @@ end
 function cluster:restart(node)
   local number = node_number(self, node)
   if self.box:up(number) then error(node .. " is up: crash or stop it first", 2) end
-  self.box:start(number)
+  self.box:inject("start", number)
   until_true(self, function() return self.box:up(number) end, node .. " did not start")
 end
 
@@ -292,22 +292,24 @@ end
 ---Pauses a node's process, as SIGSTOP does.
 ---@param node string
 ---@param seconds? number  default 1
-function cluster:pause(node, seconds) self.box:pause(node_number(self, node), length_us(seconds, "pause", 1)) end
+function cluster:pause(node, seconds)
+  self.box:inject("pause", node_number(self, node), length_us(seconds, "pause", 1))
+end
 
 ---Drops all messages in one direction.
 ---@param from string
 ---@param to string
-function cluster:cut(from, to) self.box:cut(node_number(self, from), node_number(self, to)) end
+function cluster:cut(from, to) self.box:inject("cut", node_number(self, from), node_number(self, to)) end
 
 ---Closes the connection between two nodes and refuses new ones, until `heal`. To each, the other seems to have ended.
 ---@param a string
 ---@param b string
-function cluster:refuse(a, b) self.box:refuse(node_number(self, a), node_number(self, b)) end
+function cluster:refuse(a, b) self.box:inject("refuse", node_number(self, a), node_number(self, b)) end
 
 ---Ends a `cut` in one direction.
 ---@param from string
 ---@param to string
-function cluster:mend(from, to) self.box:mend(node_number(self, from), node_number(self, to)) end
+function cluster:mend(from, to) self.box:inject("mend", node_number(self, from), node_number(self, to)) end
 
 ---Splits the network into groups of nodes: messages between groups are dropped. Nodes in no group reach all others.
 ---@param ... string[]
@@ -319,7 +321,7 @@ function cluster:partition(...)
     for j, other in ipairs(groups) do
       if i ~= j then
         for _, a in ipairs(group) do
-          for _, b in ipairs(other) do self.box:cut(node_number(self, a), node_number(self, b)) end
+          for _, b in ipairs(other) do self.box:inject("cut", node_number(self, a), node_number(self, b)) end
         end
       end
     end
@@ -332,20 +334,20 @@ function cluster:isolate(node)
   local number = node_number(self, node)
   for other = 0, #self.names - 1 do
     if other ~= number then
-      self.box:cut(number, other)
-      self.box:cut(other, number)
+      self.box:inject("cut", number, other)
+      self.box:inject("cut", other, number)
     end
   end
 end
 
 ---Repairs the network: no message is lost any more.
-function cluster:heal() open_box(self):mend_all() end
+function cluster:heal() open_box(self):inject("heal", 0) end
 
 ---Drops this share of all messages between nodes.
 ---@param share number  0 to 1
 function cluster:loss(share)
   if type(share) ~= "number" or share < 0 or share > 1 then error("loss takes a share, 0 to 1", 2) end
-  open_box(self):loss(math.floor(share * 1000 + 0.5))
+  open_box(self):inject("loss", 0, math.floor(share * 1000 + 0.5))
 end
 
 ---Takes a snapshot on a node, and waits for it. The node starts from it after a restart, and sends it to nodes that
@@ -355,14 +357,12 @@ end
 ---@return moonclave.error? err
 function cluster:snapshot(node)
   local number = node_number(self, node)
-  local asked = self.box:snapshot(number)
+  local asked = self.box:admin(number, "")
   if not asked then return nil, new_error({ code = "unavailable", message = node .. " is down" }, "failed") end
-  local code, index, size
-  until_true(self, function()
-    code, index, size = self.box:snapshot_done(asked)
-    return code ~= nil
-  end, node .. " did not finish its snapshot")
-  if code == "ok" then return { index = index, size = size } end
+  until_true(self, function() return self.box:admin_done(asked) end, node .. " did not finish its snapshot")
+  local reply = self.box:admin_done(asked)
+  if reply.result then return { index = reply.result.index, size = reply.result.size } end
+  local code = reply.error and reply.error.code or "unavailable"
   return nil, new_error({ code = code, message = node .. " took no snapshot" }, "failed")
 end
 
@@ -379,15 +379,12 @@ function cluster:deploy(app)
   local bundle, _, problem = fsm.bundle(app)
   if not bundle then error(problem, 2) end
   local node = any_node(self)
-  local asked = node and self.box:deploy(node, bundle)
+  local asked = node and self.box:admin(node, bundle)
   if not asked then return nil, new_error({ code = "unavailable", message = "no node is up" }, "failed") end
-  local code, body
-  until_true(self, function()
-    code, body = self.box:deploy_done(asked)
-    return code ~= nil
-  end, "the deploy was not answered")
-  if code == "ok" then return body end
-  local fields = type(body) == "table" and body or { code = "timeout" } -- the node that was asked has crashed
+  until_true(self, function() return self.box:admin_done(asked) end, "the deploy was not answered")
+  local reply = self.box:admin_done(asked)
+  if reply.result then return reply.result end
+  local fields = reply.error or { code = "timeout" } -- the node that was asked has crashed
   fields.message = fields.message or "it may or may not have been deployed"
   return nil, new_error(fields, fields.code == "timeout" and "unknown" or "failed")
 end
@@ -395,32 +392,32 @@ end
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:disk_full(node, seconds)
-  self.box:disk_full(node_number(self, node), length_us(seconds, "disk_full", 1))
+  self.box:inject("disk_full", node_number(self, node), length_us(seconds, "disk_full", 1))
 end
 
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:disk_slow(node, seconds)
-  self.box:disk_slow(node_number(self, node), length_us(seconds, "disk_slow", 1))
+  self.box:inject("disk_slow", node_number(self, node), length_us(seconds, "disk_slow", 1))
 end
 
 ---The disk completes nothing for so long. A leader with such a disk hands over.
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:disk_stall(node, seconds)
-  self.box:disk_stall(node_number(self, node), length_us(seconds, "disk_stall", 1))
+  self.box:inject("disk_stall", node_number(self, node), length_us(seconds, "disk_stall", 1))
 end
 
 ---The node's next write or read fails: it stops, and is started again.
 ---@param node string
-function cluster:disk_fail(node) self.box:disk_fail(node_number(self, node)) end
+function cluster:disk_fail(node) self.box:inject("disk_fail", node_number(self, node)) end
 
 ---The node's wall clock jumps. `ctx.time` follows the clocks of a majority only, after 60 election timeouts.
 ---@param node string
 ---@param seconds number  may be negative
 function cluster:clock_jump(node, seconds)
   if type(seconds) ~= "number" then error("clock_jump takes a node and seconds", 2) end
-  self.box:clock_jump(node_number(self, node), math.floor(seconds * 1000))
+  self.box:inject("clock_jump", node_number(self, node), math.floor(seconds * 1000))
 end
 
 -- ---- the cluster's state ----

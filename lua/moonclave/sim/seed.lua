@@ -62,8 +62,8 @@ function M.run(app, options)
     steps = options.steps, next_bundle = app.next_bundle, divergence = options.divergence,
   }
   local deployed = {}
-  function given.deployed(time_us, what)
-    deployed[1] = { time_us = time_us, text = ("the next version runs, %s"):format(what) }
+  function given.deployed(time_us, index)
+    deployed[1] = { time_us = time_us, text = ("the next version runs, at index %d"):format(index) }
   end
   trims.apply(options.trim or {}, given)
   workload:attach(given)

@@ -10,7 +10,7 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
-#include "sim/disk/disk.h"
+#include "sim/disk/internal.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -48,25 +48,24 @@ void copies_plan(struct sim *sim)
     plan->settings.leases = plan->settings.follower_reads = 0;
     plan->settings_us = plan->deploys_us = 0;
     plan->policy = SIM_POLICY_NONE;
-    own_of(sim)->plan.regulars = 0;
+    extension_of(sim)->plan.retrying_clients = 0;
 }
 
-static void later(struct sim *sim, uint64_t delay_us)
+static void schedule(struct sim *sim, uint64_t delay_us)
 {
-    world_push(&sim->world, delay_us, EVENT_OWN, 0)->number = OWN_COPIES;
+    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = OWN_COPIES;
 }
 
 void copies_begin(struct sim *sim)
 {
     uint64_t most_us = sim->plan.safety_us;
-    if (sim->options.copies) later(sim, draw_between(sim, STREAM_COPIES, most_us / 10, most_us / 2));
+    if (sim->options.copies) schedule(sim, draw_between(sim, STREAM_COPIES, most_us / 10, most_us / 2));
 }
 
 static void copy_free(struct sim_copy *copy)
 {
     if (!copy) return;
-    disk_log_cut(&copy->log, 0);
-    memory_free(copy->log.entries);
+    disk_log_deinit(&copy->log);
     for (size_t i = 0; i < copy->file_count; i++) buffer_deinit(&copy->files[i].content);
     memory_free(copy->files);
     memory_free(copy);
@@ -74,14 +73,14 @@ static void copy_free(struct sim_copy *copy)
 
 void copies_end(struct sim *sim)
 {
-    for (unsigned n = 0; n < SIM_NODES_MAX; n++) copy_free(own_of(sim)->copies.copies[n]);
+    for (unsigned n = 0; n < SIM_NODES_MAX; n++) copy_free(extension_of(sim)->copies.copies[n]);
 }
 
 /* At least one node keeps its folder, and knows what is lost. */
 static uint32_t draw_majority(struct sim *sim)
 {
-    unsigned nodes = sim->plan.nodes, least = nodes / 2 + 1;
-    unsigned left = (unsigned)draw_between(sim, STREAM_COPIES, least, nodes - 1);
+    unsigned nodes = sim->plan.nodes, min = nodes / 2 + 1;
+    unsigned left = (unsigned)draw_between(sim, STREAM_COPIES, min, nodes - 1);
     uint32_t chosen = 0;
     while (left > 0) {
         uint32_t bit = 1u << draw(sim, STREAM_COPIES, nodes);
@@ -115,7 +114,7 @@ static struct sim_copy *copy_of(struct sim_node *node)
 /* Copies the folders of running nodes at one moment, as a crash would leave them. */
 static void take(struct sim *sim)
 {
-    struct sim_copies *copies = &own_of(sim)->copies;
+    struct sim_copies *copies = &extension_of(sim)->copies;
     uint32_t chosen = draw_majority(sim);
     uint64_t pause_us = sim->plan.election_us;
     bool ready = true;
@@ -134,7 +133,7 @@ static void take(struct sim *sim)
         pause_us = draw_between(sim, STREAM_COPIES, pause_us, sim->plan.safety_us / 2);
         TRACE(sim, NULL, "--- data folders are copied: %x", (unsigned)chosen);
     }
-    later(sim, pause_us);
+    schedule(sim, pause_us);
 }
 
 static void replace(struct sim_node *node, const struct sim_copy *copy)
@@ -152,16 +151,16 @@ static void replace(struct sim_node *node, const struct sim_copy *copy)
     for (size_t i = 0; i < copy->file_count; i++)
         vfs_lossy_file_write(vfs, copy->files[i].name, buffer_slice(&copy->files[i].content));
     real_forget_doubt(disk->real);
-    disk->real->print_count = 0;
+    disk->real->fingerprint_count = 0;
 }
 
 /* Some of the other nodes are restarted at the same time, so that they know only what their disks say. */
 static void put_back(struct sim *sim)
 {
-    struct sim_copies *copies = &own_of(sim)->copies;
-    sim->lawless = true;
+    struct sim_copies *copies = &extension_of(sim)->copies;
+    sim->checks_off = true;
     COVER(sim, copies_back);
-    sim->network.stranded = NOBODY;
+    sim->network.stranded = SIM_NOBODY;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         bool restarts = copies->copies[n] || chance(sim, STREAM_COPIES, 700);
@@ -174,7 +173,7 @@ static void put_back(struct sim *sim)
               copies->copies[n] ? "its folder goes back" : "keeps its folder", node->disk.committed,
               node->disk.log.count);
     }
-    later(sim, PATIENCE * sim->plan.election_us + 2 * sim->plan.late_most_us);
+    schedule(sim, PATIENCE * sim->plan.election_us + 2 * sim->plan.late_max_us);
 }
 
 /* The last entry that a node's disk marks as committed stands for all before it. */
@@ -207,7 +206,7 @@ static void judge(struct sim *sim)
         if (node == leader || (!lacks && !has_another(leader, node))) continue;
         lost = lost || lacks;
         if (node->refused) continue;
-        sim->lawless = false; /* this violation counts */
+        sim->checks_off = false; /* this violation counts */
         violate(sim, node, "loss_named",
                 "holds committed entries up to %" PRIu64 " that the leader %s lacks, and follows it",
                 node->disk.committed, leader->id.text);
@@ -215,7 +214,7 @@ static void judge(struct sim *sim)
     if (lost) COVER(sim, copies_lost);
     if (!leader) COVER(sim, copies_leaderless);
     if (lost && host_lost(leader->host, &by) == 0) {
-        sim->lawless = false;
+        sim->checks_off = false;
         violate(sim, leader, "loss_named", "leads without committed entries that others hold, and does not say so");
     }
     sim->over = true;
@@ -223,9 +222,9 @@ static void judge(struct sim *sim)
 
 void copies_on_event(struct sim *sim)
 {
-    if (sim->lawless)
+    if (sim->checks_off)
         judge(sim);
-    else if (own_of(sim)->copies.taken)
+    else if (extension_of(sim)->copies.taken)
         put_back(sim);
     else
         take(sim);

@@ -2,8 +2,8 @@
  * What the files of the simulator's own workload share: its memory of a run, and their functions. They may use all of
  * sim/internal.h.
  */
-#ifndef MOONCLAVE_NATIVE_OWN_OWN_H
-#define MOONCLAVE_NATIVE_OWN_OWN_H
+#ifndef MOONCLAVE_NATIVE_SIM_EXTENSION_H
+#define MOONCLAVE_NATIVE_SIM_EXTENSION_H
 
 #include "sim/internal.h"
 
@@ -26,9 +26,18 @@ struct own_era { /* the histories before a restore */
     struct own_history history[OWN_KEYS];
 };
 
+/* What the extension knows of a request, beside struct sim_op. */
+struct own_note {
+    uint64_t key;               /* its register */
+    unsigned slot;              /* the slot of its idempotency key */
+    enum session_action action; /* of a session request */
+    uint32_t decisions;         /* of an operation: what became of its entries, as bits */
+};
+
+struct own_note *note_of(const struct sim *sim, uint64_t number); /* valid until the next call */
 void workload_next(struct sim *sim, struct sim_ask *ask);
 void workload_command(struct sim *sim, struct sim_ask *ask); /* no query */
-void workload_applied(struct sim *sim, raft_index index, uint64_t number, uint64_t key);
+void workload_applied(struct sim *sim, raft_index index, uint64_t number);
 void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number, const struct reply *reply,
                     raft_index shown);
 /* The state at `commit` is as it was at the index `backup`. */
@@ -37,6 +46,21 @@ void workload_end(struct sim *sim);
 
 /* ---- registers.c: the machine; versions.c: the bundles that it may be given ---- */
 
+#define OWN_VERSIONS 8
+
+enum sim_version_kind {
+    VERSION_SOUND,
+    VERSION_ONE_WAY, /* cannot follow a later version */
+    VERSION_BROKEN,  /* does not load */
+    VERSION_FAILS,   /* its migrate fails half-way */
+    VERSION_PICKY,   /* its migrate fails if the last command has an odd index */
+};
+
+struct own_version {
+    int64_t number; /* the version number in the app */
+    enum sim_version_kind kind;
+};
+
 void registers_new(struct sim_node *node, struct machine *machine);
 void registers_free(void *context);
 void versions_prepare(struct sim *sim);
@@ -44,6 +68,22 @@ void versions_begin(struct sim *sim); /* begins to deploy them */
 void versions_on_event(struct sim *sim);
 
 /* ---- once.c: what must become of every entry that is in a session or under a key ---- */
+
+/* What may become of a command in a session or under a key. */
+#define ONCE_TABLE(X) \
+    X(run, "is run") \
+    X(again, "is answered again") \
+    X(expired, "finds its session gone") \
+    X(forgotten, "is too old") \
+    X(reused, "is another under the same number") \
+    X(overloaded, "finds no space")
+
+enum once_decision {
+#define X(name, text) ONCE_##name,
+    ONCE_TABLE(X)
+#undef X
+        ONCE_DECISIONS
+};
 
 struct once_claim { /* what such an entry says */
     uint8_t type, flags;
@@ -94,7 +134,7 @@ struct sim_once {
 };
 
 uint32_t once_claim(struct sim *sim, const struct raft_entry *entry);
-void once_follow(struct sim_node *node, raft_index index, const struct sim_version *version, size_t reply_size);
+void once_follow(struct sim_node *node, raft_index index, const struct sim_entry *version, size_t reply_size);
 void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply);
 void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const struct reply *reply);
 void once_check_end(struct sim_node *node);
@@ -103,6 +143,9 @@ void once_end(struct sim *sim);
 
 /* ---- regulars.c: clients that ask again ---- */
 
+#define SIM_CALLS 8 /* of a client, under way at once */
+#define SIM_SLOTS (SIM_CALLS + 1)
+
 enum sim_way { WAY_PLAIN, WAY_SESSION, WAY_KEYS };
 
 struct sim_call {        /* an operation, retried until it is answered */
@@ -110,48 +153,48 @@ struct sim_call {        /* an operation, retried until it is answered */
     uint64_t request_id; /* of the attempt under way; 0: none */
     unsigned attempts;
     uint64_t session, sequence; /* or the hash of its key */
-    unsigned place;             /* of its key */
+    unsigned slot;              /* of its key */
     struct provenance provenance;
     uint64_t until_us; /* no retries after that */
     uint8_t *body;     /* without the envelope */
     size_t body_size;
     bool answered;   /* it is repeated although it was answered */
-    unsigned leader; /* the leader at the first attempt; NOBODY: none */
-    uint32_t leader_lifetime;
+    unsigned leader; /* the leader at the first attempt; SIM_NOBODY: none */
+    uint32_t leader_boot_id;
 };
 
-struct sim_once_plan {                                   /* what a seed draws for them */
-    unsigned regulars, by_key, swallows, pauses, hoards; /* permille */
-    unsigned calls_most;                                 /* operations under way */
-    unsigned owners;                                     /* 1 to OWN_OWNERS */
+struct sim_once_plan {                                                /* what a seed draws for them */
+    unsigned retrying_clients, by_key, loses_replies, pauses, hoards; /* permille */
+    unsigned calls_max;                                               /* operations under way */
+    unsigned owners;                                                  /* 1 to OWN_OWNERS */
     unsigned salts; /* permille of commands under keys: a handler makes them anew in each attempt */
     unsigned busy;  /* permille of all commands: the machine refuses them with 429 */
 };
 
-struct sim_regular {
+struct sim_retrying_client {
     enum sim_way way;
     uint64_t owner;
-    uint64_t session;  /* 0: none, or not known */
-    uint64_t sequence; /* the last one used in it */
-    bool has_key;      /* it has used a key, ... */
-    unsigned place;    /* ... and this was the last one */
-    uint64_t errand;   /* request id of a request to open, renew or close; 0: none */
-    bool intrudes;     /* that request names the session of another owner */
+    uint64_t session;         /* 0: none, or not known */
+    uint64_t sequence;        /* the last one used in it */
+    bool has_key;             /* it has used a key, ... */
+    unsigned slot;            /* ... and this was the last one */
+    uint64_t session_request; /* ticket of a request to open, renew or close; 0: none */
+    bool intrudes;            /* that request names the session of another owner */
     enum session_action action;
     struct sim_call calls[SIM_CALLS];
 };
 
-void regulars_plan(struct sim *sim); /* before there are nodes */
-void regulars_begin(struct sim *sim);
-void regulars_wake(struct sim *sim);
-uint64_t regulars_turn(struct sim *sim, unsigned client, unsigned node);
-uint64_t regulars_ticket(const struct sim *sim, unsigned client, unsigned place);
-void regulars_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply);
-void regulars_end(struct sim *sim);
+void retrying_plan(struct sim *sim); /* before there are nodes */
+void retrying_begin(struct sim *sim);
+void retrying_wake(struct sim *sim);
+void retrying_turn(struct sim *sim, unsigned client, unsigned node);
+void retrying_lose(struct sim_node *node, unsigned client);
+void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply);
+void retrying_end(struct sim *sim);
 
 /* ---- poison.c: a command that kills each node that applies it, until it is skipped ---- */
 
-struct sim_page { /* as kept by node/disk/crash_marker.c: survives the process */
+struct sim_crash_marker { /* as kept by node/disk/crash_marker.c: survives the process */
     raft_index applying, suspect;
     unsigned count;
 };
@@ -162,21 +205,22 @@ struct sim_poison {
     uint64_t number;  /* of the command; POISON_DEPLOY for a DEPLOY; 0: none yet */
     raft_index index; /* of its entry */
     uint64_t asked;   /* skips */
-    uint64_t bogus;   /* the request id of the newest skip that must be refused */
-    struct sim_page pages[SIM_NODES_MAX];
+    uint64_t bogus;   /* the ticket of the newest skip that must be refused */
+    struct sim_crash_marker markers[SIM_NODES_MAX];
 };
 #define POISON_DEPLOY UINT64_MAX
+#define SIM_SKIPS     (UINT64_C(3) << 62) /* the request ids of skips count up from here */
 
 void poison_begin(struct sim *sim);
 void poison_on_event(struct sim *sim); /* operators look for halted nodes */
-struct host_crash_marker poison_deaths(struct sim_node *node);
-void poison_applying(struct sim_node *node, raft_index index);
-void poison_buried(struct sim_node *node);
+struct host_crash_marker poison_crashes(struct sim_node *node);
+void poison_applying(void *node, raft_index index);
+void poison_process_ended(struct sim_node *node);
 /* The machine is about to apply the command of that number, or has just tried the DEPLOY. true: it must return
  * INTERNAL. */
 bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint64_t number);
 bool poison_kills_deploy(struct sim_node *node, raft_index index);
-bool poison_deadly(struct sim *sim);
+bool poison_may_kill_leader(struct sim *sim);
 bool poison_judge_skipped(struct sim_node *node, uint64_t number, enum error_code code);
 void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
 
@@ -214,32 +258,66 @@ struct sim_restores {
 
 void restores_begin(struct sim *sim);
 void restores_on_event(struct sim *sim, struct sim_event *event);
-void restores_write(const struct sim *sim, const struct sim_order *order, struct buffer *out);
-void restores_judge(struct sim_node *node, struct sim_order *order, const struct reply *reply);
-void restores_settled(struct sim *sim, const struct sim_order *order, enum sim_outcome outcome);
+void restores_write(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out);
+void restores_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply);
+void restores_settled(struct sim *sim, const struct sim_admin_request *admin, enum sim_outcome outcome);
 void restores_watch(struct machine *table);
 void restores_end(struct sim *sim);
 
-/* ---- own.c ---- */
+/* ---- divergence.c: replicas whose state goes wrong ---- */
 
-enum own_event { OWN_RESTORE, OWN_RESTORE_STEP, OWN_POISON, OWN_COPIES, OWN_DEPLOY }; /* numbers of EVENT_OWN */
+#define SIM_CHOICES (UINT64_C(7) << 61) /* the request ids of an operator's choices count up from here */
 
-struct own {
+struct sim_divergence {
+    unsigned strikes; /* left */
+    uint64_t open_us; /* when divergence_is_open was last true */
+    uint64_t *taints; /* the state hashes of wrong snapshots */
+    size_t taint_count, taint_capacity;
+};
+
+void divergence_draw(struct sim *sim);
+void divergence_begin(struct sim *sim);
+void divergence_boot(struct host_ports *ports, struct machine *machine);
+void divergence_on_event(struct sim *sim);
+bool divergence_taints(const struct sim *sim, uint64_t state_hash);
+bool divergence_is_open(struct sim *sim);
+bool divergence_settled(struct sim_node *node);
+void divergence_see_node(struct sim_node *node);
+
+/* ---- extension.c ---- */
+
+enum own_event {
+    OWN_RESTORE,
+    OWN_RESTORE_STEP,
+    OWN_POISON,
+    OWN_COPIES,
+    OWN_DEPLOY,
+    OWN_DIVERGENCE
+}; /* numbers of EVENT_EXTENSION */
+
+struct extension_state {
     struct buffer body; /* being asked */
     struct own_history history[OWN_KEYS];
     struct own_era *eras;
     size_t era_count;
     struct sim_once once;
     struct sim_once_plan plan;
-    struct sim_regular regulars[SIM_CLIENTS_MAX];
+    struct sim_retrying_client retrying_clients[SIM_CLIENTS_MAX];
     struct sim_restores restores;
     struct sim_poison poison;
     struct sim_copies copies;
+    struct sim_divergence divergence;
+    struct own_note *notes; /* by request number */
+    size_t note_count, note_capacity;
+    struct own_version versions[OWN_VERSIONS + 1]; /* by the numbers of versions_add */
+    struct sim_deploy last_deploy;                 /* the last one that was asked for */
+    struct host_ports ports;                       /* the simulator's functions, which the extension wraps */
+    struct machine machine;
 };
 
-static inline struct own *own_of(const struct sim *sim)
+static inline struct extension_state *extension_of(const struct sim *sim)
 {
-    return sim->kept;
+    return sim->extension_state;
 }
 
 #endif

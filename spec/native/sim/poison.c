@@ -15,24 +15,24 @@
 
 #include <inttypes.h>
 
-#define DEATHS_MAX 2
+#define CRASHES_MAX 2
 
-static void look_later(struct sim *sim, uint64_t delay_us)
+static void schedule_check(struct sim *sim, uint64_t delay_us)
 {
-    world_push(&sim->world, delay_us, EVENT_OWN, 0)->number = OWN_POISON;
+    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = OWN_POISON;
 }
 
 void poison_begin(struct sim *sim)
 {
     if (!sim->options.poison) return;
-    if (sim->plan.deploys_us > 0) own_of(sim)->poison.of_deploys = chance(sim, STREAM_DEPLOYS, 500);
-    look_later(sim, draw(sim, STREAM_POISON, sim->plan.safety_us / 2 + 1));
+    if (sim->plan.deploys_us > 0) extension_of(sim)->poison.of_deploys = chance(sim, STREAM_DEPLOYS, 500);
+    schedule_check(sim, draw(sim, STREAM_POISON, sim->plan.safety_us / 2 + 1));
 }
 
 /* A skip of an applied entry is refused, unless it is the one that was skipped. */
 static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool bogus)
 {
-    struct sim_poison *poison = &own_of(sim)->poison;
+    struct sim_poison *poison = &extension_of(sim)->poison;
     struct buffer body = {0};
     uint64_t request_id = SIM_SKIPS + ++poison->asked;
     bool skipped = poison->number != 0 && poison->index == index;
@@ -52,7 +52,7 @@ static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool b
 /* Operators look every election timeout, and sometimes ask for a wrong skip. */
 void poison_on_event(struct sim *sim)
 {
-    own_of(sim)->poison.armed = sim->phase == PHASE_SAFETY;
+    extension_of(sim)->poison.armed = sim->phase == PHASE_SAFETY;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         if (!node_up(node) || node->stopping || node_paused(node)) continue;
@@ -61,7 +61,7 @@ void poison_on_event(struct sim *sim)
         if (node_up(node) && sim->phase == PHASE_SAFETY && chance(sim, STREAM_POISON, 20))
             ask(sim, node, 1 + draw(sim, STREAM_POISON, sim->ledger.applied + 1), true);
     }
-    look_later(sim, sim->plan.election_us);
+    schedule_check(sim, sim->plan.election_us);
 }
 
 void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply)
@@ -69,55 +69,58 @@ void poison_reply(struct sim_node *node, uint64_t request_id, const struct reply
     struct sim *sim = node->sim;
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     if (reply->code != ERROR_OK) return;
-    if (request_id == own_of(sim)->poison.bogus)
+    if (request_id == extension_of(sim)->poison.bogus)
         violate(sim, node, "skip_refused", "an entry that is applied is said to be skipped");
-    if (own_of(sim)->poison.number == 0) violate(sim, node, "skip_refused", "a skip is done, and nothing was poisoned");
+    if (extension_of(sim)->poison.number == 0)
+        violate(sim, node, "skip_refused", "a skip is done, and nothing was poisoned");
     COVER(sim, poison_skips);
 }
 
 /* ---- deaths ---- */
 
-static struct sim_page *page_of(const struct sim_node *node)
+static struct sim_crash_marker *marker_of(const struct sim_node *node)
 {
-    return &own_of(node->sim)->poison.pages[node->number];
+    return &extension_of(node->sim)->poison.markers[node->number];
 }
 
-struct host_crash_marker poison_deaths(struct sim_node *node)
+struct host_crash_marker poison_crashes(struct sim_node *node)
 {
-    struct sim_page *page = page_of(node);
+    struct sim_crash_marker *marker = marker_of(node);
     if (!node->sim->options.poison) return (struct host_crash_marker){0};
-    if (page->applying != 0) {
-        page->count = page->suspect == page->applying ? page->count + 1 : 1;
-        page->suspect = page->applying;
-        page->applying = 0;
+    if (marker->applying != 0) {
+        marker->count = marker->suspect == marker->applying ? marker->count + 1 : 1;
+        marker->suspect = marker->applying;
+        marker->applying = 0;
     }
-    return (struct host_crash_marker){page->suspect, page->count};
+    return (struct host_crash_marker){marker->suspect, marker->count};
 }
 
-void poison_applying(struct sim_node *node, raft_index index)
+void poison_applying(void *context, raft_index index)
 {
-    struct sim_page *page = page_of(node);
-    if (index == 0 && page->applying >= page->suspect) page->suspect = page->count = 0;
-    page->applying = index;
+    const struct sim_node *node = context;
+    struct sim_crash_marker *marker = marker_of(node);
+    if (node->dying) return;
+    if (index == 0 && marker->applying >= marker->suspect) marker->suspect = marker->count = 0;
+    marker->applying = index;
 }
 
 /* A power cut may lose the last change of the page. */
-void poison_buried(struct sim_node *node)
+void poison_process_ended(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    struct sim_page *page = page_of(node);
+    struct sim_crash_marker *marker = marker_of(node);
     if (!sim->options.poison) return;
-    if (node->stopped && page->count > 1) page->count = 1;
-    if (chance(sim, STREAM_POISON, 100)) *page = (struct sim_page){0};
+    if (node->stopped && marker->count > 1) marker->count = 1;
+    if (chance(sim, STREAM_POISON, 100)) *marker = (struct sim_crash_marker){0};
 }
 
 static bool die(struct sim_node *node, raft_index index)
 {
     struct sim *sim = node->sim;
-    const struct sim_page *page = page_of(node);
-    if (page->count >= DEATHS_MAX && page->suspect == index)
-        violate(sim, node, "poison_halts", "tries index %" PRIu64 " after %u deaths in a row", index, page->count);
-    COVER(sim, poison_deaths);
+    const struct sim_crash_marker *marker = marker_of(node);
+    if (marker->count >= CRASHES_MAX && marker->suspect == index)
+        violate(sim, node, "poison_halts", "tries index %" PRIu64 " after %u deaths in a row", index, marker->count);
+    COVER(sim, poison_crashes);
     node->expects_fatal = true;
     return true;
 }
@@ -125,8 +128,8 @@ static bool die(struct sim_node *node, raft_index index)
 static void strike(struct sim_node *node, raft_index index, uint64_t number)
 {
     struct sim *sim = node->sim;
-    own_of(sim)->poison.number = number;
-    own_of(sim)->poison.index = index;
+    extension_of(sim)->poison.number = number;
+    extension_of(sim)->poison.index = index;
     ledger_record(&sim->ledger, index)->skipped = true; /* it will be */
     COVER(sim, poison_strikes);
     TRACE(sim, node, "--- index %" PRIu64 " is poisoned", index);
@@ -136,9 +139,9 @@ static void strike(struct sim_node *node, raft_index index, uint64_t number)
 bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint64_t number)
 {
     struct sim *sim = node->sim;
-    const struct sim_poison *poison = &own_of(sim)->poison;
+    const struct sim_poison *poison = &extension_of(sim)->poison;
     raft_index index = entry->index;
-    const struct sim_version *version = ledger_version(&sim->ledger, index, entry->term);
+    const struct sim_entry *version = ledger_entry(&sim->ledger, index, entry->term);
     bool first = ledger_record(&sim->ledger, index)->applied_term == 0, armed = poison->armed && !poison->of_deploys;
     if (armed && poison->number == 0 && first && version && version->claim == 0) strike(node, index, number);
     if (poison->number == 0 || poison->number != number) return false;
@@ -151,7 +154,7 @@ bool poison_kills(struct sim_node *node, const struct machine_entry *entry, uint
 bool poison_kills_deploy(struct sim_node *node, raft_index index)
 {
     struct sim *sim = node->sim;
-    const struct sim_poison *poison = &own_of(sim)->poison;
+    const struct sim_poison *poison = &extension_of(sim)->poison;
     if (poison->armed && poison->of_deploys && poison->number == 0 && index > sim->ledger.followed) {
         strike(node, index, POISON_DEPLOY);
         COVER(sim, poison_deploys);
@@ -161,9 +164,9 @@ bool poison_kills_deploy(struct sim_node *node, raft_index index)
 
 /* ---- what others ask ---- */
 
-bool poison_deadly(struct sim *sim)
+bool poison_may_kill_leader(struct sim *sim)
 {
-    const struct sim_poison *poison = &own_of(sim)->poison;
+    const struct sim_poison *poison = &extension_of(sim)->poison;
     const struct sim_node *leader = node_leading(sim);
     if (poison->number == 0) return false;
     return !leader || host_applied(leader->host).index < poison->index;
@@ -171,9 +174,9 @@ bool poison_deadly(struct sim *sim)
 
 bool poison_judge_skipped(struct sim_node *node, uint64_t number, enum error_code code)
 {
-    const struct sim_poison *poison = &own_of(node->sim)->poison;
+    const struct sim_poison *poison = &extension_of(node->sim)->poison;
     if (poison->number == 0 || poison->number != number || code != ERROR_COMMAND_FAILED) return false;
     if (host_applied(node->host).index + 1 < poison->index)
-        violate(node->sim, node, "poison_told", "the poisoned command is said to be skipped before it was");
+        violate(node->sim, node, "poison_reply_true", "the poisoned command is said to be skipped before it was");
     return true;
 }

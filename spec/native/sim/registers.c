@@ -64,7 +64,7 @@ static enum error_code own_load(void *context, const struct machine_entry *entry
 static void run_code(struct registers *machine, const struct machine_entry *entry, unsigned version)
 {
     const struct sim *sim = machine->node->sim;
-    machine->own.number = version > 0 ? versions_at(sim, version)->number : 0;
+    machine->own.number = extension_of(sim)->versions[version].number;
     machine->own.drawn = version > 1 ? hash_pair(entry->seed, entry->index) : 0;
 }
 
@@ -74,7 +74,7 @@ static enum error_code begin_upgrade(void *context, const struct machine_entry *
     struct registers *machine = context;
     const struct sim *sim = machine->node->sim;
     unsigned found = versions_find(sim, bundle);
-    const struct sim_bundle *next = found > 0 ? versions_at(sim, found) : NULL;
+    const struct own_version *next = found > 0 ? &extension_of(sim)->versions[found] : NULL;
     *versions = (struct machine_versions){.from = machine->own.number};
     if (!next || next->kind == VERSION_BROKEN) return error_set(error, ERROR_SCRIPT, "it does not load");
     versions->to = next->number;
@@ -102,7 +102,7 @@ static enum error_code own_upgrade_step(void *context, uint64_t work_max, bool *
 {
     struct registers *machine = context;
     const struct sim_upgrade *upgrade = &machine->node->machine.upgrade;
-    const struct sim_bundle *next = versions_at(machine->node->sim, upgrade->version);
+    const struct own_version *next = &extension_of(machine->node->sim)->versions[upgrade->version];
     (void)work_max;
     *more = --machine->slices > 0;
     if (*more) return ERROR_OK;
@@ -149,7 +149,7 @@ static enum error_code own_apply(void *context, const struct machine_entry *entr
         return ERROR_BAD_REQUEST;
     }
     if (poison_kills(machine->node, entry, value)) return ERROR_INTERNAL; /* a value is its operation's number */
-    if (entry->seed % 1000 < own_of(machine->node->sim)->plan.busy) {
+    if (entry->seed % 1000 < extension_of(machine->node->sim)->plan.busy) {
         struct mp_map refusal = mp_map_begin(reply);
         mp_put_text(&refusal, "code", "rate_limited");
         mp_put_u64(&refusal, "status", 429);
@@ -226,8 +226,8 @@ static bool own_snapshot_step(void *context, size_t work_max, struct buffer *out
 {
     struct registers *machine = context;
     size_t left = machine->image.size - machine->given, size = work_max < left ? work_max : left;
-    size_t most = machine->node->sim->plan.snapshot_step; /* so that other events come in between */
-    if (size > most) size = most;
+    size_t max = machine->node->sim->plan.snapshot_step; /* so that other events come in between */
+    if (size > max) size = max;
     buffer_append(out, machine->image.data + machine->given, size);
     machine->given += size;
     return machine->given < machine->image.size;

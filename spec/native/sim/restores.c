@@ -37,7 +37,7 @@ void restores_begin(struct sim *sim)
 void restores_end(struct sim *sim)
 {
     over(sim);
-    memory_free(own_of(sim)->restores.asked);
+    memory_free(extension_of(sim)->restores.asked);
 }
 
 void restores_on_event(struct sim *sim, struct sim_event *event)
@@ -53,24 +53,24 @@ void restores_on_event(struct sim *sim, struct sim_event *event)
 
 static void push(struct sim *sim, uint64_t delay_us, enum own_event number)
 {
-    world_push(&sim->world, delay_us, EVENT_OWN, 0)->number = number;
+    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = number;
 }
 
 static void consider(struct sim *sim)
 {
     const struct sim_ledger *ledger = &sim->ledger;
-    if (own_of(sim)->restores.active || ledger->taken_count == 0) return;
+    if (extension_of(sim)->restores.active || ledger->taken_count == 0) return;
     choose(sim, &ledger->taken[draw(sim, STREAM_RESTORES, ledger->taken_count)]);
     note(sim);
     COVER(sim, restores_begun);
-    TRACE(sim, NULL, "somebody restores the backup of %" PRIu64 "%s", own_of(sim)->restores.meta.index,
-          own_of(sim)->restores.damaged ? ", which is damaged" : "");
+    TRACE(sim, NULL, "somebody restores the backup of %" PRIu64 "%s", extension_of(sim)->restores.meta.index,
+          extension_of(sim)->restores.damaged ? ", which is damaged" : "");
     push(sim, 0, OWN_RESTORE_STEP);
 }
 
 static void choose(struct sim *sim, const struct sim_taken *taken)
 {
-    struct sim_restores *it = &own_of(sim)->restores;
+    struct sim_restores *it = &extension_of(sim)->restores;
     it->active = true;
     it->meta = raft_snapshot_meta_copy(&taken->meta);
     buffer_clear(&it->bytes);
@@ -95,7 +95,7 @@ static void choose(struct sim *sim, const struct sim_taken *taken)
 /* Machines may only switch to backups that somebody has asked for. */
 static void note(struct sim *sim)
 {
-    struct sim_restores *it = &own_of(sim)->restores;
+    struct sim_restores *it = &extension_of(sim)->restores;
     if (it->asked_count == it->asked_capacity) {
         it->asked_capacity = it->asked_capacity ? 2 * it->asked_capacity : 8;
         it->asked = memory_resize(it->asked, it->asked_capacity, sizeof *it->asked);
@@ -105,7 +105,7 @@ static void note(struct sim *sim)
 
 static void over(struct sim *sim)
 {
-    struct sim_restores *it = &own_of(sim)->restores;
+    struct sim_restores *it = &extension_of(sim)->restores;
     if (it->active) meta_free(&it->meta);
     buffer_deinit(&it->bytes);
     it->active = false;
@@ -115,7 +115,7 @@ static void over(struct sim *sim)
 
 static void go_on(struct sim *sim)
 {
-    struct sim_restores *it = &own_of(sim)->restores;
+    struct sim_restores *it = &extension_of(sim)->restores;
     unsigned up[SIM_NODES_MAX], count = 0;
     if (!it->active) return;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
@@ -135,20 +135,20 @@ static void go_on(struct sim *sim)
     }
     uint64_t election_ms = sim->plan.election_us / 1000;
     size_t left = it->bytes.size - it->offset;
-    struct sim_order order = {.action = ACTION_RESTORE, .subject = NOBODY};
-    order.node = up[draw(sim, STREAM_RESTORES, count)];
-    order.timeout_ms = (uint32_t)draw_between(sim, STREAM_RESTORES, election_ms, election_ms * 4);
-    order.restore[0] = it->step;
-    order.restore[1] = it->offset;
-    order.restore[2] = left < it->piece ? left : it->piece;
-    order_give(sim, &order);
+    struct sim_admin_request admin = {.action = ACTION_RESTORE, .subject = SIM_NOBODY};
+    admin.node = up[draw(sim, STREAM_RESTORES, count)];
+    admin.timeout_ms = (uint32_t)draw_between(sim, STREAM_RESTORES, election_ms, election_ms * 4);
+    admin.restore[0] = it->step;
+    admin.restore[1] = it->offset;
+    admin.restore[2] = left < it->piece ? left : it->piece;
+    sim_admin_send(sim, &admin);
 }
 
-void restores_write(const struct sim *sim, const struct sim_order *order, struct buffer *out)
+void restores_write(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out)
 {
     static const char *const names[] = {"begin", "chunk", "commit", "abort"};
-    const struct sim_restores *it = &own_of(sim)->restores;
-    uint64_t step = order->restore[0];
+    const struct sim_restores *it = &extension_of(sim)->restores;
+    uint64_t step = admin->restore[0];
     mp_write_array(out, 2);
     mp_write_text(out, "restore");
     mp_write_array(out, step <= STEP_CHUNK ? 4 : 2);
@@ -161,19 +161,19 @@ void restores_write(const struct sim *sim, const struct sim_order *order, struct
         mp_write_string(out, buffer_slice(&meta));
         buffer_deinit(&meta);
     } else if (step == STEP_CHUNK) {
-        mp_write_u64(out, order->restore[1]);
-        mp_write_string(out, slice_of(it->bytes.data + order->restore[1], order->restore[2]));
+        mp_write_u64(out, admin->restore[1]);
+        mp_write_string(out, slice_of(it->bytes.data + admin->restore[1], admin->restore[2]));
     }
 }
 
 /* ---- what is said, and is it true? ---- */
 
-void restores_judge(struct sim_node *node, struct sim_order *order, const struct reply *reply)
+void restores_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
     static const char *const keys[] = {"id", "bytes", "index", "id"};
     struct sim *sim = node->sim;
-    struct sim_restores *it = &own_of(sim)->restores;
-    uint64_t step = order->restore[0], value = 0;
+    struct sim_restores *it = &extension_of(sim)->restores;
+    uint64_t step = admin->restore[0], value = 0;
     if (judge_is_passing(reply->code)) return;
     switch (reply->code) {
     case ERROR_OK: break;
@@ -190,16 +190,16 @@ void restores_judge(struct sim_node *node, struct sim_order *order, const struct
     }
     bool sound = mp_get_u64(reply->body, keys[step], &value);
     if (step == STEP_BEGIN) it->id = value;
-    if (step == STEP_CHUNK) sound = sound && value >= order->restore[1] + order->restore[2];
+    if (step == STEP_CHUNK) sound = sound && value >= admin->restore[1] + admin->restore[2];
     if (step == STEP_COMMIT) sound = sound && !it->damaged && ledger_record(&sim->ledger, value)->restored;
     if (!sound || value == 0)
-        violate(sim, node, "order_true", "a step of restoring a backup is answered with %" PRIu64, value);
+        violate(sim, node, "admin_reply_true", "a step of restoring a backup is answered with %" PRIu64, value);
 }
 
 /* Continues with the next step, the same step, or nothing. */
-void restores_settled(struct sim *sim, const struct sim_order *order, enum sim_outcome outcome)
+void restores_settled(struct sim *sim, const struct sim_admin_request *admin, enum sim_outcome outcome)
 {
-    struct sim_restores *it = &own_of(sim)->restores;
+    struct sim_restores *it = &extension_of(sim)->restores;
     if (!it->active || sim->over) return;
     if (outcome == OUTCOME_ANSWERED) {
         it->tries = 0;
@@ -209,16 +209,16 @@ void restores_settled(struct sim *sim, const struct sim_order *order, enum sim_o
             over(sim);
             return;
         }
-        if (it->step == STEP_CHUNK) it->offset += order->restore[2];
+        if (it->step == STEP_CHUNK) it->offset += admin->restore[2];
         it->step = it->offset < it->bytes.size ? STEP_CHUNK : STEP_COMMIT;
-    } else if (order->code == ERROR_CONFLICT && it->step == STEP_BEGIN && chance(sim, STREAM_RESTORES, 600)) {
+    } else if (admin->code == ERROR_CONFLICT && it->step == STEP_BEGIN && chance(sim, STREAM_RESTORES, 600)) {
         it->step = STEP_ABORT; /* aborts another restore that is in the way */
         it->id = 0;
-    } else if (order->code == ERROR_CONFLICT || order->code == ERROR_NOT_FOUND) {
+    } else if (admin->code == ERROR_CONFLICT || admin->code == ERROR_NOT_FOUND) {
         COVER(sim, restores_lost);
         over(sim);
         return;
-    } else if (order->code == ERROR_BAD_REQUEST || order->code == ERROR_SCRIPT) {
+    } else if (admin->code == ERROR_BAD_REQUEST || admin->code == ERROR_SCRIPT) {
         COVER(sim, restores_refused);
         over(sim);
         return;
@@ -233,7 +233,7 @@ void restores_settled(struct sim *sim, const struct sim_order *order, enum sim_o
 
 static void check_staged(struct sim_node *node, unsigned version, const struct machine_entry *stamps)
 {
-    const struct sim_restores *it = &own_of(node->sim)->restores;
+    const struct sim_restores *it = &extension_of(node->sim)->restores;
     for (size_t i = 0; i < it->asked_count; i++) {
         if (check_backup(node->sim, it->asked[i].index, version, stamps)) return;
     }
@@ -252,7 +252,7 @@ static void check_brought(struct sim_node *node, const struct machine_entry *las
         return;
     }
     struct sim_switch brought = {.index = last->index, .term = last->term, .version = version, .backup = backup};
-    brought.stamps = deploys_behind(sim, backup)->stamps;
+    brought.stamps = deploys_after(sim, backup)->stamps;
     deploys_add_switch(sim, &brought);
 }
 
@@ -260,7 +260,7 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
                            const struct machine_entry *stamps)
 {
     struct sim *sim = node->sim;
-    struct sim_record *record = ledger_record(&sim->ledger, last->index);
+    struct sim_index_record *record = ledger_record(&sim->ledger, last->index);
     if (record->applied_term != 0) check_brought(node, last, version, 0);
     if (record->applied_term != 0) {
         if (record->restored && record->applied_term == last->term && record->state_hash == hash &&
@@ -271,8 +271,8 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
         return;
     }
     const struct sim_asked_for *found = NULL;
-    for (size_t i = 0; i < own_of(sim)->restores.asked_count; i++) {
-        const struct sim_asked_for *one = &own_of(sim)->restores.asked[i];
+    for (size_t i = 0; i < extension_of(sim)->restores.asked_count; i++) {
+        const struct sim_asked_for *one = &extension_of(sim)->restores.asked[i];
         bool whole = one->state_hash == hash && check_backup(sim, one->index, version, stamps);
         if (whole && !one->damaged) found = one;
     }
@@ -280,14 +280,14 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
         violate(sim, node, "restored_whole", "switches at %" PRIu64 " to what nobody has asked for", last->index);
         return;
     }
-    *record = (struct sim_record){.versions = record->versions,
-                                  .committed_term = record->committed_term,
-                                  .committed_chain = record->committed_chain,
-                                  .announced_in = record->announced_in,
-                                  .applied_term = last->term,
-                                  .state_hash = hash,
-                                  .time_ms = last->time_ms,
-                                  .restored = true};
+    *record = (struct sim_index_record){.entries = record->entries,
+                                        .committed_term = record->committed_term,
+                                        .committed_chain = record->committed_chain,
+                                        .announced_in = record->announced_in,
+                                        .applied_term = last->term,
+                                        .state_hash = hash,
+                                        .time_ms = last->time_ms,
+                                        .restored = true};
     check_brought(node, last, version, found->index);
     if (last->index > sim->ledger.applied) sim->ledger.applied = last->index;
     workload_restored(sim, last, found->index);

@@ -20,7 +20,7 @@
 #include <inttypes.h>
 #include <string.h>
 
-#define REGULARS  300 /* permille of the seeds: some clients have sessions or use keys */
+#define RETRYING  300 /* permille of the seeds: some clients have sessions or use keys */
 #define RENEWS    40  /* permille of turns */
 #define CLOSES    6
 #define RASH      100 /* permille of acknowledgements: of unknown replies, too */
@@ -32,34 +32,43 @@
 #define BRANCHES  100 /* permille of a handler's attempts: its inputs have changed */
 #define KEY_PARTS 4   /* of a key's lifetime: after that it is not used any more */
 
-#define DRAW(sim, ...) DRAW_ONE(sim, STREAM_ONCE, __VA_ARGS__)
+#define DRAW(sim, ...) DRAW_ONE(sim, STREAM_RETRYING, __VA_ARGS__)
+
+struct sim_attempt {
+    uint64_t first;             /* the number of its operation; 0: this is the first attempt */
+    uint64_t session, sequence; /* or the hash of its key */
+    unsigned slot;              /* of its key */
+    struct provenance provenance;
+    uint32_t salt;
+};
 
 static bool is_busy(const struct sim *sim, unsigned client);
-static bool run_errand(struct sim *sim, unsigned client, unsigned node);
-static const struct sim_regular *draw_victim(struct sim *sim, const struct sim_regular *intruder);
-static uint64_t unresolved(const struct sim_regular *regular);
+static bool send_session_request(struct sim *sim, unsigned client, unsigned node);
+static const struct sim_retrying_client *draw_victim(struct sim *sim, const struct sim_retrying_client *intruder);
+static uint64_t unresolved(const struct sim_retrying_client *retrying);
 static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_call *call);
-static bool number_it(struct sim *sim, struct sim_regular *regular, struct sim_call *call);
+static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call);
 static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call *call);
 static uint32_t draw_timeout(struct sim *sim);
-static void errand_settled(struct sim_regular *regular, enum sim_outcome outcome, const struct reply *reply);
-static void refused(struct sim *sim, struct sim_regular *regular, struct sim_call *call, enum error_code code);
+static void session_request_settled(struct sim_retrying_client *retrying, enum sim_outcome outcome,
+                                    const struct reply *reply);
+static void refused(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call, enum error_code code);
 static void cover_answer(struct sim *sim, const struct sim_call *call);
 static void call_over(struct sim_call *call);
 
 /* Limits of sessions and keys are as small as INIT allows. A key must live much longer than a request may be late: a
  * command that is repeated after its key is forgotten runs again. */
-void regulars_plan(struct sim *sim)
+void retrying_plan(struct sim *sim)
 {
-    struct sim_once_plan *plan = &own_of(sim)->plan;
+    struct sim_once_plan *plan = &extension_of(sim)->plan;
     struct settings *settings = &sim->plan.settings;
     uint64_t election_ms = sim->plan.election_us / 1000, sessions_max = settings->sessions_max;
-    if (!chance(sim, STREAM_ONCE, REGULARS)) return;
-    plan->regulars = (unsigned)DRAW(sim, 400, 800, 1000);
+    if (!chance(sim, STREAM_RETRYING, RETRYING)) return;
+    plan->retrying_clients = (unsigned)DRAW(sim, 400, 800, 1000);
     plan->by_key = (unsigned)DRAW(sim, 0, 300, 300, 1000);
-    plan->swallows = (unsigned)DRAW(sim, 0, 30, 150);
+    plan->loses_replies = (unsigned)DRAW(sim, 0, 30, 150);
     plan->pauses = (unsigned)DRAW(sim, 0, 10);
-    plan->calls_most = (unsigned)DRAW(sim, 1, 3, SIM_CALLS);
+    plan->calls_max = (unsigned)DRAW(sim, 1, 3, SIM_CALLS);
     uint64_t lives_ms = election_ms * DRAW(sim, 10, 20, 60);
     bool short_lived = DRAW(sim, 0, 1, 1);
     if (short_lived) settings->session_timeout_ms = lives_ms > 1000 ? lives_ms : 1000;
@@ -71,7 +80,7 @@ void regulars_plan(struct sim *sim)
     uint64_t keys_max = settings->idempotency_keys_max;
     settings->idempotency_keys_max = DRAW(sim, 10, 60, keys_max, keys_max);
     settings->idempotency_bytes_max = DRAW(sim, 65536, settings->idempotency_bytes_max);
-    if (chance(sim, STREAM_ONCE, 40)) { /* some clients fill the cluster with sessions */
+    if (chance(sim, STREAM_RETRYING, 40)) { /* some clients fill the cluster with sessions */
         plan->hoards = 600;
         settings->session_bytes_max = 65536;
         settings->sessions_max = sessions_max;
@@ -83,54 +92,77 @@ void regulars_plan(struct sim *sim)
     if (sim->options.restores) plan->by_key = 0; /* nobody here knows which keys a backup has */
 }
 
-void regulars_begin(struct sim *sim)
+void retrying_begin(struct sim *sim)
 {
     for (unsigned client = 0; client < sim->plan.clients; client++) {
-        struct sim_regular *regular = &own_of(sim)->regulars[client];
-        bool is_one = chance(sim, STREAM_ONCE, own_of(sim)->plan.regulars);
-        bool by_key = chance(sim, STREAM_ONCE, own_of(sim)->plan.by_key);
-        regular->way = by_key ? WAY_KEYS : WAY_SESSION;
-        regular->owner = is_one ? client % own_of(sim)->plan.owners : 0;
-        sim->clients.regular[client] = is_one;
+        struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
+        bool is_one = chance(sim, STREAM_RETRYING, extension_of(sim)->plan.retrying_clients);
+        bool by_key = chance(sim, STREAM_RETRYING, extension_of(sim)->plan.by_key);
+        retrying->way = by_key ? WAY_KEYS : WAY_SESSION;
+        retrying->owner = is_one ? client % extension_of(sim)->plan.owners : 0;
+        sim->clients.retrying[client] = is_one;
     }
 }
 
 /* Regulars that pause go on, because there must be progress, and there may be no other clients. */
-void regulars_wake(struct sim *sim)
+void retrying_wake(struct sim *sim)
 {
-    for (unsigned client = 0; client < sim->plan.clients && own_of(sim)->plan.pauses > 0; client++) {
-        if (!sim->clients.regular[client]) continue;
-        uint64_t delay_us = draw(sim, STREAM_ONCE, sim->plan.think_most_us + 1);
+    for (unsigned client = 0; client < sim->plan.clients && extension_of(sim)->plan.pauses > 0; client++) {
+        if (!sim->clients.retrying[client]) continue;
+        uint64_t delay_us = draw(sim, STREAM_RETRYING, sim->plan.think_max_us + 1);
         world_push(&sim->world, delay_us, EVENT_CLIENT, 0)->number = client;
     }
 }
 
-void regulars_end(struct sim *sim)
+void retrying_end(struct sim *sim)
 {
     for (unsigned client = 0; client < SIM_CLIENTS_MAX; client++) {
-        for (unsigned i = 0; i < SIM_CALLS; i++) call_over(&own_of(sim)->regulars[client].calls[i]);
+        for (unsigned i = 0; i < SIM_CALLS; i++) call_over(&extension_of(sim)->retrying_clients[client].calls[i]);
     }
 }
 
-uint64_t regulars_ticket(const struct sim *sim, unsigned client, unsigned place)
+static uint64_t retrying_request_id(const struct sim *sim, unsigned client, unsigned slot)
 {
-    const struct sim_regular *regular = &own_of(sim)->regulars[client];
-    return place < SIM_CALLS ? regular->calls[place].request_id : regular->errand;
+    const struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
+    return slot < SIM_CALLS ? retrying->calls[slot].request_id : retrying->session_request;
+}
+
+void retrying_lose(struct sim_node *node, unsigned client)
+{
+    for (unsigned slot = 0; slot < SIM_SLOTS; slot++) clients_lose(node, retrying_request_id(node->sim, client, slot));
 }
 
 /* ---- asking ---- */
 
-uint64_t regulars_turn(struct sim *sim, unsigned client, unsigned node)
+static uint64_t send_attempt(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node,
+                             const struct sim_attempt *attempt)
 {
-    struct sim_regular *regular = &own_of(sim)->regulars[client];
-    const struct sim_once_plan *plan = &own_of(sim)->plan;
+    uint64_t number = clients_send(sim, ask, client, node, attempt->first), acknowledged;
+    struct sim_op *op = clients_find(sim, number);
+    op->retrying = true;
+    op->session = attempt->session;
+    op->sequence = attempt->sequence;
+    op->provenance = attempt->provenance;
+    note_of(sim, number)->slot = attempt->slot;
+    if (ask->kind == REQUEST_SESSION)
+        session_body_read(ask->body, &note_of(sim, number)->action, &acknowledged);
+    else
+        put_u32(op->body + 4, attempt->salt);
+    return number;
+}
+
+/* Returns an extra pause in microseconds; 0: none. */
+static uint64_t retry_or_ask(struct sim *sim, unsigned client, unsigned node)
+{
+    struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
+    const struct sim_once_plan *plan = &extension_of(sim)->plan;
     bool safety = sim->phase == PHASE_SAFETY;
-    unsigned most = safety ? plan->calls_most : 1, begin = (unsigned)draw(sim, STREAM_ONCE, SIM_CALLS), busy = 0;
-    if (operators_hush(sim) || (!safety && is_busy(sim, client))) return 0;
-    if (regular->way == WAY_SESSION && run_errand(sim, client, node)) return 0;
+    unsigned max = safety ? plan->calls_max : 1, begin = (unsigned)draw(sim, STREAM_RETRYING, SIM_CALLS), busy = 0;
+    if (operators_want_queries(sim) || (!safety && is_busy(sim, client))) return 0;
+    if (retrying->way == WAY_SESSION && send_session_request(sim, client, node)) return 0;
     struct sim_call *idle = NULL, *waits = NULL;
     for (unsigned i = 0; i < SIM_CALLS; i++) {
-        struct sim_call *call = &regular->calls[(begin + i) % SIM_CALLS];
+        struct sim_call *call = &retrying->calls[(begin + i) % SIM_CALLS];
         if (call->first && !call->request_id && sim->world.now_us >= call->until_us) call_over(call);
         if (!call->first)
             idle = call;
@@ -138,13 +170,21 @@ uint64_t regulars_turn(struct sim *sim, unsigned client, unsigned node)
             waits = call;
         busy += call->first != 0;
     }
-    if (busy >= most) idle = NULL;
-    if (waits && (!idle || chance(sim, STREAM_ONCE, 500)))
+    if (busy >= max) idle = NULL;
+    if (waits && (!idle || chance(sim, STREAM_RETRYING, 500)))
         ask(sim, client, node, waits);
     else if (idle)
         ask_new(sim, client, node, idle);
-    bool pauses = safety && chance(sim, STREAM_ONCE, plan->pauses);
-    return pauses ? sim->plan.settings.session_timeout_ms * draw_between(sim, STREAM_ONCE, 800, 1600) : 0;
+    bool pauses = safety && chance(sim, STREAM_RETRYING, plan->pauses);
+    return pauses ? sim->plan.settings.session_timeout_ms * draw_between(sim, STREAM_RETRYING, 800, 1600) : 0;
+}
+
+/* A retrying client also sends plain requests, so that there is always progress, and goes on while it waits. */
+void retrying_turn(struct sim *sim, unsigned client, unsigned node)
+{
+    bool up = node_up(&sim->nodes[node]), plain = chance(sim, STREAM_RETRYING, sim->phase == PHASE_SAFETY ? 200 : 700);
+    if (up && plain && !sim->clients.waits_for[client]) clients_plain_turn(sim, client, node);
+    clients_schedule(sim, client, up && !plain ? retry_or_ask(sim, client, node) : 0);
 }
 
 /* After the safety phase, retries could prevent progress where entries are sent one at a time. So each regular has
@@ -152,61 +192,62 @@ uint64_t regulars_turn(struct sim *sim, unsigned client, unsigned node)
 static bool is_busy(const struct sim *sim, unsigned client)
 {
     bool busy = sim->clients.waits_for[client] != 0;
-    for (unsigned place = 0; place < SIM_TICKETS; place++) busy |= regulars_ticket(sim, client, place) != 0;
+    for (unsigned slot = 0; slot < SIM_SLOTS; slot++) busy |= retrying_request_id(sim, client, slot) != 0;
     return busy;
 }
 
 /* Sends a request about the session itself, if one is due. */
-static bool run_errand(struct sim *sim, unsigned client, unsigned node)
+static bool send_session_request(struct sim *sim, unsigned client, unsigned node)
 {
-    struct sim_regular *regular = &own_of(sim)->regulars[client];
-    if (regular->errand) return false;
-    bool hoards = chance(sim, STREAM_ONCE, own_of(sim)->plan.hoards); /* and abandons the open session */
-    bool open = regular->session == 0 || hoards, renew = chance(sim, STREAM_ONCE, RENEWS);
-    bool close = !open && sim->phase == PHASE_SAFETY && chance(sim, STREAM_ONCE, CLOSES);
-    bool rash = sim->phase == PHASE_SAFETY && chance(sim, STREAM_ONCE, RASH);
-    const struct sim_regular *victim = open ? NULL : draw_victim(sim, regular);
+    struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
+    if (retrying->session_request) return false;
+    bool hoards = chance(sim, STREAM_RETRYING, extension_of(sim)->plan.hoards); /* and abandons the open session */
+    bool open = retrying->session == 0 || hoards, renew = chance(sim, STREAM_RETRYING, RENEWS);
+    bool close = !open && sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, CLOSES);
+    bool rash = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, RASH);
+    const struct sim_retrying_client *victim = open ? NULL : draw_victim(sim, retrying);
     if (!open && !close && !renew && !victim) return false;
-    if (victim) close = chance(sim, STREAM_ONCE, 500);
-    const struct sim_regular *holder = victim ? victim : regular;
-    const struct sim_attempt attempt = {.session = open ? 0 : holder->session, .provenance.owner = regular->owner};
+    if (victim) close = chance(sim, STREAM_RETRYING, 500);
+    const struct sim_retrying_client *holder = victim ? victim : retrying;
+    const struct sim_attempt attempt = {.session = open ? 0 : holder->session, .provenance.owner = retrying->owner};
     struct buffer body = {0};
-    regular->intrudes = victim != NULL;
-    regular->action = open ? SESSION_OPEN : close ? SESSION_CLOSE : SESSION_RENEW;
-    session_body_write(&body, regular->action, rash || victim ? holder->sequence : unresolved(regular) - 1);
-    if (close && !victim) regular->session = 0; /* commands under way in it go on */
+    retrying->intrudes = victim != NULL;
+    retrying->action = open ? SESSION_OPEN : close ? SESSION_CLOSE : SESSION_RENEW;
+    session_body_write(&body, retrying->action, rash || victim ? holder->sequence : unresolved(retrying) - 1);
+    if (close && !victim) retrying->session = 0; /* commands under way in it go on */
     struct sim_ask ask = {.kind = REQUEST_SESSION, .timeout_ms = draw_timeout(sim), .body = buffer_slice(&body)};
-    regular->errand = clients_send(sim, &ask, client, node, &attempt);
+    retrying->session_request = send_attempt(sim, &ask, client, node, &attempt);
     buffer_deinit(&body);
-    clients_dispatch(sim, regular->errand);
+    clients_dispatch(sim, retrying->session_request);
     return true;
 }
 
 /* Now and then, a client of another owner that has a session. Otherwise null. */
-static const struct sim_regular *draw_victim(struct sim *sim, const struct sim_regular *intruder)
+static const struct sim_retrying_client *draw_victim(struct sim *sim, const struct sim_retrying_client *intruder)
 {
-    if (sim->phase != PHASE_SAFETY || !chance(sim, STREAM_ONCE, INTRUDES)) return NULL;
-    const struct sim_regular *victim = &own_of(sim)->regulars[draw(sim, STREAM_ONCE, sim->plan.clients)];
+    if (sim->phase != PHASE_SAFETY || !chance(sim, STREAM_RETRYING, INTRUDES)) return NULL;
+    const struct sim_retrying_client *victim =
+        &extension_of(sim)->retrying_clients[draw(sim, STREAM_RETRYING, sim->plan.clients)];
     return victim->session != 0 && victim->owner != intruder->owner ? victim : NULL;
 }
 
 /* The first sequence of the session without an answer. */
-static uint64_t unresolved(const struct sim_regular *regular)
+static uint64_t unresolved(const struct sim_retrying_client *retrying)
 {
-    uint64_t oldest = regular->sequence + 1;
+    uint64_t oldest = retrying->sequence + 1;
     for (unsigned i = 0; i < SIM_CALLS; i++) {
-        const struct sim_call *call = &regular->calls[i];
-        if (call->first && call->session == regular->session && call->sequence < oldest) oldest = call->sequence;
+        const struct sim_call *call = &retrying->calls[i];
+        if (call->first && call->session == retrying->session && call->sequence < oldest) oldest = call->sequence;
     }
     return oldest;
 }
 
 static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_call *call)
 {
-    struct sim_regular *regular = &own_of(sim)->regulars[client];
+    struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[client];
     struct sim_ask made = {0};
-    *call = (struct sim_call){.until_us = UINT64_MAX, .leader = NOBODY, .provenance.owner = regular->owner};
-    if (!number_it(sim, regular, call)) return;
+    *call = (struct sim_call){.until_us = UINT64_MAX, .leader = SIM_NOBODY, .provenance.owner = retrying->owner};
+    if (!number_it(sim, retrying, call)) return;
     workload_command(sim, &made);
     call->body = memory_alloc(made.body.size);
     call->body_size = made.body.size;
@@ -214,58 +255,58 @@ static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_
     const struct sim_node *leader = node_leading(sim);
     if (leader) {
         call->leader = leader->number;
-        call->leader_lifetime = leader->lifetime;
+        call->leader_boot_id = leader->boot_id;
     }
     ask(sim, client, node, call);
 }
 
 /* Gives the command a sequence or key: a new one, or by mistake a used one. false: it must wait. */
-static bool number_it(struct sim *sim, struct sim_regular *regular, struct sim_call *call)
+static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call)
 {
-    bool mistake = sim->phase == PHASE_SAFETY && chance(sim, STREAM_ONCE, MISTAKES);
-    bool overruns = sim->phase == PHASE_SAFETY && chance(sim, STREAM_ONCE, OVERRUNS);
-    if (regular->way == WAY_KEYS) {
+    bool mistake = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, MISTAKES);
+    bool overruns = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, OVERRUNS);
+    if (retrying->way == WAY_KEYS) {
         uint64_t kept_us = sim->plan.settings.idempotency_timeout_ms * 1000;
-        if (!mistake || !regular->has_key) regular->place = once_new_key(sim, regular->owner);
-        regular->has_key = true;
-        if (chance(sim, STREAM_ONCE, own_of(sim)->plan.salts))
+        if (!mistake || !retrying->has_key) retrying->slot = once_new_key(sim, retrying->owner);
+        retrying->has_key = true;
+        if (chance(sim, STREAM_RETRYING, extension_of(sim)->plan.salts))
             call->provenance.request_hash = call->provenance.inputs_hash = sim->clients.count + 1;
-        call->place = regular->place;
-        call->session = own_of(sim)->once.keys[call->place].hash[0];
-        call->sequence = own_of(sim)->once.keys[call->place].hash[1];
+        call->slot = retrying->slot;
+        call->session = extension_of(sim)->once.keys[call->slot].hash[0];
+        call->sequence = extension_of(sim)->once.keys[call->slot].hash[1];
         call->until_us = sim->world.now_us + kept_us / KEY_PARTS;
         return true;
     }
-    const struct sim_regular *victim = draw_victim(sim, regular);
+    const struct sim_retrying_client *victim = draw_victim(sim, retrying);
     if (victim) {
         call->session = victim->session;
-        call->sequence = victim->sequence + draw(sim, STREAM_ONCE, 2) + (victim->sequence == 0);
+        call->sequence = victim->sequence + draw(sim, STREAM_RETRYING, 2) + (victim->sequence == 0);
         return true;
     }
-    if (regular->session == 0) return false;
-    uint64_t under_way = regular->sequence + 1 - unresolved(regular);
+    if (retrying->session == 0) return false;
+    uint64_t under_way = retrying->sequence + 1 - unresolved(retrying);
     if (under_way >= sim->plan.settings.session_window && !overruns) return false;
-    call->session = regular->session;
-    call->sequence =
-        mistake && regular->sequence > 0 ? draw_between(sim, STREAM_ONCE, 1, regular->sequence) : ++regular->sequence;
+    call->session = retrying->session;
+    call->sequence = mistake && retrying->sequence > 0 ? draw_between(sim, STREAM_RETRYING, 1, retrying->sequence)
+                                                       : ++retrying->sequence;
     return true;
 }
 
 /* The first attempt, or a retry with the same body. A handler has few salts, so that some attempts are equal. */
 static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call *call)
 {
-    bool keyed = own_of(sim)->regulars[client].way == WAY_KEYS;
+    bool keyed = extension_of(sim)->retrying_clients[client].way == WAY_KEYS;
     struct sim_ask ask = {
         .kind = keyed ? REQUEST_KEYED : REQUEST_COMMAND,
         .timeout_ms = draw_timeout(sim),
         .body = slice_of(call->body, call->body_size),
     };
-    struct sim_attempt attempt = {call->first, call->session, call->sequence, call->place, call->provenance, 0};
+    struct sim_attempt attempt = {call->first, call->session, call->sequence, call->slot, call->provenance, 0};
     if (call->provenance.inputs_hash != 0) {
-        attempt.salt = (uint32_t)draw(sim, STREAM_ONCE, 3);
-        if (chance(sim, STREAM_ONCE, BRANCHES)) attempt.provenance.inputs_hash |= UINT64_C(1) << 63;
+        attempt.salt = (uint32_t)draw(sim, STREAM_RETRYING, 3);
+        if (chance(sim, STREAM_RETRYING, BRANCHES)) attempt.provenance.inputs_hash |= UINT64_C(1) << 63;
     }
-    call->request_id = clients_send(sim, &ask, client, node, &attempt);
+    call->request_id = send_attempt(sim, &ask, client, node, &attempt);
     if (!call->first) call->first = call->request_id;
     if (call->attempts++ > 0) COVER(sim, retries);
     if (keyed && call->attempts == 1) COVER(sim, keys);
@@ -277,31 +318,31 @@ static uint32_t draw_timeout(struct sim *sim)
 {
     uint64_t election_ms = sim->plan.election_us / 1000;
     bool safety = sim->phase == PHASE_SAFETY;
-    uint64_t least = safety ? election_ms / 4 + 1 : election_ms, most = election_ms * (safety ? 4 : 8);
-    return (uint32_t)draw_between(sim, STREAM_ONCE, least, most);
+    uint64_t min = safety ? election_ms / 4 + 1 : election_ms, max = election_ms * (safety ? 4 : 8);
+    return (uint32_t)draw_between(sim, STREAM_RETRYING, min, max);
 }
 
 /* ---- what becomes of it ---- */
 
-void regulars_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply)
+void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome, const struct reply *reply)
 {
-    struct sim_regular *regular = &own_of(sim)->regulars[sim->clients.ops[number - 1].client];
-    if (regular->errand == number) {
-        regular->errand = 0;
-        errand_settled(regular, outcome, reply);
+    struct sim_retrying_client *retrying = &extension_of(sim)->retrying_clients[sim->clients.ops[number - 1].client];
+    if (retrying->session_request == number) {
+        retrying->session_request = 0;
+        session_request_settled(retrying, outcome, reply);
         return;
     }
-    struct sim_call *call = regular->calls;
+    struct sim_call *call = retrying->calls;
     while (call->request_id != number) call++;
-    assert(call < regular->calls + SIM_CALLS);
+    assert(call < retrying->calls + SIM_CALLS);
     call->request_id = 0;
-    bool lost = reply && chance(sim, STREAM_ONCE, own_of(sim)->plan.swallows);
-    if (lost) COVER(sim, swallowed);
+    bool lost = reply && chance(sim, STREAM_RETRYING, extension_of(sim)->plan.loses_replies);
+    if (lost) COVER(sim, replies_lost);
     if (lost || outcome == OUTCOME_UNKNOWN) {
         if (call->answered) call_over(call);
     } else if (outcome == OUTCOME_DEFINITE) {
-        refused(sim, regular, call, reply ? reply->code : ERROR_UNAVAILABLE);
-    } else if (call->answered || !chance(sim, STREAM_ONCE, ONCE_MORE)) {
+        refused(sim, retrying, call, reply ? reply->code : ERROR_UNAVAILABLE);
+    } else if (call->answered || !chance(sim, STREAM_RETRYING, ONCE_MORE)) {
         cover_answer(sim, call);
         call_over(call);
     } else {
@@ -310,29 +351,30 @@ void regulars_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome
     }
 }
 
-static void errand_settled(struct sim_regular *regular, enum sim_outcome outcome, const struct reply *reply)
+static void session_request_settled(struct sim_retrying_client *retrying, enum sim_outcome outcome,
+                                    const struct reply *reply)
 {
-    if (regular->intrudes) return;
-    if (regular->action == SESSION_OPEN && outcome == OUTCOME_ANSWERED &&
-        mp_get_u64(reply->body, "session", &regular->session))
-        regular->sequence = 0;
-    if (regular->action == SESSION_RENEW && reply && reply->code == ERROR_SESSION_EXPIRED) regular->session = 0;
+    if (retrying->intrudes) return;
+    if (retrying->action == SESSION_OPEN && outcome == OUTCOME_ANSWERED &&
+        mp_get_u64(reply->body, "session", &retrying->session))
+        retrying->sequence = 0;
+    if (retrying->action == SESSION_RENEW && reply && reply->code == ERROR_SESSION_EXPIRED) retrying->session = 0;
 }
 
 /* A refusal of one attempt allows a retry; a refusal by the session or key ends the operation. */
-static void refused(struct sim *sim, struct sim_regular *regular, struct sim_call *call, enum error_code code)
+static void refused(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call, enum error_code code)
 {
     if (code == ERROR_SESSION_EXPIRED) {
-        COVER(sim, told_expired);
-        if (call->session == regular->session) regular->session = 0;
+        COVER(sim, refused_expired);
+        if (call->session == retrying->session) retrying->session = 0;
     } else if (code == ERROR_SEQUENCE_TOO_OLD) {
-        COVER(sim, told_forgotten);
+        COVER(sim, refused_too_old);
     } else if (code == ERROR_IDEMPOTENCY_CONFLICT) {
-        COVER(sim, told_reused);
+        COVER(sim, refused_conflict);
     } else {
-        if (code == ERROR_REJECTED) COVER(sim, told_busy);
-        bool nothing_done = sim->clients.ops[call->first - 1].hopeful == 0;
-        bool gives_up = nothing_done && chance(sim, STREAM_ONCE, GIVES_UP);
+        if (code == ERROR_REJECTED) COVER(sim, refused_busy);
+        bool nothing_done = sim->clients.ops[call->first - 1].live_attempts == 0;
+        bool gives_up = nothing_done && chance(sim, STREAM_RETRYING, GIVES_UP);
         if (!gives_up && !call->answered) return;
     }
     call_over(call);
@@ -340,13 +382,12 @@ static void refused(struct sim *sim, struct sim_regular *regular, struct sim_cal
 
 static void cover_answer(struct sim *sim, const struct sim_call *call)
 {
-    const struct sim_op *root = &sim->clients.ops[call->first - 1];
     if (call->attempts < 2) return;
     COVER(sim, retries_answered);
-    if (root->once.verdicts >> ONCE_again & 1) COVER(sim, kept_replies);
-    if (call->leader == NOBODY) return;
+    if (note_of(sim, call->first)->decisions >> ONCE_again & 1) COVER(sim, kept_replies);
+    if (call->leader == SIM_NOBODY) return;
     const struct sim_node *leader = &sim->nodes[call->leader];
-    if (!leader->host || leader->lifetime != call->leader_lifetime) COVER(sim, retries_past_leader);
+    if (!leader->host || leader->boot_id != call->leader_boot_id) COVER(sim, retries_past_leader);
 }
 
 static void call_over(struct sim_call *call)

@@ -24,11 +24,11 @@
 
 static void advance(struct sim *sim, uint64_t time_ms);
 static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim, size_t reply_size);
-static enum once_verdict by_session(struct sim *sim, const struct once_claim *claim);
-static enum once_verdict by_key(struct sim *sim, const struct once_claim *claim);
-static enum once_verdict by_kept(struct sim *sim, const struct once_kept *kept, const struct once_claim *claim);
+static enum once_decision by_session(struct sim *sim, const struct once_claim *claim);
+static enum once_decision by_key(struct sim *sim, const struct once_claim *claim);
+static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept, const struct once_claim *claim);
 static void keep(struct sim *sim, raft_index index, const struct once_claim *claim, size_t reply_size);
-static void order(struct sim *sim, raft_index index, const struct once_claim *claim);
+static void follow_session_request(struct sim *sim, raft_index index, const struct once_claim *claim);
 static struct once_session *find(struct sim_once *once, uint64_t id);
 static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t owner);
 static void open_session(struct sim_once *once, uint64_t id, uint64_t owner);
@@ -37,7 +37,7 @@ static void raise_floor(struct sim_once *once, struct once_session *session, uin
 static size_t freed_by(const struct once_session *session, uint64_t floor);
 static struct once_key *key_of(struct sim *sim, const struct once_claim *claim);
 
-static const char *const verdicts[ONCE_VERDICTS] = {
+static const char *const decisions[ONCE_DECISIONS] = {
 #define X(name, text) [ONCE_##name] = text,
     ONCE_TABLE(X)
 #undef X
@@ -45,7 +45,7 @@ static const char *const verdicts[ONCE_VERDICTS] = {
 
 uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
 {
-    struct sim_once *once = &own_of(sim)->once;
+    struct sim_once *once = &extension_of(sim)->once;
     bool session = entry->type == RAFT_SESSION;
     bool once_only = entry->type == RAFT_COMMAND && (entry->session != 0 || (entry->flags & RAFT_ENTRY_KEYED));
     if (!session && !once_only && entry->type != RAFT_INIT) return 0;
@@ -74,13 +74,13 @@ uint32_t once_claim(struct sim *sim, const struct raft_entry *entry)
 /* Settings for the entry that is being followed: a SETTINGS entry counts from the next entry on. */
 static const struct settings *settings_in_force(const struct sim *sim)
 {
-    return settings_behind(sim, sim->ledger.followed - 1);
+    return settings_in_force_after(sim, sim->ledger.followed - 1);
 }
 
-void once_follow(struct sim_node *node, raft_index index, const struct sim_version *version, size_t reply_size)
+void once_follow(struct sim_node *node, raft_index index, const struct sim_entry *version, size_t reply_size)
 {
     struct sim *sim = node->sim;
-    struct sim_once *once = &own_of(sim)->once;
+    struct sim_once *once = &extension_of(sim)->once;
     advance(sim, version->time_ms);
     for (size_t i = 0; ledger_record(&sim->ledger, index)->restored && i < once->session_count; i++) {
         if (once->sessions[i].open) close_session(once, &once->sessions[i]);
@@ -92,7 +92,7 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_versi
         return;
     }
     if (claim->type == RAFT_SESSION)
-        order(sim, index, claim);
+        follow_session_request(sim, index, claim);
     else
         judge_command(node, index, claim, reply_size);
 }
@@ -101,12 +101,12 @@ void once_follow(struct sim_node *node, raft_index index, const struct sim_versi
  * passed, a shorter timeout may end sessions. */
 static void advance(struct sim *sim, uint64_t time_ms)
 {
-    struct sim_once *once = &own_of(sim)->once;
+    struct sim_once *once = &extension_of(sim)->once;
     const struct settings *settings = settings_in_force(sim);
     uint64_t passed = time_ms > once->clock_ms ? time_ms - once->clock_ms : 0;
-    uint64_t most = settings->idempotency_timeout_ms / GAP_PARTS;
+    uint64_t max = settings->idempotency_timeout_ms / GAP_PARTS;
     once->clock_ms += passed;
-    once->age_ms += passed < most ? passed : most;
+    once->age_ms += passed < max ? passed : max;
     while (once->first_open < once->session_count && !once->sessions[once->first_open].open) once->first_open++;
     for (size_t i = once->first_open; i < once->session_count; i++) {
         struct once_session *session = &once->sessions[i];
@@ -124,41 +124,54 @@ static void advance(struct sim *sim, uint64_t time_ms)
     }
 }
 
+/* A key has no session, and its age is not known, so a command under a key is never expired or too old. */
+static void cover_once(struct sim *sim, bool keyed, enum once_decision decision)
+{
+    struct sim_coverage *met = &sim->result.coverage;
+    uint64_t *const counters[2][ONCE_DECISIONS] = {
+        {&met->in_session_run, &met->in_session_again, &met->in_session_expired, &met->in_session_too_old,
+         &met->in_session_conflict, &met->in_session_full},
+        {&met->keyed_run, &met->keyed_again, NULL, NULL, &met->keyed_conflict, &met->keyed_full},
+    };
+    assert(counters[keyed][decision] != NULL);
+    ++*counters[keyed][decision];
+}
+
 static void judge_command(struct sim_node *node, raft_index index, const struct once_claim *claim, size_t reply_size)
 {
     struct sim *sim = node->sim;
-    struct sim_record *record = ledger_record(&sim->ledger, index);
+    struct sim_index_record *record = ledger_record(&sim->ledger, index);
     struct sim_op *op = clients_find(sim, claim->number);
     if (!op) {
         violate(sim, NULL, "command_asked", "index %" PRIu64 " holds a command nobody asked for", index);
         return;
     }
-    if (op->once.provenance.owner != claim->provenance.owner ||
-        op->once.provenance.request_hash != claim->provenance.request_hash)
+    if (op->provenance.owner != claim->provenance.owner ||
+        op->provenance.request_hash != claim->provenance.request_hash)
         violate(sim, NULL, "command_asked", "command %" PRIu64 " has lost its provenance", claim->number);
     bool keyed = claim->flags & RAFT_ENTRY_KEYED, ran = record->applied_term != 0;
-    enum once_verdict verdict = keyed ? by_key(sim, claim) : by_session(sim, claim);
-    cover_once(sim, keyed, verdict);
-    TRACE(sim, node, "index %" PRIu64 ", command %" PRIu64 " %s", index, claim->number, verdicts[verdict]);
-    if (op->regular) op->once.verdicts |= 1u << verdict;
-    record->lawful = verdict == ONCE_run;
+    enum once_decision decision = keyed ? by_key(sim, claim) : by_session(sim, claim);
+    cover_once(sim, keyed, decision);
+    TRACE(sim, node, "index %" PRIu64 ", command %" PRIu64 " %s", index, claim->number, decisions[decision]);
+    if (op->retrying) note_of(sim, claim->number)->decisions |= 1u << decision;
+    record->allowed = decision == ONCE_run;
     record->skipped = !ran;
-    if (ran && verdict == ONCE_expired) {
+    if (ran && decision == ONCE_expired) {
         violate(sim, NULL, "session_over",
                 "index %" PRIu64 " applies a command in session %" PRIu64 ", which is over "
                 "or has another owner",
                 index, claim->session);
     }
-    if (ran != (verdict == ONCE_run)) {
+    if (ran != (decision == ONCE_run)) {
         breach(sim, NULL, "once_by_rule", "command %" PRIu64 " is %s at index %" PRIu64 "; by the rules it %s",
-               claim->number, ran ? "run" : "not run", index, verdicts[verdict]);
+               claim->number, ran ? "run" : "not run", index, decisions[decision]);
     }
-    if (ran && !node->machine.told_busy) keep(sim, index, claim, reply_size);
+    if (ran && !node->machine.refused_busy) keep(sim, index, claim, reply_size);
 }
 
-static enum once_verdict by_session(struct sim *sim, const struct once_claim *claim)
+static enum once_decision by_session(struct sim *sim, const struct once_claim *claim)
 {
-    struct sim_once *once = &own_of(sim)->once;
+    struct sim_once *once = &extension_of(sim)->once;
     const struct settings *settings = settings_in_force(sim);
     struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
     if (!session) return ONCE_expired;
@@ -173,19 +186,19 @@ static enum once_verdict by_session(struct sim *sim, const struct once_claim *cl
     return once->bytes - freed < settings->session_bytes_max ? ONCE_run : ONCE_overloaded;
 }
 
-static enum once_verdict by_key(struct sim *sim, const struct once_claim *claim)
+static enum once_decision by_key(struct sim *sim, const struct once_claim *claim)
 {
-    const struct sim_once *once = &own_of(sim)->once;
+    const struct sim_once *once = &extension_of(sim)->once;
     const struct settings *settings = settings_in_force(sim);
     const struct once_key *key = key_of(sim, claim);
     if (!key) return ONCE_run;
     if (key->kept.index > 0) return by_kept(sim, &key->kept, claim);
-    bool room = once->kept_key_count - once->forgotten_keys < settings->idempotency_keys_max &&
+    bool fits = once->kept_key_count - once->forgotten_keys < settings->idempotency_keys_max &&
                 once->key_bytes < settings->idempotency_bytes_max;
-    return room ? ONCE_run : ONCE_overloaded;
+    return fits ? ONCE_run : ONCE_overloaded;
 }
 
-static enum once_verdict by_kept(struct sim *sim, const struct once_kept *kept, const struct once_claim *claim)
+static enum once_decision by_kept(struct sim *sim, const struct once_kept *kept, const struct once_claim *claim)
 {
     if (kept->provenance.request_hash != claim->provenance.request_hash) return ONCE_reused;
     if (kept->body_hash == claim->body_hash) return ONCE_again;
@@ -197,7 +210,7 @@ static enum once_verdict by_kept(struct sim *sim, const struct once_kept *kept, 
 
 static void keep(struct sim *sim, raft_index index, const struct once_claim *claim, size_t reply_size)
 {
-    struct sim_once *once = &own_of(sim)->once;
+    struct sim_once *once = &extension_of(sim)->once;
     struct once_kept kept = {.index = index, .body_hash = claim->body_hash, .provenance = claim->provenance};
     if (claim->flags & RAFT_ENTRY_KEYED) {
         struct once_key *key = key_of(sim, claim);
@@ -230,14 +243,14 @@ static void keep(struct sim *sim, raft_index index, const struct once_claim *cla
 }
 
 /* A SESSION entry. */
-static void order(struct sim *sim, raft_index index, const struct once_claim *claim)
+static void follow_session_request(struct sim *sim, raft_index index, const struct once_claim *claim)
 {
-    struct sim_once *once = &own_of(sim)->once;
+    struct sim_once *once = &extension_of(sim)->once;
     const struct settings *settings = settings_in_force(sim);
     if (claim->action == SESSION_OPEN) {
-        bool room = once->open_count < settings->sessions_max && once->bytes < settings->session_bytes_max;
-        if (room) COVER(sim, sessions_opened);
-        if (room) open_session(once, once->id_offset + index, claim->provenance.owner);
+        bool fits = once->open_count < settings->sessions_max && once->bytes < settings->session_bytes_max;
+        if (fits) COVER(sim, sessions_opened);
+        if (fits) open_session(once, once->id_offset + index, claim->provenance.owner);
         return;
     }
     struct once_session *session = find_open(sim, claim->session, claim->provenance.owner);
@@ -259,18 +272,17 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
     struct sim *sim = node->sim;
     uint64_t id = 0;
     ledger_follow(node);
-    if (op->once.action == SESSION_CLOSE) {
-        if (find_open(sim, op->once.session, op->once.provenance.owner)) {
-            violate(sim, node, "session_true", "session %" PRIu64 " is said to be closed, and is open",
-                    op->once.session);
+    if (note_of(sim, number)->action == SESSION_CLOSE) {
+        if (find_open(sim, op->session, op->provenance.owner)) {
+            violate(sim, node, "session_true", "session %" PRIu64 " is said to be closed, and is open", op->session);
         }
         return;
     }
-    struct once_session *session = mp_get_u64(reply->body, "session", &id) ? find(&own_of(sim)->once, id) : NULL;
-    bool renewed = op->once.action == SESSION_RENEW;
-    raft_index opened_at = id - own_of(sim)->once.id_offset;
-    bool own = session && session->owner == op->once.provenance.owner &&
-               (renewed ? id == op->once.session : opened_at > op->floor && session->holder == 0);
+    struct once_session *session = mp_get_u64(reply->body, "session", &id) ? find(&extension_of(sim)->once, id) : NULL;
+    bool renewed = note_of(sim, number)->action == SESSION_RENEW;
+    raft_index opened_at = id - extension_of(sim)->once.id_offset;
+    bool own = session && session->owner == op->provenance.owner &&
+               (renewed ? id == op->session : opened_at > op->floor && session->holder == 0);
     if (!own) {
         violate(sim, node, "session_true",
                 "request %" PRIu64 " is told of session %" PRIu64 ", which is none, another's, or older than it",
@@ -283,16 +295,15 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
 void once_judge_refusal(struct sim_node *node, const struct sim_op *op, const struct reply *reply)
 {
     struct sim *sim = node->sim;
-    const struct sim_op *root = &sim->clients.ops[op->first - 1];
-    unsigned verdict = reply->code == ERROR_SEQUENCE_TOO_OLD       ? ONCE_forgotten
-                       : reply->code == ERROR_IDEMPOTENCY_CONFLICT ? ONCE_reused
-                                                                   : ONCE_expired;
+    unsigned decision = reply->code == ERROR_SEQUENCE_TOO_OLD       ? ONCE_forgotten
+                        : reply->code == ERROR_IDEMPOTENCY_CONFLICT ? ONCE_reused
+                                                                    : ONCE_expired;
     ledger_follow(node);
-    const struct once_session *session = find(&own_of(sim)->once, op->once.session);
-    bool told = root->once.verdicts >> verdict & 1;
-    bool usable = session && session->open && session->owner == op->once.provenance.owner;
-    if (op->kind == REQUEST_SESSION) told = verdict == ONCE_expired && op->once.session && session && !usable;
-    if (told) return;
+    const struct once_session *session = find(&extension_of(sim)->once, op->session);
+    bool true_reply = note_of(sim, op->first)->decisions >> decision & 1;
+    bool usable = session && session->open && session->owner == op->provenance.owner;
+    if (op->kind == REQUEST_SESSION) true_reply = decision == ONCE_expired && op->session && session && !usable;
+    if (true_reply) return;
     violate(sim, node, "session_true", "a request of operation %" PRIu32 " is told %s, and it is not so", op->first,
             error_name(reply->code));
 }
@@ -314,7 +325,7 @@ void once_check_end(struct sim_node *node)
         violate(node->sim, node, "sessions_sound", "its sessions, read back from their bytes, are others: %s",
                 error.text);
     }
-    const struct sim_once *once = &own_of(node->sim)->once;
+    const struct sim_once *once = &extension_of(node->sim)->once;
     if (node->sim->ledger.followed == host_applied(node->host).index &&
         (held->count != once->open_count || held->bytes != once->bytes || held->key_bytes != once->key_bytes)) {
         breach(node->sim, node, "once_by_rule",
@@ -343,7 +354,7 @@ static struct once_session *find(struct sim_once *once, uint64_t id)
 
 static struct once_session *find_open(struct sim *sim, uint64_t id, uint64_t owner)
 {
-    struct once_session *session = find(&own_of(sim)->once, id);
+    struct once_session *session = find(&extension_of(sim)->once, id);
     if (!session || !session->open) return NULL;
     if (session->owner == owner) return session;
     COVER(sim, sessions_foreign);
@@ -390,7 +401,7 @@ static size_t freed_by(const struct once_session *session, uint64_t floor)
 /* Every owner counts its keys from 0, so all owners use the same ones. */
 unsigned once_new_key(struct sim *sim, uint64_t owner)
 {
-    struct sim_once *once = &own_of(sim)->once;
+    struct sim_once *once = &extension_of(sim)->once;
     once->keys = memory_grow(once->keys, once->key_count, &once->key_capacity, sizeof *once->keys);
     uint8_t text[8];
     struct request request = {0};
@@ -405,7 +416,8 @@ unsigned once_new_key(struct sim *sim, uint64_t owner)
 static struct once_key *key_of(struct sim *sim, const struct once_claim *claim)
 {
     const struct sim_op *op = clients_find(sim, claim->number);
-    struct once_key *key = op->kind == REQUEST_KEYED ? &own_of(sim)->once.keys[op->once.place] : NULL;
+    struct once_key *key =
+        op->kind == REQUEST_KEYED ? &extension_of(sim)->once.keys[note_of(sim, claim->number)->slot] : NULL;
     if (key && key->hash[0] == claim->session && key->hash[1] == claim->sequence) return key;
     violate(sim, NULL, "command_asked", "command %" PRIu64 " comes under a key that it was not asked under",
             claim->number);
@@ -414,7 +426,7 @@ static struct once_key *key_of(struct sim *sim, const struct once_claim *claim)
 
 void once_end(struct sim *sim)
 {
-    struct sim_once *once = &own_of(sim)->once;
+    struct sim_once *once = &extension_of(sim)->once;
     for (size_t i = 0; i < once->session_count; i++) memory_free(once->sessions[i].kept);
     memory_free(once->sessions);
     memory_free(once->claims);

@@ -60,8 +60,9 @@ void versions_prepare(struct sim *sim)
     struct bundle_source first = {"fsm.lua", slice_text("return { commands = {}, queries = {} }")};
     if (!app) bundle_make(&first, 1, &sim->bundle);
     versions_add(sim, buffer_slice(&sim->bundle));
-    sim->deploys.bundles[0].number = 1;
-    sim->deploys.bundles[0].kind = app ? VERSION_ONE_WAY : VERSION_SOUND; /* the app itself has no migrate */
+    sim->deploys.bundles[0].always_loads = !app;
+    extension_of(sim)->versions[1] =
+        (struct own_version){1, app ? VERSION_ONE_WAY : VERSION_SOUND}; /* the app itself has no migrate */
     for (size_t row = 0; sim->plan.deploys_us > 0 && row < sizeof rows / sizeof *rows; row++) {
         if (app)
             make_of_app(sim, row);
@@ -75,9 +76,9 @@ static void note(struct sim *sim, size_t row, struct bundle_source *files, size_
     struct buffer bytes = {0};
     bundle_make(files, count, &bytes);
     unsigned version = versions_add(sim, buffer_slice(&bytes));
-    struct sim_bundle *bundle = &sim->deploys.bundles[version - 1];
-    bundle->number = rows[row].number;
-    bundle->kind = rows[row].kind;
+    assert(version <= OWN_VERSIONS);
+    sim->deploys.bundles[version - 1].always_loads = rows[row].kind == VERSION_SOUND;
+    extension_of(sim)->versions[version] = (struct own_version){rows[row].number, rows[row].kind};
     buffer_deinit(&bytes);
 }
 
@@ -125,14 +126,14 @@ static void make_of_app(struct sim *sim, size_t row)
 static void choose(struct sim *sim, struct sim_deploy *what)
 {
     struct sim_deploys *deploys = &sim->deploys;
-    const struct sim_running *now = deploys_behind(sim, sim->ledger.applied);
+    const struct sim_switch *now = deploys_after(sim, sim->ledger.applied);
     bool again = chance(sim, STREAM_DEPLOYS, deploys->unsure ? UNSURE : AGAIN);
     unsigned version = 1 + (unsigned)draw(sim, STREAM_DEPLOYS, deploys->bundle_count);
     unsigned other = 1 + (unsigned)draw(sim, STREAM_DEPLOYS, deploys->bundle_count);
     uint64_t way = draw(sim, STREAM_DEPLOYS, 10);
-    if (again && deploys->last.version != 0) {
+    if (again && extension_of(sim)->last_deploy.version != 0) {
         COVER(sim, deploys_again);
-        *what = deploys->last;
+        *what = extension_of(sim)->last_deploy;
         return;
     }
     *what = (struct sim_deploy){.version = version, .any = way < 4};
@@ -144,7 +145,7 @@ void versions_begin(struct sim *sim)
 {
     if (sim->plan.deploys_us == 0) return;
     uint64_t delay_us = draw(sim, STREAM_DEPLOYS, sim->plan.deploys_us);
-    world_push(&sim->world, delay_us, EVENT_OWN, 0)->number = OWN_DEPLOY;
+    world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = OWN_DEPLOY;
 }
 
 void versions_on_event(struct sim *sim)
@@ -154,7 +155,11 @@ void versions_on_event(struct sim *sim)
     for (unsigned i = 0; i < 1u + twice; i++) {
         struct sim_deploy what;
         choose(sim, &what);
-        deploys_ask(sim, &what);
+        if (!sim_admin_send_anywhere(sim, STREAM_DEPLOYS, (struct sim_admin_request){ACTION_DEPLOY, .deploy = what}))
+            continue;
+        COVER(sim, deploys_asked);
+        extension_of(sim)->last_deploy = what;
+        sim->deploys.unsure = false;
     }
     versions_begin(sim);
 }

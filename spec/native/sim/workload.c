@@ -15,10 +15,12 @@
 #include <inttypes.h>
 #include <string.h>
 
+#define STALE 50 /* permille of the queries */
+
 static void make_ask(struct sim *sim, struct sim_ask *ask, bool query);
 static void write_append(struct buffer *out, uint64_t value, uint64_t key, size_t padding);
 static void write_get(struct buffer *out, uint64_t key);
-static const struct own_history *history_of(const struct own *own, raft_index index, uint64_t key);
+static const struct own_history *history_of(const struct extension_state *own, raft_index index, uint64_t key);
 static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_t number, struct slice body,
                          raft_index shown);
 static void judge_get(struct sim_node *node, const struct sim_op *op, struct slice body);
@@ -26,7 +28,7 @@ static void judge_get(struct sim_node *node, const struct sim_op *op, struct sli
 /* The values are the operations' numbers, which are unique. */
 void workload_next(struct sim *sim, struct sim_ask *ask)
 {
-    make_ask(sim, ask, chance(sim, STREAM_CLIENTS, sim->plan.queries) || operators_hush(sim));
+    make_ask(sim, ask, chance(sim, STREAM_CLIENTS, sim->plan.queries) || operators_want_queries(sim));
 }
 
 void workload_command(struct sim *sim, struct sim_ask *ask)
@@ -37,14 +39,14 @@ void workload_command(struct sim *sim, struct sim_ask *ask)
 static void make_ask(struct sim *sim, struct sim_ask *ask, bool query)
 {
     struct sim_clients *clients = &sim->clients;
-    struct buffer *body = &own_of(sim)->body;
-    bool stale = chance(sim, STREAM_CLIENTS, sim->plan.stale);
+    struct buffer *body = &extension_of(sim)->body;
+    bool stale = chance(sim, STREAM_CLIENTS, STALE);
     bool lease = chance(sim, STREAM_CLIENTS, sim->plan.lease);
     bool large = chance(sim, STREAM_CLIENTS, sim->plan.large);
-    size_t most = large ? 2000 : sim->plan.padding_most;
+    size_t max = large ? 2000 : sim->plan.padding_max;
     uint64_t key = draw(sim, STREAM_CLIENTS, OWN_KEYS);
-    size_t padding = (size_t)draw(sim, STREAM_CLIENTS, most + 1);
-    clients->drawn_key = key;
+    size_t padding = (size_t)draw(sim, STREAM_CLIENTS, max + 1);
+    note_of(sim, clients->count + 1)->key = key;
     buffer_clear(body);
     if (query)
         write_get(body, key);
@@ -87,15 +89,25 @@ static void write_get(struct buffer *out, uint64_t key)
     mp_write_u64(out, key);
 }
 
-void workload_applied(struct sim *sim, raft_index index, uint64_t number, uint64_t key)
+struct own_note *note_of(const struct sim *sim, uint64_t number)
 {
-    struct own_history *history = &own_of(sim)->history[key];
+    struct extension_state *own = extension_of(sim);
+    while (own->note_count <= number) {
+        own->notes = memory_grow(own->notes, own->note_count, &own->note_capacity, sizeof *own->notes);
+        own->notes[own->note_count++] = (struct own_note){0};
+    }
+    return &own->notes[number];
+}
+
+void workload_applied(struct sim *sim, raft_index index, uint64_t number)
+{
+    struct own_history *history = &extension_of(sim)->history[note_of(sim, number)->key];
     history->items = memory_grow(history->items, history->count, &history->capacity, sizeof *history->items);
     history->items[history->count++] = (struct own_applied){index, number};
 }
 
 /* A key's commands as applied up to `index`. */
-static const struct own_history *history_of(const struct own *own, raft_index index, uint64_t key)
+static const struct own_history *history_of(const struct extension_state *own, raft_index index, uint64_t key)
 {
     size_t era = 0;
     while (era < own->era_count && own->eras[era].until <= index) era++;
@@ -103,7 +115,7 @@ static const struct own_history *history_of(const struct own *own, raft_index in
 }
 
 /* The log index of the entry whose ctx.index this is. */
-static raft_index index_of(const struct own *own, uint64_t fence)
+static raft_index index_of(const struct extension_state *own, uint64_t fence)
 {
     size_t era = own->era_count;
     while (era > 0 && own->eras[era - 1].next_offset > fence) era--;
@@ -113,7 +125,7 @@ static raft_index index_of(const struct own *own, uint64_t fence)
 /* The former history is kept for late answers. */
 void workload_restored(struct sim *sim, const struct machine_entry *commit, raft_index backup)
 {
-    struct own *own = own_of(sim);
+    struct extension_state *own = extension_of(sim);
     uint64_t highest = commit->index + (own->era_count > 0 ? own->eras[own->era_count - 1].next_offset : 0);
     if (commit->fence_offset <= highest)
         violate(sim, NULL, "restored_whole", "fences start again at %" PRIu64 ", after they had reached %" PRIu64,
@@ -136,17 +148,19 @@ void workload_restored(struct sim *sim, const struct machine_entry *commit, raft
 
 void workload_end(struct sim *sim)
 {
-    struct own *own = own_of(sim);
+    struct extension_state *own = extension_of(sim);
     for (unsigned key = 0; key < OWN_KEYS; key++) memory_free(own->history[key].items);
     for (size_t i = 0; i < own->era_count * OWN_KEYS; i++)
         memory_free(own->eras[i / OWN_KEYS].history[i % OWN_KEYS].items);
     memory_free(own->eras);
+    memory_free(own->notes);
     buffer_deinit(&own->body);
 }
 
 void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t number, const struct reply *reply,
                     raft_index shown)
 {
+    if (node->sim->options.workload) return; /* an app's workload judges its own replies */
     if (reply->code != ERROR_OK) {
         violate(node->sim, node, "reply_sound", "a sound request is answered %s", error_name(reply->code));
     } else if (op->kind != REQUEST_QUERY) {
@@ -160,9 +174,9 @@ static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_
                          raft_index shown)
 {
     uint64_t index = 0, count = 0;
-    const struct own_history *history = history_of(own_of(node->sim), shown, op->key);
-    bool told = mp_get_u64(body, "index", &index) && mp_get_u64(body, "count", &count);
-    if (!told || index_of(own_of(node->sim), index) != shown || count == 0 || count > history->count ||
+    const struct own_history *history = history_of(extension_of(node->sim), shown, note_of(node->sim, op->first)->key);
+    bool reported = mp_get_u64(body, "index", &index) && mp_get_u64(body, "count", &count);
+    if (!reported || index_of(extension_of(node->sim), index) != shown || count == 0 || count > history->count ||
         history->items[count - 1].value != number) {
         violate(node->sim, node, "reply_true",
                 "command %" PRIu64 ", applied at %" PRIu64 ", is told to be number %" PRIu64 " of its key, at %" PRIu64,
@@ -179,8 +193,9 @@ static void judge_get(struct sim_node *node, const struct sim_op *op, struct sli
         violate(sim, node, "reply_true", "an answer to a query is malformed");
         return;
     }
-    version = index_of(own_of(sim), version);
-    const struct own_history *history = history_of(own_of(sim), sim->clients.shown_at, op->key);
+    version = index_of(extension_of(sim), version);
+    const struct own_history *history =
+        history_of(extension_of(sim), sim->clients.shown_at, note_of(node->sim, op->first)->key);
     bool begins =
         count <= history->count &&
         (count == 0 || (history->items[count - 1].index <= version && history->items[count - 1].value == last));

@@ -133,7 +133,7 @@ static void push_part(lua_State *L, const struct sim_moment *moment, char letter
     case 'y': push_slice(L, moment->body); break;
     case 'M': push_message(L, moment); break;
     case 'S': push_state_changes(L, moment); break;
-    case 'R': push_request(L, moment->request); break;
+    case 'R': push_request(L, &moment->request); break;
     case 'C': push_cut(L, moment); break;
     }
 }

@@ -191,9 +191,9 @@ static void box_struck(void *context, uint64_t number, const char *kind, uint64_
     box_protected(context, box_call_news, &news);
 }
 
-static void box_deployed(void *context, uint64_t at_us, const char *what)
+static void box_deployed(void *context, uint64_t at_us, uint64_t index)
 {
-    struct box_news news = {"deployed", 2, {{NULL, at_us}, {what, 0}}};
+    struct box_news news = {"deployed", 2, {{NULL, at_us}, {NULL, index}}};
     box_protected(context, box_call_news, &news);
 }
 
@@ -331,7 +331,6 @@ static void box_read_trace(lua_State *L, struct box *box)
         const char *path = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : NULL;
         if (path && !(box->file = fopen(path, "w"))) luaL_error(L, "cannot write the trace to %s", path);
         box->options.trace = box_trace;
-        box->options.trace_context = box;
     }
     lua_pop(L, 1);
 }
@@ -341,23 +340,16 @@ void box_read_options(lua_State *L, struct box *box)
     struct sim_options *options = &box->options;
     box_read_numbers(L, options);
     box_read_app(L, box);
-    if (box_has(L, 2, "deployed")) {
-        options->deployed = box_deployed;
-        options->deployed_context = box;
-    }
+    options->context = box;
+    if (box_has(L, 2, "deployed")) options->deployed = box_deployed;
     box->faults = box_numbers(L, 2, "faults", &options->trim.fault_count);
     box->asks = box_numbers(L, 2, "asks", &options->trim.ask_count);
     options->trim.faults = box->faults;
     options->trim.asks = box->asks;
     box_read_workload(L, box);
+    if (options->divergence && !sim_extension) luaL_error(L, "divergence is only for Moonclave's own specs");
     if (!options->workload && !sim_extension) luaL_error(L, "an app is missing: app = \"examples/kv\"");
-    if (box_has(L, 2, "struck")) {
-        options->struck = box_struck;
-        options->struck_context = box;
-    }
-    if (box_has(L, 2, "moment")) {
-        options->moment = box_moment;
-        options->moment_context = box;
-    }
+    if (box_has(L, 2, "struck")) options->struck = box_struck;
+    if (box_has(L, 2, "moment")) options->moment = box_moment;
     box_read_trace(L, box);
 }

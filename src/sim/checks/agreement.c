@@ -49,9 +49,9 @@ static raft_index before_ticks(const struct sim_node *leader, raft_index last)
 {
     const struct sim_ledger *ledger = &leader->sim->ledger;
     raft_term term = leader->watch.term;
-    for (; last > 1 && ledger_version(ledger, last - 1, term); last--) {
-        const struct sim_version *version = ledger_version(ledger, last, term);
-        if (version && version->type != RAFT_NOOP) break;
+    for (; last > 1 && ledger_entry(ledger, last - 1, term); last--) {
+        const struct sim_entry *known = ledger_entry(ledger, last, term);
+        if (known && known->type != RAFT_NOOP) break;
     }
     return last;
 }
@@ -91,7 +91,8 @@ bool sim_agrees(struct sim *sim, bool all)
         if (!all && !node_up(node)) continue;
         if (!has_all(node, last, ticks(leader))) return missing(sim, node, "has not applied everything");
         if (all && ticks(leader) && !host_ready(node->host)) return missing(sim, node, "is not ready");
-        if (all && !divergence_settled(&sim->nodes[n])) return missing(sim, node, "has a wrong or disputed state");
+        if (all && sim->extension && !sim->extension->is_repaired(&sim->nodes[n]))
+            return missing(sim, node, "has a wrong or disputed state");
         char address[ADDRESS_MAX + 1] = "";
         raft_server_address(server, "node", address);
         if (all && strcmp(address, node->address) != 0)
@@ -134,18 +135,18 @@ void agreement_check_end(struct sim *sim)
         bool member = !node->wiped && configuration_names(now, node);
         if (node->host) check_status(node, member);
         if (!member) continue;
-        if (sim->own) sim->own->check_sessions(node);
+        if (sim->extension) sim->extension->check_sessions(node);
         struct buffer *out = reference ? &other : &first;
         buffer_clear(out);
         node->machine.inner.encode(node->machine.inner.context, out);
         uint64_t hash = node->machine.inner.hash(node->machine.inner.context);
         if (!reference) {
             reference = node;
-            sim->result->state_hash = hash;
+            sim->result.state_hash = hash;
         }
         bool same = reference == node || slice_equal(buffer_slice(&first), buffer_slice(&other));
         /* Beside timers the nodes may be at different indexes. invariants.c has compared their hashes at each. */
-        if (!ticks(node_leading(sim)) && (!same || hash != sim->result->state_hash))
+        if (!ticks(node_leading(sim)) && (!same || hash != sim->result.state_hash))
             violate(sim, node, "state_agrees", "its state differs from %s's at the end", reference->id.text);
         if (node->machine.applied < sim->ledger.applied) {
             violate(sim, node, "nothing_lost", "its last command is %" PRIu64 "; %" PRIu64 " was applied once",
@@ -153,7 +154,7 @@ void agreement_check_end(struct sim *sim)
         }
     }
     clients_check_end(sim);
-    orders_check_end(sim);
+    sim_admin_check_end(sim);
     buffer_deinit(&first);
     buffer_deinit(&other);
 }
@@ -169,7 +170,7 @@ bool agreement_preferred(struct sim *sim, const struct sim_node *leader, bool fo
     for (size_t i = 0; own && i < now->server_count; i++) {
         const struct raft_server *server = &now->servers[i];
         const struct sim_node *node = node_find(sim, &server->id);
-        bool there = configuration_names(now, node) != NULL && !node->wrecked;
+        bool there = configuration_names(now, node) != NULL && !node->abandoned;
         bool votes = server->role == RAFT_VOTER || (for_good && server->role == RAFT_LEARNER);
         if (there && votes && server->priority > own->priority) return false;
     }

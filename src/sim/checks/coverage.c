@@ -10,7 +10,7 @@
 #include <assert.h>
 #include <stdio.h>
 
-enum { ROLE_BLANK = RAFT_LEADER + 1, ROLES };
+enum { ROLE_UNINITIALIZED = RAFT_LEADER + 1, ROLES };
 
 enum received {
     GETS_PRE_VOTE_REQUEST,
@@ -35,7 +35,7 @@ enum { PROGRESS_PROBE, PROGRESS_REPLICATE, PROGRESS_SNAPSHOT, PROGRESSES };
 enum { WINDOW_EMPTY, WINDOW_PARTLY, WINDOW_FULL, WINDOWS };
 enum { CONFIGURATION_FIRST, CONFIGURATION_COMMITTED, CONFIGURATION_UNCOMMITTED, CONFIGURATION_JOINT, CONFIGURATIONS };
 enum { LOG_WHOLE, LOG_COMPACTED, LOGS };
-enum { ORDER_OUTCOMES = 3 };
+enum { ADMIN_OUTCOMES = 3 };
 
 /* Where each table begins. */
 enum {
@@ -43,9 +43,8 @@ enum {
     CELLS_PROGRESS = CELLS_RECEIVED + ROLES * RECEIVED,
     CELLS_SITUATION = CELLS_PROGRESS + PROGRESSES * WINDOWS,
     CELLS_FAULT = CELLS_SITUATION + (RAFT_LEADER + 1) * CONFIGURATIONS * LOGS,
-    CELLS_ORDER = CELLS_FAULT + FAULTS * 2,
-    CELLS_ONCE = CELLS_ORDER + ACTIONS * ORDER_OUTCOMES,
-    CELLS = CELLS_ONCE + 2 * ONCE_VERDICTS
+    CELLS_ADMIN = CELLS_FAULT + FAULTS * 2,
+    CELLS = CELLS_ADMIN + ACTIONS * ADMIN_OUTCOMES
 };
 _Static_assert(CELLS <= SIM_CELLS, "sim.h: SIM_CELLS");
 
@@ -70,17 +69,14 @@ static enum received received_of(const struct raft_message *message)
 
 static bool reachable(unsigned cell)
 {
-    if (cell >= CELLS_ONCE + ONCE_VERDICTS) { /* a key has no session, and its age is not known */
-        unsigned verdict = (cell - CELLS_ONCE) % ONCE_VERDICTS;
-        return verdict != ONCE_expired && verdict != ONCE_forgotten;
-    }
+
     if (cell >= CELLS_SITUATION) return true;
     if (cell >= CELLS_PROGRESS) { /* a probe and a snapshot's chunks do not count as under way */
         unsigned peer = cell - CELLS_PROGRESS;
         return peer / WINDOWS == PROGRESS_REPLICATE || peer % WINDOWS == WINDOW_EMPTY;
     }
     unsigned what = cell % RECEIVED;
-    return cell / RECEIVED != ROLE_BLANK || what == GETS_PRE_VOTE_REQUEST || what == GETS_VOTE_REQUEST ||
+    return cell / RECEIVED != ROLE_UNINITIALIZED || what == GETS_PRE_VOTE_REQUEST || what == GETS_VOTE_REQUEST ||
            what == GETS_ENTRIES || what == GETS_HEARTBEAT;
 }
 
@@ -88,9 +84,9 @@ static bool reachable(unsigned cell)
  * too rare to require, so it is not counted. */
 void cover_received(struct sim_node *node, const struct raft_message *message)
 {
-    unsigned role = host_raft(node->host) ? (unsigned)node->watch.role : ROLE_BLANK;
+    unsigned role = host_raft(node->host) ? (unsigned)node->watch.role : ROLE_UNINITIALIZED;
     unsigned cell = CELLS_RECEIVED + role * RECEIVED + received_of(message);
-    if (role != ROLE_BLANK || reachable(cell)) node->sim->result->coverage.cells[cell]++;
+    if (role != ROLE_UNINITIALIZED || reachable(cell)) node->sim->result.coverage.cells[cell]++;
 }
 
 static unsigned situation_of(const struct raft_status *status)
@@ -108,7 +104,7 @@ static unsigned situation_of(const struct raft_status *status)
 
 void cover_node(struct sim_node *node, const struct raft_status *status)
 {
-    uint64_t *cells = node->sim->result->coverage.cells;
+    uint64_t *cells = node->sim->result.coverage.cells;
     size_t window = host_settings(node->host)->append_window;
     cells[CELLS_SITUATION + situation_of(status)]++;
     for (size_t i = 0; i < status->peer_count; i++) {
@@ -123,63 +119,49 @@ void cover_node(struct sim_node *node, const struct raft_status *status)
 
 void cover_fault(struct sim *sim, unsigned fault)
 {
-    sim->result->coverage.cells[CELLS_FAULT + fault * 2 + (node_leading(sim) != NULL)]++;
+    sim->result.coverage.cells[CELLS_FAULT + fault * 2 + (node_leading(sim) != NULL)]++;
 }
 
-void cover_order(struct sim *sim, const struct sim_order *order)
+void cover_admin_request(struct sim *sim, const struct sim_admin_request *admin)
 {
-    unsigned outcome = (unsigned)order->outcome - OUTCOME_ANSWERED;
-    sim->result->coverage.cells[CELLS_ORDER + order->action * ORDER_OUTCOMES + outcome]++;
-}
-
-void cover_once(struct sim *sim, bool keyed, enum once_verdict verdict)
-{
-    unsigned cell = CELLS_ONCE + verdict;
-    if (keyed) cell += ONCE_VERDICTS;
-    sim->result->coverage.cells[cell]++;
+    unsigned outcome = (unsigned)admin->outcome - OUTCOME_ANSWERED;
+    sim->result.coverage.cells[CELLS_ADMIN + admin->action * ADMIN_OUTCOMES + outcome]++;
 }
 
 static const char *role_text(unsigned role)
 {
-    return role == ROLE_BLANK ? "blank" : raft_role_name((enum raft_role)role);
+    return role == ROLE_UNINITIALIZED ? "uninitialized" : raft_role_name((enum raft_role)role);
 }
 
 bool sim_cell_name(unsigned cell, char *name, size_t size, bool *expected)
 {
-    static const char *const received[RECEIVED] = {"a pre-vote request",
-                                                   "a vote request",
-                                                   "a pre-vote",
-                                                   "a refused pre-vote",
-                                                   "a vote",
-                                                   "a refused vote",
-                                                   "entries",
-                                                   "a heartbeat",
-                                                   "an ack",
-                                                   "a conflict",
-                                                   "a timeout-now",
-                                                   "a read-index",
-                                                   "a read-index result",
-                                                   "a snapshot's chunk",
-                                                   "a snapshot's result"};
+    static const char *const received[RECEIVED] = {
+        "a pre-vote request",
+        "a vote request",
+        "a pre-vote",
+        "a refused pre-vote",
+        "a vote",
+        "a refused vote",
+        "entries",
+        "a heartbeat",
+        "an ack",
+        "a conflict",
+        "a timeout-now",
+        "a read-index",
+        "a read-index result",
+        "a snapshot's chunk",
+        "a snapshot's result",
+    };
     static const char *const progress[PROGRESSES] = {"probed", "replicated to", "sent a snapshot"};
     static const char *const windows[WINDOWS] = {"nothing under way", "window partly used", "window full"};
     static const char *const configurations[CONFIGURATIONS] = {"first", "committed", "uncommitted", "joint"};
     if (cell >= CELLS) return false;
     *expected = reachable(cell);
-    if (cell >= CELLS_ONCE) {
-        static const char *const verdicts[ONCE_VERDICTS] = {
-#define X(name, text) text,
-            ONCE_TABLE(X)
-#undef X
-        };
-        unsigned once = cell - CELLS_ONCE;
-        snprintf(name, size, "a command %s %s", once / ONCE_VERDICTS ? "under a key" : "in a session",
-                 verdicts[once % ONCE_VERDICTS]);
-    } else if (cell >= CELLS_ORDER) {
-        static const char *const outcomes[ORDER_OUTCOMES] = {"is done", "is refused", "is not known to be done"};
-        unsigned order = cell - CELLS_ORDER;
-        snprintf(name, size, "an operator's %s %s", action_name((enum sim_action)(order / ORDER_OUTCOMES)),
-                 outcomes[order % ORDER_OUTCOMES]);
+    if (cell >= CELLS_ADMIN) {
+        static const char *const outcomes[ADMIN_OUTCOMES] = {"is done", "is refused", "is not known to be done"};
+        unsigned admin = cell - CELLS_ADMIN;
+        snprintf(name, size, "an operator's %s %s", action_name((enum sim_action)(admin / ADMIN_OUTCOMES)),
+                 outcomes[admin % ADMIN_OUTCOMES]);
     } else if (cell >= CELLS_FAULT) {
         unsigned fault = cell - CELLS_FAULT;
         snprintf(name, size, "fault %s, %s", sim_fault_name(fault / 2), fault % 2 ? "someone leads" : "nobody leads");

@@ -20,32 +20,30 @@
 
 #include "base/memory.h"
 
-void life_begin(struct sim_node *node, uint64_t incarnation)
+void incarnation_begin(struct sim_node *node, uint64_t incarnation)
 {
     struct sim *sim = node->sim;
     struct sim_ballots *ballots = &sim->ledger.ballots[node->number];
-    node->former = memory_resize(node->former, node->former_count + 1, sizeof *node->former);
-    node->former[node->former_count++] = (struct sim_life){node->disk, *ballots};
+    node->previous = memory_resize(node->previous, node->previous_count + 1, sizeof *node->previous);
+    node->previous[node->previous_count++] = (struct sim_incarnation){node->disk, *ballots};
     *ballots = (struct sim_ballots){0};
     disk_init(sim, &node->disk, incarnation);
 }
 
-void lives_deinit(struct sim_node *node)
+void incarnations_deinit(struct sim_node *node)
 {
-    for (size_t i = 0; i < node->former_count; i++) {
-        disk_deinit(&node->former[i].disk);
-        memory_free(node->former[i].ballots.items);
+    for (size_t i = 0; i < node->previous_count; i++) {
+        disk_deinit(&node->previous[i].disk);
+        memory_free(node->previous[i].ballots.items);
     }
-    memory_free(node->former);
-    node->former = NULL;
-    node->former_count = 0;
+    memory_free(node->previous);
 }
 
-const struct sim_disk *life_disk(const struct sim_node *node, uint64_t incarnation)
+const struct sim_disk *incarnation_disk(const struct sim_node *node, uint64_t incarnation)
 {
     if (node->disk.incarnation == incarnation) return &node->disk;
-    for (size_t i = 0; i < node->former_count; i++) {
-        if (node->former[i].disk.incarnation == incarnation) return &node->former[i].disk;
+    for (size_t i = 0; i < node->previous_count; i++) {
+        if (node->previous[i].disk.incarnation == incarnation) return &node->previous[i].disk;
     }
     return NULL;
 }
@@ -58,27 +56,27 @@ static raft_index match_of(const struct sim *sim, const struct sim_ballots *ball
     return once > now ? once : now;
 }
 
-raft_index life_match(const struct sim_node *node, uint64_t incarnation, raft_term term)
+raft_index incarnation_match(const struct sim_node *node, uint64_t incarnation, raft_term term)
 {
     const struct sim *sim = node->sim;
     raft_index longest = 0;
     if (incarnation == 0 || node->disk.incarnation == incarnation)
         longest = match_of(sim, &sim->ledger.ballots[node->number], &node->disk, term);
-    for (size_t i = 0; i < node->former_count; i++) {
-        const struct sim_life *life = &node->former[i];
-        if (incarnation != 0 && life->disk.incarnation != incarnation) continue;
-        raft_index match = match_of(sim, &life->ballots, &life->disk, term);
+    for (size_t i = 0; i < node->previous_count; i++) {
+        const struct sim_incarnation *old = &node->previous[i];
+        if (incarnation != 0 && old->disk.incarnation != incarnation) continue;
+        raft_index match = match_of(sim, &old->ballots, &old->disk, term);
         if (match > longest) longest = match;
     }
     return longest;
 }
 
-unsigned life_vote(const struct sim_node *node, uint64_t incarnation, raft_term term)
+unsigned incarnation_vote(const struct sim_node *node, uint64_t incarnation, raft_term term)
 {
     const struct sim_ballots *ballots = NULL;
     if (node->disk.incarnation == incarnation) ballots = &node->sim->ledger.ballots[node->number];
-    for (size_t i = 0; i < node->former_count; i++) {
-        if (node->former[i].disk.incarnation == incarnation) ballots = &node->former[i].ballots;
+    for (size_t i = 0; i < node->previous_count; i++) {
+        if (node->previous[i].disk.incarnation == incarnation) ballots = &node->previous[i].ballots;
     }
     return ballots && term < ballots->count ? ballots->items[term].durable : 0;
 }

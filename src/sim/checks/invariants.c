@@ -20,8 +20,8 @@
 __attribute__((format(printf, 4, 0))) static void fail(struct sim *sim, const struct sim_node *node,
                                                        const char *invariant, const char *format, va_list arguments)
 {
-    struct sim_result *result = sim->result;
-    if (!result->ok || sim->lawless) return;
+    struct sim_result *result = &sim->result;
+    if (!result->ok || sim->checks_off) return;
     result->ok = false;
     sim->over = true;
     result->violation_us = sim->world.now_us;
@@ -29,8 +29,10 @@ __attribute__((format(printf, 4, 0))) static void fail(struct sim *sim, const st
     snprintf(result->invariant, sizeof result->invariant, "%s", invariant);
     int size = snprintf(result->detail, sizeof result->detail, "%s%s", node ? node->id.text : "", node ? ": " : "");
     vsnprintf(result->detail + size, sizeof result->detail - (size_t)size, format, arguments);
-    TRACE(sim, node, "VIOLATES %s: %s", invariant, result->detail);
-    record_violation(sim, node, invariant, result->detail);
+    char text[600];
+    snprintf(text, sizeof text, "%s: %s", invariant, result->detail);
+    TRACE(sim, node, "VIOLATES %s", text);
+    RECORD(sim, node, violation, .text = text);
 }
 
 void violate(struct sim *sim, const struct sim_node *node, const char *invariant, const char *format, ...)
@@ -78,22 +80,22 @@ static void check_truncation(struct sim_node *node, const struct raft_persist *p
     struct sim *sim = node->sim;
     const struct sim_disk *disk = &node->disk;
     raft_index from = persist->truncate_from;
-    if (from == 0 || from > disk->intended_count) return;
-    const struct sim_reign *reign = ledger_reign(&sim->ledger, term);
-    if (reign->leader == node->number && reign->lifetime == node->lifetime) {
+    if (from == 0 || from > disk->intended.count) return;
+    const struct sim_leadership *leadership = ledger_leadership(&sim->ledger, term);
+    if (leadership->leader == node->number && leadership->boot_id == node->boot_id) {
         violate(sim, node, "leader_append_only", "truncates its log from %" PRIu64 " as the leader of term %" PRIu64,
                 from, term);
     }
     if (disk->retries && persist->entry_count > 0) term = persist->entries[0].term;
-    if (ledger_leader_term_at(&sim->ledger, term, from) == disk->intended[from - 1].term) {
+    if (ledger_leader_term_at(&sim->ledger, term, from) == disk->intended.entries[from - 1].term) {
         breach(sim, node, "truncates_conflict",
                "cuts off index %" PRIu64 " of term %" PRIu64 ", which the leader of term %" PRIu64 " has too", from,
-               disk->intended[from - 1].term, term);
+               disk->intended.entries[from - 1].term, term);
     }
-    for (raft_index index = from; index <= disk->intended_count; index++) {
-        const struct sim_record *record = ledger_record(&sim->ledger, index);
+    for (raft_index index = from; index <= disk->intended.count; index++) {
+        const struct sim_index_record *record = ledger_record(&sim->ledger, index);
         if (record->committed_term == 0 || record->announced_in > term) continue;
-        if (record->committed_chain != disk->intended[index - 1].chain) continue;
+        if (record->committed_chain != disk->intended.entries[index - 1].chain) continue;
         breach(sim, node, "keeps_committed", "cuts off index %" PRIu64 ", committed in term %" PRIu64, index,
                record->announced_in);
         return;
@@ -109,9 +111,10 @@ static void check_one_configuration(struct sim_node *node, const struct raft_per
     struct raft_status status = node_status(node);
     for (raft_index index = entry->index - 1; index > status.commit_index; index--) {
         raft_index first = persist->entries[0].index; /* this write replaces the log from there on */
-        raft_term term = index >= first ? persist->entries[index - first].term : node->disk.intended[index - 1].term;
-        const struct sim_version *version = ledger_version(&sim->ledger, index, term);
-        if (!version || version->type != RAFT_CONFIGURATION) continue;
+        raft_term term =
+            index >= first ? persist->entries[index - first].term : node->disk.intended.entries[index - 1].term;
+        const struct sim_entry *known = ledger_entry(&sim->ledger, index, term);
+        if (!known || known->type != RAFT_CONFIGURATION) continue;
         if (index <= sim->ledger.committed) return; /* committed, but this node does not know it yet */
         if (check_may_be_committed(sim, index, term)) return;
         breach(sim, node, "one_configuration", "configurations at %" PRIu64 " and %" PRIu64 " are both uncommitted",
@@ -124,9 +127,9 @@ static void check_entries(struct sim_node *node, const struct raft_persist *pers
 {
     struct sim *sim = node->sim;
     const struct sim_disk *disk = &node->disk;
-    raft_index last = disk->intended_count;
+    raft_index last = disk->intended.count;
     if (persist->truncate_from > 0 && persist->truncate_from <= last) last = persist->truncate_from - 1;
-    struct sim_mark previous = last > 0 ? disk->intended[last - 1] : (struct sim_mark){0};
+    const struct raft_entry *previous = last > 0 ? &disk->intended.entries[last - 1] : &(struct raft_entry){0};
     for (size_t i = 0; i < persist->entry_count; i++) {
         const struct raft_entry *entry = &persist->entries[i];
         if (entry->index != ++last) {
@@ -134,21 +137,21 @@ static void check_entries(struct sim_node *node, const struct raft_persist *pers
                     last);
             return;
         }
-        bool begins = entry->term > previous.term && ledger_reign(&sim->ledger, entry->term)->lost_time;
-        if (entry->term < previous.term || entry->term > term || (entry->time_ms < previous.time_ms && !begins)) {
+        bool begins = entry->term > previous->term && ledger_leadership(&sim->ledger, entry->term)->lost_time;
+        if (entry->term < previous->term || entry->term > term || (entry->time_ms < previous->time_ms && !begins)) {
             violate(sim, node, "log_ascends",
                     "index %" PRIu64 ": term %" PRIu64 " time %" PRIu64 " after term %" PRIu64 " time %" PRIu64
                     ", in term %" PRIu64,
-                    last, entry->term, entry->time_ms, previous.term, previous.time_ms, term);
+                    last, entry->term, entry->time_ms, previous->term, previous->time_ms, term);
         }
-        if (entry->chain != raft_entry_chain(entry, previous.chain)) {
+        if (entry->chain != raft_entry_chain(entry, previous->chain)) {
             violate(sim, node, "log_chain",
                     "index %" PRIu64 " of term %" PRIu64 " is not chained to the entry before it", last, entry->term);
         }
-        promises_see_entry(node, entry);
+        check_entry_seen(node, entry);
         check_changes(node, entry);
         if (entry->type == RAFT_CONFIGURATION) check_one_configuration(node, persist, entry);
-        previous = (struct sim_mark){entry->term, entry->chain, entry->time_ms};
+        previous = entry;
     }
 }
 
@@ -176,7 +179,7 @@ static void check_committed_kept(struct sim_node *node, const struct raft_persis
 {
     raft_index committed = node->disk.committed, from = persist->truncate_from;
     if (from == 0 || from > committed || from > node->disk.log.count) return;
-    node->sim->lawless = false;
+    node->sim->checks_off = false;
     violate(node->sim, node, "committed_kept",
             "cuts its log from %" PRIu64 " on; its disk says that it is committed up to %" PRIu64, from, committed);
 }
@@ -243,24 +246,23 @@ void check_role(struct sim_node *node, enum raft_role role, raft_term term)
 {
     struct sim *sim = node->sim;
     if (role != RAFT_LEADER) return;
-    struct sim_reign *reign = ledger_reign(&sim->ledger, term);
-    if (reign->leader != NOBODY) {
-        if (reign->leader != node->number || reign->lifetime != node->lifetime) {
+    struct sim_leadership *leadership = ledger_leadership(&sim->ledger, term);
+    if (leadership->leader != SIM_NOBODY) {
+        if (leadership->leader != node->number || leadership->boot_id != node->boot_id) {
             violate(sim, node, "one_leader", "term %" PRIu64 " had leader %s already", term,
-                    sim->nodes[reign->leader].id.text);
+                    sim->nodes[leadership->leader].id.text);
         }
         return;
     }
     COVER(sim, elections);
     const struct raft *raft = host_raft(node->host);
-    struct raft_status status;
-    raft_status(raft, &status);
+    struct raft_status status = node_status(node);
     raft_index last = status.last_index;
     while (last > 0 && ledger_term_of(&sim->ledger, raft, last) == term) last--;
-    reign->leader = node->number;
-    reign->lifetime = node->lifetime;
-    reign->lost_time = last > 0 && last < status.first_index;
-    ledger_set_log(&sim->ledger, reign, raft, last);
+    leadership->leader = node->number;
+    leadership->boot_id = node->boot_id;
+    leadership->lost_time = last > 0 && last < status.first_index;
+    ledger_set_log(&sim->ledger, leadership, raft, last);
     if (ledger_ballot(&sim->ledger, node->number, term)->durable != node->number + 1)
         breach(sim, node, "leader_voted", "leads term %" PRIu64 " without a durable vote for itself", term);
     check_complete(node, raft, term);
@@ -282,23 +284,23 @@ static void check_commit(struct sim_node *node, const struct raft *raft, const s
     raft_index newest = 0;
     for (raft_index index = node->watch.commit + 1; index <= status->commit_index; index++) {
         raft_term term = ledger_term_of(ledger, raft, index);
-        const struct sim_version *version = ledger_version(ledger, index, term);
-        struct sim_record *record = ledger_record(ledger, index);
-        if (!version) {
+        const struct sim_entry *known = ledger_entry(ledger, index, term);
+        struct sim_index_record *record = ledger_record(ledger, index);
+        if (!known) {
             violate(sim, node, "commit_known",
                     "commits index %" PRIu64 " of term %" PRIu64 ", which nobody has written", index, term);
             return;
         }
         if (record->committed_term == 0) {
             record->committed_term = term;
-            record->committed_chain = version->chain;
+            record->committed_chain = known->chain;
             record->announced_in = status->term;
             newest = index;
             COVER(sim, commits);
             if (index > ledger->committed) ledger->committed = index;
-            if (version->type == RAFT_CONFIGURATION) configuration_decided(sim, index, term);
+            if (known->type == RAFT_CONFIGURATION) configuration_decided(sim, index, term);
         }
-        if (record->committed_chain != version->chain || (record->applied_term && record->applied_term != term)) {
+        if (record->committed_chain != known->chain || (record->applied_term && record->applied_term != term)) {
             violate(sim, node, "commit_changed",
                     "commits term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64 " was committed", term, index,
                     record->committed_term);
@@ -349,7 +351,7 @@ static void check_peers(struct sim_node *node, const struct raft_status *status)
             breach(sim, node, "match_monotonic", "match of %s is %" PRIu64 " after %" PRIu64, peer->id.text,
                    peer->match, before);
         }
-        raft_index held = life_match(&sim->nodes[number], incarnation, status->term);
+        raft_index held = incarnation_match(&sim->nodes[number], incarnation, status->term);
         if (peer->match > held) {
             breach(sim, node, "match_durable",
                    "believes %s to hold %" PRIu64 " of term %" PRIu64 "'s log; it has %" PRIu64, peer->id.text,
@@ -364,7 +366,7 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
     struct host_applied applied = host_applied(node->host);
     if (applied.index < status->snapshot_index) return; /* the snapshot is yet to be restored */
     if (status->applied_index != applied.index && !node->stopping) {
-        breach(sim, node, "applied_told", "has applied %" PRIu64 "; its core was told of %" PRIu64, applied.index,
+        breach(sim, node, "applied_reported", "has applied %" PRIu64 "; its core was told of %" PRIu64, applied.index,
                status->applied_index);
     }
     if (applied.index == node->watch.applied) return;
@@ -378,8 +380,8 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
     ledger_follow(node);
     check_settings(node, applied.index);
     check_running(node, applied.index);
-    if (divergence_is_wrong(node)) return;
-    struct sim_record *record = ledger_record(&sim->ledger, applied.index);
+    if (machine_is_wrong(&node->machine)) return;
+    struct sim_index_record *record = ledger_record(&sim->ledger, applied.index);
     if (record->host_chain == 0) {
         record->host_chain = applied.chain;
         record->host_state = applied.state_hash;
@@ -390,8 +392,8 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
 
 static bool is_configuration(const struct sim *sim, const struct raft *raft, raft_index index)
 {
-    const struct sim_version *version = ledger_version(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
-    return version && version->type == RAFT_CONFIGURATION;
+    const struct sim_entry *known = ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
+    return known && known->type == RAFT_CONFIGURATION;
 }
 
 /* The effective configuration is a pure function of the log: its newest CONFIGURATION entry, or the one at the log's
@@ -410,7 +412,7 @@ static void check_configuration(struct sim_node *node, const struct raft *raft, 
     watch->stays_voter = check_stays_voter(status->configuration, node);
     raft_index index = status->last_index;
     while (index > 0 && !is_configuration(sim, raft, index)) {
-        bool seen = ledger_version(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index)) != NULL;
+        bool seen = ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index)) != NULL;
         if (!seen) watch->configuration_known = false;
         if (!seen) return;
         index--;
@@ -421,10 +423,8 @@ static void check_configuration(struct sim_node *node, const struct raft *raft, 
                 status->configuration_index, index);
         return;
     }
-    struct slice stored = {0};
-    if (index == 0 && node->disk.configuration)
-        stored = slice_of(node->disk.configuration->data, node->disk.configuration->size);
-    else if (index > 0 && disk_term(&node->disk, index) == ledger_term_of(&sim->ledger, raft, index))
+    struct slice stored = index == 0 ? disk_configuration(&node->disk) : (struct slice){0};
+    if (index > 0 && disk_term(&node->disk, index) == ledger_term_of(&sim->ledger, raft, index))
         stored = node->disk.log.entries[index - 1].payload.bytes;
     if (index > 0 && index == node->disk.snapshots.meta.configuration_index)
         stored = node->disk.snapshots.meta.configuration; /* the entry may be gone */
@@ -444,17 +444,16 @@ void check_node(struct sim_node *node)
     const struct raft *raft = host_raft(node->host);
     if (!raft) return; /* blank */
     struct sim_watch *watch = &node->watch;
-    struct raft_status status;
-    raft_status(raft, &status);
+    struct raft_status status = node_status(node);
     if (status.term < watch->term)
         violate(sim, node, "term_monotonic", "term %" PRIu64 " after %" PRIu64, status.term, watch->term);
-    bool reigns_on = status.role == RAFT_LEADER && watch->role == RAFT_LEADER && status.term == watch->term;
-    if (status.role == RAFT_LEADER && !reigns_on) {
+    bool still_leads = status.role == RAFT_LEADER && watch->role == RAFT_LEADER && status.term == watch->term;
+    if (status.role == RAFT_LEADER && !still_leads) {
         check_role(node, RAFT_LEADER, status.term);
         memset(watch->match, 0, sizeof watch->match);
         memset(watch->match_of, 0, sizeof watch->match_of);
     }
-    if (reigns_on && status.last_index < watch->last) {
+    if (still_leads && status.last_index < watch->last) {
         violate(sim, node, "leader_append_only", "its log ends at %" PRIu64 " after %" PRIu64, status.last_index,
                 watch->last);
     }
@@ -467,9 +466,9 @@ void check_node(struct sim_node *node)
         breach(sim, node, "full_disk_steps_down", "leads term %" PRIu64 " with a full disk", status.term);
     check_applied(node, &status);
     check_configuration(node, raft, &status);
-    check_standing(node, raft, &status);
+    check_leader_is_voter(node, raft, &status);
     check_transfer(node, &status);
-    divergence_see_node(node);
+    if (sim->extension) sim->extension->called(node);
     cover_node(node, &status);
     if (status.role == RAFT_LEADER && (watch->role != RAFT_LEADER || watch->term != status.term))
         watch->led_us = node->sim->world.now_us;
@@ -486,11 +485,10 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
 {
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
-    struct sim_record *record = ledger_record(&sim->ledger, entry->index);
+    struct sim_index_record *record = ledger_record(&sim->ledger, entry->index);
     trace_event(sim, TRACE_APPLY, node->number, entry->index, state_hash);
     TRACE(sim, node, "applies %" PRIu64 ", state %016" PRIx64, entry->index, state_hash);
-    record_moment(node, MOMENT_apply,
-                  (struct sim_moment){.number = entry->index, .values = {state_hash}, .body = body});
+    RECORD(node->sim, node, apply, .number = entry->index, .values = {state_hash}, .body = body);
     if (entry->index <= node->machine.applied || entry->time_ms < node->machine.time_ms) {
         violate(sim, node, "apply_once",
                 "applies index %" PRIu64 " at %" PRIu64 " ms after %" PRIu64 " at %" PRIu64 " ms", entry->index,
@@ -501,10 +499,9 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
     check_code(node, entry->index);
     record = ledger_record(&sim->ledger, entry->index);
     for (raft_index index = node->machine.applied + 1; index <= entry->index; index++) {
-        const struct sim_version *version =
-            ledger_version(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
-        bool command = version && version->type == RAFT_COMMAND && !sim->ledger.records[index].skipped;
-        if (!version || command != (index == entry->index)) {
+        const struct sim_entry *known = ledger_entry(&sim->ledger, index, ledger_term_of(&sim->ledger, raft, index));
+        bool command = known && known->type == RAFT_COMMAND && !sim->ledger.records[index].skipped;
+        if (!known || command != (index == entry->index)) {
             violate(sim, node, "apply_gapless",
                     "applies %" PRIu64 " after %" PRIu64 "; index %" PRIu64 " is %sa command", entry->index,
                     node->machine.applied, index, command ? "" : "not ");
@@ -522,8 +519,8 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, uint6
         record->reply_hash = reply_hash;
         record->time_ms = entry->time_ms;
         if (entry->index > sim->ledger.applied) sim->ledger.applied = entry->index;
-        bool lawful = ledger_run(node, entry->index, node->machine.told_size);
-        clients_applied(node, entry->index, number, body, lawful);
+        bool allowed = ledger_run(node, entry->index, node->machine.reply_size);
+        clients_applied(node, entry->index, number, body, allowed);
         record = ledger_record(&sim->ledger, entry->index);
     }
     if (record->applied_term != entry->term || record->number != number || record->state_hash != state_hash ||

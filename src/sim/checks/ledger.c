@@ -10,14 +10,19 @@
 
 void ledger_deinit(struct sim_ledger *ledger)
 {
-    for (size_t i = 0; i < ledger->reign_count; i++) memory_free(ledger->reigns[i].runs);
+    for (size_t i = 0; i < ledger->leadership_count; i++) memory_free(ledger->leaderships[i].runs);
     for (unsigned n = 0; n < SIM_NODES_MAX; n++) memory_free(ledger->ballots[n].items);
-    memory_free(ledger->reigns);
+    memory_free(ledger->leaderships);
     memory_free(ledger->records);
-    memory_free(ledger->versions);
-    configurations_deinit(ledger);
-    snapshots_forget_taken(ledger);
-    *ledger = (struct sim_ledger){0};
+    memory_free(ledger->entries);
+    for (size_t i = 0; i < ledger->configuration_count; i++)
+        raft_configuration_deinit(&ledger->configurations[i].parsed);
+    memory_free(ledger->configurations);
+    for (size_t i = 0; i < ledger->taken_count; i++) {
+        meta_free(&ledger->taken[i].meta);
+        buffer_deinit(&ledger->taken[i].bytes);
+    }
+    memory_free(ledger->taken);
 }
 
 /* Makes room for `wanted` items; new ones are zeroed. */
@@ -34,7 +39,7 @@ static void *grow(void *items, size_t *count, size_t *capacity, size_t wanted, s
     return items;
 }
 
-struct sim_record *ledger_record(struct sim_ledger *ledger, raft_index index)
+struct sim_index_record *ledger_record(struct sim_ledger *ledger, raft_index index)
 {
     ledger->records =
         grow(ledger->records, &ledger->record_count, &ledger->record_capacity, index + 1, sizeof *ledger->records);
@@ -48,13 +53,13 @@ static void follow(struct sim_node *node, raft_index index, size_t reply_size)
 {
     struct sim *sim = node->sim;
     raft_term term = ledger_term_of(&sim->ledger, host_raft(node->host), index);
-    const struct sim_version *version = ledger_version(&sim->ledger, index, term);
+    const struct sim_entry *known = ledger_entry(&sim->ledger, index, term);
     sim->ledger.followed = index;
-    if (!version) return; /* another check reports that */
-    ledger_record(&sim->ledger, index)->lawful = version->type == RAFT_COMMAND;
-    if (version->type == RAFT_SETTINGS) settings_follow(sim, index, term);
-    deploys_follow(node, index, term, version->type);
-    if (sim->own) sim->own->follow(node, index, version, reply_size);
+    if (!known) return; /* another check reports that */
+    ledger_record(&sim->ledger, index)->allowed = known->type == RAFT_COMMAND;
+    if (known->type == RAFT_SETTINGS) settings_follow(sim, index, term);
+    deploys_follow(node, index, term, known->type);
+    if (sim->extension) sim->extension->follow(node, index, known, reply_size);
 }
 
 void ledger_follow(struct sim_node *node)
@@ -68,18 +73,18 @@ bool ledger_run(struct sim_node *node, raft_index index, size_t reply_size)
 {
     ledger_follow(node);
     follow(node, index, reply_size);
-    return ledger_record(&node->sim->ledger, index)->lawful;
+    return ledger_record(&node->sim->ledger, index)->allowed;
 }
 
 /* ---- terms ---- */
 
-struct sim_reign *ledger_reign(struct sim_ledger *ledger, raft_term term)
+struct sim_leadership *ledger_leadership(struct sim_ledger *ledger, raft_term term)
 {
-    size_t before = ledger->reign_count;
-    ledger->reigns =
-        grow(ledger->reigns, &ledger->reign_count, &ledger->reign_capacity, term + 1, sizeof *ledger->reigns);
-    for (size_t i = before; i < ledger->reign_count; i++) ledger->reigns[i].leader = NOBODY;
-    return &ledger->reigns[term];
+    size_t before = ledger->leadership_count;
+    ledger->leaderships = grow(ledger->leaderships, &ledger->leadership_count, &ledger->leadership_capacity, term + 1,
+                               sizeof *ledger->leaderships);
+    for (size_t i = before; i < ledger->leadership_count; i++) ledger->leaderships[i].leader = SIM_NOBODY;
+    return &ledger->leaderships[term];
 }
 
 struct sim_ballot *ledger_ballot(struct sim_ledger *ledger, unsigned node, raft_term term)
@@ -89,26 +94,23 @@ struct sim_ballot *ledger_ballot(struct sim_ledger *ledger, unsigned node, raft_
     return &ledger->ballots[node].items[term];
 }
 
-const struct sim_version *ledger_version(const struct sim_ledger *ledger, raft_index index, raft_term term)
+const struct sim_entry *ledger_entry(const struct sim_ledger *ledger, raft_index index, raft_term term)
 {
     if (index >= ledger->record_count) return NULL;
-    uint32_t at = ledger->records[index].versions;
-    while (at != 0 && ledger->versions[at - 1].term != term) at = ledger->versions[at - 1].next;
-    return at == 0 ? NULL : &ledger->versions[at - 1];
+    uint32_t at = ledger->records[index].entries;
+    while (at != 0 && ledger->entries[at - 1].term != term) at = ledger->entries[at - 1].next;
+    return at == 0 ? NULL : &ledger->entries[at - 1];
 }
 
-struct sim_version *ledger_add_version(struct sim_ledger *ledger, const struct raft_entry *entry)
+struct sim_entry *ledger_add_entry(struct sim_ledger *ledger, const struct raft_entry *entry)
 {
-    struct sim_record *record = ledger_record(ledger, entry->index);
-    ledger->versions = grow(ledger->versions, &ledger->version_count, &ledger->version_capacity,
-                            ledger->version_count + 1, sizeof *ledger->versions);
-    ledger->versions[ledger->version_count - 1] = (struct sim_version){.term = entry->term,
-                                                                       .chain = entry->chain,
-                                                                       .time_ms = entry->time_ms,
-                                                                       .type = entry->type,
-                                                                       .next = record->versions};
-    record->versions = (uint32_t)ledger->version_count;
-    return &ledger->versions[ledger->version_count - 1];
+    struct sim_index_record *record = ledger_record(ledger, entry->index);
+    ledger->entries =
+        memory_grow(ledger->entries, ledger->entry_count, &ledger->entry_capacity, sizeof *ledger->entries);
+    ledger->entries[ledger->entry_count++] =
+        (struct sim_entry){entry->term, entry->chain, entry->time_ms, entry->type, .next = record->entries};
+    record->entries = (uint32_t)ledger->entry_count;
+    return &ledger->entries[ledger->entry_count - 1];
 }
 
 /* A core knows the terms of its log and of the entry before it. */
@@ -122,32 +124,27 @@ raft_term ledger_term_of(const struct sim_ledger *ledger, const struct raft *raf
 }
 
 /* A new leader's log up to `last`, as runs of terms. */
-void ledger_set_log(const struct sim_ledger *ledger, struct sim_reign *reign, const struct raft *raft, raft_index last)
+void ledger_set_log(const struct sim_ledger *ledger, struct sim_leadership *leadership, const struct raft *raft,
+                    raft_index last)
 {
-    reign->last = last;
+    leadership->last = last;
     size_t capacity = 0;
     for (raft_index index = 1; index <= last; index++) {
         raft_term term = ledger_term_of(ledger, raft, index);
-        if (reign->run_count > 0 && reign->runs[reign->run_count - 1].term == term) continue;
-        reign->runs = memory_grow(reign->runs, reign->run_count, &capacity, sizeof *reign->runs);
-        reign->runs[reign->run_count++] = (struct raft_term_run){index, term};
+        if (leadership->run_count > 0 && leadership->runs[leadership->run_count - 1].term == term) continue;
+        leadership->runs = memory_grow(leadership->runs, leadership->run_count, &capacity, sizeof *leadership->runs);
+        leadership->runs[leadership->run_count++] = (struct raft_term_run){index, term};
     }
 }
 
 raft_term ledger_leader_term_at(const struct sim_ledger *ledger, raft_term term, raft_index index)
 {
-    if (term >= ledger->reign_count || ledger->reigns[term].leader == NOBODY || index == 0) return 0;
-    const struct sim_reign *reign = &ledger->reigns[term];
-    if (index > reign->last) return term;
-    size_t low = 0, high = reign->run_count; /* the last run that begins at or before `index` */
-    while (high - low > 1) {
-        size_t middle = low + (high - low) / 2;
-        if (reign->runs[middle].first <= index)
-            low = middle;
-        else
-            high = middle;
-    }
-    return reign->runs[low].term;
+    if (term >= ledger->leadership_count || ledger->leaderships[term].leader == SIM_NOBODY || index == 0) return 0;
+    const struct sim_leadership *leadership = &ledger->leaderships[term];
+    if (index > leadership->last) return term;
+    const struct raft_term_run *run = &leadership->runs[leadership->run_count - 1];
+    while (run->first > index) run--;
+    return run->term;
 }
 
 /* By log matching, the last index at which both terms agree is the answer. */

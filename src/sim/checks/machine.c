@@ -132,19 +132,18 @@ static enum error_code watch_apply(void *context, const struct machine_entry *en
     uint64_t had = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
     if (code == ERROR_INTERNAL) return code;
-    struct slice told = slice_of(reply->data + before, reply->size - before);
-    machine->told_size = told.size;
-    machine->told_busy = judge_is_busy(sim, &(struct reply){code, told});
+    struct slice answer = slice_of(reply->data + before, reply->size - before);
+    machine->reply_size = answer.size;
+    machine->refused_busy = judge_is_busy(sim, &(struct reply){code, answer});
     uint64_t has = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
-    uint64_t most = machine->settings.state_bytes_max;
-    if (most > 0 && has > most && has > had)
+    uint64_t max = machine->settings.state_bytes_max;
+    if (max > 0 && has > max && has > had)
         violate(sim, machine->node, "state_bounded", "its state takes %llu bytes; state_bytes_max is %llu",
-                (unsigned long long)has, (unsigned long long)most);
-    check_apply(machine->node, entry, number, body, machine_reply_hash(code, told),
+                (unsigned long long)has, (unsigned long long)max);
+    check_apply(machine->node, entry, number, body, machine_reply_hash(code, answer),
                 machine->inner.hash(machine->inner.context));
     machine->applied = entry->index;
     machine->time_ms = entry->time_ms;
-    divergence_spoil(machine->node, reply);
     return code;
 }
 
@@ -161,10 +160,14 @@ static enum error_code watch_query(void *context, struct slice body, struct buff
     enum error_code code = machine->inner.query(machine->inner.context, body, reply);
     if (machine->inner.hash(machine->inner.context) != before)
         violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
-    struct slice told = slice_of(reply->data + size, reply->size - size);
-    if (!state_reading) clients_queried(machine->node, number, machine_reply_hash(code, told));
-    divergence_spoil(machine->node, reply);
+    struct slice answer = slice_of(reply->data + size, reply->size - size);
+    if (!state_reading) clients_queried(machine->node, number, machine_reply_hash(code, answer));
     return code;
+}
+
+bool machine_is_wrong(const struct sim_machine *machine)
+{
+    return machine->skew || machine->damaged;
 }
 
 uint64_t machine_reply_hash(enum error_code code, struct slice body)
@@ -216,7 +219,7 @@ static uint64_t watch_snapshot_begin(void *context)
     uint64_t hash = machine->inner.hash(machine->inner.context);
     if (machine->inner.snapshot_begin(machine->inner.context) != hash)
         violate(machine->node->sim, machine->node, "state_agrees", "begins a snapshot of another state than it has");
-    divergence_see_snapshot(machine->node, hash ^ machine->skew);
+    machine->sum = hash ^ machine->skew ^ machine->damaged;
     machine->sum ^= machine->inner.snapshot_sum ? hash : 0; /* the machine's own sum takes its place */
     return hash ^ machine->skew;
 }
@@ -244,7 +247,6 @@ static enum error_code watch_restore_begin(void *context, const struct machine_e
                                            struct error *error)
 {
     struct sim_machine *machine = context;
-    machine->restoring = true;
     machine->fired = 0;
     machine->upgrade.version = 0;
     machine->loaded = false;
@@ -265,16 +267,14 @@ static enum error_code watch_restore_finish(void *context, const struct machine_
 {
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
-    machine->skew = divergence_taints(sim, hash) ? SIM_SKEW : 0;
-    machine->damaged = false;
-    if (!machine->skew) machine->node->disk.convicted = false;
+
     enum error_code code = machine->inner.restore_finish(machine->inner.context, entry, hash ^ machine->skew, error);
-    machine->restoring = false;
     if (code != ERROR_OK) return code;
     machine->loaded = true;
     COVER(sim, snapshots_restored);
     if (machine->node->disk.snapshots.installing == 0) COVER(sim, starts_restored);
-    record_node(machine->node, MOMENT_restored, machine->node->disk.snapshots.meta.index, hash, 0, NULL);
+    RECORD(machine->node->sim, machine->node, restored, .number = machine->node->disk.snapshots.meta.index,
+           .values = {hash});
     trace_event(sim, TRACE_RESTORED, machine->node->number, entry->index, hash);
     TRACE(sim, machine->node, "is restored at %llu, state %016llx", (unsigned long long)entry->index,
           (unsigned long long)hash);
@@ -313,7 +313,7 @@ void machine_begin(struct sim_machine *machine, struct sim_node *node, struct ma
         machine->fsm = fsm_new(&node->sim->plan.settings, NULL, NULL);
         fsm_machine(machine->fsm, &machine->inner);
     } else {
-        node->sim->own->machine_new(node, &machine->inner);
+        node->sim->extension->machine_new(node, &machine->inner);
     }
     *table = (struct machine){
         .context = machine,
@@ -342,7 +342,6 @@ void machine_begin(struct sim_machine *machine, struct sim_node *node, struct ma
         table->saw_time = watch_saw_time;
         table->pending = watch_pending;
     }
-    if (node->sim->own) node->sim->own->restore_watch(table);
 }
 
 void machine_end(struct sim_machine *machine)
@@ -350,6 +349,6 @@ void machine_end(struct sim_machine *machine)
     if (machine->fsm)
         fsm_free(machine->fsm);
     else if (machine->inner.context)
-        machine->node->sim->own->machine_free(machine->inner.context);
+        machine->node->sim->extension->machine_free(machine->inner.context);
     *machine = (struct sim_machine){0};
 }

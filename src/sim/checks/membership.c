@@ -12,6 +12,7 @@ struct question {
     const struct sim_node *leader;
     raft_index index;
     raft_term term;
+    uint32_t nodes; /* bits by node */
 };
 
 typedef bool is_held(const struct question *question, const struct sim_node *node, uint64_t incarnation);
@@ -43,13 +44,25 @@ static bool majority(const struct question *question, is_held *holds)
 
 static bool durable_there(const struct question *question, const struct sim_node *node, uint64_t incarnation)
 {
-    const struct sim_disk *disk = life_disk(node, incarnation);
+    const struct sim_disk *disk = incarnation_disk(node, incarnation);
     return disk && disk_term(disk, question->index) == question->term;
 }
 
 static bool voted_durably(const struct question *question, const struct sim_node *node, uint64_t incarnation)
 {
-    return life_vote(node, incarnation, question->term) == question->leader->number + 1;
+    return incarnation_vote(node, incarnation, question->term) == question->leader->number + 1;
+}
+
+static bool is_among(const struct question *question, const struct sim_node *node, uint64_t incarnation)
+{
+    (void)incarnation;
+    return question->nodes >> node->number & 1;
+}
+
+bool check_is_quorum(struct sim_node *node, uint32_t nodes)
+{
+    const struct question question = {node->sim, node_status(node).configuration, .nodes = nodes};
+    return majority(&question, is_among);
 }
 
 /* Has a vote in the incoming half, or (`either`) in one of the halves. */
@@ -130,13 +143,13 @@ void check_elected(struct sim_node *node, const struct raft *raft, const struct 
 
 /* A leader steps down once the configuration that takes its vote is committed, and leaves a joint configuration once
  * that is committed. It need not know of either before it has committed an entry of its own term. */
-void check_standing(struct sim_node *node, const struct raft *raft, const struct raft_status *status)
+void check_leader_is_voter(struct sim_node *node, const struct raft *raft, const struct raft_status *status)
 {
     if (status->role != RAFT_LEADER || status->configuration_index > status->commit_index ||
         (node->watch.stays_voter && status->configuration->outgoing_count == 0) ||
         raft_log_term(raft, status->commit_index) != status->term)
         return;
-    breach(node->sim, node, "standing", "%s at %" PRIu64 " is committed, and it leads on",
+    breach(node->sim, node, "removed_leader_steps_down", "%s at %" PRIu64 " is committed, and it leads on",
            status->configuration->outgoing_count > 0 ? "the joint configuration" : "the configuration without it",
            status->configuration_index);
 }
@@ -157,8 +170,7 @@ void check_changes(struct sim_node *node, const struct raft_entry *entry)
     bool asked = entry->type == RAFT_COMMAND || entry->type == RAFT_SETTINGS;
     if (entry->type != RAFT_CONFIGURATION && !asked) return;
     const struct raft *raft = host_raft(node->host);
-    struct raft_status status;
-    raft_status(raft, &status);
+    struct raft_status status = node_status(node);
     if (status.role != RAFT_LEADER || entry->term != status.term) return;
     if (entry->type == RAFT_CONFIGURATION && raft_log_term(raft, status.commit_index) != status.term) {
         breach(node->sim, node, "changed_early",
@@ -166,7 +178,7 @@ void check_changes(struct sim_node *node, const struct raft_entry *entry)
                entry->index, status.term);
     }
     if (asked && !raft_id_none(&status.transfer_target)) {
-        breach(node->sim, node, "transfer_stills", "appends a command at %" PRIu64 " while %s is to take over",
+        breach(node->sim, node, "transfer_blocks_commands", "appends a command at %" PRIu64 " while %s is to take over",
                entry->index, status.transfer_target.text);
     }
 }
@@ -192,14 +204,14 @@ bool check_is_stranger(const struct sim_node *node, const struct raft_message *m
 }
 
 /* What the node made of the message. `before` is its term until then; it campaigns only for the leader of that term. */
-void check_told(struct sim_node *node, const struct raft_message *message, raft_term before, bool stranger)
+void check_term_change(struct sim_node *node, const struct raft_message *message, raft_term before, bool stranger)
 {
-    bool told = message->type == RAFT_TIMEOUT_NOW && message->term < before;
-    if (!node_up(node) || !(told || stranger)) return;
+    bool reported = message->type == RAFT_TIMEOUT_NOW && message->term < before;
+    if (!node_up(node) || !(reported || stranger)) return;
     struct raft_status status = node_status(node);
     if (status.term == before) return;
     if (stranger) {
-        breach(node->sim, node, "stranger_heeded",
+        breach(node->sim, node, "stranger_ignored",
                "goes from term %" PRIu64 " to %" PRIu64 " because %s says so, which is in no part of its configuration",
                before, status.term, message->from.text);
     } else {
@@ -213,18 +225,13 @@ void check_told(struct sim_node *node, const struct raft_message *message, raft_
 void check_removed(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    bool named = false;
-    for (raft_index from = 0;;) { /* in the order of the log */
-        const struct sim_configuration *next = NULL;
-        for (size_t i = 0; i < sim->ledger.configuration_count; i++) {
-            const struct sim_configuration *it = &sim->ledger.configurations[i];
-            if (it->committed && it->index >= from && (!next || it->index < next->index)) next = it;
-        }
-        if (!next) break;
-        bool here = configuration_names(&next->parsed, node) != NULL;
-        if (named && !here) return;
-        named = named || here;
-        from = next->index + 1;
+    raft_index first_named = UINT64_MAX, last_unnamed = 0;
+    for (size_t i = 0; i < sim->ledger.configuration_count; i++) {
+        const struct sim_configuration *it = &sim->ledger.configurations[i];
+        bool named = configuration_names(&it->parsed, node) != NULL;
+        if (it->committed && named && it->index < first_named) first_named = it->index;
+        if (it->committed && !named && it->index > last_unnamed) last_unnamed = it->index;
     }
+    if (first_named < last_unnamed) return;
     violate(sim, node, "removed", "stops as if it had been removed");
 }

@@ -11,6 +11,11 @@
 
 #include <inttypes.h>
 
+bool snapshot_is_diverged(const struct sim *sim, uint64_t state_hash)
+{
+    return sim->extension && sim->extension->is_diverged_snapshot(sim, state_hash);
+}
+
 static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     struct sim *sim = node->sim;
@@ -24,8 +29,8 @@ static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *
 
 static void check_complete(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
-    const struct sim_record *record = ledger_record(&node->sim->ledger, meta->index);
-    if (divergence_taints(node->sim, meta->state_hash)) return;
+    const struct sim_index_record *record = ledger_record(&node->sim->ledger, meta->index);
+    if (snapshot_is_diverged(node->sim, meta->state_hash)) return;
     if (record->host_chain == 0 || record->host_state == meta->state_hash) return;
     violate(node->sim, node, "snapshot_true", "says the state at %" PRIu64 " is %016" PRIx64 "; it was %016" PRIx64,
             meta->index, meta->state_hash, record->host_state);
@@ -36,9 +41,9 @@ static void check_complete(struct sim_node *node, const struct raft_snapshot_met
 static void check_replaced(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     const struct sim_disk *disk = &node->disk;
-    for (raft_index index = meta->index; index <= disk->intended_count; index++) {
-        const struct sim_record *record = ledger_record(&node->sim->ledger, index);
-        if (record->committed_term == 0 || record->committed_chain != disk->intended[index - 1].chain) continue;
+    for (raft_index index = meta->index; index <= disk->intended.count; index++) {
+        const struct sim_index_record *record = ledger_record(&node->sim->ledger, index);
+        if (record->committed_term == 0 || record->committed_chain != disk->intended.entries[index - 1].chain) continue;
         breach(node->sim, node, "keeps_committed",
                "gives up index %" PRIu64 ", which is committed, for the snapshot at %" PRIu64, index, meta->index);
         return;
@@ -127,7 +132,7 @@ static void check_configured(struct sim_node *node, const struct raft_snapshot_m
  * that committed the entry died in that call, the ledger does not know of the commit. */
 static void check_true(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
-    const struct sim_record *record = ledger_record(&node->sim->ledger, meta->index);
+    const struct sim_index_record *record = ledger_record(&node->sim->ledger, meta->index);
     if (record->committed_term == 0) return;
     if (record->committed_term != meta->term || record->committed_chain != meta->chain) {
         violate(node->sim, node, "snapshot_true",
@@ -152,7 +157,7 @@ void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta
     struct sim_ledger *ledger = &node->sim->ledger;
     const struct sim_taken *taken = ledger_taken(ledger, meta->index);
     check_true(node, meta);
-    if (divergence_taints(node->sim, meta->state_hash)) return;
+    if (snapshot_is_diverged(node->sim, meta->state_hash)) return;
     if (!taken) {
         keep(ledger, meta, bytes);
         return;
@@ -208,7 +213,7 @@ void check_chunk_result(struct sim_node *node, const struct raft_message *messag
 {
     const struct raft_snapshot_result *result = &message->snapshot_result;
     if (result->status != RAFT_SNAPSHOT_INSTALLED) return;
-    raft_index held = life_match(node, node->disk.incarnation, message->term);
+    raft_index held = incarnation_match(node, node->disk.incarnation, message->term);
     if (node->disk.hard_state.term >= message->term && result->match <= held) return;
     breach(node->sim, node, "ack_durable",
            "says the snapshot at %" PRIu64 " is installed, up to %" PRIu64 " in term %" PRIu64
@@ -245,13 +250,4 @@ const struct sim_taken *ledger_taken(const struct sim_ledger *ledger, raft_index
     size_t at = ledger->taken_count;
     while (at > 0 && ledger->taken[at - 1].meta.index > index) at--;
     return at > 0 && ledger->taken[at - 1].meta.index == index ? &ledger->taken[at - 1] : NULL;
-}
-
-void snapshots_forget_taken(struct sim_ledger *ledger)
-{
-    for (size_t i = 0; i < ledger->taken_count; i++) {
-        meta_free(&ledger->taken[i].meta);
-        buffer_deinit(&ledger->taken[i].bytes);
-    }
-    memory_free(ledger->taken);
 }

@@ -11,7 +11,7 @@
  * `intended` holds term and chain of every index as the log will be once the queue is done: what the core believes it
  * has written.
  */
-#include "sim/disk/disk.h"
+#include "sim/disk/internal.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
@@ -21,7 +21,7 @@
 #include <inttypes.h>
 #include <string.h>
 
-#define SLOW_ROW 4 /* slow writes in a row, after which a leader may transfer leadership */
+#define SLOW_STREAK 4 /* slow writes in a row, after which a leader may transfer leadership */
 
 void disk_init(struct sim *sim, struct sim_disk *disk, uint64_t incarnation)
 {
@@ -37,18 +37,16 @@ static void op_free(struct sim_disk_op *op)
 
 static void forget_ops(struct sim_disk *disk)
 {
-    for (size_t i = 0; i < disk->count; i++) op_free(&disk->ops[disk->head + i]);
+    for (size_t i = 0; i < disk->count; i++) op_free(&disk->ops[i]);
     disk->count = 0;
-    disk->head = 0;
 }
 
 void disk_deinit(struct sim_disk *disk)
 {
     forget_ops(disk);
-    disk_log_cut(&disk->log, 0);
-    memory_free(disk->log.entries);
+    disk_log_deinit(&disk->log);
+    disk_log_deinit(&disk->intended);
     memory_free(disk->ops);
-    memory_free(disk->intended);
     blob_unref(disk->configuration);
     snapshots_deinit(&disk->snapshots);
     real_free(disk->real);
@@ -57,15 +55,8 @@ void disk_deinit(struct sim_disk *disk)
 
 static void intend_log(struct sim_disk *disk)
 {
-    disk->intended_count = disk->log.count;
-    if (disk->intended_capacity < disk->log.count) {
-        disk->intended_capacity = disk->log.count;
-        disk->intended = memory_resize(disk->intended, disk->intended_capacity, sizeof *disk->intended);
-    }
-    for (size_t i = 0; i < disk->log.count; i++) {
-        const struct raft_entry *entry = &disk->log.entries[i];
-        disk->intended[i] = (struct sim_mark){entry->term, entry->chain, entry->time_ms};
-    }
+    disk_log_cut(&disk->intended, 0);
+    for (size_t i = 0; i < disk->log.count; i++) disk_log_push(&disk->intended, &disk->log.entries[i]);
 }
 
 static void intend_durable(struct sim_disk *disk)
@@ -79,12 +70,12 @@ bool disk_begin(struct sim_node *node)
     struct sim_disk *disk = &node->disk;
     assert(disk->count == 0);
     if (disk->snapshots.lost) { /* the node has reported it, and an operator has seen that */
-        disk_wreck(node);
+        disk_abandon(node);
         return false;
     } else if (disk->real) {
         if (!real_begin(node, node->sim->phase == PHASE_SAFETY && !node->sim->options.manual)) return false;
     } else if (disk->rotten && disk->snapshots.rot_index == 0) {
-        disk_wreck(node); /* checksums reveal the damage; damaged entries are never cut off */
+        disk_abandon(node); /* checksums reveal the damage; damaged entries are never cut off */
         return false;
     }
     snapshots_begin(node);
@@ -93,7 +84,7 @@ bool disk_begin(struct sim_node *node)
     disk->retries = false;
     disk->sequence = 0;
     disk->report_us = 0;
-    disk->asked_us = disk->stalled_us = disk->slow_row = 0;
+    disk->asked_us = disk->stalled_us = disk->slow_streak = 0;
     disk->fail_next = false;
     intend_durable(disk);
     return true;
@@ -122,19 +113,19 @@ bool disk_has_stalled(const struct sim_node *node)
 void disk_heal(struct sim_node *node)
 {
     node->disk.full_until_us = 0;
-    node->disk.slow_until_us = node->disk.stands_until_us = 0;
+    node->disk.slow_until_us = node->disk.stalled_until_us = 0;
     node->disk.fail_next = false;
     if (node->disk.real) real_heal(node);
 }
 
-void disk_wreck(struct sim_node *node)
+void disk_abandon(struct sim_node *node)
 {
-    COVER(node->sim, wrecks);
+    COVER(node->sim, disks_abandoned);
     TRACE(node->sim, node, "its data is damaged, so it stays down");
     trace_event(node->sim, TRACE_ROT, node->number, 1, node->disk.rot_index);
     node->disk.rotten = node->disk.snapshots.lost = false;
     node->disk.snapshots.rot_index = 0;
-    node->wrecked = node->wiped = true;
+    node->abandoned = node->wiped = true;
 }
 
 /* Weighed towards the extremes: the crash often keeps none of the queue, or all of it. */
@@ -152,7 +143,7 @@ void disk_crash(struct sim_node *node)
         real_crash(node, keep);
     }
     for (size_t i = 0; i < disk->count; i++) {
-        const struct sim_disk_op *op = &disk->ops[disk->head + i];
+        const struct sim_disk_op *op = &disk->ops[i];
         if (op->kind == DISK_READ || disk->real) continue;
         if (i >= keep) {
             COVER(sim, lost_writes);
@@ -162,7 +153,7 @@ void disk_crash(struct sim_node *node)
         disk_carry_out(node, op);
     }
     if (!disk->real) snapshots_crash(node); /* with the real store: before it closes its files */
-    record_node(node, MOMENT_kept, 0, keep, disk->count - keep, NULL);
+    RECORD(node->sim, node, kept, .values = {keep, disk->count - keep});
     trace_event(sim, TRACE_DISK_CRASH, node->number, keep, disk->log.count);
     forget_ops(disk);
     disk->batch = 0;
@@ -171,19 +162,10 @@ void disk_crash(struct sim_node *node)
 
 /* ---- notes ---- */
 
-void *disk_queue_room(void *items, size_t *head, size_t count, size_t *capacity, size_t size)
-{
-    if (*head > 0 && *head + count == *capacity) {
-        memmove(items, (char *)items + *head * size, count * size);
-        *head = 0;
-    }
-    return memory_grow(items, *head + count, capacity, size);
-}
-
 static struct sim_disk_op *note(struct sim_disk *disk, enum sim_disk_op_kind kind)
 {
-    disk->ops = disk_queue_room(disk->ops, &disk->head, disk->count, &disk->capacity, sizeof *disk->ops);
-    struct sim_disk_op *op = &disk->ops[disk->head + disk->count++];
+    disk->ops = memory_grow(disk->ops, disk->count, &disk->capacity, sizeof *disk->ops);
+    struct sim_disk_op *op = &disk->ops[disk->count++];
     *op = (struct sim_disk_op){.kind = kind};
     return op;
 }
@@ -201,7 +183,7 @@ static uint64_t seal_of(const struct raft_persist *persist)
 uint64_t disk_takes_us(struct sim_node *node, enum sim_stream stream)
 {
     struct sim *sim = node->sim;
-    uint64_t delay = draw_between(sim, stream, sim->plan.write_least_us, sim->plan.write_most_us);
+    uint64_t delay = draw_between(sim, stream, sim->plan.write_min_us, sim->plan.write_max_us);
     if (chance(sim, stream, sim->plan.slow_write)) delay += draw(sim, stream, sim->plan.election_us);
     if (sim->world.now_us < node->disk.slow_until_us) delay += draw(sim, stream, sim->plan.election_us / 2);
     return delay;
@@ -214,11 +196,11 @@ static void kick(struct sim_node *node)
     struct sim_disk *disk = &node->disk;
     if (disk->batch > 0 || disk->count == 0) return;
     size_t together = 0;
-    while (together < disk->count && disk->ops[disk->head + together].kind == DISK_PERSIST) together++;
+    while (together < disk->count && disk->ops[together].kind == DISK_PERSIST) together++;
     disk->batch = together > 1 ? 1 + (size_t)draw(sim, STREAM_DISK, together) : 1;
     uint64_t delay = disk_takes_us(node, STREAM_DISK);
     if (sim->phase == PHASE_SAFETY && node->number == sim->plan.sluggish) delay += sim->plan.sluggish_us;
-    if (sim->world.now_us < disk->stands_until_us) delay += disk->stands_until_us - sim->world.now_us;
+    if (sim->world.now_us < disk->stalled_until_us) delay += disk->stalled_until_us - sim->world.now_us;
     world_push_to(node, delay, EVENT_DISK_DONE, 0);
 }
 
@@ -226,21 +208,15 @@ void disk_note_persist(struct sim_node *node, const struct raft_persist *persist
 {
     struct sim_disk *disk = &node->disk;
     COVER(node->sim, persists);
-    node->sim->result->coverage.persisted_entries += persist->entry_count;
-    if (persist->truncate_from > 0 && persist->truncate_from <= disk->intended_count) COVER(node->sim, truncations);
+    node->sim->result.coverage.persisted_entries += persist->entry_count;
+    if (persist->truncate_from > 0 && persist->truncate_from <= disk->intended.count) COVER(node->sim, truncations);
     disk->sequence = persist->sequence;
     if (disk->asked_us == 0) disk->asked_us = node->sim->world.now_us;
     if (disk->refusing) return; /* refused with the write before it */
     disk->retries = false;
     if (persist->has_hard_state) disk->intended_hard_state = persist->hard_state;
-    if (persist->truncate_from > 0 && persist->truncate_from <= disk->intended_count)
-        disk->intended_count = persist->truncate_from - 1;
-    for (size_t i = 0; i < persist->entry_count; i++) {
-        const struct raft_entry *entry = &persist->entries[i];
-        disk->intended =
-            memory_grow(disk->intended, disk->intended_count, &disk->intended_capacity, sizeof *disk->intended);
-        disk->intended[disk->intended_count++] = (struct sim_mark){entry->term, entry->chain, entry->time_ms};
-    }
+    if (persist->truncate_from > 0) disk_log_cut(&disk->intended, persist->truncate_from - 1);
+    for (size_t i = 0; i < persist->entry_count; i++) disk_log_push(&disk->intended, &persist->entries[i]);
     struct sim_disk_op *op = note(disk, DISK_PERSIST);
     op->persist = *persist;
     op->seal = seal_of(persist);
@@ -255,8 +231,10 @@ void disk_note_bootstrap(struct sim_node *node, struct slice configuration, uint
     kick(node);
 }
 
-void disk_note_read(struct sim_node *node, uint64_t token, raft_index first, raft_index last, size_t bytes_max)
+void disk_note_read(void *context, uint64_t token, raft_index first, raft_index last, size_t bytes_max)
 {
+    struct sim_node *node = node_port(context);
+    if (!node) return;
     COVER(node->sim, log_reads);
     struct sim_disk_op *op = note(&node->disk, DISK_READ);
     op->token = token;
@@ -275,29 +253,29 @@ void disk_note_switch(struct sim_node *node, enum sim_disk_op_kind kind, struct 
 /* ---- carrying out ---- */
 
 /* Returns how many operations of the batch are done. */
-static size_t model_batch(struct sim_node *node, struct disk_report *told)
+static size_t model_batch(struct sim_node *node, struct disk_report *report)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
-    const struct sim_disk_op *first = &disk->ops[disk->head];
-    bool writes = told->kind != DISK_READ;
+    const struct sim_disk_op *first = disk->ops;
+    bool writes = report->kind != DISK_READ;
     bool over_rot = disk->rotten && disk->rot_index >= first->first && disk->rot_index <= first->last;
     if (writes && sim->world.now_us < disk->full_until_us) {
-        told->code = ERROR_DISK_FULL;
-        if (told->kind < DISK_TIDY)
+        report->code = ERROR_DISK_FULL;
+        if (report->kind < DISK_MAINTAIN)
             COVER(sim, refusals);
         else
             COVER(sim, snapshot_refusals);
         return 0;
     }
     if (disk->fail_next) {
-        told->code = ERROR_IO; /* a failed transaction may be durable or not */
+        report->code = ERROR_IO; /* a failed transaction may be durable or not */
         node->expects_fatal = true;
         COVER(sim, disk_errors);
         return !writes || chance(sim, STREAM_DISK, 500) ? 0 : disk->batch;
     }
     if (!writes && over_rot) {
-        told->code = ERROR_CORRUPT;
+        report->code = ERROR_CORRUPT;
         node->expects_fatal = true;
         COVER(sim, rots_read);
         return 0;
@@ -305,7 +283,7 @@ static size_t model_batch(struct sim_node *node, struct disk_report *told)
     return disk->batch;
 }
 
-static void read_log(struct sim_node *node, const struct sim_disk_op *op, struct disk_report *told)
+static void read_log(struct sim_node *node, const struct sim_disk_op *op, struct disk_report *report)
 {
     const struct sim_log *log = &node->disk.log;
     size_t bytes = 0;
@@ -313,22 +291,22 @@ static void read_log(struct sim_node *node, const struct sim_disk_op *op, struct
     for (raft_index i = op->first; i <= op->last && i <= log->count; i++) {
         const struct raft_entry *entry = &log->entries[i - 1];
         bytes += raft_entry_size(entry);
-        if (told->entries.count > 0 && bytes > op->bytes_max) break;
-        disk_log_push(&told->entries, entry);
+        if (report->entries.count > 0 && bytes > op->bytes_max) break;
+        disk_log_push(&report->entries, entry);
     }
 }
 
-static void finish(struct sim_node *node, const struct sim_disk_op *op, struct disk_report *told)
+static void finish(struct sim_node *node, const struct sim_disk_op *op, struct disk_report *report)
 {
     if (op->kind == DISK_READ) {
-        read_log(node, op, told);
+        read_log(node, op, report);
         return;
     }
     disk_carry_out(node, op);
-    if (op->kind == DISK_ADOPT || op->kind == DISK_INSTALL) told->offset = op->job->meta.size;
+    if (op->kind == DISK_ADOPT || op->kind == DISK_INSTALL) report->offset = op->job->meta.size;
     if (op->kind == DISK_INSTALL) intend_log(&node->disk);
     if (op->kind != DISK_PERSIST) return;
-    if (told->code == ERROR_OK) told->number = op->persist.sequence;
+    if (report->code == ERROR_OK) report->number = op->persist.sequence;
     if (op->seal == seal_of(&op->persist)) return;
     violate(node->sim, node, "persist_memory", "what persist %" PRIu64 " gave was changed before it was reported",
             op->persist.sequence);
@@ -339,63 +317,57 @@ static void drop_writes(struct sim_disk *disk)
 {
     size_t kept = 0;
     for (size_t i = 0; i < disk->count; i++) {
-        struct sim_disk_op op = disk->ops[disk->head + i];
-        if (op.kind != DISK_PERSIST) disk->ops[disk->head + kept++] = op;
+        struct sim_disk_op op = disk->ops[i];
+        if (op.kind != DISK_PERSIST) disk->ops[kept++] = op;
     }
     disk->count = kept;
     disk->batch = 0;
     disk->refusing = true;
 }
 
-static void report(struct sim_node *node, struct disk_report *told)
-{
-    disk_tell(node, told, STREAM_DISK, &node->disk.report_us);
-}
-
 /* Work that can wait until the reports are sent. Its failure is reported separately. */
-static void tidy(struct sim_node *node)
+static void maintain(struct sim_node *node)
 {
-    enum error_code code = real_tidy(node);
+    enum error_code code = real_maintain(node);
     if (code == ERROR_OK) return;
-    struct disk_report *told = memory_zero(1, sizeof *told);
-    told->kind = DISK_TIDY;
-    told->code = code;
-    report(node, told);
+    struct disk_report *report = memory_zero(1, sizeof *report);
+    report->kind = DISK_MAINTAIN;
+    report->code = code;
+    disk_send_report(node, report, STREAM_DISK, &node->disk.report_us);
 }
 
 static void take_batch(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
-    struct sim_disk_op *first = &disk->ops[disk->head];
-    struct disk_report *told = memory_zero(1, sizeof *told);
+    struct sim_disk_op *first = disk->ops;
+    struct disk_report *report = memory_zero(1, sizeof *report);
     bool writes = first->kind == DISK_PERSIST || first->kind == DISK_BOOTSTRAP;
-    told->kind = first->kind;
-    told->number = first->kind == DISK_READ ? first->token : first->persist.sequence;
-    if (first->job) told->job = first->job->kind;
-    if (first->job) told->number = first->job->token;
-    size_t done = disk->real ? real_batch(node, told) : model_batch(node, told);
-    for (size_t i = 0; i < done; i++) finish(node, &disk->ops[disk->head + i], told);
+    report->kind = first->kind;
+    report->number = first->kind == DISK_READ ? first->token : first->persist.sequence;
+    if (first->job) report->job = first->job->kind;
+    if (first->job) report->number = first->job->token;
+    size_t done = disk->real ? real_batch(node, report) : model_batch(node, report);
+    for (size_t i = 0; i < done; i++) finish(node, &disk->ops[i], report);
     struct host_snapshot_job *files = NULL;
     if (first->kind == DISK_COMPACT) {
         files = first->job;
         first->job = NULL;
     }
-    for (size_t i = 0; i < disk->batch; i++) op_free(&disk->ops[disk->head + i]);
-    disk->head += disk->batch;
+    for (size_t i = 0; i < disk->batch; i++) op_free(&disk->ops[i]);
     disk->count -= disk->batch;
-    if (disk->count == 0) disk->head = 0;
+    memmove(disk->ops, disk->ops + disk->batch, disk->count * sizeof *disk->ops);
     disk->batch = 0;
-    if (writes && told->code != ERROR_OK) drop_writes(disk);
-    if (disk->real && told->kind != DISK_READ && told->code == ERROR_OK) real_said(node);
-    bool full = told->code == ERROR_DISK_FULL;
-    if (files && (told->code == ERROR_OK || full)) { /* on a full disk the log keeps its beginning for now */
-        disk_report_free(told);
+    if (writes && report->code != ERROR_OK) drop_writes(disk);
+    if (disk->real && report->kind != DISK_READ && report->code == ERROR_OK) real_remember(node);
+    bool full = report->code == ERROR_DISK_FULL;
+    if (files && (report->code == ERROR_OK || full)) { /* on a full disk the log keeps its beginning for now */
+        disk_report_free(report);
         snapshot_job_push(node, files);
     } else {
         snapshot_job_free(files);
-        report(node, told);
+        disk_send_report(node, report, STREAM_DISK, &node->disk.report_us);
     }
-    if (disk->real) tidy(node);
+    if (disk->real) maintain(node);
     if (disk->real && real_dead(disk->real)) node_crash(node);
 }
 
@@ -409,61 +381,61 @@ void disk_on_done(struct sim *sim, struct sim_event *event)
 void disk_on_report(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    struct disk_report *told = event->data;
-    struct error error = {.code = told->code};
-    if (told->code != ERROR_OK) error_set(&error, told->code, "simulated: %s", error_help(told->code));
-    trace_event(sim, TRACE_DISK_REPORT, node->number, told->number, (uint64_t)told->kind << 32 | (uint64_t)told->code);
+    struct disk_report *report = event->data;
+    struct error error = {.code = report->code};
+    if (report->code != ERROR_OK) error_set(&error, report->code, "simulated: %s", error_help(report->code));
+    trace_event(sim, TRACE_DISK_REPORT, node->number, report->number,
+                (uint64_t)report->kind << 32 | (uint64_t)report->code);
     TRACE(sim, node, "disk: %s %" PRIu64 " %s, log %zu",
-          told->kind == DISK_READ    ? "read"
-          : told->kind >= DISK_ADOPT ? snapshot_job_name(told->job)
-                                     : "persisted",
-          told->number, error_name(told->code), node->disk.log.count);
-    bool of_log = told->kind < DISK_TIDY; /* snapshots have their own moments */
-    if (of_log)
-        record_node(node, MOMENT_reported, told->number, told->kind, node->disk.log.count, error_name(told->code));
-    if (told->kind == DISK_INSTALL) node->disk.snapshots.switching = false;
-    if (told->kind == DISK_PERSIST) {
-        bool more = told->code == ERROR_OK && told->number < node->disk.sequence;
+          report->kind == DISK_READ    ? "read"
+          : report->kind >= DISK_ADOPT ? snapshot_job_name(report->job)
+                                       : "persisted",
+          report->number, error_name(report->code), node->disk.log.count);
+    if (report->kind < DISK_MAINTAIN) /* snapshots have their own moments */
+        RECORD(node->sim, node, reported, .number = report->number, .values = {report->kind},
+               .text = error_name(report->code));
+    if (report->kind == DISK_INSTALL) node->disk.snapshots.switching = false;
+    if (report->kind == DISK_PERSIST) {
+        bool more = report->code == ERROR_OK && report->number < node->disk.sequence;
         uint64_t took_us = sim->world.now_us - node->disk.asked_us;
         bool slow = node->disk.asked_us > 0 && took_us >= sim->plan.settings.slow_disk_ms * 800;
-        node->disk.slow_row = slow ? node->disk.slow_row + 1 : 0;
-        if (is_stall(node) || node->disk.slow_row >= SLOW_ROW) node->disk.stalled_us = sim->world.now_us;
+        node->disk.slow_streak = slow ? node->disk.slow_streak + 1 : 0;
+        if (is_stall(node) || node->disk.slow_streak >= SLOW_STREAK) node->disk.stalled_us = sim->world.now_us;
         node->disk.asked_us = more ? sim->world.now_us : 0;
     }
     node_enter(node);
-    bool of_job = told->kind == DISK_FILE || told->kind == DISK_ADOPT || told->kind == DISK_INSTALL;
-    if (of_job && told->code != ERROR_OK && told->job <= HOST_SNAPSHOT_FINISH) node->disk.snapshots.taking = false;
-    if (told->kind == DISK_TIDY || told->kind == DISK_COMPACT) {
+    bool of_job = report->kind == DISK_FILE || report->kind == DISK_ADOPT || report->kind == DISK_INSTALL;
+    if (of_job && report->code != ERROR_OK && report->job <= HOST_SNAPSHOT_FINISH) node->disk.snapshots.taking = false;
+    if (report->kind == DISK_MAINTAIN || report->kind == DISK_COMPACT) {
         node->dying = true; /* as in src/node: the process ends, whatever the host decides */
-    } else if (told->code == ERROR_DISK_FULL && (told->kind == DISK_PERSIST || told->kind == DISK_BOOTSTRAP)) {
+    } else if (report->code == ERROR_DISK_FULL && (report->kind == DISK_PERSIST || report->kind == DISK_BOOTSTRAP)) {
         node->disk.refusing = false;
         node->disk.retries = true;
         intend_durable(&node->disk);
     }
-    if (told->kind == DISK_PERSIST) {
-        host_persisted(node->host, told->number, told->code, &error);
-    } else if (told->kind == DISK_BOOTSTRAP) {
-        host_bootstrapped(node->host, told->code, &error);
-    } else if (told->kind == DISK_READ) {
-        host_log_read(node->host, told->number, told->entries.entries, told->entries.count, told->code, &error);
+    if (report->kind == DISK_PERSIST) {
+        host_persisted(node->host, report->number, report->code, &error);
+    } else if (report->kind == DISK_BOOTSTRAP) {
+        host_bootstrapped(node->host, report->code, &error);
+    } else if (report->kind == DISK_READ) {
+        host_log_read(node->host, report->number, report->entries.entries, report->entries.count, report->code, &error);
     } else if (of_job) {
-        const struct host_snapshot_report done = {told->job, told->number, told->code,
-                                                  &error,    told->offset, told->bytes};
+        const struct host_snapshot_report done = {report->job, report->number, report->code,
+                                                  &error,      report->offset, report->bytes};
         bool refused = done.kind == HOST_SNAPSHOT_INSTALL && done.code != ERROR_OK;
         if (refused) node->disk.snapshots.installing = 0; /* the node may take its own snapshots again */
         host_snapshot_done(node->host, &done);
     }
     node_leave(node);
-    disk_report_free(told);
+    disk_report_free(report);
 }
 
 void disk_report_free(void *memory)
 {
-    struct disk_report *told = memory;
-    disk_log_cut(&told->entries, 0);
-    memory_free(told->entries.entries);
-    blob_unref(told->bytes.blob);
-    memory_free(told);
+    struct disk_report *report = memory;
+    disk_log_deinit(&report->entries);
+    blob_unref(report->bytes.blob);
+    memory_free(report);
 }
 
 /* ---- what a start finds ---- */
@@ -507,11 +479,10 @@ void disk_durable(const struct sim_disk *disk, struct raft_durable *durable)
     };
     if (base > 0)
         durable->base = (struct raft_log_base){base, log->entries[base - 1].term, log->entries[base - 1].chain};
-    if (snapshots->meta.index > 0) {
+    if (snapshots->meta.index > 0)
         durable->snapshot = snapshots->meta;
-    } else if (disk->configuration) {
-        durable->snapshot.configuration = slice_of(disk->configuration->data, disk->configuration->size);
-    }
+    else
+        durable->snapshot.configuration = disk_configuration(disk);
 }
 
 raft_term disk_term(const struct sim_disk *disk, raft_index index)
@@ -526,8 +497,7 @@ static void carry_out(struct sim_node *node, const struct raft_persist *persist)
     struct sim_disk *disk = &node->disk;
     check_before_durable(node, persist);
     if (persist->has_hard_state) disk->hard_state = persist->hard_state;
-    if (persist->truncate_from > 0 && persist->truncate_from <= disk->log.count)
-        disk_log_cut(&disk->log, persist->truncate_from - 1);
+    if (persist->truncate_from > 0) disk_log_cut(&disk->log, persist->truncate_from - 1);
     if (!disk->real && disk->rotten && disk->snapshots.rot_index == 0) { /* overwritten data is sound again */
         bool anew = disk->rot_index == 0 ? persist->has_hard_state : disk->rot_index > disk->log.count;
         disk->rotten = !anew;
@@ -550,16 +520,16 @@ void disk_carry_out(struct sim_node *node, const struct sim_disk_op *op)
     }
 }
 
-void disk_tell(struct sim_node *node, struct disk_report *told, enum sim_stream stream, uint64_t *last_us)
+void disk_send_report(struct sim_node *node, struct disk_report *report, enum sim_stream stream, uint64_t *last_us)
 {
     struct sim *sim = node->sim;
-    bool of_log = told->kind < DISK_TIDY;
-    if (of_log)
-        record_node(node, MOMENT_written, told->number, told->kind, node->disk.log.count, error_name(told->code));
-    uint64_t at = sim->world.now_us + draw(sim, stream, sim->plan.report_most_us + 1);
+    if (report->kind < DISK_MAINTAIN)
+        RECORD(node->sim, node, written, .number = report->number, .values = {report->kind},
+               .text = error_name(report->code));
+    uint64_t at = sim->world.now_us + draw(sim, stream, sim->plan.report_max_us + 1);
     if (at < *last_us) at = *last_us;
     *last_us = at;
-    world_push_to(node, at - sim->world.now_us, EVENT_DISK_REPORT, 0)->data = told;
+    world_push_to(node, at - sim->world.now_us, EVENT_DISK_REPORT, 0)->data = report;
 }
 
 void disk_log_push(struct sim_log *log, const struct raft_entry *entry)
@@ -573,4 +543,22 @@ void disk_log_push(struct sim_log *log, const struct raft_entry *entry)
 void disk_log_cut(struct sim_log *log, size_t count)
 {
     while (log->count > count) raft_entry_drop(&log->entries[--log->count]);
+}
+
+void disk_log_deinit(struct sim_log *log)
+{
+    disk_log_cut(log, 0);
+    memory_free(log->entries);
+}
+
+struct slice disk_configuration(const struct sim_disk *disk)
+{
+    return disk->configuration ? slice_of(disk->configuration->data, disk->configuration->size) : (struct slice){0};
+}
+
+struct raft_payload payload_keep(struct raft_payload payload)
+{
+    if (payload.blob || payload.bytes.size == 0) return (struct raft_payload){blob_ref(payload.blob), payload.bytes};
+    struct blob *copy = blob_new(payload.bytes.data, payload.bytes.size);
+    return (struct raft_payload){copy, slice_of(copy->data, copy->size)};
 }

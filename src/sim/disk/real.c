@@ -9,7 +9,7 @@
  *
  * Draws come from STREAM_DISK; SQLite's own randomness comes from the VFS.
  */
-#include "sim/disk/disk.h"
+#include "sim/disk/internal.h"
 
 #include "base/hash.h"
 #include "base/memory.h"
@@ -20,8 +20,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#define FOLDER     "/data"
-#define MARK_SYNCS 100 /* of a thousand writes: after these the time has come to sync the mark */
+#define FOLDER          "/data"
+#define WATERMARK_SYNCS 100 /* of a thousand writes: after these the time has come to sync the mark */
 
 /* The VFS's name must be unique in this process; nothing depends on it. */
 struct sim_real *real_new(uint64_t seed)
@@ -68,7 +68,7 @@ static bool struck(const struct sim_real *real)
 
 static void arm(struct sim_real *real, enum vfs_lossy_fault fault, uint64_t nth)
 {
-    real->hurt = real->hurt || struck(real);
+    real->struck_before = real->struck_before || struck(real);
     vfs_lossy_fail(real->vfs, fault, nth);
     real->armed = true;
     real->fault = fault;
@@ -76,7 +76,7 @@ static void arm(struct sim_real *real, enum vfs_lossy_fault fault, uint64_t nth)
 }
 
 /* An open may fail only because of a fault that has struck, a full disk, or damage. */
-static bool came_up(struct sim_node *node, enum error_code code, const struct error *error)
+static bool check_open(struct sim_node *node, enum error_code code, const struct error *error)
 {
     struct sim *sim = node->sim;
     struct sim_real *real = node->disk.real;
@@ -88,7 +88,7 @@ static bool came_up(struct sim_node *node, enum error_code code, const struct er
         COVER(sim, refusals);
     } else if (node->disk.rotten) {
         COVER(sim, store_rots_refused);
-        disk_wreck(node);
+        disk_abandon(node);
     } else {
         violate(sim, node, "store_contract", "its store does not open: %s", error->text);
     }
@@ -100,7 +100,7 @@ static void cut_power(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_real *real = node->disk.real;
-    uint64_t fate = draw_between(sim, STREAM_DISK, real->powerless ? 1 : 0, 2);
+    uint64_t fate = draw_between(sim, STREAM_DISK, real->loses_power ? 1 : 0, 2);
     if (real_dead(real)) COVER(sim, store_crashes);
     if (fate == 0) {
         vfs_lossy_kill(real->vfs);
@@ -122,7 +122,7 @@ static void disarm(struct sim_real *real)
     real->armed = false;
 }
 
-static uint64_t print_meta(const struct raft_snapshot_meta *meta)
+static uint64_t fingerprint_meta(const struct raft_snapshot_meta *meta)
 {
     if (meta->index == 0) return 0;
     struct buffer bytes = {0};
@@ -132,79 +132,74 @@ static uint64_t print_meta(const struct raft_snapshot_meta *meta)
     return hash;
 }
 
-static struct sim_print print_found(const struct sim_real *real)
+static struct sim_fingerprint fingerprint_found(const struct sim_real *real)
 {
     const struct raft_durable *durable = store_durable(real->open);
-    return (struct sim_print){
+    return (struct sim_fingerprint){
         .hard_state = durable->hard_state,
         .cluster = store_identity(real->open)->cluster,
         .last = durable->last_index,
         .chain = durable->last_chain,
         .snapshot = durable->snapshot.index,
         .base = durable->base.index,
-        .meta = print_meta(&durable->snapshot),
+        .meta = fingerprint_meta(&durable->snapshot),
     };
 }
 
-static struct sim_print print_model(const struct sim_disk *disk)
+static struct sim_fingerprint fingerprint_model(const struct sim_disk *disk)
 {
     size_t count = disk->log.count;
-    return (struct sim_print){
+    return (struct sim_fingerprint){
         .hard_state = disk->hard_state,
         .cluster = disk->cluster,
         .last = count,
         .chain = count ? disk->log.entries[count - 1].chain : 0,
         .snapshot = disk->snapshots.meta.index,
         .base = disk->snapshots.base,
-        .meta = print_meta(&disk->snapshots.meta),
+        .meta = fingerprint_meta(&disk->snapshots.meta),
     };
 }
 
-static void print_switch(struct sim_print *print, const struct sim_disk_op *op, uint64_t *chains)
+static void fingerprint_switch(struct sim_fingerprint *fingerprint, const struct sim_disk_op *op, uint64_t *chains)
 {
     const struct raft_snapshot_meta *meta = &op->job->meta;
     if (op->kind == DISK_COMPACT) {
-        if (op->job->up_to > print->base) print->base = op->job->up_to;
+        if (op->job->up_to > fingerprint->base) fingerprint->base = op->job->up_to;
         return;
     }
-    print->snapshot = meta->index;
-    print->meta = print_meta(meta);
+    fingerprint->snapshot = meta->index;
+    fingerprint->meta = fingerprint_meta(meta);
     if (op->kind == DISK_ADOPT) return;
-    print->last = print->base = meta->index;
+    fingerprint->last = fingerprint->base = meta->index;
     chains[meta->index] = meta->chain;
 }
 
 /* The model with the transaction in doubt. */
-static struct sim_print print_doubt(const struct sim_disk *disk)
+static struct sim_fingerprint fingerprint_doubt(const struct sim_disk *disk)
 {
     const struct sim_real *real = disk->real;
-    struct sim_print print = print_model(disk);
-    size_t most = disk->log.count;
+    struct sim_fingerprint fingerprint = fingerprint_model(disk);
+    size_t max = disk->log.count;
     for (size_t i = 0; i < real->doubt_count; i++) {
         const struct sim_disk_op *op = &real->doubt[i];
-        most += op->persist.entry_count;
-        if (op->kind == DISK_INSTALL && op->job->meta.index > most) most = op->job->meta.index;
+        max += op->persist.entry_count;
+        if (op->kind == DISK_INSTALL && op->job->meta.index > max) max = op->job->meta.index;
     }
-    uint64_t *chains = memory_zero(most + 1, sizeof *chains);
+    uint64_t *chains = memory_zero(max + 1, sizeof *chains);
     for (size_t i = 0; i < disk->log.count; i++) chains[i + 1] = disk->log.entries[i].chain;
     for (size_t i = 0; i < real->doubt_count; i++) {
         const struct sim_disk_op *op = &real->doubt[i];
         const struct raft_persist *persist = &op->persist;
-        if (op->kind == DISK_BOOTSTRAP) print.cluster = op->cluster;
-        if (op->job) print_switch(&print, op, chains);
-        if (persist->has_hard_state) print.hard_state = persist->hard_state;
-        if (persist->truncate_from && persist->truncate_from <= print.last) print.last = persist->truncate_from - 1;
-        for (size_t j = 0; j < persist->entry_count; j++) chains[++print.last] = persist->entries[j].chain;
+        if (op->kind == DISK_BOOTSTRAP) fingerprint.cluster = op->cluster;
+        if (op->job) fingerprint_switch(&fingerprint, op, chains);
+        if (persist->has_hard_state) fingerprint.hard_state = persist->hard_state;
+        if (persist->truncate_from && persist->truncate_from <= fingerprint.last)
+            fingerprint.last = persist->truncate_from - 1;
+        for (size_t j = 0; j < persist->entry_count; j++) chains[++fingerprint.last] = persist->entries[j].chain;
     }
-    print.chain = chains[print.last];
+    fingerprint.chain = chains[fingerprint.last];
     memory_free(chains);
-    return print;
-}
-
-static void follow_doubt(struct sim_node *node)
-{
-    struct sim_real *real = node->disk.real;
-    for (size_t i = 0; i < real->doubt_count; i++) disk_carry_out(node, &real->doubt[i]);
+    return fingerprint;
 }
 
 static bool rest_agrees(const struct sim_node *node)
@@ -212,12 +207,12 @@ static bool rest_agrees(const struct sim_node *node)
     const struct sim_disk *disk = &node->disk;
     const struct raft_durable *durable = store_durable(disk->real->open);
     const struct identity *identity = store_identity(disk->real->open);
-    struct slice configuration = {0};
-    if (disk->configuration) configuration = slice_of(disk->configuration->data, disk->configuration->size);
+
     bool empty = disk->log.count == disk->snapshots.base;
     uint64_t time_ms = empty ? 0 : disk->log.entries[disk->log.count - 1].time_ms;
     return identity->incarnation == disk->incarnation && strcmp(identity->id, node->id.text) == 0 &&
-           slice_equal(store_first_configuration(disk->real->open), configuration) && durable->last_time_ms == time_ms;
+           slice_equal(store_first_configuration(disk->real->open), disk_configuration(disk)) &&
+           durable->last_time_ms == time_ms;
 }
 
 /* A leader that has counted the lost entries notices the loss (raft/leader.c), which the checks do not follow. */
@@ -231,7 +226,7 @@ static bool may_have_counted(struct sim_node *node)
 }
 
 /* Has the store dropped its last batch because of damage, and said so? */
-static bool told_of_rot(const struct sim_disk *disk, const struct sim_print *found)
+static bool reported_rot(const struct sim_disk *disk, const struct sim_fingerprint *found)
 {
     const struct raft_position end = {disk_term(disk, disk->log.count), disk->log.count};
     return disk->rotten && rot_took_last_batch(disk->real, found) &&
@@ -270,23 +265,24 @@ static bool judge(struct sim_node *node)
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
     struct sim_real *real = disk->real;
-    struct sim_print found = print_found(real), model = print_model(disk), doubt = print_doubt(disk);
+    struct sim_fingerprint found = fingerprint_found(real), model = fingerprint_model(disk),
+                           doubt = fingerprint_doubt(disk);
     trace_mix(sim, found.chain ^ found.last);
     trace_mix(sim, found.hard_state.term);
-    bool with = real->doubt_count > 0 && print_equal(&found, &doubt);
-    if (with && !print_equal(&found, &model)) {
+    bool with = real->doubt_count > 0 && fingerprint_equal(&found, &doubt);
+    if (with && !fingerprint_equal(&found, &model)) {
         COVER(sim, store_kept_doubts);
-        follow_doubt(node);
-    } else if (told_of_rot(disk, &found)) {
+        for (size_t i = 0; i < real->doubt_count; i++) disk_carry_out(node, &real->doubt[i]);
+    } else if (reported_rot(disk, &found)) {
         if (may_have_counted(node)) {
-            disk_wreck(node);
+            disk_abandon(node);
             return false;
         }
         follow_loss(node, found.last);
-    } else if (!print_equal(&found, &model)) {
-        if (disk->rotten && rot_untold(real, &found)) {
-            COVER(sim, store_rots_untold);
-            disk_wreck(node);
+    } else if (!fingerprint_equal(&found, &model)) {
+        if (disk->rotten && rot_undetectable(real, &found)) {
+            COVER(sim, store_rots_undetectable);
+            disk_abandon(node);
         } else {
             violate(sim, node, "store_contract",
                     "its store opens with term %" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64 "; said was term "
@@ -308,7 +304,7 @@ static bool judge(struct sim_node *node)
     }
     real_forget_doubt(real);
     disk->committed = store_durable(real->open)->committed; /* may be less than before, after a power cut */
-    real_said(node);
+    real_remember(node);
     real->synced = true;
     return true;
 }
@@ -338,23 +334,21 @@ bool real_begin(struct sim_node *node, bool faults)
         arm(real, kind, 1 + draw(sim, STREAM_DISK, chance(sim, STREAM_DISK, 500) ? 4 : 60));
     }
     struct error error;
-    real->failed = real->hurt = false;
+    real->failed = real->struck_before = false;
     real->sealed = rot_sealed(real);
     vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = store_open(&options, &real->open, &error);
     trace_event(sim, TRACE_STORE, node->number, (uint64_t)code, vfs_lossy_counts(real->vfs).calls);
     trace_mix(sim, vfs_lossy_counts(real->vfs).reads);
-    if (!came_up(node, code, &error)) {
-        cut_power(node);
-        return false;
+    if (check_open(node, code, &error)) {
+        if (!struck(real)) disarm(real);
+        if (judge(node)) return true;
     }
-    if (!struck(real)) disarm(real);
-    if (judge(node)) return true;
     cut_power(node);
     return false;
 }
 
-bool print_equal(const struct sim_print *a, const struct sim_print *b)
+bool fingerprint_equal(const struct sim_fingerprint *a, const struct sim_fingerprint *b)
 {
     return a->hard_state.term == b->hard_state.term && raft_id_equal(&a->hard_state.vote, &b->hard_state.vote) &&
            a->hard_state.promise_us == b->hard_state.promise_us && a->cluster == b->cluster && a->last == b->last &&
@@ -387,19 +381,16 @@ static void keep_doubt(struct sim_real *real, const struct sim_disk_op *ops, siz
         *op = ops[i];
         op->configuration = blob_ref(op->configuration);
         if (op->job) op->job = snapshot_job_copy(op->job);
-        op->persist.entries = NULL;
-        if (op->persist.entry_count == 0) continue;
-        struct raft_entry *entries = memory_zero(op->persist.entry_count, sizeof *entries);
-        memcpy(entries, ops[i].persist.entries, op->persist.entry_count * sizeof *entries);
-        for (size_t j = 0; j < op->persist.entry_count; j++) raft_entry_take(&entries[j]);
-        op->persist.entries = entries;
+        struct sim_log copy = {0};
+        for (size_t j = 0; j < op->persist.entry_count; j++) disk_log_push(&copy, &op->persist.entries[j]);
+        op->persist.entries = copy.entries;
     }
     real->doubt_count = count;
 }
 
 /* ---- carrying out ---- */
 
-static enum error_code read_entries(struct sim_node *node, const struct sim_disk_op *op, struct disk_report *told)
+static enum error_code read_entries(struct sim_node *node, const struct sim_disk_op *op, struct disk_report *report)
 {
     struct sim_real *real = node->disk.real;
     const struct sim_log *log = &node->disk.log;
@@ -414,7 +405,7 @@ static enum error_code read_entries(struct sim_node *node, const struct sim_disk
         raft_index index = op->first + i;
         same = same && index <= log->count && found.entries[i].index == index &&
                found.entries[i].chain == log->entries[index - 1].chain;
-        disk_log_push(&told->entries, &found.entries[i]);
+        disk_log_push(&report->entries, &found.entries[i]);
     }
     store_entries_free(&found);
     if (!same && !node->disk.rotten)
@@ -424,7 +415,7 @@ static enum error_code read_entries(struct sim_node *node, const struct sim_disk
 }
 
 /* One transaction: several writes, or one bootstrap, or one switch to a snapshot, or one compaction. */
-static enum error_code give(struct sim_node *node, const struct sim_disk_op *ops, size_t count)
+static enum error_code transact(struct sim_node *node, const struct sim_disk_op *ops, size_t count)
 {
     struct sim_real *real = node->disk.real;
     struct error error;
@@ -451,17 +442,17 @@ static enum error_code give(struct sim_node *node, const struct sim_disk_op *ops
     return code;
 }
 
-size_t real_batch(struct sim_node *node, struct disk_report *told)
+size_t real_batch(struct sim_node *node, struct disk_report *report)
 {
     struct sim_disk *disk = &node->disk;
-    const struct sim_disk_op *ops = &disk->ops[disk->head];
-    real_prepare(node, told->kind == DISK_READ);
-    if (told->kind == DISK_READ) {
-        told->code = read_entries(node, ops, told);
+    const struct sim_disk_op *ops = disk->ops;
+    real_prepare(node, report->kind == DISK_READ);
+    if (report->kind == DISK_READ) {
+        report->code = read_entries(node, ops, report);
         return 0;
     }
-    told->code = give(node, ops, disk->batch);
-    return told->code == ERROR_OK ? disk->batch : 0;
+    report->code = transact(node, ops, disk->batch);
+    return report->code == ERROR_OK ? disk->batch : 0;
 }
 
 void real_prepare(struct sim_node *node, bool reading)
@@ -480,16 +471,18 @@ void real_prepare(struct sim_node *node, bool reading)
 }
 
 /* Remembers what is durable, if it has changed. */
-void real_said(struct sim_node *node)
+void real_remember(struct sim_node *node)
 {
     struct sim_real *real = node->disk.real;
-    struct sim_print print = print_model(&node->disk);
-    if (real->print_count > 0 && print_equal(&print, &real->prints[real->print_count - 1])) return;
-    if (real->print_count == SIM_PRINTS) {
-        memmove(real->prints, real->prints + 1, (SIM_PRINTS - 1) * sizeof *real->prints);
-        real->print_count--;
+    struct sim_fingerprint fingerprint = fingerprint_model(&node->disk);
+    if (real->fingerprint_count > 0 &&
+        fingerprint_equal(&fingerprint, &real->fingerprints[real->fingerprint_count - 1]))
+        return;
+    if (real->fingerprint_count == SIM_FINGERPRINTS) {
+        memmove(real->fingerprints, real->fingerprints + 1, (SIM_FINGERPRINTS - 1) * sizeof *real->fingerprints);
+        real->fingerprint_count--;
     }
-    real->prints[real->print_count++] = print;
+    real->fingerprints[real->fingerprint_count++] = fingerprint;
     real->synced = false;
 }
 
@@ -500,7 +493,8 @@ enum error_code real_failing(struct sim_node *node, enum error_code code, const 
     if (code == ERROR_OK) return code;
     TRACE(sim, node, "its store: %s", error->text);
     if (code == ERROR_DISK_FULL) COVER(sim, refusals);
-    bool explained = struck(real) || real->hurt || node->disk.rotten || (code == ERROR_DISK_FULL && real->limited);
+    bool explained =
+        struck(real) || real->struck_before || node->disk.rotten || (code == ERROR_DISK_FULL && real->limited);
     if (!explained) violate(sim, node, "store_contract", "its store fails without a cause: %s", error->text);
     if (code == ERROR_DISK_FULL) return code;
     if (!real->failed) COVER(sim, disk_errors);
@@ -510,7 +504,7 @@ enum error_code real_failing(struct sim_node *node, enum error_code code, const 
     return code;
 }
 
-enum error_code real_tidy(struct sim_node *node)
+enum error_code real_maintain(struct sim_node *node)
 {
     struct sim_real *real = node->disk.real;
     struct error error;
@@ -518,8 +512,8 @@ enum error_code real_tidy(struct sim_node *node)
     uint64_t before = store_counters(real->open).checkpoints;
     vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = real_failing(node, store_maintain(real->open, &error), &error);
-    node->sim->result->coverage.store_checkpoints += store_counters(real->open).checkpoints - before;
-    if (code != ERROR_OK || !chance(node->sim, STREAM_DISK, MARK_SYNCS)) return code;
+    node->sim->result.coverage.store_checkpoints += store_counters(real->open).checkpoints - before;
+    if (code != ERROR_OK || !chance(node->sim, STREAM_DISK, WATERMARK_SYNCS)) return code;
     code = real_failing(node, store_sync_watermark(real->open, node->disk.committed, &error), &error);
     if (code == ERROR_OK) real->synced = true;
     return code;
@@ -528,30 +522,30 @@ enum error_code real_tidy(struct sim_node *node)
 /* ---- deaths ---- */
 
 /* How many operations from `at` on, below `most`, form one transaction. */
-static size_t writes_from(const struct sim_disk *disk, size_t at, size_t most)
+static size_t writes_from(const struct sim_disk *disk, size_t at, size_t max)
 {
     size_t count = 0;
-    while (at + count < most && disk->ops[disk->head + at + count].kind == DISK_PERSIST) count++;
-    return count == 0 && at < most && disk->ops[disk->head + at].kind != DISK_READ ? 1 : count;
+    while (at + count < max && disk->ops[at + count].kind == DISK_PERSIST) count++;
+    return count == 0 && at < max && disk->ops[at].kind != DISK_READ ? 1 : count;
 }
 
 /* false: the store has failed or refuses. */
-static bool carry_on(struct sim_node *node, size_t keep)
+static bool finish_kept(struct sim_node *node, size_t keep)
 {
     struct sim_disk *disk = &node->disk;
     for (size_t at = 0; at < keep;) {
-        const struct sim_disk_op *ops = &disk->ops[disk->head + at];
+        const struct sim_disk_op *ops = &disk->ops[at];
         size_t count = writes_from(disk, at, keep);
         if (count == 0) {
             at++; /* a read, which nobody waits for any more */
             continue;
         }
-        if (disk->real->failed || give(node, ops, count) != ERROR_OK) return false;
+        if (disk->real->failed || transact(node, ops, count) != ERROR_OK) return false;
         for (size_t i = 0; i < count; i++) {
             COVER(node->sim, kept_writes);
             disk_carry_out(node, &ops[i]);
         }
-        real_said(node);
+        real_remember(node);
         at += count;
     }
     return !disk->real->failed;
@@ -563,15 +557,15 @@ static void die_midway(struct sim_node *node, size_t from)
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
     struct sim_real *real = disk->real;
-    while (from < disk->count && disk->ops[disk->head + from].kind == DISK_READ) from++;
+    while (from < disk->count && disk->ops[from].kind == DISK_READ) from++;
     arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 12));
     size_t count = writes_from(disk, from, disk->count);
-    const struct sim_disk_op *ops = &disk->ops[disk->head + from];
-    if (count > 0 && give(node, ops, count) == ERROR_OK) {
+    const struct sim_disk_op *ops = &disk->ops[from];
+    if (count > 0 && transact(node, ops, count) == ERROR_OK) {
         for (size_t i = 0; i < count; i++) disk_carry_out(node, &ops[i]);
-        real_said(node);
+        real_remember(node);
     }
-    real_tidy(node);
+    real_maintain(node);
 }
 
 void real_crash(struct sim_node *node, size_t keep)
@@ -581,9 +575,9 @@ void real_crash(struct sim_node *node, size_t keep)
     struct sim_real *real = disk->real;
     if (!real->open) return;
     limit(node);
-    bool alive = carry_on(node, keep);
+    bool alive = finish_kept(node, keep);
     for (size_t i = keep; i < disk->count; i++) {
-        if (disk->ops[disk->head + i].kind != DISK_READ) COVER(sim, lost_writes); /* except for those in doubt */
+        if (disk->ops[i].kind != DISK_READ) COVER(sim, lost_writes); /* except for those in doubt */
     }
     if (alive && !node->stopped && chance(sim, STREAM_DISK, 600)) die_midway(node, disk->refusing ? disk->count : keep);
     if (alive && node->stopped) {

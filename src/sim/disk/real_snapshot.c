@@ -2,23 +2,20 @@
  * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results count;
  * disk_snapshot.c follows them and reports contradictions.
  */
-#include "sim/disk/disk.h"
+#include "sim/disk/internal.h"
 
-static enum error_code read_some(struct sim_real *real, const struct host_snapshot_job *job, struct disk_report *told,
+static enum error_code read_some(struct sim_real *real, const struct host_snapshot_job *job, struct disk_report *report,
                                  struct error *error)
 {
     struct buffer out = {0};
     enum error_code code =
         store_snapshot_read(store_snapshots(real->open), job->meta.index, job->offset, job->max_bytes, &out, error);
-    if (code == ERROR_OK) {
-        told->bytes.blob = blob_new(out.data, out.size);
-        told->bytes.bytes = slice_of(told->bytes.blob->data, out.size);
-    }
+    if (code == ERROR_OK) report->bytes = payload_keep((struct raft_payload){.bytes = buffer_slice(&out)});
     buffer_deinit(&out);
     return code;
 }
 
-static enum error_code do_job(struct sim_real *real, const struct host_snapshot_job *job, struct disk_report *told,
+static enum error_code do_job(struct sim_real *real, const struct host_snapshot_job *job, struct disk_report *report,
                               struct error *error)
 {
     struct store_snapshots *files = store_snapshots(real->open);
@@ -29,24 +26,24 @@ static enum error_code do_job(struct sim_real *real, const struct host_snapshot_
     case HOST_SNAPSHOT_WRITE: return store_snapshot_write(files, bytes, error);
     case HOST_SNAPSHOT_FINISH: return store_snapshot_finish(files, &meta, error);
     case HOST_SNAPSHOT_ABORT: store_snapshot_abort(files); return ERROR_OK;
-    case HOST_SNAPSHOT_READ: return read_some(real, job, told, error);
+    case HOST_SNAPSHOT_READ: return read_some(real, job, report, error);
     case HOST_SNAPSHOT_RECEIVE:
-        if (bytes.size == 0) return store_incoming_begin(files, &meta, &told->offset, error);
-        return store_incoming_write(files, job->offset, bytes, &told->offset, error);
+        if (bytes.size == 0) return store_incoming_begin(files, &meta, &report->offset, error);
+        return store_incoming_write(files, job->offset, bytes, &report->offset, error);
     case HOST_SNAPSHOT_INSTALL: return store_incoming_finish(files, error);
     case HOST_SNAPSHOT_COMPACT: return store_snapshots_forget(files, meta.index, NULL, 0, error);
     }
     return ERROR_OK;
 }
 
-enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *told)
+enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *report)
 {
     struct sim_real *real = node->disk.real;
     struct error error = {0};
     if (!real->open) return ERROR_IO;
     real_prepare(node, job->kind == HOST_SNAPSHOT_READ);
     vfs_lossy_seed_sqlite(real->vfs);
-    enum error_code code = do_job(real, job, told, &error);
+    enum error_code code = do_job(real, job, report, &error);
     if (code == ERROR_NOT_FOUND || code == ERROR_UNAVAILABLE) {
         violate(node->sim, node, "store_contract", "what is there of snapshots is not there: %s", error.text);
         return ERROR_UNAVAILABLE;
@@ -61,7 +58,7 @@ static const struct buffer *bytes_taken(const struct sim_node *node, raft_index 
     for (size_t i = 0; i < SIM_FILES; i++) {
         const struct sim_file *file = &node->disk.snapshots.files[i];
         if (file->use == FILE_COMPLETE && file->meta.index == index &&
-            divergence_taints(node->sim, file->meta.state_hash))
+            snapshot_is_diverged(node->sim, file->meta.state_hash))
             return &file->bytes;
     }
     const struct sim_taken *taken = ledger_taken(&node->sim->ledger, index);

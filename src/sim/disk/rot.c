@@ -8,16 +8,16 @@
  * either, because only the leader of its term could know of it, and counts as lost. A node whose store reports that it
  * has dropped its last batch does go on.
  */
-#include "sim/disk/disk.h"
+#include "sim/disk/internal.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
-#define DATABASE "/data/moonclave.db"
-#define WAL      "/data/moonclave.db-wal"
-#define MARK     "/data/acknowledged"
-#define JOURNAL  "/data/journal-"
+#define DATABASE  "/data/moonclave.db"
+#define WAL       "/data/moonclave.db-wal"
+#define WATERMARK "/data/acknowledged"
+#define JOURNAL   "/data/journal-"
 
 /* Any snapshot's file: the node's own, an incoming one, or an obsolete one. Null: there is none. */
 static const char *any_snapshot(struct sim_node *node)
@@ -58,8 +58,8 @@ static bool draw_damage(struct sim_node *node, struct slice content, uint64_t fr
     if (content.size == 0) return false;
     damage->at = from + draw(sim, STREAM_FAULTS, content.size - from);
     if (damage->wal.frames > 1) { /* most often near the end, where it matters most */
-        uint64_t least = chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&damage->wal, damage->wal.frames - 1);
-        damage->at = draw_between(sim, STREAM_FAULTS, least, wal_frame_at(&damage->wal, damage->wal.frames + 1) - 1);
+        uint64_t min = chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&damage->wal, damage->wal.frames - 1);
+        damage->at = draw_between(sim, STREAM_FAULTS, min, wal_frame_at(&damage->wal, damage->wal.frames + 1) - 1);
     }
     uint64_t first_pages = 3 * (uint64_t)sim->plan.page_size; /* the schema, the log's root page, and term and vote */
     if (strcmp(damage->file, DATABASE) == 0 && chance(sim, STREAM_FAULTS, 500))
@@ -103,7 +103,7 @@ static bool damage_file(struct sim_node *node)
     struct sim *sim = node->sim;
     struct sim_real *real = node->disk.real;
     struct sim_damage damage = {.kind = DAMAGE_NONE};
-    static const char *const files[] = {DATABASE, DATABASE, WAL, WAL, WAL, MARK};
+    static const char *const files[] = {DATABASE, DATABASE, WAL, WAL, WAL, WATERMARK};
     damage.file = files[draw(sim, STREAM_FAULTS, sizeof files / sizeof *files)];
     struct slice content;
     const char *snapshot = any_snapshot(node), *segment = any_segment(node);
@@ -170,9 +170,9 @@ bool disk_rot_last_batch(struct sim_node *node)
 
 void disk_lose_power(struct sim_node *node)
 {
-    node->disk.real->powerless = true;
+    node->disk.real->loses_power = true;
     node_crash(node);
-    node->disk.real->powerless = false;
+    node->disk.real->loses_power = false;
 }
 
 /* The mark reveals the loss: a store whose mark vouches for more than is there does not open. */
@@ -207,13 +207,13 @@ void disk_settle(struct sim_node *node)
 {
     struct sim_disk *disk = &node->disk;
     if (!disk->rotten) return;
-    if (node->host) node_crash(node);
+    node_crash(node);
     disk_heal(node);
     if (!disk->real) {
-        disk_wreck(node);
+        disk_abandon(node);
     } else if (real_begin(node, false)) {
         real_crash(node, 0);
-        if (disk->snapshots.lost) disk_wreck(node);
+        if (disk->snapshots.lost) disk_abandon(node);
     }
 }
 
@@ -225,34 +225,34 @@ bool disk_lacks_lost(const struct sim_disk *disk)
     return !raft_position_reaches(end, disk->lost);
 }
 
-bool rot_took_last_batch(const struct sim_real *real, const struct sim_print *found)
+bool rot_took_last_batch(const struct sim_real *real, const struct sim_fingerprint *found)
 {
     if (real->damage.file != real->segment || real->synced || real->damage.at < real->sealed) return false;
-    return real->print_count >= 2 && print_equal(found, &real->prints[real->print_count - 2]);
+    return real->fingerprint_count >= 2 && fingerprint_equal(found, &real->fingerprints[real->fingerprint_count - 2]);
 }
 
 /* An old but intact page in place of the one that was written. Entries are chained, so only the hard state can be
  * old. */
-static bool untold_in_database(const struct sim_real *real, const struct sim_print *found)
+static bool undetectable_in_database(const struct sim_real *real, const struct sim_fingerprint *found)
 {
-    if (real->damage.kind != DAMAGE_COPY || real->print_count == 0) return false;
-    struct sim_print now = real->prints[real->print_count - 1];
-    for (size_t i = 0; i < real->print_count; i++) {
-        now.hard_state = real->prints[i].hard_state;
-        if (print_equal(found, &now)) return true;
+    if (real->damage.kind != DAMAGE_COPY || real->fingerprint_count == 0) return false;
+    struct sim_fingerprint now = real->fingerprints[real->fingerprint_count - 1];
+    for (size_t i = 0; i < real->fingerprint_count; i++) {
+        now.hard_state = real->fingerprints[i].hard_state;
+        if (fingerprint_equal(found, &now)) return true;
     }
     return false;
 }
 
 /* A batch leaves no trace only if its head and the copy of it were in the one sector that was replaced. */
-bool rot_untold(const struct sim_real *real, const struct sim_print *found)
+bool rot_undetectable(const struct sim_real *real, const struct sim_fingerprint *found)
 {
-    if (strcmp(real->damage.file, DATABASE) == 0) return untold_in_database(real, found);
+    if (strcmp(real->damage.file, DATABASE) == 0) return undetectable_in_database(real, found);
     return real->damage.size == SIM_SECTOR && rot_took_last_batch(real, found);
 }
 
 uint32_t rot_sealed(const struct sim_real *real)
 {
     struct slice mark;
-    return vfs_lossy_file_read(real->vfs, MARK, &mark) && mark.size >= 80 ? get_u32(mark.data + 72) : 0;
+    return vfs_lossy_file_read(real->vfs, WATERMARK, &mark) && mark.size >= 80 ? get_u32(mark.data + 72) : 0;
 }

@@ -9,7 +9,7 @@
  * as it was received (or less, if it was not synced). With the real store (disk_real_snapshot.c) the store decides,
  * and the model knows how much there can be at most.
  */
-#include "sim/disk/disk.h"
+#include "sim/disk/internal.h"
 
 #include "base/memory.h"
 #include "raft/snapshot_meta.h"
@@ -40,9 +40,8 @@ static void kick(struct sim_node *node)
 void snapshot_job_push(struct sim_node *node, struct host_snapshot_job *job)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
-    snapshots->jobs = disk_queue_room(snapshots->jobs, &snapshots->head, snapshots->count, &snapshots->capacity,
-                                      sizeof *snapshots->jobs);
-    snapshots->jobs[snapshots->head + snapshots->count++] = job;
+    snapshots->jobs = memory_grow(snapshots->jobs, snapshots->count, &snapshots->capacity, sizeof *snapshots->jobs);
+    snapshots->jobs[snapshots->count++] = job;
     kick(node);
 }
 
@@ -82,7 +81,7 @@ static bool is_there(struct sim_node *node, const struct host_snapshot_job *job)
         file = snapshot_file_at(snapshots, job->meta.index);
         return file && job->offset < file->bytes.size;
     case HOST_SNAPSHOT_INSTALL:
-        return incoming && incoming->looked && raft_snapshot_meta_equal(&incoming->meta, &job->meta) &&
+        return incoming && incoming->size_queried && raft_snapshot_meta_equal(&incoming->meta, &job->meta) &&
                incoming->bytes.size == job->meta.size;
     case HOST_SNAPSHOT_RECEIVE:
         return incoming || job->bytes.bytes.size > 0 || file_whole(snapshots, &job->meta) ||
@@ -100,7 +99,7 @@ static bool over_rot(const struct sim_snapshots *snapshots, const struct host_sn
 }
 
 /* The result on the model's disk. */
-static enum error_code verdict(struct sim_node *node, const struct host_snapshot_job *job)
+static enum error_code model_job(struct sim_node *node, const struct host_snapshot_job *job)
 {
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
@@ -111,17 +110,15 @@ static enum error_code verdict(struct sim_node *node, const struct host_snapshot
         COVER(sim, snapshot_refusals);
         return ERROR_DISK_FULL;
     }
-    if (disk->fail_next || (reads && over_rot(&disk->snapshots, job))) {
-        node->expects_fatal = true;
-        if (disk->fail_next) {
-            COVER(sim, disk_errors);
-            return ERROR_IO;
-        }
-        COVER(sim, rots_read);
-        disk->snapshots.lost = true;
-        return ERROR_CORRUPT;
+    if (!disk->fail_next && !(reads && over_rot(&disk->snapshots, job))) return ERROR_OK;
+    node->expects_fatal = true;
+    if (disk->fail_next) {
+        COVER(sim, disk_errors);
+        return ERROR_IO;
     }
-    return ERROR_OK;
+    COVER(sim, rots_read);
+    disk->snapshots.lost = true;
+    return ERROR_CORRUPT;
 }
 
 static struct sim_file *file_take(struct sim_snapshots *snapshots, enum sim_file_use use,
@@ -150,7 +147,7 @@ static void bring_back(struct sim_node *node, struct sim_file *incoming, uint64_
     buffer_append(&incoming->bytes, taken->bytes.data, there);
 }
 
-static void begin_incoming(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *told)
+static void begin_incoming(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *report)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
@@ -161,36 +158,37 @@ static void begin_incoming(struct sim_node *node, const struct host_snapshot_job
     if (!incoming && (incoming = file_whole(snapshots, &job->meta))) incoming->use = FILE_INCOMING;
     if (!incoming) {
         incoming = file_take(snapshots, FILE_INCOMING, &job->meta);
-        incoming->looked = true;
+        incoming->size_queried = true;
     }
     incoming->came_in = true;
     if (!node->disk.real) {
-        told->offset = incoming->bytes.size;
-    } else if (told->offset != UINT64_MAX) {
-        if (!snapshots->received) bring_back(node, incoming, told->offset);
-        bool same = incoming->looked ? told->offset == incoming->bytes.size : told->offset <= incoming->bytes.size;
+        report->offset = incoming->bytes.size;
+    } else if (report->offset != UINT64_MAX) {
+        if (!snapshots->received) bring_back(node, incoming, report->offset);
+        bool same =
+            incoming->size_queried ? report->offset == incoming->bytes.size : report->offset <= incoming->bytes.size;
         if (!same) {
             violate(node->sim, node, "store_contract",
                     "it says %" PRIu64 " bytes are there of the snapshot at %" PRIu64 "; written were %zu",
-                    told->offset, job->meta.index, incoming->bytes.size);
+                    report->offset, job->meta.index, incoming->bytes.size);
         } else {
-            incoming->bytes.size = told->offset;
+            incoming->bytes.size = report->offset;
         }
     }
-    if (told->offset > 0) COVER(node->sim, snapshots_resumed);
-    incoming->looked = snapshots->received = true;
+    if (report->offset > 0) COVER(node->sim, snapshots_resumed);
+    incoming->size_queried = snapshots->received = true;
 }
 
 /* With the real store told->offset is the size that it reports; UINT64_MAX: the store has failed. */
-static void receive(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *told)
+static void receive(struct sim_node *node, const struct host_snapshot_job *job, struct disk_report *report)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     if (job->bytes.bytes.size == 0) {
-        begin_incoming(node, job, told);
+        begin_incoming(node, job, report);
         return;
     }
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
-    bool begun = incoming && incoming->looked;
+    bool begun = incoming && incoming->size_queried;
     uint64_t there = begun ? incoming->bytes.size : 0;
     bool next = begun && job->offset == there && job->bytes.bytes.size <= incoming->meta.size - there;
     if (begun && !raft_snapshot_meta_equal(&incoming->meta, &job->meta)) {
@@ -200,11 +198,11 @@ static void receive(struct sim_node *node, const struct host_snapshot_job *job, 
     }
     if (next) buffer_append_slice(&incoming->bytes, job->bytes.bytes);
     if (next) there += job->bytes.bytes.size;
-    if (node->disk.real && told->offset != UINT64_MAX && told->offset != there) {
+    if (node->disk.real && report->offset != UINT64_MAX && report->offset != there) {
         violate(node->sim, node, "store_contract",
-                "it says %" PRIu64 " bytes are there of what comes in; written are %" PRIu64, told->offset, there);
+                "it says %" PRIu64 " bytes are there of what comes in; written are %" PRIu64, report->offset, there);
     }
-    told->offset = there;
+    report->offset = there;
 }
 
 static void forget(struct sim_snapshots *snapshots, raft_index from)
@@ -215,7 +213,7 @@ static void forget(struct sim_snapshots *snapshots, raft_index from)
     }
 }
 
-static void follow(struct sim_node *node, struct host_snapshot_job *job, struct disk_report *told)
+static void follow(struct sim_node *node, struct host_snapshot_job *job, struct disk_report *report)
 {
     struct sim *sim = node->sim;
     struct sim_snapshots *snapshots = &node->disk.snapshots;
@@ -225,7 +223,7 @@ static void follow(struct sim_node *node, struct host_snapshot_job *job, struct 
     case HOST_SNAPSHOT_WRITE: buffer_append_slice(&taking->bytes, job->bytes.bytes); break;
     case HOST_SNAPSHOT_FINISH:
         job->meta.size = taking->bytes.size;
-        told->offset = job->meta.size;
+        report->offset = job->meta.size;
         meta_free(&taking->meta);
         taking->meta = raft_snapshot_meta_copy(&job->meta);
         taking->use = FILE_COMPLETE;
@@ -239,13 +237,13 @@ static void follow(struct sim_node *node, struct host_snapshot_job *job, struct 
         file = snapshot_file_at(snapshots, job->meta.index);
         if (!node->disk.real) {
             size_t left = file->bytes.size - job->offset, size = left < job->max_bytes ? left : job->max_bytes;
-            told->bytes.blob = blob_new(file->bytes.data + job->offset, size);
-            told->bytes.bytes = slice_of(told->bytes.blob->data, size);
+            report->bytes =
+                payload_keep((struct raft_payload){.bytes = slice_of(file->bytes.data + job->offset, size)});
         }
-        if (!divergence_taints(sim, file->meta.state_hash))
-            check_snapshot_bytes(node, job->meta.index, job->offset, told->bytes.bytes);
+        if (!snapshot_is_diverged(sim, file->meta.state_hash))
+            check_snapshot_bytes(node, job->meta.index, job->offset, report->bytes.bytes);
         break;
-    case HOST_SNAPSHOT_RECEIVE: receive(node, job, told); break;
+    case HOST_SNAPSHOT_RECEIVE: receive(node, job, report); break;
     case HOST_SNAPSHOT_INSTALL:
         file = snapshot_file(snapshots, FILE_INCOMING);
         file->use = FILE_COMPLETE;
@@ -274,21 +272,21 @@ static void follow_failure(struct sim_node *node, const struct host_snapshot_job
         file_free(taking);
     }
     if (job->kind == HOST_SNAPSHOT_RECEIVE && node->disk.real) {
-        struct disk_report told = {.offset = UINT64_MAX};
-        receive(node, job, &told);
+        struct disk_report report = {.offset = UINT64_MAX};
+        receive(node, job, &report);
         incoming = snapshot_file(snapshots, FILE_INCOMING);
     }
-    if (incoming && code != ERROR_UNAVAILABLE) incoming->looked = false;
+    if (incoming && code != ERROR_UNAVAILABLE) incoming->size_queried = false;
 }
 
-static enum error_code carry_out(struct sim_node *node, struct host_snapshot_job *job, struct disk_report *told)
+static enum error_code carry_out(struct sim_node *node, struct host_snapshot_job *job, struct disk_report *report)
 {
     bool own = job->kind == HOST_SNAPSHOT_WRITE || job->kind == HOST_SNAPSHOT_FINISH;
     if (!is_there(node, job)) return own ? ERROR_DISK_FULL : ERROR_UNAVAILABLE; /* the snapshot has been abandoned */
-    enum error_code code = node->disk.real ? real_file_job(node, job, told) : verdict(node, job);
+    enum error_code code = node->disk.real ? real_file_job(node, job, report) : model_job(node, job);
     TRACE(node->sim, node, "snapshot %" PRIu64 ": %s %s", job->meta.index, job_names[job->kind], error_name(code));
     if (code == ERROR_OK)
-        follow(node, job, told);
+        follow(node, job, report);
     else
         follow_failure(node, job, code);
     return code;
@@ -298,25 +296,26 @@ void disk_on_file_done(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     struct sim_snapshots *snapshots = &node->disk.snapshots;
-    struct host_snapshot_job *job = snapshots->jobs[snapshots->head++];
-    if (--snapshots->count == 0) snapshots->head = 0;
+    struct host_snapshot_job *job = snapshots->jobs[0];
+    memmove(snapshots->jobs, snapshots->jobs + 1, --snapshots->count * sizeof job);
     snapshots->busy = false;
-    struct disk_report *told = memory_zero(1, sizeof *told);
-    told->kind = DISK_FILE;
-    told->job = job->kind;
-    told->number = job->token;
-    told->code = carry_out(node, job, told);
-    trace_event(sim, TRACE_FILE_DONE, node->number, job->token, (uint64_t)job->kind << 32 | (uint64_t)told->code);
+    struct disk_report *report = memory_zero(1, sizeof *report);
+    report->kind = DISK_FILE;
+    report->job = job->kind;
+    report->number = job->token;
+    report->code = carry_out(node, job, report);
+    trace_event(sim, TRACE_FILE_DONE, node->number, job->token, (uint64_t)job->kind << 32 | (uint64_t)report->code);
     bool switches = job->kind == HOST_SNAPSHOT_FINISH || job->kind == HOST_SNAPSHOT_INSTALL;
-    if (switches && told->code == ERROR_OK) {
+    if (switches && report->code == ERROR_OK) {
         disk_note_switch(node, job->kind == HOST_SNAPSHOT_FINISH ? DISK_ADOPT : DISK_INSTALL, job);
-        disk_report_free(told);
+        disk_report_free(report);
     } else {
-        if (!job->token && told->code != ERROR_OK) told->kind = DISK_TIDY; /* nobody waits: the end of the process */
-        if (job->token || told->code != ERROR_OK)
-            disk_tell(node, told, STREAM_SNAPSHOTS, &snapshots->report_us);
+        if (!job->token && report->code != ERROR_OK)
+            report->kind = DISK_MAINTAIN; /* nobody waits: the end of the process */
+        if (job->token || report->code != ERROR_OK)
+            disk_send_report(node, report, STREAM_SNAPSHOTS, &snapshots->report_us);
         else
-            disk_report_free(told);
+            disk_report_free(report);
         snapshot_job_free(job);
     }
     if (node->disk.real && real_dead(node->disk.real))
@@ -343,12 +342,12 @@ void snapshots_begin(struct sim_node *node)
     for (int i = 0; i < SIM_FILES; i++) {
         struct sim_file *file = &snapshots->files[i];
         if (file->use == FILE_FREE) continue;
-        file->looked = false;
+        file->size_queried = false;
         bool whole = file->use == FILE_COMPLETE;
-        bool later = file->came_in && file->meta.index > snapshots->meta.index;
+        bool newer = file->came_in && file->meta.index > snapshots->meta.index;
         if (whole && !own && raft_snapshot_meta_equal(&file->meta, &snapshots->meta)) {
             own = file;
-        } else if (later && !incoming && file->use != FILE_TAKING) {
+        } else if (newer && !incoming && file->use != FILE_TAKING) {
             incoming = file;
             file->use = FILE_INCOMING;
         } else {
@@ -369,12 +368,12 @@ void snapshots_crash(struct sim_node *node)
     bool failed = node->disk.real && (!node->disk.real->open || real_dead(node->disk.real));
     size_t keep = snapshots->count > 0 && !failed ? draw(sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
     for (size_t i = 0; i < keep && !(node->disk.real && node->disk.real->failed); i++) {
-        struct disk_report told = {.kind = DISK_FILE};
-        carry_out(node, snapshots->jobs[snapshots->head + i], &told);
-        blob_unref(told.bytes.blob);
+        struct disk_report report = {.kind = DISK_FILE};
+        carry_out(node, snapshots->jobs[i], &report);
+        blob_unref(report.bytes.blob);
     }
-    for (size_t i = 0; i < snapshots->count; i++) snapshot_job_free(snapshots->jobs[snapshots->head + i]);
-    snapshots->head = snapshots->count = 0;
+    for (size_t i = 0; i < snapshots->count; i++) snapshot_job_free(snapshots->jobs[i]);
+    snapshots->count = 0;
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
     if (!incoming || node->disk.real || chance(sim, STREAM_SNAPSHOTS, 500)) return;
     incoming->bytes.size = draw(sim, STREAM_SNAPSHOTS, incoming->bytes.size + 1);
@@ -408,12 +407,7 @@ struct host_snapshot_job *snapshot_job_copy(const struct host_snapshot_job *job)
     struct host_snapshot_job *copy = memory_zero(1, sizeof *copy);
     *copy = *job;
     copy->meta = raft_snapshot_meta_copy(&job->meta);
-    if (job->bytes.blob)
-        blob_ref(job->bytes.blob);
-    else if (job->bytes.bytes.size > 0) {
-        copy->bytes.blob = blob_new(job->bytes.bytes.data, job->bytes.bytes.size);
-        copy->bytes.bytes = slice_of(copy->bytes.blob->data, job->bytes.bytes.size);
-    }
+    copy->bytes = payload_keep(job->bytes);
     return copy;
 }
 

@@ -5,7 +5,7 @@
  * The model's log array keeps compacted entries, and after an install gets the entries that the snapshot covers from
  * the ledger: checks of what is durable find them there. disk_durable leaves them out.
  */
-#include "sim/disk/disk.h"
+#include "sim/disk/internal.h"
 
 #include <inttypes.h>
 
@@ -25,25 +25,25 @@ bool snapshot_switch_sound(struct sim_node *node, const struct sim_disk_op *op)
 }
 
 /* Everything that the snapshot covers is committed, so the ledger knows it. The log after it is cut off. */
-static void lay_ghosts(struct sim_node *node, const struct raft_snapshot_meta *meta)
+static void fill_from_ledger(struct sim_node *node, const struct raft_snapshot_meta *meta)
 {
     struct sim_ledger *ledger = &node->sim->ledger;
     struct sim_log *log = &node->disk.log;
     for (raft_index index = 1; index <= meta->index; index++) {
-        const struct sim_record *record = ledger_record(ledger, index);
-        const struct sim_version *version = ledger_version(ledger, index, record->committed_term);
-        if (record->committed_term == 0 || !version) {
+        const struct sim_index_record *record = ledger_record(ledger, index);
+        const struct sim_entry *known = ledger_entry(ledger, index, record->committed_term);
+        if (record->committed_term == 0 || !known) {
             violate(node->sim, node, "snapshot_committed",
                     "installs a snapshot of %" PRIu64 "; index %" PRIu64 " is not committed", meta->index, index);
             return;
         }
-        if (index <= log->count && log->entries[index - 1].chain == version->chain) continue;
+        if (index <= log->count && log->entries[index - 1].chain == known->chain) continue;
         if (index <= log->count) disk_log_cut(log, index - 1);
-        disk_log_push(log, &(struct raft_entry){.type = version->type,
-                                                .term = version->term,
+        disk_log_push(log, &(struct raft_entry){.type = known->type,
+                                                .term = known->term,
                                                 .index = index,
-                                                .time_ms = version->time_ms,
-                                                .chain = version->chain});
+                                                .time_ms = known->time_ms,
+                                                .chain = known->chain});
     }
     disk_log_cut(log, meta->index);
 }
@@ -59,19 +59,20 @@ void snapshot_switch(struct sim_node *node, const struct sim_disk_op *op)
         if (op->job->up_to > snapshots->base) {
             COVER(sim, compactions);
             snapshots->base = op->job->up_to;
-            record_node(node, MOMENT_compacted, snapshots->base, 0, 0, NULL);
+            RECORD(node->sim, node, compacted, .number = snapshots->base);
         }
     } else {
         meta_free(&snapshots->meta);
         snapshots->meta = raft_snapshot_meta_copy(meta);
-        record_node(node, MOMENT_snapshot, meta->index, 0, 0, op->kind == DISK_ADOPT ? "taken" : "installed");
+        RECORD(node->sim, node, snapshot, .number = meta->index,
+               .text = op->kind == DISK_ADOPT ? "taken" : "installed");
         TRACE(sim, node, "starts from the snapshot at %" PRIu64 " from now on", meta->index);
     }
     if (op->kind == DISK_ADOPT) COVER(sim, snapshots_taken);
     if (op->kind == DISK_INSTALL) {
         COVER(sim, snapshots_installed);
         snapshots->switching = true;
-        lay_ghosts(node, meta);
+        fill_from_ledger(node, meta);
         snapshots->base = meta->index;
     }
     bool gone = disk->rot_index > 0 && disk->rot_index <= snapshots->base && snapshots->rot_index == 0;

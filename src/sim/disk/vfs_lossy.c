@@ -267,7 +267,6 @@ struct vfs_lossy *vfs_lossy_new(const char *name, uint64_t seed)
     };
     int result = sqlite3_vfs_register(&disk->vfs, 0);
     assert(result == SQLITE_OK);
-    (void)result;
     return disk;
 }
 

@@ -68,7 +68,7 @@ static void cut(struct buffer *content, uint64_t size)
 }
 
 /* A gap after the end reads as zeros. */
-static void place(struct buffer *content, uint64_t at, const uint8_t *bytes, size_t size)
+static void put_bytes(struct buffer *content, uint64_t at, const uint8_t *bytes, size_t size)
 {
     size_t end = (size_t)at + size;
     if (end > content->size) {
@@ -90,7 +90,7 @@ static void replay_some(struct vfs_lossy *disk, struct lossy_file *file)
             size_t size = SECTOR - (size_t)(at % SECTOR);
             if (size > change->size - done) size = change->size - done;
             if (random_below(&disk->random, 2))
-                place(&file->durable, at, file->unsynced.data + change->bytes_at + done, size);
+                put_bytes(&file->durable, at, file->unsynced.data + change->bytes_at + done, size);
             done += size;
         }
     }
@@ -192,7 +192,7 @@ static void note(struct lossy_file *file, struct lossy_change change, const void
 
 void lossy_write(struct lossy_file *file, uint64_t at, const void *bytes, size_t size)
 {
-    place(&file->content, at, bytes, size);
+    put_bytes(&file->content, at, bytes, size);
     note(file, (struct lossy_change){.at = at, .size = size}, bytes);
 }
 
@@ -209,7 +209,7 @@ void lossy_sync(struct lossy_file *file)
         if (change->truncate) {
             cut(&file->durable, change->at);
         } else {
-            place(&file->durable, change->at, file->unsynced.data + change->bytes_at, change->size);
+            put_bytes(&file->durable, change->at, file->unsynced.data + change->bytes_at, change->size);
         }
     }
     forget_changes(file);

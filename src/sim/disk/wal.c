@@ -2,7 +2,7 @@
  * Finds a WAL's committed frames, so that faults can aim at them. Written from SQLite's description of the format,
  * without store/walscan.c: a check must not share code with what it checks.
  */
-#include "sim/disk/disk.h"
+#include "sim/disk/internal.h"
 
 #include <string.h>
 

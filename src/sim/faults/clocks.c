@@ -46,7 +46,7 @@ void clocks_set(struct sim_node *node, int64_t ahead_ms)
 }
 
 /* By a majority of the voters. Where servers join and leave, a single server may be that. */
-static uint64_t most_shown_ms(const struct sim *sim)
+static uint64_t max_shown_ms(const struct sim *sim)
 {
     const int64_t *farthest_ms = sim->clocks.farthest_ms;
     unsigned majority = sim->plan.nodes > sim->plan.founders ? 1 : sim->plan.founders / 2 + 1;
@@ -59,11 +59,11 @@ static uint64_t most_shown_ms(const struct sim *sim)
     return WALL_BEGAN_MS + sim->world.now_us / 1000 + (uint64_t)shown_ms;
 }
 
-uint64_t clocks_least_ms(struct sim *sim)
+uint64_t clocks_min_ms(struct sim *sim)
 {
     const struct sim_clocks *clocks = &sim->clocks;
     struct sim_node *leader = &sim->nodes[clocks->leader];
-    if (clocks->term == 0 || !leader->host || leader->lifetime != clocks->lifetime) return 0;
+    if (clocks->term == 0 || !leader->host || leader->boot_id != clocks->boot_id) return 0;
     return clocks->last_ms + (node_clock_us(leader) - clocks->last_us) / 1000 * 98 / 100;
 }
 
@@ -84,16 +84,16 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
     clocks->last_ms = entry->time_ms;
     clocks->last_us = own_us;
     clocks->leader = node->number;
-    clocks->lifetime = node->lifetime;
-    uint64_t least_ms = clocks->first_ms + (own_us - clocks->first_us) / 1000 * 98 / 100;
-    if (entry->time_ms + slack_ms < least_ms && entry->type != RAFT_CONFIGURATION) {
+    clocks->boot_id = node->boot_id;
+    uint64_t min_ms = clocks->first_ms + (own_us - clocks->first_us) / 1000 * 98 / 100;
+    if (entry->time_ms + slack_ms < min_ms && entry->type != RAFT_CONFIGURATION) {
         violate(sim, node, "time_goes_on",
                 "stamps index %" PRIu64 " with %" PRIu64 " ms; by its own clock it is %" PRIu64 " ms at least",
-                entry->index, entry->time_ms, least_ms);
+                entry->index, entry->time_ms, min_ms);
     }
     uint64_t passed_ms = (sim->world.now_us - clocks->newest_us) / 1000 * 5; /* clocks run at most four times as fast */
-    uint64_t most_ms = clocks->newest_ms + passed_ms + slack_ms, shown_ms = most_shown_ms(sim) + slack_ms;
-    if (entry->time_ms > most_ms && entry->time_ms > shown_ms) {
+    uint64_t max_ms = clocks->newest_ms + passed_ms + slack_ms, shown_ms = max_shown_ms(sim) + slack_ms;
+    if (entry->time_ms > max_ms && entry->time_ms > shown_ms) {
         violate(sim, node, "time_of_majority",
                 "stamps index %" PRIu64 " with %" PRIu64 " ms; a majority's clocks have shown %" PRIu64 " ms at most",
                 entry->index, entry->time_ms, shown_ms);

@@ -29,7 +29,7 @@ unsigned versions_add(struct sim *sim, struct slice bytes)
     if (found > 0) return found;
     deploys->bundles = memory_resize(deploys->bundles, deploys->bundle_count + 1, sizeof *deploys->bundles);
     struct sim_bundle *bundle = &deploys->bundles[deploys->bundle_count++];
-    *bundle = (struct sim_bundle){.hash = bundle_hash(bytes), .kind = VERSION_FOREIGN};
+    *bundle = (struct sim_bundle){.hash = bundle_hash(bytes)};
     buffer_append_slice(&bundle->bytes, bytes);
     return (unsigned)deploys->bundle_count;
 }
@@ -63,9 +63,6 @@ void deploys_end(struct sim *sim)
     memory_free(deploys->bundles);
     memory_free(deploys->seen);
     memory_free(deploys->switches);
-    memory_free(deploys->running);
-    buffer_deinit(&deploys->reply);
-    *deploys = (struct sim_deploys){0};
 }
 
 bool deploys_wanting(const struct sim *sim)
@@ -73,49 +70,39 @@ bool deploys_wanting(const struct sim *sim)
     return sim->deploys.pending && !sim->deploys.done;
 }
 
-void deploys_ask(struct sim *sim, const struct sim_deploy *what)
-{
-    uint64_t election_ms = sim->plan.election_us / 1000;
-    struct sim_order order = {.action = ACTION_DEPLOY, .subject = NOBODY, .deploy = *what};
-    order.timeout_ms = (uint32_t)draw_between(sim, STREAM_DEPLOYS, election_ms, election_ms * 8);
-    const struct sim_node *asked = node_draw(sim, STREAM_DEPLOYS, node_up);
-    if (!asked && sim->deploys.pending) world_push(&sim->world, sim->plan.election_us, EVENT_DEPLOY, 0);
-    if (!asked) return;
-    order.node = asked->number;
-    sim->deploys.last = *what;
-    sim->deploys.unsure = false;
-    COVER(sim, deploys_asked);
-    order_give(sim, &order);
-}
-
 /* The hash of the version that runs after that index; 0: none. */
-static uint64_t hash_behind(const struct sim *sim, raft_index index)
+static uint64_t hash_after(const struct sim *sim, raft_index index)
 {
-    const struct sim_running *now = deploys_behind(sim, index);
+    const struct sim_switch *now = deploys_after(sim, index);
     return now ? versions_at(sim, now->version)->hash : 0;
 }
 
 void deploys_on_event(struct sim *sim, struct sim_event *event)
 {
     (void)event;
-    if (!sim->deploys.done) deploys_ask(sim, &(struct sim_deploy){.version = 2, .any = true});
+    if (sim->deploys.done) return;
+    if (sim_admin_send_anywhere(sim, STREAM_DEPLOYS,
+                                (struct sim_admin_request){ACTION_DEPLOY, .deploy = {.version = 2, .any = true}}))
+        COVER(sim, deploys_asked);
+    else
+        world_push(&sim->world, sim->plan.election_us, EVENT_DEPLOY, 0);
 }
 
-void deploys_write(const struct sim *sim, const struct sim_order *order, struct buffer *out)
+void deploys_write(const struct sim *sim, const struct sim_admin_request *admin, struct buffer *out)
 {
-    const struct sim_deploy *what = &order->deploy;
+    const struct sim_deploy *what = &admin->deploy;
     struct mp_map map = mp_map_begin(out);
     mp_write_string(mp_put(&map, "bundle"), buffer_slice(&versions_at(sim, what->version)->bytes));
     if (!what->any) mp_put_hex(&map, "replaces", what->replaces);
 }
 
 /* An app's next version is deployed again until it runs. */
-void deploys_settled(struct sim *sim, const struct sim_order *order)
+void deploys_settled(struct sim *sim, const struct sim_admin_request *admin)
 {
     struct sim_deploys *deploys = &sim->deploys;
-    if (order->outcome == OUTCOME_UNKNOWN) deploys->unsure = true;
+    if (admin->outcome == OUTCOME_UNKNOWN) deploys->unsure = true;
     if (!deploys->pending || deploys->done || sim->over) return;
-    deploys->done = order->outcome == OUTCOME_ANSWERED;
+    deploys->done = admin->outcome == OUTCOME_ANSWERED;
     if (!deploys->done) world_push(&sim->world, 1 + sim->plan.election_us / 4, EVENT_DEPLOY, 0);
 }
 
@@ -133,14 +120,14 @@ void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
     struct slice found, bundle = {0};
     int64_t replaces;
     mp_get_string(entry->payload.bytes, "bundle", &bundle);
+    what.version = versions_find(sim, bundle);
     what.any = !mp_map_get(entry->payload.bytes, "replaces", &found) ||
                !mp_read_integer(&(struct mp_reader){found.data, found.data + found.size}, &replaces);
-    what.version = versions_find(sim, bundle);
     if (!what.any) what.replaces = (uint64_t)replaces;
     bool asked = false;
     for (size_t i = 0; i < sim->operators.count && !asked; i++) {
-        const struct sim_order *order = &sim->operators.orders[i];
-        asked = order->action == ACTION_DEPLOY && order->submitted && same_deploy(&order->deploy, &what);
+        const struct sim_admin_request *admin = &sim->operators.requests[i];
+        asked = admin->action == ACTION_DEPLOY && admin->submitted && same_deploy(&admin->deploy, &what);
     }
     if (!asked) violate(sim, NULL, "deploy_asked", "index %" PRIu64 " deploys what nobody asked for", entry->index);
     deploys->seen = memory_grow(deploys->seen, deploys->seen_count, &deploys->seen_capacity, sizeof *deploys->seen);
@@ -153,14 +140,6 @@ struct sim_switch *deploys_switch_at(struct sim *sim, raft_index index)
         if (sim->deploys.switches[i - 1].index == index) return &sim->deploys.switches[i - 1];
     }
     return NULL;
-}
-
-static void run_from(struct sim *sim, raft_index index, unsigned version, const struct machine_entry *stamps)
-{
-    struct sim_deploys *deploys = &sim->deploys;
-    deploys->running =
-        memory_grow(deploys->running, deploys->running_count, &deploys->running_capacity, sizeof *deploys->running);
-    deploys->running[deploys->running_count++] = (struct sim_running){index, version, *stamps};
 }
 
 static const struct sim_deploy_seen *seen_at(const struct sim *sim, raft_index index, raft_term term)
@@ -177,11 +156,11 @@ static void follow_deploy(struct sim_node *node, raft_index index, raft_term ter
 {
     struct sim *sim = node->sim;
     const struct sim_deploy_seen *seen = seen_at(sim, index, term);
-    const struct sim_switch *made = deploys_switch_at(sim, index);
-    const struct sim_running *before = deploys_behind(sim, index - 1);
-    assert(seen != NULL); /* promises_see_entry has seen it */
+    struct sim_switch *made = deploys_switch_at(sim, index);
+    const struct sim_switch *before = deploys_after(sim, index - 1);
+    assert(seen != NULL); /* check_entry_seen has seen it */
     bool same = before && before->version == seen->what.version;
-    bool stale = !seen->what.any && seen->what.replaces != hash_behind(sim, index - 1);
+    bool stale = !seen->what.any && seen->what.replaces != hash_after(sim, index - 1);
     bool wanted = before && !same && !stale && !ledger_record(&sim->ledger, index)->skipped;
     bool may_wait = sim->deploys.begun != 0;
     const char *rule = !before ? "has none to follow" : same ? "runs already" : stale ? "follows another" : "is tried";
@@ -198,39 +177,33 @@ static void follow_deploy(struct sim_node *node, raft_index index, raft_term ter
         violate(sim, node, "deploy_by_rule", "index %" PRIu64 " deploys version %u; the machine was given version %u",
                 index, seen->what.version, made->version);
     }
-    if (made->code != ERROR_OK) COVER(sim, deploys_failed);
-    if (made->code != ERROR_OK) return;
-    COVER(sim, deploys_done);
-    run_from(sim, index, made->version, &made->stamps);
+    made->runs = made->code == ERROR_OK;
+    if (made->runs)
+        COVER(sim, deploys_done);
+    else
+        COVER(sim, deploys_failed);
 }
 
 void deploys_follow(struct sim_node *node, raft_index index, raft_term term, unsigned type)
 {
     struct sim *sim = node->sim;
-    const struct sim_switch *made;
-    switch (type) {
-    case RAFT_INIT:
-        made = deploys_switch_at(sim, index);
-        if (made && made->code == ERROR_OK) run_from(sim, index, made->version, &made->stamps);
-        break;
-    case RAFT_DEPLOY: follow_deploy(node, index, term); break;
-    case RAFT_RESTORE:
-        if (sim->deploys.begun == 0) sim->deploys.begun = index;
-        if (!ledger_record(&sim->ledger, index)->restored) break;
-        made = deploys_switch_at(sim, index);
+    if (type == RAFT_DEPLOY) follow_deploy(node, index, term);
+    if (type == RAFT_RESTORE && sim->deploys.begun == 0) sim->deploys.begun = index;
+    bool restored = type == RAFT_RESTORE && ledger_record(&sim->ledger, index)->restored;
+    struct sim_switch *made = restored || type == RAFT_INIT ? deploys_switch_at(sim, index) : NULL;
+    if (restored) {
         assert(made != NULL);
         sim->deploys.begun = 0;
-        if (made->version != deploys_behind(sim, index)->version) COVER(sim, restores_versions);
-        run_from(sim, index, made->version, &made->stamps);
-        break;
-    default: break;
+        if (made->version != deploys_after(sim, index)->version) COVER(sim, restores_versions);
     }
+    if (made) made->runs = made->code == ERROR_OK;
 }
 
-const struct sim_running *deploys_behind(const struct sim *sim, raft_index index)
+const struct sim_switch *deploys_after(const struct sim *sim, raft_index index)
 {
-    for (size_t i = sim->deploys.running_count; i > 0; i--) {
-        if (sim->deploys.running[i - 1].index <= index) return &sim->deploys.running[i - 1];
+    for (size_t i = sim->deploys.switch_count; i > 0; i--) {
+        const struct sim_switch *made = &sim->deploys.switches[i - 1];
+        if (made->runs && made->index <= index) return made;
     }
     return NULL;
 }
@@ -259,12 +232,7 @@ void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsi
     if (version == 0)
         violate(sim, node, "deploy_asked", "is given code at %" PRIu64 " that nobody has made", entry->index);
     if (!made) {
-        deploys_add_switch(sim, &(struct sim_switch){.index = entry->index,
-                                                     .term = entry->term,
-                                                     .version = version,
-                                                     .code = code,
-                                                     .numbers = *numbers,
-                                                     .stamps = *entry,
+        deploys_add_switch(sim, &(struct sim_switch){entry->index, entry->term, version, code, *numbers, *entry,
                                                      .state_hash = state_hash});
         return;
     }
@@ -283,23 +251,20 @@ void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsi
 void check_deployed(struct sim_node *node, const struct machine_entry *entry, uint64_t state_hash)
 {
     struct sim *sim = node->sim;
-    struct sim_record *record = ledger_record(&sim->ledger, entry->index);
+    struct sim_index_record *record = ledger_record(&sim->ledger, entry->index);
     if (record->applied_term != 0) return; /* check_loaded has compared it */
     record->applied_term = entry->term;
     record->state_hash = state_hash;
     record->time_ms = entry->time_ms;
     if (entry->index > sim->ledger.applied) sim->ledger.applied = entry->index;
-    if (!sim->options.workload) return;
-    char what[64];
-    snprintf(what, sizeof what, "at index %" PRIu64, entry->index);
-    if (sim->options.deployed) sim->options.deployed(sim->options.deployed_context, sim->world.now_us, what);
-    clients_look(node, entry->index);
+    if (sim->options.deployed) sim->options.deployed(sim->options.context, sim->world.now_us, entry->index);
+    clients_check_state(node, entry->index);
 }
 
 /* What ran after that index, with the stamps it was loaded by. */
 bool check_backup(const struct sim *sim, raft_index index, unsigned version, const struct machine_entry *stamps)
 {
-    const struct sim_running *then = deploys_behind(sim, index);
+    const struct sim_switch *then = deploys_after(sim, index);
     return then && then->version == version && same_stamps(&then->stamps, stamps);
 }
 
@@ -307,7 +272,7 @@ void check_snapshot_code(struct sim_node *node, const struct machine_entry *stam
 {
     struct sim *sim = node->sim;
     raft_index index = node->disk.snapshots.meta.index;
-    const struct sim_running *then = deploys_behind(sim, index);
+    const struct sim_switch *then = deploys_after(sim, index);
     if (check_backup(sim, index, version, stamps)) {
         if (then->index > 0 && version != 1) COVER(sim, deploys_restored);
         return;
@@ -323,15 +288,15 @@ void check_snapshot_code(struct sim_node *node, const struct machine_entry *stam
            index, stamps->index, then ? then->stamps.index : 0);
 }
 
-static unsigned version_behind(const struct sim *sim, raft_index index)
+static unsigned version_after(const struct sim *sim, raft_index index)
 {
-    const struct sim_running *now = deploys_behind(sim, index);
+    const struct sim_switch *now = deploys_after(sim, index);
     return now ? now->version : 0;
 }
 
 void check_code(const struct sim_node *node, raft_index index)
 {
-    unsigned version = version_behind(node->sim, index - 1);
+    unsigned version = version_after(node->sim, index - 1);
     if (node->machine.code == version) return;
     violate(node->sim, node, "code_agrees",
             "applies index %" PRIu64 " by version %u of the app; the entries up to there say version %u", index,
@@ -340,7 +305,7 @@ void check_code(const struct sim_node *node, raft_index index)
 
 void check_running(const struct sim_node *node, raft_index applied)
 {
-    unsigned version = version_behind(node->sim, applied);
+    unsigned version = version_after(node->sim, applied);
     bool agrees = node->machine.code == version && node->app == version;
     if (agrees || node->sim->over) return;
     violate(node->sim, node, "code_agrees",
@@ -352,7 +317,7 @@ void check_running(const struct sim_node *node, raft_index applied)
 /* ---- what is said ---- */
 
 /* The hash is given as 16 hexadecimal digits. */
-static bool told_hash(const struct reply *reply, uint64_t hash)
+static bool has_hash(const struct reply *reply, uint64_t hash)
 {
     struct slice text;
     char wanted[17];
@@ -362,39 +327,38 @@ static bool told_hash(const struct reply *reply, uint64_t hash)
 
 /* A reply with versions: this order deployed it, once, after it was asked for, in place of the version to be replaced.
  * Without: that version already ran. */
-static void judge_done(struct sim_node *node, struct sim_order *order, const struct reply *reply)
+static void judge_done(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
     struct sim *sim = node->sim;
     uint64_t index = 0;
     struct slice from;
     ledger_follow(node);
-    bool fresh = mp_map_get(reply->body, "from", &from), told = mp_get_u64(reply->body, "index", &index);
-    const struct sim_running *now = deploys_behind(sim, index);
+    bool fresh = mp_map_get(reply->body, "from", &from), reported = mp_get_u64(reply->body, "index", &index);
+    const struct sim_switch *now = deploys_after(sim, index);
     struct sim_switch *made = deploys_switch_at(sim, index);
-    told = told && told_hash(reply, versions_at(sim, order->deploy.version)->hash);
-    order->taken_index = index;
-    if (!told || !now || now->index != index || now->version != order->deploy.version) {
-        violate(sim, node, "order_true", "version %u is said to run from %" PRIu64 " on, and does not",
-                order->deploy.version, index);
+    reported = reported && has_hash(reply, versions_at(sim, admin->deploy.version)->hash);
+    if (!reported || !now || now->index != index || now->version != admin->deploy.version) {
+        violate(sim, node, "admin_reply_true", "version %u is said to run from %" PRIu64 " on, and does not",
+                admin->deploy.version, index);
         return;
     }
     if (!fresh) return;
-    const struct sim_deploy *what = &order->deploy;
-    bool follows = what->any || what->replaces == hash_behind(sim, index - 1);
+    const struct sim_deploy *what = &admin->deploy;
+    bool follows = what->any || what->replaces == hash_after(sim, index - 1);
     if (!follows) {
-        violate(sim, node, "order_true",
+        violate(sim, node, "admin_reply_true",
                 "version %u is said to run from %" PRIu64 " on in the place of another than it was to follow",
                 what->version, index);
     }
-    const struct sim_running *before = deploys_behind(sim, index - 1);
+    const struct sim_switch *before = deploys_after(sim, index - 1);
     bool again = before && before->version == what->version;
-    if (!made || made->told || again || made->backup != 0 || index <= order->floor) {
+    if (!made || made->reported || again || made->backup != 0 || index <= admin->floor) {
         violate(sim, node, "deploy_once",
                 "version %u is said to be deployed at %" PRIu64 ", which was told before, older than the order, or ran",
                 what->version, index);
         return;
     }
-    made->told = true;
+    made->reported = true;
 }
 
 /* The same deploy stands before INIT, or (`skipped`) an operator had it skipped. */
@@ -403,33 +367,30 @@ static bool may_be_refused(struct sim *sim, const struct sim_deploy *what, bool 
     for (size_t i = 0; i < sim->deploys.seen_count; i++) {
         const struct sim_deploy_seen *seen = &sim->deploys.seen[i];
         if (!same_deploy(&seen->what, what)) continue;
-        if (skipped ? ledger_record(&sim->ledger, seen->index)->skipped : !deploys_behind(sim, seen->index - 1))
+        if (skipped ? ledger_record(&sim->ledger, seen->index)->skipped : !deploys_after(sim, seen->index - 1))
             return true;
     }
     return false;
 }
 
-void deploys_judge(struct sim_node *node, struct sim_order *order, const struct reply *reply)
+void deploys_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
     struct sim *sim = node->sim;
-    const struct sim_bundle *bundle = versions_at(sim, order->deploy.version);
+    const struct sim_bundle *bundle = versions_at(sim, admin->deploy.version);
     bool sound = true;
-    if (sim->options.manual) {
-        buffer_clear(&sim->deploys.reply);
-        buffer_append_slice(&sim->deploys.reply, reply->body);
-    }
+
     if (judge_is_passing(reply->code)) return;
     switch (reply->code) {
-    case ERROR_OK: judge_done(node, order, reply); return;
+    case ERROR_OK: judge_done(node, admin, reply); return;
     case ERROR_CONFLICT:
-        sound = !order->deploy.any || sim->options.restores || may_be_refused(sim, &order->deploy, false);
+        sound = !admin->deploy.any || sim->options.restores || may_be_refused(sim, &admin->deploy, false);
         break;
-    case ERROR_SCRIPT: sound = bundle->kind != VERSION_SOUND; break;
-    case ERROR_COMMAND_FAILED: sound = may_be_refused(sim, &order->deploy, true); break;
+    case ERROR_SCRIPT: sound = !bundle->always_loads; break;
+    case ERROR_COMMAND_FAILED: sound = may_be_refused(sim, &admin->deploy, true); break;
     default: sound = false;
     }
     if (sound) return;
-    violate(sim, node, "reply_sound", "version %u, deployed, is answered %s", order->deploy.version,
+    violate(sim, node, "reply_sound", "version %u, deployed, is answered %s", admin->deploy.version,
             error_name(reply->code));
 }
 
@@ -441,8 +402,8 @@ void deploys_judge_end(struct sim *sim)
         const struct sim_switch *made = &deploys->switches[i];
         const struct sim_deploy_seen *seen = seen_at(sim, made->index, made->term);
         if (!seen || made->code != ERROR_OK) continue;
-        if (made->told && ledger_record(&sim->ledger, made->index)->committed_term != made->term) {
-            violate(sim, NULL, "order_true", "version %u was said to run from %" PRIu64 " on, and never did",
+        if (made->reported && ledger_record(&sim->ledger, made->index)->committed_term != made->term) {
+            violate(sim, NULL, "admin_reply_true", "version %u was said to run from %" PRIu64 " on, and never did",
                     made->version, made->index);
         }
         size_t done = 0, asked = 0;
@@ -452,9 +413,9 @@ void deploys_judge_end(struct sim *sim)
             if (it && other->code == ERROR_OK && same_deploy(&it->what, &seen->what)) done++;
         }
         for (size_t j = 0; j < sim->operators.count; j++) {
-            const struct sim_order *order = &sim->operators.orders[j];
-            bool may = order->action == ACTION_DEPLOY && order->submitted && order->outcome != OUTCOME_DEFINITE;
-            if (may && same_deploy(&order->deploy, &seen->what)) asked++;
+            const struct sim_admin_request *admin = &sim->operators.requests[j];
+            bool may = admin->action == ACTION_DEPLOY && admin->submitted && admin->outcome != OUTCOME_DEFINITE;
+            if (may && same_deploy(&admin->deploy, &seen->what)) asked++;
         }
         if (done <= asked) continue;
         violate(sim, NULL, "deploy_once",

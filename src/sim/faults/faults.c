@@ -9,8 +9,6 @@
 #include "script/fsm/fsm.h"
 
 #include <inttypes.h>
-#include <stdarg.h>
-#include <stdio.h>
 #include <string.h>
 
 #define SETTLE      1            /* the number of the last FAULT event */
@@ -54,27 +52,18 @@ static struct sim_node *any_node(struct sim *sim)
     return node ? node : &sim->nodes[0];
 }
 
-/* Describes a strike for people. */
-__attribute__((format(printf, 2, 3))) static void says(struct sim *sim, const char *format, ...)
-{
-    va_list arguments;
-    va_start(arguments, format);
-    vsnprintf(sim->struck, sizeof sim->struck, format, arguments);
-    va_end(arguments);
-}
-
 void strike_crash(struct sim *sim)
 {
     struct sim_node *node = any_node(sim);
-    says(sim, "%s", node->id.text);
+    buffer_append_format(&sim->struck, "%s", node->id.text);
     node_crash(node);
 }
 
 /* Crashes the node between two of its next `most` effects. */
-static void crash_within(struct sim_node *node, uint64_t most)
+static void crash_within(struct sim_node *node, uint64_t max)
 {
-    uint64_t calls = 1 + draw(node->sim, STREAM_FAULTS, most);
-    says(node->sim, "%s, %" PRIu64 " effects from now", node->id.text, calls);
+    uint64_t calls = 1 + draw(node->sim, STREAM_FAULTS, max);
+    buffer_append_format(&node->sim->struck, "%s, %" PRIu64 " effects from now", node->id.text, calls);
     if (node->host) node->crash_after = calls;
 }
 
@@ -111,14 +100,14 @@ void strike_stop(struct sim *sim)
     struct sim_node *node = leader_or_any(sim);
     if (!node_up(node) || node->stopping || node_paused(node)) return;
     COVER(sim, stops);
-    says(sim, "%s", node->id.text);
+    buffer_append_format(&sim->struck, "%s", node->id.text);
     faults_stop(node);
 }
 
 /* A duration, up to so many election timeouts. */
-static uint64_t elections(struct sim *sim, uint64_t most)
+static uint64_t elections(struct sim *sim, uint64_t max)
 {
-    return 1 + draw(sim, STREAM_FAULTS, sim->plan.election_us * most);
+    return 1 + draw(sim, STREAM_FAULTS, sim->plan.election_us * max);
 }
 
 void strike_pause(struct sim *sim)
@@ -127,7 +116,7 @@ void strike_pause(struct sim *sim)
     uint64_t length = elections(sim, 4);
     if (!node->host || node_paused(node)) return;
     COVER(sim, pauses);
-    says(sim, "%s for %.3f s", node->id.text, (double)length / 1e6);
+    buffer_append_format(&sim->struck, "%s for %.3f s", node->id.text, (double)length / 1e6);
     node->paused_until_us = sim->world.now_us + length;
 }
 
@@ -137,7 +126,7 @@ void strike_clock_jump(struct sim *sim)
     COVER(sim, clock_jumps);
     struct sim_node *node = any_node(sim); /* drawn first: C does not define in which order arguments are evaluated */
     clocks_set(node, (int64_t)draw(sim, STREAM_FAULTS, 7200000) - 3600000);
-    says(sim, "%s by %.3f s", node->id.text, (double)node->wall_offset_ms / 1e3);
+    buffer_append_format(&sim->struck, "%s by %.3f s", node->id.text, (double)node->wall_offset_ms / 1e3);
 }
 
 /* A monotonic clock never goes backward, but it may run at a quarter to four times its rate; with leases, only within
@@ -153,7 +142,8 @@ void strike_clock_rate(struct sim *sim)
     }
     uint64_t length = elections(sim, 10);
     COVER(sim, clock_rates);
-    says(sim, "%s goes %.2f times as fast for %.3f s", node->id.text, (double)rate / 1e6, (double)length / 1e6);
+    buffer_append_format(&sim->struck, "%s goes %.2f times as fast for %.3f s", node->id.text, (double)rate / 1e6,
+                         (double)length / 1e6);
     node_clock_rate(node, rate);
     world_push(&sim->world, length, EVENT_HEAL, node->number)->number = CLOCK_HEALS + node->rate_change;
 }
@@ -167,13 +157,13 @@ void strike_no_memory(struct sim *sim)
     struct sim_node *node = leader_or_any(sim);
     uint64_t allocations = 1 + draw(sim, STREAM_FAULTS, 300);
     if (!node->host || !node->machine.fsm) return;
-    says(sim, "%s, %" PRIu64 " allocations from now", node->id.text, allocations);
+    buffer_append_format(&sim->struck, "%s, %" PRIu64 " allocations from now", node->id.text, allocations);
     fsm_fail_allocation(node->machine.fsm, allocations);
 }
 
 /* Blank nodes that are all started with the same --peers found another cluster, by design. After all first members
  * have lost their data, an operator must use --join instead. */
-static bool founder_left(const struct sim *sim)
+static bool founder_remains(const struct sim *sim)
 {
     for (unsigned n = 0; n < sim->plan.founders; n++) {
         const struct sim_node *node = &sim->nodes[n];
@@ -185,7 +175,7 @@ static bool founder_left(const struct sim *sim)
 /* Only while the remaining nodes suffice: otherwise nothing is promised. */
 static bool may_lose(struct sim *sim, const struct sim_node *node)
 {
-    return !node->disk.rotten && operators_spare(sim, node);
+    return !node->disk.rotten && operators_may_lose_disk(sim, node);
 }
 
 /* A node loses its disk and starts again under its old id. */
@@ -194,11 +184,11 @@ void strike_wipe(struct sim *sim)
     struct sim_node *node = any_node(sim);
     if (!may_lose(sim, node)) return;
     COVER(sim, wipes);
-    says(sim, "%s", node->id.text);
-    if (node->host) node_crash(node);
-    life_begin(node, random_next(&sim->world.random[STREAM_FAULTS]) | 1);
+    buffer_append_format(&sim->struck, "%s", node->id.text);
+    node_crash(node);
+    incarnation_begin(node, random_next(&sim->world.random[STREAM_FAULTS]) | 1);
     node->wiped = true;
-    if (!founder_left(sim)) node->spare = true;
+    if (!founder_remains(sim)) node->spare = true;
 }
 
 /* ---- network ---- */
@@ -206,7 +196,7 @@ void strike_wipe(struct sim *sim)
 static void begin_partition(struct sim *sim)
 {
     memset(sim->network.blocked, 0, sizeof sim->network.blocked);
-    sim->network.stranded = NOBODY;
+    sim->network.stranded = SIM_NOBODY;
     world_push(&sim->world, elections(sim, 6), EVENT_HEAL, 0)->number = ++sim->network.partition;
 }
 
@@ -217,7 +207,7 @@ static void cut(struct sim *sim, unsigned from, unsigned to)
     if (chance(sim, STREAM_FAULTS, 300)) network_break(sim, from, to);
 }
 
-/* Cuts between the nodes of `side` and the others, except for a node that both sides see (NOBODY: none). */
+/* Cuts between the nodes of `side` and the others, except for a node that both sides see (SIM_NOBODY: none). */
 static void split(struct sim *sim, uint64_t side, unsigned bridge)
 {
     for (unsigned a = 0; a < sim->plan.nodes; a++) {
@@ -232,7 +222,7 @@ void strike_partition(struct sim *sim)
     if (sim->plan.nodes < 2) return;
     COVER(sim, partitions);
     begin_partition(sim);
-    split(sim, draw_between(sim, STREAM_FAULTS, 1, (1u << sim->plan.nodes) - 2), NOBODY);
+    split(sim, draw_between(sim, STREAM_FAULTS, 1, (1u << sim->plan.nodes) - 2), SIM_NOBODY);
 }
 
 /* One node does not hear some of the others, or they do not hear it. */
@@ -312,7 +302,7 @@ void strike_reset(struct sim *sim)
     unsigned a = any_node(sim)->number;
     unsigned b = any_node(sim)->number;
     if (a == b) return;
-    says(sim, "between %s and %s", sim->nodes[a].id.text, sim->nodes[b].id.text);
+    buffer_append_format(&sim->struck, "between %s and %s", sim->nodes[a].id.text, sim->nodes[b].id.text);
     network_break(sim, a, b);
 }
 
@@ -322,7 +312,8 @@ void strike_refuse(struct sim *sim)
     struct sim_node *node = leader_or_any(sim);
     uint64_t length_us = elections(sim, 3);
     bool all = chance(sim, STREAM_FAULTS, 500);
-    says(sim, "%s to %s for %.3f s", node->id.text, all ? "all" : "some", (double)length_us / 1e6);
+    buffer_append_format(&sim->struck, "%s to %s for %.3f s", node->id.text, all ? "all" : "some",
+                         (double)length_us / 1e6);
     for (unsigned other = 0; other < sim->plan.nodes; other++) {
         if (other != node->number && (all || chance(sim, STREAM_FAULTS, 500)))
             network_refuse(sim, node->number, other, length_us);
@@ -343,7 +334,7 @@ void strike_move(struct sim *sim)
     if (!founded) return;
     COVER(sim, moves);
     if (all) COVER(sim, moves_all);
-    says(sim, "%s", all ? "all" : one->id.text);
+    buffer_append_format(&sim->struck, "%s", all ? "all" : one->id.text);
     uint32_t unknown = 0;
     for (unsigned n = 0; n < sim->plan.nodes && node_up(one) && host_raft(one->host); n++)
         unknown |= configuration_names(node_status(one).configuration, &sim->nodes[n]) ? 0 : 1u << n;
@@ -357,10 +348,10 @@ void strike_move(struct sim *sim)
 
 /* ---- disks ---- */
 
-static uint64_t lasts(struct sim_node *node, uint64_t most)
+static uint64_t lasts(struct sim_node *node, uint64_t max)
 {
-    uint64_t length_us = elections(node->sim, most);
-    says(node->sim, "%s for %.3f s", node->id.text, (double)length_us / 1e6);
+    uint64_t length_us = elections(node->sim, max);
+    buffer_append_format(&node->sim->struck, "%s for %.3f s", node->id.text, (double)length_us / 1e6);
     return length_us;
 }
 
@@ -381,7 +372,7 @@ void strike_disk_slow(struct sim *sim)
 void strike_disk_error(struct sim *sim)
 {
     struct sim_node *node = any_node(sim);
-    says(sim, "%s", node->id.text);
+    buffer_append_format(&sim->struck, "%s", node->id.text);
     if (node->host) node->disk.fail_next = true;
 }
 
@@ -393,7 +384,7 @@ void strike_bit_rot(struct sim *sim)
     if (node->host && chance(sim, STREAM_FAULTS, 500)) node_crash(node); /* damage and crash often come together */
     if (!disk_rot(node)) return;
     COVER(sim, rots);
-    says(sim, "%s", node->id.text);
+    buffer_append_format(&sim->struck, "%s", node->id.text);
 }
 
 /* After a crash the disk lacks data that it reported as synced. */
@@ -401,10 +392,10 @@ void strike_lost_tail(struct sim *sim)
 {
     struct sim_node *node = any_node(sim);
     if (!may_lose(sim, node)) return;
-    if (node->host) node_crash(node);
+    node_crash(node);
     if (!disk_lose_tail(node)) return;
     COVER(sim, lost_tails);
-    says(sim, "%s", node->id.text);
+    buffer_append_format(&sim->struck, "%s", node->id.text);
 }
 
 static bool ends_with_last_commit(const struct sim_node *node)
@@ -426,7 +417,7 @@ static void black_out(struct sim *sim)
     for (unsigned n = 0; n < sim->plan.nodes; n++)
         holders |= (uint64_t)(n != node->number && sim->nodes[n].disk.log.count >= node->disk.log.count) << n;
     begin_partition(sim);
-    split(sim, holders, NOBODY);
+    split(sim, holders, SIM_NOBODY);
 }
 
 static void black_out_after(struct sim *sim, raft_index committed)
@@ -441,14 +432,14 @@ static void black_out_after(struct sim *sim, raft_index committed)
 void strike_blackout(struct sim *sim)
 {
     struct sim_node *node = any_node(sim);
-    says(sim, "after a commit without %s", node->id.text);
+    buffer_append_format(&sim->struck, "after a commit without %s", node->id.text);
     begin_partition(sim);
-    split(sim, 1u << node->number, NOBODY);
+    split(sim, 1u << node->number, SIM_NOBODY);
     black_out_after(sim, sim->ledger.committed);
 }
 
 static void (*const strikes[FAULTS])(struct sim *sim) = {
-#define X(name, in_seed, weight_most) [FAULT_##name] = strike_##name,
+#define X(name, in_seed, weight_max) [FAULT_##name] = strike_##name,
     SIM_FAULT_TABLE(X)
 #undef X
 };
@@ -457,7 +448,7 @@ static void (*const strikes[FAULTS])(struct sim *sim) = {
 
 static void schedule(struct sim *sim)
 {
-    uint64_t delay = draw_between(sim, STREAM_FAULTS, sim->plan.fault_least_us, sim->plan.fault_most_us);
+    uint64_t delay = draw_between(sim, STREAM_FAULTS, sim->plan.fault_min_us, sim->plan.fault_max_us);
     world_push(&sim->world, delay, EVENT_FAULT, 0);
 }
 
@@ -468,12 +459,6 @@ void faults_begin(struct sim *sim)
     if (sim->plan.weights > 0) schedule(sim);
 }
 
-/* The next phase chooses a majority, and must know which disks are lost. */
-static void settle(struct sim *sim)
-{
-    for (unsigned n = 0; n < sim->plan.nodes; n++) disk_settle(&sim->nodes[n]);
-}
-
 /* Each strike has its own random stream, so that leaving one out does not change the next. */
 static void begin_strike(struct sim *sim)
 {
@@ -482,34 +467,26 @@ static void begin_strike(struct sim *sim)
                 hash_pair(hash_pair(sim->options.seed, STREAM_FAULTS), sim->strikes));
 }
 
-static bool cuts(unsigned fault)
+/* Describes the partition: "n1 not heard by n2 n3; n2 not heard by n1". */
+static void describe_cuts(struct sim *sim)
 {
-    return fault == FAULT_partition || fault == FAULT_one_way || fault == FAULT_bridge ||
-           fault == FAULT_isolate_leader || fault == FAULT_strand_leader;
-}
-
-/* Who cannot be heard by whom: "n1 by n2 n3; n2 by n1". */
-static void say_cuts(struct sim *sim)
-{
-    size_t size = 0, most = sizeof sim->struck;
-    for (unsigned from = 0; from < sim->plan.nodes && size < most; from++) {
-        bool any = false;
-        for (unsigned to = 0; to < sim->plan.nodes && size < most; to++) {
+    struct buffer *text = &sim->struck;
+    for (unsigned from = 0; from < sim->plan.nodes; from++) {
+        size_t begun = text->size;
+        for (unsigned to = 0; to < sim->plan.nodes; to++) {
             if (!sim->network.blocked[from][to]) continue;
-            const char *before = any ? "" : size > 0 ? "; " : "";
-            size += (size_t)snprintf(sim->struck + size, most - size, "%s%s%s %s", before,
-                                     any ? "" : sim->nodes[from].id.text, any ? "" : " not heard by",
-                                     sim->nodes[to].id.text);
-            any = true;
+            if (text->size == begun)
+                buffer_append_format(text, "%s%s not heard by", begun > 0 ? "; " : "", sim->nodes[from].id.text);
+            buffer_append_format(text, " %s", sim->nodes[to].id.text);
         }
     }
 }
 
 void faults_on_fault(struct sim *sim, struct sim_event *event)
 {
-    if (sim->phase != PHASE_SAFETY || sim->lawless) return;
+    if (sim->phase != PHASE_SAFETY || sim->checks_off) return;
     if (event->number == SETTLE) {
-        settle(sim);
+        for (unsigned n = 0; n < sim->plan.nodes; n++) disk_settle(&sim->nodes[n]);
         return;
     }
     if (event->number >= BLACKOUT) {
@@ -527,14 +504,15 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
     if (!left_out) {
         TRACE(sim, NULL, "--- fault %" PRIu64 ": %s", sim->strikes, sim_fault_name(fault));
         cover_fault(sim, fault);
-        record_fault(sim, sim_fault_name(fault));
-        sim->struck[0] = '\0';
+        RECORD(sim, NULL, fault, .text = sim_fault_name(fault));
+        buffer_clear(&sim->struck);
         strikes[fault](sim);
-        if (sim->options.struck && cuts(fault)) say_cuts(sim);
-        if (sim->options.struck) {
-            sim->options.struck(sim->options.struck_context, sim->strikes, sim_fault_name(fault), sim->world.now_us,
-                                sim->struck);
-        }
+        if (fault >= FAULT_partition && fault <= FAULT_strand_leader) describe_cuts(sim);
+        buffer_append_byte(&sim->struck, 0);
+        const struct sim_options *options = &sim->options;
+        if (options->struck)
+            options->struck(options->context, sim->strikes, sim_fault_name(fault), sim->world.now_us,
+                            (char *)sim->struck.data);
     }
     schedule(sim);
 }
@@ -550,6 +528,6 @@ void faults_on_heal(struct sim *sim, struct sim_event *event)
     if (sim->phase != PHASE_SAFETY || event->number != sim->network.partition) return;
     trace_event(sim, TRACE_HEAL, 0, event->number, 0);
     TRACE(sim, NULL, "--- the partition heals");
-    sim->network.stranded = NOBODY;
+    sim->network.stranded = SIM_NOBODY;
     memset(sim->network.blocked, 0, sizeof sim->network.blocked);
 }

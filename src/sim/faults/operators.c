@@ -9,15 +9,12 @@
  */
 #include "sim/internal.h"
 
-#include <stdio.h>
-#include <string.h>
-
-#define ORDERS_AT_ONCE 3 /* that may still be carried out */
+#define REQUESTS_AT_ONCE 3 /* that may still be carried out */
 
 /* ---- starting ---- */
 
 /* One or two addresses of nodes that are up; in the last phases, of members. */
-unsigned operators_doors(struct sim_node *node, const char **doors)
+unsigned operators_join_addresses(struct sim_node *node, const char **join)
 {
     struct sim *sim = node->sim;
     const struct sim_configuration *now = configuration_now(sim);
@@ -34,46 +31,44 @@ unsigned operators_doors(struct sim_node *node, const char **doors)
         unsigned at = i + (unsigned)draw(sim, STREAM_NODES, count - i), held = found[i];
         found[i] = found[at];
         found[at] = held;
-        doors[i] = sim->nodes[found[i]].address;
+        join[i] = sim->nodes[found[i]].address;
     }
     return wanted < count ? wanted : count;
 }
 
-static void say(struct sim *sim, const char *what, const struct sim_node *node)
+static void describe_strike(struct sim *sim, const char *what, const struct sim_node *node)
 {
-    size_t size = strlen(sim->struck);
-    snprintf(sim->struck + size, sizeof sim->struck - size, "%s%s %s", size > 0 ? "; " : "", what,
-             node ? node->id.text : "");
+    buffer_append_format(&sim->struck, "%s%s %s", sim->struck.size > 0 ? "; " : "", what, node ? node->id.text : "");
 }
 
 static bool too_many(const struct sim *sim)
 {
     unsigned open = 0;
     for (size_t i = 0; i < sim->operators.count; i++) {
-        const struct sim_order *order = &sim->operators.orders[i];
-        bool of_members = order->action != ACTION_CONFIG && order->action != ACTION_DEPLOY;
-        if (of_members && order->until_us > sim->world.now_us) open++;
+        const struct sim_admin_request *admin = &sim->operators.requests[i];
+        bool of_members = admin->action != ACTION_CONFIG && admin->action != ACTION_DEPLOY;
+        if (of_members && admin->until_us > sim->world.now_us) open++;
     }
-    return open >= ORDERS_AT_ONCE;
+    return open >= REQUESTS_AT_ONCE;
 }
 
 /* Gives an order to any node that is up, if it cannot do harm. Some orders expect the cluster's configuration to be
  * unchanged. */
-static void order(struct sim *sim, struct sim_order order)
+static void send_if_safe(struct sim *sim, struct sim_admin_request admin)
 {
     struct sim_electorates electorates;
     const struct sim_configuration *now = configuration_now(sim);
     const struct sim_node *asked = now && !too_many(sim) ? node_draw(sim, STREAM_FAULTS, node_up) : NULL;
     if (!asked) return;
-    order.node = asked->number;
-    order.expects = chance(sim, STREAM_FAULTS, 300);
-    order.expected = now->index;
+    admin.node = asked->number;
+    admin.expects = chance(sim, STREAM_FAULTS, 300);
+    admin.expected = now->index;
     uint64_t election_ms = sim->plan.election_us / 1000;
-    order.timeout_ms = (uint32_t)draw_between(sim, STREAM_FAULTS, election_ms, election_ms * 8);
-    electorates_draw_up(sim, &order, &electorates);
+    admin.timeout_ms = (uint32_t)draw_between(sim, STREAM_FAULTS, election_ms, election_ms * 8);
+    electorates_draw_up(sim, &admin, &electorates);
     if (!electorates_have(&electorates, UINT32_MAX)) return;
-    say(sim, action_name(order.action), order.subject == NOBODY ? NULL : &sim->nodes[order.subject]);
-    order_give(sim, &order);
+    describe_strike(sim, action_name(admin.action), admin.subject == SIM_NOBODY ? NULL : &sim->nodes[admin.subject]);
+    sim_admin_send(sim, &admin);
 }
 
 static bool is_idle(const struct sim_node *node)
@@ -86,13 +81,13 @@ void strike_join(struct sim *sim)
 {
     struct sim_node *node = configuration_now(sim) ? node_draw(sim, STREAM_FAULTS, is_idle) : NULL;
     if (!node) return;
-    say(sim, "starts", node);
+    describe_strike(sim, "starts", node);
     COVER(sim, joins);
     node->idle = false;
     node_start_after(node, 0);
     bool added = chance(sim, STREAM_FAULTS, 500);
-    if (added && !too_many(sim))
-        order(sim, (struct sim_order){.action = ACTION_ADD, .subject = node->number, .learner = true});
+    if (added)
+        send_if_safe(sim, (struct sim_admin_request){.action = ACTION_ADD, .subject = node->number, .learner = true});
 }
 
 static bool is_wiped(const struct sim_node *node)
@@ -106,17 +101,17 @@ void strike_rejoin(struct sim *sim)
     struct sim_node *node = node_draw(sim, STREAM_FAULTS, is_wiped);
     if (!node) return;
     bool too = chance(sim, STREAM_FAULTS, 700) && !too_many(sim);
-    say(sim, too ? "is removed and joins again:" : "joins again:", node);
+    describe_strike(sim, too ? "is removed and joins again:" : "joins again:", node);
     COVER(sim, rejoins);
     node->spare = true;
     if (node->host) {
         node_crash(node);
-    } else if (node->wrecked) { /* an empty folder in place of the damaged one */
-        node->wrecked = false;
-        life_begin(node, random_next(&sim->world.random[STREAM_FAULTS]) | 1);
+    } else if (node->abandoned) { /* an empty folder in place of the damaged one */
+        node->abandoned = false;
+        incarnation_begin(node, random_next(&sim->world.random[STREAM_FAULTS]) | 1);
         node_start_after(node, 0);
     }
-    if (too) order(sim, (struct sim_order){.action = ACTION_REMOVE, .subject = node->number});
+    if (too) send_if_safe(sim, (struct sim_admin_request){.action = ACTION_REMOVE, .subject = node->number});
 }
 
 /* The node has learnt that it was removed, and has stopped. */
@@ -124,12 +119,12 @@ void operators_retire(struct sim_node *node)
 {
     COVER(node->sim, retirements);
     TRACE(node->sim, node, "was removed; its disk is emptied");
-    life_begin(node, random_next(&node->sim->world.random[STREAM_NODES]) | 1);
+    incarnation_begin(node, random_next(&node->sim->world.random[STREAM_NODES]) | 1);
     node->spare = node->idle = true;
 }
 
 /* May the node lose its disk? Only after the first members have joined, and if the others suffice. */
-bool operators_spare(struct sim *sim, const struct sim_node *node)
+bool operators_may_lose_disk(struct sim *sim, const struct sim_node *node)
 {
     struct sim_electorates electorates;
     for (unsigned n = 0; n < sim->plan.founders; n++) {
@@ -166,7 +161,7 @@ static unsigned a_server(struct sim *sim, bool voter)
 void strike_remove(struct sim *sim)
 {
     unsigned subject = leader_or(sim, a_server(sim, false));
-    order(sim, (struct sim_order){.action = ACTION_REMOVE, .subject = subject});
+    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_REMOVE, .subject = subject});
 }
 
 /* Only nodes with data are promoted by force. A blank node cannot vote, and to join it needs a leader, which may need
@@ -191,13 +186,13 @@ void strike_promote(struct sim *sim)
         break;
     }
     bool forced = chance(sim, STREAM_FAULTS, 300) && has_data(sim, 1u << subject);
-    order(sim, (struct sim_order){.action = ACTION_PROMOTE, .subject = subject, .forced = forced});
+    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_PROMOTE, .subject = subject, .forced = forced});
 }
 
 void strike_demote(struct sim *sim)
 {
     unsigned subject = leader_or(sim, a_server(sim, true));
-    order(sim, (struct sim_order){.action = ACTION_DEMOTE, .subject = subject});
+    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_DEMOTE, .subject = subject});
 }
 
 /* Several voters are replaced at once by other servers of the configuration. */
@@ -212,19 +207,20 @@ void strike_replace(struct sim *sim)
     }
     bool forced = chance(sim, STREAM_FAULTS, 500) && has_data(sim, set);
     if (set == 0) return;
-    order(sim, (struct sim_order){.action = ACTION_SET, .subject = NOBODY, .set = set, .forced = forced});
+    send_if_safe(sim,
+                 (struct sim_admin_request){.action = ACTION_SET, .subject = SIM_NOBODY, .set = set, .forced = forced});
 }
 
-/* Sometimes further faults test whether the leader trusts its lease for too long (operators_handover). */
+/* Sometimes further faults test whether the leader trusts its lease for too long (operators_see_timeout_now). */
 void strike_transfer(struct sim *sim)
 {
     unsigned target = a_server(sim, false);
-    if (chance(sim, STREAM_FAULTS, 300)) target = NOBODY;
-    bool holds_up = chance(sim, STREAM_FAULTS, 300);
+    if (chance(sim, STREAM_FAULTS, 300)) target = SIM_NOBODY;
+    bool pauses_target = chance(sim, STREAM_FAULTS, 300);
     uint64_t held_us = 1 + draw(sim, STREAM_FAULTS, 2 * sim->plan.election_us);
     bool deafens = chance(sim, STREAM_FAULTS, 700);
-    order(sim, (struct sim_order){.action = ACTION_TRANSFER, .subject = target});
-    sim->operators.holds_up_us = holds_up ? held_us : 0;
+    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_TRANSFER, .subject = target});
+    sim->operators.target_pause_us = pauses_target ? held_us : 0;
     sim->operators.deafens = deafens;
 }
 
@@ -232,28 +228,28 @@ void strike_priority(struct sim *sim)
 {
     unsigned subject = a_server(sim, false);
     uint32_t priority = (uint32_t)draw(sim, STREAM_FAULTS, 3);
-    order(sim, (struct sim_order){.action = ACTION_PRIORITY, .subject = subject, .priority = priority});
+    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_PRIORITY, .subject = subject, .priority = priority});
 }
 
 /* Of any node. */
 void strike_snapshot(struct sim *sim)
 {
-    order(sim, (struct sim_order){.action = ACTION_SNAPSHOT, .subject = NOBODY});
+    send_if_safe(sim, (struct sim_admin_request){.action = ACTION_SNAPSHOT, .subject = SIM_NOBODY});
 }
 
 /* The target of a transfer is paused, perhaps until the leader has given up the transfer and trusts its lease again. */
-void operators_handover(struct sim_node *to)
+void operators_see_timeout_now(struct sim_node *to)
 {
     struct sim *sim = to->sim;
-    uint64_t held_us = sim->operators.holds_up_us;
-    sim->operators.holds_up_us = 0;
+    uint64_t held_us = sim->operators.target_pause_us;
+    sim->operators.target_pause_us = 0;
     if (held_us == 0 || sim->phase != PHASE_SAFETY || !to->host || node_paused(to)) return;
     COVER(sim, pauses);
     to->paused_until_us = sim->world.now_us + held_us;
 }
 
 /* When the target campaigns, the old leader no longer hears anybody, but clients still ask it. */
-void operators_takeover(struct sim_node *candidate)
+void operators_see_campaign(struct sim_node *candidate)
 {
     struct sim *sim = candidate->sim;
     struct sim_node *leader = node_leading(sim);
@@ -273,32 +269,32 @@ void operators_takeover(struct sim_node *candidate)
 void strike_forget(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);
-    unsigned asker = (unsigned)draw(sim, STREAM_FAULTS, sim->plan.nodes);
-    if (!sim->plan.settings.leases || !leader || leader->number == asker) return;
-    say(sim, "does not hear its leader:", &sim->nodes[asker]);
-    faults_part(sim, leader->number, asker);
-    sim->operators.asker = asker + 1;
-    sim->operators.hush_until_us = sim->world.now_us + 3 * sim->plan.election_us;
+    unsigned challenger = (unsigned)draw(sim, STREAM_FAULTS, sim->plan.nodes);
+    if (!sim->plan.settings.leases || !leader || leader->number == challenger) return;
+    describe_strike(sim, "does not hear its leader:", &sim->nodes[challenger]);
+    faults_part(sim, leader->number, challenger);
+    sim->operators.challenger = challenger + 1;
+    sim->operators.queries_only_until_us = sim->world.now_us + 3 * sim->plan.election_us;
 }
 
-bool operators_hush(const struct sim *sim)
+bool operators_want_queries(const struct sim *sim)
 {
-    return sim->world.now_us < sim->operators.hush_until_us;
+    return sim->world.now_us < sim->operators.queries_only_until_us;
 }
 
-void operators_asks(struct sim_node *candidate)
+void operators_see_pre_vote(struct sim_node *candidate)
 {
     struct sim *sim = candidate->sim;
     const struct sim_node *leader = node_leading(sim);
-    if (sim->operators.asker != candidate->number + 1 || sim->phase != PHASE_SAFETY) return;
-    sim->operators.asker = 0;
-    sim->operators.hush_until_us = 0;
+    if (sim->operators.challenger != candidate->number + 1 || sim->phase != PHASE_SAFETY) return;
+    sim->operators.challenger = 0;
+    sim->operators.queries_only_until_us = 0;
     if (!leader || leader == candidate) return;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         faults_part(sim, leader->number, n);
         if (node == candidate || node == leader || !node_up(node)) continue;
-        node->hurries = true;
+        node->restarts_at_once = true;
         world_push_to(node, 0, EVENT_KILL, 0);
     }
     clients_prefer(sim, leader->number);

@@ -52,73 +52,58 @@ static const struct option {
 
 /* Nodes may have different settings, as during a rolling restart. Each lifetime draws those that promises to a leader
  * depend on. No election timeout is shorter than the plan's, on which heartbeats and faults are based. */
-struct settings settings_of_life(struct sim *sim)
+struct settings settings_draw_for_boot(struct sim *sim)
 {
     struct settings settings = sim->plan.settings;
     if (!sim->plan.mixed) return settings;
-    settings.election_timeout_ms = (sim->plan.election_us + draw(sim, STREAM_LIVES, 2) * sim->plan.election_us) / 1000;
-    if (chance(sim, STREAM_LIVES, 250)) settings.leases = 0;
+    settings.election_timeout_ms =
+        (sim->plan.election_us + draw(sim, STREAM_BOOT_SETTINGS, 2) * sim->plan.election_us) / 1000;
+    if (chance(sim, STREAM_BOOT_SETTINGS, 250)) settings.leases = 0;
     return settings;
 }
 
-void settings_begin_orders(struct sim *sim)
+void settings_schedule(struct sim *sim)
 {
     if (sim->plan.settings_us == 0) return;
     world_push(&sim->world, draw(sim, STREAM_SETTINGS, sim->plan.settings_us), EVENT_SETTINGS, 0);
 }
 
 /* Mostly of one scope: an order that mixes scopes is refused. */
-static void wish(struct sim *sim, struct sim_wish *wish)
+static void send_change(struct sim *sim)
 {
+    struct sim_admin_request admin = {.action = ACTION_CONFIG};
+    struct sim_new_settings *change = &admin.change;
     unsigned wanted = 1 + (unsigned)draw(sim, STREAM_SETTINGS, SIM_CHANGES);
     bool mixed = chance(sim, STREAM_SETTINGS, 50);
-    for (unsigned tries = 0; wish->count < wanted && tries < 20; tries++) {
+    for (unsigned tries = 0; change->count < wanted && tries < 20; tries++) {
         const struct option *option = &options[draw(sim, STREAM_SETTINGS, OPTIONS)];
         const struct setting_row *row = settings_find(option->name);
         uint64_t value = option->values[draw(sim, STREAM_SETTINGS, 4)];
         assert(row != NULL);
         if (option->halves) value = value * settings_get(&sim->plan.settings, row) / 2;
         if (value < row->min) value = row->min;
-        if (wish->count > 0 && (row == wish->rows[0] || (row->scope != wish->rows[0]->scope && !mixed))) continue;
-        wish->rows[wish->count] = row;
-        wish->values[wish->count++] = value;
+        if (change->count > 0 && (row == change->rows[0] || (row->scope != change->rows[0]->scope && !mixed))) continue;
+        change->rows[change->count] = row;
+        change->values[change->count++] = value;
     }
+    sim_admin_send_anywhere(sim, STREAM_SETTINGS, admin);
 }
 
-static void order_one(struct sim *sim)
-{
-    uint64_t election_ms = sim->plan.election_us / 1000;
-    struct sim_order order = {.action = ACTION_CONFIG, .subject = NOBODY};
-    wish(sim, &order.wish);
-    order.timeout_ms = (uint32_t)draw_between(sim, STREAM_SETTINGS, election_ms, election_ms * 8);
-    const struct sim_node *asked = node_draw(sim, STREAM_SETTINGS, node_up);
-    if (!asked) return;
-    order.node = asked->number;
-    order_give(sim, &order);
-}
-
-void settings_on_order(struct sim *sim, struct sim_event *event)
+void settings_on_event(struct sim *sim, struct sim_event *event)
 {
     (void)event;
     if (sim->phase != PHASE_SAFETY) return;
     bool twice = chance(sim, STREAM_SETTINGS, TWICE);
-    order_one(sim);
-    if (twice) order_one(sim);
-    settings_begin_orders(sim);
+    send_change(sim);
+    if (twice) send_change(sim);
+    settings_schedule(sim);
 }
 
 /* {name: value}; a client's keys need not be sorted. */
-void settings_write_wish(const struct sim_wish *wish, struct buffer *out)
+void settings_write_request(const struct sim_new_settings *change, struct buffer *out)
 {
     struct mp_map map = mp_map_begin(out);
-    for (unsigned i = 0; i < wish->count; i++) mp_put_u64(&map, wish->rows[i]->name, wish->values[i]);
-}
-
-void settings_deinit(struct sim *sim)
-{
-    memory_free(sim->settings.seen);
-    memory_free(sim->settings.moments);
-    sim->settings = (struct sim_settings){0};
+    for (unsigned i = 0; i < change->count; i++) mp_put_u64(&map, change->rows[i]->name, change->values[i]);
 }
 
 /* ---- what is in force ---- */
@@ -144,7 +129,7 @@ static const struct sim_change *seen_at(const struct sim *sim, raft_index index,
     return NULL;
 }
 
-static bool lawful(const struct settings *before, const struct settings *after)
+static bool is_allowed(const struct settings *before, const struct settings *after)
 {
     bool touched =
         before->block_bytes_max != after->block_bytes_max || before->command_memory_max != after->command_memory_max;
@@ -156,10 +141,10 @@ void settings_follow(struct sim *sim, raft_index index, raft_term term)
 {
     struct sim_settings *settings = &sim->settings;
     const struct sim_change *seen = seen_at(sim, index, term);
-    struct settings before = *settings_behind(sim, index), after = before;
-    assert(seen != NULL); /* promises_see_entry has seen it */
+    struct settings before = *settings_in_force_after(sim, index), after = before;
+    assert(seen != NULL); /* check_entry_seen has seen it */
     settings_change_apply(&seen->change, &after);
-    if (!lawful(&before, &after)) {
+    if (!is_allowed(&before, &after)) {
         COVER(sim, settings_refused);
         return;
     }
@@ -169,7 +154,7 @@ void settings_follow(struct sim *sim, raft_index index, raft_term term)
     settings->moments[settings->moment_count++] = (struct sim_in_force){index, after};
 }
 
-const struct settings *settings_behind(const struct sim *sim, raft_index index)
+const struct settings *settings_in_force_after(const struct sim *sim, raft_index index)
 {
     for (size_t i = sim->settings.moment_count; i > 0; i--) {
         if (sim->settings.moments[i - 1].index <= index) return &sim->settings.moments[i - 1].settings;
@@ -183,7 +168,7 @@ const struct settings *settings_behind(const struct sim *sim, raft_index index)
 static void check_in_force(const struct sim_node *node, const struct settings *own, raft_index index,
                            const char *invariant, const char *who)
 {
-    const struct settings *wanted = settings_behind(node->sim, index);
+    const struct settings *wanted = settings_in_force_after(node->sim, index);
     unsigned count;
     const struct setting_row *rows = settings_rows(&count);
     for (unsigned i = 0; i < count; i++) {
@@ -205,41 +190,41 @@ void check_budget(const struct sim_node *node, raft_index index)
     check_in_force(node, &node->machine.settings, index - 1, "budget_agrees", "its machine");
 }
 
-static bool has(const struct settings *settings, const struct sim_wish *wish)
+static bool has(const struct settings *settings, const struct sim_new_settings *change)
 {
-    for (unsigned i = 0; i < wish->count; i++) {
-        if (settings_get(settings, wish->rows[i]) != wish->values[i]) return false;
+    for (unsigned i = 0; i < change->count; i++) {
+        if (settings_get(settings, change->rows[i]) != change->values[i]) return false;
     }
     return true;
 }
 
 /* A node's own settings are in force when it says so; the cluster's, once the reported index is applied. */
-void settings_judge(struct sim_node *node, struct sim_order *order, const struct reply *reply)
+void settings_judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
 {
     struct slice found;
-    const struct sim_wish *wish = &order->wish;
-    bool mixed = wish->count > 1 && wish->rows[1]->scope != wish->rows[0]->scope;
-    bool own = wish->rows[0]->scope == SETTING_NODE, sound = !mixed && wish->count > 0;
+    const struct sim_new_settings *change = &admin->change;
+    bool mixed = change->count > 1 && change->rows[1]->scope != change->rows[0]->scope;
+    bool own = change->rows[0]->scope == SETTING_NODE, sound = !mixed && change->count > 0;
     if (own) {
-        sound = sound && mp_map_get(reply->body, "id", &found) && has(host_settings(node->host), wish);
+        sound = sound && mp_map_get(reply->body, "id", &found) && has(host_settings(node->host), change);
         COVER(node->sim, settings_of_nodes);
     } else {
-        sound = sound && mp_get_u64(reply->body, "index", &order->taken_index);
+        sound = sound && mp_get_u64(reply->body, "index", &admin->taken_index);
     }
     if (sound) return;
-    violate(node->sim, node, "order_true", "%s is said to be %" PRIu64 ", and is not", wish->rows[0]->name,
-            wish->values[0]);
+    violate(node->sim, node, "admin_reply_true", "%s is said to be %" PRIu64 ", and is not", change->rows[0]->name,
+            change->values[0]);
 }
 
-void settings_judge_end(struct sim *sim, const struct sim_order *order)
+void settings_judge_end(struct sim *sim, const struct sim_admin_request *admin)
 {
-    if (order->outcome != OUTCOME_ANSWERED || order->wish.rows[0]->scope == SETTING_NODE) return;
-    raft_index index = order->taken_index;
+    if (admin->outcome != OUTCOME_ANSWERED || admin->change.rows[0]->scope == SETTING_NODE) return;
+    raft_index index = admin->taken_index;
     raft_term term = index < sim->ledger.record_count ? sim->ledger.records[index].committed_term : 0;
     const struct sim_change *seen = seen_at(sim, index, term);
-    bool same = seen != NULL && seen->change.count == order->wish.count && has(&seen->change.values, &order->wish) &&
-                has(settings_behind(sim, index), &order->wish);
+    bool same = seen != NULL && seen->change.count == admin->change.count &&
+                has(&seen->change.values, &admin->change) && has(settings_in_force_after(sim, index), &admin->change);
     if (same) return;
-    violate(sim, NULL, "order_true", "%s is said to be %" PRIu64 " from index %" PRIu64 " on, and is not",
-            order->wish.rows[0]->name, order->wish.values[0], index);
+    violate(sim, NULL, "admin_reply_true", "%s is said to be %" PRIu64 " from index %" PRIu64 " on, and is not",
+            admin->change.rows[0]->name, admin->change.values[0], index);
 }

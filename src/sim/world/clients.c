@@ -6,7 +6,7 @@
  * command and every query belongs to one known operation, whatever the app, even where bodies are equal.
  *
  * Some clients have several requests under way and retry. Then an operation is several attempts, each a request with
- * its own request id; what is known of the operation is kept with the first one.
+ * its own ticket; what is known of the operation is kept with the first one.
  */
 #include "sim/internal.h"
 
@@ -17,23 +17,19 @@
 #include <inttypes.h>
 #include <string.h>
 
-static void push_turn(struct sim *sim, unsigned client, uint64_t delay_us)
+void clients_schedule(struct sim *sim, unsigned client, uint64_t pause_us)
 {
+    if (pause_us == 0 && (sim->options.manual || sim->clients.scheduled[client])) return;
+    if (pause_us == 0) pause_us = draw(sim, STREAM_CLIENTS, sim->plan.think_max_us + 1);
     sim->clients.scheduled[client] = true;
-    world_push(&sim->world, delay_us, EVENT_CLIENT, 0)->number = client;
-}
-
-static void next_later(struct sim *sim, unsigned client)
-{
-    if (sim->options.manual || sim->clients.scheduled[client]) return;
-    push_turn(sim, client, draw(sim, STREAM_CLIENTS, sim->plan.think_most_us + 1));
+    world_push(&sim->world, pause_us, EVENT_CLIENT, 0)->number = client;
 }
 
 void clients_begin(struct sim *sim)
 {
     for (unsigned client = 0; client < sim->plan.clients; client++) {
         sim->clients.target[client] = (unsigned)draw(sim, STREAM_CLIENTS, sim->plan.founders);
-        next_later(sim, client);
+        clients_schedule(sim, client, 0);
     }
 }
 
@@ -41,7 +37,7 @@ void clients_begin(struct sim *sim)
 void clients_resume(struct sim *sim)
 {
     sim->clients.quiet = false;
-    for (unsigned client = 0; client < sim->plan.clients; client++) next_later(sim, client);
+    for (unsigned client = 0; client < sim->plan.clients; client++) clients_schedule(sim, client, 0);
 }
 
 /* Half of the clients ask this node next. */
@@ -59,24 +55,20 @@ static struct sim_op *root_of(struct sim *sim, const struct sim_op *op)
 }
 
 /* The body without its envelope. */
-static struct slice proper(const struct sim_op *op)
+static struct slice bare_body(const struct sim_op *op)
 {
     size_t envelope = op->kind == REQUEST_SESSION ? 0 : SIM_ENVELOPE;
     return slice_of(op->body + envelope, op->body_size - envelope);
 }
 
-static void record_op(struct sim *sim, enum sim_moment_kind kind, uint64_t number)
+static struct sim_moment_request moment_of(const struct sim_op *op)
 {
-    const struct sim_op *op = &sim->clients.ops[number - 1];
-    const struct sim_moment_request request = {op->client, op->kind, op->consistency, op->outcome, op->invoked_us};
-    struct sim_moment moment = {.number = number, .request = &request};
-    if (kind == MOMENT_ask) moment.body = proper(op);
-    record_moment(&sim->nodes[op->node], kind, moment);
+    return (struct sim_moment_request){op->client, op->kind, op->consistency, op->outcome, op->invoked_us};
 }
 
 static void count_outcome(struct sim *sim, const struct sim_op *op)
 {
-    struct sim_coverage *coverage = &sim->result->coverage;
+    struct sim_coverage *coverage = &sim->result.coverage;
     bool answered = op->outcome == OUTCOME_ANSWERED;
     if (op->kind == REQUEST_QUERY) {
         (*(answered ? &coverage->queries_ok : &coverage->queries_failed))++;
@@ -84,16 +76,16 @@ static void count_outcome(struct sim *sim, const struct sim_op *op)
     } else if (op->kind == REQUEST_SESSION) {
         coverage->session_requests_ok += answered;
     } else {
-        (*(answered                          ? &coverage->commands_ok
-           : op->outcome == OUTCOME_DEFINITE ? &coverage->commands_failed
-                                             : &coverage->commands_unknown))++;
+        coverage->commands_ok += answered;
+        coverage->commands_failed += op->outcome == OUTCOME_DEFINITE;
+        coverage->commands_unknown += op->outcome == OUTCOME_UNKNOWN;
     }
     /* Progress is an answered command; for an app that may have none, a linearizable query counts, too. */
     bool counts = op->kind == REQUEST_COMMAND || (sim->options.workload && op->consistency != CONSISTENCY_STALE);
     if (answered && counts && op->invoked_us >= sim->clients.phase_us) sim->clients.ok_since_phase++;
 }
 
-static void tell_workload(struct sim *sim, const struct sim_op *op, const struct reply *reply, raft_index shown)
+static void report_to_workload(struct sim *sim, const struct sim_op *op, const struct reply *reply, raft_index shown)
 {
     const struct sim_operation operation = {
         .number = get_u32(op->body),
@@ -101,7 +93,7 @@ static void tell_workload(struct sim *sim, const struct sim_op *op, const struct
         .node = op->node,
         .kind = op->kind,
         .consistency = op->consistency,
-        .body = proper(op),
+        .body = bare_body(op),
         .outcome = op->outcome,
         .code = reply ? reply->code : ERROR_OK,
         .reply = reply ? reply->body : slice_of(NULL, 0),
@@ -120,18 +112,18 @@ static void settle(struct sim *sim, uint64_t number, enum sim_outcome outcome, c
     struct sim_op *op = &clients->ops[number - 1];
     assert(op->outcome == OUTCOME_PENDING && outcome != OUTCOME_PENDING);
     op->outcome = outcome;
-    if (outcome == OUTCOME_DEFINITE) root_of(sim, op)->hopeful--;
+    if (outcome == OUTCOME_DEFINITE) root_of(sim, op)->live_attempts--;
     clients->pending--;
-    record_op(sim, MOMENT_settle, number);
+    RECORD(sim, &sim->nodes[op->node], settle, .number = number, .request = moment_of(op));
     if (!sim->options.manual && clients->waits_for[op->client] == number) {
         clients->waits_for[op->client] = 0;
-        if (!clients->quiet) next_later(sim, op->client);
+        if (!clients->quiet) clients_schedule(sim, op->client, 0);
     }
     count_outcome(sim, op);
-    if (sim->options.workload) tell_workload(sim, op, reply, shown);
+    if (sim->options.workload) report_to_workload(sim, op, reply, shown);
     memory_free(op->body);
     op->body = NULL;
-    if (op->regular) sim->own->settled(sim, number, outcome, reply);
+    if (op->retrying) sim->extension->settled(sim, number, outcome, reply);
 }
 
 void clients_end(struct sim *sim)
@@ -146,15 +138,13 @@ void clients_end(struct sim *sim)
 void clients_deinit(struct sim *sim)
 {
     memory_free(sim->clients.ops);
-    buffer_deinit(&sim->clients.body);
     buffer_deinit(&sim->clients.state);
     buffer_deinit(&sim->clients.live.reply);
 }
 
 /* ---- asking ---- */
 
-uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node,
-                      const struct sim_attempt *attempt)
+uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node, uint64_t first)
 {
     struct sim_clients *clients = &sim->clients;
     clients->ops = memory_grow(clients->ops, clients->count, &clients->capacity, sizeof *clients->ops);
@@ -162,16 +152,14 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
     uint64_t timeout_ms = draw_between(sim, STREAM_CLIENTS, election_ms, election_ms * 8);
     struct sim_op *op = &clients->ops[clients->count++];
     size_t envelope = ask->kind == REQUEST_SESSION ? 0 : SIM_ENVELOPE; /* the host reads session requests itself */
-    uint64_t first = attempt && attempt->first ? attempt->first : clients->count;
+    if (first == 0) first = clients->count;
     *op = (struct sim_op){
         .first = (uint32_t)first,
-        .regular = attempt != NULL,
         .kind = ask->kind,
         .consistency = ask->kind == REQUEST_QUERY ? ask->consistency : CONSISTENCY_LINEARIZABLE,
         .node = node,
         .client = client,
-        .lifetime = sim->nodes[node].lifetime,
-        .key = first < clients->count ? clients->ops[first - 1].key : clients->drawn_key,
+        .boot_id = sim->nodes[node].boot_id,
         .timeout_ms = ask->timeout_ms ? ask->timeout_ms : (uint32_t)timeout_ms,
         .invoked_us = sim->world.now_us,
         .body = memory_alloc(envelope + ask->body.size),
@@ -179,24 +167,12 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
         .body_hash = hash_bytes(ask->body.data, ask->body.size),
         .floor = clients->floor,
         .floor_ms = clients->floor_ms,
-        .least_ms = clocks_least_ms(sim),
-        .least_term = sim->clocks.term,
+        .min_ms = clocks_min_ms(sim),
+        .min_term = sim->clocks.term,
     };
-    uint64_t acknowledged;
-    if (attempt) {
-        op->once.session = attempt->session;
-        op->once.sequence = attempt->sequence;
-        op->once.place = attempt->place;
-        op->once.provenance = attempt->provenance;
-    }
-    if (envelope > 0) {
-        put_u32(op->body, op->first);
-        put_u32(op->body + 4, attempt ? attempt->salt : 0);
-    } else {
-        session_body_read(ask->body, &op->once.action, &acknowledged);
-    }
+    if (envelope > 0) put_u64(op->body, first);
     memcpy(op->body + envelope, ask->body.data, ask->body.size);
-    clients->ops[first - 1].hopeful++;
+    clients->ops[first - 1].live_attempts++;
     clients->pending++;
     return clients->count;
 }
@@ -209,7 +185,7 @@ static void submit_later(struct sim *sim, uint64_t number, uint64_t delay_us)
 /* From the test kit: the request arrives at once. */
 uint64_t clients_ask(struct sim *sim, unsigned node, const struct sim_ask *ask)
 {
-    uint64_t number = clients_send(sim, ask, 0, node, NULL);
+    uint64_t number = clients_send(sim, ask, 0, node, 0);
     submit_later(sim, number, 0);
     return number;
 }
@@ -220,7 +196,7 @@ static bool serves(const struct sim_node *node)
     if (sim->phase != PHASE_MAJORITY) return !node->idle;
     const struct sim_configuration *now = configuration_now(sim);
     bool member = !now || raft_configuration_find(&now->parsed, &node->id) != NULL;
-    return sim->healthy[node->number] && member && (node->disk.configuration || !node->spare);
+    return (sim->healthy >> node->number & 1) && member && (node->disk.configuration || !node->spare);
 }
 
 /* Any node that was started. While a healed majority must make progress, only its nodes that are members: others may
@@ -239,21 +215,21 @@ static bool draw_ask(struct sim *sim, unsigned client, struct sim_ask *ask)
 {
     const struct sim_workload *workload = sim->options.workload;
     if (!workload) {
-        sim->own->next(sim, ask);
+        sim->extension->next(sim, ask);
         return true;
     }
     uint64_t random = random_next(&sim->world.random[STREAM_CLIENTS]);
     return workload->next(workload->context, client, random, ask);
 }
 
-static void plain_turn(struct sim *sim, unsigned client, unsigned node)
+void clients_plain_turn(struct sim *sim, unsigned client, unsigned node)
 {
     struct sim_ask ask = {0};
     if (!draw_ask(sim, client, &ask)) {
-        next_later(sim, client);
+        clients_schedule(sim, client, 0);
         return;
     }
-    sim->clients.waits_for[client] = clients_send(sim, &ask, client, node, NULL);
+    sim->clients.waits_for[client] = clients_send(sim, &ask, client, node, 0);
     clients_dispatch(sim, sim->clients.waits_for[client]);
 }
 
@@ -262,44 +238,34 @@ void clients_on_client(struct sim *sim, struct sim_event *event)
     struct sim_clients *clients = &sim->clients;
     unsigned client = (unsigned)event->number;
     clients->scheduled[client] = false;
-    bool regular = clients->regular[client];
-    if (clients->quiet || (clients->waits_for[client] && !regular)) return;
+    bool retrying = clients->retrying[client];
+    if (clients->quiet || (clients->waits_for[client] && !retrying)) return;
     if (sim->phase != PHASE_SAFETY && client >= 2) return; /* two clients are enough to show progress */
     bool elsewhere = chance(sim, STREAM_CLIENTS, 300) || !serves(&sim->nodes[clients->target[client]]);
     if (elsewhere || !node_up(&sim->nodes[clients->target[client]])) choose_node(sim, client);
     struct sim_node *node = &sim->nodes[clients->target[client]];
-    uint64_t pause_us = 0;
-    bool up = node_up(node); /* else the connection is refused */
-    if (!regular && up) {
-        plain_turn(sim, client, node->number);
-        return;
-    }
-    /* A regular also sends plain requests, so that there is always progress, and goes on while it waits. */
-    bool plainly = regular && chance(sim, STREAM_ONCE, sim->phase == PHASE_SAFETY ? 200 : 700);
-    if (up && plainly && !clients->waits_for[client])
-        plain_turn(sim, client, node->number);
-    else if (up && !plainly)
-        pause_us = sim->own->turn(sim, client, node->number);
-    if (pause_us > 0)
-        push_turn(sim, client, pause_us);
+    if (retrying)
+        sim->extension->turn(sim, client, node->number);
+    else if (node_up(node))
+        clients_plain_turn(sim, client, node->number);
     else
-        next_later(sim, client);
+        clients_schedule(sim, client, 0); /* the connection is refused */
 }
 
 static void leave_out(struct sim *sim, uint64_t number)
 {
     struct sim_op *op = &sim->clients.ops[number - 1];
     op->outcome = OUTCOME_DEFINITE;
-    root_of(sim, op)->hopeful--;
+    root_of(sim, op)->live_attempts--;
     memory_free(op->body);
     op->body = NULL;
     sim->clients.pending--;
-    if (op->regular) {
-        sim->own->settled(sim, number, OUTCOME_DEFINITE, NULL);
+    if (op->retrying) {
+        sim->extension->settled(sim, number, OUTCOME_DEFINITE, NULL);
         return;
     }
     sim->clients.waits_for[op->client] = 0;
-    next_later(sim, op->client);
+    clients_schedule(sim, op->client, 0);
 }
 
 /* Unless the request is left out of the run. */
@@ -334,8 +300,8 @@ void clients_submit(struct sim_node *node, uint64_t request_id, const struct req
 
 void clients_on_submit(struct sim *sim, struct sim_event *event)
 {
-    if (event->number >= SIM_ORDERS) {
-        order_on_submit(sim, event);
+    if (event->number >= SIM_ADMIN_IDS) {
+        sim_admin_on_submit(sim, event);
         return;
     }
     struct sim_node *node = &sim->nodes[event->node];
@@ -344,11 +310,11 @@ void clients_on_submit(struct sim *sim, struct sim_event *event)
     struct request request = {
         .kind = op->kind,
         .consistency = op->consistency,
-        .session = op->regular ? op->once.session : 0,
-        .sequence = op->regular ? op->once.sequence : 0,
+        .session = op->session,
+        .sequence = op->sequence,
         .timeout_ms = op->timeout_ms,
         .body = slice_of(op->body, op->body_size),
-        .provenance = op->regular ? op->once.provenance : (struct provenance){0},
+        .provenance = op->provenance,
     };
     trace_event(sim, TRACE_SUBMIT, node->number, event->number, op->body_hash);
     TRACE(sim, node, "client %u asks %" PRIu64 ": %s%s, floor %" PRIu64, op->client, event->number, kind_text(op),
@@ -356,12 +322,9 @@ void clients_on_submit(struct sim *sim, struct sim_event *event)
           : op->consistency == CONSISTENCY_LEASE ? ", lease"
                                                  : "",
           op->floor);
-    if (op->regular && op->once.session) {
-        TRACE(sim, node, "... operation %" PRIu32 " in session %" PRIx64 ", number %" PRIx64, op->first,
-              op->once.session, op->once.sequence);
-    }
+
     op->submitted = root_of(sim, op)->submitted = true;
-    record_op(sim, MOMENT_ask, event->number);
+    RECORD(sim, node, ask, .number = event->number, .request = moment_of(op), .body = bare_body(op));
     clients_submit(node, event->number, &request, &op->due_us);
     bool cancel = chance(sim, STREAM_CLIENTS, sim->plan.cancels);
     if (cancel && !node->dying) {
@@ -372,35 +335,27 @@ void clients_on_submit(struct sim *sim, struct sim_event *event)
     node_leave(node);
 }
 
-/* Every request is answered by its timeout at the latest; a node that was paused gets a moment more. */
 void clients_on_overdue(struct sim *sim, struct sim_event *event)
 {
-    if (event->number >= SIM_ORDERS) {
-        order_on_overdue(sim, event);
-        return;
-    }
-    const struct sim_op *op = &sim->clients.ops[event->number - 1];
-    const struct sim_node *node = &sim->nodes[event->node];
-    if (op->outcome != OUTCOME_PENDING) return;
-    if (overdue_waits(sim, event, op->due_us)) return;
-    violate(sim, node, "answered",
-            "request %" PRIu64 " has no answer %" PRIu64 " us after it was made, with a timeout of %u ms",
-            event->number, sim->world.now_us - op->invoked_us, op->timeout_ms);
+    const struct sim_op *op = clients_find(sim, event->number);
+    if (!op)
+        sim_admin_on_overdue(sim, event);
+    else if (op->outcome == OUTCOME_PENDING)
+        clients_check_overdue(sim, event, op->due_us, kind_text(op));
 }
 
-/* The timeout is over only by the node's own clock, which may be slow, and a node that was paused gets a moment more.
- * true: checked again later. */
-bool overdue_waits(struct sim *sim, const struct sim_event *event, uint64_t due_us)
+/* A timeout passes by the node's own clock, which may be slow. A node that was paused gets a little more time. */
+void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint64_t due_us, const char *what)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    uint64_t grace = sim->plan.election_us, clock_us = node_clock_us(node), delay = 0;
+    uint64_t grace_us = sim->plan.election_us, clock_us = node_clock_us(node);
     if (clock_us < due_us)
-        delay = due_us - clock_us;
-    else if (node->paused_until_us > 0 && node->paused_until_us + grace > sim->world.now_us)
-        delay = grace;
-    if (delay == 0) return false;
-    world_push_to(node, delay, EVENT_OVERDUE, event->number);
-    return true;
+        world_push_to(node, due_us - clock_us, EVENT_OVERDUE, event->number);
+    else if (node->paused_until_us > 0 && node->paused_until_us + grace_us > sim->world.now_us)
+        world_push_to(node, grace_us, EVENT_OVERDUE, event->number);
+    else
+        violate(sim, node, "answered", "request %" PRIu64 " (%s) has no answer after its timeout",
+                event->number % SIM_ADMIN_IDS, what);
 }
 
 /* ---- what becomes of it ---- */
@@ -417,9 +372,8 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     trace_mix(sim, hash_bytes(reply->body.data, reply->body.size));
     TRACE(sim, node, "answers %" PRIu64 ": %s", request_id, error_name(reply->code));
-    record_moment(node, MOMENT_reply,
-                  (struct sim_moment){.number = request_id, .text = error_name(reply->code), .body = reply->body});
-    if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number || op->lifetime != node->lifetime ||
+    RECORD(node->sim, node, reply, .number = request_id, .text = error_name(reply->code), .body = reply->body);
+    if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number || op->boot_id != node->boot_id ||
         !op->submitted || request_id == sim->clients.submitting) {
         violate(sim, node, "answered_once", "an answer to %" PRIu64 ": not asked here, not waiting, or from within",
                 request_id);
@@ -431,7 +385,7 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
     settle(sim, request_id, outcome, reply, shown);
 }
 
-static void lose(struct sim_node *node, uint64_t number)
+void clients_lose(struct sim_node *node, uint64_t number)
 {
     const struct sim_op *op = clients_find(node->sim, number);
     if (op && op->node == node->number && op->outcome == OUTCOME_PENDING)
@@ -445,26 +399,25 @@ void clients_node_died(struct sim_node *node)
     size_t waiting = sim->options.manual ? sim->clients.count : sim->plan.clients;
     ledger_follow(node); /* other clients may yet see what it applied in its last call */
     for (size_t i = 0; i < waiting; i++) {
-        lose(node, sim->options.manual ? i + 1 : sim->clients.waits_for[i]);
-        if (sim->options.manual || !sim->clients.regular[i]) continue;
-        for (unsigned place = 0; place < SIM_TICKETS; place++)
-            lose(node, sim->own->request_id(sim, (unsigned)i, place));
+        clients_lose(node, sim->options.manual ? i + 1 : sim->clients.waits_for[i]);
+        if (!sim->options.manual && sim->clients.retrying[i]) sim->extension->lose(node, (unsigned)i);
     }
 }
 
-static void look_at_state(struct sim_node *node, raft_index index)
+void clients_check_state(struct sim_node *node, raft_index index)
 {
     struct sim *sim = node->sim;
     const struct sim_workload *workload = sim->options.workload;
     struct buffer *state = &sim->clients.state;
     char why[384] = "";
+    if (!workload || !workload->state) return;
     buffer_clear(state);
     node->machine.inner.encode(node->machine.inner.context, state);
     if (workload->state(workload->context, index, buffer_slice(state), why, sizeof why)) return;
     violate(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
 }
 
-void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body, bool lawful)
+void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body, bool allowed)
 {
     struct sim *sim = node->sim;
     struct sim_op *op = clients_find(sim, number);
@@ -473,29 +426,23 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
         violate(sim, NULL, "command_asked", "index %" PRIu64 " applies a command nobody asked for", index);
         return;
     }
-    if (node->machine.told_busy) return;                         /* it was not done */
-    if (op->applied && !(op->kind == REQUEST_KEYED && lawful)) { /* allowed once its key is forgotten */
+    if (node->machine.refused_busy) return;                       /* it was not done */
+    if (op->applied && !(op->kind == REQUEST_KEYED && allowed)) { /* allowed once its key is forgotten */
         violate(sim, NULL, "command_once", "command %" PRIu64 " is applied at %" PRIu64 " and at %" PRIu64, number,
                 op->applied, index);
     }
-    if (op->hopeful == 0) {
+    if (op->live_attempts == 0) {
         violate(sim, NULL, "definite_means_never",
                 "command %" PRIu64 " is applied at %" PRIu64 "; its client was told it was not done", number, index);
     }
     op->applied = index;
     sim->clients.applied++;
-    if (sim->own) sim->own->applied(sim, index, number, op->key);
+    if (sim->extension) sim->extension->applied(sim, index, number);
     const struct sim_workload *workload = sim->options.workload;
     if (workload && workload->applied)
         workload->applied(workload->context, number, index, sim->ledger.records[index].time_ms);
-    if (workload && workload->state && workload->state_every > 0 && sim->clients.applied % workload->state_every == 0)
-        look_at_state(node, index);
-}
-
-void clients_look(struct sim_node *node, raft_index index)
-{
-    const struct sim_workload *workload = node->sim->options.workload;
-    if (workload && workload->state) look_at_state(node, index);
+    if (workload && workload->state_every > 0 && sim->clients.applied % workload->state_every == 0)
+        clients_check_state(node, index);
 }
 
 #define SLACK_MS 10 /* by which a query may be behind the time */
@@ -508,10 +455,10 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
         return;
     }
     const struct sim_machine *machine = &node->machine;
-    bool old = machine->fsm && node->watch.term == op->least_term && machine->clock_ms + SLACK_MS < op->least_ms;
-    bool behind = old && (machine->due_ms < op->least_ms - SLACK_MS || machine->inner.saw_time(machine->fsm));
-    op->showings[op->showing++ % SIM_SHOWINGS] =
-        (struct sim_showing){machine->applied, reply_hash, machine->clock_ms, behind};
+    bool old = machine->fsm && node->watch.term == op->min_term && machine->clock_ms + SLACK_MS < op->min_ms;
+    bool behind = old && (machine->due_ms < op->min_ms - SLACK_MS || machine->inner.saw_time(machine->fsm));
+    op->runs[op->run_count++ % SIM_QUERY_RUNS] =
+        (struct sim_query_run){machine->applied, reply_hash, machine->clock_ms, behind};
 }
 
 /* Every acknowledged command is in the state. */
@@ -529,8 +476,7 @@ void clients_check_end(struct sim *sim)
         struct sim_node *node = &sim->nodes[n];
         if (node->host && (!newest || node->machine.applied > newest->machine.applied)) newest = node;
     }
-    if (newest && newest->machine.loaded && sim->options.workload && sim->options.workload->state)
-        look_at_state(newest, newest->machine.applied);
+    if (newest && newest->machine.loaded) clients_check_state(newest, newest->machine.applied);
 }
 
 struct sim_op *clients_find(struct sim *sim, uint64_t number)

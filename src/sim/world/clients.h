@@ -1,88 +1,51 @@
-/*
- * The clients: what is known of each request, and which answers are allowed.
- */
+/* The clients, and what is known of each of their requests. */
 #ifndef MOONCLAVE_SIM_WORLD_CLIENTS_H
 #define MOONCLAVE_SIM_WORLD_CLIENTS_H
 
-#include "sim/sim.h"
+#include "sim/world/node.h"
 
-/* ---- sessions and keys: what may become of a command in one (the cells of coverage.c) ---- */
+/* A submitted body begins with an envelope, which checks/machine.c removes: the operation's number (u32), and a salt
+ * (u32) that may differ between attempts, like arguments that a handler makes up. */
+#define SIM_ENVELOPE 8
 
-#define ONCE_TABLE(X) \
-    X(run, "is run") \
-    X(again, "is answered again") \
-    X(expired, "finds its session gone") \
-    X(forgotten, "is too old") \
-    X(reused, "is another under the same number") \
-    X(overloaded, "finds no room")
-
-enum once_verdict {
-#define X(name, text) ONCE_##name,
-    ONCE_TABLE(X)
-#undef X
-        ONCE_VERDICTS
-};
-
-#define SIM_CALLS   8 /* of a client, under way at once */
-#define SIM_TICKETS (SIM_CALLS + 1)
-
-struct sim_regular_op { /* of a regular's attempt, beside struct sim_op */
-    uint64_t session, sequence;
-    struct provenance provenance;
-    unsigned place;             /* of its key */
-    enum session_action action; /* of a session's request */
-    uint32_t verdicts;          /* of an operation: the verdicts on its entries, as bits */
-};
-
-/* ---- clients.c ---- */
-
-struct sim_attempt {            /* of a client that retries */
-    uint64_t first;             /* the number of its operation; 0: this is the first attempt */
-    uint64_t session, sequence; /* or the hash of its key */
-    unsigned place;             /* of its key */
-    struct provenance provenance;
-    uint32_t salt;
-};
-
-/* A run of a query, on any node: one of the allowed answers. */
-struct sim_showing {
-    raft_index version;  /* index of the last command in the state that it saw */
+/* One execution of a query, on any node. Its result is one of the replies that the client may get. */
+struct sim_query_run {
+    raft_index version;  /* the index of the last command in the state that it saw */
     uint64_t reply_hash; /* 0: none */
-    uint64_t time_ms;    /* of that state */
+    uint64_t time_ms;    /* the time of that state */
     bool behind;         /* the state was too old for this query */
 };
-#define SIM_SHOWINGS 16 /* the newest ones: a query is retried when its leader is lost or silent */
+#define SIM_QUERY_RUNS 16 /* the newest ones are kept: a query is retried when its leader is lost or silent */
 
-struct sim_op {       /* an attempt: request id and number are its place in the array + 1 */
-    uint32_t first;   /* the number of the operation, which is that of its first attempt */
-    uint32_t hopeful; /* of an operation: attempts that have not definitely failed */
+/* One attempt of an operation. Its number, which is also its request id, is its position in the array + 1. */
+struct sim_op {
+    uint32_t first;         /* the number of the first attempt, which keeps what is known of the whole operation */
+    uint32_t live_attempts; /* in the first attempt: how many attempts have not definitely failed */
     enum request_kind kind;
     enum consistency consistency;
     enum sim_outcome outcome;
     unsigned node, client;
-    uint32_t lifetime;
-    uint64_t key; /* of the own workload */
+    uint32_t boot_id;
     uint32_t timeout_ms;
+    uint64_t session, sequence; /* as in struct request */
+    struct provenance provenance;
     uint64_t invoked_us;
-    uint64_t due_us; /* the deadline, by the node's own clock */
+    uint64_t due_us; /* the deadline, on the node's own clock */
     uint8_t *body;   /* what is submitted, with the envelope; null once the outcome is known */
     size_t body_size;
     uint64_t body_hash; /* without the envelope */
-    raft_index floor;   /* newest index that had been shown to a client before */
-    uint64_t floor_ms;  /* the same for the time */
-    uint64_t least_ms;  /* the leader of least_term had reached this time before */
-    raft_term least_term;
-    raft_index applied; /* a command: the index where it took effect; 0: not applied */
-    union {
-        struct sim_showing showings[SIM_SHOWINGS]; /* a query: a ring */
-        struct sim_regular_op once;                /* of a regular, which sends no queries here */
-    };
-    unsigned showing;
-    bool submitted; /* has reached its node; of an operation: any attempt has */
-    bool regular;   /* of a client that retries */
+    raft_index floor;   /* the newest index that any client had been shown before this request */
+    uint64_t floor_ms;  /* the newest time that any client had been shown before this request */
+    uint64_t min_ms;    /* the leader of min_term had reached this time before this request */
+    raft_term min_term;
+    raft_index applied;                        /* the index where a command took effect; 0: it has not */
+    struct sim_query_run runs[SIM_QUERY_RUNS]; /* a ring */
+    unsigned run_count;
+    bool submitted; /* it has reached its node; in the first attempt: any attempt has */
+    bool retrying;  /* it comes from a client that retries (extension.h) */
 };
 
-/* The test kit's live request: one at a time. Its request ids count up from SIM_LIVE. */
+/* The test kit's live request. There is one at a time; their request ids count up from SIM_LIVE. */
 #define SIM_LIVE ((uint64_t)1 << 61)
 struct sim_live {
     uint64_t count;
@@ -94,65 +57,47 @@ struct sim_clients {
     struct sim_live live;
     struct sim_op *ops;
     size_t count, capacity;
-    raft_index floor;                 /* newest index shown by any finished request */
-    unsigned target[SIM_CLIENTS_MAX]; /* each client's node */
-    bool scheduled[SIM_CLIENTS_MAX];  /* a CLIENT event is pending */
-    bool regular[SIM_CLIENTS_MAX];    /* the client retries until it gets an answer */
-    bool quiet;                       /* no new requests */
-    uint64_t ok_since_phase;          /* commands invoked and acknowledged in this phase */
-    uint64_t phase_us;
-    uint64_t waits_for[SIM_CLIENTS_MAX]; /* each client's request id; 0: none */
-    uint64_t pending;                    /* operations with an unknown outcome */
-    uint64_t submitting; /* the request id being submitted, also of an order: no answer may come during that call */
-    uint64_t applied;    /* commands that took effect */
-    uint64_t drawn_key;  /* the own workload's: of the operation being made */
-    raft_index shown_at; /* the applied index at the node whose query is being judged */
-    uint64_t shown_ms, floor_ms; /* the time there; the latest time that was shown to a client */
-    struct buffer body, state;
+    unsigned target[SIM_CLIENTS_MAX];    /* each client's node */
+    bool scheduled[SIM_CLIENTS_MAX];     /* a CLIENT event is pending */
+    bool retrying[SIM_CLIENTS_MAX];      /* the extension drives this client */
+    uint64_t waits_for[SIM_CLIENTS_MAX]; /* each client's pending request; 0: none */
+    bool quiet;                          /* clients send no new requests */
+    uint64_t phase_us;                   /* when the phase began */
+    uint64_t ok_since_phase;             /* commands invoked and acknowledged since then */
+    uint64_t pending;                    /* requests without an outcome */
+    uint64_t submitting;                 /* the request id being submitted: no reply may come during that call */
+    uint64_t applied;                    /* commands that took effect */
+    raft_index floor, shown_at;          /* the newest index shown to any client; the one in the reply being judged */
+    uint64_t floor_ms, shown_ms;         /* the newest time shown to any client; the one in the reply being judged */
+    struct buffer state;                 /* scratch space for clients_check_state */
 };
 
 void clients_begin(struct sim *sim);
-void clients_resume(struct sim *sim);
-void clients_prefer(struct sim *sim, unsigned node);
-void clients_end(struct sim *sim); /* pending operations end as unknown */
+void clients_resume(struct sim *sim);                /* ends a quiet phase */
+void clients_prefer(struct sim *sim, unsigned node); /* half of the clients ask this node next */
+void clients_end(struct sim *sim);                   /* pending requests end as unknown */
 void clients_deinit(struct sim *sim);
-uint64_t clients_ask(struct sim *sim, unsigned node, const struct sim_ask *ask); /* from the test kit */
-/* Hands a request to the host; the caller ends the call with node_leave. *due_us: the deadline on the node's own
- * clock. */
-void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request, uint64_t *due_us);
-bool overdue_waits(struct sim *sim, const struct sim_event *event, uint64_t due_us);
-void clients_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
-void clients_node_died(struct sim_node *node);
-void clients_check_end(struct sim *sim);
-/* A command takes effect for the first time, on this node. */
-void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body,
-                     bool lawful); /* by the rules of sessions and keys */
-/* The state has changed without a command, so an app's workload checks it. */
-void clients_look(struct sim_node *node, raft_index index);
-/* A query is run for an operation. */
-void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash);
 struct sim_op *clients_find(struct sim *sim, uint64_t number); /* null: none */
+/* Schedules a client's next turn: after the pause, or with 0 after a drawn time, unless one is scheduled already. */
+void clients_schedule(struct sim *sim, unsigned client, uint64_t pause_us);
+void clients_plain_turn(struct sim *sim, unsigned client, unsigned node); /* sends the workload's next request */
 
-/* A submitted body begins with an envelope, which the watched machine removes: the operation's number (u32), and a salt
- * (u32) that may differ between attempts, as arguments do that a handler makes. */
-#define SIM_ENVELOPE 8
+/* Makes a request and returns its number. `first` is the number of the attempt that it repeats, or 0. */
+uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node, uint64_t first);
+void clients_dispatch(struct sim *sim, uint64_t number); /* sends it to its node, unless it is left out of the run */
+uint64_t clients_ask(struct sim *sim, unsigned node, const struct sim_ask *ask); /* for the test kit: arrives at once */
+/* Submits a request to the host, and sets *due_us to its deadline on the node's clock. The caller calls node_leave. */
+void clients_submit(struct sim_node *node, uint64_t request_id, const struct request *request, uint64_t *due_us);
+/* Handles the OVERDUE event of a request without a reply: checks again later, or reports a violation. */
+void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint64_t due_us, const char *what);
+void clients_reply(struct sim_node *node, uint64_t request_id, const struct reply *reply);
+void clients_lose(struct sim_node *node, uint64_t number); /* ends the request as unknown if it waits for this node */
+void clients_node_died(struct sim_node *node);
 
-/* Makes a request and returns its number. `attempt`: of a client that retries; the envelopes of all attempts have the
- * first one's number. Null: of any other client. */
-uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned client, unsigned node,
-                      const struct sim_attempt *attempt);
-void clients_dispatch(struct sim *sim, uint64_t number);                 /* sends it to its node */
-void cover_once(struct sim *sim, bool keyed, enum once_verdict verdict); /* coverage.c */
-
-/* ---- judge.c: is what a client was told true? ---- */
-
-/* The code depends on the moment or the node, not on the request. */
-bool judge_is_passing(enum error_code code);
-/* Has the machine refused a command for the moment, so that it was not done and may be sent again? An app's workload
- * judges the app's refusals itself. */
-bool judge_is_busy(const struct sim *sim, const struct reply *reply);
-/* Returns what the reply says of the operation, and the index that it shows. */
-enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply,
-                             raft_index *shown);
+/* A command takes effect for the first time. `allowed`: the rules of sessions and keys let it run. */
+void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body, bool allowed);
+void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash); /* a query has been executed */
+void clients_check_state(struct sim_node *node, raft_index index); /* runs the invariants of the app's workload */
+void clients_check_end(struct sim *sim);
 
 #endif

@@ -31,7 +31,7 @@ struct sim_packet {
     unsigned references;
     enum packet_kind kind;
     unsigned from, to;
-    uint32_t from_lifetime, to_lifetime;
+    uint32_t from_boot_id, to_boot_id;
     uint64_t incarnation; /* of the sender */
     bool trickles;        /* delayed on the way to a stranded node: partitions no longer stop it */
     uint64_t request_id;
@@ -59,32 +59,10 @@ static bool reaches(struct sim_node *node, unsigned to)
     return *connection(sim, node->number, to) && (sim->nodes[to].moves == 0 || node->wants[to]);
 }
 
-/* Without a connection, nothing is sent. */
-static void record_unsent(struct sim_node *node, unsigned to, const struct raft_message *message, const char *text)
-{
-    uint64_t number = record_message_number(node->sim);
-    record_packet(node->sim, MOMENT_send, node->number, to, number, message, text);
-    record_packet(node->sim, MOMENT_lost, node->number, to, number, message, "no connection");
-}
-
 static struct slice keep(struct sim_packet *packet, struct slice bytes)
 {
     buffer_append_slice(&packet->body, bytes);
     return buffer_slice(&packet->body);
-}
-
-/* The meta's configuration belongs to the core and is copied; the chunk is shared. */
-static void keep_chunk(struct sim_packet *packet)
-{
-    struct raft_install_snapshot *install = &packet->message.install_snapshot;
-    install->meta.configuration = keep(packet, install->meta.configuration);
-    struct raft_payload *chunk = &install->chunk;
-    if (chunk->blob) {
-        blob_ref(chunk->blob);
-    } else if (chunk->bytes.size > 0) {
-        chunk->blob = blob_new(chunk->bytes.data, chunk->bytes.size);
-        chunk->bytes = slice_of(chunk->blob->data, chunk->bytes.size);
-    }
 }
 
 static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool sent)
@@ -94,40 +72,34 @@ static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool 
         trace_message(sim, from, to, &packet->message, sent);
         return;
     }
+    unsigned route = from->number << 8 | to->number;
+    uint64_t hash = hash_bytes(packet->body.data, packet->body.size);
     if (packet->kind == PACKET_STATE_NOTE || packet->kind == PACKET_CLOCK_REQUEST) {
-        trace_event(sim, TRACE_STATE_NOTE, from->number << 8 | to->number,
-                    hash_bytes(packet->body.data, packet->body.size), sent);
-        TRACE(sim, sent ? from : to, "%s %s a %s", sent ? "sends to" : "receives from",
-              sent ? to->id.text : from->id.text, packet->kind == PACKET_STATE_NOTE ? "state note" : "clock request");
-        return;
+        trace_event(sim, TRACE_STATE_NOTE, route, hash, sent);
+    } else {
+        trace_event(sim, packet->kind == PACKET_FORWARD ? TRACE_FORWARD : TRACE_FORWARD_REPLY, route,
+                    packet->request_id, sent);
+        trace_mix(sim, hash);
     }
-    bool forward = packet->kind == PACKET_FORWARD;
-    trace_event(sim, forward ? TRACE_FORWARD : TRACE_FORWARD_REPLY, from->number << 8 | to->number, packet->request_id,
-                sent);
-    trace_mix(sim, hash_bytes(packet->body.data, packet->body.size));
-    TRACE(sim, sent ? from : to, "%s %s %s request id %" PRIu64 ": %s", sent ? "sends to" : "receives from",
-          sent ? to->id.text : from->id.text, forward ? "forward" : "reply", packet->request_id,
-          forward ? (packet->request.kind == REQUEST_QUERY ? "query" : "command") : error_name(packet->reply.code));
+    TRACE(sim, sent ? from : to, "%s %s %s %" PRIu64 " %s", sent ? "sends to" : "receives from",
+          sent ? to->id.text : from->id.text, packet_names[packet->kind], packet->request_id,
+          packet->kind == PACKET_REPLY ? error_name(packet->reply.code) : "");
 }
 
-static void record_way(struct sim *sim, const struct sim_packet *packet, enum sim_moment_kind kind, const char *text)
+/* Takes the caller's reference. */
+static void lose(struct sim *sim, struct sim_packet *packet, const char *why)
 {
-    bool message = packet->kind == PACKET_MESSAGE;
-    record_packet(sim, kind, packet->from, packet->to, packet->number, message ? &packet->message : NULL,
-                  kind == MOMENT_send && !message ? packet_names[packet->kind] : text);
-}
-
-static bool has_chunk(const struct sim_packet *packet)
-{
-    return packet->kind == PACKET_MESSAGE && packet->message.type == RAFT_INSTALL_SNAPSHOT &&
-           packet->message.install_snapshot.chunk.bytes.size > 0;
+    COVER(sim, dropped);
+    if (packet->message.type == RAFT_INSTALL_SNAPSHOT && packet->message.install_snapshot.chunk.bytes.size > 0)
+        COVER(sim, chunks_lost);
+    RECORD(sim, &sim->nodes[packet->from], lost, .peer = packet->to, .number = packet->number, .text = why);
+    network_packet_drop(packet);
 }
 
 static void push_packet(struct sim *sim, struct sim_packet *packet, bool calm)
 {
-    uint64_t delay = draw_between(sim, STREAM_NETWORK, sim->plan.latency_least_us, sim->plan.latency_most_us);
-    if (!calm && chance(sim, STREAM_NETWORK, sim->plan.late))
-        delay += draw(sim, STREAM_NETWORK, sim->plan.late_most_us);
+    uint64_t delay = draw_between(sim, STREAM_NETWORK, sim->plan.latency_min_us, sim->plan.latency_max_us);
+    if (!calm && chance(sim, STREAM_NETWORK, sim->plan.late)) delay += draw(sim, STREAM_NETWORK, sim->plan.late_max_us);
     if (delay > sim->plan.election_us) COVER(sim, late);
     world_push(&sim->world, delay, EVENT_DELIVER, packet->to)->data = packet;
 }
@@ -137,17 +109,15 @@ static void dispatch(struct sim *sim, struct sim_packet *packet)
 {
     bool calm = sim->network.calm[packet->from] && sim->network.calm[packet->to];
     trace_packet(sim, packet, true);
-    record_way(sim, packet, MOMENT_send, NULL);
+    RECORD(sim, &sim->nodes[packet->from], send, .peer = packet->to, .number = packet->number,
+           .message = packet->kind == PACKET_MESSAGE ? &packet->message : NULL, .text = packet_names[packet->kind]);
     if (sim->network.blocked[packet->from][packet->to] || (!calm && chance(sim, STREAM_NETWORK, sim->plan.drop))) {
-        COVER(sim, dropped);
-        if (has_chunk(packet)) COVER(sim, chunks_lost);
-        record_way(sim, packet, MOMENT_lost, sim->network.blocked[packet->from][packet->to] ? "cut off" : "dropped");
-        network_packet_drop(packet);
+        lose(sim, packet, sim->network.blocked[packet->from][packet->to] ? "cut off" : "dropped");
         return;
     }
     if (!calm && packet->kind == PACKET_MESSAGE && chance(sim, STREAM_NETWORK, sim->plan.duplicate)) {
         COVER(sim, duplicated);
-        record_way(sim, packet, MOMENT_double, NULL);
+        RECORD(sim, &sim->nodes[packet->from], double, .peer = packet->to, .number = packet->number);
         packet->references++;
         push_packet(sim, packet, calm);
     }
@@ -159,8 +129,11 @@ static struct sim_packet *packet_new(struct sim_node *from, const struct raft_id
 {
     const struct sim_node *to = node_find(from->sim, id);
     assert(to && to != from);
+    uint64_t number = ++from->sim->recorder.messages;
     if (!reaches(from, to->number)) {
-        record_unsent(from, to->number, message, packet_names[kind]);
+        RECORD(from->sim, from, send, .peer = to->number, .number = number, .message = message,
+               .text = packet_names[kind]);
+        RECORD(from->sim, from, lost, .peer = to->number, .number = number, .text = "no connection");
         return NULL;
     }
     struct sim_packet *packet = memory_alloc(sizeof *packet + entries * sizeof(struct raft_entry));
@@ -169,10 +142,10 @@ static struct sim_packet *packet_new(struct sim_node *from, const struct raft_id
         .kind = kind,
         .from = from->number,
         .to = to->number,
-        .from_lifetime = from->lifetime,
-        .to_lifetime = to->lifetime,
+        .from_boot_id = from->boot_id,
+        .to_boot_id = to->boot_id,
         .incarnation = from->disk.incarnation,
-        .number = record_message_number(from->sim),
+        .number = number,
     };
     return packet;
 }
@@ -182,7 +155,7 @@ void network_send(struct sim_node *node, const struct raft_message *message)
     struct sim *sim = node->sim;
     COVER(sim, messages);
     size_t count = message->type == RAFT_APPEND ? message->append.entry_count : 0;
-    sim->result->coverage.message_entries += count;
+    sim->result.coverage.message_entries += count;
     struct sim_packet *packet = packet_new(node, &message->to, PACKET_MESSAGE, count, message);
     if (!packet) {
         COVER(sim, dropped);
@@ -194,13 +167,18 @@ void network_send(struct sim_node *node, const struct raft_message *message)
         raft_entry_take(&packet->entries[i]);
     }
     if (message->type == RAFT_APPEND) packet->message.append.entries = packet->entries;
-    if (message->type == RAFT_INSTALL_SNAPSHOT) keep_chunk(packet);
+    if (message->type == RAFT_INSTALL_SNAPSHOT) {
+        struct raft_install_snapshot *install = &packet->message.install_snapshot;
+        install->meta.configuration = keep(packet, install->meta.configuration);
+        install->chunk = payload_keep(install->chunk);
+    }
     dispatch(sim, packet);
 }
 
-void network_forward(struct sim_node *node, const struct raft_id *to, uint64_t request_id,
-                     const struct request *request)
+void network_forward(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request)
 {
+    struct sim_node *node = node_port(context);
+    if (!node) return;
     COVER(node->sim, forwards);
     struct sim_packet *packet = packet_new(node, to, PACKET_FORWARD, 0, NULL);
     if (!packet) return;
@@ -210,9 +188,10 @@ void network_forward(struct sim_node *node, const struct raft_id *to, uint64_t r
     dispatch(node->sim, packet);
 }
 
-void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint64_t request_id,
-                           const struct reply *reply)
+void network_forward_reply(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply)
 {
+    struct sim_node *node = node_port(context);
+    if (!node) return;
     COVER(node->sim, forward_replies);
     struct sim_packet *packet = packet_new(node, to, PACKET_REPLY, 0, NULL);
     if (!packet) return;
@@ -222,15 +201,10 @@ void network_forward_reply(struct sim_node *node, const struct raft_id *to, uint
     dispatch(node->sim, packet);
 }
 
-void network_send_clock_request(struct sim_node *node, const struct raft_id *to)
+void network_send_state_note(void *context, const struct raft_id *to, struct slice note)
 {
-    COVER(node->sim, clock_requests);
-    struct sim_packet *packet = packet_new(node, to, PACKET_CLOCK_REQUEST, 0, NULL);
-    if (packet) dispatch(node->sim, packet);
-}
-
-void network_send_state_note(struct sim_node *node, const struct raft_id *to, struct slice note)
-{
+    struct sim_node *node = node_port(context);
+    if (!node) return;
     COVER(node->sim, state_notes);
     struct sim_packet *packet = packet_new(node, to, PACKET_STATE_NOTE, 0, NULL);
     if (!packet) return;
@@ -238,13 +212,22 @@ void network_send_state_note(struct sim_node *node, const struct raft_id *to, st
     dispatch(node->sim, packet);
 }
 
+void network_send_clock_request(void *context, const struct raft_id *to)
+{
+    struct sim_node *node = node_port(context);
+    if (!node) return;
+    COVER(node->sim, clock_requests);
+    struct sim_packet *packet = packet_new(node, to, PACKET_CLOCK_REQUEST, 0, NULL);
+    if (packet) dispatch(node->sim, packet);
+}
+
 /* The nodes that are at the wanted addresses now. */
 static void find_wanted(struct sim_node *node)
 {
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
         node->wants[n] = false;
-        for (size_t i = 0; i < node->call_count && n != node->number; i++) {
-            if (strcmp(node->calls[i].address, node->sim->nodes[n].address) == 0) node->wants[n] = true;
+        for (size_t i = 0; i < node->peer_count && n != node->number; i++) {
+            if (strcmp(node->peers[i].address, node->sim->nodes[n].address) == 0) node->wants[n] = true;
         }
     }
 }
@@ -257,12 +240,14 @@ static void hello_later(struct sim_node *node, unsigned to)
 
 /* A blank host knows only addresses; ids come with the hellos. When this is called again, the host's hello has
  * changed, and is repeated on open connections. */
-void network_peers(struct sim_node *node, const struct host_peer *peers, size_t count)
+void network_peers(void *context, const struct host_peer *peers, size_t count)
 {
+    struct sim_node *node = node_port(context);
+    if (!node) return;
     struct sim *sim = node->sim;
-    node->calls = memory_resize(node->calls, count + 1, sizeof *node->calls);
-    memcpy(node->calls, peers, count * sizeof *peers);
-    node->call_count = count;
+    node->peers = memory_resize(node->peers, count + 1, sizeof *node->peers);
+    memcpy(node->peers, peers, count * sizeof *peers);
+    node->peer_count = count;
     find_wanted(node);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (n != node->number && *connection(sim, node->number, n)) hello_later(node, n);
@@ -293,7 +278,7 @@ static bool receivable(struct sim *sim, const struct sim_packet *packet)
     const struct sim_node *node = &sim->nodes[packet->to];
     if (!node_up(node) || node->accepted[packet->from] != packet->incarnation) return false;
     if (sim->plan.cut_in_flight && !packet->trickles && sim->network.blocked[packet->from][packet->to]) return false;
-    return packet->kind == PACKET_MESSAGE || packet->to_lifetime == node->lifetime;
+    return packet->kind == PACKET_MESSAGE || packet->to_boot_id == node->boot_id;
 }
 
 void network_on_deliver(struct sim *sim, struct sim_event *event)
@@ -307,30 +292,18 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
         return;
     }
     if (!receivable(sim, packet)) {
-        COVER(sim, dropped);
-        if (has_chunk(packet)) COVER(sim, chunks_lost);
-        record_way(sim, packet, MOMENT_lost, "not taken in");
-        network_packet_drop(packet);
+        lose(sim, packet, "not taken in");
         return;
     }
     trace_packet(sim, packet, false);
-    record_way(sim, packet, MOMENT_receive, NULL);
-    if (packet->to_lifetime != node->lifetime || packet->from_lifetime != sim->nodes[packet->from].lifetime)
+    RECORD(sim, &sim->nodes[packet->from], receive, .peer = packet->to, .number = packet->number);
+    if (packet->to_boot_id != node->boot_id || packet->from_boot_id != sim->nodes[packet->from].boot_id)
         COVER(sim, across_restarts);
     struct identity from = {.incarnation = packet->incarnation, .cluster = node->heard_cluster[packet->from]};
     memcpy(from.id, sim->nodes[packet->from].id.text, sizeof from.id);
-    struct sim_received before;
     node_enter(node);
     switch (packet->kind) {
-    case PACKET_MESSAGE:
-        cover_received(node, &packet->message);
-        raft_term term = node->watch.term;
-        bool stranger = check_is_stranger(node, &packet->message);
-        check_receiving(node, &packet->message, &before);
-        host_receive(node->host, &from, &packet->message);
-        check_told(node, &packet->message, term, stranger);
-        check_received(node, &packet->message, &before);
-        break;
+    case PACKET_MESSAGE: check_delivery(node, &from, &packet->message); break;
     case PACKET_FORWARD: host_forwarded(node->host, &from, packet->request_id, &packet->request); break;
     case PACKET_REPLY: host_forward_reply(node->host, &from, packet->request_id, &packet->reply); break;
     case PACKET_CLOCK_REQUEST: host_receive_clock_request(node->host, &from); break;
@@ -340,29 +313,29 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
     network_packet_drop(packet);
 }
 
-static void tell_lost(struct sim_node *node, unsigned other)
+static void notify_lost(struct sim_node *node, unsigned other)
 {
     struct sim *sim = node->sim;
-    if (!node->owed[other] || !node_up(node)) return;
-    node->owed[other] = false;
+    if (!node->loss_pending[other] || !node_up(node)) return;
+    node->loss_pending[other] = false;
     trace_event(sim, TRACE_PEER_LOST, node->number, other, 0);
     TRACE(sim, node, "loses the connection to %s", sim->nodes[other].id.text);
-    record_pair(node, MOMENT_parted, other, NULL);
+    RECORD(sim, node, parted, .peer = other);
     node_enter(node);
     host_peer_lost(node->host, &sim->nodes[other].id);
     node_leave(node);
 }
 
 /* Nodes that hurry seldom compete for votes. So in a third of the seeds only the election timeouts decide. */
-static bool hides_ends(const struct sim *sim)
+static bool hides_refusals(const struct sim *sim)
 {
     return !sim->options.manual && sim->plan.weight[FAULT_refuse] == 0 && sim->options.seed % 2 == 1;
 }
 
-static void tell_gone(struct sim_node *node, const struct sim_node *peer)
+static void notify_gone(struct sim_node *node, const struct sim_node *peer)
 {
     struct sim *sim = node->sim;
-    tell_lost(node, peer->number);
+    notify_lost(node, peer->number);
     if (!node_up(node) || !host_raft(node->host)) return;
     struct raft_status status = node_status(node);
     const struct settings *settings = host_settings(node->host);
@@ -378,9 +351,9 @@ static void tell_gone(struct sim_node *node, const struct sim_node *peer)
     node_leave(node);
 }
 
-static void tell_reached(struct sim_node *node, const struct sim_node *peer)
+static void notify_reached(struct sim_node *node, const struct sim_node *peer)
 {
-    if (!node_up(node) || hides_ends(node->sim)) return;
+    if (!node_up(node) || hides_refusals(node->sim)) return;
     node_enter(node);
     host_peer_reached(node->host, &peer->id);
     node_leave(node);
@@ -408,7 +381,7 @@ static bool say_hello(struct sim_node *from, struct sim_node *to)
     trace_event(sim, TRACE_HELLO, from->number << 8 | to->number, hello.identity.cluster, code);
     TRACE(sim, to, "hears hello of %s cluster %" PRIx64 ": %s %s", from->id.text, hello.identity.cluster,
           error_name(code), code == ERROR_OK ? "" : error.text);
-    record_pair(to, MOMENT_hello, from->number, code == ERROR_OK ? "accepted" : error.text);
+    RECORD(sim, to, hello, .peer = from->number, .text = code == ERROR_OK ? "accepted" : error.text);
     if (code == ERROR_OK) return true;
     COVER(sim, hellos_refused);
     if (node_up(from)) {
@@ -419,11 +392,11 @@ static bool say_hello(struct sim_node *from, struct sim_node *to)
     return false;
 }
 
-static void owe_notice(struct sim *sim, unsigned number, unsigned other)
+static void notice_loss_later(struct sim *sim, unsigned number, unsigned other)
 {
     struct sim_node *node = &sim->nodes[number];
     if (!node_up(node)) return;
-    node->owed[other] = true;
+    node->loss_pending[other] = true;
     world_push_to(node, draw_between(sim, STREAM_NETWORK, 100, 5000), EVENT_PEER_LOST, other);
 }
 
@@ -431,20 +404,20 @@ static void owe_notice(struct sim *sim, unsigned number, unsigned other)
  * too. */
 static bool handshake(struct sim *sim, struct sim_node *a, struct sim_node *b)
 {
-    tell_lost(a, b->number);
-    tell_lost(b, a->number);
+    notify_lost(a, b->number);
+    notify_lost(b, a->number);
     if (!node_up(a) || !node_up(b) || !say_hello(a, b)) return false;
     if (!node_up(a) || !node_up(b)) return false;
     bool calm = sim->network.calm[a->number] && sim->network.calm[b->number];
     bool cut = !calm && chance(sim, STREAM_NETWORK, sim->plan.reset_in_hello);
     if (cut || !say_hello(b, a)) {
-        owe_notice(sim, b->number, a->number);
+        notice_loss_later(sim, b->number, a->number);
         return false;
     }
     if (!node_up(a) || !node_up(b)) return false;
     *connection(sim, a->number, b->number) = true;
-    tell_reached(a, b);
-    tell_reached(b, a);
+    notify_reached(a, b);
+    notify_reached(b, a);
     return true;
 }
 
@@ -460,7 +433,7 @@ static bool refuses(const struct sim *sim, const struct sim_node *peer, unsigned
 {
     if (sim->world.now_us < sim->network.refused_until_us[peer->number][caller]) return true;
     if (peer->host) return peer->stopping;
-    return sim->options.manual || (sim->options.seed + peer->number + peer->lifetime) % 3 != 0;
+    return sim->options.manual || (sim->options.seed + peer->number + peer->boot_id) % 3 != 0;
 }
 
 /* One attempt; repeated later if the other node cannot be reached now. */
@@ -475,9 +448,9 @@ void network_on_connect(struct sim *sim, struct sim_event *event)
     bool way = !node_paused(node) && !sim->network.blocked[node->number][to] && !sim->network.blocked[to][node->number];
     bool refused = way && refuses(sim, peer, node->number);
     bool reachable = way && !refused && node_up(peer) && !node_paused(peer);
-    if (refused && !hides_ends(sim)) tell_gone(node, peer);
+    if (refused && !hides_refusals(sim)) notify_gone(node, peer);
     if (reachable && handshake(sim, node, peer)) return;
-    if (node_up(node) && node->lifetime == event->lifetime) dial(node, to, reachable ? again * 4 : again);
+    if (node_up(node) && node->boot_id == event->boot_id) dial(node, to, reachable ? again * 4 : again);
 }
 
 /* A repeated hello has no order relative to other packets. It waits while the connection is blocked, and is dropped
@@ -496,7 +469,7 @@ void network_on_hello(struct sim *sim, struct sim_event *event)
 
 void network_on_peer_lost(struct sim *sim, struct sim_event *event)
 {
-    tell_lost(&sim->nodes[event->node], (unsigned)event->number);
+    notify_lost(&sim->nodes[event->node], (unsigned)event->number);
 }
 
 void network_packet_drop(void *memory)
@@ -505,8 +478,7 @@ void network_packet_drop(void *memory)
     if (--packet->references > 0) return;
     size_t count = packet->message.type == RAFT_APPEND ? packet->message.append.entry_count : 0;
     for (size_t i = 0; i < count; i++) raft_entry_drop(&packet->entries[i]);
-    if (packet->kind == PACKET_MESSAGE && packet->message.type == RAFT_INSTALL_SNAPSHOT)
-        blob_unref(packet->message.install_snapshot.chunk.blob);
+    if (packet->message.type == RAFT_INSTALL_SNAPSHOT) blob_unref(packet->message.install_snapshot.chunk.blob);
     buffer_deinit(&packet->body);
     memory_free(packet);
 }
@@ -518,8 +490,8 @@ void network_break(struct sim *sim, unsigned a, unsigned b)
     if (!*connection(sim, a, b)) return;
     COVER(sim, resets);
     *connection(sim, a, b) = false;
-    owe_notice(sim, a, b);
-    owe_notice(sim, b, a);
+    notice_loss_later(sim, a, b);
+    notice_loss_later(sim, b, a);
     network_dial_soon(&sim->nodes[a]);
     network_dial_soon(&sim->nodes[b]);
 }
@@ -533,15 +505,15 @@ void network_refuse(struct sim *sim, unsigned a, unsigned b, uint64_t length_us)
 void network_node_died(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    node->call_count = 0;
+    node->peer_count = 0;
     memset(node->wants, 0, sizeof node->wants);
     memset(node->dialing, 0, sizeof node->dialing);
     memset(node->accepted, 0, sizeof node->accepted);
-    memset(node->owed, 0, sizeof node->owed);
+    memset(node->loss_pending, 0, sizeof node->loss_pending);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (n == node->number || !*connection(sim, n, node->number)) continue;
         *connection(sim, n, node->number) = false;
-        owe_notice(sim, n, node->number);
+        notice_loss_later(sim, n, node->number);
         network_dial_soon(&sim->nodes[n]);
     }
 }

@@ -15,7 +15,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define RESTART_LEAST_US 1000
+#define RESTART_MIN_US 1000
 
 void node_init(struct sim *sim, unsigned number)
 {
@@ -33,31 +33,34 @@ void node_init(struct sim *sim, unsigned number)
 static void restart(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    if (node->held || node->wrecked || sim->phase == PHASE_OVER) return;
-    uint64_t most = node->hurries ? RESTART_LEAST_US : sim->plan.restart_most_us;
-    node->hurries = false;
-    node_start_after(node, draw_between(sim, STREAM_NODES, RESTART_LEAST_US, most));
+    if (node->held || node->abandoned || sim->phase == PHASE_OVER) return;
+    uint64_t max = node->restarts_at_once ? RESTART_MIN_US : sim->plan.restart_max_us;
+    node->restarts_at_once = false;
+    node_start_after(node, draw_between(sim, STREAM_NODES, RESTART_MIN_US, max));
 }
 
 /* The disk comes first, because the writes under way are in the host's memory. */
-static void bury(struct sim_node *node)
+static void end_process(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    trace_event(sim, TRACE_CRASH, node->number, node->lifetime, node->stopped);
+    trace_event(sim, TRACE_CRASH, node->number, node->boot_id, node->stopped);
     TRACE(sim, node, "%s", node->stopped ? "has stopped" : "is dead");
-    record_node(node, node->stopped ? MOMENT_stopped : MOMENT_crash, node->lifetime, 0, 0,
-                node->dying && !node->expects_fatal ? "in the middle of its effects" : NULL);
+    if (node->stopped)
+        RECORD(sim, node, stopped, .number = node->boot_id);
+    else
+        RECORD(sim, node, crash, .number = node->boot_id,
+               .text = node->dying && !node->expects_fatal ? "in the middle of its effects" : NULL);
     disk_crash(node);
     clients_node_died(node);
-    orders_node_died(node);
+    sim_admin_node_died(node);
     network_node_died(node);
-    node->steps_of_former_lives += host_counters(node->host).steps;
+    node->earlier_steps += host_counters(node->host).steps;
     host_free(node->host);
     machine_end(&node->machine);
     node->host = NULL;
     node->app = 0;
     node->watch = (struct sim_watch){0};
-    if (sim->own) sim->own->buried(node);
+    if (sim->extension) sim->extension->process_ended(node);
     bool removed = node->stopped && !node->stopping;
     if (removed) operators_retire(node);
     node->dying = node->stopping = node->stopped = node->turn_scheduled = node->expects_fatal = false;
@@ -72,10 +75,10 @@ static void bury(struct sim_node *node)
 void node_deinit(struct sim_node *node)
 {
     node->held = true;
-    if (node->host) bury(node);
-    memory_free(node->calls);
+    if (node->host) end_process(node);
+    memory_free(node->peers);
     disk_deinit(&node->disk);
-    lives_deinit(node);
+    incarnations_deinit(node);
 }
 
 void node_start_after(struct sim_node *node, uint64_t delay_us)
@@ -112,8 +115,7 @@ static uint64_t port_wall_ms(void *context)
     return WALL_BEGAN_MS + node->sim->world.now_us / 1000 + (uint64_t)node->wall_offset_ms;
 }
 
-/* Null once the process has crashed, which may happen at this call. */
-static struct sim_node *port(void *context)
+struct sim_node *node_port(void *context)
 {
     struct sim_node *node = context;
     if (node->dying) return NULL;
@@ -129,41 +131,33 @@ static struct sim_node *port(void *context)
 
 static void port_persist(void *context, const struct raft_persist *persist)
 {
-    struct sim_node *node = port(context);
+    struct sim_node *node = node_port(context);
     if (!node) return;
     trace_event(node->sim, TRACE_PERSIST, node->number, persist->sequence, persist->truncate_from);
     trace_mix(node->sim, persist->entry_count);
     TRACE(node->sim, node, "persist %" PRIu64 ": %s%s truncate %" PRIu64 " +%zu", persist->sequence,
           persist->has_hard_state ? "term and vote " : "", persist->has_hard_state ? persist->hard_state.vote.text : "",
           persist->truncate_from, persist->entry_count);
-    record_moment(
-        node, MOMENT_persist,
-        (struct sim_moment){.number = persist->sequence,
-                            .values = {persist->truncate_from, persist->entry_count, persist->has_hard_state}});
+    RECORD(node->sim, node, persist, .number = persist->sequence,
+           .values = {persist->truncate_from, persist->entry_count, persist->has_hard_state});
     check_persist(node, persist);
     disk_note_persist(node, persist);
 }
 
 static void port_bootstrap(void *context, struct slice configuration, uint64_t cluster)
 {
-    struct sim_node *node = port(context);
+    struct sim_node *node = node_port(context);
     if (!node) return;
     trace_event(node->sim, TRACE_BOOTSTRAP, node->number, cluster, configuration.size);
     TRACE(node->sim, node, "bootstraps cluster %" PRIx64, cluster);
-    record_node(node, MOMENT_bootstrap, 0, 0, 0, NULL);
+    RECORD(node->sim, node, bootstrap, .number = 0);
     check_bootstrap(node, configuration);
     disk_note_bootstrap(node, configuration, cluster);
 }
 
-static void port_log_read(void *context, uint64_t token, raft_index first, raft_index last, size_t max_bytes)
-{
-    struct sim_node *node = port(context);
-    if (node) disk_note_read(node, token, first, last, max_bytes);
-}
-
 static void port_snapshot(void *context, const struct host_snapshot_job *job)
 {
-    struct sim_node *node = port(context);
+    struct sim_node *node = node_port(context);
     if (!node) return;
     trace_event(node->sim, TRACE_SNAPSHOT, node->number, (uint64_t)job->kind << 32 | job->token, job->meta.index);
     trace_mix(node->sim, job->offset ^ job->up_to << 20);
@@ -173,51 +167,15 @@ static void port_snapshot(void *context, const struct host_snapshot_job *job)
 
 static void port_send(void *context, const struct raft_message *message)
 {
-    struct sim_node *node = port(context);
-    if (!node || !divergence_may_send(node, message)) return;
+    struct sim_node *node = node_port(context);
+    if (!node) return;
     check_send(node, message);
     network_send(node, message);
 }
 
-static void port_forward(void *context, const struct raft_id *to, uint64_t request_id, const struct request *request)
+static void port_consistency(void *context, enum host_consistency consistency)
 {
-    struct sim_node *node = port(context);
-    if (node) network_forward(node, to, request_id, request);
-}
-
-static void port_forward_reply(void *context, const struct raft_id *to, uint64_t request_id, const struct reply *reply)
-{
-    struct sim_node *node = port(context);
-    if (node) network_forward_reply(node, to, request_id, reply);
-}
-
-static void port_send_clock_request(void *context, const struct raft_id *to)
-{
-    struct sim_node *node = port(context);
-    if (node) network_send_clock_request(node, to);
-}
-
-static void port_send_state_note(void *context, const struct raft_id *to, struct slice note)
-{
-    struct sim_node *node = port(context);
-    if (node) network_send_state_note(node, to, note);
-}
-
-static void port_peers(void *context, const struct host_peer *peers, size_t count)
-{
-    struct sim_node *node = port(context);
-    if (node) network_peers(node, peers, count);
-}
-
-static void port_applying(void *context, raft_index index)
-{
-    struct sim_node *node = context;
-    if (!node->dying) node->sim->own->applying(node, index);
-}
-
-static void port_mark(void *context, enum host_consistency consistency)
-{
-    struct sim_node *node = port(context);
+    struct sim_node *node = node_port(context);
     if (node) node->disk.consistency = consistency;
 }
 
@@ -241,48 +199,40 @@ static void port_timer(void *context, uint64_t at_us)
 
 static void port_reply(void *context, uint64_t request_id, const struct reply *reply)
 {
-    struct sim_node *node = port(context);
-    if (!node || request_id >= SIM_CHOICES) return;
-    if (request_id >= SIM_SKIPS)
-        node->sim->own->reply(node, request_id, reply);
-    else if (request_id >= SIM_ORDERS)
-        order_reply(node, request_id, reply);
+    struct sim_node *node = node_port(context);
+    if (!node) return;
+    if (request_id >= SIM_ADMIN_IDS)
+        sim_admin_reply(node, request_id, reply);
     else
         clients_reply(node, request_id, reply);
 }
 
 static void port_role(void *context, enum raft_role role, raft_term term, const struct raft_id *leader)
 {
-    struct sim_node *node = port(context);
+    struct sim_node *node = node_port(context);
     if (!node) return;
     trace_event(node->sim, TRACE_ROLE, node->number, (uint64_t)role, term);
     TRACE(node->sim, node, "is %s of term %" PRIu64 ", leader %s", raft_role_name(role), term, leader->text);
-    record_role(node, role, term, leader);
+    RECORD(node->sim, node, role, .peer = record_node_number(node->sim, leader) - 1, .number = term, .values = {role});
     check_role(node, role, term);
 }
 
 static void port_loaded(void *context, struct slice bundle, struct slice config)
 {
-    struct sim_node *node = port(context);
+    struct sim_node *node = node_port(context);
     (void)config;
     if (node) node->app = versions_find(node->sim, bundle);
-}
-
-static void port_policy(void *context, uint64_t request_id, struct slice view)
-{
-    struct sim_node *node = port(context);
-    if (node) policy_note(node, request_id, view);
 }
 
 /* All writes are done, unless that takes longer than the stop timeout. A host that stops without being asked was
  * removed. */
 static void port_stopped(void *context)
 {
-    struct sim_node *node = port(context);
+    struct sim_node *node = node_port(context);
     if (!node) return;
     size_t writes = 0;
     for (size_t i = 0; i < node->disk.count; i++) {
-        enum sim_disk_op_kind kind = node->disk.ops[node->disk.head + i].kind;
+        enum sim_disk_op_kind kind = node->disk.ops[i].kind;
         if (kind == DISK_PERSIST || kind == DISK_BOOTSTRAP) writes++;
     }
     trace_event(node->sim, TRACE_STOP, node->number, writes, 0);
@@ -301,12 +251,13 @@ static void port_fatal(void *context, const struct error *error)
     if (node->dying) return;
     trace_event(node->sim, TRACE_FATAL, node->number, error->code, 0);
     TRACE(node->sim, node, "gives up: %s", error->text);
-    record_node(node, MOMENT_fatal, (uint64_t)error->code, 0, 0, error->text);
+    RECORD(node->sim, node, fatal, .number = (uint64_t)error->code, .text = error->text);
     if (error->code == ERROR_CORRUPT) node->refused = true;
     bool exhausted = node->machine.fsm && fsm_exhausted(node->machine.fsm);
     if (exhausted) COVER(node->sim, fsm_exhausted);
     bool damaged = error->code == ERROR_INTERNAL && node->machine.damaged; /* the only voter */
-    bool turned_away = error->code == ERROR_WIPED && node->spare && node->former_count > 0 && !node->disk.configuration;
+    bool turned_away =
+        error->code == ERROR_WIPED && node->spare && node->previous_count > 0 && !node->disk.configuration;
     bool refused = error->code == ERROR_MEMBERSHIP_DENIED && node->spare && !node->disk.configuration &&
                    node->sim->plan.policy != SIM_POLICY_NONE;
     if (!node->expects_fatal && !damaged && !exhausted && !turned_away && !refused)
@@ -314,49 +265,51 @@ static void port_fatal(void *context, const struct error *error)
     node->dying = true;
 }
 
+/* No state diverges unless the extension makes it, which then replaces this port. */
+static void port_event(void *context, enum event_type type, struct slice data)
+{
+    struct sim_node *node = context;
+    (void)data;
+    if (type == EVENT_DIVERGENCE && !node->dying)
+        violate(node->sim, node, "divergence_true", "reports a divergence, although its state is right");
+}
+
 static void port_log(void *context, enum log_level level, const char *text)
 {
     struct sim_node *node = context;
     TRACE(node->sim, node, "log %s: %s", log_level_name(level), text);
-    record_node(node, MOMENT_log, 0, (uint64_t)level, 0, text);
+    RECORD(node->sim, node, log, .values = {(uint64_t)level}, .text = text);
 }
 
-static void make_ports(struct sim_node *node, struct host_ports *ports)
-{
-    *ports = (struct host_ports){
-        .context = node,
-        .now_us = port_now_us,
-        .wall_ms = port_wall_ms,
-        .persist = port_persist,
-        .bootstrap = port_bootstrap,
-        .log_read = port_log_read,
-        .snapshot = port_snapshot,
-        .send = port_send,
-        .forward = port_forward,
-        .forward_reply = port_forward_reply,
-        .send_clock_request = port_send_clock_request,
-        .send_state_note = port_send_state_note,
-        .peers = port_peers,
-        .applying = node->sim->own ? port_applying : NULL,
-        .store_consistency = port_mark,
-        .event = divergence_see_event,
-        .timer = port_timer,
-        .reply = port_reply,
-        .role = port_role,
-        .loaded = port_loaded,
-        .policy = node->sim->plan.policy != SIM_POLICY_NONE ? port_policy : NULL,
-        .stopped = port_stopped,
-        .fatal = port_fatal,
-        .log = port_log,
-    };
-}
+static const struct host_ports node_ports = {
+    .now_us = port_now_us,
+    .wall_ms = port_wall_ms,
+    .persist = port_persist,
+    .bootstrap = port_bootstrap,
+    .log_read = disk_note_read,
+    .snapshot = port_snapshot,
+    .send = port_send,
+    .forward = network_forward,
+    .forward_reply = network_forward_reply,
+    .send_state_note = network_send_state_note,
+    .send_clock_request = network_send_clock_request,
+    .peers = network_peers,
+    .store_consistency = port_consistency,
+    .event = port_event,
+    .timer = port_timer,
+    .reply = port_reply,
+    .role = port_role,
+    .loaded = port_loaded,
+    .stopped = port_stopped,
+    .fatal = port_fatal,
+    .log = port_log,
+};
 
 void node_on_start(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    if (node->host || node->held || node->wrecked || node->idle) return;
-    node->lifetime++;
-    node->watch = (struct sim_watch){0};
+    if (node->host || node->held || node->abandoned || node->idle) return;
+    node->boot_id++;
     begin_clock(node);
     if (!disk_begin(node)) {
         TRACE(sim, node, "does not start");
@@ -364,21 +317,21 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         return;
     }
     COVER(sim, starts);
-    trace_event(sim, TRACE_START, node->number, node->lifetime, node->disk.log.count);
-    TRACE(sim, node, "starts for the %u. time, term %" PRIu64 ", log %zu", node->lifetime, node->disk.hard_state.term,
+    trace_event(sim, TRACE_START, node->number, node->boot_id, node->disk.log.count);
+    TRACE(sim, node, "starts for the %u. time, term %" PRIu64 ", log %zu", node->boot_id, node->disk.hard_state.term,
           node->disk.log.count);
-    record_node(node, MOMENT_start, node->lifetime, node->disk.hard_state.term, node->disk.log.count, NULL);
+    RECORD(node->sim, node, start, .number = node->boot_id,
+           .values = {node->disk.hard_state.term, node->disk.log.count});
 
-    const char *peers[SIM_NODES_MAX], *doors[SIM_NODES_MAX];
-    for (unsigned n = 0; n < sim->plan.founders; n++) peers[n] = sim->nodes[n].address;
-    bool listed = !node->spare && (!node->disk.configuration ||
-                                   chance(sim, STREAM_NODES, 500)); /* a member may start without --peers */
-    unsigned door_count = node->spare ? operators_doors(node, doors) : 0, peer_count = sim->plan.founders;
+    const char *peers[SIM_NODES_MAX], *join[SIM_NODES_MAX];
+    for (unsigned n = 0; n < sim->plan.nodes; n++) peers[n] = sim->nodes[n].address;
+    /* A member may start without --peers. */
+    bool listed = !node->spare && (!node->disk.configuration || chance(sim, STREAM_NODES, 500));
+    unsigned join_count = node->spare ? operators_join_addresses(node, join) : 0, peer_count = sim->plan.founders;
     if (sim->moved && node->disk.configuration) { /* a member is started with the present addresses */
         listed = true;
-        door_count = 0;
+        join_count = 0;
         peer_count = sim->plan.nodes;
-        for (unsigned n = 0; n < peer_count; n++) peers[n] = sim->nodes[n].address;
     }
     static const uint8_t empty_map[] = {0x80};
     struct host_options options = {
@@ -386,25 +339,24 @@ void node_on_start(struct sim *sim, struct sim_event *event)
         .address = node->address,
         .peers = listed ? peers : NULL,
         .peer_count = listed ? peer_count : 0,
-        .join = door_count > 0 ? doors : NULL,
-        .join_count = door_count,
+        .join = join_count > 0 ? join : NULL,
+        .join_count = join_count,
         .bundle = buffer_slice(&sim->bundle),
         .config = slice_of(empty_map, sizeof empty_map),
-        .first_configuration = node->disk.configuration
-                                   ? slice_of(node->disk.configuration->data, node->disk.configuration->size)
-                                   : (struct slice){0},
+        .first_configuration = disk_configuration(&node->disk),
         .platform = {.lua = "5.4.4"},
         .seed = random_next(&sim->world.random[STREAM_NODES]),
-        .crash_marker = sim->own ? sim->own->deaths(node) : (struct host_crash_marker){0},
         .consistency = node->disk.consistency,
         .apply_slice_us = (size_t)sim->plan.apply_slice_us,
     };
     memcpy(options.identity.id, node->id.text, sizeof options.identity.id);
-    struct host_ports ports;
+    struct host_ports ports = node_ports;
+    ports.context = node;
+    if (sim->plan.policy != SIM_POLICY_NONE) ports.policy = policy_note;
     struct machine machine;
-    make_ports(node, &ports);
     machine_begin(&node->machine, node, &machine);
-    struct settings settings = settings_of_life(sim);
+    if (sim->extension) sim->extension->boot(node, &options, &ports, &machine);
+    struct settings settings = settings_draw_for_boot(sim);
     node->host = host_new(&options, &settings, &ports, &machine);
     struct raft_durable durable;
     disk_durable(&node->disk, &durable);
@@ -421,7 +373,7 @@ static void end_of_call(struct sim_node *node)
 {
     node->inside = false;
     if (node->dying || node->stopped) {
-        bury(node);
+        end_process(node);
         return;
     }
     check_node(node);
@@ -484,12 +436,12 @@ void node_leave(struct sim_node *node)
     struct sim *sim = node->sim;
     end_of_call(node);
     if (!node->host || node->turn_scheduled || sim->over) return;
-    if (sim->plan.turn_most_us == 0) {
+    if (sim->plan.turn_max_us == 0) {
         turn(node);
         return;
     }
     node->turn_scheduled = true;
-    uint64_t delay = draw(sim, STREAM_NODES, sim->plan.turn_most_us + 1);
+    uint64_t delay = draw(sim, STREAM_NODES, sim->plan.turn_max_us + 1);
     world_push_to(node, delay, EVENT_TURN, 0);
 }
 
@@ -497,7 +449,7 @@ void node_crash(struct sim_node *node)
 {
     if (!node->host) return;
     COVER(node->sim, crashes);
-    bury(node);
+    end_process(node);
 }
 
 uint64_t node_clock_us(const struct sim_node *node)

@@ -22,9 +22,9 @@
 static const struct {
     const char *name;
     unsigned in_seed;
-    unsigned weight_most;
+    unsigned weight_max;
 } faults[FAULTS] = {
-#define X(name, in_seed, weight_most) [FAULT_##name] = {#name, in_seed, weight_most},
+#define X(name, in_seed, weight_max) [FAULT_##name] = {#name, in_seed, weight_max},
     SIM_FAULT_TABLE(X)
 #undef X
 };
@@ -73,14 +73,14 @@ static void calm_down(struct sim_plan *plan, uint32_t calm)
     if (CALM(duplicates)) plan->duplicate = 0;
     if (CALM(late)) plan->late = 0;
     if (CALM(resets)) plan->reset_in_hello = 0;
-    if (CALM(jitter)) plan->latency_most_us = plan->latency_least_us;
+    if (CALM(jitter)) plan->latency_max_us = plan->latency_min_us;
     if (CALM(slow_writes)) {
-        plan->write_most_us = plan->write_least_us;
+        plan->write_max_us = plan->write_min_us;
         plan->slow_write = 0;
         plan->sluggish_us = 0;
     }
-    if (CALM(slow_reports)) plan->report_most_us = 0;
-    if (CALM(slow_turns)) plan->turn_most_us = plan->reading_clock_us = 0;
+    if (CALM(slow_reports)) plan->report_max_us = 0;
+    if (CALM(slow_turns)) plan->turn_max_us = plan->reading_clock_us = 0;
     if (CALM(drift)) plan->clock_drift_ppm = 0;
     if (CALM(cancels)) plan->cancels = 0;
     if (CALM(settings)) {
@@ -136,13 +136,13 @@ static void draw_snapshots(struct sim *sim)
 static void draw_network(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
-    plan->latency_least_us = draw_between(sim, STREAM_PLAN, 20, 200);
-    plan->latency_most_us = plan->latency_least_us + draw(sim, STREAM_PLAN, plan->election_us / 8);
+    plan->latency_min_us = draw_between(sim, STREAM_PLAN, 20, 200);
+    plan->latency_max_us = plan->latency_min_us + draw(sim, STREAM_PLAN, plan->election_us / 8);
     plan->drop = (unsigned)ONE_OF(sim, 0, 0, 10, 50, 200);
     plan->duplicate = (unsigned)ONE_OF(sim, 0, 0, 20, 200);
     plan->late = (unsigned)ONE_OF(sim, 0, 10, 50, 150);
     if (sim->options.late) plan->late = 500;
-    plan->late_most_us = plan->election_us * ONE_OF(sim, 1, 3, 8);
+    plan->late_max_us = plan->election_us * ONE_OF(sim, 1, 3, 8);
     plan->reset_in_hello = (unsigned)ONE_OF(sim, 0, 0, 50);
     plan->cut_in_flight = chance(sim, STREAM_PLAN, 500);
 }
@@ -162,20 +162,20 @@ static void draw_leases(struct sim *sim)
 static void draw_disk_and_nodes(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
-    plan->write_least_us = draw_between(sim, STREAM_PLAN, 20, 200);
-    plan->write_most_us = plan->write_least_us + draw(sim, STREAM_PLAN, plan->election_us / ONE_OF(sim, 3, 8, 8, 50));
-    plan->report_most_us = ONE_OF(sim, 0, 20, plan->election_us / 20);
+    plan->write_min_us = draw_between(sim, STREAM_PLAN, 20, 200);
+    plan->write_max_us = plan->write_min_us + draw(sim, STREAM_PLAN, plan->election_us / ONE_OF(sim, 3, 8, 8, 50));
+    plan->report_max_us = ONE_OF(sim, 0, 20, plan->election_us / 20);
     plan->slow_write = (unsigned)ONE_OF(sim, 0, 0, 10, 100);
     plan->store_dies = (unsigned)ONE_OF(sim, 0, 1, 5);
     plan->open_fails = (unsigned)ONE_OF(sim, 0, 0, 50, 200);
     plan->page_size = (uint32_t)ONE_OF(sim, 512, 1024, 4096);
     plan->checkpoint_pages = (uint32_t)ONE_OF(sim, 4, 16, 60);
-    plan->turn_most_us = ONE_OF(sim, 0, 0, 50, plan->election_us / 40);
+    plan->turn_max_us = ONE_OF(sim, 0, 0, 50, plan->election_us / 40);
     plan->reading_clock_us = ONE_OF(sim, 0, 0, 3);
     plan->apply_slice_us = ONE_OF(sim, 0, 1, 500);
     plan->clock_drift_ppm = (unsigned)ONE_OF(sim, 0, 200, 30000);
-    plan->restart_most_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5) + 1000;
-    if (chance(sim, STREAM_PLAN, 300)) plan->restart_most_us = plan->election_us / 8 + 1000;
+    plan->restart_max_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5) + 1000;
+    if (chance(sim, STREAM_PLAN, 300)) plan->restart_max_us = plan->election_us / 8 + 1000;
     draw_leases(sim);
 }
 
@@ -183,25 +183,24 @@ static void draw_clients(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
     plan->clients = (unsigned)ONE_OF(sim, 1, 3, 6, 8, 20);
-    plan->think_most_us = plan->election_us / ONE_OF(sim, 1, 2, 4, 16);
+    plan->think_max_us = plan->election_us / ONE_OF(sim, 1, 2, 4, 16);
     plan->queries = (unsigned)ONE_OF(sim, 200, 400, 700);
-    plan->stale = 50;
     plan->lease = (unsigned)ONE_OF(sim, 300, 700);
     plan->cancels = (unsigned)ONE_OF(sim, 0, 0, 20);
-    plan->padding_most = (size_t)ONE_OF(sim, 0, 40, 200);
+    plan->padding_max = (size_t)ONE_OF(sim, 0, 40, 200);
     plan->large = (unsigned)ONE_OF(sim, 0, 0, 30);
 }
 
 static void draw_faults(struct sim *sim, bool operated)
 {
     struct sim_plan *plan = &sim->plan;
-    plan->fault_least_us = plan->election_us / 8;
-    plan->fault_most_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
+    plan->fault_min_us = plan->election_us / 8;
+    plan->fault_max_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
     for (unsigned i = 0; i < FAULTS; i++) {
         enum sim_stream stream = i == FAULT_snapshot ? STREAM_SNAPSHOTS : i >= FAULT_move ? STREAM_MOVES : STREAM_PLAN;
         if (i == FAULT_blackout) stream = STREAM_BLACKOUTS;
         bool in = chance(sim, stream, faults[i].in_seed);
-        uint64_t weight = draw_between(sim, stream, 1, faults[i].weight_most);
+        uint64_t weight = draw_between(sim, stream, 1, faults[i].weight_max);
         if (i == FAULT_blackout && sim->options.disk != SIM_DISK_SQLITE) in = false;
         bool by_operators = i >= FAULT_join && i <= FAULT_priority;
         plan->weight[i] = in && (operated || !by_operators) ? (unsigned)weight : 0;
@@ -269,15 +268,15 @@ void plan_draw(struct sim *sim)
     bool changing = chance(sim, STREAM_SETTINGS, CHANGING) && !sim->options.manual;
     uint64_t pause_us = plan->election_us * DRAW_ONE(sim, STREAM_SETTINGS, 2, 10, 40);
     if (changing) plan->settings_us = pause_us;
-    plan->mixed = chance(sim, STREAM_LIVES, MIXED) && !sim->options.manual;
+    plan->mixed = chance(sim, STREAM_BOOT_SETTINGS, MIXED) && !sim->options.manual;
     plan->slowest_us = plan->election_us * (plan->mixed ? 2 : 1);
     policy_draw(sim, operated);
     draw_deploys(sim);
     draw_sluggish(sim);
     draw_clocks(sim);
     calm_down(plan, sim->options.trim.calm);
-    divergence_draw(sim);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
+    plan->settings.compare_states = 0; /* the checks compare all states; the extension turns this on to test it */
 }
 
 bool trim_leaves_out(const uint32_t *numbers, size_t count, bool only, uint64_t number)

@@ -13,7 +13,6 @@
 #include "sim/internal.h"
 
 #include "base/hash.h"
-#include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
 #include "script/policy.h"
@@ -24,13 +23,6 @@
 
 #define WITH_POLICY 250 /* permille of the seeds with operators */
 #define BY_SCRIPT   500 /* ... of these: the script, not dice */
-
-/* A view that waits for an answer. */
-struct sim_view {
-    uint64_t request_id;
-    size_t size;
-    uint8_t bytes[];
-};
 
 /* What the host knew before it got the answer. */
 struct before {
@@ -52,14 +44,14 @@ void policy_draw(struct sim *sim, bool operated)
     if (sim->options.policy != SIM_POLICY_DRAWN && operated) plan->policy = sim->options.policy;
     uint64_t interval_ms = election_ms * DRAW_ONE(sim, STREAM_POLICY, 1, 2, 6) / 2;
     uint64_t dead = DRAW_ONE(sim, STREAM_POLICY, 3, 10, 40), stable = DRAW_ONE(sim, STREAM_POLICY, 0, 2, 6);
-    uint64_t least = DRAW_ONE(sim, STREAM_POLICY, 1, 2, 3);
+    uint64_t min = DRAW_ONE(sim, STREAM_POLICY, 1, 2, 3);
     if (plan->policy == SIM_POLICY_NONE) return;
     settings->policy_interval_ms = interval_ms > 0 ? interval_ms : 1;
     settings->policy_dead_ms = election_ms * dead;
     settings->policy_stable_ms = election_ms * stable;
-    settings->policy_voters_min = least;
-    for (size_t i = 0; i < 4; i++) {
-        static const enum sim_fault loses_disks[] = {FAULT_wipe, FAULT_bit_rot, FAULT_lost_tail, FAULT_blackout};
+    settings->policy_voters_min = min;
+    static const enum sim_fault loses_disks[] = {FAULT_wipe, FAULT_bit_rot, FAULT_lost_tail, FAULT_blackout};
+    for (size_t i = 0; i < sizeof loses_disks / sizeof *loses_disks; i++) {
         plan->weights -= plan->weight[loses_disks[i]];
         plan->weight[loses_disks[i]] = 0;
     }
@@ -73,24 +65,18 @@ bool policy_is_own(const struct sim *sim)
     return sim->plan.policy == SIM_POLICY_SCRIPT && has;
 }
 
-void policy_end(struct sim *sim)
-{
-    policy_vm_free(sim->policy);
-    sim->policy = NULL;
-}
-
 /* ---- asked, and answered later ---- */
 
-void policy_note(struct sim_node *node, uint64_t request_id, struct slice view)
+void policy_note(void *context, uint64_t request_id, struct slice view)
 {
+    struct sim_node *node = node_port(context);
+    if (!node) return;
     struct sim *sim = node->sim;
-    struct sim_view *kept = memory_alloc(sizeof *kept + view.size);
-    *kept = (struct sim_view){.request_id = request_id, .size = view.size};
-    memcpy(kept->bytes, view.data, view.size);
     trace_event(sim, TRACE_POLICY, node->number, request_id, hash_bytes(view.data, view.size));
     COVER(sim, policy_asked);
-    uint64_t most = chance(sim, STREAM_POLICY, 100) ? 8 * sim->plan.election_us : sim->plan.election_us / 8;
-    world_push_to(node, draw(sim, STREAM_POLICY, most + 1), EVENT_POLICY, 0)->data = kept;
+    uint64_t max = chance(sim, STREAM_POLICY, 100) ? 8 * sim->plan.election_us : sim->plan.election_us / 8;
+    world_push_to(node, draw(sim, STREAM_POLICY, max + 1), EVENT_POLICY, request_id)->data =
+        blob_new(view.data, view.size);
 }
 
 static void write_action(struct buffer *out, const char *verb, const char *text)
@@ -116,9 +102,9 @@ static bool throw_dice(struct sim *sim, bool admission, struct buffer *actions, 
         return false;
     }
     if (admission) {
-        uint64_t verdict = draw(sim, STREAM_POLICY, 5);
+        uint64_t decision = draw(sim, STREAM_POLICY, 5);
         mp_write_array(actions, 1);
-        write_action(actions, verdict == 0 ? "refuse" : "admit", verdict <= 1 ? "voter" : "learner");
+        write_action(actions, decision == 0 ? "refuse" : "admit", decision <= 1 ? "voter" : "learner");
         return true;
     }
     uint64_t count = draw(sim, STREAM_POLICY, 4);
@@ -161,30 +147,29 @@ static void be_sensible(struct slice view, bool admission, struct buffer *action
 }
 
 /* false: the policy has failed, or returned nonsense. */
-static bool decide(struct sim_node *node, const struct sim_view *view, bool admission, struct buffer *actions,
+static bool decide(struct sim_node *node, struct slice view, bool admission, struct buffer *actions,
                    struct error *problem)
 {
     struct sim *sim = node->sim;
-    struct slice bytes = slice_of(view->bytes, view->size);
     if (sim->plan.policy == SIM_POLICY_DICE && sim->phase == PHASE_SAFETY)
         return throw_dice(sim, admission, actions, problem);
     if (sim->plan.policy == SIM_POLICY_DICE) {
-        be_sensible(bytes, admission, actions);
+        be_sensible(view, admission, actions);
         return true;
     }
     unsigned app = node->app != 0 ? node->app : 1;
     if (!sim->policy || sim->policy_of != app) {
-        policy_end(sim);
+        policy_vm_free(sim->policy);
         sim->policy = policy_vm_new(NULL, NULL);
         sim->policy_of = app;
         policy_vm_load(sim->policy, buffer_slice(&versions_at(sim, app)->bytes), NULL);
     }
-    if (policy_vm_decide(sim->policy, bytes, actions, problem) == ERROR_OK) return true;
+    if (policy_vm_decide(sim->policy, view, actions, problem) == ERROR_OK) return true;
     violate(sim, node, "policy_runs", "the policy fails: %s", problem->text);
     return false;
 }
 
-static void look_before(struct sim_node *node, struct before *before)
+static void capture_before(struct sim_node *node, struct before *before)
 {
     uint64_t now_us = node_clock_us(node), election_us = host_settings(node->host)->election_timeout_ms * 1000;
     struct raft_status status = node_status(node);
@@ -237,41 +222,40 @@ static void judge(struct sim_node *node, const struct before *before, bool faile
     if (node->dying || !node->host) return;
     struct raft_status status = node_status(node);
     struct host_counters now = host_counters(node->host);
-    sim->result->coverage.policy_done += now.policy_done - before->counters.policy_done;
-    sim->result->coverage.policy_refused += now.policy_refused - before->counters.policy_refused;
-    sim->result->coverage.policy_failed += now.policy_failed - before->counters.policy_failed;
+    sim->result.coverage.policy_done += now.policy_done - before->counters.policy_done;
+    sim->result.coverage.policy_refused += now.policy_refused - before->counters.policy_refused;
+    sim->result.coverage.policy_failed += now.policy_failed - before->counters.policy_failed;
     bool changed = status.configuration_index != before->index;
     bool moves = !raft_id_equal(&status.transfer_target, &before->target) && !raft_id_none(&status.transfer_target);
     if (failed && (changed || moves)) breach(sim, node, "policy_failed", "a policy that failed has changed something");
     if (moves && !raft_configuration_stays_voter(status.configuration, &status.transfer_target))
         breach(sim, node, "policy_safe", "hands leadership to %s, which does not vote", status.transfer_target.text);
-    if (moves) COVER(sim, policy_handovers);
+    if (moves) COVER(sim, policy_transfers);
     if (changed) judge_change(node, before, status.configuration);
 }
 
 void policy_on_decided(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    struct sim_view *view = event->data;
+    struct blob *view = event->data;
     struct buffer actions = {0};
     struct error problem = {.code = ERROR_OK};
     struct before before = {0};
     struct slice server;
-    bool admission = mp_map_get(slice_of(view->bytes, view->size), "server", &server);
+    bool admission = mp_map_get(slice_of(view->data, view->size), "server", &server);
     bool sleeps = !admission && (sim->phase == PHASE_MAJORITY || (policy_is_own(sim) && sim->phase != PHASE_SAFETY));
     if (sleeps || !host_raft(node->host)) {
-        memory_free(view);
+        blob_unref(view);
         return;
     }
-    bool sound = decide(node, view, admission, &actions, &problem);
-    trace_event(sim, TRACE_POLICY, node->number, view->request_id, hash_bytes(actions.data, actions.size));
-    look_before(node, &before);
+    bool sound = decide(node, slice_of(view->data, view->size), admission, &actions, &problem);
+    trace_event(sim, TRACE_POLICY, node->number, event->number, hash_bytes(actions.data, actions.size));
+    capture_before(node, &before);
     node_enter(node);
-    host_policy_decided(node->host, view->request_id, buffer_slice(&actions),
-                        problem.code != ERROR_OK ? &problem : NULL);
+    host_policy_decided(node->host, event->number, buffer_slice(&actions), problem.code != ERROR_OK ? &problem : NULL);
     judge(node, &before, !sound);
     node_leave(node);
     raft_configuration_deinit(&before.configuration);
     buffer_deinit(&actions);
-    memory_free(view);
+    blob_unref(view);
 }

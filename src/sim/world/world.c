@@ -16,16 +16,9 @@ void world_init(struct sim_world *world, uint64_t seed)
     world->trace_hash = hash_pair(seed, 0x6d6f6f6e);
 }
 
-void world_deinit(struct sim_world *world)
-{
-    assert(world->count == 0);
-    memory_free(world->heap);
-    world->heap = NULL;
-}
-
 static bool before(const struct sim_event *a, const struct sim_event *b)
 {
-    return a->at_us != b->at_us ? a->at_us < b->at_us : a->order < b->order;
+    return a->at_us != b->at_us ? a->at_us < b->at_us : a->sequence < b->sequence;
 }
 
 /* The caller may fill in lifetime, number and data of the returned event before it pushes another one. */
@@ -33,7 +26,7 @@ struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum si
 {
     struct sim_event event = {
         .at_us = world->now_us + delay_us,
-        .order = world->order++,
+        .sequence = world->sequence++,
         .kind = (uint16_t)kind,
         .node = (uint16_t)node,
     };
@@ -50,7 +43,7 @@ struct sim_event *world_push(struct sim_world *world, uint64_t delay_us, enum si
 struct sim_event *world_push_to(struct sim_node *node, uint64_t delay_us, enum sim_event_kind kind, uint64_t number)
 {
     struct sim_event *event = world_push(&node->sim->world, delay_us, kind, node->number);
-    event->lifetime = node->lifetime;
+    event->boot_id = node->boot_id;
     event->number = number;
     return event;
 }
@@ -60,13 +53,13 @@ static void sift_down(struct sim_world *world, size_t hole, const struct sim_eve
     for (;;) {
         size_t first = hole * 4 + 1;
         if (first >= world->count) break;
-        size_t least = first;
+        size_t first_child = first;
         for (size_t i = first + 1; i < first + 4 && i < world->count; i++) {
-            if (before(&world->heap[i], &world->heap[least])) least = i;
+            if (before(&world->heap[i], &world->heap[first_child])) first_child = i;
         }
-        if (!before(&world->heap[least], event)) break;
-        world->heap[hole] = world->heap[least];
-        hole = least;
+        if (!before(&world->heap[first_child], event)) break;
+        world->heap[hole] = world->heap[first_child];
+        hole = first_child;
     }
     world->heap[hole] = *event;
 }
@@ -93,7 +86,7 @@ void world_defer(struct sim_world *world, const struct sim_event *event, uint64_
     struct sim_event *again = world_push(world, until_us - world->now_us, event->kind, event->node);
     again->data = event->data;
     again->number = event->number;
-    again->lifetime = event->lifetime;
+    again->boot_id = event->boot_id;
 }
 
 uint64_t draw(struct sim *sim, enum sim_stream stream, uint64_t limit)
@@ -101,10 +94,10 @@ uint64_t draw(struct sim *sim, enum sim_stream stream, uint64_t limit)
     return limit == 0 ? 0 : random_below(&sim->world.random[stream], limit);
 }
 
-uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t least, uint64_t most)
+uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t first_child, uint64_t max)
 {
-    assert(least <= most);
-    return least + random_below(&sim->world.random[stream], most - least + 1);
+    assert(first_child <= max);
+    return first_child + random_below(&sim->world.random[stream], max - first_child + 1);
 }
 
 bool chance(struct sim *sim, enum sim_stream stream, unsigned permille)

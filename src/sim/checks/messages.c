@@ -20,32 +20,13 @@ static void check_echo(struct sim_node *node, const struct raft_message *message
     }
 }
 
-struct nodes {
-    struct sim *sim;
-    uint32_t bits;
-};
-
-static bool is_among(void *context, const struct raft_id *id)
-{
-    const struct nodes *nodes = context;
-    return (nodes->bits >> node_find(nodes->sim, id)->number & 1) != 0;
-}
-
-/* By the configuration that this node uses. */
-static bool is_quorum(struct sim_node *node, uint32_t bits)
-{
-    struct nodes nodes = {node->sim, bits};
-    struct raft_status status = node_status(node);
-    return raft_quorum_has(status.configuration, is_among, &nodes);
-}
-
 /* Before it asks for votes, a majority has told a candidate that it could win (Ongaro 9.6). Otherwise it would disturb
  * a cluster that has a leader. */
 static void check_pre_voted(struct sim_node *node, raft_term term)
 {
     const struct sim_watch *watch = &node->watch;
     uint32_t granted = watch->pre_term == term ? watch->pre_granted : 0;
-    if (is_quorum(node, granted | 1u << node->number)) return;
+    if (check_is_quorum(node, granted | 1u << node->number)) return;
     breach(node->sim, node, "pre_voted",
            "asks for votes in term %" PRIu64 ", which are granted beforehand by (bits) %x only", term, granted);
 }
@@ -72,11 +53,11 @@ static void check_request_vote(struct sim_node *node, const struct raft_message 
         breach(sim, node, "promise_kept", "campaigns in term %" PRIu64 " while a lease may rely on it", message->term);
     if (message->request_vote.pre) {
         COVER(sim, pre_votes);
-        operators_asks(node);
+        operators_see_pre_vote(node);
         return;
     }
     COVER(sim, request_votes);
-    if (message->request_vote.transfer) operators_takeover(node);
+    if (message->request_vote.transfer) operators_see_campaign(node);
     if (!message->request_vote.transfer) check_pre_voted(node, message->term);
     promise(node, message->term, node);
     if (ledger_ballot(&sim->ledger, node->number, message->term)->durable != node->number + 1) {
@@ -140,7 +121,7 @@ static void check_append(struct sim_node *node, const struct raft_message *messa
                     entry->index, entry->term, index);
             return;
         }
-        promises_see_entry(node, entry);
+        check_entry_seen(node, entry);
     }
 }
 
@@ -158,7 +139,7 @@ static void check_append_result(struct sim_node *node, const struct raft_message
         breach(sim, node, "ack_durable", "acknowledges in term %" PRIu64 "; its disk has term %" PRIu64, message->term,
                node->disk.hard_state.term);
     }
-    raft_index held = life_match(node, node->disk.incarnation, message->term);
+    raft_index held = incarnation_match(node, node->disk.incarnation, message->term);
     if (result->match > held) {
         breach(sim, node, "ack_durable", "acknowledges %" PRIu64 " of term %" PRIu64 "'s log; its disk has %" PRIu64,
                result->match, message->term, held);
@@ -180,7 +161,7 @@ void check_send(struct sim_node *node, const struct raft_message *message)
     case RAFT_APPEND_RESULT: check_append_result(node, message); break;
     case RAFT_TIMEOUT_NOW:
         check_timeout_now(node, message);
-        operators_handover(node_find(sim, &message->to));
+        operators_see_timeout_now(node_find(sim, &message->to));
         /* fall through */
     case RAFT_READ_INDEX_RESULT:
         if (message->type == RAFT_TIMEOUT_NOW || message->read_index_result.success)
@@ -196,27 +177,35 @@ void check_send(struct sim_node *node, const struct raft_message *message)
 }
 
 /* An entry is the same wherever it is seen, and was made by its term's leader. */
-void promises_see_entry(struct sim_node *node, const struct raft_entry *entry)
+void check_entry_seen(struct sim_node *node, const struct raft_entry *entry)
 {
     struct sim *sim = node->sim;
-    const struct sim_version *version = ledger_version(&sim->ledger, entry->index, entry->term);
-    if (!version) {
+    const struct sim_entry *known = ledger_entry(&sim->ledger, entry->index, entry->term);
+    if (!known) {
         check_role(node, RAFT_LEADER, entry->term);
-        struct sim_version *added = ledger_add_version(&sim->ledger, entry);
-        if (sim->own) added->claim = sim->own->claim(sim, entry);
+        struct sim_entry *added = ledger_add_entry(&sim->ledger, entry);
+        if (sim->extension) added->claim = sim->extension->claim(sim, entry);
         clocks_see_entry(node, entry);
         if (entry->type == RAFT_CONFIGURATION) configuration_seen(sim, entry);
         if (entry->type == RAFT_SETTINGS) settings_entry_seen(sim, entry);
         if (entry->type == RAFT_DEPLOY) deploys_entry_seen(sim, entry);
         return;
     }
-    if (version->chain != entry->chain || version->type != entry->type) {
+    if (known->chain != entry->chain || known->type != entry->type) {
         violate(sim, node, "log_matching", "another entry of term %" PRIu64 " at index %" PRIu64 " than seen before",
                 entry->term, entry->index);
     }
 }
 
 /* ---- what a message does to whom it reaches ---- */
+
+/* The node's state before it gets a message. */
+struct sim_received {
+    struct raft_status status;
+    struct raft_peer_status peer; /* of the sender, if the receiver leads */
+    uint64_t steps, clock_us;
+    bool quiet; /* all writes are reported, so that no reply has to wait */
+};
 
 static const struct raft_peer_status *peer_of(const struct raft_status *status, const struct raft_id *id)
 {
@@ -226,7 +215,7 @@ static const struct raft_peer_status *peer_of(const struct raft_status *status, 
     return NULL;
 }
 
-void check_receiving(struct sim_node *node, const struct raft_message *message, struct sim_received *before)
+static void capture_before(struct sim_node *node, const struct raft_message *message, struct sim_received *before)
 {
     const struct raft *raft = host_raft(node->host);
     memset(before, 0, sizeof *before);
@@ -251,8 +240,8 @@ void check_receiving(struct sim_node *node, const struct raft_message *message, 
     }
 }
 
-static void note_word(struct sim_node *node, const struct raft_message *message, const struct raft_status *after,
-                      const struct sim_received *before)
+static void check_append_effect(struct sim_node *node, const struct raft_message *message,
+                                const struct raft_status *after, const struct sim_received *before)
 {
     const struct raft_append *append = &message->append;
     bool follows =
@@ -278,19 +267,20 @@ static void check_asked(struct sim_node *node, const struct raft_message *messag
     bool leads = was->role == RAFT_LEADER, knows = !raft_id_none(&was->leader);
     bool asks_own = raft_id_equal(&was->leader, &message->from);
     uint64_t silent_us = node_clock_us(node) - node->watch.heard_us;
-    bool true_to = leads || (knows && !asks_own && silent_us < sim->plan.election_us);
-    if (message->request_vote.transfer) true_to = false; /* a transfer: the leader has agreed */
+    bool loyal = leads || (knows && !asks_own && silent_us < sim->plan.election_us);
+    if (message->request_vote.transfer) loyal = false; /* a transfer: the leader has agreed */
     bool changed = after->term != was->term || !raft_id_equal(&after->vote, &was->vote);
-    if (message->term >= was->term && true_to && (changed || node->watch.answers_vote)) {
-        breach(sim, node, "true_to_leader",
+    if (message->term >= was->term && loyal && (changed || node->watch.answers_vote)) {
+        breach(sim, node, "leader_stickiness",
                "heeds %s, which asks for votes in term %" PRIu64 ", %" PRIu64 " us after its leader's word",
                message->from.text, message->term, leads ? 0 : silent_us);
     }
     if (knows && after->term == was->term && changed)
-        breach(sim, node, "vote_to_spare", "votes in term %" PRIu64 ", which %s leads", was->term, was->leader.text);
-    bool free_to = message->term < was->term || (!leads && (!knows || asks_own));
-    if (sim->plan.settings.leases) free_to = false; /* an earlier promise to a leader may bind the node */
-    if (free_to && !changed && before->quiet && !was->disk_full && !node->watch.answers_vote) {
+        breach(sim, node, "no_vote_with_leader", "votes in term %" PRIu64 ", which %s leads", was->term,
+               was->leader.text);
+    bool free_to_vote = message->term < was->term || (!leads && (!knows || asks_own));
+    if (sim->plan.settings.leases) free_to_vote = false; /* an earlier promise to a leader may bind the node */
+    if (free_to_vote && !changed && before->quiet && !was->disk_full && !node->watch.answers_vote) {
         breach(sim, node, "asked_answers", "does not answer %s, which asks for votes in term %" PRIu64,
                message->from.text, message->term);
     }
@@ -325,14 +315,20 @@ static void check_result(struct sim_node *node, const struct raft_message *messa
     }
 }
 
-/* Judged only if the core got the message and the process still runs. */
-void check_received(struct sim_node *node, const struct raft_message *message, const struct sim_received *before)
+void check_delivery(struct sim_node *node, const struct identity *from, const struct raft_message *message)
 {
-    if (node->dying || host_counters(node->host).steps == before->steps) return;
+    struct sim_received before;
+    raft_term term = node->watch.term;
+    bool stranger = check_is_stranger(node, message);
+    cover_received(node, message);
+    capture_before(node, message, &before);
+    host_receive(node->host, from, message);
+    check_term_change(node, message, term, stranger);
+    if (node->dying || host_counters(node->host).steps == before.steps) return; /* the core did not get it */
     struct raft_status after = node_status(node);
-    if (message->type == RAFT_APPEND) note_word(node, message, &after, before);
-    if (message->type == RAFT_REQUEST_VOTE) check_asked(node, message, &after, before);
-    if (message->type == RAFT_APPEND_RESULT) check_result(node, message, &after, before);
+    if (message->type == RAFT_APPEND) check_append_effect(node, message, &after, &before);
+    if (message->type == RAFT_REQUEST_VOTE) check_asked(node, message, &after, &before);
+    if (message->type == RAFT_APPEND_RESULT) check_result(node, message, &after, &before);
 }
 
 /* A majority, the leader included, has echoed a round that began after the query was made (Ongaro 6.4). Queries from
@@ -348,7 +344,7 @@ void check_read(struct sim_node *node, uint64_t asked_us)
     for (unsigned n = 0; n < node->sim->plan.nodes; n++) {
         if (watch->echoed_us[n] >= asked_us) confirmed |= 1u << n;
     }
-    if (is_quorum(node, confirmed)) return;
+    if (check_is_quorum(node, confirmed)) return;
     breach(node->sim, node, "read_confirmed", "answers a query that (bits) %x, no majority, have confirmed it may",
            confirmed);
 }

@@ -15,24 +15,20 @@
 
 /* ---- what was seen ---- */
 
-static struct sim_configuration *push(struct sim_ledger *ledger)
+static void push(struct sim_ledger *ledger, struct sim_configuration configuration)
 {
     ledger->configurations = memory_grow(ledger->configurations, ledger->configuration_count,
                                          &ledger->configuration_capacity, sizeof *ledger->configurations);
-    struct sim_configuration *it = &ledger->configurations[ledger->configuration_count++];
-    *it = (struct sim_configuration){0};
-    return it;
+    ledger->configurations[ledger->configuration_count++] = configuration;
 }
 
 void configuration_first(struct sim *sim, struct slice bytes)
 {
-    struct sim_ledger *ledger = &sim->ledger;
-    if (ledger->configuration_count > 0) return;
-    struct sim_configuration *first = push(ledger);
-    first->committed = true;
-    enum error_code code = raft_configuration_decode(bytes, &first->parsed, NULL);
+    if (sim->ledger.configuration_count > 0) return;
+    struct sim_configuration first = {.committed = true};
+    enum error_code code = raft_configuration_decode(bytes, &first.parsed, NULL);
     assert(code == ERROR_OK);
-    (void)code;
+    push(&sim->ledger, first);
 }
 
 void configuration_seen(struct sim *sim, const struct raft_entry *entry)
@@ -44,10 +40,7 @@ void configuration_seen(struct sim *sim, const struct raft_entry *entry)
                 (unsigned long long)entry->index, error.text);
         return;
     }
-    struct sim_configuration *seen = push(&sim->ledger);
-    seen->index = entry->index;
-    seen->term = entry->term;
-    seen->parsed = parsed;
+    push(&sim->ledger, (struct sim_configuration){.index = entry->index, .term = entry->term, .parsed = parsed});
 }
 
 void configuration_decided(struct sim *sim, raft_index index, raft_term term)
@@ -59,13 +52,6 @@ void configuration_decided(struct sim *sim, raft_index index, raft_term term)
         it->committed = true;
         if (index >= ledger->configurations[ledger->configuration_committed].index) ledger->configuration_committed = i;
     }
-}
-
-void configurations_deinit(struct sim_ledger *ledger)
-{
-    for (size_t i = 0; i < ledger->configuration_count; i++)
-        raft_configuration_deinit(&ledger->configurations[i].parsed);
-    memory_free(ledger->configurations);
 }
 
 const struct sim_configuration *configuration_at(const struct sim *sim, raft_index index, raft_term term)
@@ -125,7 +111,7 @@ static void add_configuration(struct sim *sim, const struct raft_configuration *
         const struct sim_node *node = node_find(sim, &server->id);
         incoming.named |= 1u << node->number;
         if (server->role == RAFT_VOTER) incoming.voters |= 1u << node->number;
-        bool lost = server->incarnation != node->disk.incarnation || node->disk.rotten || node->wrecked ||
+        bool lost = server->incarnation != node->disk.incarnation || node->disk.rotten || node->abandoned ||
                     disk_lacks_lost(&node->disk);
         if (lost) incoming.dead |= 1u << node->number;
     }
@@ -138,18 +124,18 @@ static void add_configuration(struct sim *sim, const struct raft_configuration *
 }
 
 /* The electorate after the order, if it is carried out. The id of a removed server is free for another incarnation. */
-static struct sim_electorate after(const struct sim_order *order, struct sim_electorate electorate)
+static struct sim_electorate after(const struct sim_admin_request *admin, struct sim_electorate electorate)
 {
-    uint32_t subject = order->subject == NOBODY ? 0 : 1u << order->subject;
+    uint32_t subject = admin->subject == SIM_NOBODY ? 0 : 1u << admin->subject;
     uint32_t leave = 0;
-    switch (order->action) {
+    switch (admin->action) {
     case ACTION_REMOVE: leave = subject; break;
     case ACTION_PROMOTE: electorate.voters |= subject & electorate.named; break;
     case ACTION_DEMOTE: electorate.voters &= ~subject; break;
     case ACTION_SET:
-        if (order->set & ~electorate.named) break; /* refused */
-        leave = electorate.voters & ~order->set;
-        electorate.voters = order->set;
+        if (admin->set & ~electorate.named) break; /* refused */
+        leave = electorate.voters & ~admin->set;
+        electorate.voters = admin->set;
         break;
     default: break;
     }
@@ -160,7 +146,7 @@ static struct sim_electorate after(const struct sim_order *order, struct sim_ele
 }
 
 /* Terminates, because there are only so many sets of seven nodes. */
-void electorates_draw_up(struct sim *sim, const struct sim_order *next, struct sim_electorates *out)
+void electorates_draw_up(struct sim *sim, const struct sim_admin_request *next, struct sim_electorates *out)
 {
     const struct sim_ledger *ledger = &sim->ledger;
     const struct sim_configuration *now = configuration_now(sim);
@@ -177,8 +163,8 @@ void electorates_draw_up(struct sim *sim, const struct sim_order *next, struct s
     }
     for (size_t i = 0; i < out->count; i++) {
         for (size_t o = 0; o < sim->operators.count; o++) {
-            const struct sim_order *order = &sim->operators.orders[o];
-            if (order->until_us > sim->world.now_us) add(out, after(order, out->items[i]));
+            const struct sim_admin_request *admin = &sim->operators.requests[o];
+            if (admin->until_us > sim->world.now_us) add(out, after(admin, out->items[i]));
         }
         if (next) add(out, after(next, out->items[i]));
         for (unsigned n = 0; n < sim->plan.nodes; n++) {

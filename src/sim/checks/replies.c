@@ -36,14 +36,14 @@ static void judge_error(struct sim_node *node, const struct sim_op *op, const st
     struct slice code;
     if (!mp_map_get(reply->body, "code", &code))
         violate(sim, node, "reply_true", "the body of error %s has no code", error_name(reply->code));
-    bool told_once = reply->code == ERROR_SESSION_EXPIRED || reply->code == ERROR_SEQUENCE_TOO_OLD ||
-                     reply->code == ERROR_IDEMPOTENCY_CONFLICT;
-    if (told_once && sim->own)
-        sim->own->judge_refusal(node, op, reply);
+    bool of_session = reply->code == ERROR_SESSION_EXPIRED || reply->code == ERROR_SEQUENCE_TOO_OLD ||
+                      reply->code == ERROR_IDEMPOTENCY_CONFLICT;
+    if (of_session && sim->extension)
+        sim->extension->judge_refusal(node, op, reply);
     else if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
         violate(sim, node, "reply_sound", "a sound request is answered %s", error_name(reply->code));
     const struct sim_op *root = &sim->clients.ops[op->first - 1];
-    if (error_is_definite(reply->code) && root->applied && root->hopeful == 1) { /* this attempt */
+    if (error_is_definite(reply->code) && root->applied && root->live_attempts == 1) { /* this attempt */
         violate(sim, node, "definite_means_never", "a command applied at %" PRIu64 " is answered %s", root->applied,
                 error_name(reply->code));
     }
@@ -55,7 +55,7 @@ static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t 
     if (behind || clients->shown_ms < op->floor_ms) {
         violate(node->sim, node, behind ? "time_fresh" : "stale_read",
                 "query %" PRIu64 " shows the state at %" PRIu64 " ms; it was asked after %" PRIu64 " ms", number,
-                clients->shown_ms, behind ? op->least_ms : op->floor_ms);
+                clients->shown_ms, behind ? op->min_ms : op->floor_ms);
     }
     if (clients->shown_ms > clients->floor_ms) clients->floor_ms = clients->shown_ms;
 }
@@ -64,13 +64,13 @@ static bool judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
                         raft_index *shown)
 {
     struct sim *sim = node->sim;
-    const struct sim_showing *newest = NULL;
+    const struct sim_query_run *newest = NULL;
     bool behind = true;
-    for (unsigned i = 0; i < SIM_SHOWINGS; i++) {
-        const struct sim_showing *showing = &op->showings[i];
-        if (i >= op->showing || showing->reply_hash != hash) continue;
-        if (!newest || showing->version > newest->version || showing->time_ms > newest->time_ms) newest = showing;
-        behind = behind && showing->behind;
+    for (unsigned i = 0; i < SIM_QUERY_RUNS; i++) {
+        const struct sim_query_run *run = &op->runs[i];
+        if (i >= op->run_count || run->reply_hash != hash) continue;
+        if (!newest || run->version > newest->version || run->time_ms > newest->time_ms) newest = run;
+        behind = behind && run->behind;
     }
     if (!newest) {
         violate(sim, node, "reply_true", "query %" PRIu64 " is answered with what no machine gave", number);
@@ -112,7 +112,7 @@ static bool judge_command(struct sim_node *node, const struct sim_op *op, uint64
 enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number, const struct reply *reply,
                              raft_index *shown)
 {
-    const struct sim_extension *own = node->sim->own;
+    const struct sim_extension *own = node->sim->extension;
     if (own && own->judge_skipped(node, number, reply->code)) return OUTCOME_DEFINITE;
     if (!is_by_machine(reply->code) || judge_is_busy(node->sim, reply)) {
         judge_error(node, op, reply);
@@ -132,7 +132,7 @@ enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t 
 
 bool judge_is_busy(const struct sim *sim, const struct reply *reply)
 {
-    if (reply->code == ERROR_REJECTED) return sim->own != NULL && reply_http_status(reply) == 429;
+    if (reply->code == ERROR_REJECTED) return !sim->options.workload && reply_http_status(reply) == 429;
     return reply->code == ERROR_STATE_FULL;
 }
 

@@ -1,17 +1,18 @@
 /*
- * Replicas that diverge, one at a time, and what must follow.
+ * Replicas that drift, one at a time, and what must follow.
  *
  * The watched machine (machine.c) shows its host a wrong state, while the checks still see the right one. A state that
  * was computed differently has another hash, which its snapshots keep across restarts. A damaged state has the right
  * hash, and contents that do not match it. Once a node knows of a difference, every reply of its machine is wrong, so
  * judge.c catches each one that reaches a client.
  */
-#include "sim/internal.h"
+#include "native/sim/extension.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
 #define COMPARING      5 /* one seed in so many */
+#define SKEW           UINT64_C(0x6472696674656421)
 #define STRIKES_MAX    4
 #define FOUND_TIMEOUTS 8 /* election timeouts, in a cluster that is otherwise in order */
 
@@ -20,47 +21,43 @@ void divergence_draw(struct sim *sim)
     const struct sim_options *options = &sim->options;
     bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload && !options->copies && !options->manual;
     sim->plan.settings.compare_states = drawn || options->divergence;
-    sim->divergence.strikes = (unsigned)draw(sim, STREAM_DIVERGENCE, STRIKES_MAX + 1);
+    extension_of(sim)->divergence.strikes = (unsigned)draw(sim, STREAM_DIVERGENCE, STRIKES_MAX + 1);
 }
 
 void divergence_begin(struct sim *sim)
 {
-    if (sim->plan.settings.compare_states) world_push(&sim->world, sim->plan.election_us, EVENT_STRAY, 0);
+    if (sim->plan.settings.compare_states)
+        world_push(&sim->world, sim->plan.election_us, EVENT_EXTENSION, 0)->number = OWN_DIVERGENCE;
 }
 
 /* ---- wrong states ---- */
 
 bool divergence_taints(const struct sim *sim, uint64_t state_hash)
 {
-    for (size_t i = 0; i < sim->divergence.taint_count; i++) {
-        if (sim->divergence.taints[i] == state_hash) return true;
+    for (size_t i = 0; i < extension_of(sim)->divergence.taint_count; i++) {
+        if (extension_of(sim)->divergence.taints[i] == state_hash) return true;
     }
     return false;
 }
 
-void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash)
+static void divergence_see_snapshot(struct sim_node *node, uint64_t state_hash)
 {
-    struct sim_divergence *divergence = &node->sim->divergence;
-    node->machine.sum = state_hash ^ node->machine.damaged;
+    struct sim_divergence *divergence = &extension_of(node->sim)->divergence;
     if (!node->machine.skew || divergence_taints(node->sim, state_hash)) return;
     divergence->taints = memory_grow(divergence->taints, divergence->taint_count, &divergence->taint_capacity,
                                      sizeof *divergence->taints);
     divergence->taints[divergence->taint_count++] = state_hash;
 }
 
-bool divergence_is_wrong(const struct sim_node *node)
-{
-    return node->machine.skew || node->machine.damaged;
-}
-
 static bool is_known(const struct sim_node *node)
 {
-    return (node->disk.convicted && node->machine.skew) || host_divergence(node->host)->consistency != HOST_CONSISTENT;
+    return (node->disk.knows_divergence && node->machine.skew) ||
+           host_divergence(node->host)->consistency != HOST_CONSISTENT;
 }
 
-void divergence_spoil(struct sim_node *node, struct buffer *reply)
+static void divergence_spoil(struct sim_node *node, struct buffer *reply)
 {
-    if (divergence_is_wrong(node) && is_known(node)) reply->data[reply->size - 1] ^= 1;
+    if (machine_is_wrong(&node->machine) && is_known(node)) reply->data[reply->size - 1] ^= 1;
 }
 
 /* The node whose state is wrong in memory or on its disk, or that is not back in service; null: none. */
@@ -71,7 +68,7 @@ static struct sim_node *afflicted(struct sim *sim)
         bool stored =
             node->disk.consistency == HOST_DIVERGED || divergence_taints(sim, node->disk.snapshots.meta.state_hash);
         bool out = node->host && host_divergence(node->host)->consistency > HOST_DISPUTED;
-        if (!node->wiped && (stored || out || divergence_is_wrong(node))) return node;
+        if (!node->wiped && (stored || out || machine_is_wrong(&node->machine))) return node;
     }
     return NULL;
 }
@@ -86,7 +83,7 @@ bool divergence_is_open(struct sim *sim)
 
 /* ---- checks ---- */
 
-void divergence_see_event(void *context, enum event_type type, struct slice data)
+static void divergence_see_event(void *context, enum event_type type, struct slice data)
 {
     struct sim_node *node = context;
     struct sim *sim = node->sim;
@@ -96,29 +93,19 @@ void divergence_see_event(void *context, enum event_type type, struct slice data
     if (consistency == HOST_DISPUTED) COVER(sim, divergences_disputed);
     if (consistency == HOST_REPAIRED) COVER(sim, divergences_repaired);
     if (consistency == HOST_DIVERGED) COVER(sim, divergences_found);
-    if (consistency == HOST_DIVERGED && node->machine.skew) node->disk.convicted = true;
+    if (consistency == HOST_DIVERGED && node->machine.skew) node->disk.knows_divergence = true;
     /* A restart may put the chosen node right before the others hear of it. They follow the operator all the same. */
-    bool ordered = sim->result->coverage.divergences_chosen > 0;
-    for (unsigned n = 0; n < sim->plan.nodes; n++) ordered = ordered && !divergence_is_wrong(&sim->nodes[n]);
-    if (consistency == HOST_DIVERGED ? !divergence_is_wrong(node) && !ordered : sim->result->coverage.divergences == 0)
+    bool ordered = sim->result.coverage.divergences_chosen > 0;
+    for (unsigned n = 0; n < sim->plan.nodes; n++) ordered = ordered && !machine_is_wrong(&sim->nodes[n].machine);
+    if (consistency == HOST_DIVERGED ? !machine_is_wrong(&node->machine) && !ordered
+                                     : sim->result.coverage.divergences == 0)
         violate(sim, node, "divergence_true", "is %s, and its state is right", host_consistency_name(consistency));
-}
-
-/* A leader that has nobody to compare with cannot know that its snapshot is wrong. Such a snapshot is lost on the way,
- * because the checks know only one history. */
-bool divergence_may_send(struct sim_node *node, const struct raft_message *message)
-{
-    const struct raft_install_snapshot *install = &message->install_snapshot;
-    if (message->type != RAFT_INSTALL_SNAPSHOT || !divergence_taints(node->sim, install->meta.state_hash)) return true;
-    if (install->chunk.bytes.size > 0 && is_known(node))
-        violate(node->sim, node, "divergence_contained", "sends a snapshot of a state that it knows to differ");
-    return false;
 }
 
 bool divergence_settled(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    bool unseen = divergence_is_wrong(node) && !is_known(node);
+    bool unseen = machine_is_wrong(&node->machine) && !is_known(node);
     if (!unseen) return !is_known(node);
     if (node->machine.unseen_us == 0) node->machine.unseen_us = sim->world.now_us;
     if (sim->world.now_us - node->machine.unseen_us > FOUND_TIMEOUTS * sim->plan.slowest_us)
@@ -138,12 +125,12 @@ static void strike(struct sim *sim)
     bool leader = chance(sim, STREAM_DIVERGENCE, 300);
     struct sim_node *node = leader ? node_leading(sim) : node_draw(sim, STREAM_DIVERGENCE, may_diverge);
     if (!node || !may_diverge(node)) return;
-    sim->divergence.strikes--;
+    extension_of(sim)->divergence.strikes--;
     node->machine.damaged = chance(sim, STREAM_DIVERGENCE, 300);
-    node->machine.skew = node->machine.damaged ? 0 : SIM_SKEW;
+    node->machine.skew = node->machine.damaged ? 0 : SKEW;
     node->machine.audits = host_divergence(node->host)->audits;
     COVER(sim, divergences);
-    TRACE(sim, node, "its state %s", node->machine.damaged ? "is damaged" : "diverges");
+    TRACE(sim, node, "its state %s", node->machine.damaged ? "is damaged" : "drifts");
     divergence_see_node(node);
 }
 
@@ -167,8 +154,8 @@ void divergence_see_node(struct sim_node *node)
     struct sim *sim = node->sim;
     if (node->machine.damaged && !is_known(node) && host_divergence(node->host)->audits > node->machine.audits + 1)
         violate(sim, node, "divergence_found", "has audited a damaged state, and still serves from it");
-    if (sim->result->coverage.divergences == 0 || node != afflicted(sim) || right_voter(node)) return;
-    sim->result->cut = sim->over = true;
+    if (sim->result.coverage.divergences == 0 || node != afflicted(sim) || right_voter(node)) return;
+    sim->result.cut = sim->over = true;
 }
 
 static void choose(struct sim_node *leader)
@@ -187,19 +174,81 @@ static void choose(struct sim_node *leader)
     buffer_deinit(&body);
 }
 
-void divergence_on_event(struct sim *sim, struct sim_event *event)
+void divergence_on_event(struct sim *sim)
 {
     struct sim_node *leader = node_leading(sim);
     bool disputed = leader && !node_paused(leader) && host_divergence(leader->host)->consistency == HOST_DISPUTED;
-    (void)event;
-    if (divergence_is_open(sim)) sim->divergence.open_us = sim->world.now_us;
-    /* Notes about the last divergence must have arrived, or they would speak for the next one, which has the same
-     * hashes. */
-    bool past = sim->world.now_us > sim->divergence.open_us + sim->plan.late_most_us + 2 * sim->plan.slowest_us;
+    if (divergence_is_open(sim)) extension_of(sim)->divergence.open_us = sim->world.now_us;
+    /* Notes about the last drift must have arrived, or they would speak for the next one, which has the same hashes. */
+    bool past =
+        sim->world.now_us > extension_of(sim)->divergence.open_us + sim->plan.late_max_us + 2 * sim->plan.slowest_us;
     bool acts = chance(sim, STREAM_DIVERGENCE, 200);
     if (acts && disputed)
         choose(leader);
-    else if (acts && past && sim->phase == PHASE_SAFETY && sim->divergence.strikes > 0)
+    else if (acts && past && sim->phase == PHASE_SAFETY && extension_of(sim)->divergence.strikes > 0)
         strike(sim);
     divergence_begin(sim);
+}
+
+/* ---- between a host and its ports and machine ---- */
+
+static struct extension_state *extension_of_machine(void *context)
+{
+    return extension_of(((struct sim_machine *)context)->node->sim);
+}
+
+static enum error_code spoil_apply(void *context, const struct machine_entry *entry, struct slice body,
+                                   struct buffer *reply)
+{
+    enum error_code code = extension_of_machine(context)->machine.apply(context, entry, body, reply);
+    if (code != ERROR_INTERNAL) divergence_spoil(((struct sim_machine *)context)->node, reply);
+    return code;
+}
+
+static enum error_code spoil_query(void *context, struct slice body, struct buffer *reply)
+{
+    enum error_code code = extension_of_machine(context)->machine.query(context, body, reply);
+    divergence_spoil(((struct sim_machine *)context)->node, reply);
+    return code;
+}
+
+static uint64_t note_snapshot(void *context)
+{
+    uint64_t hash = extension_of_machine(context)->machine.snapshot_begin(context);
+    divergence_see_snapshot(((struct sim_machine *)context)->node, hash);
+    return hash;
+}
+
+/* A restored state is as right or wrong as its snapshot. */
+static enum error_code inherit_skew(void *context, const struct machine_entry *entry, uint64_t hash,
+                                    struct error *error)
+{
+    struct sim_machine *machine = context;
+    machine->skew = divergence_taints(machine->node->sim, hash) ? SKEW : 0;
+    machine->damaged = false;
+    if (!machine->skew) machine->node->disk.knows_divergence = false;
+    return extension_of_machine(context)->machine.restore_finish(context, entry, hash, error);
+}
+
+/* A leader that has nobody to compare with cannot know that its snapshot is wrong. Such a snapshot is lost on the way,
+ * because the checks know only one history. */
+static void filter_send(void *context, const struct raft_message *message)
+{
+    struct sim_node *node = context;
+    bool wrong = message->type == RAFT_INSTALL_SNAPSHOT &&
+                 divergence_taints(node->sim, message->install_snapshot.meta.state_hash);
+    if (!wrong)
+        extension_of(node->sim)->ports.send(node, message);
+    else if (node_port(node) && message->install_snapshot.chunk.bytes.size > 0 && is_known(node))
+        violate(node->sim, node, "divergence_contained", "sends a snapshot of a state that it knows to differ");
+}
+
+void divergence_boot(struct host_ports *ports, struct machine *machine)
+{
+    ports->send = filter_send;
+    ports->event = divergence_see_event;
+    machine->apply = spoil_apply;
+    machine->query = spoil_query;
+    machine->snapshot_begin = note_snapshot;
+    machine->restore_finish = inherit_skew;
 }
