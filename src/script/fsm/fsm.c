@@ -98,20 +98,13 @@ static int open_vm(lua_State *L)
     return 0;
 }
 
-/* A handle stays until its command ends, even if no variable holds it any more. */
-static uint64_t handle_bytes(lua_State *L)
-{
-    return (uint64_t)fsm_of(L)->handle_count * CENSUS_HANDLE;
-}
-
 /* The VM's first blocks have no limits: no script runs yet. */
 static void open_fsm(struct fsm *fsm)
 {
     fsm_clear_names(fsm);
     fsm->state = state_new();
     fsm->constant.table = NULL;
-    fsm->budget =
-        (struct budget){.whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX, .kept_bytes = handle_bytes};
+    fsm->budget = (struct budget){.whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX};
     fsm->L = fsm->budget.L = lua_newstate(budget_allocate, &fsm->budget);
     assert(fsm->L);
     *(struct fsm **)lua_getextraspace(fsm->L) = fsm;

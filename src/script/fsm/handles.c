@@ -13,6 +13,7 @@
 
 #include "base/memory.h"
 #include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/write_guards/census.h"
 #include "script/tree.h"
 
 #include <lauxlib.h>
@@ -88,6 +89,7 @@ struct fsm_handle *fsm_add_handle(struct fsm *fsm, struct state_table *table)
     struct fsm_handle *handle = &fsm->handles[fsm->handle_count++];
     *handle = (struct fsm_handle){.table = state_table_take(table)};
     state_table_set_tag(table, fsm->handle_count);
+    budget_retain(fsm->L, CENSUS_HANDLE);
     return handle;
 }
 

@@ -291,6 +291,11 @@ lua_Integer sandbox_push_keys(lua_State *L, int at); /* a sorted list, for a Lua
 /* Returns the length of the Lua table at `at`, an absolute index, without __len: a border that depends only on the
  * table's contents. Charges steps, and so may raise. */
 lua_Integer sandbox_border(lua_State *L, int at);
+/* Pushes an empty table with exactly the capacity for the keys of the Lua table at `at`, an absolute index. */
+void sandbox_push_table_like(lua_State *L, int at);
+void sandbox_compact(lua_State *L); /* Pushes a copy without empty slots of the Lua table on top. */
+/* Call it when nil is assigned into the value at `at`: counts the slot that a Lua table may keep. */
+void sandbox_count_empty_slot(lua_State *L, int at);
 void sandbox_open_length(lua_State *L); /* Makes `#` work in compiled code. Call it after budget_open. */
 int sandbox_length_event(lua_State *L); /* what that code calls (bytecode.c) */
 int sandbox_next(lua_State *L);

@@ -75,15 +75,6 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
     }
 }
 
-/* Pushes an empty table with room for all keys of the Lua table at `at`. */
-static void push_table_like(lua_State *L, int at)
-{
-    int length = 0, count = 0;
-    for (; lua_rawgeti(L, at, length + 1) != LUA_TNIL; lua_pop(L, 1)) length++;
-    for (; lua_next(L, at); lua_pop(L, 1)) count++;
-    lua_createtable(L, length, count - length);
-}
-
 static void copy_value(lua_State *L, int at, int depth)
 {
     if (fsm_is_handle(L, at)) {
@@ -95,7 +86,7 @@ static void copy_value(lua_State *L, int at, int depth)
         return;
     }
     check_depth(L, depth);
-    push_table_like(L, at);
+    sandbox_push_table_like(L, at);
     enum value_tag mark = value_tag_of(L, at);
     if (mark != VALUE_UNTAGGED && mark != VALUE_METATABLE) value_set_tag(L, -1, mark);
     int copy = lua_gettop(L);

@@ -366,6 +366,7 @@ static int table_maxn(lua_State *L)
 
 static int table_remove(lua_State *L)
 {
+    sandbox_count_empty_slot(L, 1);
     lua_Integer length = check_length(L), place = optional_place(L, 2, length);
     if (place < 1 || place > length) return 0;
     budget_charge(L, (uint64_t)(length - place));

@@ -12,6 +12,7 @@
 #include "script/lua51/lua51.h"
 
 #include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/write_guards/census.h"
 
 #include <ctype.h>
 #include <string.h>
@@ -197,6 +198,7 @@ static struct compiled *find_or_compile(lua_State *L, struct slice text, const c
 {
     struct cache *cache = lua_touserdata(L, -1);
     budget_charge(L, 1000 + text.size + strlen(name));
+    budget_retain(L, text.size * CENSUS_CODE);
     for (struct compiled *one = cache->all; one < cache->all + cache->count; one++) {
         if (!slice_equal(buffer_slice(&one->text), text)) continue;
         if (!slice_equal(buffer_slice(&one->name), slice_text(name))) continue;

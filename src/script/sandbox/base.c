@@ -297,6 +297,7 @@ static int base_rawset(lua_State *L)
         lua_settable(L, 1);
     } else {
         frozen_check_raw(L, 1);
+        if (lua_isnil(L, 3)) sandbox_count_empty_slot(L, 1);
         metatables_rawset(L, 1);
     }
     lua_settop(L, 1);
@@ -402,6 +403,7 @@ static int base_load(lua_State *L)
     numbers_prepare_text(L, 2);
     const char *name = luaL_optstring(L, 2, is_string ? text : "=(load)");
     budget_charge(L, size + strlen(name) / BYTES_PER_STEP);
+    budget_retain(L, size * CENSUS_CODE);
     if (CENSUS_STRING + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK); /* even if Lua has it */
     int status = bytecode_load(L, slice_of(text, size), name);
     budget_rethrow(L, status);

@@ -2,6 +2,8 @@
 #include "script/sandbox/budget.h"
 
 #include "base/memory.h"
+#include "script/fsm/internal.h"
+#include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/write_guards/census.h"
 
 #include <lauxlib.h>
@@ -88,9 +90,8 @@ static void tidy(struct budget *budget)
  * node whose past makes memory_used large takes longer, and gives the same answer. */
 static bool holds_too_much(lua_State *L, struct budget *budget)
 {
-    uint64_t kept = budget->kept_bytes ? budget->kept_bytes(L) : 0;
-    if (kept > budget->memory_max) return true;
-    uint64_t room = budget->memory_max - kept;
+    if (budget->retained > budget->memory_max) return true;
+    uint64_t room = budget->memory_max - budget->retained;
     if (census_bytes_bound(budget->memory_used) > room) collect(budget);
     return census_bytes_bound(budget->memory_used) > room && census_exceeds(L, room);
 }
@@ -293,9 +294,13 @@ static uint64_t weigh_varargs(lua_State *L)
 
 int budget_event(lua_State *L)
 {
-    lua_Integer steps = lua_tointeger(L, 2);
-    budget_charge(L, steps == CHARGE_VARARGS ? weigh_varargs(L) : (uint64_t)steps);
-    return 0;
+    switch ((enum charge_event)lua_tointeger(L, 1)) {
+    case CHARGE_STEPS: budget_charge(L, (uint64_t)lua_tointeger(L, 2)); break;
+    case CHARGE_VARARGS: budget_charge(L, weigh_varargs(L)); break;
+    case CHARGE_EMPTY_SLOT: sandbox_count_empty_slot(L, 2); break;
+    case CHARGE_COMPACT: sandbox_compact(L); break;
+    }
+    return 1;
 }
 
 void budget_set_event(lua_State *L)
@@ -319,7 +324,7 @@ void budget_begin(struct budget *budget)
     if (budget->memory_used >= budget->tidy_from) tidy(budget);
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;
-    budget->charged = budget->unjudged = 0;
+    budget->charged = budget->unjudged = budget->retained = 0;
     budget->stop = BUDGET_RUNS;
     budget->block_refused = budget->compiling = false;
     lua_sethook(budget->L, tick, LUA_MASKCOUNT, STEPS_PER_TICK);
@@ -365,6 +370,11 @@ void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size)
 {
     if (luaL_bufflen(text) + size > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
     budget_charge_bytes(L, size);
+}
+
+void budget_retain(lua_State *L, uint64_t bytes)
+{
+    budget_of(L)->retained += bytes;
 }
 
 bool budget_take(struct budget *budget, uint64_t steps)

@@ -46,9 +46,8 @@ struct budget {
     bool lua51; /* a script in Lua 5.1 runs (lua51.h) */
     int frozen; /* the set of frozen.c, in the registry; 0: there is none yet */
     uint64_t steps_max, memory_max, block_max;
-    const char *whose; /* the first word of their settings' names: "command" */
-    /* Bytes that the VM's owner keeps for the command until it ends; null: none. */
-    uint64_t (*kept_bytes)(lua_State *L);
+    const char *whose;      /* the first word of their settings' names: "command" */
+    uint64_t retained;      /* bytes that count as the command's memory until it ends */
     uint64_t commands;      /* that have begun in this VM */
     uint64_t metatables_of; /* the last of them that has added to the set of metatables.c */
     int64_t steps_left;
@@ -88,8 +87,7 @@ uint64_t budget_cpu_ns(void);                                               /* p
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
 /* Gives numbers a metatable with the event that compiled code calls (bytecode.c). Call it before code is loaded. */
 void budget_open(lua_State *L);
-int budget_event(lua_State *L);           /* that event: (0, steps or CHARGE_VARARGS) */
-#define CHARGE_VARARGS 0                  /* charges for the caller's `...` */
+int budget_event(lua_State *L);           /* that event: (enum charge_event, a value) */
 void budget_set_event(lua_State *L);      /* puts it into the metatable on top */
 void budget_begin(struct budget *budget); /* a new command, with the full budget */
 /* For a coroutine: a tick yields after about `steps`, as soon as Lua can. */
@@ -106,6 +104,8 @@ void budget_charge(lua_State *L, uint64_t steps);
 void budget_charge_bytes(lua_State *L, uint64_t bytes);
 /* Call it before `size` bytes are added to a text: charges them, and raises if the text would exceed block_max. */
 void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
+/* Counts memory that the census cannot see, from now until the command ends. */
+void budget_retain(lua_State *L, uint64_t bytes);
 /* Takes steps without raising. false: too few are left, and nothing was taken. */
 bool budget_take(struct budget *budget, uint64_t steps);
 /* Why a call ended with LUA_ERRMEM. */

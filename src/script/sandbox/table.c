@@ -7,6 +7,7 @@
 #include "script/sandbox/math.h"
 
 #include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/write_guards/census.h"
 
 #include <lauxlib.h>
 #include <string.h>
@@ -87,12 +88,39 @@ static lua_Integer check_list(lua_State *L, int at)
     return has_own_length(L, at) ? luaL_len(L, at) : sandbox_border(L, at);
 }
 
+/* ---- empty slots, which the census cannot see ---- */
+
+void sandbox_count_empty_slot(lua_State *L, int at)
+{
+    if (lua_istable(L, at) && !fsm_is_handle(L, at)) budget_retain(L, CENSUS_EMPTY_SLOT);
+}
+
+void sandbox_push_table_like(lua_State *L, int at)
+{
+    int length = 0, count = 0;
+    for (; lua_rawgeti(L, at, length + 1) != LUA_TNIL; lua_pop(L, 1)) length++;
+    for (; lua_next(L, at); lua_pop(L, 1)) count++;
+    lua_createtable(L, length, count - length);
+}
+
+void sandbox_compact(lua_State *L)
+{
+    int at = lua_gettop(L);
+    sandbox_push_table_like(L, at);
+    for (lua_pushnil(L); lua_next(L, at); lua_rawset(L, at + 1)) {
+        lua_pushvalue(L, -2);
+        lua_insert(L, -2);
+    }
+    if (lua_getmetatable(L, at)) lua_setmetatable(L, -2);
+}
+
 /* ---- insert and remove ---- */
 
 /* Checks every element: a metamethod may have changed where the assignment goes. */
 static void set(lua_State *L, int list, lua_Integer index)
 {
     frozen_check(L, list);
+    if (lua_isnil(L, -1)) sandbox_count_empty_slot(L, list);
     lua_seti(L, list, index);
 }
 
@@ -224,6 +252,7 @@ static int table_pack(lua_State *L)
     for (int i = count; i >= 1; i--) lua_rawseti(L, 1, i);
     lua_pushinteger(L, count);
     lua_setfield(L, 1, "n");
+    sandbox_compact(L);
     return 1;
 }
 
@@ -238,13 +267,11 @@ static int table_move(lua_State *L)
         lua_Integer count = last - first + 1;
         luaL_argcheck(L, to <= LUA_MAXINTEGER - count + 1, 4, "destination wrap around");
         bool backward = to > first && to <= last && lua_compare(L, 1, target, LUA_OPEQ);
-        bool plain = !lua_getmetatable(L, 1) && !lua_getmetatable(L, target); /* then one check holds for all */
         for (lua_Integer i = 0; i < count; i++) {
             lua_Integer at = backward ? count - 1 - i : i;
             budget_charge(L, 2);
             lua_geti(L, 1, first + at);
-            if (i == 0 || !plain) frozen_check(L, target);
-            lua_seti(L, target, to + at);
+            set(L, target, to + at);
         }
     }
     lua_pushvalue(L, target);

@@ -20,6 +20,9 @@
  * Charges: Lua's hook counts every instruction as one step. Three instructions can take any amount of memory: `...`,
  * a large constructor, and a closure with many upvalues. A call of the same kind charges for them first (budget.h).
  *
+ * Empty slots: the census cannot see the slots of a table that hold nil. So a large constructor reserves little in
+ * advance, and its table is replaced by a compact copy. Each assignment of nil is reported before it happens.
+ *
  * Scopes: the census (census.h) reads the variables that the debug information calls active. Lua's compiler leaves some
  * active where their registers hold leftovers. Here their scopes are made exact.
  */
@@ -41,6 +44,7 @@ enum {
     LOADF = 2,
     LOADK = 3,
     LFALSESKIP = 6,
+    LOADNIL = 8,
     GETUPVAL = 9,
     SETUPVAL = 10,
     GETTABLE = 12,
@@ -68,6 +72,7 @@ enum {
     FORPREP = 74,
     TFORPREP = 75,
     TFORLOOP = 77,
+    SETLIST = 78,
     CLOSURE = 79,
     VARARG = 80,
     EXTRAARG = 82,
@@ -79,6 +84,8 @@ enum {
 #define LOADI_ZERO     0xffff
 #define SMALL_ZERO     0x7f
 #define FREE_SLOTS     8 /* of a constructor or a closure: so few are not charged */
+#define FREE_HASH      4 /* the operand of NEWTABLE for so many fields */
+#define FLAG_K         (1u << 15)
 #define LOOP_MAX       0x1ffff
 #define METHOD_GC      2u
 #define METHOD_MODE    3u
@@ -93,6 +100,8 @@ struct instruction {
     int reached; /* 1 + the first instruction that jumps here; 0: none does */
     int place;   /* in the new code: of what is put before it, if anything is */
     bool guarded;
+    bool may_clear; /* it may assign nil into a table */
+    bool ends_list; /* it is the last SETLIST of a constructor with many items, or with any number of them */
 };
 
 struct function {
@@ -103,6 +112,7 @@ struct function {
     struct instruction *code;               /* one more than count */
     int count, line, registers;
     int last;             /* the RETURN that ends its source; only detours follow */
+    bool is_nil[256];     /* for each constant that an instruction can assign */
     bool has_long_string; /* among its constants; a short one is compared by its address */
 };
 
@@ -162,17 +172,17 @@ static struct slice read_string(const uint8_t **at)
     return since(start, *at);
 }
 
-/* true: one is a long string. */
-static bool skip_constants(const uint8_t **at)
+static void read_constants(const uint8_t **at, struct function *f)
 {
-    bool has_long = false;
-    for (int left = read_number(at); left > 0; left--) {
+    const uint8_t *start = *at;
+    for (int i = 0, count = read_number(at); i < count; i++) {
         int tag = *(*at)++;
-        has_long = has_long || tag == LUA_TSTRING + 16;
+        if (tag == LUA_TSTRING + 16) f->has_long_string = true;
+        if (tag == LUA_TNIL && i < (int)sizeof f->is_nil) f->is_nil[i] = true;
         if (tag % 16 == LUA_TSTRING) read_string(at);
         if (tag % 16 == LUA_TNUMBER) *at += tag == LUA_TNUMBER ? sizeof(lua_Integer) : sizeof(lua_Number);
     }
-    return has_long;
+    f->constants = since(start, *at);
 }
 
 static void read_debug(const uint8_t **at, struct function *f)
@@ -219,9 +229,7 @@ static struct function read_function(struct pass *pass)
     f.last = f.count - 1;
     f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
     for (int pc = 0; pc < f.count; pc++, *at += 4) memcpy(&f.code[pc].word, *at, 4);
-    start = *at;
-    f.has_long_string = skip_constants(at);
-    f.constants = since(start, *at);
+    read_constants(at, &f);
     size_t upvalues = (size_t)read_number(at);
     f.upvalues = slice_of(*at, 3 * upvalues);
     *at += f.upvalues.size;
@@ -330,22 +338,43 @@ static int scope_end(const struct function *f, int first, int end)
 
 /* ---- guards ---- */
 
-/* A table needs no guard while its constructor runs: it cannot have a metatable yet. */
-static void find_guarded(struct function *f)
+/* The slots that the instruction at pc allocates, if it makes a table or a closure. */
+static int slots_of(const struct function *f, int pc)
 {
-    uint64_t fresh = 0;
+    struct instruction now = f->code[pc];
+    if (op_of(now) == CLOSURE) return f->captures.data[now.word >> 15];
+    if (op_of(now) != NEWTABLE) return 0;
+    int high = now.word & FLAG_K ? (int)(f->code[pc + 1].word >> 7) : 0; /* in units of 256 */
+    return (b_of(now) > 0 ? 1 << (b_of(now) - 1) : 0) + c_of(now) + high * 256;
+}
+
+/* Finds the assignments that need a guard or a check for nil. A table needs no guard while its constructor runs,
+ * because it cannot have a metatable yet. If the constructor is small, its fields need no check either. */
+static void find_writes(struct function *f, bool with_guards)
+{
+    uint64_t fresh = 0, small = 0; /* sets of registers */
     for (int pc = 0; pc < f->count; pc++) {
-        int op = op_of(f->code[pc]), a = a_of(f->code[pc]);
+        struct instruction *now = &f->code[pc];
+        int op = op_of(*now), a = a_of(*now);
         uint64_t bit = a < 64 ? (uint64_t)1 << a : 0;
-        if (f->code[pc].reached) fresh = 0;
-        bool guarded = op == SETUPVAL || op == SETTABUP;
-        if (op > SETTABUP && op <= SETFIELD)
-            guarded = !(fresh & bit) || a < f->code[pc].locals;
-        else if (op != EXTRAARG && (op < MMBIN || op > MMBINK))
+        if (now->reached) fresh = 0;
+        bool into_table = op >= SETTABUP && op <= SETFIELD;
+        bool constructs = into_table && op != SETTABUP && fresh & bit && a >= now->locals;
+        bool may_be_nil = !(now->word & FLAG_K) || f->is_nil[c_of(*now)];
+        now->guarded = with_guards && (op == SETUPVAL || (into_table && !constructs));
+        now->may_clear = into_table && may_be_nil && !(constructs && small & bit);
+        if ((!into_table || op == SETTABUP) && op != EXTRAARG && (op < MMBIN || op > MMBINK))
             fresh &= bit - 1; /* an instruction writes no register below its A */
-        if (op == NEWTABLE) fresh |= bit;
-        f->code[pc].guarded = guarded;
+        if (op != NEWTABLE) continue;
+        fresh |= bit;
+        small = slots_of(f, pc) <= FREE_SLOTS ? small | bit : small & ~bit;
     }
+}
+
+/* Returns an instruction, without its register A, that loads the table into which `write` assigns. */
+static uint32_t load_target(struct instruction write)
+{
+    return (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
 }
 
 /* Loads a value into a register, and calls a metamethod of numbers with `number` and the value. MMBINI puts the result
@@ -361,8 +390,7 @@ static void write_call(struct buffer *out, uint32_t load, uint32_t into, uint32_
 static uint32_t write_guard(struct buffer *out, struct instruction write, uint32_t spare)
 {
     uint32_t is_upvalue = op_of(write) == SETUPVAL;
-    uint32_t load = is_upvalue ? LOADI | (uint32_t)(LOADI_ZERO + b_of(write) + 1) << 15
-                               : (uint32_t)((op_of(write) == SETTABUP ? GETUPVAL : MOVE) | a_of(write) << 16);
+    uint32_t load = is_upvalue ? LOADI | (uint32_t)(LOADI_ZERO + b_of(write) + 1) << 15 : load_target(write);
     write_call(out, load, spare, METHOD_MODE, is_upvalue);
     if (is_upvalue) return write.word;
     return (write.word & ~0x7fffu) | spare << 7 | (uint32_t)(op_of(write) == SETTABUP ? SETFIELD : op_of(write));
@@ -370,26 +398,47 @@ static uint32_t write_guard(struct buffer *out, struct instruction write, uint32
 
 /* ---- charges ---- */
 
-/* The slots that the instruction at pc allocates, if it makes a table or a closure. */
-static int slots_of(const struct function *f, int pc)
+static void write_charge_of(const struct function *f, enum charge_event event, int steps, struct buffer *out)
 {
-    struct instruction now = f->code[pc];
-    if (op_of(now) == CLOSURE) return f->captures.data[now.word >> 15];
-    if (op_of(now) != NEWTABLE) return 0;
-    int high = now.word >> 15 & 1 ? (int)(f->code[pc + 1].word >> 7) : 0; /* in units of 256 */
-    return (b_of(now) > 0 ? 1 << (b_of(now) - 1) : 0) + c_of(now) + high * 256;
-}
-
-static void write_charge_of(const struct function *f, int steps, struct buffer *out)
-{
-    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + steps) << 15, (uint32_t)f->registers, METHOD_EQ, 0);
+    write_call(out, LOADI | (uint32_t)(LOADI_ZERO + steps) << 15, (uint32_t)f->registers, METHOD_EQ, event);
 }
 
 static void write_charge(const struct function *f, int pc, struct buffer *out)
 {
-    if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0) write_charge_of(f, CHARGE_VARARGS, out);
+    if (op_of(f->code[pc]) == VARARG && c_of(f->code[pc]) == 0) write_charge_of(f, CHARGE_VARARGS, 0, out);
     for (int slots = slots_of(f, pc); slots > FREE_SLOTS; slots -= LOADI_ZERO)
-        write_charge_of(f, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
+        write_charge_of(f, CHARGE_STEPS, slots < LOADI_ZERO ? slots : LOADI_ZERO, out);
+}
+
+/* ---- empty slots ---- */
+
+static void find_list_ends(struct function *f)
+{
+    bool continues[256] = {0}; /* for each register: its constructor has a later SETLIST */
+    for (int pc = f->count - 1; pc >= 0; pc--) {
+        struct instruction *now = &f->code[pc];
+        if (op_of(*now) == NEWTABLE) continues[a_of(*now)] = false;
+        if (op_of(*now) != SETLIST || continues[a_of(*now)]) continue;
+        continues[a_of(*now)] = true;
+        now->ends_list = b_of(*now) == 0 || b_of(*now) + c_of(*now) > FREE_SLOTS || now->word & FLAG_K;
+    }
+}
+
+/* Reports an assignment if its value is nil. A constant is known to be nil here; a register is compared with nil. */
+static void write_nil_check(struct buffer *out, struct instruction write, uint32_t spare)
+{
+    const uint32_t words[] = {LOADNIL | spare << 7, EQ | spare << 7 | (uint32_t)c_of(write) << 16, jump(0, 3)};
+    if (!(write.word & FLAG_K)) buffer_append(out, words, sizeof words);
+    write_call(out, load_target(write), spare, METHOD_EQ, CHARGE_EMPTY_SLOT);
+}
+
+/* Appends the compaction of a table, if the instruction at pc completes its list. A SETLIST may take two words. */
+static void write_compaction(const struct function *f, int pc, struct buffer *out)
+{
+    bool is_second_word = op_of(f->code[pc]) == EXTRAARG;
+    struct instruction list = f->code[pc - is_second_word];
+    if (!list.ends_list || (list.word & FLAG_K && !is_second_word)) return;
+    write_call(out, (uint32_t)(MOVE | a_of(list) << 16), (uint32_t)a_of(list), METHOD_EQ, CHARGE_COMPACT);
 }
 
 /* ---- length, and Lua 5.1 ---- */
@@ -464,6 +513,8 @@ static void write_instruction(const struct pass *pass, const struct function *f,
 {
     write_charge(f, pc, out);
     if (op_of(f->code[pc]) == CONCAT) write_operands(out, f->code[pc], !pass->lua51);
+    if (op_of(f->code[pc]) == NEWTABLE && b_of(f->code[pc]) > FREE_HASH) word = (word & ~0xff0000u) | FREE_HASH << 16;
+    if (f->code[pc].may_clear) write_nil_check(out, f->code[pc], (uint32_t)f->registers);
     if (f->code[pc].guarded) word = write_guard(out, f->code[pc], (uint32_t)f->registers);
     if (pass->lua51)
         write_51(f, pc, word, out);
@@ -471,6 +522,7 @@ static void write_instruction(const struct pass *pass, const struct function *f,
         write_length(out, f->code[pc], f->registers);
     else
         buffer_append(out, &word, sizeof word);
+    write_compaction(f, pc, out);
 }
 
 static void place_code(const struct pass *pass, struct function *f)
@@ -559,7 +611,8 @@ static uint8_t change_function(struct pass *pass, struct buffer *out)
     repair(&f);
     add_detours(&f);
     find_targets(&f);
-    if (!pass->lua51) find_guarded(&f);
+    find_writes(&f, !pass->lua51);
+    find_list_ends(&f);
     place_code(pass, &f);
     if (f.code[f.count].place > JUMP_ZERO) pass->too_long = f.code[0].line;
     buffer_append_slice(out, f.head);

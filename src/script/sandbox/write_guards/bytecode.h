@@ -22,6 +22,13 @@ enum bytecode_event {
     EVENT_TABLE,  /* after a table was made */
     EVENT_CONCAT, /* before `..`, for an operand, which the result replaces */
 };
+/* All compiled code calls the metamethod __eq of numbers with one of these and a value (budget_event). */
+enum charge_event {
+    CHARGE_STEPS,      /* The value is the price of the next instruction. */
+    CHARGE_VARARGS,    /* The next instruction copies `...`. */
+    CHARGE_EMPTY_SLOT, /* The next instruction assigns nil into the value. */
+    CHARGE_COMPACT,    /* A constructor has made the value. The event returns a copy without empty slots. */
+};
 /* These names mean something in Lua 5.4. They have a suffix in the text, which is taken off in the dump. */
 #define BYTECODE_NAMES       "goto, _ENV, close, const"
 #define BYTECODE_NAME_SUFFIX "_in_Lua_5_1"

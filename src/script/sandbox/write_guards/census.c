@@ -55,12 +55,14 @@ static bool is_new(struct census *census, const void *address)
     return true;
 }
 
-/* Pops a value. A userdata is a handle, which the budget counts, or the position of an iterator. */
+/* Pops a value and counts it. A small userdata is a handle, which the budget has counted already. */
 static void reach(struct census *census)
 {
     lua_State *L = census->L;
     int type = lua_type(L, -1);
     bool counts = type == LUA_TSTRING || type == LUA_TTABLE || type == LUA_TFUNCTION;
+    bool is_cursor = type == LUA_TUSERDATA && census_bytes_bound(lua_rawlen(L, -1)) >= CENSUS_ITERATOR;
+    if (is_cursor && is_new(census, lua_topointer(L, -1))) census->bytes += CENSUS_ITERATOR;
     if (counts && is_new(census, lua_topointer(L, -1))) {
         if (type == LUA_TSTRING) {
             census->bytes += CENSUS_STRING + lua_rawlen(L, -1);

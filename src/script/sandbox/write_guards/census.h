@@ -25,7 +25,11 @@ enum {
     CENSUS_CAPTURE = 8,   /* each upvalue of a Lua function ... */
     CENSUS_VARIABLE = 40, /* ... and the variable itself, which functions may share */
     CENSUS_CALL = 64,
-    CENSUS_HANDLE = 56, /* of a table of the state */
+    CENSUS_ITERATOR = 200, /* the cursor of an iterator over a table of the state */
+    /* The census cannot see the following things. They count from their creation on (budget_retain). */
+    CENSUS_HANDLE = 56,     /* the handle of a table of the state */
+    CENSUS_EMPTY_SLOT = 24, /* each nil that is assigned into a Lua table, whose slot may stay allocated */
+    CENSUS_CODE = 8,        /* each byte of source text that a command loads */
 };
 
 /* The most that a census can find in a VM whose blocks have `allocated` bytes. With 32 bits, Lua needs at least half of

@@ -1,0 +1,83 @@
+-- What a command makes the process hold, against command_memory_max. Each body runs in a process of its own.
+local support = require "script.fsm.support"
+
+local MIB = 1 << 20
+
+local PROGRAM = [[
+local support = require "script.fsm.support"
+local function peak() return 1024 * io.open "/proc/self/status":read "a":match "VmHWM:%%s*(%%d+)" end
+local settings = { command_steps_max = 4000000, command_memory_max = 1 << 20 }
+local before = peak()
+local message = support.failure(%q, { settings = settings, before = "local lua51 = require 'moonclave.lua51'" })
+print(peak() - before, message)]]
+
+-- Returns the bytes by which the process has grown, and the message with which the body has failed.
+local function measure(body)
+  local path = os.tmpname()
+  finally(function() os.remove(path) end)
+  assert(io.open(path, "w")):write(PROGRAM:format(body)):close()
+  local pipe <close> = io.popen('ASAN_OPTIONS="$ASAN_OPTIONS:quarantine_size_mb=0" lua5.4 ' .. path)
+  return pipe:read("n", "a")
+end
+
+local NILS = ("nil, "):rep(240) .. "nil"
+
+local function fields(value)
+  local list = {}
+  for i = 1, 130 do list[i] = ("f%d = %s, "):format(i, value) end
+  return table.concat(list)
+end
+
+local function keeping(making) return "local keep = {} for i = 1, 1e9 do " .. making .. " keep[i] = t end" end
+
+local function script(text)
+  return ("assert(lua51.call({ globals = lua51.globals {}, name = '@s' }, %q))"):format(text)
+end
+
+describe("a command cannot make the process hold much more than command_memory_max", function()
+  local FILL = "local t = {} for j = 1, 129 do t[-j] = j end "
+
+  for _, case in ipairs {
+    { "a constructor of nils", keeping("local t = { " .. NILS .. " }") },
+    { "varargs that are nil", "local function f(...) " .. keeping "local t = { ... }" .. " end f(" .. NILS .. ")" },
+    { "results that are nil", "local function f() return " .. NILS .. " end " .. keeping "local t = { f() }" },
+    { "table.pack", keeping("local t = table.pack(" .. NILS .. ")") },
+    { "fields that are nil", keeping("local t = { " .. fields "nil" .. "}") },
+    { "one field, many times", keeping("local t = { " .. ("f = 1, "):rep(130) .. "}") },
+    { "a constructor that deletes its fields", keeping("local t = { " .. fields "1" .. fields "nil" .. "}") },
+    { "assignments of nil", keeping(FILL .. "for j = 1, 129 do t[-j] = nil end") },
+    { "assignments of a variable that is nil", keeping(FILL .. "local none for j = 1, 129 do t[-j] = none end") },
+    { "rawset", keeping(FILL .. "for j = 1, 129 do rawset(t, -j, nil) end") },
+    { "table.move", keeping(FILL .. "table.move({}, -129, -1, -129, t)") },
+    { "table.remove", keeping("local t = { ('x'):rep(129):byte(1, -1) } for _ = 1, 129 do table.remove(t) end") },
+    { "compiled code", keeping(("local t = load %q"):format(("_ = function() end "):rep(50))) },
+    { "a constructor in Lua 5.1", script(keeping("local t = { " .. NILS .. " }")) },
+    { "assignments in Lua 5.1",
+      script(keeping "local t = { ('x'):rep(999):byte(1, -1) } for j = 1, 999 do t[j] = nil end") },
+  } do
+    it("by " .. case[1], function()
+      local bytes, message = measure(case[2])
+      assert.is_true(bytes < 8 * MIB, ("%d MiB: %s"):format(bytes // MIB, message))
+      assert.matches("command_%a+_max", message)
+    end)
+  end
+end)
+
+describe("a table with empty slots", function()
+  it("keeps its keys and values", function()
+    assert.same({ 3, "x", true, 12, 4, 1 }, support.value [[
+      local function f(...) return ... end
+      local sparse = { 1, nil, 3, nil, nil, nil, nil, nil, nil, nil, nil, 12, a = "x" }
+      local packed = table.pack(nil, 1, nil, nil)
+      return { ({ f(1, nil, 3) })[3], sparse.a, sparse[11] == nil, sparse[12], packed.n, packed[2] }]])
+  end)
+
+  it("counts only while the command holds it, unless the command has emptied it", function()
+    local options = { settings = { command_memory_max = MIB } }
+    assert.equal("ok", (support.run("for _ = 1, 5000 do local _ = { " .. NILS .. " } end", options)))
+    assert.equal("ok", (support.run("for _ = 1, 60000 do state.absent = nil end", options)))
+    local churn = "local t = {} for _ = 1, 60000 do t.x = 1 t.x = %s end"
+    assert.equal("ok", (support.run(churn:format "false", options)))
+    assert.matches("command_memory_max", (support.failure(churn:format "nil", options)))
+  end)
+end)
