@@ -168,7 +168,7 @@ describe("canonical form", function()
   end)
 end)
 
-describe("reading foreign bytes", function()
+describe("reading untrusted bytes", function()
   it("other forms of the same values are read too", function()
     local forms = { ["cc05"] = 5, ["cd0005"] = 5, ["d305ffffffffffffff"] = 0x05ffffffffffffff, ["d0ff"] = -1,
       ["d1ffff"] = -1, ["d2ffffffff"] = -1, ["d3ffffffffffffffff"] = -1, ["d90161"] = "a", ["da000161"] = "a",
@@ -243,9 +243,9 @@ describe("reading foreign bytes", function()
     end
   end)
 
-  it("the door for reading has nothing to allocate with", function()
+  it("the reader links no allocator", function()
     local build = os.getenv "MOONCLAVE_BUILD" or "build"
-    local pipe = assert(io.popen("nm -u '" .. build .. "/base/mp_read.o'"))
+    local pipe = assert(io.popen("nm -u '" .. build .. "/base/msgpack/read.o'"))
     local symbols = pipe:read("a"):gsub("__[au][sb][%w_]+", "") -- a sanitizer's own
     pipe:close()
     assert.matches("error_set", symbols, 1, true)

@@ -29,7 +29,7 @@ describe("the payload of a SETTINGS entry", function()
 
   it("of a newer program is told apart from what is damaged", function()
     for bytes, code in pairs { ["\x81\xA3odd\x01"] = "version", ["\x81\xAEsession_window\xCD\x10\x01"] = "version",
-      ["\x81\xABwaiting_max\x05"] = "version", ["\x81\xAEsession_window\xFF"] = "corrupt", ["\x81"] = "corrupt",
+      ["\x81\xABclients_max\x05"] = "version", ["\x81\xAEsession_window\xFF"] = "corrupt", ["\x81"] = "corrupt",
       ["\x81\xAEsession_window\x07\x00"] = "corrupt", ["\x91\x07"] = "corrupt", [""] = "corrupt" } do
       local found, why = formats.settings_decode(bytes)
       assert.is_nil(found)

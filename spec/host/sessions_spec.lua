@@ -412,7 +412,8 @@ describe("sessions as bytes", function()
     end
     -- the histories did meet what there is to meet
     for _, kind in ipairs { "oktrue", "okfalse", "rejectedtrue", "rejectedfalse", "session_expiredfalse",
-      "forgottenfalse", "reusedfalse", "overloadedfalse", "overloadednil" } do
+      "sequence_too_oldfalse", "idempotency_conflictfalse",
+      "overloadedfalse", "overloadednil" } do
       assert.is_true((kinds[kind] or 0) > 20, kind .. ": " .. tostring(kinds[kind]))
     end
   end)

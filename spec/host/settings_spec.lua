@@ -99,11 +99,11 @@ describe("the cluster's settings", function()
     end
     local request_id = w.n1:submit(base.pack { "config", 5 }, { kind = "admin" })
     local list = w.n1:submit(base.pack { "config", { 1, 2 } }, { kind = "admin" })
-    local twice = w.n1:submit("\x92\xA6config\x82\xABwaiting_max\x05\xABwaiting_max\x06", { kind = "admin" })
+    local twice = w.n1:submit("\x92\xA6config\x82\xABclients_max\x05\xABclients_max\x06", { kind = "admin" })
     w:settle()
     assert.equal("bad_request", (w.n1:told(request_id)))
     assert.equal("bad_request", (w.n1:told(list)))
-    assert.matches("waiting_requests_max is named twice", select(2, w.n1:told(twice)).message, 1, true)
+    assert.matches("clients_max is named twice", select(2, w.n1:told(twice)).message, 1, true)
   end)
 
   it("that were sound one by one, and are not together, are refused by the later entry: everywhere alike", function()
