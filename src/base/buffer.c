@@ -11,9 +11,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#define CAPACITY_LEAST 64
+#define CAPACITY_MIN 64
 
-static _Atomic size_t blobs_alive; /* the disk thread creates blobs too: only this counter is shared */
+static _Atomic size_t blobs_alive; /* atomic, because other threads create blobs too */
 
 /* ---- slices ---- */
 
@@ -27,7 +27,7 @@ int slice_compare(struct slice a, struct slice b)
 
 bool slice_is_listed(struct slice word, const char *list)
 {
-    for (;; list += 2) { /* a comma and a blank */
+    for (;; list += 2) { /* a comma and a space */
         size_t size = strcspn(list, ",");
         if (slice_equal(word, slice_of(list, size))) return true;
         list += size;
@@ -35,17 +35,28 @@ bool slice_is_listed(struct slice word, const char *list)
     }
 }
 
+struct slice slice_split(struct slice *text, char separator)
+{
+    struct slice part = *text;
+    if (text->size == 0) return part;
+    const uint8_t *found = memchr(text->data, separator, text->size);
+    if (found != NULL) part.size = (size_t)(found - text->data);
+    size_t taken = part.size + (found != NULL);
+    *text = slice_of(text->data + taken, text->size - taken);
+    return part;
+}
+
 bool slice_integer(struct slice text, int64_t *integer)
 {
     bool negative = text.size > 0 && text.data[0] == '-';
-    uint64_t value = 0, most = (uint64_t)INT64_MAX + negative;
+    uint64_t value = 0, max = (uint64_t)INT64_MAX + negative;
     size_t at = negative;
     if (at == text.size || text.size > 20) return false;
     if (text.data[at] == '0' && text.size > 1) return false;
     for (; at < text.size; at++) {
         if (text.data[at] < '0' || text.data[at] > '9') return false;
         uint64_t digit = text.data[at] - '0';
-        if (value > (most - digit) / 10) return false;
+        if (value > (max - digit) / 10) return false;
         value = value * 10 + digit;
     }
     *integer = (int64_t)(negative ? 0 - value : value);
@@ -65,7 +76,7 @@ void buffer_reserve(struct buffer *buffer, size_t more)
     assert(more <= SIZE_MAX / 2 - buffer->size);
     size_t needed = buffer->size + more;
     if (needed <= buffer->capacity) return;
-    size_t capacity = buffer->capacity ? buffer->capacity : CAPACITY_LEAST;
+    size_t capacity = buffer->capacity ? buffer->capacity : CAPACITY_MIN;
     while (capacity < needed) capacity *= 2;
     buffer->data = memory_resize(buffer->data, capacity, 1);
     buffer->capacity = capacity;
@@ -90,12 +101,12 @@ void buffer_append_format(struct buffer *buffer, const char *format, ...)
     va_list arguments, again;
     va_start(arguments, format);
     va_copy(again, arguments);
-    size_t room = buffer->capacity - buffer->size;
-    int size = vsnprintf(room > 0 ? (char *)buffer->data + buffer->size : NULL, room, format, arguments);
+    size_t available = buffer->capacity - buffer->size;
+    int size = vsnprintf(available > 0 ? (char *)buffer->data + buffer->size : NULL, available, format, arguments);
     va_end(arguments);
     assert(size >= 0);
     buffer_reserve(buffer, (size_t)size + 1); /* vsnprintf writes a final zero: beyond size, never part of it */
-    if ((size_t)size >= room) vsnprintf((char *)buffer->data + buffer->size, (size_t)size + 1, format, again);
+    if ((size_t)size >= available) vsnprintf((char *)buffer->data + buffer->size, (size_t)size + 1, format, again);
     va_end(again);
     buffer->size += (size_t)size;
 }

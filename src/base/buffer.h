@@ -33,6 +33,8 @@ static inline bool slice_equal(struct slice a, struct slice b)
 }
 int slice_compare(struct slice a, struct slice b);         /* bytewise; a prefix comes first */
 bool slice_is_listed(struct slice word, const char *list); /* is it in a list like "GET, HEAD"? */
+/* Returns the part of *text before the first separator, or all of it, and advances *text past that separator. */
+struct slice slice_split(struct slice *text, char separator);
 /* Is this a 64-bit integer in canonical decimal form: "10" or "-3", not "010", "+10", "1.0" or " 1"? */
 bool slice_integer(struct slice text, int64_t *integer);
 
@@ -44,7 +46,7 @@ struct buffer {
 };
 
 void buffer_deinit(struct buffer *buffer);               /* frees; the buffer is empty again */
-void buffer_reserve(struct buffer *buffer, size_t more); /* room for `more` bytes after size */
+void buffer_reserve(struct buffer *buffer, size_t more); /* ensures capacity for `more` bytes after size */
 void buffer_append(struct buffer *buffer, const void *data, size_t size);
 void buffer_append_text(struct buffer *buffer, const char *text);
 void buffer_append_format(struct buffer *buffer, const char *format, ...) __attribute__((format(printf, 2, 3)));
@@ -58,7 +60,7 @@ static inline void buffer_append_byte(struct buffer *buffer, uint8_t byte)
     if (buffer->size == buffer->capacity) buffer_reserve(buffer, 1);
     buffer->data[buffer->size++] = byte;
 }
-static inline void buffer_clear(struct buffer *buffer) /* size 0, memory kept */
+static inline void buffer_clear(struct buffer *buffer) /* empties the buffer, and keeps its memory */
 {
     buffer->size = 0;
 }
@@ -76,9 +78,9 @@ struct blob {
 
 struct blob *blob_new(const void *data, size_t size); /* copies; the caller gets one reference */
 struct blob *blob_new_empty(size_t size);             /* the caller fills it before sharing it */
-struct blob *blob_ref(struct blob *blob);             /* one more reference; null is allowed */
-void blob_unref(struct blob *blob);                   /* one reference less, frees at 0; null is allowed */
-size_t blob_count(void);                              /* existing blobs: the simulator asserts 0 at shutdown */
+struct blob *blob_ref(struct blob *blob);             /* adds a reference; null is allowed */
+void blob_unref(struct blob *blob);                   /* drops a reference, frees at 0; null is allowed */
+size_t blob_count(void);                              /* how many exist, to find leaks */
 
 /* Little-endian integers at unaligned addresses. Each is one load or store. */
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__

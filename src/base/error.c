@@ -1,12 +1,14 @@
 /* Functions for the error table: everything is read from the rows in error.h. No state, no allocation. */
 #include "base/error.h"
 
+#include "base/buffer.h"
+
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
 #ifdef NDEBUG
-#error "Moonclave's assertions guard its data, and stay on in every build: remove -DNDEBUG from CFLAGS"
+#error "Moonclave's assertions protect its data, and stay on in every build: remove -DNDEBUG from CFLAGS"
 #endif
 
 enum outcome { DEFINITE, UNKNOWN };
@@ -52,7 +54,7 @@ void error_text_end(char *text)
     if (end - begin + 1 < wanted) text[begin - 1] = 0;
 }
 
-/* An unknown number (from a newer peer, say) is treated as the worst case: internal, outcome unknown. */
+/* An unknown number, for example from a newer peer, is treated as the worst case: internal, outcome unknown. */
 static const struct error_row *row_of(enum error_code code)
 {
     unsigned number = (unsigned)code;
@@ -95,10 +97,8 @@ bool error_from_number(unsigned number, enum error_code *code)
 bool error_from_name(const char *name, size_t size, enum error_code *code)
 {
     for (unsigned i = 0; i < ROW_COUNT; i++) {
-        if (rows[i].name && strlen(rows[i].name) == size && memcmp(rows[i].name, name, size) == 0) {
-            *code = (enum error_code)i;
-            return true;
-        }
+        if (rows[i].name && slice_equal(slice_of(name, size), slice_text(rows[i].name)))
+            return error_from_number(i, code);
     }
     return false;
 }

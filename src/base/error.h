@@ -78,9 +78,9 @@ void error_text_end(char *text);
 /* The error that a client sees for `code`: one of ERROR_TABLE. It also gives the HTTP status and the outcome. */
 enum error_code error_for_client(enum error_code code);
 const char *error_name(enum error_code code);                   /* "not_leader"; "internal" for an unknown number */
-const char *error_help(enum error_code code);                   /* the message for people */
-int error_http_status(enum error_code code);                    /* 503 */
-bool error_is_definite(enum error_code code);                   /* certainly not done */
+const char *error_help(enum error_code code);                   /* the default message */
+int error_http_status(enum error_code code);                    /* for example 503 */
+bool error_is_definite(enum error_code code);                   /* was the request certainly not done? */
 bool error_from_number(unsigned number, enum error_code *code); /* false: no such row */
 bool error_from_name(const char *name, size_t size, enum error_code *code); /* false: no such row */
 

@@ -12,9 +12,9 @@ enum field_kind {
     FIELD_NUMBER, /* unsigned, of 1, 2, 4 or 8 bytes; also an enum */
     FIELD_BOOLEAN,
     FIELD_TEXT,  /* char[], ended by a zero */
-    FIELD_ID,    /* the same, and a valid id */
+    FIELD_ID,    /* like TEXT, and a valid node id */
     FIELD_BYTES, /* struct slice */
-    FIELD_REST,  /* the same; in a frame, the bytes after its array */
+    FIELD_REST,  /* struct slice; in a frame it holds the bytes after the array */
     FIELD_PART,  /* not plain: all code that uses the rows handles it specially */
 };
 
@@ -25,7 +25,7 @@ struct field {
     uint64_t max; /* the largest number allowed; 0: any that fits */
 };
 
-/* Parts of a row, by the struct's type and the member. */
+/* Initialisers for a row, from the struct's type and the member. */
 #define FIELD_SIZE(type, member) sizeof(((type *)0)->member)
 #define FIELD_KIND(type, member) \
     _Generic(((type *)0)->member, bool: FIELD_BOOLEAN, char *: FIELD_TEXT, \
@@ -33,7 +33,7 @@ struct field {
 #define FIELD_AT(type, member)    .offset = offsetof(type, member), .size = FIELD_SIZE(type, member)
 #define FIELD_PLAIN(type, member) FIELD_AT(type, member), .kind = FIELD_KIND(type, member)
 
-/* Of a NUMBER or a BOOLEAN. */
+/* Returns the value of a NUMBER or BOOLEAN field. */
 static inline uint64_t field_get(const struct field *field, const void *object)
 {
     const void *at = (const char *)object + field->offset;
@@ -43,7 +43,7 @@ static inline uint64_t field_get(const struct field *field, const void *object)
                               : *(const uint8_t *)at;
 }
 
-/* Truncates a value that does not fit. */
+/* Sets a NUMBER or BOOLEAN field. Truncates a value that does not fit. */
 static inline void field_set(const struct field *field, void *object, uint64_t value)
 {
     void *at = (char *)object + field->offset;

@@ -1,9 +1,9 @@
-/* The refusal of bytes that have another format level: format.h. */
+/* Refuses data of another format level. See format.h. */
 #include "base/format.h"
 
 #include <inttypes.h>
 
-/* Most readers check the level before the checksum, whose place depends on the level. So damage looks the same. */
+/* Most readers check the level before the checksum, whose offset depends on the level. So the cause may be damage. */
 enum error_code format_check(uint64_t found, const char *what, struct error *error)
 {
     if (found == FORMAT_LEVEL) return ERROR_OK;

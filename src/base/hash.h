@@ -9,8 +9,8 @@
 uint64_t hash_bytes(const void *data, size_t size);
 uint64_t hash_seeded(const void *data, size_t size, uint64_t seed);
 void hash_wide(const void *data, size_t size, uint64_t hash[2]); /* 128 bits */
-/* Of a header's first `size` bytes (72 at most), and of the hash of what follows the header. */
+/* Hashes a header's first `size` bytes (72 at most) together with `rest`, the hash of what follows the header. */
 uint64_t hash_header(const uint8_t *header, size_t size, uint64_t rest);
-uint64_t hash_pair(uint64_t first, uint64_t second); /* of 16 bytes, both little-endian, first then second */
+uint64_t hash_pair(uint64_t first, uint64_t second); /* hashes both numbers as 16 little-endian bytes */
 
 #endif

@@ -1,4 +1,4 @@
-/* Durations in buckets: histogram.h. */
+/* Histograms of durations. See histogram.h. */
 #include "base/histogram.h"
 
 #define FIRST_BITS 6 /* the first bucket's bound is 2^6 us */
@@ -50,18 +50,18 @@ void histogram_recent_observe(struct histogram_recent *recent, uint64_t now_us, 
 {
     uint64_t number = now_us / HISTOGRAM_WINDOW_US;
     size_t at = number % 2;
-    if (recent->numbers[at] != number) recent->turns[at] = (struct histogram){0};
+    if (recent->numbers[at] != number) recent->windows[at] = (struct histogram){0};
     recent->numbers[at] = number;
-    histogram_observe(&recent->turns[at], duration_us);
+    histogram_observe(&recent->windows[at], duration_us);
 }
 
 struct histogram histogram_recent_read(const struct histogram_recent *recent, uint64_t now_us)
 {
     uint64_t number = now_us / HISTOGRAM_WINDOW_US;
     struct histogram sum = {0};
-    for (size_t turn = 0; turn < 2; turn++) {
-        const struct histogram *of = &recent->turns[turn];
-        if (recent->numbers[turn] != number && recent->numbers[turn] + 1 != number) continue;
+    for (size_t window = 0; window < 2; window++) {
+        const struct histogram *of = &recent->windows[window];
+        if (recent->numbers[window] != number && recent->numbers[window] + 1 != number) continue;
         for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++) sum.counts[i] += of->counts[i];
         sum.sum_us += of->sum_us;
         if (of->max_us > sum.max_us) sum.max_us = of->max_us;

@@ -21,15 +21,15 @@ void histogram_observe(struct histogram *histogram, uint64_t duration_us);
 /* The upper bound of bucket `at`, in microseconds; UINT64_MAX for the last one. */
 uint64_t histogram_bound_us(size_t at);
 uint64_t histogram_count(const struct histogram *histogram);
-/* An estimate of a percentile: `permille` of 1000 durations were at most this long. Assumes that durations are spread
+/* Estimates a quantile: `permille` of 1000 durations were at most this long. Assumes that durations are spread
  * evenly within a bucket. 0: nothing was recorded. */
 uint64_t histogram_quantile_us(const struct histogram *histogram, unsigned permille);
 
-/* The last 5 to 10 seconds: two histograms alternate, and reading adds the current one and the one before. The caller
- * provides the clock. Zero-initialise. */
+/* Covers the last 5 to 10 seconds. Two histograms alternate, and reading adds the current one and the one before. The
+ * caller provides the clock. Zero-initialise. */
 #define HISTOGRAM_WINDOW_US UINT64_C(5000000)
 struct histogram_recent {
-    struct histogram turns[2];
+    struct histogram windows[2];
     uint64_t numbers[2]; /* the time slot of each histogram */
 };
 

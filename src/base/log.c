@@ -1,4 +1,4 @@
-/* Log lines: formats and cleans them, and passes them to the sink. No allocation: it works without memory. */
+/* Log lines: formats and cleans them, and writes them. Nothing is allocated, so it works when memory is out. */
 #include "base/log.h"
 
 #include "base/types/access.h"
@@ -14,66 +14,62 @@
 #include <time.h>
 #include <unistd.h>
 
-#define LINE_MAX_SIZE (LOG_TEXT_MAX + 128) /* the text, with time, level and room before it */
+#define LINE_MAX_SIZE  (LOG_TEXT_MAX + 128) /* the text, with time, level and component before it */
+#define JSON_LINE_SIZE (2 * LOG_TEXT_MAX + 1024)
 
 static const char *const names[] = {"debug", "info", "warn", "error"};
 static const char *const columns[] = {"DEBUG", "INFO ", "WARN ", "ERROR"};
 
 enum log_level log_threshold = LOG_LEVEL_INFO;
-void (*log_sink)(enum log_level level, const char *room, const char *text) = log_to_stderr;
+void (*log_sink)(enum log_level level, const char *component, const char *text);
 
 bool log_as_json;
 const char *log_node;
-static _Atomic(const char *) noted_role;
-static _Atomic uint64_t noted_term;
-
-#define JSON_LINE_SIZE (2 * LOG_TEXT_MAX + 1024)
-
-/* ---- as JSON ---- */
+static _Atomic(const char *) current_role;
+static _Atomic uint64_t current_term;
 
 void log_set_role(const char *role, uint64_t term)
 {
-    atomic_store_explicit(&noted_term, term, memory_order_relaxed);
-    atomic_store_explicit(&noted_role, role, memory_order_release);
+    atomic_store_explicit(&current_term, term, memory_order_relaxed);
+    atomic_store_explicit(&current_role, role, memory_order_release);
 }
 
-/* ---- lines ---- */
-
-static size_t stamp_now(char *out, size_t size)
+static void stamp_now(char *out, size_t size)
 {
     struct timespec now;
     struct tm parts;
     clock_gettime(CLOCK_REALTIME, &now);
     gmtime_r(&now.tv_sec, &parts);
     size_t used = strftime(out, size, "%Y-%m-%dT%H:%M:%S", &parts);
-    return used + (size_t)snprintf(out + used, size - used, ".%03dZ", (int)(now.tv_nsec / 1000000));
+    snprintf(out + used, size - used, ".%03dZ", (int)(now.tv_nsec / 1000000));
 }
 
-/* Rooms and roles are fixed words, and an id has no quotes: none needs escaping. */
-static size_t json_head(char *line, size_t size, enum log_level level, const char *room)
+/* Components and roles are fixed words, and an id has no quotes: none needs escaping. */
+static size_t json_head(char *line, size_t size, enum log_level level, const char *component)
 {
     char stamp[40];
     stamp_now(stamp, sizeof stamp);
-    const char *role = atomic_load_explicit(&noted_role, memory_order_acquire);
+    const char *role = atomic_load_explicit(&current_role, memory_order_acquire);
     int used = snprintf(line, size, "{\"time\":\"%s\",\"level\":\"%s\"", stamp, names[level]);
     if (log_node != NULL) used += snprintf(line + used, size - (size_t)used, ",\"node\":\"%.64s\"", log_node);
     if (role != NULL)
         used += snprintf(line + used, size - (size_t)used, ",\"role\":\"%s\",\"term\":%" PRIu64, role,
-                         atomic_load_explicit(&noted_term, memory_order_relaxed));
-    used += snprintf(line + used, size - (size_t)used, ",\"component\":\"%.24s\"", room);
+                         atomic_load_explicit(&current_term, memory_order_relaxed));
+    used += snprintf(line + used, size - (size_t)used, ",\"component\":\"%.24s\"", component);
     return (size_t)used;
 }
 
 /* Writes the text with quotes. Control characters were removed before (clean). If the text is not valid UTF-8, which
- * truncation may cause, other characters than ASCII become '?'. There is room for every text of LOG_TEXT_MAX. */
+ * truncation may cause, other characters than ASCII become '?'. The line is large enough for every text of
+ * LOG_TEXT_MAX. */
 static size_t json_text(char *line, size_t size, const char *text)
 {
-    bool sound = utf8_valid(slice_text(text));
+    bool valid = utf8_valid(slice_text(text));
     size_t used = 0;
     line[used++] = '"';
     for (; *text != 0 && used + 3 < size; text++) {
         if (*text == '"' || *text == '\\') line[used++] = '\\';
-        bool plain = sound || (unsigned char)*text < 0x80;
+        bool plain = valid || (unsigned char)*text < 0x80;
         line[used++] = plain ? *text : '?';
     }
     line[used++] = '"';
@@ -86,14 +82,23 @@ static void write_line(const char *line, size_t size)
     (void)written; /* a failure cannot be reported */
 }
 
-void log_to_stderr_as_json(enum log_level level, const char *room, const char *text)
+static void write_as_json(enum log_level level, const char *component, const char *text)
 {
     char line[JSON_LINE_SIZE];
-    size_t size = json_head(line, sizeof line, level, room);
+    size_t size = json_head(line, sizeof line, level, component);
     size += (size_t)snprintf(line + size, sizeof line - size, ",\"text\":");
     size += json_text(line + size, sizeof line - size - 2, text);
     memcpy(line + size, "}\n", 2);
     write_line(line, size + 2);
+}
+
+static void write_as_text(enum log_level level, const char *component, const char *text)
+{
+    char stamp[40], line[LINE_MAX_SIZE];
+    stamp_now(stamp, sizeof stamp);
+    int size =
+        snprintf(line, sizeof line, "%s %s %-6.24s %.*s\n", stamp, columns[level], component, LOG_TEXT_MAX, text);
+    write_line(line, (size_t)size);
 }
 
 void log_write_event(const char *type, const char *data, size_t size)
@@ -135,9 +140,9 @@ bool log_level_from_name(const char *name, enum log_level *level)
     return false;
 }
 
-void log_write(enum log_level level, const char *room, const char *format, ...)
+void log_write(enum log_level level, const char *component, const char *format, ...)
 {
-    if (level < log_threshold || !log_sink) return;
+    if (level < log_threshold) return;
     int kept = errno;
     char text[LOG_TEXT_MAX];
     va_list arguments;
@@ -147,19 +152,11 @@ void log_write(enum log_level level, const char *room, const char *format, ...)
     if (size >= (int)sizeof text) memcpy(text + sizeof text - 4, "...", 4);
     clean(text);
     access_redact(text);
-    log_sink(level, room, text);
+    if (log_sink != NULL)
+        log_sink(level, component, text);
+    else if (log_as_json)
+        write_as_json(level, component, text);
+    else
+        write_as_text(level, component, text);
     errno = kept;
-}
-
-void log_to_stderr(enum log_level level, const char *room, const char *text)
-{
-    char stamp[40];
-    char line[LINE_MAX_SIZE];
-    stamp_now(stamp, sizeof stamp);
-    int size = snprintf(line, sizeof line, "%s %s %-6.24s %s\n", stamp, columns[level], room, text);
-    if (size >= (int)sizeof line) {
-        size = (int)sizeof line;
-        line[size - 1] = '\n';
-    }
-    write_line(line, (size_t)size);
 }

@@ -1,7 +1,7 @@
 /*
- * Log lines with levels. One sink per process; the simulator and the specs set their own.
+ * Log lines with levels, written to stderr.
  *
- * A line of the default sink, on stderr:
+ * A line looks like this:
  *
  *   2026-11-23T10:04:53.123Z INFO  raft   became leader of term 4
  *
@@ -24,25 +24,21 @@ bool log_level_from_name(const char *name, enum log_level *level);
 /* Lines below this level are dropped before formatting. Initially INFO. */
 extern enum log_level log_threshold;
 
-/* Receives the lines; set it before threads start. `text` is borrowed for the call, has no newline at its end, and no
- * control characters: text from clients cannot forge a line. */
-extern void (*log_sink)(enum log_level level, const char *room, const char *text);
+/* If not null, receives the lines instead of stderr; set it before threads start. `text` is borrowed for the call. It
+ * has no newline and no control characters, so text from clients cannot forge a line. */
+extern void (*log_sink)(enum log_level level, const char *component, const char *text);
 
-/* The default sink, for a replaced log_sink that passes lines on. */
-void log_to_stderr(enum log_level level, const char *room, const char *text);
-
-/* One JSON object per line: {"time", "level", "node", "role", "term", "room", "text"}; role and term if known. Set
+/* If true, each line is a JSON object with "time", "level", "node", "role", "term", "component" and "text". Set it
  * before threads start. */
 extern bool log_as_json;
 extern const char *log_node; /* this node's id; null: none */
-void log_to_stderr_as_json(enum log_level level, const char *room, const char *text);
-/* Sets role and term in later lines: `role` is a literal. From any thread. */
+/* Sets the role and term of later JSON lines. `role` must be a literal. Any thread may call it. */
 void log_set_role(const char *role, uint64_t term);
-/* Writes a line of level info and room "event", with `data`, a JSON value (omitted if too long). Only if
- * log_as_json. */
+/* If log_as_json is set, logs an event. `data` is a JSON value, which is omitted if it is too long. */
 void log_write_event(const char *type, const char *data, size_t size);
 
-/* `room` is the folder the line comes from: "raft", "store", "net". Keeps errno. */
-void log_write(enum log_level level, const char *room, const char *format, ...) __attribute__((format(printf, 3, 4)));
+/* Logs one line. `component` names its source, such as "raft" or "net". Preserves errno. */
+void log_write(enum log_level level, const char *component, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
 
 #endif

@@ -1,6 +1,4 @@
-/*
- * Allocation that cannot fail silently: the only file that calls malloc. memory.h says why it aborts.
- */
+/* Allocation that aborts when memory is out (memory.h). This is the only file that calls malloc. */
 #include "base/memory.h"
 
 #include <stdint.h>
@@ -9,11 +7,8 @@
 #include <string.h>
 #include <sys/mman.h>
 
-void (*memory_on_failure)(size_t size);
-
-static _Noreturn void fail(size_t size)
+_Noreturn void memory_fail(size_t size)
 {
-    if (memory_on_failure) memory_on_failure(size);
     fprintf(stderr, "moonclave: out of memory: %zu bytes could not be allocated\n", size);
     abort();
 }
@@ -22,13 +17,13 @@ static _Noreturn void fail(size_t size)
 void *memory_alloc(size_t size)
 {
     void *memory = malloc(size ? size : 1);
-    if (!memory) fail(size);
+    if (!memory) memory_fail(size);
     return memory;
 }
 
 static size_t product(size_t count, size_t size)
 {
-    if (size && count > SIZE_MAX / size) fail(SIZE_MAX);
+    if (size && count > SIZE_MAX / size) memory_fail(SIZE_MAX);
     return count * size;
 }
 
@@ -36,7 +31,7 @@ void *memory_zero(size_t count, size_t size)
 {
     size_t bytes = product(count, size);
     void *memory = calloc(1, bytes ? bytes : 1);
-    if (!memory) fail(bytes);
+    if (!memory) memory_fail(bytes);
     return memory;
 }
 
@@ -44,7 +39,7 @@ void *memory_resize(void *memory, size_t count, size_t size)
 {
     size_t bytes = product(count, size);
     void *resized = realloc(memory, bytes ? bytes : 1);
-    if (!resized) fail(bytes);
+    if (!resized) memory_fail(bytes);
     return resized;
 }
 
@@ -83,7 +78,7 @@ void *memory_map(size_t size, bool huge)
 {
     size_t kept = whole_pages(size);
     char *mapped = mmap(NULL, kept + MEMORY_HUGE_PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-    if (mapped == MAP_FAILED) fail(size);
+    if (mapped == MAP_FAILED) memory_fail(size);
     size_t after = (uintptr_t)mapped % MEMORY_HUGE_PAGE, before = MEMORY_HUGE_PAGE - after;
     munmap(mapped, before);
     if (after > 0) munmap(mapped + before + kept, after);

@@ -1,9 +1,9 @@
-/* See guess.h. */
+/* See suggest.h. */
 #include "base/suggest.h"
 
 #include <string.h>
 
-/* Levenshtein's, one row at a time. */
+/* The Levenshtein distance, computed one row at a time. */
 size_t suggest_distance(const char *a, const char *b)
 {
     size_t row[SUGGEST_NAME_MAX + 1], size = strlen(b);
@@ -29,7 +29,7 @@ bool suggest_is_near(const char *wrong, const char *name, size_t *distance)
     if (size == 0 || size > SUGGEST_NAME_MAX || strlen(name) > SUGGEST_NAME_MAX) return false;
     *distance = suggest_distance(wrong, name);
     if (size >= 3 && strncmp(wrong, name, size) == 0) *distance = 1;
-    size_t most = (size + 1) / 3 + 1;
-    if (wrong[0] != name[0]) most = size < 6 ? 1 : size / 3; /* the first character is seldom mistyped */
-    return *distance <= most && *distance < size;
+    size_t max = (size + 1) / 3 + 1;
+    if (wrong[0] != name[0]) max = size < 6 ? 1 : size / 3; /* the first character is seldom mistyped */
+    return *distance <= max && *distance < size;
 }

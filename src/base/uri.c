@@ -1,4 +1,4 @@
-/* Decoding URLs: uri.h. Names and values are decoded into one temporary buffer, then sorted. */
+/* Decodes URLs (uri.h). Names and values are decoded into one temporary buffer, then sorted. */
 #include "base/uri.h"
 
 #include "base/msgpack/mp.h"
@@ -49,27 +49,19 @@ static enum error_code decode_piece(struct slice text, struct buffer *decoded, s
     return code;
 }
 
-/* Decoding never makes text longer: reserving room for all of it at once keeps slices of it valid. */
+/* Decoding never makes text longer: reserving memory for all of it at once keeps the slices valid. */
 static enum error_code read_pairs(struct slice query, struct pair *pairs, size_t *count, struct buffer *decoded)
 {
-    if (query.size == 0) return ERROR_OK;
-    const uint8_t *at = query.data, *end = at + query.size;
     buffer_reserve(decoded, query.size + 1);
-    while (at < end) {
-        const uint8_t *stop = memchr(at, '&', (size_t)(end - at));
-        if (!stop) stop = end;
-        if (stop > at) {
-            if (*count == URI_QUERY_MAX) return ERROR_BAD_REQUEST;
-            const uint8_t *equals = memchr(at, '=', (size_t)(stop - at));
-            const uint8_t *name_end = equals ? equals : stop, *value = equals ? equals + 1 : stop;
-            struct pair *pair = &pairs[*count];
-            pair->order = (*count)++;
-            if (decode_piece(slice_of(at, (size_t)(name_end - at)), decoded, &pair->name) ||
-                decode_piece(slice_of(value, (size_t)(stop - value)), decoded, &pair->value)) {
-                return ERROR_BAD_REQUEST;
-            }
-        }
-        at = stop < end ? stop + 1 : end;
+    while (query.size > 0) {
+        struct slice text = slice_split(&query, '&');
+        if (text.size == 0) continue;
+        if (*count == URI_QUERY_MAX) return ERROR_BAD_REQUEST;
+        struct pair *pair = &pairs[*count];
+        pair->order = (*count)++;
+        struct slice name = slice_split(&text, '=');
+        if (decode_piece(name, decoded, &pair->name) || decode_piece(text, decoded, &pair->value))
+            return ERROR_BAD_REQUEST;
     }
     return ERROR_OK;
 }

@@ -4,11 +4,10 @@
  */
 #include "base/msgpack/mp.h"
 
-#include <string.h>
-
 #define HIGH_BITS UINT64_C(0x8080808080808080)
 
-/* 0: no valid sequence begins here. The range of the second byte excludes overlong forms and surrogates. */
+/* Returns the size of the character at `at`, or 0 if it is not valid. The range of the second byte excludes overlong
+ * forms and surrogates. */
 static size_t sequence_size(const uint8_t *at, size_t available)
 {
     uint8_t first = at[0];
@@ -16,9 +15,9 @@ static size_t sequence_size(const uint8_t *at, size_t available)
     if (first < 0xc2 || first > 0xf4) return 0;
     size_t size = first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4;
     if (available < size) return 0;
-    uint8_t least = first == 0xe0 ? 0xa0 : first == 0xf0 ? 0x90 : 0x80;
-    uint8_t most = first == 0xed ? 0x9f : first == 0xf4 ? 0x8f : 0xbf;
-    if (at[1] < least || at[1] > most) return 0;
+    uint8_t min = first == 0xe0 ? 0xa0 : first == 0xf0 ? 0x90 : 0x80;
+    uint8_t max = first == 0xed ? 0x9f : first == 0xf4 ? 0x8f : 0xbf;
+    if (at[1] < min || at[1] > max) return 0;
     for (size_t i = 2; i < size; i++) {
         if ((at[i] & 0xc0) != 0x80) return 0;
     }
@@ -42,34 +41,22 @@ static bool is_ascii(const uint8_t *at, size_t size)
 bool utf8_valid(struct slice bytes)
 {
     if (is_ascii(bytes.data, bytes.size)) return true;
-    const uint8_t *at = bytes.data;
-    size_t left = bytes.size;
-    while (left > 0) {
-        uint64_t eight;
-        if (left >= sizeof eight) {
-            memcpy(&eight, at, sizeof eight);
-            if ((eight & HIGH_BITS) == 0) {
-                at += sizeof eight;
-                left -= sizeof eight;
-                continue;
-            }
-        }
-        size_t size = sequence_size(at, left);
+    for (size_t at = 0, size; at < bytes.size; at += size) {
+        size_t left = bytes.size - at;
+        size = left >= 8 && (get_u64(bytes.data + at) & HIGH_BITS) == 0 ? 8 : sequence_size(bytes.data + at, left);
         if (size == 0) return false;
-        at += size;
-        left -= size;
     }
     return true;
 }
 
-size_t utf8_prefix_size(struct slice text, size_t most)
+size_t utf8_prefix_size(struct slice text, size_t max)
 {
-    if (text.size <= most) return text.size;
-    while (most > 0 && (text.data[most] & 0xc0) == 0x80) most--;
-    return most;
+    if (text.size <= max) return text.size;
+    while (max > 0 && (text.data[max] & 0xc0) == 0x80) max--;
+    return max;
 }
 
-struct slice utf8_for_message(struct slice text, size_t most)
+struct slice utf8_for_message(struct slice text, size_t max)
 {
-    return utf8_valid(text) ? slice_of(text.data, utf8_prefix_size(text, most)) : slice_text("?");
+    return utf8_valid(text) ? slice_of(text.data, utf8_prefix_size(text, max)) : slice_text("?");
 }

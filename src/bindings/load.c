@@ -212,7 +212,7 @@ static void set_ms(lua_State *L, const char *name, uint64_t ns)
     lua_setfield(L, -2, name);
 }
 
-static void set_figures(lua_State *L, const char *name, const struct load_figures *figures)
+static void set_figures(lua_State *L, const char *name, const struct load_stats *figures)
 {
     lua_createtable(L, 0, 6);
     set_u64(L, "succeeded", figures->succeeded);

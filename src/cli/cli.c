@@ -11,15 +11,111 @@
 #include "script/sandbox/math.h"
 #include "worker/pool.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
-#define PROGRAM_MAX 200 /* a longer name would leave no room for the rest of a message */
+#define PROGRAM_MAX 200 /* a longer name would leave no space for the rest of a message */
 
 static char program[PROGRAM_MAX] = "moonclave";
 
-/* As it was called ("build/moonclave"), quoted if a shell needs it: for commands that the user is told to type. In a
- * source tree the program may not be on PATH. */
+/* ---- the options of a node: one row for each field of struct node_options ---- */
+
+enum kind { TEXT, BYTES, BOOLEAN, LIST, SETTINGS };
+struct row {
+    const char *name;
+    enum kind kind;
+    size_t offset;
+};
+
+/* clang-format off */
+#define ROW(name, kind) {#name, kind, offsetof(struct node_options, name)}
+/* clang-format on */
+static const struct row rows[] = {
+    ROW(id, TEXT),          ROW(address, TEXT),     ROW(advertise, TEXT),
+    ROW(http, TEXT),        ROW(data, TEXT),        ROW(app, TEXT),
+    ROW(log_level, TEXT),   ROW(peers, LIST),       ROW(join, LIST),
+    ROW(labels, BYTES),     ROW(config, BYTES),     ROW(settings, SETTINGS),
+    ROW(secret_file, TEXT), ROW(tls_cert, TEXT),    ROW(tls_key, TEXT),
+    ROW(insecure, BOOLEAN), ROW(origins, LIST),     ROW(api_user, TEXT),
+    ROW(redis, TEXT),       ROW(log_json, BOOLEAN), ROW(stop_with_stdin, BOOLEAN),
+};
+
+/* Reads a string as a C string, in place: moves it back by one byte, over its header, so that a zero fits after it. */
+static bool read_text(struct mp_reader *reader, const char **text)
+{
+    struct slice value;
+    if (!mp_read_string(reader, &value)) return false;
+    char *at = (char *)(uintptr_t)value.data - 1;
+    memmove(at, value.data, value.size);
+    at[value.size] = 0;
+    *text = at;
+    return true;
+}
+
+static bool read_list(struct mp_reader *reader, struct node_list *list)
+{
+    uint32_t count;
+    if (!mp_read_array(reader, &count) || count > NODE_LIST_MAX) return false;
+    while (list->count < count && read_text(reader, &list->items[list->count])) list->count++;
+    return list->count == count;
+}
+
+/* Reads { { name, value, is it from the command line? }, ... }. A later value replaces an earlier one. */
+static bool read_settings(struct mp_reader *reader, struct node_options *options)
+{
+    uint32_t count, three;
+    const char *name;
+    uint64_t value;
+    bool flag;
+    struct error error;
+    if (!mp_read_array(reader, &count)) return false;
+    for (uint32_t i = 0; i < count; i++) {
+        if (!mp_read_array(reader, &three) || !read_text(reader, &name) || !mp_read_u64(reader, &value) ||
+            !mp_read_boolean(reader, &flag) || settings_set(&options->settings, name, value, &error) != ERROR_OK)
+            return false;
+        options->sources.of[settings_index(settings_find(name))] = flag ? SETTING_FLAG : SETTING_FILE;
+    }
+    return true;
+}
+
+static bool read_field(struct mp_reader *reader, const struct row *row, struct node_options *options)
+{
+    void *field = (char *)options + row->offset;
+    switch (row->kind) {
+    case TEXT: return read_text(reader, field);
+    case BYTES: return mp_read_string(reader, field);
+    case BOOLEAN: return mp_read_boolean(reader, field);
+    case LIST: return read_list(reader, field);
+    case SETTINGS: return read_settings(reader, options);
+    }
+    return false;
+}
+
+/* Runs a node with the options that the command `start` has checked. Modifies the bytes. Returns the exit code. */
+static int start_node(struct slice map)
+{
+    static const uint8_t no_config = 0x80;
+    struct node_options options = {.config = slice_of(&no_config, 1)};
+    struct mp_reader reader = mp_reader_of(map);
+    uint32_t count;
+    const char *name;
+    settings_init(&options.settings);
+    bool valid = mp_read_map(&reader, &count);
+    for (uint32_t i = 0; valid && i < count; i++) {
+        size_t at = 0;
+        valid = read_text(&reader, &name);
+        while (valid && at < sizeof rows / sizeof *rows && strcmp(rows[at].name, name) != 0) at++;
+        valid = valid && at < sizeof rows / sizeof *rows && read_field(&reader, &rows[at], &options);
+    }
+    assert(valid);
+    return (int)node_run(&options);
+}
+
+/* ---- commands ---- */
+
+/* Stores the name by which the program was called ("build/moonclave"), quoted if a shell needs it.
+ * Messages use it in the commands that they suggest, because in a source tree the program may not be on PATH. */
 static void note_program(const char *name)
 {
     size_t size = strlen(name);
@@ -69,7 +165,7 @@ int cli_main(int argc, char **argv)
     uint32_t one;
     struct slice what, rest;
     if (mp_read_map(&reader, &one) && mp_read_string(&reader, &what) && mp_skip(&reader, &rest))
-        status = cli_start(rest);
+        status = start_node(rest);
     buffer_deinit(&next);
     return status;
 }

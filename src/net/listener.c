@@ -20,18 +20,6 @@ struct net_listener {
     void *context;
 };
 
-/* Blocks; called only at the start. */
-static int resolve(struct net *net, const char *host, uint16_t port, struct net_addresses *places)
-{
-    uv_getaddrinfo_t request;
-    if (net_address_numeric(host, port, &places->addresses[0])) return 0;
-    int status = net_resolve(net, &request, NULL, host, port);
-    if (status != 0) return status;
-    net_addresses_copy(places, request.addrinfo);
-    uv_freeaddrinfo(request.addrinfo);
-    return 0;
-}
-
 static struct net_listener *listener_new(struct net *net, net_accept accept, void *context)
 {
     struct net_listener *made = memory_zero(1, sizeof *made);
@@ -62,23 +50,18 @@ static void incoming(uv_stream_t *tcp, int status)
     listener->accept(listener->context, stream);
 }
 
-static int listen_on(struct net_listener *listener, const struct sockaddr_storage *address)
-{
-    int status = uv_tcp_bind(&listener->tcp, (const struct sockaddr *)address, 0);
-    return status != 0 ? status : uv_listen((uv_stream_t *)&listener->tcp, BACKLOG, incoming);
-}
-
 /* Clients may use any address of the name: ::1 or 127.0.0.1. Addresses that this machine does not have (IPv6 is off,
  * an old line in the hosts file) are left out, if there is another. An address in use by another process is an
  * error: some clients would reach that process. */
-static int listen_on_all(struct net *net, struct net_addresses *places, net_accept accept, void *context,
+static int listen_on_all(struct net *net, struct net_addresses *addresses, net_accept accept, void *context,
                          struct net_listener **listener)
 {
     struct net_listener *first = NULL;
     int absent = UV_EADDRNOTAVAIL;
-    for (size_t i = 0; i < places->count; i++) {
+    for (size_t i = 0; i < addresses->count; i++) {
         struct net_listener *made = listener_new(net, accept, context);
-        int status = listen_on(made, &places->addresses[i]);
+        int status = uv_tcp_bind(&made->tcp, (const struct sockaddr *)&addresses->items[i], 0);
+        if (status == 0) status = uv_listen((uv_stream_t *)&made->tcp, BACKLOG, incoming);
         if (status == 0) {
             made->next = first;
             first = made;
@@ -107,19 +90,23 @@ static const char *advice(int status)
 enum error_code net_listen(struct net *net, const char *host, uint16_t port, net_accept accept, void *context,
                            struct net_listener **listener, struct error *error)
 {
-    struct net_addresses places = {.count = 1};
-    int status = resolve(net, host, port, &places);
-    if (status != 0) {
-        return error_set(error, ERROR_UNAVAILABLE, "cannot resolve %s: %s: give a name or address of this machine",
-                         host, uv_strerror(status));
+    struct net_addresses addresses = {.count = 1};
+    if (!net_address_numeric(host, port, &addresses.items[0])) {
+        uv_getaddrinfo_t request;
+        int failure = net_resolve(net, &request, NULL, host, port); /* blocks, which is harmless at the start */
+        if (failure != 0)
+            return error_set(error, ERROR_UNAVAILABLE, "cannot resolve %s: %s: give a name or address of this machine",
+                             host, uv_strerror(failure));
+        net_addresses_copy(&addresses, request.addrinfo);
+        uv_freeaddrinfo(request.addrinfo);
     }
-    status = listen_on_all(net, &places, accept, context, listener);
+    int status = listen_on_all(net, &addresses, accept, context, listener);
     if (status == 0) return ERROR_OK;
     return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s:%u: %s: %s", host, (unsigned)port,
                      uv_strerror(status), advice(status));
 }
 
-/* A bound socket that only its owner may use, from its creation. -1 with errno. */
+/* Returns a bound unix socket that only its owner may use, from the moment it is created; or -1 with errno. */
 static int local_socket(const char *path)
 {
     struct sockaddr_un address = {.sun_family = AF_UNIX};

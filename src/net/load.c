@@ -10,9 +10,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#define FILL_DEPTH 16 /* requests in flight on each connection while keys are written */
-#define RETRY_MS   20
-#define CLASS_SUBS (1u << LOAD_CLASS_BITS)
+#define FILL_DEPTH  16 /* requests in flight on each connection while keys are written */
+#define RETRY_MS    20
+#define SUB_BUCKETS (1u << LOAD_BUCKET_BITS)
 
 struct slot {
     uint64_t sent_ns;
@@ -32,7 +32,7 @@ struct connection {
     struct slot *slots; /* a request's id is its slot's number */
     size_t first, next; /* the oldest in flight, if answers come in order; start of the search for a free slot */
     uint32_t serial;    /* requests sent on this stream */
-    size_t under_way;
+    size_t in_flight;
     size_t held; /* failed, to be sent again by the retry timer */
 };
 
@@ -40,42 +40,42 @@ struct load {
     struct load_options options;
     struct load_state *state;
     uv_loop_t loop;
-    uv_timer_t timer, retry; /* the end of load_run; what failed is tried again */
+    uv_timer_t timer, retry; /* the first ends load_run, the second retries what has failed */
     struct net *net;
     enum load_phase phase;
     struct random random;
-    size_t key_end[LOAD_OPERATIONS]; /* in the requests: after the digits */
+    size_t key_end[LOAD_OPERATIONS]; /* the offset after the key's digits in each request */
     struct connection *connections;
-    size_t depth, slots; /* requests in flight on each connection: now; at most, ever */
-    size_t under_way;
+    size_t depth, slots; /* the limit on requests in flight per connection: in this phase, and in any */
+    size_t in_flight;
     uint64_t fill_next;   /* the next key to write in FILL */
     struct buffer refill; /* keys whose write failed: u32 each */
 };
 
 /* ---- figures ---- */
 
-/* Below CLASS_SUBS one class per value; above, CLASS_SUBS classes for each doubling. */
-static unsigned class_of(uint64_t ns)
+/* Each value below SUB_BUCKETS has its own bucket. Above that, each doubling has SUB_BUCKETS buckets. */
+static unsigned bucket_of(uint64_t ns)
 {
-    if (ns < CLASS_SUBS) return (unsigned)ns;
-    unsigned exponent = 63u - (unsigned)__builtin_clzll(ns) - LOAD_CLASS_BITS;
-    return (exponent << LOAD_CLASS_BITS) + (unsigned)(ns >> exponent);
+    if (ns < SUB_BUCKETS) return (unsigned)ns;
+    unsigned exponent = 63u - (unsigned)__builtin_clzll(ns) - LOAD_BUCKET_BITS;
+    return (exponent << LOAD_BUCKET_BITS) + (unsigned)(ns >> exponent);
 }
 
-static uint64_t class_middle(unsigned class)
+static uint64_t bucket_middle(unsigned bucket)
 {
-    if (class < 2 * CLASS_SUBS) return class;
-    unsigned exponent = (class >> LOAD_CLASS_BITS) - 1;
-    uint64_t least = (uint64_t)(class - (exponent << LOAD_CLASS_BITS)) << exponent;
-    return least + ((uint64_t)1 << exponent) / 2;
+    if (bucket < 2 * SUB_BUCKETS) return bucket;
+    unsigned exponent = (bucket >> LOAD_BUCKET_BITS) - 1;
+    uint64_t min = (uint64_t)(bucket - (exponent << LOAD_BUCKET_BITS)) << exponent;
+    return min + ((uint64_t)1 << exponent) / 2;
 }
 
-uint64_t load_quantile_ns(const struct load_figures *figures, double part)
+uint64_t load_quantile_ns(const struct load_stats *figures, double part)
 {
     uint64_t wanted = (uint64_t)(part * (double)figures->sampled), seen = 0;
-    for (unsigned i = 0; i < LOAD_CLASSES; i++) {
-        seen += figures->classes[i];
-        if (seen > wanted) return class_middle(i) < figures->longest_ns ? class_middle(i) : figures->longest_ns;
+    for (unsigned i = 0; i < LOAD_BUCKETS; i++) {
+        seen += figures->buckets[i];
+        if (seen > wanted) return bucket_middle(i) < figures->longest_ns ? bucket_middle(i) : figures->longest_ns;
     }
     return figures->longest_ns;
 }
@@ -94,7 +94,7 @@ static void count_error(struct load_state *state, const char *code)
 static void count(struct load *load, const struct slot *slot, const char *failure, uint64_t now_ns)
 {
     struct load_state *state = load->state;
-    struct load_figures *figures = &state->figures[slot->operation];
+    struct load_stats *figures = &state->figures[slot->operation];
     if (load->phase == LOAD_FILL) {
         state->filled += failure == NULL;
         if (failure == NULL) return;
@@ -107,7 +107,7 @@ static void count(struct load *load, const struct slot *slot, const char *failur
         uint64_t took_ns = now_ns - slot->sent_ns;
         figures->succeeded += load->phase == LOAD_MEASURE;
         figures->sampled++;
-        figures->classes[class_of(took_ns)]++;
+        figures->buckets[bucket_of(took_ns)]++;
         if (took_ns > figures->longest_ns) figures->longest_ns = took_ns;
     }
 }
@@ -148,7 +148,7 @@ static void write_request(struct connection *connection, enum load_operation ope
     if (load->options.protocol->stamp != NULL) load->options.protocol->stamp(at, id, connection->serial++);
 }
 
-static size_t after(const struct load *load, size_t slot)
+static size_t next_slot(const struct load *load, size_t slot)
 {
     return slot + 1 == load->slots ? 0 : slot + 1;
 }
@@ -160,21 +160,21 @@ static void fill(struct connection *connection, uint64_t now_ns)
     enum load_operation operation;
     uint32_t key;
     if (connection->stream == NULL) return;
-    while (connection->under_way + connection->held < load->depth && next_request(load, &operation, &key)) {
-        while (connection->slots[connection->next].busy) connection->next = after(load, connection->next);
+    while (connection->in_flight + connection->held < load->depth && next_request(load, &operation, &key)) {
+        while (connection->slots[connection->next].busy) connection->next = next_slot(load, connection->next);
         size_t id = connection->next;
-        connection->next = after(load, id);
+        connection->next = next_slot(load, id);
         connection->slots[id] = (struct slot){.sent_ns = now_ns, .key = key, .operation = operation, .busy = true};
-        connection->under_way++;
-        load->under_way++;
+        connection->in_flight++;
+        load->in_flight++;
         write_request(connection, operation, (uint32_t)id, key);
     }
 }
 
 /* ---- connections ---- */
 
-/* Requests in flight have an unknown outcome. */
-static void leave(struct connection *connection, const char *why)
+/* Closes the connection, and counts its requests in flight as failed with `why`. */
+static void disconnect(struct connection *connection, const char *why)
 {
     struct load *load = connection->load;
     if (connection->stream != NULL) load->state->connected--;
@@ -188,8 +188,8 @@ static void leave(struct connection *connection, const char *why)
         if (connection->slots[i].busy) count(load, &connection->slots[i], why, 0);
         connection->slots[i].busy = false;
     }
-    load->under_way -= connection->under_way;
-    connection->first = connection->next = connection->under_way = connection->held = 0;
+    load->in_flight -= connection->in_flight;
+    connection->first = connection->next = connection->in_flight = connection->held = 0;
 }
 
 /* Sends a job's next request, also while the load drains. */
@@ -208,7 +208,7 @@ static bool take_answer(struct connection *connection, struct load_answer *answe
     size_t id = answer->id;
     if (!load->options.protocol->has_ids) {
         id = connection->first;
-        connection->first = after(load, id);
+        connection->first = next_slot(load, id);
     }
     if (id >= load->slots || !connection->slots[id].busy) return false;
     struct slot *slot = &connection->slots[id];
@@ -220,8 +220,8 @@ static bool take_answer(struct connection *connection, struct load_answer *answe
     }
     load->state->jobs += !failed && slot->step == ACK;
     slot->busy = false;
-    connection->under_way--;
-    load->under_way--;
+    connection->in_flight--;
+    load->in_flight--;
     connection->held += failed;
     count(load, slot, !failed ? NULL : missing ? "not_found" : answer->code, now_ns);
     return true;
@@ -242,7 +242,7 @@ static void received(void *context)
         if (size < 0 || (size > 0 && !take_answer(connection, &answer, slice_of(rest.data, (size_t)size), now_ns))) {
             load->state->foreign = true;
             load->state->server = connection->server;
-            leave(connection, "connection_lost");
+            disconnect(connection, "connection_lost");
             return;
         }
         taken += (size_t)size;
@@ -254,7 +254,7 @@ static void received(void *context)
 static void lost(void *context, const char *why)
 {
     (void)why;
-    leave(context, "connection_lost");
+    disconnect(context, "connection_lost");
 }
 
 static void connected(void *context, struct net_stream *stream)
@@ -283,7 +283,7 @@ static void unreachable(void *context, const char *why)
         load->state->server = connection->server;
         snprintf(load->state->why, LOAD_WHY_MAX, "%s", why);
     }
-    leave(connection, "unreachable");
+    disconnect(connection, "unreachable");
 }
 
 static void open_connection(struct connection *connection)
@@ -302,7 +302,7 @@ static bool is_over(const struct load *load)
     return state->refused || state->foreign ||
            (load->phase == LOAD_CONNECT && state->connected == load->options.clients) ||
            (load->phase == LOAD_FILL && state->filled == load->options.keys) ||
-           (load->phase == LOAD_DRAIN && load->under_way == 0);
+           (load->phase == LOAD_DRAIN && load->in_flight == 0);
 }
 
 static void time_is_up(uv_timer_t *timer)
@@ -359,7 +359,6 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
     random_init(&load->random, uv_hrtime());
     int status = uv_loop_init(&load->loop);
     assert(status == 0);
-    (void)status;
     load->net = net_new(&load->loop, &(struct net_hooks){.context = load, .turn = turn_ends, .lean = true});
     uv_timer_init(&load->loop, &load->timer);
     uv_timer_init(&load->loop, &load->retry);
@@ -378,7 +377,7 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
 
 void load_close(struct load *load)
 {
-    for (size_t i = 0; i < load->options.clients; i++) leave(&load->connections[i], "no_answer");
+    for (size_t i = 0; i < load->options.clients; i++) disconnect(&load->connections[i], "no_answer");
     uv_close((uv_handle_t *)&load->timer, NULL);
     uv_close((uv_handle_t *)&load->retry, NULL);
     net_close(load->net);
@@ -386,7 +385,6 @@ void load_close(struct load *load)
     net_free(load->net);
     int status = uv_loop_close(&load->loop);
     assert(status == 0);
-    (void)status;
     for (size_t i = 0; i < load->options.clients; i++) memory_free(load->connections[i].slots);
     memory_free(load->connections);
     buffer_deinit(&load->refill);

@@ -19,7 +19,7 @@
 
 #define LOAD_KEY        "k00000000" /* in both requests: replaced by the key's hex digits */
 #define LOAD_WHY_MAX    64
-#define LOAD_ERRORS_MAX 16 /* different ones; further ones share the last row */
+#define LOAD_ERRORS_MAX 16 /* different error codes; further ones share the last row */
 
 enum load_operation { LOAD_PUT, LOAD_GET };
 #define LOAD_OPERATIONS 2
@@ -74,29 +74,29 @@ enum load_phase {
     LOAD_DRAIN, /* nothing new is sent; requests in flight may finish */
 };
 
-/* Latencies in classes of at most 1.6% width. */
-#define LOAD_CLASS_BITS 6
-#define LOAD_CLASSES    ((64 - LOAD_CLASS_BITS + 1) << LOAD_CLASS_BITS)
+/* Latencies in buckets of at most 1.6% width. */
+#define LOAD_BUCKET_BITS 6
+#define LOAD_BUCKETS     ((64 - LOAD_BUCKET_BITS + 1) << LOAD_BUCKET_BITS)
 
-struct load_figures {
+struct load_stats {
     uint64_t succeeded, failed; /* in the measured time, for the throughput */
-    uint64_t sampled;           /* ... and those in flight at its end, for the latencies */
+    uint64_t sampled;           /* for the latencies: also counts requests in flight at the end */
     uint64_t longest_ns;
-    uint64_t classes[LOAD_CLASSES];
+    uint64_t buckets[LOAD_BUCKETS];
 };
 
 struct load_state {
     size_t connected;
     uint64_t filled; /* keys written in FILL */
     uint64_t jobs;   /* acknowledged, in all phases */
-    struct load_figures figures[LOAD_OPERATIONS];
+    struct load_stats figures[LOAD_OPERATIONS];
     struct {
         char code[LOAD_WHY_MAX];
         uint64_t count;
     } errors[LOAD_ERRORS_MAX];
     size_t error_count;
     bool refused, foreign;  /* fatal: no server accepts connections; a server does not speak the protocol */
-    size_t server;          /* ... there */
+    size_t server;          /* the server that caused either */
     char why[LOAD_WHY_MAX]; /* the last failure while connecting or filling */
 };
 
@@ -110,6 +110,6 @@ bool load_run(struct load *load, enum load_phase phase, uint64_t ms);
 void load_close(struct load *load);
 
 /* The latency at quantile `part`; 0.5 is the median. */
-uint64_t load_quantile_ns(const struct load_figures *figures, double part);
+uint64_t load_quantile_ns(const struct load_stats *figures, double part);
 
 #endif

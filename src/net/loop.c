@@ -13,7 +13,7 @@
 #include <sys/resource.h>
 #include <time.h>
 
-#define WINDOW_US UINT64_C(10000000) /* of the longest turn */
+#define WINDOW_US UINT64_C(10000000) /* the longest turn is reported for one or two of these */
 
 static void woken(uv_async_t *async)
 {
@@ -21,28 +21,28 @@ static void woken(uv_async_t *async)
     if (net->hooks.woken != NULL) net->hooks.woken(net->hooks.context);
 }
 
-static void nothing(uv_idle_t *idle)
+static void keep_awake(uv_idle_t *idle)
 {
     (void)idle;
 }
 
-/* The time since the end of the last turn, without sleep. */
+/* Records how long this turn took, not counting sleep. */
 static void measure(struct net *net)
 {
-    struct net_pace *pace = &net->pace;
+    struct net_turn_times *times = &net->turn_times;
     uint64_t now_us = net_now_us(), slept_us = uv_metrics_idle_time(net->loop) / 1000;
-    uint64_t whole_us = now_us - pace->end_us, sleep_us = slept_us - pace->slept_us;
+    uint64_t whole_us = now_us - times->end_us, sleep_us = slept_us - times->slept_us;
     uint64_t busy_us = whole_us > sleep_us ? whole_us - sleep_us : 0; /* the two clocks are rounded separately */
-    bool first = pace->end_us == 0;
-    pace->end_us = now_us;
-    pace->slept_us = slept_us;
-    if (first) pace->window_us = now_us;
-    if (now_us - pace->window_us >= WINDOW_US) {
-        pace->before_us = pace->longest_us;
-        pace->longest_us = 0;
-        pace->window_us = now_us;
+    bool first = times->end_us == 0;
+    times->end_us = now_us;
+    times->slept_us = slept_us;
+    if (first) times->window_us = now_us;
+    if (now_us - times->window_us >= WINDOW_US) {
+        times->before_us = times->longest_us;
+        times->longest_us = 0;
+        times->window_us = now_us;
     }
-    if (!first && busy_us > pace->longest_us) pace->longest_us = busy_us;
+    if (!first && busy_us > times->longest_us) times->longest_us = busy_us;
 }
 
 static void turn_ends(uv_prepare_t *prepare)
@@ -54,7 +54,7 @@ static void turn_ends(uv_prepare_t *prepare)
     streams_flush(net);
     /* An active idle handle keeps poll from sleeping; poll's timeout is computed after this. */
     if (net->again)
-        uv_idle_start(&net->idle, nothing);
+        uv_idle_start(&net->idle, keep_awake);
     else
         uv_idle_stop(&net->idle);
     if (!net->hooks.lean) measure(net);
@@ -65,16 +65,15 @@ struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks)
     struct net *net = memory_zero(1, sizeof *net);
     net->loop = loop;
     net->hooks = *hooks;
-    net->dirty_end = &net->dirty;
+    TAILQ_INIT(&net->dirty);
     net->deferred_end = &net->deferred;
-    net->leaving_end = &net->leaving;
+    TAILQ_INIT(&net->finishing);
     net->scratch = memory_alloc(NET_SCRATCH_SIZE);
     if (!hooks->lean) uv_loop_configure(loop, UV_METRICS_IDLE_TIME); /* costs a system call before each sleep */
     uv_prepare_init(loop, &net->prepare);
     uv_idle_init(loop, &net->idle);
     int status = uv_async_init(loop, &net->async, woken);
     assert(status == 0);
-    (void)status;
     net->prepare.data = net->idle.data = net->async.data = net;
     uv_prepare_start(&net->prepare, turn_ends);
     return net;
@@ -97,7 +96,7 @@ void net_drain(struct net *net)
 
 void net_free(struct net *net)
 {
-    assert(net->dirty == NULL);
+    assert(TAILQ_EMPTY(&net->dirty));
     buffer_deinit(&net->plain);
     memory_free(net->scratch);
     memory_free(net);
@@ -149,8 +148,8 @@ uint64_t net_turn_ms(const struct net *net)
 struct net_counters net_counters(const struct net *net)
 {
     struct net_counters counters = net->counters;
-    const struct net_pace *pace = &net->pace;
-    counters.turn_us_max = pace->longest_us > pace->before_us ? pace->longest_us : pace->before_us;
+    const struct net_turn_times *times = &net->turn_times;
+    counters.turn_us_max = times->longest_us > times->before_us ? times->longest_us : times->before_us;
     return counters;
 }
 
@@ -185,15 +184,15 @@ int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb re
     return uv_getaddrinfo(net->loop, request, resolved, host, service, &hints);
 }
 
-void net_addresses_copy(struct net_addresses *places, const struct addrinfo *found)
+void net_addresses_copy(struct net_addresses *addresses, const struct addrinfo *found)
 {
-    places->count = 0;
-    for (; found != NULL && places->count < NET_ADDRESSES_MAX; found = found->ai_next) {
-        struct sockaddr_storage *address = &places->addresses[places->count];
+    addresses->count = 0;
+    for (; found != NULL && addresses->count < NET_ADDRESSES_MAX; found = found->ai_next) {
+        struct sockaddr_storage *address = &addresses->items[addresses->count];
         memset(address, 0, sizeof *address);
         memcpy(address, found->ai_addr, found->ai_addrlen);
         size_t same = 0;
-        while (memcmp(&places->addresses[same], address, sizeof *address) != 0) same++;
-        if (same == places->count) places->count++;
+        while (memcmp(&addresses->items[same], address, sizeof *address) != 0) same++;
+        if (same == addresses->count) addresses->count++;
     }
 }

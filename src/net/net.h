@@ -6,7 +6,7 @@
  * stream with output makes one write call. So many small messages to one peer become one packet, and nothing
  * waits longer than the turn: there is no timer.
  *
- * Bytes come in and go out at one place each (stream.c: stream_received, streams_flush), where TLS is, too.
+ * Bytes come in and go out in one function each (stream.c: stream_received, streams_flush), where TLS is, too.
  *
  * A stream belongs to the code that received it, until net_stream_close or its `closed` event, whichever comes first;
  * its memory is freed later. Only net_wake may be called from other threads. The process must ignore SIGPIPE.
@@ -48,7 +48,7 @@ void net_free(struct net *net);
 /* How many files and sockets this process may open. Raises the soft limit to the hard one. */
 size_t net_descriptors(void);
 void net_free_data(uv_handle_t *handle);     /* for uv_close: frees the memory at handle->data */
-void net_wake(void *net);                    /* from any thread */
+void net_wake(void *net);                    /* any thread may call it, to have `woken` called */
 void net_request_turn(struct net *net);      /* the next turn follows without sleeping */
 uint64_t net_now_us(void);                   /* monotonic, always fresh */
 uint64_t net_wall_ms(void);                  /* since 1970, never 0 */
@@ -79,7 +79,7 @@ struct log_gate {
  * unless another one came in between. */
 bool net_may_log(const struct net *net, struct log_gate *gate, const char *text);
 
-/* Never reset. */
+/* Counters since the start. */
 struct net_counters {
     uint64_t turns;               /* ends of turns */
     uint64_t turn_us_max;         /* the longest of the last ten to twenty seconds, without its sleep */
@@ -123,13 +123,13 @@ void net_stream_pause(struct net_stream *stream);
 /* Both are idempotent. Resuming does not call `received` for input that has already arrived. */
 void net_stream_resume(struct net_stream *stream);
 
-/* Where to append what is to be sent; it goes out at the end of the turn. Not to be kept beyond the current call. */
+/* Returns the buffer to append output to. It is sent at the end of the turn. Do not keep the pointer. */
 struct buffer *net_stream_output(struct net_stream *stream);
-void net_stream_want_drained(struct net_stream *stream);
+void net_stream_want_drained(struct net_stream *stream);   /* asks for one `drained` event */
 size_t net_stream_queued(const struct net_stream *stream); /* bytes not yet given to the system */
-/* Net_turn_ms when bytes last went either way. */
+/* Returns the net_turn_ms at which bytes were last sent or received. */
 uint64_t net_stream_active_ms(const struct net_stream *stream);
-/* "127.0.0.1:41234", the other side. */
+/* Returns the address of the other side, such as "127.0.0.1:41234". */
 const char *net_stream_name(const struct net_stream *stream);
 
 /* Has the other side closed both directions? Detectable on a unix socket; over TCP only after a reset. For streams that
@@ -142,7 +142,7 @@ void net_stream_set_ack_timeout(struct net_stream *stream, unsigned ms);
 
 /* Closes at once and drops unsent output; null is allowed. */
 void net_stream_close(struct net_stream *stream);
-/* No more events; sends what is queued, then closes. */
+/* Sends what is queued, then closes. The owner gets no more events. */
 void net_stream_finish(struct net_stream *stream);
 void net_shed(struct net *net); /* closes the stream that has been finishing for the longest time, if any */
 
@@ -171,7 +171,7 @@ struct net_peer_events {
     /* The peer has been connected for a while without net_peer_confirm. Close the stream and call net_peer_lost. */
     void (*silent)(void *context);
     /* After `failed`, if an address has refused the connection: no program listens there. May be null. */
-    void (*vacant)(void *context);
+    void (*refused)(void *context);
 };
 
 /* Keeps trying, with exponential backoff and jitter; the name is resolved again at every attempt, and each of its
@@ -184,7 +184,7 @@ void net_peer_lost(struct net_peer *peer);
 void net_peer_confirm(struct net_peer *peer);
 /* The peer is known to be up: tries now instead of after the backoff. */
 void net_peer_retry_now(struct net_peer *peer);
-/* Null is allowed; a stream given out stays with its owner. */
+/* Stops connecting, and frees the peer; null is allowed. A connected stream stays with its owner. */
 void net_peer_close(struct net_peer *peer);
 
 #endif

@@ -22,10 +22,10 @@
 #include <stdio.h>
 #include <string.h>
 
-#define BACKOFF_MS_MIN 20
-#define BACKOFF_MS_MAX 1000
-#define ATTEMPT_MS_MAX 2000
-#define BESIDE_MS      250
+#define BACKOFF_MS_MIN  20
+#define BACKOFF_MS_MAX  1000
+#define ATTEMPT_MS_MAX  2000
+#define NEXT_ADDRESS_MS 250
 
 enum peer_state { PEER_WAITING, PEER_RESOLVING, PEER_CONNECTING, PEER_UP, PEER_CLOSED };
 
@@ -35,12 +35,12 @@ struct net_peer {
     uv_getaddrinfo_t resolving;
     bool resolver_busy; /* its callback is still to come: the memory must stay */
     bool timer_closed;
-    bool good;                                     /* the connection that is given out has worked */
-    uint64_t up_ms;                                /* when it was given out */
-    bool refused;                                  /* by an address, in the current attempt */
-    struct net_addresses places;                   /* of the current attempt */
-    struct net_stream *streams[NET_ADDRESSES_MAX]; /* connecting to each of them; null: not, or not any more */
-    size_t tried;                                  /* how many, starting at `first` */
+    bool confirmed;                                /* net_peer_confirm was called for the current connection */
+    uint64_t up_ms;                                /* when that connection was made */
+    bool refused;                                  /* an address has refused the current attempt */
+    struct net_addresses addresses;                /* of the current attempt */
+    struct net_stream *streams[NET_ADDRESSES_MAX]; /* one for each address while it is tried, else null */
+    size_t tried;                                  /* addresses tried so far, starting at `first` */
     size_t first;                                  /* where the next attempt begins */
     enum peer_state state;
     uint64_t backoff_ms;
@@ -74,18 +74,18 @@ static void attempt_failed(struct net_peer *peer, const char *why)
 {
     wait_and_retry(peer);
     peer->events->failed(peer->context, why);
-    if (peer->refused && peer->state == PEER_WAITING && peer->events->vacant) peer->events->vacant(peer->context);
+    if (peer->refused && peer->state == PEER_WAITING && peer->events->refused) peer->events->refused(peer->context);
 }
 
-static void out_of_patience(uv_timer_t *timer)
+static void attempt_timed_out(uv_timer_t *timer)
 {
     struct net_peer *peer = timer->data;
     close_streams(peer);
     attempt_failed(peer, "no answer in time");
 }
 
-/* The program there accepts connections but does not answer, as port forwarders do. */
-static void out_of_words(uv_timer_t *timer)
+/* The program at that address accepts connections but does not answer, as port forwarders do. */
+static void greeting_timed_out(uv_timer_t *timer)
 {
     struct net_peer *peer = timer->data;
     peer->events->silent(peer->context);
@@ -99,10 +99,10 @@ static void connected(uv_connect_t *request, int status)
     struct net_stream *stream = request->data;
     if (stream->closing) return;
     struct net_peer *peer = stream->context;
-    size_t place = 0;
-    while (peer->streams[place] != stream) place++;
-    assert(peer->state == PEER_CONNECTING && place < NET_ADDRESSES_MAX);
-    peer->streams[place] = NULL;
+    size_t index = 0;
+    while (peer->streams[index] != stream) index++;
+    assert(peer->state == PEER_CONNECTING && index < NET_ADDRESSES_MAX);
+    peer->streams[index] = NULL;
     if (status == 0) status = stream_begin(stream);
     if (status != 0) {
         net_stream_close(stream);
@@ -111,20 +111,20 @@ static void connected(uv_connect_t *request, int status)
         return;
     }
     close_streams(peer);
-    uv_timer_start(&peer->timer, out_of_words, ATTEMPT_MS_MAX, 0);
+    uv_timer_start(&peer->timer, greeting_timed_out, ATTEMPT_MS_MAX, 0);
     peer->state = PEER_UP;
-    peer->first = place;
-    peer->good = false;
+    peer->first = index;
+    peer->confirmed = false;
     peer->up_ms = uv_now(peer->net->loop);
     peer->events->connected(peer->context, stream);
 }
 
-static void beside(uv_timer_t *timer)
+static void try_next_address(uv_timer_t *timer)
 {
     connect_next(timer->data, 0);
 }
 
-static bool connects(const struct net_peer *peer)
+static bool is_connecting(const struct net_peer *peer)
 {
     for (size_t i = 0; i < NET_ADDRESSES_MAX; i++) {
         if (peer->streams[i] != NULL) return true;
@@ -135,24 +135,25 @@ static bool connects(const struct net_peer *peer)
 /* Connects to the next address. `status`: why the last one could not be reached. */
 static void connect_next(struct net_peer *peer, int status)
 {
-    const struct net_addresses *places = &peer->places;
+    const struct net_addresses *addresses = &peer->addresses;
     peer->state = PEER_CONNECTING;
-    while (peer->tried < places->count) {
-        size_t place = (peer->first + peer->tried++) % places->count;
+    while (peer->tried < addresses->count) {
+        size_t index = (peer->first + peer->tried++) % addresses->count;
         struct net_stream *stream = stream_new(peer->net);
         stream->context = peer;
-        status = uv_tcp_connect(&stream->connect, &stream->tcp, (const struct sockaddr *)&places->addresses[place],
+        status = uv_tcp_connect(&stream->connect, &stream->tcp, (const struct sockaddr *)&addresses->items[index],
                                 connected);
         if (status == 0) {
-            bool last = peer->tried == places->count;
-            peer->streams[place] = stream;
-            uv_timer_start(&peer->timer, last ? out_of_patience : beside, last ? ATTEMPT_MS_MAX : BESIDE_MS, 0);
+            bool last = peer->tried == addresses->count;
+            peer->streams[index] = stream;
+            uv_timer_start(&peer->timer, last ? attempt_timed_out : try_next_address,
+                           last ? ATTEMPT_MS_MAX : NEXT_ADDRESS_MS, 0);
             return;
         }
         net_stream_close(stream);
     }
-    if (connects(peer))
-        uv_timer_start(&peer->timer, out_of_patience, ATTEMPT_MS_MAX, 0);
+    if (is_connecting(peer))
+        uv_timer_start(&peer->timer, attempt_timed_out, ATTEMPT_MS_MAX, 0);
     else
         attempt_failed(peer, uv_strerror(status));
 }
@@ -175,7 +176,7 @@ static void resolved(uv_getaddrinfo_t *request, int status, struct addrinfo *fou
     peer->resolver_busy = false;
     if (peer->state == PEER_RESOLVING) {
         if (status == 0) {
-            net_addresses_copy(&peer->places, found);
+            net_addresses_copy(&peer->addresses, found);
             connect_next(peer, 0);
         } else {
             attempt_failed(peer, uv_strerror(status));
@@ -183,22 +184,6 @@ static void resolved(uv_getaddrinfo_t *request, int status, struct addrinfo *fou
     }
     uv_freeaddrinfo(found);
     maybe_free(peer);
-}
-
-static void attempt_now(struct net_peer *peer)
-{
-    uv_timer_start(&peer->timer, out_of_patience, ATTEMPT_MS_MAX, 0);
-    peer->tried = 0;
-    peer->refused = false;
-    if (net_address_numeric(peer->host, peer->port, &peer->places.addresses[0])) {
-        peer->places.count = 1;
-        connect_next(peer, 0);
-        return;
-    }
-    peer->state = PEER_RESOLVING;
-    int status = net_resolve(peer->net, &peer->resolving, resolved, peer->host, peer->port);
-    peer->resolver_busy = status == 0;
-    if (status != 0) attempt_failed(peer, uv_strerror(status));
 }
 
 static void attempt(uv_timer_t *timer)
@@ -209,7 +194,18 @@ static void attempt(uv_timer_t *timer)
         wait_and_retry(peer);
         return;
     }
-    attempt_now(peer);
+    uv_timer_start(&peer->timer, attempt_timed_out, ATTEMPT_MS_MAX, 0);
+    peer->tried = 0;
+    peer->refused = false;
+    if (net_address_numeric(peer->host, peer->port, &peer->addresses.items[0])) {
+        peer->addresses.count = 1;
+        connect_next(peer, 0);
+        return;
+    }
+    peer->state = PEER_RESOLVING;
+    int status = net_resolve(peer->net, &peer->resolving, resolved, peer->host, peer->port);
+    peer->resolver_busy = status == 0;
+    if (status != 0) attempt_failed(peer, uv_strerror(status));
 }
 
 struct net_peer *net_peer_new(struct net *net, const char *host, uint16_t port, uint64_t seed,
@@ -234,14 +230,14 @@ struct net_peer *net_peer_new(struct net *net, const char *host, uint16_t port, 
 void net_peer_lost(struct net_peer *peer)
 {
     assert(peer->state == PEER_UP);
-    if (!peer->good) peer->first++;
+    if (!peer->confirmed) peer->first++;
     wait_and_retry(peer);
-    if (peer->good && uv_now(peer->net->loop) - peer->up_ms >= BACKOFF_MS_MIN) net_peer_retry_now(peer);
+    if (peer->confirmed && uv_now(peer->net->loop) - peer->up_ms >= BACKOFF_MS_MIN) net_peer_retry_now(peer);
 }
 
 void net_peer_confirm(struct net_peer *peer)
 {
-    peer->good = true;
+    peer->confirmed = true;
     peer->backoff_ms = BACKOFF_MS_MIN;
     if (peer->state == PEER_UP) uv_timer_stop(&peer->timer);
 }

@@ -26,7 +26,7 @@
 
 uint64_t net_stream_active_ms(const struct net_stream *stream)
 {
-    return stream->moved_ms;
+    return stream->active_ms;
 }
 
 const struct credential *net_stream_credential(const struct net_stream *stream)
@@ -36,7 +36,7 @@ const struct credential *net_stream_credential(const struct net_stream *stream)
 
 bool net_stream_tls_failed(const struct net_stream *stream)
 {
-    return stream->refused;
+    return stream->tls_failed;
 }
 
 const char *net_stream_name(const struct net_stream *stream)
@@ -44,7 +44,7 @@ const char *net_stream_name(const struct net_stream *stream)
     return stream->name;
 }
 
-/* -1 once the stream is closed. */
+/* Returns -1 once the stream is closed. */
 static int stream_descriptor(const struct net_stream *stream)
 {
     uv_os_fd_t descriptor = -1;
@@ -59,15 +59,8 @@ void net_stream_set_ack_timeout(struct net_stream *stream, unsigned ms)
 
 static void dirty_remove(struct net_stream *stream)
 {
-    struct net *net = stream->net;
-    if (stream->dirty_back == NULL) return;
-    *stream->dirty_back = stream->dirty_next;
-    if (stream->dirty_next != NULL)
-        stream->dirty_next->dirty_back = stream->dirty_back;
-    else
-        net->dirty_end = stream->dirty_back;
-    stream->dirty_next = NULL;
-    stream->dirty_back = NULL;
+    if (stream->dirty) TAILQ_REMOVE(&stream->net->dirty, stream, in_dirty);
+    stream->dirty = false;
 }
 
 static void linger_ends(uv_timer_t *timer)
@@ -106,10 +99,7 @@ void net_stream_close(struct net_stream *stream)
     if (stream == NULL || stream->closing) return;
     stream->closing = true;
     dirty_remove(stream);
-    if (stream->finishing) {
-        struct net_stream *next = *stream->leaving_back = stream->leaving_next;
-        *(next != NULL ? &next->leaving_back : &stream->net->leaving_end) = stream->leaving_back;
-    }
+    if (stream->finishing) TAILQ_REMOVE(&stream->net->finishing, stream, in_finishing);
     if (stream->linger != NULL) {
         stream->linger->data = stream->linger;
         uv_close((uv_handle_t *)stream->linger, net_free_data);
@@ -119,10 +109,10 @@ void net_stream_close(struct net_stream *stream)
 
 void net_shed(struct net *net)
 {
-    net_stream_close(net->leaving);
+    net_stream_close(TAILQ_FIRST(&net->finishing));
 }
 
-/* A finishing stream has no owner. */
+/* A finishing stream has no owner, so it drops its input. */
 static void ignore_received(void *context)
 {
     struct net_stream *stream = context;
@@ -141,9 +131,7 @@ void net_stream_finish(struct net_stream *stream)
 {
     if (stream->closing || stream->finishing) return;
     stream->finishing = true;
-    stream->leaving_back = stream->net->leaving_end;
-    *stream->leaving_back = stream;
-    stream->net->leaving_end = &stream->leaving_next;
+    TAILQ_INSERT_TAIL(&stream->net->finishing, stream, in_finishing);
     net_stream_bind(stream, &finishing_events, stream);
     net_stream_consume(stream, net_stream_input(stream).size);
     net_stream_set_ack_timeout(stream, FINISH_MS_MAX);
@@ -216,7 +204,7 @@ static void compact_rest(struct net_stream *stream)
     stream->rest_start = 0;
 }
 
-static void offer_memory(uv_handle_t *handle, size_t suggested, uv_buf_t *memory)
+static void alloc_input(uv_handle_t *handle, size_t suggested, uv_buf_t *memory)
 {
     (void)suggested;
     struct net_stream *stream = handle->data;
@@ -238,18 +226,18 @@ static void keep_rest(struct net_stream *stream)
     if (left.size > 0 && !stream->closing) buffer_append_slice(&stream->rest, left);
 }
 
-/* The owner is told at once; the other side learns it from the remaining output. */
-static void refuse(struct net_stream *stream, const char *why)
+/* Ends a stream whose TLS has failed. The owner is notified at once; the other side gets the alert in the output. */
+static void fail_tls(struct net_stream *stream, const char *why)
 {
     const struct net_stream_events *events = stream->events;
     void *context = stream->context;
-    stream->refused = true;
+    stream->tls_failed = true;
     buffer_clear(&stream->plain);
     net_stream_finish(stream);
     events->closed(context, why);
 }
 
-/* The owner reads the bytes in the loop's buffer, or appended to its unconsumed input. */
+/* Decrypts into the loop's buffer, or appends to the stream's unconsumed input. true: there is new input. */
 static bool decrypt(struct net_stream *stream, struct slice received)
 {
     struct net *net = stream->net;
@@ -262,7 +250,7 @@ static bool decrypt(struct net_stream *stream, struct slice received)
     bool opened = tls_decrypt(stream->tls, received, plain, &error) == ERROR_OK;
     if (tls_has_output(stream->tls) || stream->plain.size > 0) net_stream_output(stream);
     if (!opened) {
-        refuse(stream, error.text);
+        fail_tls(stream, error.text);
         return false;
     }
     if (first && plain->size > 0) stream->fresh = buffer_slice(plain);
@@ -286,7 +274,7 @@ static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *mem
     }
     net->counters.reads++;
     net->counters.read_bytes += (uint64_t)count;
-    stream->moved_ms = net_turn_ms(net);
+    stream->active_ms = net_turn_ms(net);
     if (stream->tls != NULL) {
         if (!decrypt(stream, slice_of(memory->base, (size_t)count))) return;
     } else if (stream->rest.size == 0) {
@@ -315,14 +303,14 @@ void net_stream_resume(struct net_stream *stream)
 {
     if (stream->reading || stream->ended || stream->closing) return;
     stream->reading = true;
-    uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, stream_received);
+    uv_read_start((uv_stream_t *)&stream->tcp, alloc_input, stream_received);
 }
 
 bool net_stream_hung_up(const struct net_stream *stream)
 {
-    struct pollfd look = {.fd = stream_descriptor(stream)};
-    if (look.fd < 0) return true;
-    return poll(&look, 1, 0) == 1 && (look.revents & (POLLHUP | POLLERR | POLLNVAL)) != 0;
+    struct pollfd check = {.fd = stream_descriptor(stream)};
+    if (check.fd < 0) return true;
+    return poll(&check, 1, 0) == 1 && (check.revents & (POLLHUP | POLLERR | POLLNVAL)) != 0;
 }
 
 /* ---- beginning ---- */
@@ -331,14 +319,10 @@ struct net_stream *stream_new(struct net *net)
 {
     struct net_stream *stream = memory_zero(1, sizeof *stream);
     stream->net = net;
-    stream->moved_ms = net_turn_ms(net);
+    stream->active_ms = net_turn_ms(net);
     int status = uv_tcp_init(net->loop, &stream->tcp);
     assert(status == 0);
-    (void)status;
-    stream->tcp.data = stream;
-    stream->write.data = stream;
-    stream->connect.data = stream;
-    stream->shutdown.data = stream;
+    stream->tcp.data = stream->write.data = stream->connect.data = stream->shutdown.data = stream;
     net->counters.streams++;
     return stream;
 }
@@ -353,7 +337,7 @@ int stream_begin(struct net_stream *stream)
     uv_tcp_nodelay(&stream->tcp, 1); /* output is collected here: Nagle would only delay it */
     uv_tcp_keepalive(&stream->tcp, 1, KEEPALIVE_SECONDS);
     stream->reading = true;
-    return uv_read_start((uv_stream_t *)&stream->tcp, offer_memory, stream_received);
+    return uv_read_start((uv_stream_t *)&stream->tcp, alloc_input, stream_received);
 }
 
 struct net_stream *net_stream_open(struct net *net, int socket)
@@ -376,11 +360,9 @@ void net_stream_bind(struct net_stream *stream, const struct net_stream_events *
 
 struct buffer *net_stream_output(struct net_stream *stream)
 {
-    struct net *net = stream->net;
-    if (stream->dirty_back == NULL && !stream->closing) { /* first come, first flushed */
-        stream->dirty_back = net->dirty_end;
-        *net->dirty_end = stream;
-        net->dirty_end = &stream->dirty_next;
+    if (!stream->dirty && !stream->closing) {
+        stream->dirty = true;
+        TAILQ_INSERT_TAIL(&stream->net->dirty, stream, in_dirty);
     }
     return stream->tls != NULL ? &stream->plain : &stream->output;
 }
@@ -400,14 +382,14 @@ static void count_write(struct net_stream *stream, size_t size)
     struct net_counters *counters = &stream->net->counters;
     counters->writes++;
     counters->write_bytes += size;
-    if (size > 0) stream->moved_ms = net_turn_ms(stream->net);
+    if (size > 0) stream->active_ms = net_turn_ms(stream->net);
     if (stream->written_turn != counters->turns) stream->written_in_turn = 0;
     stream->written_turn = counters->turns;
     if (++stream->written_in_turn > counters->writes_per_turn_max)
         counters->writes_per_turn_max = stream->written_in_turn;
 }
 
-static void tell_drained(struct net_stream *stream)
+static void notify_drained(struct net_stream *stream)
 {
     if (!stream->want_drained) return;
     stream->want_drained = false;
@@ -424,12 +406,12 @@ static void written(uv_write_t *write, int status)
         return;
     }
     stream->net->counters.write_bytes += stream->flight.size;
-    stream->moved_ms = net_turn_ms(stream->net);
+    stream->active_ms = net_turn_ms(stream->net);
     trim(stream, &stream->flight);
     if (stream->plain.size > 0 || stream->output.size > 0 || stream->finishing)
         net_stream_output(stream); /* sends the rest at the end of this turn */
     else
-        tell_drained(stream);
+        notify_drained(stream);
 }
 
 static void write_later(struct net_stream *stream, size_t done)
@@ -445,14 +427,6 @@ static void write_later(struct net_stream *stream, size_t done)
     int status = uv_write(&stream->write, (uv_stream_t *)&stream->tcp, &bytes, 1, written);
     count_write(stream, 0);
     if (status != 0) stream_fail(stream, uv_strerror(status));
-}
-
-static void flushed(struct net_stream *stream)
-{
-    if (stream->finishing)
-        all_sent(stream);
-    else if (stream->plain.size == 0) /* otherwise the other side has yet to authenticate */
-        tell_drained(stream);
 }
 
 static void flush(struct net_stream *stream)
@@ -477,13 +451,15 @@ static void flush(struct net_stream *stream)
         }
         trim(stream, &stream->output);
     }
-    flushed(stream);
+    if (stream->finishing)
+        all_sent(stream);
+    else if (stream->plain.size == 0) /* otherwise the other side has yet to authenticate */
+        notify_drained(stream);
 }
 
 void streams_flush(struct net *net)
 {
-    while (net->dirty != NULL) {
-        struct net_stream *stream = net->dirty;
+    for (struct net_stream *stream; (stream = TAILQ_FIRST(&net->dirty)) != NULL;) {
         dirty_remove(stream);
         flush(stream);
     }

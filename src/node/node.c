@@ -351,7 +351,6 @@ static void open_log(const struct node_options *options)
     if (options->log_level != NULL) (void)log_level_from_name(options->log_level, &log_threshold);
     log_node = options->id;
     log_as_json = options->log_json;
-    if (log_as_json) log_sink = log_to_stderr_as_json;
 }
 
 static enum error_code find_api_user(struct node *node, struct error *error)

@@ -103,16 +103,14 @@ void credential_key_name(const struct credential *credential, char name[KEY_NAME
 
 bool secrets_find_key(const struct secrets *secrets, struct slice name, struct credential *credential)
 {
-    const uint8_t *slash = name.size > 0 ? memchr(name.data, '/', name.size) : NULL;
-    size_t size = slash != NULL ? (size_t)(slash - name.data) : name.size;
-    char identity[ACCESS_IDENTITY_MAX + 1], ours[KEY_NAME_MAX + 1];
-    if (size == 0 || size > ACCESS_IDENTITY_MAX) return false;
-    memcpy(identity, name.data, size);
-    identity[size] = 0;
+    struct slice fingerprint = name, given = slice_split(&fingerprint, '/');
+    char identity[ACCESS_IDENTITY_MAX + 1] = "", ours[KEY_NAME_MAX + 1];
+    if (given.size == 0 || given.size > ACCESS_IDENTITY_MAX) return false;
+    memcpy(identity, given.data, given.size);
     for (size_t i = 0; i < secrets->count; i++) {
         derive_key(secrets->bytes[i], identity, credential);
         credential_key_name(credential, ours);
-        if (slash == NULL || slice_equal(name, slice_text(ours))) return true;
+        if (given.size == name.size || slice_equal(name, slice_text(ours))) return true;
     }
     return false;
 }
@@ -154,10 +152,7 @@ void secret_make(char text[SECRET_TEXT_SIZE + 1])
 static enum error_code read_lines(const char *path, struct slice text, struct secrets *secrets, struct error *error)
 {
     for (size_t number = 1; text.size > 0; number++) {
-        const uint8_t *end = memchr(text.data, '\n', text.size);
-        size_t size = end != NULL ? (size_t)(end - text.data) : text.size;
-        struct slice line = slice_of(text.data, size);
-        text = slice_of(text.data + size + (end != NULL), text.size - size - (end != NULL));
+        struct slice line = slice_split(&text, '\n');
         while (line.size > 0 && strchr(" \t\r", line.data[line.size - 1]) != NULL) line.size--;
         if (line.size == 0 || line.data[0] == '#') continue;
         if (secrets->count == SECRETS_MAX) {
@@ -181,7 +176,7 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     *secrets = (struct secrets){0};
     if ((strstr(path, secret_prefix) != NULL || strstr(path, token_prefix) != NULL) && stat(path, &about) != 0) {
         return error_set(error, ERROR_USAGE,
-                         "a secret or a token was given in place of the secret file: give the "
+                         "a secret or a token was given instead of the secret file: give the "
                          "name of the file, or put a token into MOONCLAVE_TOKEN");
     }
     int file = open(path, O_RDONLY | O_CLOEXEC);
@@ -190,8 +185,8 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     if (file >= 0) close(file);
     if (size < 0) return error_set(error, ERROR_UNAVAILABLE, "cannot read the secret file %s: %s", path, strerror(why));
     /* systemd's LoadCredential= provides a root-owned file with an ACL for the service, which shows as mode 440. */
-    bool lent = about.st_uid == 0 && about.st_gid == 0 && (about.st_mode & 0777) == 0440;
-    if (!lent && (about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
+    bool from_systemd = about.st_uid == 0 && about.st_gid == 0 && (about.st_mode & 0777) == 0440;
+    if (!from_systemd && (about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
         return error_set(error, ERROR_USAGE,
                          "the secret file %s is accessible to other users (mode %03o): chmod 600 %s", path,
                          (unsigned)about.st_mode & 0777, path);

@@ -28,28 +28,29 @@ struct credential {
     uint8_t key[SECRET_SIZE];
 };
 
-/* UNAVAILABLE: the file cannot be read. USAGE: other users can read it, or a line is not a secret. */
+/* Reads a secret file. UNAVAILABLE: the file cannot be read. USAGE: other users can read it, or a line is not a secret.
+ */
 enum error_code secrets_read(const char *path, struct secrets *secrets, struct error *error);
-/* A new secret, from the system's random numbers. */
+/* Writes a new secret, made from the system's random numbers. */
 void secret_make(char text[SECRET_TEXT_SIZE + 1]);
 
-/* Derived from the first secret. */
+/* Derives an identity's credential from the first secret. */
 void secrets_credential(const struct secrets *secrets, const char *identity, struct credential *credential);
-/* "mct1.read.grafana.1805241600.KEY" */
+/* Writes a credential as a token: "mct1.read.grafana.1805241600.KEY". */
 void token_write(const struct credential *credential, char text[TOKEN_TEXT_MAX + 1]);
-/* false: the text is not a token. Does not verify the key. */
+/* Parses a token. false: the text is not a token. Does not verify the key. */
 bool token_read(struct slice text, struct credential *credential);
 
 /* Are identity and key the same? Compares keys in constant time, as does the next function. */
 bool credential_equal(const struct credential *a, const struct credential *b);
-/* Is this the identity's key? */
+/* Is the credential derived from one of the secrets? */
 bool secrets_accept(const struct secrets *secrets, const struct credential *credential);
 
 /* How TLS names a key on the wire: the identity, and a fingerprint that says which of several secrets it is from. */
 #define KEY_NAME_MAX (ACCESS_IDENTITY_MAX + 1 + 16)
 void credential_key_name(const struct credential *credential, char name[KEY_NAME_MAX + 1]);
-/* Other programs send an identity without a fingerprint; its key is derived from the first secret. false: no secret has
- * such a key. */
+/* Finds the credential for a key name. Other programs send an identity without a fingerprint; its key is derived from
+ * the first secret. false: no secret has such a key. */
 bool secrets_find_key(const struct secrets *secrets, struct slice name, struct credential *credential);
 
 #endif

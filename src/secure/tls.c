@@ -14,10 +14,10 @@ struct tls {
     SSL *ssl;
     bool failed;
     bool pre_shared;
-    uint64_t records;                /* sent with the current key */
-    struct buffer own;               /* handshake messages and alerts that OpenSSL has written */
-    struct buffer *sealed;           /* where OpenSSL writes: the caller's buffer within tls_encrypt, otherwise `own` */
-    struct slice received;           /* within tls_decrypt: what OpenSSL has not read yet */
+    uint64_t records;         /* sent with the current key */
+    struct buffer pending;    /* handshake messages and alerts that OpenSSL has written */
+    struct buffer *encrypted; /* where OpenSSL writes: the caller's buffer within tls_encrypt, otherwise `pending` */
+    struct slice received;    /* within tls_decrypt: what OpenSSL has not read yet */
     struct credential credential;    /* ours, or the one that the other side named */
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
@@ -27,10 +27,10 @@ struct tls {
 
 /* ---- OpenSSL reads the caller's memory, so that it keeps no bytes that it does not use ---- */
 
-static int bio_read(BIO *bio, char *bytes, size_t room, size_t *size)
+static int bio_read(BIO *bio, char *bytes, size_t capacity, size_t *size)
 {
     struct slice *received = &((struct tls *)BIO_get_data(bio))->received;
-    *size = room < received->size ? room : received->size;
+    *size = capacity < received->size ? capacity : received->size;
     if (*size == 0) return 0;
     memcpy(bytes, received->data, *size);
     *received = slice_of(received->data + *size, received->size - *size);
@@ -39,7 +39,7 @@ static int bio_read(BIO *bio, char *bytes, size_t room, size_t *size)
 
 static int bio_write(BIO *bio, const char *bytes, size_t size, size_t *written)
 {
-    buffer_append(((struct tls *)BIO_get_data(bio))->sealed, bytes, size);
+    buffer_append(((struct tls *)BIO_get_data(bio))->encrypted, bytes, size);
     *written = size;
     return 1;
 }
@@ -59,7 +59,7 @@ static BIO *bio_new(struct tls *tls)
         BIO_meth_set_ctrl(method, bio_control);
     }
     BIO *bio = method != NULL ? BIO_new(method) : NULL;
-    if (bio == NULL) memory_on_failure(sizeof *tls);
+    if (bio == NULL) memory_fail(sizeof *tls);
     BIO_set_data(bio, tls);
     BIO_set_retry_read(bio); /* a read without bytes never means the end */
     return bio;
@@ -102,7 +102,7 @@ static int find_key(SSL *ssl, const unsigned char *name, size_t size, SSL_SESSIO
 }
 
 /* Shared by the whole process; holds no connection state. */
-static SSL_CTX *context_of(void)
+static SSL_CTX *psk_context(void)
 {
     static SSL_CTX *context;
     if (context != NULL) return context;
@@ -178,17 +178,17 @@ static struct tls *tls_new(SSL_CTX *context)
 {
     struct tls *tls = memory_zero(1, sizeof *tls);
     tls->ssl = SSL_new(context);
-    if (tls->ssl == NULL) memory_on_failure(sizeof *tls);
+    if (tls->ssl == NULL) memory_fail(sizeof *tls);
     BIO *bio = bio_new(tls);
     SSL_set_bio(tls->ssl, bio, bio);
     SSL_set_app_data(tls->ssl, tls);
-    tls->sealed = &tls->own;
+    tls->encrypted = &tls->pending;
     return tls;
 }
 
 struct tls *tls_connect(const struct credential *credential)
 {
-    struct tls *tls = tls_new(context_of());
+    struct tls *tls = tls_new(psk_context());
     tls->pre_shared = true;
     tls->credential = *credential;
     credential_key_name(credential, tls->key_name);
@@ -201,7 +201,7 @@ struct tls *tls_connect(const struct credential *credential)
 
 struct tls *tls_accept(tls_find find, void *context)
 {
-    struct tls *tls = tls_new(context_of());
+    struct tls *tls = tls_new(psk_context());
     tls->pre_shared = true;
     tls->find = find;
     tls->context = context;
@@ -220,7 +220,7 @@ void tls_free(struct tls *tls)
 {
     if (tls == NULL) return;
     SSL_free(tls->ssl);
-    buffer_deinit(&tls->own);
+    buffer_deinit(&tls->pending);
     OPENSSL_cleanse(tls, sizeof *tls);
     memory_free(tls);
 }
@@ -242,7 +242,7 @@ const struct credential *tls_credential(const struct tls *tls)
 
 /* ---- in ---- */
 
-static enum error_code broken(struct tls *tls, struct error *error)
+static enum error_code fail(struct tls *tls, struct error *error)
 {
     int reason = ERR_GET_REASON(ERR_peek_last_error());
     bool keys = tls->refused || (!tls_ready(tls) && (reason == SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE ||
@@ -282,23 +282,23 @@ enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffe
 {
     if (tls->failed) return error_set(error, ERROR_BAD_REQUEST, "TLS: the connection broke");
     tls->received = received;
-    bool sound = read_received(tls, plain);
+    bool ok = read_received(tls, plain);
     tls->received = slice_of(NULL, 0); /* bytes after the end are dropped */
-    return sound ? ERROR_OK : broken(tls, error);
+    return ok ? ERROR_OK : fail(tls, error);
 }
 
 /* ---- out ---- */
 
-static void take_own(struct tls *tls, struct buffer *sealed)
+static void flush_pending(struct tls *tls, struct buffer *encrypted)
 {
-    if (tls->own.size == 0) return;
-    buffer_append_slice(sealed, buffer_slice(&tls->own));
-    buffer_deinit(&tls->own);
+    if (tls->pending.size == 0) return;
+    buffer_append_slice(encrypted, buffer_slice(&tls->pending));
+    buffer_deinit(&tls->pending);
 }
 
 bool tls_has_output(const struct tls *tls)
 {
-    return tls->own.size > 0;
+    return tls->pending.size > 0;
 }
 
 /* Connections between nodes last for months, and OpenSSL leaves it to its caller to change the key in time. */
@@ -309,19 +309,19 @@ static bool renew_key(struct tls *tls)
     return SSL_key_update(tls->ssl, SSL_KEY_UPDATE_NOT_REQUESTED) == 1;
 }
 
-void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *sealed)
+void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *encrypted)
 {
-    take_own(tls, sealed);
+    flush_pending(tls, encrypted);
     if (plain->size == 0 || !tls_ready(tls)) return;
-    tls->sealed = sealed;
-    if (!renew_key(tls) || SSL_write_ex(tls->ssl, plain->data, plain->size, &(size_t){0}) != 1) broken(tls, NULL);
-    tls->sealed = &tls->own;
+    tls->encrypted = encrypted;
+    if (!renew_key(tls) || SSL_write_ex(tls->ssl, plain->data, plain->size, &(size_t){0}) != 1) fail(tls, NULL);
+    tls->encrypted = &tls->pending;
     tls->records += (plain->size + RECORD_SIZE - 1) / RECORD_SIZE;
     buffer_clear(plain);
 }
 
-void tls_end(struct tls *tls, struct buffer *sealed)
+void tls_end(struct tls *tls, struct buffer *encrypted)
 {
     if (tls_ready(tls)) SSL_shutdown(tls->ssl);
-    take_own(tls, sealed);
+    flush_pending(tls, encrypted);
 }

@@ -13,6 +13,7 @@ struct tls;
 /* Looks up the key that the other side names (secrets_find_key), and may add checks. false: refused. */
 typedef bool (*tls_find)(void *context, struct slice key_name, struct credential *credential);
 
+/* Begin the client side and the server side of a connection. The credential is copied. */
 struct tls *tls_connect(const struct credential *credential);
 struct tls *tls_accept(tls_find find, void *context);
 void tls_free(struct tls *tls); /* null is allowed */
@@ -21,8 +22,8 @@ void tls_free(struct tls *tls); /* null is allowed */
  * whole chain. Null, with USAGE: the files cannot be read, or do not match. */
 struct tls_certificate;
 struct tls_certificate *tls_certificate_read(const char *path, const char *key_path, struct error *error);
-void tls_certificate_free(struct tls_certificate *certificate); /* null is allowed; connections stay open */
-struct tls *tls_serve(const struct tls_certificate *certificate);
+void tls_certificate_free(struct tls_certificate *certificate);   /* null is allowed; connections stay open */
+struct tls *tls_serve(const struct tls_certificate *certificate); /* begins the server side of a connection */
 
 /* Decrypts received bytes and appends the data to `plain`. UNAUTHORIZED: one side does not accept the other's key.
  * BAD_REQUEST: the bytes are not TLS, or were modified in transit. After an error, still send the output of
@@ -32,11 +33,11 @@ enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffe
 bool tls_ended(const struct tls *tls);
 /* TLS has bytes of its own for tls_encrypt: handshake messages or an alert. */
 bool tls_has_output(const struct tls *tls);
-/* Encrypts what can be sent from `plain` into `sealed`, after any handshake messages. `plain` keeps its bytes until the
- * handshake is done. */
-void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *sealed);
-/* Nothing more will be sent. */
-void tls_end(struct tls *tls, struct buffer *sealed);
+/* Encrypts what can be sent from `plain` into `encrypted`, after any handshake messages. `plain` keeps its bytes until
+ * the handshake is done. */
+void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *encrypted);
+/* Appends the alert that announces the end of the data. */
+void tls_end(struct tls *tls, struct buffer *encrypted);
 /* Both sides are authenticated. */
 bool tls_ready(const struct tls *tls);
 /* The credential that authenticated the connection; valid as long as `tls`. */

@@ -34,9 +34,9 @@ struct packed *packed_new(const struct state_field *fields, unsigned count, bool
     encode_head(object, count, &out);
     for (unsigned i = 0; i < count; i++) {
         const struct state_value *value = &fields[i].value;
-        if (object) mp_write_string_inline(&out, fields[i].key.string);
+        if (object) mp_write_string(&out, fields[i].key.string);
         if (value->type == STATE_STRING) {
-            mp_write_string_inline(&out, value->string);
+            mp_write_string(&out, value->string);
         } else if (value->type == STATE_INTEGER) {
             mp_write_integer(&out, value->integer);
         } else {

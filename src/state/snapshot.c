@@ -256,7 +256,7 @@ static size_t write_records(struct open_table *open, uint64_t *sum, size_t work_
         if (saved && slice_compare(item_bytes(saved), item_bytes(item)) <= 0) break;
         const struct packed *packed = item_slot(item).packed;
         *sum += packed_hash(path_below(open->path, item_key(item)), packed);
-        mp_write_string_inline(out, item_bytes(item));
+        mp_write_string(out, item_bytes(item));
         buffer_append(out, packed->bytes, packed->size);
         work += (size_t)item->size + packed->size + ITEM_WORK;
         assert(open->left > 0);

@@ -33,7 +33,7 @@ const char *store_name_in(const char *folder, const char *file)
     buffer_append_format(&journal, "%s/%s-journal%c", folder, file, 0);
     buffer_append_format(&wal, "%s/%s-wal%c", folder, file, 0);
     const char *made = sqlite3_create_filename((char *)name.data, (char *)journal.data, (char *)wal.data, 0, NULL);
-    if (!made) memory_on_failure(name.size + journal.size + wal.size);
+    if (!made) memory_fail(name.size + journal.size + wal.size);
     buffer_deinit(&name);
     buffer_deinit(&journal);
     buffer_deinit(&wal);

@@ -1,5 +1,5 @@
 /*
- * The only place where msgpack is written and read.
+ * Reading and writing msgpack.
  *
  * Values between folders are msgpack bytes in canonical form: shortest integers, floats always 8 bytes with one NaN,
  * strings as `str` where they are valid UTF-8 and as `bin` otherwise, map keys in order (integers ascending, then
@@ -54,7 +54,7 @@ static inline struct mp_reader mp_reader_of(struct slice bytes)
     return (struct mp_reader){bytes.data, bytes.data + bytes.size};
 }
 bool mp_read(struct mp_reader *reader, struct mp_item *item); /* false: malformed, ended, or an ext type */
-/* For streams. false: incomplete or, with *malformed, invalid; nothing was read. */
+/* Like mp_read, for streams. After false nothing was read, and *malformed tells invalid from incomplete input. */
 bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malformed);
 bool mp_skip(struct mp_reader *reader, struct slice *skipped); /* one whole value; its bytes in *skipped if not null */
 bool mp_at_end(const struct mp_reader *reader);
@@ -125,15 +125,15 @@ void mp_put_hex(struct mp_map *map, const char *key, uint64_t value); /* hashes,
 
 /* Finds a string key in the map at the start of `map`. false: not a map, or no such key. */
 bool mp_map_get(struct slice map, const char *key, struct slice *value);
-/* The same for a value of one type; also false for another type. *value changes only with true. */
+/* Like mp_map_get, but also false for a value of another type. *value is set only on success. */
 bool mp_get_u64(struct slice map, const char *key, uint64_t *value);
 bool mp_get_string(struct slice map, const char *key, struct slice *value);
 /* Copies a valid map, with `text` in place of the values of `keys`, a list such as "address, name". */
 void mp_write_masked(struct buffer *out, struct slice map, const char *keys, const char *text);
 
+/* UTF-8 (base/utf8.c), which decides whether a string is a `str` or a `bin`. */
 bool utf8_valid(struct slice bytes);
-size_t utf8_prefix_size(struct slice text,
-                        size_t most); /* the largest size up to `most` that does not cut a character */
-struct slice utf8_for_message(struct slice text, size_t most); /* the same for messages; "?" if not valid UTF-8 */
+size_t utf8_prefix_size(struct slice text, size_t max); /* the largest size up to `max` that does not cut a character */
+struct slice utf8_for_message(struct slice text, size_t max); /* that prefix, or "?" if the text is not valid UTF-8 */
 
 #endif

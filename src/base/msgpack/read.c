@@ -36,7 +36,7 @@ static const struct {
     {ARRAY, 2},    {ARRAY, 4},    {MAP, 2},      {MAP, 4},      /* dc */
 };
 
-/* Values whose first byte contains the value or its length. */
+/* Decodes a first byte that contains the value or its length. */
 static void head_of_fixed(uint8_t byte, struct head *head)
 {
     struct mp_item *item = &head->item;
@@ -64,17 +64,6 @@ static double float_of(uint64_t number, unsigned width)
     float narrow;
     memcpy(&narrow, &bits, sizeof narrow);
     return (double)narrow;
-}
-
-static void item_of_unsigned(uint64_t number, struct mp_item *item)
-{
-    if (number <= INT64_MAX) {
-        item->type = MP_INTEGER;
-        item->integer = (int64_t)number;
-    } else {
-        item->type = MP_UNSIGNED;
-        item->unsigned_integer = number;
-    }
 }
 
 static int64_t sign_extend(uint64_t number, unsigned width)
@@ -115,7 +104,10 @@ static enum head_state head_at(const uint8_t *at, size_t available, struct head 
         item->type = MP_FLOAT;
         item->number = float_of(number, width);
         break;
-    case UNSIGNED: item_of_unsigned(number, item); break;
+    case UNSIGNED: /* both members of the union have the same bits */
+        item->type = number <= INT64_MAX ? MP_INTEGER : MP_UNSIGNED;
+        item->unsigned_integer = number;
+        break;
     case SIGNED:
         item->type = MP_INTEGER;
         item->integer = sign_extend(number, width);
@@ -163,8 +155,9 @@ bool mp_read_some(struct mp_reader *reader, struct mp_item *item, bool *malforme
     return available > 0 && !*malformed && mp_read(reader, item);
 }
 
-/* 0: malformed, incomplete, or more than `containers` arrays and maps. Counts the remaining values instead of keeping
- * a stack: any depth, constant memory. A count has 32 bits and costs at least a byte, so the sum cannot overflow. */
+/* Returns the size of the value at `at`, or 0 if it is malformed, incomplete, or has more than `containers` arrays and
+ * maps. Counts the remaining values instead of keeping a stack. A count has 32 bits and costs at least a byte, so the
+ * sum cannot overflow. */
 INLINE_CALLS static size_t size_of_value(const uint8_t *at, size_t available, size_t containers)
 {
     size_t left = available;
@@ -200,12 +193,8 @@ INLINE_CALLS bool mp_read_u64(struct mp_reader *reader, uint64_t *value)
 {
     struct mp_item item;
     if (!mp_read(reader, &item)) return false;
-    if (item.type == MP_UNSIGNED) {
-        *value = item.unsigned_integer;
-        return true;
-    }
-    if (item.type != MP_INTEGER || item.integer < 0) return false;
-    *value = (uint64_t)item.integer;
+    if (item.type != MP_UNSIGNED && (item.type != MP_INTEGER || item.integer < 0)) return false;
+    *value = item.unsigned_integer;
     return true;
 }
 
@@ -277,14 +266,14 @@ bool mp_get_string(struct slice map, const char *key, struct slice *value)
     return mp_read_string(&reader, value);
 }
 
-/* ---- checking foreign bytes ---- */
+/* ---- checking untrusted bytes ---- */
 
 /* Most values are complete and far from all limits: a value has no more elements than bytes, and no more levels than
  * containers. 0: the value needs the exact scan. */
 static size_t size_of_small(struct slice bytes, const struct mp_limits *limits)
 {
-    size_t most = limits->elements < limits->bytes ? (size_t)limits->elements : limits->bytes;
-    return size_of_value(bytes.data, bytes.size < most ? bytes.size : most, limits->depth);
+    size_t max = limits->elements < limits->bytes ? (size_t)limits->elements : limits->bytes;
+    return size_of_value(bytes.data, bytes.size < max ? bytes.size : max, limits->depth);
 }
 
 enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, struct error *error)
@@ -309,8 +298,8 @@ static enum error_code check_head(const struct mp_scan *scan, const struct head 
         return error_set(error, ERROR_TOO_LARGE, "msgpack: more than %" PRIu64 " elements (at byte %zu)",
                          limits->elements, scan->offset);
     }
-    size_t room = limits->bytes > scan->offset ? limits->bytes - scan->offset : 0;
-    if (head->size > room || head->string_size > room - head->size) {
+    size_t available_bytes = limits->bytes > scan->offset ? limits->bytes - scan->offset : 0;
+    if (head->size > available_bytes || head->string_size > available_bytes - head->size) {
         return error_set(error, ERROR_TOO_LARGE, "msgpack: more than %zu bytes%s", limits->bytes,
                          limits->bytes_note != NULL ? limits->bytes_note : "");
     }

@@ -1,7 +1,7 @@
 /*
  * Writing msgpack: the only file that includes msgpack-c. Its packer chooses the shortest form of every integer and
  * length. This file adds the other rules of the canonical form (mp.h): 8-byte floats with one NaN, and str or bin
- * depending on the bytes. mp_read.c reads.
+ * depending on the bytes.
  */
 #include "base/msgpack/mp.h"
 
@@ -29,7 +29,7 @@ struct buffer *mp_put_pair(struct mp_map *map)
 {
     struct buffer *out = map->out;
     size_t was = head_size(map->count), size = head_size(++map->count);
-    if (size > was) { /* moves the pairs to make room for a longer head */
+    if (size > was) { /* the head grows, so the pairs move */
         buffer_append(out, "\0", size - was);
         memmove(out->data + map->at + size, out->data + map->at + was, out->size - map->at - size);
     }
@@ -62,12 +62,10 @@ void mp_put_u64(struct mp_map *map, const char *key, uint64_t value)
 
 void mp_put_optional(struct mp_map *map, const char *key, bool known, uint64_t value)
 {
-    struct buffer *out = mp_put(map, key);
-    if (known) {
-        mp_write_u64(out, value);
-    } else {
-        mp_write_nil(out);
-    }
+    if (known)
+        mp_put_u64(map, key, value);
+    else
+        mp_write_nil(mp_put(map, key));
 }
 
 void mp_put_text(struct mp_map *map, const char *key, const char *value)
@@ -92,12 +90,7 @@ static inline int append(void *context, const char *bytes, size_t size)
     return 0;
 }
 
-static msgpack_packer packer_on(struct buffer *out)
-{
-    msgpack_packer packer;
-    msgpack_packer_init(&packer, out, append);
-    return packer;
-}
+#define PACKER(out) (&(msgpack_packer){.data = (out), .callback = append})
 
 /* ---- values ---- */
 
@@ -113,22 +106,19 @@ void mp_write_boolean(struct buffer *out, bool value)
 
 INLINE_CALLS void mp_write_integer(struct buffer *out, int64_t value)
 {
-    msgpack_packer packer = packer_on(out);
-    msgpack_pack_int64(&packer, value);
+    msgpack_pack_int64(PACKER(out), value);
 }
 
 INLINE_CALLS void mp_write_u64(struct buffer *out, uint64_t value)
 {
-    msgpack_packer packer = packer_on(out);
-    msgpack_pack_uint64(&packer, value);
+    msgpack_pack_uint64(PACKER(out), value);
 }
 
 void mp_write_float(struct buffer *out, double value)
 {
     static const uint64_t one_nan = 0x7ff8000000000000;
     if (value != value) memcpy(&value, &one_nan, sizeof value);
-    msgpack_packer packer = packer_on(out);
-    msgpack_pack_double(&packer, value);
+    msgpack_pack_double(PACKER(out), value);
 }
 
 INLINE_CALLS void mp_write_string(struct buffer *out, struct slice value)
@@ -140,12 +130,10 @@ INLINE_CALLS void mp_write_string(struct buffer *out, struct slice value)
 
 INLINE_CALLS void mp_write_string_head(struct buffer *out, uint32_t size, bool text)
 {
-    msgpack_packer packer = packer_on(out);
-    if (text) {
-        msgpack_pack_str(&packer, size);
-    } else {
-        msgpack_pack_bin(&packer, size);
-    }
+    if (text)
+        msgpack_pack_str(PACKER(out), size);
+    else
+        msgpack_pack_bin(PACKER(out), size);
 }
 
 void mp_write_text(struct buffer *out, const char *value)
@@ -155,14 +143,12 @@ void mp_write_text(struct buffer *out, const char *value)
 
 INLINE_CALLS void mp_write_array(struct buffer *out, uint32_t count)
 {
-    msgpack_packer packer = packer_on(out);
-    msgpack_pack_array(&packer, count);
+    msgpack_pack_array(PACKER(out), count);
 }
 
 INLINE_CALLS void mp_write_map(struct buffer *out, uint32_t count)
 {
-    msgpack_packer packer = packer_on(out);
-    msgpack_pack_map(&packer, count);
+    msgpack_pack_map(PACKER(out), count);
 }
 
 void mp_write_raw(struct buffer *out, struct slice value)

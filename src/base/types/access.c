@@ -33,17 +33,6 @@ bool access_name_valid(struct slice name)
     return name.size > 0 && name.size <= ACCESS_NAME_MAX;
 }
 
-/* Takes the part up to the next '.' from `text`, and removes the '.' too. */
-static struct slice next_part(struct slice *text)
-{
-    const uint8_t *dot = text->size > 0 ? memchr(text->data, '.', text->size) : NULL;
-    size_t size = dot != NULL ? (size_t)(dot - text->data) : text->size;
-    struct slice part = slice_of(text->data, size);
-    size_t taken = size + (dot != NULL);
-    *text = slice_of(text->data + taken, text->size - taken);
-    return part;
-}
-
 bool access_parse(struct slice identity, struct access *access)
 {
     *access = (struct access){0};
@@ -52,7 +41,7 @@ bool access_parse(struct slice identity, struct access *access)
         memcpy(access->name, identity.data, identity.size);
         return true;
     }
-    struct slice role = next_part(&identity), name = next_part(&identity);
+    struct slice role = slice_split(&identity, '.'), name = slice_split(&identity, '.');
     int64_t until;
     if (!role_from_name(role, &access->role) || !access_name_valid(name)) return false;
     if (!slice_integer(identity, &until) || until < 0) return false;

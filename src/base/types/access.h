@@ -25,7 +25,7 @@ enum role {
 };
 
 #define ACCESS_NAME_MAX     64
-#define ACCESS_IDENTITY_MAX 96 /* of the text */
+#define ACCESS_IDENTITY_MAX 96 /* bytes of an identity */
 
 struct access {
     enum role role;
@@ -34,11 +34,11 @@ struct access {
 };
 
 const char *role_name(enum role role);                   /* "read" */
-bool role_from_name(struct slice name, enum role *role); /* of tokens: read, write, operate or admin */
-bool access_name_valid(struct slice name);               /* of a token: 1 to 64 letters, digits, '-' and '_' */
-/* false: the text is not an identity. */
+bool role_from_name(struct slice name, enum role *role); /* accepts read, write, operate and admin */
+bool access_name_valid(struct slice name);               /* a token name has 1 to 64 letters, digits, '-' and '_' */
+/* Parses an identity. false: the text is not one. */
 bool access_parse(struct slice identity, struct access *access);
-/* The identity of a token. false: its name is not valid. */
+/* Writes the identity of a token. false: its name is not valid. */
 bool access_identity(const struct access *access, char identity[ACCESS_IDENTITY_MAX + 1]);
 /* The owner of this client's sessions and idempotency keys (base/types/provenance.h). Of a token only the name counts,
  * so a renewed token keeps them. */

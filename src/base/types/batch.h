@@ -1,5 +1,5 @@
 /*
- * A batch: many calls of the app as one command or query. The Redis door (server/redis/redis.h) sends them, so that its
+ * A batch: many calls of the app as one command or query. The Redis port (server/redis/redis.h) sends them, so that its
  * clients share one entry and one reply. These bytes are in logs, so they are frozen.
  *
  *   the body     [BATCH_NAME, [seed, call, call ...]]
@@ -24,8 +24,9 @@ static inline bool batch_is(struct slice body)
     return body.size >= sizeof head && memcmp(body.data, head, sizeof head - 1) == 0;
 }
 
+/* Writes the start of a batch. The caller appends `calls` calls. */
 void batch_begin(struct buffer *body, uint64_t seed, uint32_t calls);
-/* The replies in a batch's result, one after another. */
+/* Returns a cursor over the replies in a batch's result. batch_next_reply returns false after the last one. */
 struct mp_reader batch_replies(struct slice result);
 bool batch_next_reply(struct mp_reader *replies, struct reply *reply);
 

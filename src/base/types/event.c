@@ -1,8 +1,6 @@
 /* Functions for the table of events. */
 #include "base/types/event.h"
 
-#include <string.h>
-
 static const char *const names[EVENT_TYPES] = {
 #define X(name, text, help) [EVENT_##name] = text,
     EVENT_TABLE(X)
@@ -18,15 +16,11 @@ bool event_types_of(struct slice list, uint64_t *types, struct slice *wrong)
 {
     *types = list.size == 0 ? UINT64_MAX : 0;
     while (list.size > 0) {
-        const uint8_t *comma = memchr(list.data, ',', list.size);
-        size_t size = comma != NULL ? (size_t)(comma - list.data) : list.size;
-        size_t taken = comma != NULL ? size + 1 : size;
         int type = 0;
-        *wrong = slice_of(list.data, size);
+        *wrong = slice_split(&list, ',');
         while (type < EVENT_TYPES && !slice_equal(*wrong, slice_text(names[type]))) type++;
         if (type == EVENT_TYPES) return false;
         *types |= UINT64_C(1) << type;
-        list = slice_of(list.data + taken, list.size - taken);
     }
     return true;
 }

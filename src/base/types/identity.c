@@ -1,7 +1,7 @@
-/* Valid node ids: identity.h. */
+/* Checks node ids. See identity.h. */
 #include "base/types/identity.h"
 
-/* Not isalnum: an id must mean the same in every locale. */
+/* isalnum is not used, because an id must be valid in every locale or in none. */
 static bool id_byte(unsigned char byte)
 {
     return (byte >= 'a' && byte <= 'z') || (byte >= 'A' && byte <= 'Z') || (byte >= '0' && byte <= '9') ||

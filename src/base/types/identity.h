@@ -21,12 +21,12 @@ bool id_valid(const char *id);
 struct identity {
     char id[ID_MAX + 1];
     uint64_t incarnation; /* never 0 */
-    uint64_t cluster;     /* hash of the first configuration; 0 while blank */
+    uint64_t cluster;     /* hash of the first configuration; 0 while the node is uninitialized */
 };
 
-/* What a node runs on. */
+/* The releases that a node runs. */
 struct platform {
-    char lua[16];     /* "5.4.4": another minor is refused, another patch is a warning */
+    char lua[16];     /* "5.4.4". A peer with another minor version is refused; another patch level gives a warning */
     char version[32]; /* of the program */
 };
 
@@ -37,15 +37,15 @@ struct hello {
     uint32_t format_level;         /* base/format.h */
     struct platform platform;
     uint64_t peers_hash;        /* hash of the sorted list of addresses given at the start; 0: none */
-    bool joining;               /* blank, and wants to join the other node's cluster */
+    bool joining;               /* uninitialized, and wants to join the other node's cluster */
     uint64_t member_until;      /* index + 1 of the newest configuration in its log that contains it; 0: none */
     uint64_t boot_id;           /* random, drawn at each start of the process; never 0 */
     uint64_t memory_bytes;      /* that the node may use; 0: unknown */
-    uint64_t term;              /* its present term; 0, like the next three, while blank or unknown */
+    uint64_t term;              /* its present term; 0, like the next three, while uninitialized or unknown */
     uint64_t committed;         /* its log is committed at least up to this index */
     uint64_t committed_term;    /* of the entry there */
     uint64_t leads_until;       /* the end of its log, if it leads in that term; 0: it does not lead */
-    struct slice configuration; /* at index 0, encoded (raft/configuration.h); empty while blank */
+    struct slice configuration; /* at index 0, encoded (raft/configuration.h); empty while uninitialized */
 };
 
 #endif

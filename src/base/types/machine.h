@@ -33,7 +33,7 @@ struct machine_versions {
 
 #define MACHINE_NEVER UINT64_MAX
 
-/* What has fired. The slices are borrowed until the next one fires. */
+/* A timer that has fired, or a key that has expired. The slices are borrowed until the next one fires. */
 struct machine_timer {
     uint64_t id; /* 0: a key has expired */
     uint64_t due_ms;
@@ -85,8 +85,8 @@ struct machine {
     /* Timers and expiries, which are part of the state. A machine without them leaves all four functions null.
      *
      * advance sets the time that queries see, and returns the time at which the first one is due, or MACHINE_NEVER.
-     * fire spends the first one, before `entry` is applied, and replies like apply. With `skip`, a timer's command
-     * fails without running. saw_time: has the last query looked at the time? */
+     * fire runs the first one, before `entry` is applied, and replies like apply. With `skip`, a timer's command
+     * fails without running. saw_time: did the last query read the time? */
     uint64_t (*advance)(void *context, uint64_t time_ms);
     enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip, struct machine_timer *timer,
                             struct buffer *reply);
@@ -140,12 +140,12 @@ struct machine {
     /* The state's memory, as state_bytes_max counts it; it depends on the content alone. May be null: unknown. */
     uint64_t (*bytes)(void *context);
 
-    /* The present tree, if queries note what they read in it (state/readers.h). May be null: live queries then run
+    /* The present tree, if queries record what they read in it (state/readers.h). May be null: live queries then run
      * again after every entry. */
     const struct state *(*state)(void *context);
 };
 
-/* A whole upgrade in one call. */
+/* Runs a whole upgrade in one call. */
 static inline enum error_code machine_upgrade(const struct machine *machine, const struct machine_entry *entry,
                                               struct slice bundle, struct machine_versions *versions,
                                               struct error *error)

@@ -20,7 +20,7 @@ struct provenance {
     uint64_t owner; /* of the session or key */
     /* Both are 0 unless a handler sends the command under the key of its HTTP request (script/api/retries.c). */
     uint64_t request_hash; /* of the method, the URL and the body */
-    uint64_t inputs_hash;  /* of everything that the handler had been told, and of the command's name; never 0 */
+    uint64_t inputs_hash;  /* of everything that the handler had received, and of the command's name; never 0 */
 };
 
 #endif

@@ -11,11 +11,9 @@
 
 void reply_write_error(struct buffer *out, enum error_code code, const char *message)
 {
-    mp_write_map(out, 2);
-    mp_write_text(out, "code");
-    mp_write_text(out, error_name(error_for_client(code)));
-    mp_write_text(out, "message");
-    mp_write_text(out, message ? message : error_help(code));
+    struct mp_map map = mp_map_begin(out);
+    mp_put_text(&map, "code", error_name(error_for_client(code)));
+    mp_put_text(&map, "message", message ? message : error_help(code));
 }
 
 bool request_is_error_status(int64_t status)
@@ -32,13 +30,10 @@ int request_rejection_status(struct slice code)
 
 int reply_http_status(const struct reply *reply)
 {
-    struct slice value, code = {0};
-    int64_t status;
+    struct slice code = {0};
+    uint64_t status;
     if (reply->code != ERROR_REJECTED) return error_http_status(reply->code);
-    if (mp_map_get(reply->body, "status", &value)) {
-        struct mp_reader reader = mp_reader_of(value);
-        if (mp_read_integer(&reader, &status) && request_is_error_status(status)) return (int)status;
-    }
+    if (mp_get_u64(reply->body, "status", &status) && request_is_error_status((int64_t)status)) return (int)status;
     (void)mp_get_string(reply->body, "code", &code);
     return request_rejection_status(code);
 }
@@ -132,10 +127,8 @@ enum error_code http_single_header(const struct http_request *request, const cha
         found = true;
         *value = request->headers[i].value;
     }
-    while (value->size > 0 && memchr(" \t", value->data[0], 2) != NULL) {
-        value->data++;
-        value->size--;
-    }
+    while (value->size > 0 && memchr(" \t", value->data[0], 2) != NULL)
+        *value = slice_of(value->data + 1, value->size - 1);
     while (value->size > 0 && memchr(" \t", value->data[value->size - 1], 2) != NULL) value->size--;
     if (found && value->size == 0) return error_set(error, ERROR_BAD_REQUEST, "the header %s is empty", name);
     return ERROR_OK;

@@ -74,7 +74,7 @@ enum session_action { SESSION_OPEN, SESSION_RENEW, SESSION_CLOSE };
 /* The body of a SESSION request, which becomes its entry's payload: ["open"], ["renew", acknowledged] or ["close"]. The
  * client has received the replies up to sequence `acknowledged`, and will not ask for them again. */
 void session_body_write(struct buffer *out, enum session_action action, uint64_t acknowledged);
-/* false: not valid. */
+/* Parses such a body. false: it is not valid. */
 bool session_body_read(struct slice body, enum session_action *action, uint64_t *acknowledged);
 
 /* ---- live queries ---- */
@@ -93,7 +93,7 @@ void live_tag_write(struct buffer *out, const struct live_tag *tag); /* as a msg
 const char *live_tag_read(struct slice text, struct live_tag *tag);  /* returns what is wrong, or null; empty: no tag */
 /* Appends to the body of a query what makes it the body of a LIVE request. */
 void live_body_end(struct buffer *body, struct slice tag, uint64_t wait_ms);
-/* Cuts that off again. Returns what is wrong, or null. */
+/* Splits the body of a LIVE request; *body becomes that of the query. Returns what is wrong, or null. */
 const char *live_body_read(struct slice *body, struct live_tag *tag, uint64_t *wait_ms);
 
 /* An HTTP exchange, as scripts see it. All borrowed for the call. */
@@ -115,7 +115,7 @@ struct http_request {
 
 /* Is the header valid? A name is a token, and a value has no control characters, so it cannot start another header. */
 bool http_header_is_valid(const struct http_header *header);
-/* The value of a header (name in lower case), without surrounding blanks. OK with size 0: there is none. BAD_REQUEST:
+/* The value of a header (name in lower case), without surrounding spaces. OK with size 0: there is none. BAD_REQUEST:
  * there are several, or it is empty. */
 enum error_code http_single_header(const struct http_request *request, const char *name, struct slice *value,
                                    struct error *error);

@@ -11,15 +11,12 @@
 #include <stdio.h>
 #include <string.h>
 
-#define NODE       SETTING_NODE
-#define REPLICATED SETTING_REPLICATED
 static const struct setting_row rows[SETTINGS_COUNT] = {
-#define X(name, initial, min, max, unit, scope, live, help) {#name, initial, min, max, unit, scope, live, help},
+#define X(name, initial, min, max, unit, scope, live, help) \
+    {#name, initial, min, max, unit, SETTING_##scope, live, help},
     SETTINGS_TABLE(X)
 #undef X
 };
-#undef NODE
-#undef REPLICATED
 
 static_assert(sizeof(struct settings) == SETTINGS_COUNT * sizeof(uint64_t), "a number for each setting, in order");
 
@@ -43,18 +40,7 @@ static const struct scale {
 
 /* ---- values as text ---- */
 
-static bool parse_switch(const char *text, uint64_t *value)
-{
-    static const char *const words[][2] = {{"false", "off"}, {"true", "on"}};
-    for (uint64_t is = 0; is < 2; is++) {
-        if (strcmp(text, words[is][0]) != 0 && strcmp(text, words[is][1]) != 0) continue;
-        *value = is;
-        return true;
-    }
-    return false;
-}
-
-/* Digits only: strtoull would accept blanks, signs and 0x. Returns how many; 0: none, or too many. */
+/* Returns the number of digits read; 0: none, or an overflow. strtoull would accept spaces, signs and 0x. */
 static size_t parse_number(const char *text, uint64_t *value)
 {
     size_t count = 0;
@@ -73,7 +59,8 @@ static bool parse(const struct setting_row *row, const char *text, uint64_t *val
         *value = row->initial;
         return true;
     }
-    if (row->max == 1 && parse_switch(text, value)) return true;
+    *value = slice_is_listed(slice_text(text), "true, on");
+    if (row->max == 1 && (*value || slice_is_listed(slice_text(text), "false, off"))) return true;
     size_t digits = parse_number(text, value);
     if (digits == 0) return false;
     if (text[digits] == 0) return true;
@@ -94,7 +81,6 @@ static const char *units_of(const struct setting_row *row)
     return "";
 }
 
-/* Zero needs no unit. */
 const char *settings_format(const struct setting_row *row, uint64_t value, char out[SETTING_TEXT_MAX])
 {
     const struct scale *best = NULL;
@@ -111,9 +97,7 @@ const char *settings_format(const struct setting_row *row, uint64_t value, char 
 
 void settings_init(struct settings *settings)
 {
-#define X(name, initial, min, max, unit, scope, live, help) settings->name = initial;
-    SETTINGS_TABLE(X)
-#undef X
+    for (size_t i = 0; i < SETTINGS_COUNT; i++) ((uint64_t *)settings)[i] = rows[i].initial;
 }
 
 const struct setting_row *settings_rows(unsigned *count)
@@ -154,19 +138,6 @@ unsigned settings_index(const struct setting_row *row)
     return (unsigned)(row - rows);
 }
 
-/* The name that a mistyped one probably means; null: none is similar. */
-static const char *nearest(const char *wrong)
-{
-    const char *best = NULL;
-    size_t least = SIZE_MAX, distance;
-    for (size_t i = 0; i < SETTINGS_COUNT; i++) {
-        if (!suggest_is_near(wrong, rows[i].name, &distance) || distance >= least) continue;
-        best = rows[i].name;
-        least = distance;
-    }
-    return best;
-}
-
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row)
 {
     return ((const uint64_t *)settings)[settings_index(row)];
@@ -174,7 +145,13 @@ uint64_t settings_get(const struct settings *settings, const struct setting_row 
 
 static enum error_code unknown(const char *name, struct error *error)
 {
-    const char *meant = nearest(name);
+    const char *meant = NULL;
+    size_t nearest = SIZE_MAX, distance;
+    for (size_t i = 0; i < SETTINGS_COUNT; i++) {
+        if (!suggest_is_near(name, rows[i].name, &distance) || distance >= nearest) continue;
+        meant = rows[i].name;
+        nearest = distance;
+    }
     if (meant == NULL) return error_set(error, ERROR_USAGE, "there is no setting %.64s", name);
     return error_set(error, ERROR_USAGE, "there is no setting %.64s: did you mean %s?", name, meant);
 }
@@ -235,9 +212,10 @@ void settings_change_apply(const struct settings_change *change, struct settings
 
 const char *settings_source_name(enum setting_source source)
 {
-    static const char *const names[SETTING_SOURCES] = {
+    static const char *const names[] = {
         [SETTING_DEFAULT] = "default", [SETTING_FILE] = "file",       [SETTING_FLAG] = "flag",
         [SETTING_CLUSTER] = "cluster", [SETTING_CHANGED] = "changed",
     };
-    return source < SETTING_SOURCES ? names[source] : "unknown";
+    assert(source <= SETTING_CHANGED);
+    return names[source];
 }

@@ -101,14 +101,14 @@ struct setting_row {
     const char *help;
 };
 
-void settings_init(struct settings *settings);            /* every default */
+void settings_init(struct settings *settings);            /* sets all defaults */
 const struct setting_row *settings_rows(unsigned *count); /* the table, in order */
 const struct setting_row *
 settings_next_by_name(const char *name);                   /* the next by name, from "" on; null after the last */
 const struct setting_row *settings_find(const char *name); /* `-` and `_` are alike; null: no such setting */
 unsigned settings_index(const struct setting_row *row);    /* its position in the table, from 0 */
 uint64_t settings_get(const struct settings *settings, const struct setting_row *row);
-/* USAGE: no such setting (with a suggestion), or not within its limits. */
+/* Sets one value. USAGE: no such setting (with a suggestion), or not within its limits. */
 enum error_code settings_set(struct settings *settings, const char *name, uint64_t value, struct error *error);
 
 /* Parses a value from the command line, the config file or a request: an integer in the setting's own unit; or with a
@@ -128,7 +128,7 @@ enum error_code settings_check(const struct settings *settings, struct error *er
  * every node decides the same. Does not check whether a setting is live. */
 enum error_code settings_check_change(const struct settings *before, const struct settings *after, bool replicated,
                                       struct error *error);
-/* The same, but settings that may only grow are allowed to shrink. */
+/* Like settings_check_change, but a setting that may only grow is allowed to shrink. */
 enum error_code settings_check_combinations(const struct settings *before, const struct settings *after,
                                             bool replicated, struct error *error);
 /* Why the setting cannot change while running, for people; null: it can. */
@@ -141,7 +141,7 @@ void settings_copy_scope(struct settings *to, const struct settings *from, enum 
 
 /* Some settings and their values. Zero-initialise. */
 struct settings_change {
-    struct settings values; /* of those named */
+    struct settings values; /* valid where `named` is true */
     bool named[SETTINGS_COUNT];
     unsigned count;
     struct slice revoked; /* the name of the revoked tokens; empty: none. Borrowed from the payload */
@@ -149,6 +149,7 @@ struct settings_change {
 /* Adds a setting, given as `text` or, if that is null, as `number`. USAGE: as above, or a duplicate. */
 enum error_code settings_change_add(struct settings_change *change, const char *name, const char *text, uint64_t number,
                                     struct error *error);
+/* Copies the named values into `settings`. */
 void settings_change_apply(const struct settings_change *change, struct settings *settings);
 
 /* Where a value comes from. */
@@ -159,10 +160,9 @@ enum setting_source {
     SETTING_CLUSTER, /* INIT: when the cluster was created */
     SETTING_CHANGED, /* while running */
 };
-#define SETTING_SOURCES 5
 const char *settings_source_name(enum setting_source source); /* "default", "file", ... */
 struct setting_sources {
-    uint8_t of[SETTINGS_COUNT]; /* by place */
+    uint8_t of[SETTINGS_COUNT]; /* enum setting_source, by settings_index */
 };
 
 #endif

@@ -9,30 +9,30 @@
 #include <string.h>
 
 /* What a frame holds besides the entry or request that it carries: its head, ids, terms and indexes. */
-#define FRAME_ROOM 4096
-/* And besides a chunk of a snapshot: its meta, with the configuration of a large cluster. */
-#define CHUNK_ROOM 32768
+#define FRAME_OVERHEAD 4096
+/* What a frame holds besides a chunk of a snapshot: the meta, with the configuration of a large cluster. */
+#define CHUNK_OVERHEAD 32768
 
-/* `large` must be at least `factor` times `small`, and `room` more. */
+/* `large` must be at least `factor` times `small`, plus `overhead`. */
 static const struct rule {
     const char *large, *small;
-    uint64_t factor, room;
+    uint64_t factor, overhead;
     const char *why; /* after "it must be at least N" */
 } rules[] = {
     {"election_timeout_ms", "heartbeat_ms", 3, 0, NULL},
-    {"frame_bytes_max", "entry_bytes_max", 1, FRAME_ROOM, "to hold one entry of entry_bytes_max"},
-    {"frame_bytes_max", "append_bytes_max", 1, FRAME_ROOM, "to hold one append of append_bytes_max"},
-    {"frame_bytes_max", "snapshot_chunk_bytes", 1, CHUNK_ROOM,
+    {"frame_bytes_max", "entry_bytes_max", 1, FRAME_OVERHEAD, "to hold one entry of entry_bytes_max"},
+    {"frame_bytes_max", "append_bytes_max", 1, FRAME_OVERHEAD, "to hold one append of append_bytes_max"},
+    {"frame_bytes_max", "snapshot_chunk_bytes", 1, CHUNK_OVERHEAD,
      "to hold one piece of a snapshot of snapshot_chunk_bytes"},
-    {"peer_queue_bytes_max", "entry_bytes_max", 1, FRAME_ROOM,
+    {"peer_queue_bytes_max", "entry_bytes_max", 1, FRAME_OVERHEAD,
      "to hold one message to another node (entry_bytes_max), or it would always be dropped"},
-    {"peer_queue_bytes_max", "append_bytes_max", 1, FRAME_ROOM,
+    {"peer_queue_bytes_max", "append_bytes_max", 1, FRAME_OVERHEAD,
      "to hold one message to another node (append_bytes_max), or it would always be dropped"},
-    {"peer_queue_bytes_max", "snapshot_chunk_bytes", 1, CHUNK_ROOM,
+    {"peer_queue_bytes_max", "snapshot_chunk_bytes", 1, CHUNK_OVERHEAD,
      "to hold one message to another node (snapshot_chunk_bytes), or it would always be dropped"},
-    {"uncommitted_bytes_max", "entry_bytes_max", 1, FRAME_ROOM,
+    {"uncommitted_bytes_max", "entry_bytes_max", 1, FRAME_OVERHEAD,
      "to hold one entry of entry_bytes_max, or it would always be refused"},
-    {"waiting_bytes_max", "entry_bytes_max", 1, FRAME_ROOM,
+    {"waiting_bytes_max", "entry_bytes_max", 1, FRAME_OVERHEAD,
      "to hold one request of entry_bytes_max, or it would always be refused"},
     {"command_memory_max", "block_bytes_max", 1, 0, "to hold one block of block_bytes_max"},
     {"session_timeout_ms", "request_timeout_ms", 1, 0,
@@ -41,13 +41,6 @@ static const struct rule {
      "(twice request_timeout_ms): only within half of it is a command under a key sent again"},
 };
 #define RULES (sizeof rules / sizeof *rules)
-
-/* Reducing these would break earlier promises. */
-static const struct {
-    const char *name, *why;
-} growing[] = {
-    {"idempotency_timeout_ms", "a client that was promised more may repeat a key, and its command would be done twice"},
-};
 
 /* Settings that are not live, with the reason. */
 static const struct {
@@ -67,15 +60,12 @@ static uint64_t value_of(const struct settings *settings, const char *name)
     return settings_get(settings, settings_find(name));
 }
 
-static uint64_t needed(const struct rule *rule, const struct settings *settings)
+static enum error_code check_rule(const struct rule *rule, const struct settings *settings, struct error *error)
 {
-    return value_of(settings, rule->small) * rule->factor + rule->room; /* within the limits this cannot overflow */
-}
-
-static enum error_code broken(const struct rule *rule, const struct settings *settings, struct error *error)
-{
-    uint64_t large = value_of(settings, rule->large), least = needed(rule, settings);
-    if (large >= least) return ERROR_OK;
+    uint64_t large = value_of(settings, rule->large);
+    uint64_t min =
+        value_of(settings, rule->small) * rule->factor + rule->overhead; /* within the limits this cannot overflow */
+    if (large >= min) return ERROR_OK;
     if (rule->why == NULL) {
         return error_set(error, ERROR_USAGE,
                          "heartbeat_ms is %" PRIu64 " and election_timeout_ms %" PRIu64
@@ -84,16 +74,12 @@ static enum error_code broken(const struct rule *rule, const struct settings *se
                          settings->heartbeat_ms, settings->election_timeout_ms);
     }
     return error_set(error, ERROR_USAGE, "%s is %" PRIu64 ": it must be at least %" PRIu64 " %s", rule->large, large,
-                     least, rule->why);
+                     min, rule->why);
 }
 
 enum error_code settings_check(const struct settings *settings, struct error *error)
 {
-    for (size_t i = 0; i < RULES; i++) {
-        enum error_code code = broken(&rules[i], settings, error);
-        if (code != ERROR_OK) return code;
-    }
-    return ERROR_OK;
+    return settings_check_combinations(&(struct settings){0}, settings, false, error); /* no rule's value can be 0 */
 }
 
 static bool is_replicated(const char *name)
@@ -104,12 +90,11 @@ static bool is_replicated(const char *name)
 enum error_code settings_check_change(const struct settings *before, const struct settings *after, bool replicated,
                                       struct error *error)
 {
-    for (size_t i = 0; i < sizeof growing / sizeof *growing; i++) {
-        const char *name = growing[i].name;
-        if (value_of(after, name) >= value_of(before, name)) continue;
-        return error_set(error, ERROR_USAGE, "%s is %" PRIu64 " and can only grow while the cluster runs: %s", name,
-                         value_of(before, name), growing[i].why);
-    }
+    if (after->idempotency_timeout_ms < before->idempotency_timeout_ms)
+        return error_set(error, ERROR_USAGE,
+                         "idempotency_timeout_ms is %" PRIu64 " and can only grow while the cluster runs: "
+                         "a client that was promised more may repeat a key, and its command would be done twice",
+                         before->idempotency_timeout_ms);
     return settings_check_combinations(before, after, replicated, error);
 }
 
@@ -121,7 +106,7 @@ enum error_code settings_check_combinations(const struct settings *before, const
         bool changes = value_of(before, rule->large) != value_of(after, rule->large) ||
                        value_of(before, rule->small) != value_of(after, rule->small);
         if (!changes || (replicated && !(is_replicated(rule->large) && is_replicated(rule->small)))) continue;
-        enum error_code code = broken(rule, after, error);
+        enum error_code code = check_rule(rule, after, error);
         if (code != ERROR_OK) return code;
     }
     return ERROR_OK;

@@ -8,26 +8,14 @@
 #define PIECE       (64 * 1024)
 #define WINDOW_GZIP (MAX_WBITS + 16) /* gzip's own header and checksum, nothing else */
 
-static voidpf allocate(voidpf context, uInt count, uInt size)
-{
-    (void)context;
-    return memory_zero(count, size);
-}
-
-static void release(voidpf context, voidpf memory)
-{
-    (void)context;
-    memory_free(memory);
-}
-
 enum error_code gzip_unpack(struct slice packed, size_t bytes_max, struct buffer *out)
 {
-    z_stream stream = {.zalloc = allocate, .zfree = release};
-    size_t least = out->size;
+    z_stream stream = {0};
+    size_t start = out->size;
     int status = packed.size <= UINT32_MAX ? inflateInit2(&stream, WINDOW_GZIP) : Z_DATA_ERROR;
     stream.next_in = (Bytef *)(uintptr_t)packed.data; /* zlib does not write there */
     stream.avail_in = (uInt)packed.size;
-    while (status == Z_OK && out->size - least <= bytes_max) {
+    while (status == Z_OK && out->size - start <= bytes_max) {
         buffer_reserve(out, PIECE);
         stream.next_out = out->data + out->size;
         stream.avail_out = PIECE;
@@ -36,7 +24,8 @@ enum error_code gzip_unpack(struct slice packed, size_t bytes_max, struct buffer
         /* A file may have several members: `cat a.gz b.gz` is one. */
         if (status == Z_STREAM_END && stream.avail_in > 0) status = inflateReset(&stream);
     }
+    if (status == Z_MEM_ERROR) memory_fail(PIECE);
     inflateEnd(&stream);
-    if (out->size - least > bytes_max) return ERROR_TOO_LARGE;
+    if (out->size - start > bytes_max) return ERROR_TOO_LARGE;
     return status == Z_STREAM_END ? ERROR_OK : ERROR_BAD_REQUEST;
 }

@@ -22,32 +22,33 @@ void http_connection_free(struct http_connection *connection);
 /*
  * Takes received bytes, up to the end of the next complete request; *consumed says how many. OK with *request
  * null: more bytes are needed. OK with *request: valid until the next call, which follows when that request is
- * answered (so pipelined requests keep their order). A body is already unpacked.
+ * answered (so pipelined requests keep their order). A body is already decompressed.
  *
- * BAD_REQUEST (415 for a body packed other than with gzip), TOO_LARGE (413 for the body, 431 for the head: see
+ * BAD_REQUEST (415 for a body compressed other than with gzip), TOO_LARGE (413 for the body, 431 for the head: see
  * http_error_status), with a text: answer with the status and close the connection.
  */
 enum error_code http_feed(struct http_connection *connection, struct slice bytes, size_t *consumed,
                           const struct http_request **request, struct error *error);
-/* Of the last request: may the connection stay open; was it a HEAD? */
+/* May the connection stay open after the last request? Was that request a HEAD? */
 bool http_keep_alive(const struct http_connection *connection);
 bool http_head_only(const struct http_connection *connection);
-/* Of a request whose body has not come completely; null: there is none. */
+/* Returns the head of a request whose body is still incomplete, or null. */
 const struct http_request *http_head(const struct http_connection *connection);
 /* Has the last feed completed a head that waits for HTTP_CONTINUE? Write it now. */
 bool http_expects_continue(const struct http_connection *connection);
+/* Returns the status for an error of http_feed. */
 int http_error_status(const struct http_connection *connection, enum error_code code);
 
 #define HTTP_CONTINUE "HTTP/1.1 100 Continue\r\n\r\n"
 
 /* Appends the whole response. A VALUE body becomes JSON; content-type is added unless given (application/json for
- * values; for bytes text/html, text/plain or application/octet-stream, by their look), content-length always,
+ * values; for bytes text/html, text/plain or application/octet-stream, by their content), content-length always,
  * connection: close when !keep_alive. Header values with control characters are dropped with the header. */
 void http_write_response(struct buffer *out, const struct http_response *response, bool keep_alive, bool head_only);
-bool http_is(struct slice name, const char *text); /* the same text, whatever the case of its letters */
-/* The headers that let a page of another origin read an answer (Fetch standard, CORS protocol). Null: none. */
+bool http_is(struct slice name, const char *text); /* compares without regard to case */
+/* Appends the headers that let a page of another origin read an answer (Fetch standard, CORS protocol). Null: none. */
 void http_write_origin(struct buffer *out, const char *origin);
-/* {"error": {"code", "message"}} with the status of the code. */
+/* Appends a response with the body {"error": {"code", "message"}}. */
 void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, bool keep_alive,
                       bool head_only);
 

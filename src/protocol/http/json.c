@@ -15,7 +15,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define FEW_KEYS 32
 static const char bytes_name[] = "$bytes", float_name[] = "$float";
 
 static enum error_code write_json(const json_t *json, bool nulls, struct buffer *out, struct error *error);
@@ -38,10 +37,10 @@ static void shorten_integers(uint8_t *json, size_t size)
         char *number = (char *)json + i, text[40];
         size_t digits = strspn(number, "0123456789"), all = strspn(number, "0123456789+-.eE");
         bool negative = i > 0 && json[i - 1] == '-';
-        const char *most = negative ? "9223372036854775808" : "9223372036854775807";
+        const char *max = negative ? "9223372036854775808" : "9223372036854775807";
         double value = strtod(number, NULL);
         i += all - 1;
-        bool fits = digits < 19 || *number == '0' || (digits == 19 && memcmp(number, most, 19) <= 0);
+        bool fits = digits < 19 || *number == '0' || (digits == 19 && memcmp(number, max, 19) <= 0);
         if (digits != all || fits || !isfinite(value)) continue;
         snprintf(text, sizeof text, "%.16e", value); /* d.dddddddddddddddde+dd */
         memset(number, ' ', digits);
@@ -108,7 +107,7 @@ static enum error_code parse_error(const json_error_t *failure, struct error *er
                      failure->text);
 }
 
-/* nulls: a map keeps them. */
+/* `nulls`: a null in an object stays as nil, instead of being left out with its key. */
 static enum error_code read_json(struct slice json, bool nulls, struct buffer *out, struct error *error)
 {
     static const char byte_order_mark[] = "\xef\xbb\xbf"; /* a byte order mark may be ignored (RFC 8259) */
@@ -174,9 +173,7 @@ static int compare_members(const void *a, const void *b)
 
 static enum error_code write_object(const json_t *json, bool nulls, struct buffer *out, struct error *error)
 {
-    struct member few[FEW_KEYS], *members = few;
-    size_t size = json_object_size(json);
-    if (size > FEW_KEYS) members = memory_zero(size, sizeof *members);
+    struct member *members = memory_zero(json_object_size(json), sizeof *members);
     size_t count = gather_members((json_t *)(uintptr_t)json, nulls, members);
     if (count > 1) qsort(members, count, sizeof *members, compare_members);
     mp_write_map(out, (uint32_t)count);
@@ -185,7 +182,7 @@ static enum error_code write_object(const json_t *json, bool nulls, struct buffe
         mp_write_string(out, members[i].key);
         code = write_json(members[i].value, nulls, out, error);
     }
-    if (members != few) memory_free(members);
+    memory_free(members);
     return code;
 }
 
@@ -249,7 +246,7 @@ static bool read_array(struct mp_reader *reader, uint32_t count, struct buffer *
     return true;
 }
 
-/* Runs of plain characters go in one piece. */
+/* Appends a quoted string. Runs of characters that need no escape are copied at once. */
 static void append_string(struct buffer *out, struct slice text)
 {
     static const char short_escapes[] = "btn\0fr"; /* for 8 ... 13; 11 has none */
@@ -307,7 +304,7 @@ static bool read_map(struct mp_reader *reader, uint32_t count, struct buffer *ou
     return true;
 }
 
-/* The fewest digits that give the same number when read, always recognisable as a float: 1.0, not 1. */
+/* Appends the fewest digits that give the same number when read, always recognisable as a float: 1.0, not 1. */
 static void append_number(struct buffer *out, double number)
 {
     char text[32];

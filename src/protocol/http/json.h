@@ -10,13 +10,13 @@
 #include "base/buffer.h"
 #include "base/error.h"
 
-/* Arrays and objects in one text: a byte of text can cost a hundred bytes of memory. */
+/* The limit on arrays and objects in one text, because a byte of text can cost a hundred bytes of memory. */
 #define JSON_CONTAINERS_MAX 262144
 
 /* Appends one canonical msgpack value. BAD_REQUEST "line 3 column 7: ..." (also numbers beyond a
- * float, NUL in keys, a key given twice, base64 that is none); `out` is then as before. */
+ * float, NUL in keys, a key given twice, invalid base64); `out` is then as before. */
 enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error);
-/* The same for apps: a null in a map stays, as nil. */
+/* Like json_to_value, but a null in an object stays, as nil. For apps. */
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
 /* Appends compact JSON. Map keys that are integers become strings. BAD_REQUEST: the bytes are not a
  * value; `out` is then as before. */

@@ -10,7 +10,7 @@
  * given, two lengths, an encoding that is not exactly "chunked", a chunked HTTP/1.0 request. Limits do not depend
  * on how the bytes were split.
  *
- * A body packed with gzip is unpacked here; the limit applies to both sizes. Other encodings are refused at the
+ * A gzip body is decompressed here; the limit applies to both sizes. Other encodings are refused at the
  * head.
  */
 #include "protocol/http/http.h"
@@ -24,7 +24,7 @@
 
 #define HEADERS_MAX        100
 #define HEADER_COST        4                 /* ": " and the line end */
-#define BODY_RESERVE_MAX   (256 * 1024)      /* memory reserved on the word of a Content-Length */
+#define BODY_RESERVE_MAX   (256 * 1024)      /* the most memory that a Content-Length can reserve */
 #define KEEP_BYTES_MAX     (64 * 1024)       /* larger buffers are not kept for the next request */
 #define RAW_HEAD_BYTES_MAX (4 * 1024 * 1024) /* http-parser's own limit, which counts white space too */
 
@@ -41,9 +41,9 @@ struct http_connection {
     enum progress progress;
     bool in_value; /* the header being read: its name is complete */
     bool keep_alive, head_only, expects_continue;
-    bool packed;          /* the body is gzip */
+    bool gzipped;         /* the body is gzip */
     int status;           /* of the failure, where it is not that of its code; else 0 */
-    struct error failure; /* code OK while the connection is sound; it stays once set */
+    struct error failure; /* the first error, which is final; its code is OK until then */
 
     struct buffer head; /* target, then name and value of each header */
     size_t target_size;
@@ -54,9 +54,9 @@ struct http_connection {
     struct http_request request;
 };
 
-/* ---- the head, complete: the buffer moves no more ---- */
+/* ---- checking a complete head, whose buffer no longer moves ---- */
 
-/* "/path?query", "http://host/path?query" or "*". A fragment is cut off. */
+/* Parses "/path?query", "http://host/path?query" or "*". A fragment is cut off. */
 static bool fill_target(struct http_connection *connection)
 {
     struct slice target = slice_of(connection->head.data, connection->target_size);
@@ -69,17 +69,14 @@ static bool fill_target(struct http_connection *connection)
         while (path < end && *path != '/' && *path != '?' && *path != '#') path++;
         target = slice_of(path, (size_t)(end - path));
     }
-    const uint8_t *fragment = target.size ? memchr(target.data, '#', target.size) : NULL;
-    if (fragment) target.size = (size_t)(fragment - target.data);
-    const uint8_t *mark = target.size ? memchr(target.data, '?', target.size) : NULL;
-    size_t path_size = mark ? (size_t)(mark - target.data) : target.size;
     struct http_request *request = &connection->request;
-    request->path = path_size ? slice_of(target.data, path_size) : slice_text("/");
-    request->query = mark ? slice_of(mark + 1, target.size - path_size - 1) : (struct slice){0};
+    request->query = slice_split(&target, '#');
+    request->path = slice_split(&request->query, '?');
+    if (request->path.size == 0) request->path = slice_text("/");
     return true;
 }
 
-/* Null: all is well; else what is wrong. */
+/* Returns what is wrong with the headers or the target, or null. */
 static const char *fill_headers(struct http_connection *connection)
 {
     uint8_t *head = connection->head.data;
@@ -88,7 +85,7 @@ static const char *fill_headers(struct http_connection *connection)
         struct http_header *header = &connection->headers[i];
         header->name = slice_of(head + span->name_at, span->value_at - span->name_at);
         header->value = slice_of(head + span->value_at, span->end - span->value_at);
-        /* http-parser skips blanks before a value, not after it. */
+        /* http-parser skips spaces before a value, not after it. */
         while (header->value.size > 0 && strchr(" \t", header->value.data[header->value.size - 1]) != NULL)
             header->value.size--;
         if (!http_header_is_valid(header)) return "a header's name or value has characters that are not allowed";
@@ -101,12 +98,12 @@ static const char *fill_headers(struct http_connection *connection)
     return fill_target(connection) ? NULL : "the request's target is malformed";
 }
 
-/* 415 for an encoding that is not supported; "identity" means none. */
-static const char *check_packing(struct http_connection *connection, struct slice encoding)
+/* Returns what is wrong with a content encoding, or null. "identity" means none. */
+static const char *check_encoding(struct http_connection *connection, struct slice encoding)
 {
     if (http_is(encoding, "identity")) return NULL;
-    if (!connection->packed && (http_is(encoding, "gzip") || http_is(encoding, "x-gzip"))) {
-        connection->packed = true;
+    if (!connection->gzipped && (http_is(encoding, "gzip") || http_is(encoding, "x-gzip"))) {
+        connection->gzipped = true;
         return NULL;
     }
     connection->status = 415;
@@ -130,7 +127,7 @@ static const char *check_head(struct http_connection *connection)
             if (!http_is(header->value, "chunked")) return "only the transfer encoding \"chunked\" is understood";
             encodings++;
         } else if (http_is(header->name, "content-encoding")) {
-            const char *wrong = check_packing(connection, header->value);
+            const char *wrong = check_encoding(connection, header->value);
             if (wrong) return wrong;
         } else if (http_is(header->name, "expect") && http_is(header->value, "100-continue")) {
             connection->expects_continue = parser->http_minor >= 1;
@@ -146,12 +143,7 @@ static const char *check_head(struct http_connection *connection)
 
 /* ---- what http-parser reports ---- */
 
-#define STOP (-1) /* not 1: after a head that means "this one has no body" */
-
-static struct http_connection *connection_of(http_parser *parser)
-{
-    return parser->data;
-}
+#define STOP (-1) /* 1 would not do: from on_head it means that the request has no body */
 
 static int refuse(struct http_connection *connection, const char *why)
 {
@@ -178,22 +170,22 @@ static int append_to_head(struct http_connection *connection, const char *at, si
 
 static int on_begin(http_parser *parser)
 {
-    connection_of(parser)->progress = PROGRESS_HEAD;
+    ((struct http_connection *)parser->data)->progress = PROGRESS_HEAD;
     return 0;
 }
 
 static int on_target(http_parser *parser, const char *at, size_t size)
 {
-    struct http_connection *connection = connection_of(parser);
+    struct http_connection *connection = parser->data;
     if (append_to_head(connection, at, size)) return STOP;
     connection->target_size = connection->head.size;
     return 0;
 }
 
-/* After the body these are trailers: http-parser checks their form, and they are dropped. */
+/* After the body, names and values are trailers: http-parser checks their form, and they are dropped. */
 static int on_name(http_parser *parser, const char *at, size_t size)
 {
-    struct http_connection *connection = connection_of(parser);
+    struct http_connection *connection = parser->data;
     if (connection->progress == PROGRESS_BODY) return 0;
     if (connection->span_count == 0 || connection->in_value) {
         if (connection->span_count == HEADERS_MAX) return head_too_large(connection);
@@ -205,7 +197,7 @@ static int on_name(http_parser *parser, const char *at, size_t size)
 
 static int on_value(http_parser *parser, const char *at, size_t size)
 {
-    struct http_connection *connection = connection_of(parser);
+    struct http_connection *connection = parser->data;
     if (connection->progress == PROGRESS_BODY) return 0;
     struct span *span = &connection->spans[connection->span_count - 1];
     if (!connection->in_value) span->value_at = connection->head.size;
@@ -224,7 +216,7 @@ static int body_too_large(struct http_connection *connection)
 
 static int on_head(http_parser *parser)
 {
-    struct http_connection *connection = connection_of(parser);
+    struct http_connection *connection = parser->data;
     const char *wrong = fill_headers(connection);
     if (!wrong) wrong = check_head(connection);
     if (wrong) return refuse(connection, wrong);
@@ -242,21 +234,21 @@ static int on_head(http_parser *parser)
 
 static int on_chunk(http_parser *parser)
 {
-    struct http_connection *connection = connection_of(parser);
-    size_t room = connection->limits.body_bytes_max - connection->body.size;
-    return parser->content_length > room ? body_too_large(connection) : 0;
+    struct http_connection *connection = parser->data;
+    size_t remaining = connection->limits.body_bytes_max - connection->body.size;
+    return parser->content_length > remaining ? body_too_large(connection) : 0;
 }
 
 static int on_body(http_parser *parser, const char *at, size_t size)
 {
-    struct http_connection *connection = connection_of(parser);
+    struct http_connection *connection = parser->data;
     connection->expects_continue = false;
     if (size > connection->limits.body_bytes_max - connection->body.size) return body_too_large(connection);
     buffer_append(&connection->body, at, size);
     return 0;
 }
 
-/* Removes the headers that describe the packed bytes. */
+/* Removes the headers that describe the compressed bytes. */
 static bool unpack_body(struct http_connection *connection)
 {
     struct buffer plain = {0};
@@ -283,9 +275,9 @@ static bool unpack_body(struct http_connection *connection)
 
 static int on_complete(http_parser *parser)
 {
-    struct http_connection *connection = connection_of(parser);
+    struct http_connection *connection = parser->data;
     connection->expects_continue = false;
-    if (connection->packed && connection->body.size > 0 && !unpack_body(connection)) return STOP;
+    if (connection->gzipped && connection->body.size > 0 && !unpack_body(connection)) return STOP;
     connection->request.body = buffer_slice(&connection->body);
     connection->keep_alive = http_should_keep_alive(parser);
     connection->progress = PROGRESS_DONE;
@@ -324,14 +316,14 @@ static void begin_request(struct http_connection *connection)
     http_parser_pause(&connection->parser, 0);
     connection->progress = PROGRESS_NONE;
     connection->in_value = false;
-    connection->packed = false;
+    connection->gzipped = false;
     connection->target_size = 0;
     connection->span_count = 0;
     drop_large(&connection->head);
     drop_large(&connection->body);
 }
 
-/* The reason of the callback that stopped the parser, or the parser's own. */
+/* Returns the error of the callback that stopped the parser, or sets the parser's own. */
 static enum error_code parse_failure(struct http_connection *connection)
 {
     if (connection->failure.code) return connection->failure.code;

@@ -7,46 +7,8 @@
 #include "base/msgpack/mp.h"
 #include "protocol/http/json.h"
 
+#include <http_parser.h>
 #include <string.h>
-
-/* The ones that scripts and this program are likely to send; any other is sent with an empty reason. */
-static const char *const reasons[] = {
-    [200] = "OK",
-    [201] = "Created",
-    [202] = "Accepted",
-    [204] = "No Content",
-    [206] = "Partial Content",
-    [301] = "Moved Permanently",
-    [302] = "Found",
-    [303] = "See Other",
-    [304] = "Not Modified",
-    [307] = "Temporary Redirect",
-    [308] = "Permanent Redirect",
-    [400] = "Bad Request",
-    [401] = "Unauthorized",
-    [403] = "Forbidden",
-    [404] = "Not Found",
-    [405] = "Method Not Allowed",
-    [406] = "Not Acceptable",
-    [408] = "Request Timeout",
-    [409] = "Conflict",
-    [410] = "Gone",
-    [411] = "Length Required",
-    [412] = "Precondition Failed",
-    [413] = "Content Too Large",
-    [415] = "Unsupported Media Type",
-    [417] = "Expectation Failed",
-    [421] = "Misdirected Request",
-    [422] = "Unprocessable Content",
-    [428] = "Precondition Required",
-    [429] = "Too Many Requests",
-    [431] = "Request Header Fields Too Large",
-    [500] = "Internal Server Error",
-    [501] = "Not Implemented",
-    [503] = "Service Unavailable",
-    [504] = "Gateway Timeout",
-    [507] = "Insufficient Storage",
-};
 
 void http_write_error(struct buffer *out, enum error_code code, int status, const char *message, bool keep_alive,
                       bool head_only)
@@ -54,7 +16,7 @@ void http_write_error(struct buffer *out, enum error_code code, int status, cons
     struct buffer value = {0};
     struct mp_map map = mp_map_begin(&value);
     reply_write_error(mp_put(&map, "error"), code, message);
-    /* what is accepted instead (RFC 9110, section 12.5.3) */
+    /* A 415 names the encodings that are accepted (RFC 9110, section 12.5.3) */
     const struct http_header accepted = {slice_text("accept-encoding"), slice_text("gzip")};
     const struct http_response response = {
         .status = status,
@@ -67,13 +29,14 @@ void http_write_error(struct buffer *out, enum error_code code, int status, cons
     buffer_deinit(&value);
 }
 
+/* A status that http-parser does not know is sent with an empty reason. */
 static void write_status(struct buffer *out, int status)
 {
-    bool known = status >= 0 && (size_t)status < sizeof reasons / sizeof *reasons && reasons[status] != NULL;
-    buffer_append_format(out, "HTTP/1.1 %d %s\r\n", status, known ? reasons[status] : "");
+    const char *reason = http_status_str((enum http_status)status);
+    buffer_append_format(out, "HTTP/1.1 %d %s\r\n", status, strcmp(reason, "<unknown>") != 0 ? reason : "");
 }
 
-/* The content type of bytes without one: a page, text, or just bytes. */
+/* Guesses the content type of a body that has none: HTML, plain text, or binary. */
 static const char *type_of(struct slice body)
 {
     static const char *const pages[] = {"<!doctype html", "<html"};
@@ -98,7 +61,7 @@ bool http_is(struct slice name, const char *text)
     return name.size == strlen(text) && strncasecmp((const char *)name.data, text, name.size) == 0;
 }
 
-static bool is_ours(struct slice name)
+static bool is_framing_header(struct slice name)
 {
     return http_is(name, "content-length") || http_is(name, "transfer-encoding") || http_is(name, "connection");
 }
@@ -113,7 +76,7 @@ static void write_headers(struct buffer *out, const struct http_response *respon
     bool has_type = response->kind == HTTP_BODY_NONE;
     for (size_t i = 0; i < response->header_count; i++) {
         const struct http_header *header = &response->headers[i];
-        if (!http_header_is_valid(header) || is_ours(header->name)) continue;
+        if (!http_header_is_valid(header) || is_framing_header(header->name)) continue;
         has_type = has_type || http_is(header->name, "content-type");
         buffer_append_slice(out, header->name);
         buffer_append_text(out, ": ");
@@ -126,7 +89,7 @@ static void write_headers(struct buffer *out, const struct http_response *respon
     buffer_append_format(out, "content-type: %s\r\n", type);
 }
 
-/* RFC 9110, section 6.4.1. */
+/* These statuses never have a body (RFC 9110, section 6.4.1). */
 static bool may_have_body(int status)
 {
     return status >= 200 && status != 204 && status != 304;

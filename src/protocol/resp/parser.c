@@ -9,10 +9,10 @@
 #include <ctype.h>
 #include <stdlib.h>
 
-#define LINE_MAX_BYTES 65536
-#define BULK_MAX       (INT64_C(512) << 20)
-#define BULK_UNMEANT   (INT64_C(1) << 32) /* no client will send so many bytes: they are not waited for */
-#define WORD_BYTES_MIN 6                  /* of an empty bulk string */
+#define LINE_MAX_BYTES   65536
+#define BULK_MAX         (INT64_C(512) << 20)
+#define BULK_IMPLAUSIBLE (INT64_C(1) << 32) /* no client will send so many bytes: they are not waited for */
+#define WORD_BYTES_MIN   6                  /* of an empty bulk string */
 
 void resp_command_deinit(struct resp_command *command)
 {
@@ -107,13 +107,13 @@ static inline enum length read_length(struct slice input, size_t *at, int64_t *l
     return LENGTH_READ;
 }
 
-/* The first error about a command that is skipped; later ones are not told. */
+/* Begins to skip an argument that is too large. Only the first error of a command is reported. */
 static enum error_code refuse(struct resp_parser *parser, int64_t length, size_t bytes_max, struct error *error)
 {
-    bool told = parser->refused;
+    bool reported = parser->refused;
     *parser = (struct resp_parser){.missing = parser->missing - 1, .skipping = (uint64_t)length + 2, .refused = true};
-    if (length >= BULK_UNMEANT) *parser = (struct resp_parser){0};
-    if (told) return ERROR_OK;
+    if (length >= BULK_IMPLAUSIBLE) *parser = (struct resp_parser){0};
+    if (reported) return ERROR_OK;
     if (length > BULK_MAX) return error_set(error, ERROR_TOO_LARGE, "Protocol error: invalid bulk length");
     return error_set(error, ERROR_TOO_LARGE, "the command has more than %zu bytes", bytes_max);
 }
@@ -131,7 +131,7 @@ static enum error_code parse_words(struct resp_parser *parser, struct slice inpu
         if (read == LENGTH_INCOMPLETE) return ERROR_OK;
         if (read == LENGTH_INVALID || length < 0) return violation(error, "invalid bulk length");
         if (parser->refused || at + (uint64_t)length + 2 + (parser->missing - 1) * WORD_BYTES_MIN > bytes_max) {
-            *used = length >= BULK_UNMEANT ? input.size : at;
+            *used = length >= BULK_IMPLAUSIBLE ? input.size : at;
             return refuse(parser, length, bytes_max, error);
         }
         if (at + (size_t)length + 2 > input.size) return ERROR_OK;

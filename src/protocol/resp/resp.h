@@ -11,8 +11,8 @@
 
 /* One for each connection. Zero-initialise. */
 struct resp_parser {
-    size_t scanned;    /* bytes of an incomplete command that need not be looked at again */
-    uint64_t missing;  /* its arguments that have not begun */
+    size_t scanned;    /* bytes of an incomplete command that need not be scanned again */
+    uint64_t missing;  /* arguments of that command that have not begun */
     uint64_t skipping; /* bytes that are left of a refused argument */
     bool refused;      /* the rest of the command is skipped */
 };
@@ -52,11 +52,11 @@ void resp_text(const struct resp_writer *writer, const char *value);
 void resp_verbatim(const struct resp_writer *writer, struct slice value);
 void resp_null(const struct resp_writer *writer);
 void resp_status(const struct resp_writer *writer, const char *text);
-/* The text begins with a code such as ERR. Line ends become spaces. */
+/* Writes an error. The text begins with a code such as ERR. Line ends become spaces. */
 void resp_error(const struct resp_writer *writer, const char *format, ...) __attribute__((format(printf, 2, 3)));
-/* Moonclave's error, under the code that Redis has for its kind. */
+/* Writes an error of Moonclave under the code that Redis has for its kind. */
 void resp_failure(const struct resp_writer *writer, enum error_code code, struct slice message);
-/* A reply of base/types/request.h. guide/redis.md says what becomes of each value. */
+/* Writes a reply of base/types/request.h. guide/redis.md says what becomes of each value. */
 void resp_reply(const struct resp_writer *writer, enum error_code code, struct slice body);
 
 #endif

@@ -9,13 +9,6 @@ struct mp_limits rpc_limits(size_t bytes_max)
     return (struct mp_limits){.depth = VALUE_DEPTH_MAX + 2, .elements = ELEMENTS_MAX, .bytes = bytes_max};
 }
 
-/* A short array of 3 or 4: this byte also identifies such a connection. Other bytes are refused at once, so that the
- * parser does not wait for more garbage. */
-static bool could_begin(uint8_t first)
-{
-    return first == 0x93 || first == 0x94;
-}
-
 static bool read_call(struct mp_reader *reader, struct rpc_message *message)
 {
     if (!mp_read_string(reader, &message->method)) return false;
@@ -55,7 +48,8 @@ enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes, const st
 {
     *size = 0;
     if (bytes.size == 0) return ERROR_OK;
-    if (!could_begin(bytes.data[0]))
+    /* A message is an array of 3 or 4. Other bytes are refused at once, so that the parser does not wait for more. */
+    if (bytes.data[0] != 0x93 && bytes.data[0] != 0x94)
         return error_set(error, ERROR_BAD_REQUEST, "rpc: 0x%02x does not begin a msgpack-RPC message", bytes.data[0]);
     enum error_code code = mp_scan(&parser->scan, bytes, limits, size, error);
     if (code == ERROR_OK && *size == 0) return ERROR_OK;

@@ -13,7 +13,7 @@
  *    8  u64  checksum = XXH3(bytes 0..7, XXH3(covered part of the body))
  *   16  body: a msgpack array, then raw bytes
  *
- * The array's elements are the fields of wire_fields, in their order: raft/types.c has them for Raft's messages, body.c
+ * The array's elements are the fields of wire_fields, in their order: raft/types.c has them for Raft's messages, wire.c
  * for the others. Raw bytes are HELLO's encoded configuration, the body of a FORWARD or a FORWARD_REPLY, the entries of
  * an APPEND (raft/entry.h), whose last element is their count, and the chunk of an INSTALL_SNAPSHOT.
  *

@@ -6,7 +6,7 @@
 
 #include "base/types/batch.h"
 #include "base/memory.h"
-#include "base/msgpack/inline.h"
+#include "base/msgpack/mp.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -115,7 +115,7 @@ static bool admits(struct redis_call *call, enum role needed, struct slice name)
 
 static void write_words(struct buffer *out, const struct slice *words, size_t count)
 {
-    for (size_t i = 0; i < count; i++) mp_write_string_inline(out, words[i]);
+    for (size_t i = 0; i < count; i++) mp_write_string(out, words[i]);
 }
 
 static void call_listed(struct redis_call *call, const struct fsm_redis *row, enum step_kind kind)

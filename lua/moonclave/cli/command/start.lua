@@ -179,7 +179,7 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
   settings = true,
 }
 
--- Returns the options for running the node in C: struct node_options of src/node/node.h, read in src/cli/start.c.
+-- Returns the options for running the node in C: struct node_options of src/node/node.h, read in src/cli/cli.c.
 function start.run(options)
   local file = options.config and read_file(start, options.config) or { settings = {} }
   local given = options.settings
