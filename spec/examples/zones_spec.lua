@@ -2,7 +2,7 @@
 local base = require "native.base"
 local fsm = require "moonclave.fsm"
 local merged = require "support.merged"
-local policyvm = require "moonclave.policyvm"
+local policyvm = require "native.policyvm"
 
 local NOON, NIGHT = 12 * 3600.0, 3 * 3600.0
 

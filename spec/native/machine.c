@@ -18,20 +18,20 @@ static int check(lua_State *L)
 
 static int machine_configure(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct settings settings;
     read_settings(L, 2, &settings);
-    box->machine.configure(box->fsm, &settings);
+    self->machine.configure(self->fsm, &settings);
     return 0;
 }
 
 /* machine:apply_bytes(entry, body): as apply */
 static int machine_apply_bytes(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
     struct buffer reply = {0};
-    return push_reply(L, box->machine.apply(box->fsm, &entry, check_slice(L, 3), &reply), &reply);
+    return push_reply(L, self->machine.apply(self->fsm, &entry, check_slice(L, 3), &reply), &reply);
 }
 
 static int body_of(lua_State *L)
@@ -43,44 +43,43 @@ static int body_of(lua_State *L)
 
 static int machine_bytes(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    lua_pushinteger(L, (lua_Integer)box->machine.bytes(box->fsm));
-    return 1;
+    struct machine_object *self = check_machine(L, 1);
+    return push_u64(L, self->machine.bytes(self->fsm));
 }
 
 static int machine_has(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    lua_pushboolean(L, fsm_has_command(box->fsm, check_slice(L, 2)));
-    lua_pushboolean(L, fsm_has_query(box->fsm, check_slice(L, 2)));
+    struct machine_object *self = check_machine(L, 1);
+    lua_pushboolean(L, fsm_has_command(self->fsm, check_slice(L, 2)));
+    lua_pushboolean(L, fsm_has_query(self->fsm, check_slice(L, 2)));
     return 2;
 }
 
 /* machine:fail_allocation(nth): the system refuses the VM memory from that allocation on; 0: not */
 static int machine_fail_allocation(lua_State *L)
 {
-    fsm_fail_allocation(to_box(L, 1)->fsm, (uint64_t)luaL_checkinteger(L, 2));
+    fsm_fail_allocation(check_machine(L, 1)->fsm, (uint64_t)luaL_checkinteger(L, 2));
     return 0;
 }
 
 /* machine:upgrade_begin(bundle, entry): as upgrade */
 static int machine_upgrade_begin(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 3);
     struct machine_versions versions;
     struct error error;
-    enum error_code code = box->machine.upgrade_begin(box->fsm, &entry, check_slice(L, 2), &versions, &error);
+    enum error_code code = self->machine.upgrade_begin(self->fsm, &entry, check_slice(L, 2), &versions, &error);
     return push_upgrade(L, code, &error, &versions);
 }
 
 /* machine:upgrade_step(work) -> "ok", more; or a code and its text */
 static int machine_upgrade_step(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct error error;
     bool more = false;
-    enum error_code code = box->machine.upgrade_step(box->fsm, (uint64_t)luaL_checkinteger(L, 2), &more, &error);
+    enum error_code code = self->machine.upgrade_step(self->fsm, (uint64_t)luaL_checkinteger(L, 2), &more, &error);
     if (code) return push_error(L, code, &error);
     lua_pushstring(L, error_name(code));
     lua_pushboolean(L, more);
@@ -89,8 +88,8 @@ static int machine_upgrade_step(lua_State *L)
 
 static int machine_upgrade_end(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    box->machine.upgrade_end(box->fsm);
+    struct machine_object *self = check_machine(L, 1);
+    self->machine.upgrade_end(self->fsm);
     return 0;
 }
 
@@ -98,21 +97,21 @@ static int machine_upgrade_end(lua_State *L)
  * restoring. stage_end() */
 static int machine_stage_begin(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 3);
     struct settings settings;
     struct error error;
     lua_settop(L, 4);
     read_settings(L, 4, &settings);
-    return push_error(L, box->machine.stage_begin(box->fsm, &settings, &entry, check_slice(L, 2), &error), &error);
+    return push_error(L, self->machine.stage_begin(self->fsm, &settings, &entry, check_slice(L, 2), &error), &error);
 }
 
 static int machine_stage_feed(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct error error;
     size_t used = 0;
-    enum error_code code = box->machine.stage_feed(box->fsm, check_slice(L, 2), &used, &error);
+    enum error_code code = self->machine.stage_feed(self->fsm, check_slice(L, 2), &used, &error);
     if (code) return push_error(L, code, &error);
     lua_pushstring(L, error_name(code));
     lua_pushinteger(L, (lua_Integer)used);
@@ -121,28 +120,27 @@ static int machine_stage_feed(lua_State *L)
 
 static int machine_stage_take(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 3), last = check_entry(L, 4);
     uint64_t hash = (uint64_t)luaL_checkinteger(L, 5);
     struct settings settings;
     struct error error;
     settings_init(&settings);
-    return push_error(L, box->machine.stage_take(box->fsm, &settings, &entry, check_slice(L, 2), &last, hash, &error),
+    return push_error(L, self->machine.stage_take(self->fsm, &settings, &entry, check_slice(L, 2), &last, hash, &error),
                       &error);
 }
 
 /* machine:stage_sweep() -> more? */
 static int machine_stage_sweep(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    lua_pushboolean(L, box->machine.stage_sweep(box->fsm));
-    return 1;
+    struct machine_object *self = check_machine(L, 1);
+    return push_boolean(L, self->machine.stage_sweep(self->fsm));
 }
 
 static int machine_stage_end(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    box->machine.stage_end(box->fsm);
+    struct machine_object *self = check_machine(L, 1);
+    self->machine.stage_end(self->fsm);
     return 0;
 }
 

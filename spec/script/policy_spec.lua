@@ -1,7 +1,7 @@
 -- The policy VM and the default policy: views in, actions out; what is not a policy is refused with file and line.
 local base = require "native.base"
 local merged = require "support.merged"
-local policyvm = require "moonclave.policyvm"
+local policyvm = require "native.policyvm"
 
 local function bundle(files)
   files["fsm.lua"] = files["fsm.lua"] or "return { commands = {} }"

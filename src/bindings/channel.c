@@ -2,26 +2,28 @@
  * moonclave.channel: a msgpack-RPC connection that never waits, for the client library (lua/moonclave/client). It
  * writes requests and reads answers. Lua decides who waits for which answer, and what is sent again.
  *
- *   open(address, token) -> channel        begins to connect, to "127.0.0.1:5001", "[::1]:5001", "unix:/path" or
- *                                          "/path"; or nil and the reason. With a token, by TLS
- *   resolve(address, numbers) -> list      what open takes, for HOST:PORT; or nil and the reason. The system's resolver
- *                                          may take long. With `numbers` it is not asked: a name gives nil, nil, host,
- *                                          port
- *   pack(value) -> bytes                   raises an error if the value is not plain data; nil is an empty array
- *   set() -> set                           channels that are waited for together
- *   clock() -> seconds, monotonic;  random() -> 0 <= number < 1
+ *   open(address, token) -> channel    Begins to connect to "127.0.0.1:5001", "[::1]:5001", "unix:/path" or "/path",
+ *                                      with TLS if there is a token. Fails with nil and the reason.
+ *   resolve(address, numeric) -> list  Turns HOST:PORT into addresses for `open`. Fails with nil and the reason. The
+ *                                      system's resolver may take long. With `numeric` it is not asked, and a name
+ *                                      returns nil, nil, host, port.
+ *   pack(value) -> bytes               Raises an error if the value is not plain data. Nil becomes an empty array.
+ *   set() -> set                       Makes a set of channels that are waited for together.
+ *   clock() -> seconds                 Reads the monotonic clock.
+ *   random() -> number                 Returns a number from 0 up to, but not including, 1.
  *
- *   channel:send(method, params) -> id, mark    params are packed; the request is queued, not yet written
- *   channel:work()      connects, reads and writes as far as possible without waiting
- *   channel:flush()     only writes
- *   channel:next()      -> id, error, result of the next answer; or nothing
- *   channel:state()     -> "connecting" | "open" | "closed", the reason
- *   channel:written()   -> mark. A request with a later mark was not sent completely
+ *   channel:send(method, params) -> id, offset    Queues a request with packed params. It ends at `offset` in the
+ * stream. channel:written() -> offset        Returns how many bytes were written. Requests that end later are not sent
+ * yet. channel:work()                     Connects, reads and writes as far as possible without waiting.
+ *   channel:flush()                    Only writes.
+ *   channel:next() -> id, error, result    Returns the next answer, or nothing.
+ *   channel:state() -> state, reason   The state is "connecting", "open" or "closed".
  *   channel:close()
  *
- *   set:add(channel)    until the channel is closed;  set:close()
- *   set:wait(seconds)   until there was work on one of the channels, or a signal
- *   set:fd()            readable when wait(0) has something to do: for other event loops
+ *   set:add(channel)                   Adds a channel until that is closed.
+ *   set:wait(seconds)                  Waits until one of the channels has worked, or a signal arrives.
+ *   set:fd() -> descriptor             For other event loops: it is readable when wait(0) has something to do.
+ *   set:close()
  *
  * A channel that the other side has closed keeps the answers that have been read.
  */
@@ -39,7 +41,6 @@
 #include <math.h>
 #include <netdb.h>
 #include <netinet/tcp.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/random.h>
@@ -55,7 +56,7 @@
 #define ELEMENTS_MAX     (1u << 24)
 #define READ_SIZE        65536
 #define KEPT_MAX         (1u << 20) /* a larger buffer is freed when it is empty */
-#define EVENTS_MAX       32         /* of one wait; the next wait finds the others */
+#define EVENTS_MAX       32         /* One wait handles so many events. The next wait finds the others. */
 #define LOST_MS          10000      /* the connection ends if sent data is not acknowledged for so long */
 #define SECONDS_MAX      86400.0
 
@@ -63,28 +64,28 @@ enum channel_state { CONNECTING, OPEN, CLOSED };
 
 struct channel {
     enum channel_state state;
-    int fd;           /* -1: closed */
-    int set;          /* descriptor of its set; -1: none */
-    uint32_t awaited; /* the events that the set waits for */
+    int fd;          /* -1: closed */
+    int set;         /* descriptor of its set; -1: none */
+    uint32_t events; /* the events that the set waits for */
     uint32_t last_id;
     struct rpc_parser parser;
-    struct tls *tls;             /* null: the bytes are as they are */
-    bool connected;              /* TCP is; TLS may still have to prove both sides */
-    struct buffer plain, sealed; /* to be encrypted into `output`; received, to be decrypted into `input` */
+    struct tls *tls;             /* null: the connection is not encrypted */
+    bool connected;              /* TCP is connected. The TLS handshake may still be under way. */
+    struct buffer plain, sealed; /* `plain` is encrypted into `output`, and `sealed` is decrypted into `input`. */
     struct buffer output, input;
-    size_t output_written, input_taken; /* bytes at the beginning of the buffers */
+    size_t output_written, input_taken; /* The buffers begin with so many bytes that are done. */
     uint64_t queued, written;           /* bytes since the channel was opened */
     char why[ERROR_TEXT_MAX];
 };
 
-/* ---- the end ---- */
+/* ---- closing ---- */
 
 static struct channel *to_channel(lua_State *L, int at)
 {
     return luaL_checkudata(L, at, CHANNEL);
 }
 
-static void end(struct channel *channel, const char *why)
+static void disconnect(struct channel *channel, const char *why)
 {
     if (channel->state == CLOSED) return;
     channel->state = CLOSED;
@@ -103,7 +104,7 @@ static void end(struct channel *channel, const char *why)
 static int channel_close(lua_State *L)
 {
     struct channel *channel = to_channel(L, 1);
-    end(channel, "it was closed here");
+    disconnect(channel, "it was closed here");
     buffer_deinit(&channel->input);
     channel->input_taken = 0;
     channel->parser = (struct rpc_parser){0};
@@ -112,7 +113,7 @@ static int channel_close(lua_State *L)
 
 /* ---- addresses ---- */
 
-/* The path of "unix:/path" or "/path"; null: another address. */
+/* Returns the path in "unix:/path" or "/path", and null for any other address. */
 static const char *unix_path(const char *address)
 {
     if (strncmp(address, "unix:", 5) == 0) return address + 5;
@@ -138,7 +139,7 @@ static int resolve(lua_State *L)
     lua_settop(L, 2);
     lua_newtable(L);
     lua_pushvalue(L, 1);
-    lua_rawseti(L, -2, 1);
+    append_item(L);
     if (unix_path(address)) return 1;
     if (!raft_address_split(address, host, &port) || port == 0)
         return push_reason(L, "not an address: it is HOST:PORT, as in 127.0.0.1:5001, or the path of a unix socket");
@@ -174,30 +175,23 @@ static void connected(struct channel *channel)
 
 static void begin(struct channel *channel, const struct sockaddr *address, socklen_t size)
 {
-    int one = 1;
-    unsigned lost_ms = LOST_MS;
     channel->fd = socket(address->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (channel->fd < 0) {
-        end(channel, strerror(errno));
-        return;
+    if (channel->fd >= 0 && address->sa_family != AF_UNIX) {
+        (void)setsockopt(channel->fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+        (void)setsockopt(channel->fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &(int){LOST_MS}, sizeof(int));
     }
-    if (address->sa_family != AF_UNIX) {
-        (void)setsockopt(channel->fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
-        (void)setsockopt(channel->fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &lost_ms, sizeof lost_ms);
-    }
-    if (connect(channel->fd, address, size) == 0)
+    if (channel->fd >= 0 && connect(channel->fd, address, size) == 0)
         connected(channel);
     else if (errno != EINPROGRESS)
-        end(channel, strerror(errno));
+        disconnect(channel, strerror(errno));
 }
 
 static int open_channel(lua_State *L)
 {
     const char *address = luaL_checkstring(L, 1), *path = unix_path(address);
     lua_settop(L, 2);
-    struct channel *channel = lua_newuserdatauv(L, sizeof *channel, 0);
+    struct channel *channel = new_object(L, CHANNEL, sizeof *channel, 0);
     *channel = (struct channel){.state = CONNECTING, .fd = -1, .set = -1};
-    luaL_setmetatable(L, CHANNEL);
     if (!path && !lua_isnoneornil(L, 2)) {
         struct credential credential;
         if (!token_read(check_slice(L, 2), &credential)) return push_reason(L, "its token is not valid");
@@ -218,7 +212,7 @@ static int open_channel(lua_State *L)
     return 1;
 }
 
-static void connect_on(struct channel *channel)
+static void continue_connect(struct channel *channel)
 {
     struct sockaddr_storage own = {0}, peer = {0};
     int problem = 0;
@@ -233,7 +227,7 @@ static void connect_on(struct channel *channel)
     if (problem == 0)
         connected(channel);
     else
-        end(channel, strerror(problem));
+        disconnect(channel, strerror(problem));
 }
 
 /* ---- bytes ---- */
@@ -249,7 +243,7 @@ static void drop_front(struct buffer *buffer, size_t *done)
     *done = 0;
 }
 
-static void write_on(struct channel *channel)
+static void write_output(struct channel *channel)
 {
     if (channel->tls != NULL) tls_encrypt(channel->tls, &channel->plain, &channel->output);
     while (channel->state != CLOSED && channel->connected && channel->output_written < channel->output.size) {
@@ -258,10 +252,10 @@ static void write_on(struct channel *channel)
         if (size > 0) {
             channel->output_written += (size_t)size;
             channel->written += (uint64_t)size;
-        } else if (errno == EAGAIN || errno == EWOULDBLOCK) {
+        } else if (errno == EAGAIN) {
             break;
         } else if (errno != EINTR) {
-            end(channel, strerror(errno));
+            disconnect(channel, strerror(errno));
             return;
         }
     }
@@ -272,67 +266,68 @@ static void decrypt(struct channel *channel)
 {
     struct error error;
     if (tls_decrypt(channel->tls, buffer_slice(&channel->sealed), &channel->input, &error) != ERROR_OK)
-        end(channel, error.text);
+        disconnect(channel, error.text);
     else if (tls_ready(channel->tls))
         channel->state = OPEN;
     buffer_clear(&channel->sealed);
 }
 
-/* Reads until a read does not fill the buffer. */
-static void read_on(struct channel *channel)
+/* Reads until the socket has no more bytes, which a read shows by not filling the buffer. */
+static void read_input(struct channel *channel)
 {
     while (channel->state != CLOSED && channel->connected) {
         struct buffer *into = channel->tls != NULL ? &channel->sealed : &channel->input;
         drop_front(&channel->input, &channel->input_taken);
         buffer_reserve(into, READ_SIZE);
-        size_t room = into->capacity - into->size;
-        ssize_t size = recv(channel->fd, into->data + into->size, room, 0);
+        size_t capacity = into->capacity - into->size;
+        ssize_t size = recv(channel->fd, into->data + into->size, capacity, 0);
         if (size > 0) {
             into->size += (size_t)size;
             if (channel->tls != NULL) decrypt(channel);
-            if ((size_t)size < room) return;
+            if ((size_t)size < capacity) return;
         } else if (size == 0) {
-            end(channel, channel->state == OPEN
-                             ? "it closed the connection"
-                             : "it closed the connection before authenticating: does the node have a --secret-file?");
-        } else if (errno == EAGAIN || errno == EWOULDBLOCK) {
+            disconnect(channel,
+                       channel->state == OPEN
+                           ? "it closed the connection"
+                           : "it closed the connection before authenticating: does the node have a --secret-file?");
+        } else if (errno == EAGAIN) {
             return;
         } else if (errno != EINTR) {
-            end(channel, strerror(errno));
+            disconnect(channel, strerror(errno));
         }
     }
 }
 
-static void work_on(struct channel *channel)
+static void make_progress(struct channel *channel)
 {
-    if (channel->state == CONNECTING) connect_on(channel);
-    read_on(channel); /* first: a failed write would hide answers that have arrived */
-    write_on(channel);
+    if (channel->state == CONNECTING) continue_connect(channel);
+    read_input(channel); /* Reading comes first, because a failed write would hide answers that have arrived. */
+    write_output(channel);
 }
 
 /* Tells the set which events to wait for. They are level-triggered: what is not read now is reported again. */
-static void await(struct channel *channel)
+static void update_events(struct channel *channel)
 {
     if (channel->set < 0) return;
     bool writes = !channel->connected || channel->output_written < channel->output.size;
     uint32_t events = (channel->connected ? EPOLLIN : 0u) | (writes ? EPOLLOUT : 0u);
     struct epoll_event event = {.events = events, .data.ptr = channel};
-    if (events == channel->awaited) return;
+    if (events == channel->events) return;
     (void)epoll_ctl(channel->set, EPOLL_CTL_MOD, channel->fd, &event);
-    channel->awaited = events;
+    channel->events = events;
 }
 
 static int work(lua_State *L)
 {
-    work_on(to_channel(L, 1));
-    await(to_channel(L, 1));
+    make_progress(to_channel(L, 1));
+    update_events(to_channel(L, 1));
     return 0;
 }
 
 static int flush(lua_State *L)
 {
-    write_on(to_channel(L, 1));
-    await(to_channel(L, 1));
+    write_output(to_channel(L, 1));
+    update_events(to_channel(L, 1));
     return 0;
 }
 
@@ -345,10 +340,9 @@ static int *to_set(lua_State *L)
 
 static int new_set(lua_State *L)
 {
-    int *set = lua_newuserdatauv(L, sizeof *set, 0);
+    int *set = new_object(L, CHANNEL_SET, sizeof *set, 0);
     *set = epoll_create1(EPOLL_CLOEXEC);
     if (*set < 0) return luaL_error(L, "no set of channels: %s", strerror(errno));
-    luaL_setmetatable(L, CHANNEL_SET);
     return 1;
 }
 
@@ -370,8 +364,8 @@ static int set_add(lua_State *L)
     if (epoll_ctl(*set, EPOLL_CTL_ADD, channel->fd, &event) != 0)
         return luaL_error(L, "the channel cannot be added to the set: %s", strerror(errno));
     channel->set = *set;
-    channel->awaited = 0;
-    await(channel);
+    channel->events = 0;
+    update_events(channel);
     return 0;
 }
 
@@ -387,16 +381,15 @@ static int set_wait(lua_State *L)
     struct epoll_event events[EVENTS_MAX];
     int count = epoll_wait(*to_set(L), events, EVENTS_MAX, to_milliseconds(luaL_checknumber(L, 2)));
     for (int i = 0; i < count; i++) {
-        work_on(events[i].data.ptr);
-        await(events[i].data.ptr);
+        make_progress(events[i].data.ptr);
+        update_events(events[i].data.ptr);
     }
     return 0;
 }
 
 static int set_descriptor(lua_State *L)
 {
-    lua_pushinteger(L, *to_set(L));
-    return 1;
+    return push_u64(L, (uint64_t)*to_set(L));
 }
 
 /* ---- messages ---- */
@@ -462,15 +455,16 @@ static int next_answer(lua_State *L)
             return 3;
         }
     }
-    end(channel, code == ERROR_TOO_LARGE
-                     ? error.text
-                     : "the server does not speak msgpack-RPC: is this the node's --addr, and not its HTTP port?");
+    disconnect(channel,
+               code == ERROR_TOO_LARGE
+                   ? error.text
+                   : "the server does not speak msgpack-RPC: is this the node's --addr, and not its HTTP port?");
     buffer_clear(&channel->input);
     channel->input_taken = 0;
     return 0;
 }
 
-/* ---- looking ---- */
+/* ---- state, clock and random numbers ---- */
 
 static int state(lua_State *L)
 {
@@ -483,8 +477,7 @@ static int state(lua_State *L)
 
 static int written(lua_State *L)
 {
-    lua_pushinteger(L, (lua_Integer)to_channel(L, 1)->written);
-    return 1;
+    return push_u64(L, to_channel(L, 1)->written);
 }
 
 static int monotonic(lua_State *L)
@@ -502,17 +495,6 @@ static int random_unit(lua_State *L)
     if (getrandom(&bits, sizeof bits, 0) != (ssize_t)sizeof bits) bits = (uint32_t)clock();
     lua_pushnumber(L, (lua_Number)bits / 4294967296.0);
     return 1;
-}
-
-static void push_pack(lua_State *L)
-{
-    struct buffer *scratch = lua_newuserdatauv(L, sizeof *scratch, 0);
-    *scratch = (struct buffer){0};
-    luaL_newmetatable(L, PACKED);
-    lua_pushcfunction(L, packed_free);
-    lua_setfield(L, -2, "__gc");
-    lua_setmetatable(L, -2);
-    lua_pushcclosure(L, pack, 1);
 }
 
 int luaopen_moonclave_channel(lua_State *L)
@@ -533,13 +515,11 @@ int luaopen_moonclave_channel(lua_State *L)
     define_type(L, CHANNEL, methods);
     define_type(L, CHANNEL_SET, set_methods);
     luaL_newlib(L, functions);
-    push_pack(L);
+    define_type(L, PACKED, (const luaL_Reg[]){{"__gc", packed_free}, {NULL, NULL}});
+    new_object(L, PACKED, sizeof(struct buffer), 0);
+    lua_pushcclosure(L, pack, 1);
     lua_setfield(L, -2, "pack");
-    value_push_object_function(L);
-    lua_setfield(L, -2, "object");
-    value_push_null(L);
-    lua_setfield(L, -2, "null");
-    lua_pushliteral(L, MOONCLAVE_VERSION);
-    lua_setfield(L, -2, "version");
+    set_value_constructors(L);
+    set_text(L, "version", MOONCLAVE_VERSION);
     return 1;
 }

@@ -1,24 +1,25 @@
 /*
- * moonclave.folders: the data folders of stopped nodes, for the commands that look into them or recover from one.
+ * moonclave.folders: the data folders of stopped nodes, for the commands that inspect them or recover from one.
  *
  *   open(path) -> folder      Holds the folder's lock until it is closed. Refuses the folder of a running node.
  *   entry(bytes) -> entry     Decodes an entry, as folder:entries does.
  *
- *   folder:about() -> table   A field that cannot be read is nil. folder (its path), id, incarnation, cluster; term,
- *                             voted_for; first_entry, last_entry: of the log, nil if it is empty; committed: an index
- *                             that is committed for sure; last_index, last_term: the end of log and snapshot;
- *                             snapshot = { index, term, size, state_hash }; servers, outgoing, servers_index: the
- *                             newest configuration; exposed: other users can read the data
+ *   folder:about() -> table   Returns these fields, each of which is nil if it cannot be read: folder (the path), id,
+ *                             incarnation, cluster, term, voted_for; first_entry and last_entry, unless the log is
+ *                             empty; committed, an index that is known to be committed; last_index and last_term, the
+ *                             end of the log or else of the snapshot; snapshot = { index, term, size, state_hash };
+ *                             servers, outgoing and servers_index, from the newest configuration; and exposed, which
+ *                             is true if other users can read the data.
  *   folder:entries(first, last, take, backwards, with_bytes)
  *                             Calls take(entry) for each entry of the log, until it returns true. An entry has index,
  *                             term, type, time_ms, chain; session and sequence, or key; payload, of a command
  *                             { command, arguments }; a configuration also has servers and outgoing. If the payload is
- *                             not a value, it is a string, and raw is true. A damaged entry: { index, damaged = text }
- *                             with_bytes: an entry also has its encoding, as `bytes`.
+ *                             not a value, it is a string, and raw is true. A damaged entry is { index, damaged }.
+ *                             If with_bytes is true, an entry also has its encoding, as `bytes`.
  *   folder:snapshot(oldest) -> index, meta, pieces
- *                             The newest snapshot, or the oldest: its encoded meta, and a list of its bytes.
+ *                             Returns the newest or the oldest snapshot: its encoded meta, and a list of its bytes.
  *   folder:check(progress) -> findings
- *                             All damage: a list of { part, code, file, index, offset, text }. Calls
+ *                             Returns all damage as a list of { part, code, file, index, offset, text }. Calls
  *                             progress(done, total) meanwhile, unless that is nil.
  *   folder:recover() -> table Copies the files, makes the node the only member of a new cluster, and closes the folder.
  *                             { copy, cluster, index, term }
@@ -39,9 +40,7 @@
 #include "store/inspect/inspect.h"
 #include "store/store.h"
 
-#include <inttypes.h>
 #include <signal.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/random.h>
 #include <time.h>
@@ -59,16 +58,8 @@ struct folder {
     const struct store_overview *overview;
     struct raft_configuration members; /* the newest that can be read, in the log or its snapshot */
     raft_index members_index;
-    struct log_end end; /* of log and snapshot */
+    struct log_end end; /* of the log, or else of the snapshot */
 };
-
-static int fail(lua_State *L, const struct error *error)
-{
-    lua_createtable(L, 0, 2);
-    set_text(L, "code", error_name(error->code));
-    set_text(L, "message", error->text);
-    return lua_error(L);
-}
 
 /* ---- opening ---- */
 
@@ -95,11 +86,9 @@ static bool note_configuration(void *context, raft_index index, const struct raf
 static int open_folder(lua_State *L)
 {
     const char *path = luaL_checkstring(L, 1);
-    struct folder *folder = lua_newuserdatauv(L, sizeof *folder, 0);
+    struct folder *folder = new_object(L, FOLDER, sizeof *folder, 0);
     struct error error;
-    *folder = (struct folder){0};
-    luaL_setmetatable(L, FOLDER);
-    if (store_inspect_open(path, &folder->inspection, &error) != ERROR_OK) return fail(L, &error);
+    if (store_inspect_open(path, &folder->inspection, &error) != ERROR_OK) raise_if_failed(L, &error);
     const struct store_overview *overview = folder->overview = store_inspect_overview(folder->inspection);
     const struct raft_snapshot_meta *snapshot = &overview->meta.snapshot;
     /* Rows up to the base are about to be removed. */
@@ -146,7 +135,7 @@ static void push_server(lua_State *L, const struct raft_server *server)
     lua_createtable(L, (int)server->label_count, 0);
     for (size_t i = 0; i < server->label_count; i++) {
         lua_pushfstring(L, "%s=%s", server->labels[i].name, server->labels[i].value);
-        lua_rawseti(L, -2, (int)i + 1);
+        append_item(L);
     }
     lua_setfield(L, -2, "labels");
 }
@@ -157,13 +146,13 @@ static void set_configuration(lua_State *L, const struct raft_configuration *con
     lua_createtable(L, (int)configuration->server_count, 0);
     for (size_t i = 0; i < configuration->server_count; i++) {
         push_server(L, &configuration->servers[i]);
-        lua_rawseti(L, -2, (int)i + 1);
+        append_item(L);
     }
     lua_setfield(L, -2, "servers");
     lua_createtable(L, (int)configuration->outgoing_count, 0);
     for (size_t i = 0; i < configuration->outgoing_count; i++) {
         lua_pushstring(L, configuration->outgoing[i].text);
-        lua_rawseti(L, -2, (int)i + 1);
+        append_item(L);
     }
     lua_setfield(L, -2, "outgoing");
 }
@@ -206,21 +195,18 @@ static int about(lua_State *L)
 
 /* ---- the log ---- */
 
-/* Sets the field to the value in these bytes. false: they are not exactly one value. */
+/* Sets the field to the value in these bytes. Returns false if they are not exactly one value. */
 static bool set_value(lua_State *L, const char *name, struct slice bytes)
 {
     struct mp_reader reader = mp_reader_of(bytes);
-    if (!value_push_data(L, &reader)) return false;
+    struct mp_reader rest = reader;
+    if (!mp_skip(&rest, &bytes) || !mp_at_end(&rest) || !value_push_data(L, &reader)) return false;
     if (lua_isnil(L, -1)) {
         lua_pop(L, 1);
         value_push_null(L);
     }
-    bool whole = mp_at_end(&reader);
-    if (whole)
-        lua_setfield(L, -2, name);
-    else
-        lua_pop(L, 1);
-    return whole;
+    lua_setfield(L, -2, name);
+    return true;
 }
 
 /* A command is a pair. It is not read as one value, which could then be nested too deeply. */
@@ -275,7 +261,7 @@ static int decode_entry(lua_State *L)
     struct raft_entry entry;
     struct error error;
     size_t size;
-    if (raft_entry_decode(check_slice(L, 1), &entry, &size, &error) != ERROR_OK) return fail(L, &error);
+    if (raft_entry_decode(check_slice(L, 1), &entry, &size, &error) != ERROR_OK) raise_if_failed(L, &error);
     push_entry(L, &entry);
     set_slice(L, "bytes", check_slice(L, 1));
     return 1;
@@ -283,7 +269,7 @@ static int decode_entry(lua_State *L)
 
 struct reading {
     lua_State *L; /* `take` is at index 4 */
-    int result;   /* of calling it; not LUA_OK: the error is on top */
+    int result;   /* The status of the last call. After an error, the error is on top of the stack. */
     bool with_bytes;
 };
 
@@ -307,9 +293,9 @@ static bool take_entry(void *context, raft_index index, const struct raft_entry 
     }
     reading->result = lua_pcall(L, 1, 1, 0);
     if (reading->result != LUA_OK) return false;
-    bool goes_on = !lua_toboolean(L, -1);
+    bool continues = !lua_toboolean(L, -1);
     lua_pop(L, 1);
-    return goes_on;
+    return continues;
 }
 
 /* Rows up to the log's base are about to be removed, and left out. */
@@ -325,7 +311,8 @@ static int entries(lua_State *L)
     enum error_code code =
         store_inspect_rows(folder->inspection, first, last, lua_toboolean(L, 5), take_entry, &reading, &error);
     if (reading.result != LUA_OK) return lua_error(L);
-    return code == ERROR_OK ? 0 : fail(L, &error);
+    if (code != ERROR_OK) raise_if_failed(L, &error);
+    return 0;
 }
 
 /* ---- the snapshot ---- */
@@ -334,7 +321,7 @@ static bool add_piece(void *context, struct slice bytes)
 {
     lua_State *L = context;
     push_slice(L, bytes);
-    lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
+    append_item(L);
     return true;
 }
 
@@ -350,14 +337,16 @@ static int read_snapshot(lua_State *L)
     raft_snapshot_meta_encode(snapshot, &meta);
     push_buffer(L, &meta);
     lua_newtable(L);
-    return store_inspect_snapshot(folder->inspection, oldest, add_piece, L, &error) == ERROR_OK ? 3 : fail(L, &error);
+    if (store_inspect_snapshot(folder->inspection, oldest, add_piece, L, &error) != ERROR_OK)
+        raise_if_failed(L, &error);
+    return 3;
 }
 
 /* ---- damage ---- */
 
 struct checking {
-    lua_State *L;  /* with the list of findings on top */
-    bool snapshot; /* is damaged */
+    lua_State *L;  /* The list of findings is on top of its stack. */
+    bool snapshot; /* The snapshot is damaged. */
 };
 
 static void found(void *context, const struct store_finding *finding)
@@ -371,7 +360,7 @@ static void found(void *context, const struct store_finding *finding)
     set_u64(L, "index", finding->index);
     set_u64(L, "offset", finding->offset);
     set_text(L, "text", finding->text);
-    lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
+    append_item(L);
     if (finding->part == STORE_PART_SNAPSHOT) checking->snapshot = true;
 }
 
@@ -429,14 +418,14 @@ static int check(lua_State *L)
 
 struct recovery {
     char *folder, *copy;
-    struct identity identity; /* as it was, like the end */
+    struct identity identity; /* The identity and the end of the log are those before the recovery. */
     struct log_end end;
     uint64_t cluster; /* the new one */
     struct raft_entry entry;
-    struct buffer first, next; /* configurations; the entry's payload is the second */
+    struct buffer first, next; /* Encoded configurations. `next` is the payload of the entry. */
 };
 
-/* This node alone, as a voter, without the labels that nodes set themselves. */
+/* Makes a configuration with this node as its only voter, without the labels that nodes set themselves. */
 static void only_self(const struct folder *folder, const struct raft_server *self, struct raft_configuration *own)
 {
     raft_configuration_init(own);
@@ -461,9 +450,9 @@ static void set_label(struct raft_configuration *own, const char *name, uint64_t
  * One transaction writes an entry and three rows. The entry is a configuration with this node alone, in a term higher
  * than any that the node has seen. It is the last of the log: to commit it, the leader commits everything before it.
  * The rows are the term, the first configuration, and its hash, which is the cluster's name (host/members/bootstrap.c).
- * The new first configuration has this node, the former cluster, and a random number, so that two recoveries never give
- * the same name. Messages of the lost servers carry the old name and are ignored (host/members/members.c), however high
- * their terms. The incarnation stays the same, since earlier configurations in the log identify the node by it.
+ * The new first configuration has this node, the previous cluster, and a random number, so that two recoveries never
+ * give the same name. Messages of the lost servers carry the old name and are ignored (host/members/members.c), however
+ * high their terms. The incarnation stays the same, since earlier configurations in the log identify the node by it.
  * The entry's flag, time and seed move fences and session ids past those of the lost entries (host/replica/offsets.h).
  */
 static void plan(const struct folder *folder, const struct raft_server *self, struct recovery *recovery)
@@ -499,7 +488,7 @@ static void plan(const struct folder *folder, const struct raft_server *self, st
     recovery->entry.chain = raft_entry_chain(&recovery->entry, end->chain);
 }
 
-static enum error_code carry_out(const struct recovery *recovery, struct error *error)
+static enum error_code write_recovery(const struct recovery *recovery, struct error *error)
 {
     const struct store_options options = {.folder = recovery->folder, .id = recovery->identity.id};
     struct store_recovery change = {.cluster = recovery->cluster,
@@ -535,7 +524,7 @@ static int recover(lua_State *L)
     if (code == ERROR_OK) {
         plan(folder, self, &recovery);
         close_folder(L);
-        code = carry_out(&recovery, &why);
+        code = write_recovery(&recovery, &why);
         if (code != ERROR_OK)
             error_set(&error, code, "%.240s; the original folder is in %.240s", why.text, recovery.copy);
     }
@@ -550,7 +539,8 @@ static int recover(lua_State *L)
     buffer_deinit(&recovery.next);
     memory_free(recovery.folder);
     memory_free(recovery.copy);
-    return code == ERROR_OK ? 1 : fail(L, &error);
+    if (code != ERROR_OK) raise_if_failed(L, &error);
+    return 1;
 }
 
 int luaopen_moonclave_folders(lua_State *L)

@@ -9,8 +9,6 @@
 #include "script/bundle.h"
 #include "script/ranges.h"
 
-#include <string.h>
-
 static void keep_line(void *context, const char *text)
 {
     buffer_append_text(context, text);
@@ -43,6 +41,7 @@ static int make_bundle(lua_State *L)
     return code == ERROR_OK ? push_buffer(L, &out) : push_failure(L, &error);
 }
 
+/* verify(bundle): code, text */
 static int verify(lua_State *L)
 {
     struct error error;
@@ -52,16 +51,12 @@ static int verify(lua_State *L)
 /* batch_replies(bytes of a batch's result): a list of { code, answer } */
 static int replies_of_batch(lua_State *L)
 {
-    luaL_checkstring(L, 1);
-    struct mp_reader replies = batch_replies(value_text(L, 1));
-    struct reply reply;
+    struct mp_reader replies = batch_replies(check_slice(L, 1));
     lua_newtable(L);
-    for (lua_Integer i = 1; batch_next_reply(&replies, &reply); i++) {
-        struct mp_reader reader = mp_reader_of(reply.body);
+    for (struct reply reply; batch_next_reply(&replies, &reply); append_item(L)) {
         lua_createtable(L, 0, 2);
-        set_slice(L, "code", slice_text(error_name(reply.code)));
-        if (value_push_data(L, &reader)) lua_setfield(L, -2, "answer");
-        lua_rawseti(L, -2, i);
+        set_text(L, "code", error_name(reply.code));
+        set_data(L, "answer", reply.body);
     }
     return 1;
 }
@@ -82,60 +77,58 @@ static int files(lua_State *L)
 
 /* ---- a machine ---- */
 
+/* new(settings): a machine without an app */
 static int new_machine(lua_State *L)
 {
     struct settings settings;
     lua_settop(L, 1);
     read_settings(L, 1, &settings);
-    struct box *box = lua_newuserdatauv(L, sizeof *box, 0);
-    memset(box, 0, sizeof *box);
-    box->fsm = fsm_new(&settings, keep_line, &box->logged);
-    fsm_machine(box->fsm, &box->machine);
-    luaL_setmetatable(L, MACHINE);
+    struct machine_object *self = new_object(L, MACHINE, sizeof *self, 0);
+    self->fsm = fsm_new(&settings, keep_line, &self->logged);
+    fsm_machine(self->fsm, &self->machine);
     return 1;
 }
 
 /* machine:load(bundle, config, entry): code, text */
 static int machine_load(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     lua_settop(L, 4);
     struct machine_entry entry = check_entry(L, 4);
     struct slice config = push_encoded(L, 3);
     struct error error;
-    return push_error(L, box->machine.load(box->fsm, &entry, check_slice(L, 2), config, &error), &error);
+    return push_error(L, self->machine.load(self->fsm, &entry, check_slice(L, 2), config, &error), &error);
 }
 
 /* machine:apply(entry, name, arguments): code, reply, the reply's bytes */
 static int machine_apply(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
     lua_settop(L, 4);
     struct slice body = check_body(L, 3);
     struct buffer reply = {0};
-    return push_reply(L, box->machine.apply(box->fsm, &entry, body, &reply), &reply);
+    return push_reply(L, self->machine.apply(self->fsm, &entry, body, &reply), &reply);
 }
 
 /* machine:advance(entry): fires what is due at the entry's time, as a node does before it applies the entry. Returns
  * the timers, as a list of { command, code, reply }. */
 static int machine_advance(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
     lua_newtable(L);
-    while (entry.time_ms != MACHINE_NEVER && box->machine.advance(box->fsm, entry.time_ms) <= entry.time_ms) {
+    while (entry.time_ms != MACHINE_NEVER && self->machine.advance(self->fsm, entry.time_ms) <= entry.time_ms) {
         struct machine_timer timer;
         struct buffer reply = {0};
-        enum error_code code = box->machine.fire(box->fsm, &entry, false, &timer, &reply);
+        enum error_code code = self->machine.fire(self->fsm, &entry, false, &timer, &reply);
         if (timer.id == 0) continue;
         lua_createtable(L, 0, 3);
         set_slice(L, "command", timer.command);
-        push_reply(L, code, &reply);
-        lua_pop(L, 1);
-        lua_setfield(L, -3, "reply");
-        lua_setfield(L, -2, "code");
-        lua_rawseti(L, -2, luaL_len(L, -2) + 1);
+        set_text(L, "code", error_name(code));
+        set_data(L, "reply", buffer_slice(&reply));
+        buffer_deinit(&reply);
+        append_item(L);
     }
     return 1;
 }
@@ -143,25 +136,24 @@ static int machine_advance(lua_State *L)
 /* machine:query(name, arguments): code, reply, the reply's bytes */
 static int machine_query(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     lua_settop(L, 3);
     struct slice body = check_body(L, 2);
     struct buffer reply = {0};
-    return push_reply(L, box->machine.query(box->fsm, body, &reply), &reply);
+    return push_reply(L, self->machine.query(self->fsm, body, &reply), &reply);
 }
 
 static int machine_hash(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    lua_pushinteger(L, (lua_Integer)box->machine.hash(box->fsm));
-    return 1;
+    struct machine_object *self = check_machine(L, 1);
+    return push_u64(L, self->machine.hash(self->fsm));
 }
 
 static int machine_encode(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct buffer out = {0};
-    box->machine.encode(box->fsm, &out);
+    self->machine.encode(self->fsm, &out);
     return push_buffer(L, &out);
 }
 
@@ -169,47 +161,38 @@ static int machine_encode(lua_State *L)
 static int machine_state(lua_State *L)
 {
     machine_encode(L);
-    struct mp_reader reader = mp_reader_of(check_slice(L, -1));
-    return value_push_data(L, &reader) ? 1 : luaL_error(L, "the state cannot be read");
-}
-
-static int push_read(lua_State *L, struct slice bytes)
-{
-    struct mp_reader reader = mp_reader_of(bytes);
-    return value_push(L, &reader) ? 1 : luaL_error(L, "these bytes are not a value");
+    return push_data(L, check_slice(L, -1));
 }
 
 /* machine:names(): { commands, queries } */
 static int machine_names(lua_State *L)
 {
-    return push_read(L, fsm_names(to_box(L, 1)->fsm));
+    return push_data(L, fsm_names(check_machine(L, 1)->fsm));
 }
 
 /* machine:types(): what the app declares of its arguments */
 static int machine_types(lua_State *L)
 {
-    return push_read(L, fsm_types(to_box(L, 1)->fsm));
+    return push_data(L, fsm_types(check_machine(L, 1)->fsm));
 }
 
+/* machine:logged(): the lines that the app has logged since the last call */
 static int machine_logged(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    push_slice(L, buffer_slice(&box->logged));
-    buffer_clear(&box->logged);
-    return 1;
+    struct machine_object *self = check_machine(L, 1);
+    return push_buffer(L, &self->logged);
 }
 
 /* machine:traceback(): where the last call's error was raised, a line for each frame; "" if no script raised it */
 static int machine_traceback(lua_State *L)
 {
-    push_slice(L, fsm_traceback(to_box(L, 1)->fsm));
-    return 1;
+    return push_slice(L, fsm_traceback(check_machine(L, 1)->fsm));
 }
 
-/* machine:changes(after): how the other machine's state differs (changes.h) */
+/* machine:changes(after): how the other machine's state differs (common/changes.h) */
 static int machine_changes(lua_State *L)
 {
-    const struct box *before = to_box(L, 1), *after = to_box(L, 2);
+    const struct machine_object *before = check_machine(L, 1), *after = check_machine(L, 2);
     push_changes(L, fsm_state(before->fsm), fsm_state(after->fsm));
     set_u64(L, "expiries_before", before->machine.pending(before->fsm).expiries);
     set_u64(L, "expiries_after", after->machine.pending(after->fsm).expiries);
@@ -219,16 +202,15 @@ static int machine_changes(lua_State *L)
 /* machine:snapshot_begin(): the hash. snapshot_step(work): bytes, more. snapshot_end() */
 static int machine_snapshot_begin(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    lua_pushinteger(L, (lua_Integer)box->machine.snapshot_begin(box->fsm));
-    return 1;
+    struct machine_object *self = check_machine(L, 1);
+    return push_u64(L, self->machine.snapshot_begin(self->fsm));
 }
 
 static int machine_snapshot_step(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct buffer out = {0};
-    bool more = box->machine.snapshot_step(box->fsm, (size_t)luaL_checkinteger(L, 2), &out);
+    bool more = self->machine.snapshot_step(self->fsm, (size_t)luaL_checkinteger(L, 2), &out);
     push_buffer(L, &out);
     lua_pushboolean(L, more);
     return 2;
@@ -236,8 +218,8 @@ static int machine_snapshot_step(lua_State *L)
 
 static int machine_snapshot_end(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    box->machine.snapshot_end(box->fsm);
+    struct machine_object *self = check_machine(L, 1);
+    self->machine.snapshot_end(self->fsm);
     return 0;
 }
 
@@ -245,18 +227,18 @@ static int machine_snapshot_end(lua_State *L)
  * restore_finish(entry, hash): code, text */
 static int machine_restore_begin(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 3);
     struct error error;
-    return push_error(L, box->machine.restore_begin(box->fsm, &entry, check_slice(L, 2), &error), &error);
+    return push_error(L, self->machine.restore_begin(self->fsm, &entry, check_slice(L, 2), &error), &error);
 }
 
 static int machine_restore_feed(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct error error;
     size_t used = 0;
-    enum error_code code = box->machine.restore_feed(box->fsm, check_slice(L, 2), &used, &error);
+    enum error_code code = self->machine.restore_feed(self->fsm, check_slice(L, 2), &used, &error);
     if (code) return push_error(L, code, &error);
     lua_pushstring(L, error_name(code));
     lua_pushinteger(L, (lua_Integer)used);
@@ -265,30 +247,30 @@ static int machine_restore_feed(lua_State *L)
 
 static int machine_restore_finish(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
     uint64_t hash = (uint64_t)luaL_checkinteger(L, 3);
     struct error error;
-    return push_error(L, box->machine.restore_finish(box->fsm, &entry, hash, &error), &error);
+    return push_error(L, self->machine.restore_finish(self->fsm, &entry, hash, &error), &error);
 }
 
 /* machine:upgrade(bundle, entry) -> "ok", nil, from, to; or a code and its text, from, to */
 static int machine_upgrade_whole(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
+    struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 3);
     struct machine_versions versions;
     struct error error;
-    enum error_code code = machine_upgrade(&box->machine, &entry, check_slice(L, 2), &versions, &error);
+    enum error_code code = machine_upgrade(&self->machine, &entry, check_slice(L, 2), &versions, &error);
     return push_upgrade(L, code, &error, &versions);
 }
 
 static int machine_gc(lua_State *L)
 {
-    struct box *box = to_box(L, 1);
-    fsm_free(box->fsm);
-    box->fsm = NULL;
-    buffer_deinit(&box->logged);
+    struct machine_object *self = check_machine(L, 1);
+    fsm_free(self->fsm);
+    self->fsm = NULL;
+    buffer_deinit(&self->logged);
     return 0;
 }
 
@@ -331,10 +313,7 @@ int luaopen_moonclave_fsm(lua_State *L)
     lua_newtable(L);
     ranges_functions(L, &plain);
     lua_setfield(L, -2, "ranges");
-    value_push_object_function(L);
-    lua_setfield(L, -2, "object");
-    value_push_null(L);
-    lua_setfield(L, -2, "null");
-    set_slice(L, "BATCH", slice_text(BATCH_NAME));
+    set_value_constructors(L);
+    set_text(L, "BATCH", BATCH_NAME);
     return 1;
 }

@@ -1,17 +1,15 @@
 /*
- * moonclave.load: the load of `moonclave bench` (net/load.h), and the two protocols that it uses.
+ * moonclave.load: the load generator of `moonclave bench` (net/load.h), and the two protocols that it uses.
  *
- *   open(options) -> load      { servers = { { host, port }, ... }, clients, pipeline, keys, reads, http, token, put,
- *                              get, protocol, job, take, ack }. With a token msgpack-RPC is encrypted.
- *                              put and get are requests as bytes, with KEY in place of the key. In msgpack-RPC the id
- *                              is replaced too; it has 32 bits. protocol: optional, a struct load_protocol of another
- *                              C module. job: optional, its struct load_job, for the requests take and ack
- *   load:run(phase, seconds) -> has the phase ended within this time, state
- *                              "connect" | "fill" | "warmup" | "measure" | "drain"
- *   load:close() -> state      requests without an answer count as errors
+ *   open(options) -> load      The options are { servers = { { host, port }, ... }, clients, pipeline, keys, reads,
+ * http, token, put, get }. With a token, msgpack-RPC is encrypted. `put` and `get` are requests as bytes, in which KEY
+ * is replaced by a key, and in msgpack-RPC also the id of 32 bits. Another C module may supply `protocol`, a struct
+ * load_protocol, and `job`, a struct load_job for the requests `take` and `ack`. load:run(phase, seconds) -> ended,
+ * state    Runs "connect", "fill", "warmup", "measure" or "drain" for up to this time. `ended` is true if the phase is
+ * over. load:close() -> state      Requests without an answer count as errors.
  *
  * A state is { connected, filled, jobs, why, server, refused, foreign, put = figures, get = figures, errors =
- * { { code, count }, ... } }, figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
+ * { { code, count }, ... } }. Figures are { succeeded, failed, p50_ms, p99_ms, p99_9_ms, max_ms }.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -19,7 +17,6 @@
 #include "protocol/wire/rpc.h"
 
 #include <arpa/inet.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -28,7 +25,7 @@
 #define ANSWER_BYTES_MAX (64u << 20)
 #define HEAD_BYTES_MAX   65536
 
-struct box {
+struct generator {
     struct load *load; /* null: closed */
     struct load_state state;
     struct credential credential;
@@ -53,7 +50,8 @@ static void rpc_code(struct slice error, struct load_answer *answer)
              (const char *)name.data);
 }
 
-/* The size of a complete value that has only the types of a usual answer; 0: ask mp_scan, which costs far more. */
+/* Returns the size of a complete value that has only the types of a usual answer. After 0 the caller asks mp_scan,
+ * which costs far more. */
 static size_t usual_size(struct slice bytes)
 {
     size_t at = 0, left = 1;
@@ -115,7 +113,7 @@ static size_t http_length(const char *head, const char *end, bool *known)
     return 0;
 }
 
-/* The status, and the code in the body of an error: {"error": {"code": "timeout", ...}}. */
+/* Notes the status, and the code in the body of an error: {"error": {"code": "timeout", ...}}. */
 static void http_code(const char *head, struct slice body, struct load_answer *answer)
 {
     static const char key[] = "\"code\":\"";
@@ -151,7 +149,7 @@ static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load
 
 /* ---- a load ---- */
 
-static struct box *to_box(lua_State *L)
+static struct generator *check_generator(lua_State *L)
 {
     return luaL_checkudata(L, 1, LOAD);
 }
@@ -171,7 +169,7 @@ static void read_servers(lua_State *L, struct load_options *options)
         lua_pop(L, 3);
     }
     options->servers = servers;
-    lua_setfield(L, 1, "places");
+    lua_setfield(L, 1, "server_array");
     lua_pop(L, 1);
 }
 
@@ -195,14 +193,12 @@ static int open_load(lua_State *L)
     }
     lua_pop(L, 2);
     read_servers(L, &options);
-    struct box *box = lua_newuserdatauv(L, sizeof *box, 1);
-    memset(box, 0, sizeof *box);
-    luaL_setmetatable(L, LOAD);
+    struct generator *self = new_object(L, LOAD, sizeof *self, 1);
     lua_pushvalue(L, 1);
     lua_setiuservalue(L, -2, 1);
-    if (token_read(field_slice(L, 1, "token"), &box->credential) && options.protocol == &rpc)
-        options.credential = &box->credential;
-    box->load = load_new(&options, &box->state);
+    if (token_read(field_slice(L, 1, "token"), &self->credential) && options.protocol == &rpc)
+        options.credential = &self->credential;
+    self->load = load_new(&options, &self->state);
     return 1;
 }
 
@@ -241,7 +237,7 @@ static int push_state(lua_State *L, const struct load_state *state)
         lua_createtable(L, 0, 2);
         set_text(L, "code", state->errors[i].code);
         set_u64(L, "count", state->errors[i].count);
-        lua_rawseti(L, -2, (int)i + 1);
+        append_item(L);
     }
     lua_setfield(L, -2, "errors");
     return 1;
@@ -250,20 +246,20 @@ static int push_state(lua_State *L, const struct load_state *state)
 static int run(lua_State *L)
 {
     static const char *const phases[] = {"connect", "fill", "warmup", "measure", "drain", NULL};
-    struct box *box = to_box(L);
+    struct generator *self = check_generator(L);
     enum load_phase phase = (enum load_phase)luaL_checkoption(L, 2, NULL, phases);
     double seconds = luaL_checknumber(L, 3);
-    luaL_argcheck(L, box->load != NULL, 1, "the load is closed");
-    lua_pushboolean(L, load_run(box->load, phase, seconds > 0 ? (uint64_t)(seconds * 1000 + 0.5) : 0));
-    return 1 + push_state(L, &box->state);
+    luaL_argcheck(L, self->load != NULL, 1, "the load is closed");
+    lua_pushboolean(L, load_run(self->load, phase, seconds > 0 ? (uint64_t)(seconds * 1000 + 0.5) : 0));
+    return 1 + push_state(L, &self->state);
 }
 
 static int close_load(lua_State *L)
 {
-    struct box *box = to_box(L);
-    if (box->load != NULL) load_close(box->load);
-    box->load = NULL;
-    return push_state(L, &box->state);
+    struct generator *self = check_generator(L);
+    if (self->load != NULL) load_close(self->load);
+    self->load = NULL;
+    return push_state(L, &self->state);
 }
 
 int luaopen_moonclave_load(lua_State *L)
@@ -274,7 +270,6 @@ int luaopen_moonclave_load(lua_State *L)
     };
     define_type(L, LOAD, methods);
     luaL_newlib(L, functions);
-    lua_pushliteral(L, LOAD_KEY);
-    lua_setfield(L, -2, "KEY");
+    set_text(L, "KEY", LOAD_KEY);
     return 1;
 }

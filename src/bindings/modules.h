@@ -1,4 +1,4 @@
-/* The modules: Lua finds each in its .so, the program's commands find them linked in (struct library_module). */
+/* The list of modules. A stock Lua finds each in its .so file. The program has them linked in (library_module). */
 #ifndef MOONCLAVE_BINDINGS_MODULES_H
 #define MOONCLAVE_BINDINGS_MODULES_H
 
@@ -6,7 +6,7 @@ struct lua_State;
 
 /* clang-format off */
 #define MODULE_TABLE(X) \
-    X(apivm) X(archive) X(channel) X(folders) X(fsm) X(load) X(policyvm) X(program) X(replica) X(secret) X(simcore) \
+    X(archive) X(channel) X(folders) X(fsm) X(load) X(program) X(replica) X(scripts) X(secret) X(simcore) \
     X(tty) X(workers)
 /* clang-format on */
 

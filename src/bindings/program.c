@@ -1,21 +1,28 @@
 /*
- * moonclave.program: what the commands in Lua need from the program.
+ * moonclave.program: what the commands in Lua need from the program and from the system.
  *
- *   settings() -> list                the table of base/types/settings.h: { name, initial, text = initial as people
- * write it, unit, scope = "node" or "cluster", help } setting(name, text) -> number     a setting's value, "64MiB" ->
- * 67108864; or nil and what is wrong format(name, number) -> text      the reverse; nil: there is no such setting
- *   check(values) -> true             of settings, name -> number; or nil and why they do not fit together
- *   address(text) -> host, port       of "127.0.0.1:5001" or "[::1]:5001"; nil: it is not an address
- *   event_types() -> names            of base/types/event.h
- *   judge(report) -> report         a node's report on its cluster, judged again (host/requests/health_report.h)
- *   nearest(wrong, names) -> name     the name that a mistyped one is closest to; nil: none is close
- *   folder(path) -> names             of the files in it, sorted; or nil and why it cannot be read
- *   make_folder(path) -> true         or nil, the reason, does something with that name exist
- *   temporary_folder(name) -> path    a new folder in $TMPDIR or /tmp; or nil and the reason
- *   ports(wanted) -> list             for each port of 127.0.0.1 { port }, or if it is taken { a free one, the reason }
- *   library(name, compiled) -> path   script/library.h: library_folder; raises an error if there is none
- *   path() -> text                    of the program that runs
- *   append(path, text) -> boolean     to a file that only its owner may read
+ *   settings() -> list               Returns the rows of base/types/settings.h as { name, initial, unit, help, text =
+ * the initial value as people write it, scope = "node" or "cluster" }. setting(name, text) -> number    Parses a
+ * setting's value: "64MiB" is 67108864. Fails with nil and the reason. format(name, number) -> text     Formats a
+ * setting's value. Returns nil if there is no such setting. check(values) -> true            Checks that settings {
+ * name = number } fit together. Fails with nil and the reason. address(text) -> host, port      Splits "127.0.0.1:5001"
+ * or "[::1]:5001". Returns nil if it is not an address. event_types() -> names           Returns the names of
+ * base/types/event.h. judge(report) -> report          Evaluates a node's health report again
+ * (host/requests/health_report.h). nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one,
+ * or nil if none is close. library(name, compiled) -> path  Calls library_folder (script/library.h), and raises its
+ * error. path() -> text                   Returns the path of the running program. protect_output(path) Turns SIGPIPE
+ * and SIGXFSZ into errors of `write`. Until the next call, SIGINT and SIGTERM remove the file at `path`, unless that is
+ * nil, before they end the program.
+ *
+ * These functions fail as those of `io` do, with nil, a message and errno:
+ *
+ *   folder(path) -> names            Returns the sorted names of the files in a folder.
+ *   make_folder(path) -> true        Creates a folder. errno is `EEXIST` if the name is taken.
+ *   temporary_folder(path) -> path   Creates a folder, and replaces the XXXXXX at the end of its path.
+ *   open_private(path, mode) -> file    Opens a file with the mode "w" or "a". Only its owner may read a new file.
+ *   sync(file) -> true               Makes the bytes of a file durable.
+ *   sync_parent(path) -> true        Makes the name of a file durable.
+ *   listen(port) -> file, port       Occupies a port of 127.0.0.1 until the file is closed. 0 takes any free port.
  */
 #include "base/types/event.h"
 #include "base/suggest.h"
@@ -25,7 +32,7 @@
 #include "bindings/modules.h"
 #include "raft/configuration.h"
 #include "script/library.h"
-#include "script/values.h"
+#include "store/store.h"
 
 #include <arpa/inet.h>
 #include <dirent.h>
@@ -33,14 +40,12 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <netinet/in.h>
-#include <stdio.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <unistd.h>
-
-#define PORTS_MAX 64
 
 static int settings(lua_State *L)
 {
@@ -56,7 +61,7 @@ static int settings(lua_State *L)
         set_text(L, "unit", rows[i].unit);
         set_text(L, "scope", rows[i].scope == SETTING_NODE ? "node" : "cluster");
         set_text(L, "help", rows[i].help);
-        lua_rawseti(L, -2, (int)i + 1);
+        append_item(L);
     }
     return 1;
 }
@@ -68,8 +73,7 @@ static int setting(lua_State *L)
     const char *name = luaL_checkstring(L, 1);
     settings_init(&values);
     if (settings_set_text(&values, name, luaL_checkstring(L, 2), &error) != ERROR_OK) return push_reason(L, error.text);
-    lua_pushinteger(L, (lua_Integer)settings_get(&values, settings_find(name)));
-    return 1;
+    return push_u64(L, settings_get(&values, settings_find(name)));
 }
 
 static int format(lua_State *L)
@@ -77,8 +81,7 @@ static int format(lua_State *L)
     const struct setting_row *row = settings_find(luaL_checkstring(L, 1));
     char text[SETTING_TEXT_MAX];
     if (row == NULL) return 0;
-    lua_pushstring(L, settings_format(row, (uint64_t)luaL_checkinteger(L, 2), text));
-    return 1;
+    return push_text(L, settings_format(row, (uint64_t)luaL_checkinteger(L, 2), text));
 }
 
 static int check(lua_State *L)
@@ -93,8 +96,7 @@ static int check(lua_State *L)
         code = settings_set(&values, luaL_checkstring(L, 2), (uint64_t)luaL_checkinteger(L, 3), &error);
     if (code == ERROR_OK) code = settings_check(&values, &error);
     if (code != ERROR_OK) return push_reason(L, error.text);
-    lua_pushboolean(L, true);
-    return 1;
+    return push_boolean(L, true);
 }
 
 static int address(lua_State *L)
@@ -112,7 +114,7 @@ static int event_types(lua_State *L)
     lua_createtable(L, EVENT_TYPES, 0);
     for (int i = 0; i < EVENT_TYPES; i++) {
         lua_pushstring(L, event_name((enum event_type)i));
-        lua_rawseti(L, -2, i + 1);
+        append_item(L);
     }
     return 1;
 }
@@ -121,17 +123,11 @@ static int judge(lua_State *L)
 {
     struct health_report *report = lua_newuserdatauv(L, sizeof *report, 0);
     struct buffer bytes = {0};
-    value_encode(L, 1, &bytes);
-    bool read = health_report_read(buffer_slice(&bytes), report);
-    buffer_clear(&bytes);
-    if (read) {
-        health_report_evaluate(report);
-        health_report_write(report, &bytes);
-        struct mp_reader reader = mp_reader_of(buffer_slice(&bytes));
-        value_push_data(L, &reader);
-    }
-    buffer_deinit(&bytes);
-    return read;
+    if (!health_report_read(push_encoded(L, 1), report)) return 0;
+    health_report_evaluate(report);
+    health_report_write(report, &bytes);
+    push_buffer(L, &bytes);
+    return push_data(L, check_slice(L, -1));
 }
 
 static int nearest(lua_State *L)
@@ -154,11 +150,11 @@ static int folder(lua_State *L)
 {
     struct dirent **entries;
     int count = scandir(luaL_checkstring(L, 1), &entries, NULL, alphasort);
-    if (count < 0) return push_reason(L, strerror(errno));
+    if (count < 0) return luaL_fileresult(L, false, NULL);
     lua_createtable(L, count, 0);
     for (int i = 0; i < count; i++) {
         lua_pushstring(L, entries[i]->d_name);
-        lua_rawseti(L, -2, i + 1);
+        append_item(L);
         free(entries[i]);
     }
     free(entries);
@@ -167,68 +163,87 @@ static int folder(lua_State *L)
 
 static int make_folder(lua_State *L)
 {
-    int problem = mkdir(luaL_checkstring(L, 1), 0777) == 0 ? 0 : errno;
-    if (problem != 0) push_reason(L, strerror(problem));
-    lua_pushboolean(L, problem == 0 || problem == EEXIST);
-    return problem == 0 ? 1 : 3;
+    return luaL_fileresult(L, mkdir(luaL_checkstring(L, 1), 0777) == 0, NULL);
 }
 
 static int temporary_folder(lua_State *L)
 {
-    const char *name = luaL_checkstring(L, 1), *above = getenv("TMPDIR");
     char path[PATH_MAX];
-    if (above == NULL || above[0] == 0) above = "/tmp";
-    if ((size_t)snprintf(path, sizeof path, "%s/moonclave-%s-XXXXXX", above, name) < sizeof path && mkdtemp(path)) {
-        lua_pushstring(L, path);
-        return 1;
-    }
-    return push_reason(L, lua_pushfstring(L, "%s: no folder can be created there: %s", above, strerror(errno)));
+    snprintf(path, sizeof path, "%s", luaL_checkstring(L, 1));
+    return mkdtemp(path) != NULL ? push_text(L, path) : luaL_fileresult(L, false, NULL);
 }
 
-/* Returns a socket that listens on *port of 127.0.0.1, or -1 with errno. Port 0 is replaced by a free one. */
-static int hold_port(uint16_t *port)
+static int close_file(lua_State *L)
 {
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(*port)};
+    return luaL_fileresult(L, fclose(((luaL_Stream *)lua_touserdata(L, 1))->f) == 0, NULL);
+}
+
+/* Pushes a file of Lua's `io`, which owns the descriptor. A negative descriptor is a failure. */
+static int push_file(lua_State *L, int descriptor)
+{
+    FILE *file = descriptor >= 0 ? fdopen(descriptor, "w") : NULL;
+    if (file == NULL) return luaL_fileresult(L, false, NULL);
+    *(luaL_Stream *)new_object(L, LUA_FILEHANDLE, sizeof(luaL_Stream), 0) = (luaL_Stream){file, close_file};
+    return 1;
+}
+
+static int open_private(lua_State *L)
+{
+    int mode = *luaL_checkstring(L, 2) == 'a' ? O_APPEND : O_TRUNC;
+    return push_file(L, open(luaL_checkstring(L, 1), O_WRONLY | O_CREAT | O_CLOEXEC | mode, 0600));
+}
+
+static int sync_file(lua_State *L)
+{
+    const luaL_Stream *stream = luaL_checkudata(L, 1, LUA_FILEHANDLE);
+    luaL_argcheck(L, stream->closef != NULL, 1, "the file is closed");
+    return luaL_fileresult(L, fflush(stream->f) == 0 && fsync(fileno(stream->f)) == 0, NULL);
+}
+
+static int sync_parent(lua_State *L)
+{
+    return luaL_fileresult(L, store_sync_parent(luaL_checkstring(L, 1)), NULL);
+}
+
+static int listen_on(lua_State *L)
+{
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons((uint16_t)luaL_checkinteger(L, 1))};
     address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     socklen_t size = sizeof address;
-    int on = 1;
-    int held = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    if (held < 0) return -1;
-    (void)setsockopt(held, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-    if (bind(held, (struct sockaddr *)&address, size) == 0 && listen(held, 1) == 0 &&
-        getsockname(held, (struct sockaddr *)&address, &size) == 0) {
-        *port = ntohs(address.sin_port);
-        return held;
-    }
-    int reason = errno;
-    close(held);
-    errno = reason;
-    return -1;
+    int descriptor = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0), results = push_file(L, descriptor);
+    if (results > 1) return results;
+    (void)setsockopt(descriptor, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
+    if (bind(descriptor, (struct sockaddr *)&address, size) != 0 || listen(descriptor, 1) != 0 ||
+        getsockname(descriptor, (struct sockaddr *)&address, &size) != 0)
+        return luaL_fileresult(L, false, NULL); /* The collector closes the socket. */
+    return 1 + push_u64(L, ntohs(address.sin_port));
 }
 
-/* All ports are held until the last one is chosen, so that none is chosen twice. */
-static int ports(lua_State *L)
+static const char *volatile partial; /* The registry keeps this string for the signal handler. */
+
+/* After the file is removed, the program ends as it would have without this handler. */
+static void remove_partial(int number)
 {
-    int held[PORTS_MAX], count = (int)luaL_len(L, 1);
-    luaL_argcheck(L, count <= PORTS_MAX, 1, "too many ports");
+    const char *path = partial;
+    if (path != NULL) unlink(path);
+    signal(number, SIG_DFL);
+    raise(number);
+}
+
+/* A signal that already has a handler does not end the program, and the caller removes the file itself. */
+static int protect_output(lua_State *L)
+{
+    static const int numbers[] = {SIGINT, SIGTERM};
     lua_settop(L, 1);
-    lua_createtable(L, count, 0);
-    for (int i = 0; i < count; i++) {
-        lua_geti(L, 1, i + 1);
-        uint16_t port = (uint16_t)lua_tointeger(L, -1);
-        held[i] = hold_port(&port);
-        const char *why = held[i] < 0 ? strerror(errno) : NULL;
-        if (why != NULL) port = 0, held[i] = hold_port(&port);
-        lua_createtable(L, 2, 0);
-        lua_pushinteger(L, port);
-        lua_seti(L, -2, 1);
-        lua_pushstring(L, why);
-        lua_seti(L, -2, 2);
-        lua_seti(L, 2, i + 1);
-        lua_pop(L, 1);
+    partial = lua_tostring(L, 1);
+    lua_setfield(L, LUA_REGISTRYINDEX, "moonclave.program.partial");
+    signal(SIGPIPE, SIG_IGN);
+    signal(SIGXFSZ, SIG_IGN);
+    for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
+        struct sigaction old;
+        if (sigaction(numbers[i], NULL, &old) == 0 && old.sa_handler == SIG_DFL) signal(numbers[i], remove_partial);
     }
-    for (int i = 0; i < count; i++) close(held[i]);
-    return 1;
+    return 0;
 }
 
 static int library(lua_State *L)
@@ -244,18 +259,7 @@ static int program_path(lua_State *L)
 {
     char path[PATH_MAX];
     ssize_t length = readlink("/proc/self/exe", path, sizeof path);
-    if (length <= 0 || (size_t)length == sizeof path) return 0;
-    lua_pushlstring(L, path, (size_t)length);
-    return 1;
-}
-
-static int append(lua_State *L)
-{
-    struct slice text = check_slice(L, 2);
-    int file = open(luaL_checkstring(L, 1), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-    lua_pushboolean(L, file >= 0 && write(file, text.data, text.size) == (ssize_t)text.size);
-    if (file >= 0) close(file);
-    return 1;
+    return length > 0 && (size_t)length < sizeof path ? push_slice(L, slice_of(path, (size_t)length)) : 0;
 }
 
 int luaopen_moonclave_program(lua_State *L)
@@ -272,12 +276,16 @@ int luaopen_moonclave_program(lua_State *L)
         {"folder", folder},
         {"make_folder", make_folder},
         {"temporary_folder", temporary_folder},
-        {"ports", ports},
+        {"open_private", open_private},
+        {"sync", sync_file},
+        {"sync_parent", sync_parent},
+        {"listen", listen_on},
         {"library", library},
         {"path", program_path},
-        {"append", append},
+        {"protect_output", protect_output},
         {NULL, NULL},
     };
     luaL_newlib(L, functions);
+    set_u64(L, "EEXIST", EEXIST);
     return 1;
 }

@@ -3,13 +3,13 @@
  * a running node, so sessions, settings, deploys and restores have the same outcomes. Entries are bytes (raft/entry.h).
  *
  *   new() -> replica
- *   place(parent, key) -> place       state/state.h; without arguments the root's
+ *   path_hash(parent, key) -> hash    Calls state_path_hash (state/state.h). Without arguments: the root's hash.
  *   replica:restore(meta, pieces)     Starts from a snapshot: its encoded meta, and a list of its bytes.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
  *   replica:apply(entry) -> outcome   { code, answer, bytes (of the answer), ran (the app was called), took_us,
- *                                     loaded (it brought an app), written = list of { place, key },
+ *                                     loaded (it brought an app), written = list of { path_hash, key },
  *                                     timers = list of { answer, body = { name, argument }, code, due, timer } }
- *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs. Nothing without an app.
+ *   replica:upgrade(bundle) -> from, to    Switches to another app, and ignores later DEPLOYs. Needs an app.
  *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
  *
  * Errors are raised as { code, message }.
@@ -24,8 +24,6 @@
 #include "script/values.h"
 #include "state/state.h"
 
-#include <inttypes.h>
-#include <stdio.h>
 #include <time.h>
 
 #define REPLICA "moonclave.replica"
@@ -37,15 +35,6 @@ struct replica {
     struct buffer fired;
     bool loaded, upgraded;
 };
-
-static void check_error(lua_State *L, const struct error *error)
-{
-    if (error->code == ERROR_OK) return;
-    lua_createtable(L, 0, 2);
-    set_text(L, "code", error_name(error->code));
-    set_text(L, "message", error->text);
-    lua_error(L);
-}
 
 /* ---- ports ---- */
 
@@ -123,7 +112,7 @@ static int free_replica(lua_State *L)
 static struct replica *check_replica(lua_State *L)
 {
     struct replica *replica = luaL_checkudata(L, 1, REPLICA);
-    check_error(L, &replica->error);
+    raise_if_failed(L, &replica->error);
     return replica;
 }
 
@@ -133,13 +122,13 @@ static int restore(lua_State *L)
     struct host *host = replica->host;
     struct raft_snapshot_meta meta;
     raft_snapshot_meta_decode(check_slice(L, 2), &meta, &replica->error);
-    check_error(L, &replica->error);
+    raise_if_failed(L, &replica->error);
     restore_begin(host, &meta);
     for (lua_Integer i = 1; restoring(host); i++) {
         struct host_snapshot_report report = {.token = host->restore->token};
         if (lua_geti(L, 3, i) != LUA_TNIL) report.bytes.bytes = check_slice(L, -1);
         restore_read(host, &report);
-        check_error(L, &replica->error);
+        raise_if_failed(L, &replica->error);
         lua_pop(L, 1);
     }
     return 0;
@@ -151,7 +140,7 @@ static struct raft_entry check_entry(lua_State *L)
     struct error error = {0};
     size_t size;
     raft_entry_decode(check_slice(L, 2), &entry, &size, &error);
-    check_error(L, &error);
+    raise_if_failed(L, &error);
     return entry;
 }
 
@@ -164,6 +153,7 @@ static int skip(lua_State *L)
     return 0;
 }
 
+/* Pushes a msgpack value. Nil, and bytes that are not a value, become null. */
 static void push_value(lua_State *L, struct slice bytes)
 {
     struct mp_reader reader = mp_reader_of(bytes);
@@ -173,22 +163,20 @@ static void push_value(lua_State *L, struct slice bytes)
     value_push_null(L);
 }
 
-/* Into a buffer: the caller's Lua must not collect garbage or raise an error inside a commit. */
-static void wrote(void *context, uint64_t place, const struct state_key *key)
+/* Notes a write in a buffer, because Lua must not collect garbage or raise an error inside a commit. */
+static void note_write(void *context, uint64_t path_hash, const struct state_key *key)
 {
     mp_write_array(context, key != NULL ? 2 : 1);
-    mp_write_integer(context, (int64_t)place);
+    mp_write_integer(context, (int64_t)path_hash);
     if (key != NULL)
         state_encode_value(key->is_string ? state_string(key->string) : state_integer(key->integer), context);
 }
 
+/* Sets a field to the list of the msgpack values that follow each other in `values`. */
 static void set_list(lua_State *L, const char *name, struct slice values)
 {
     lua_newtable(L);
-    if (values.size > 0) {
-        struct mp_reader reader = mp_reader_of(values);
-        for (lua_Integer i = 1; !mp_at_end(&reader) && value_push_data(L, &reader); i++) lua_rawseti(L, -2, i);
-    }
+    for (struct mp_reader reader = mp_reader_of(values); value_push_data(L, &reader);) append_item(L);
     lua_setfield(L, -2, name);
 }
 
@@ -198,13 +186,13 @@ static int apply(lua_State *L)
     struct host *host = replica->host;
     struct raft_entry entry = check_entry(L);
     struct buffer written = {0};
-    const struct state_observer observer = {wrote, &written};
+    const struct state_observer observer = {note_write, &written};
     if (entry.index != host->apply->applied + 1 || raft_entry_chain(&entry, host->apply->log_chain) != entry.chain)
         host_fail(host, ERROR_CORRUPT,
                   "entry %" PRIu64 " does not continue the state at index %" PRIu64
                   ": the backup is of another history, or the log is damaged",
                   entry.index, host->apply->applied);
-    check_error(L, &replica->error);
+    raise_if_failed(L, &replica->error);
     if (replica->upgraded && entry.type == RAFT_DEPLOY) entry.type = RAFT_NOOP;
     state_observe(fsm_state(replica->fsm), &observer);
     replica->loaded = false;
@@ -217,7 +205,7 @@ static int apply(lua_State *L)
     set_list(L, "timers", buffer_slice(&replica->fired));
     buffer_clear(&replica->fired);
     buffer_deinit(&written);
-    check_error(L, &replica->error);
+    raise_if_failed(L, &replica->error);
     while (host->apply->sweeps) restore_sweep(host);
     set_text(L, "code", error_name(code));
     set_u64(L, "took_us", took_us);
@@ -237,7 +225,7 @@ static int upgrade(lua_State *L)
     struct error error = {0};
     if (!host->apply->app_loaded) return 0;
     error.code = machine_upgrade(&host->machine, &host->system->entry, check_slice(L, 2), &versions, &error);
-    check_error(L, &error);
+    raise_if_failed(L, &error);
     replica->upgraded = true;
     lua_pushinteger(L, versions.from);
     lua_pushinteger(L, versions.to);
@@ -268,23 +256,19 @@ static int get(lua_State *L)
 
 static int hash(lua_State *L)
 {
-    char text[17];
-    snprintf(text, sizeof text, "%016" PRIx64, host_applied(check_replica(L)->host).state_hash);
-    lua_pushstring(L, text);
-    return 1;
+    return push_hex(L, host_applied(check_replica(L)->host).state_hash);
 }
 
-static int place(lua_State *L)
+static int path_hash(lua_State *L)
 {
     bool root = lua_isnone(L, 1);
     struct state_key key = root ? state_key_integer(0) : check_key(L, 2);
-    lua_pushinteger(L, (lua_Integer)state_path_hash((uint64_t)lua_tointeger(L, 1), root ? NULL : &key));
-    return 1;
+    return push_u64(L, state_path_hash((uint64_t)lua_tointeger(L, 1), root ? NULL : &key));
 }
 
 int luaopen_moonclave_replica(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"new", new_replica}, {"place", place}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"new", new_replica}, {"path_hash", path_hash}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
         {"restore", restore}, {"skip", skip}, {"apply", apply},       {"upgrade", upgrade},
         {"get", get},         {"hash", hash}, {"__gc", free_replica}, {NULL, NULL},

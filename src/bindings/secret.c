@@ -1,16 +1,15 @@
 /*
- * moonclave.secret: the cluster's secret and its tokens (secure/secret.h), for commands.
+ * moonclave.secret: the cluster's secret and its tokens (secure/secret.h), for commands. `path` names a file of
+ * secrets, of which the first is used. Functions that fail return nil, the error's code and its text.
  *
- *   make() -> text                        a new secret. If stdout is a file, only its owner may use it from now on
- *   operator(path) -> text                proof that the bearer has the secret in this file; nil, code, text
- *   token(path, role, name, until) -> text    a token from the first secret of the file; until: seconds since 1970.
- *                                         nil, code, text if there is no such secret, role or name
+ *   make() -> text                            Makes a secret. If stdout is a file, makes that file private.
+ *   operator(path) -> text                    Returns the token that proves that its bearer has the secret.
+ *   token(path, role, name, until) -> text    Returns a token that is valid until this time, in seconds since 1970.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
 #include "secure/secret.h"
 
-#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -20,11 +19,9 @@ static int make(lua_State *L)
     struct stat output;
     if (fstat(STDOUT_FILENO, &output) == 0 && S_ISREG(output.st_mode)) (void)fchmod(STDOUT_FILENO, S_IRUSR | S_IWUSR);
     secret_make(text);
-    lua_pushstring(L, text);
-    return 1;
+    return push_text(L, text);
 }
 
-/* Uses the first secret in the file. */
 static int push_token(lua_State *L, const char *path, const char *identity)
 {
     struct secrets secrets;
@@ -34,8 +31,7 @@ static int push_token(lua_State *L, const char *path, const char *identity)
     if (secrets_read(path, &secrets, &error) != ERROR_OK) return push_failure(L, &error);
     secrets_credential(&secrets, identity, &credential);
     token_write(&credential, text);
-    lua_pushstring(L, text);
-    return 1;
+    return push_text(L, text);
 }
 
 static int token(lua_State *L)
@@ -45,15 +41,13 @@ static int token(lua_State *L)
     struct error error;
     char identity[ACCESS_IDENTITY_MAX + 1];
     snprintf(access.name, sizeof access.name, "%s", lua_tostring(L, 3));
-    if (!role_from_name(check_slice(L, 2), &access.role)) {
+    if (!role_from_name(check_slice(L, 2), &access.role))
         error_set(&error, ERROR_USAGE, "a role is read, write, operate or admin");
-        return push_failure(L, &error);
-    }
-    if (!access_name_valid(name) || !access_identity(&access, identity)) {
+    else if (!access_name_valid(name) || !access_identity(&access, identity))
         error_set(&error, ERROR_USAGE, "a name is 1 to %d letters, digits, - and _", ACCESS_NAME_MAX);
-        return push_failure(L, &error);
-    }
-    return push_token(L, luaL_checkstring(L, 1), identity);
+    else
+        return push_token(L, luaL_checkstring(L, 1), identity);
+    return push_failure(L, &error);
 }
 
 static int operator(lua_State *L)

@@ -1,23 +1,23 @@
 /*
  * moonclave.workers: child processes that send messages, for work that uses every core and may die of an assert.
  *
- *   start(function(send) ... end) -> worker   forks; the child runs the function, which sends messages by send(bytes)
- *   run(file, words, shares) -> worker        forks; the child runs the program `file` with these words, its name
- *                                             first. Its standard input ends when this process ends, and Ctrl-C does
- *                                             not reach it; with `shares` it uses the terminal instead
- *   worker:take() -> the next message; nil: none has arrived
- *   worker:ended() -> nil while it runs or sends; then { status= or signal=, noise= what it printed }
- *   worker:printed() -> what a program has printed since the last call
- *   worker:terminate()  sends SIGTERM;  worker:kill()
- *   wait(workers, seconds)  until one of them has sent or printed something, or has ended
- *   asked() -> the signal that has asked this process to end since the last call: SIGINT, SIGTERM or SIGHUP; or nil.
- *                       From the first call on these signals, and SIGPIPE, have no other effect
- *   cores() -> the number of processors
+ *   start(function(send) ... end) -> worker   Forks. The child runs the function, which sends messages by send(bytes).
+ *   run(file, words, terminal) -> worker      Forks. The child runs the program `file` with these words, its name
+ * first. Its standard input ends when this process ends, and Ctrl-C does not reach it. If `terminal` is true, the child
+ * uses the terminal instead. wait(workers, seconds)   Waits until one of the workers has sent or printed something, or
+ * has ended. take_signal() -> number  Returns SIGINT, SIGTERM or SIGHUP, if one has arrived since the last call. From
+ * the first call on, these signals and SIGPIPE have no other effect. cores() -> number        Returns the number of
+ * processors.
  *
- * A worker is killed when it is collected. The output of functions only goes into `noise`, of which the last 16 KiB are
- * kept. A message is its length (4 bytes, little-endian) and its bytes.
+ *   worker:take() -> bytes   Returns the next message, or nil if none has arrived.
+ *   worker:ended() -> table  Returns nil while the child runs or sends, and then { status or signal, output }.
+ *   worker:printed() -> text Returns what a program has printed since the last call.
+ *   worker:terminate()       Sends SIGTERM.
+ *   worker:kill()            Sends SIGKILL, and waits for the end.
+ *
+ * A worker is killed when it is collected. Of the output of a function, only the last 16 KiB are kept. A message is its
+ * length (4 bytes, little-endian) and its bytes.
  */
-#include "base/buffer.h"
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
 
@@ -25,7 +25,6 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <signal.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
@@ -35,20 +34,20 @@
 #define WORKER      "moonclave.worker"
 #define HEADER      4
 #define WORKERS_MAX 256
-#define NOISE_KEPT  16384
+#define OUTPUT_KEPT 16384
 #define WORDS_MAX   128
 
 struct worker {
-    pid_t pid;           /* 0: reaped */
-    int messages, noise; /* the pipes; -1: at their end */
-    bool is_program;     /* all of its output is kept */
+    pid_t pid;            /* 0: reaped */
+    int messages, output; /* the pipes; -1: at their end */
+    bool is_program;      /* all of its output is kept */
     struct buffer arrived, printed;
     size_t taken; /* bytes of `arrived` already handed out */
     int wait_status;
 };
 
 static int send_fd; /* in a child: its end of the pipe for messages */
-static volatile sig_atomic_t asked_by;
+static volatile sig_atomic_t caught_signal;
 
 /* ---- the child ---- */
 
@@ -74,17 +73,17 @@ static int child_send(lua_State *L)
     return 0;
 }
 
-static void print_into(int noise)
+static void print_into(int output)
 {
-    dup2(noise, STDOUT_FILENO);
-    dup2(noise, STDERR_FILENO);
-    close(noise);
+    dup2(output, STDOUT_FILENO);
+    dup2(output, STDERR_FILENO);
+    close(output);
 }
 
-static void run_function(lua_State *L, int messages, int noise)
+static void run_function(lua_State *L, int messages, int output)
 {
     prctl(PR_SET_PDEATHSIG, SIGKILL); /* other children have the parent's end of the pipe, too */
-    print_into(noise);
+    print_into(output);
     send_fd = messages;
     lua_pushvalue(L, 1);
     lua_pushcfunction(L, child_send);
@@ -94,8 +93,8 @@ static void run_function(lua_State *L, int messages, int noise)
     _exit(status == LUA_OK ? 0 : 1);
 }
 
-/* One of the pipes is open while the program runs: `noise` or, if it has the terminal, `messages`. */
-static void run_program(lua_State *L, int messages, int noise)
+/* One of the pipes is open while the program runs: `output` or, if it has the terminal, `messages`. */
+static void run_program(lua_State *L, int messages, int output)
 {
     const char *words[WORDS_MAX + 1] = {0};
     for (int i = 0; i < WORDS_MAX && lua_geti(L, 2, i + 1) == LUA_TSTRING; i++) words[i] = lua_tostring(L, -1);
@@ -105,7 +104,7 @@ static void run_program(lua_State *L, int messages, int noise)
     } else {
         setsid();
         dup2((int)lua_tointeger(L, 4), STDIN_FILENO);
-        print_into(noise);
+        print_into(output);
     }
     execv(lua_tostring(L, 1), (char **)(uintptr_t)words);
     fprintf(stderr, "%s cannot be run: %s\n", lua_tostring(L, 1), strerror(errno));
@@ -126,31 +125,30 @@ static void close_end(int *fd)
     *fd = -1;
 }
 
-static int start_child(lua_State *L, void (*child)(lua_State *L, int messages, int noise))
+static int start_child(lua_State *L, void (*child)(lua_State *L, int messages, int output))
 {
-    struct worker *worker = lua_newuserdatauv(L, sizeof *worker, 0);
-    *worker = (struct worker){.messages = -1, .noise = -1};
-    luaL_setmetatable(L, WORKER);
-    int messages[2], noise[2];
+    struct worker *worker = new_object(L, WORKER, sizeof *worker, 0);
+    *worker = (struct worker){.messages = -1, .output = -1};
+    int messages[2], output[2];
     if (pipe2(messages, O_CLOEXEC) != 0) return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
-    if (pipe2(noise, O_CLOEXEC) != 0) {
+    if (pipe2(output, O_CLOEXEC) != 0) {
         close(messages[0]), close(messages[1]);
         return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
     }
     fflush(NULL);
     pid_t pid = fork();
     if (pid == 0) {
-        close(messages[0]), close(noise[0]);
-        child(L, messages[1], noise[1]);
+        close(messages[0]), close(output[0]);
+        child(L, messages[1], output[1]);
     }
     int reason = errno;
-    close(messages[1]), close(noise[1]);
+    close(messages[1]), close(output[1]);
     worker->messages = messages[0];
-    worker->noise = noise[0];
+    worker->output = output[0];
     if (pid < 0) return luaL_error(L, "no child process can be started: %s", strerror(reason));
     worker->pid = pid;
     fcntl(worker->messages, F_SETFL, O_NONBLOCK);
-    fcntl(worker->noise, F_SETFL, O_NONBLOCK);
+    fcntl(worker->output, F_SETFL, O_NONBLOCK);
     return 1;
 }
 
@@ -163,7 +161,8 @@ static int start(lua_State *L)
 
 static int run(lua_State *L)
 {
-    static int input[2] = {-1, -1}; /* of all programs: nothing is written into it, and it ends with this process */
+    /* All programs share this pipe. It stays empty, and ends with this process. */
+    static int input[2] = {-1, -1};
     luaL_checkstring(L, 1);
     luaL_checktype(L, 2, LUA_TTABLE);
     luaL_argcheck(L, luaL_len(L, 2) <= WORDS_MAX, 2, "too many words");
@@ -189,7 +188,7 @@ static void read_pipe(int *fd, struct buffer *into)
         buffer_reserve(into, 65536);
         ssize_t got = read(*fd, into->data + into->size, into->capacity - into->size);
         if (got < 0 && errno == EINTR) continue;
-        if (got < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) return;
+        if (got < 0 && errno == EAGAIN) return;
         if (got <= 0)
             close_end(fd);
         else
@@ -200,9 +199,9 @@ static void read_pipe(int *fd, struct buffer *into)
 static void pump(struct worker *worker)
 {
     read_pipe(&worker->messages, &worker->arrived);
-    read_pipe(&worker->noise, &worker->printed);
-    if (!worker->is_program && worker->printed.size > 2 * NOISE_KEPT)
-        buffer_consume(&worker->printed, worker->printed.size - NOISE_KEPT);
+    read_pipe(&worker->output, &worker->printed);
+    if (!worker->is_program && worker->printed.size > 2 * OUTPUT_KEPT)
+        buffer_consume(&worker->printed, worker->printed.size - OUTPUT_KEPT);
 }
 
 static int take(lua_State *L)
@@ -224,23 +223,21 @@ static int take(lua_State *L)
 static int printed(lua_State *L)
 {
     struct worker *worker = to_worker(L, 1);
-    push_slice(L, buffer_slice(&worker->printed));
-    buffer_clear(&worker->printed);
-    return 1;
+    return push_buffer(L, &worker->printed);
 }
 
 static int ended(lua_State *L)
 {
     struct worker *worker = to_worker(L, 1);
-    if (worker->messages >= 0 || worker->noise >= 0) return 0;
+    if (worker->messages >= 0 || worker->output >= 0) return 0;
     if (worker->pid > 0) reap(worker);
     lua_newtable(L);
     if (WIFSIGNALED(worker->wait_status))
         set_u64(L, "signal", (uint64_t)WTERMSIG(worker->wait_status));
     else
         set_u64(L, "status", (uint64_t)WEXITSTATUS(worker->wait_status));
-    size_t size = worker->printed.size, cut = size > NOISE_KEPT ? size - NOISE_KEPT : 0;
-    set_slice(L, "noise", slice_of(worker->printed.data + cut, size - cut));
+    size_t size = worker->printed.size, cut = size > OUTPUT_KEPT ? size - OUTPUT_KEPT : 0;
+    set_slice(L, "output", slice_of(worker->printed.data + cut, size - cut));
     return 1;
 }
 
@@ -266,7 +263,7 @@ static int collect(lua_State *L)
     struct worker *worker = to_worker(L, 1);
     stop(L);
     close_end(&worker->messages);
-    close_end(&worker->noise);
+    close_end(&worker->output);
     buffer_deinit(&worker->arrived);
     buffer_deinit(&worker->printed);
     return 0;
@@ -284,7 +281,7 @@ static int wait_for(lua_State *L)
         lua_geti(L, 1, i);
         const struct worker *worker = to_worker(L, -1);
         if (worker->messages >= 0) polls[count++] = (struct pollfd){.fd = worker->messages, .events = POLLIN};
-        if (worker->noise >= 0) polls[count++] = (struct pollfd){.fd = worker->noise, .events = POLLIN};
+        if (worker->output >= 0) polls[count++] = (struct pollfd){.fd = worker->output, .events = POLLIN};
         lua_pop(L, 1);
     }
     if (count > 0) (void)poll(polls, count, timeout_ms);
@@ -298,10 +295,10 @@ static int wait_for(lua_State *L)
 
 static void note_signal(int number)
 {
-    asked_by = number;
+    caught_signal = number;
 }
 
-static int asked(lua_State *L)
+static int take_signal(lua_State *L)
 {
     static const int numbers[] = {SIGINT, SIGTERM, SIGHUP};
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
@@ -309,8 +306,8 @@ static int asked(lua_State *L)
         sigaction(numbers[i], &action, NULL);
     }
     signal(SIGPIPE, SIG_IGN);
-    int number = asked_by;
-    asked_by = 0;
+    int number = caught_signal;
+    caught_signal = 0;
     lua_pushinteger(L, number);
     return number != 0;
 }
@@ -318,8 +315,7 @@ static int asked(lua_State *L)
 static int cores(lua_State *L)
 {
     long count = sysconf(_SC_NPROCESSORS_ONLN);
-    lua_pushinteger(L, count > 0 ? count : 1);
-    return 1;
+    return push_u64(L, count > 0 ? (uint64_t)count : 1);
 }
 
 int luaopen_moonclave_workers(struct lua_State *L)
@@ -329,7 +325,8 @@ int luaopen_moonclave_workers(struct lua_State *L)
         {"kill", stop}, {"__gc", collect},    {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"start", start}, {"run", run}, {"wait", wait_for}, {"asked", asked}, {"cores", cores}, {NULL, NULL},
+        {"start", start}, {"run", run}, {"wait", wait_for}, {"take_signal", take_signal},
+        {"cores", cores}, {NULL, NULL},
     };
     define_type(L, WORKER, methods);
     luaL_newlib(L, functions);

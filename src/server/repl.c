@@ -51,7 +51,7 @@ static void run_slice(void *context)
 
 struct repl *repl_new(struct connection *connection)
 {
-    const struct console_ports ports = {.context = connection->server, .state = state_of, .tell = write_report};
+    const struct console_ports ports = {.context = connection->server, .state = state_of, .get_report = write_report};
     struct repl *repl = memory_alloc(sizeof *repl);
     *repl = (struct repl){{.run = run_slice, .context = repl}, connection, .console = console_new(&ports)};
     return repl;

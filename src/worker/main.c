@@ -265,7 +265,7 @@ static void load(struct slice body)
         .submit = submit,
         .relay = relay,
         .respond = respond,
-        .tell = tell,
+        .get_report = tell,
         .sleep = sleep_for,
         .fetch = fetch,
         .forget = forget,

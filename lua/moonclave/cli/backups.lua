@@ -10,6 +10,8 @@ local program = require "moonclave.program"
 local M = {}
 
 local PIECE_S, PIECE_BYTES = 60.0, 262144
+local HISTORY_HEAD, HISTORY_MAGIC = "<c4i8", "mcH1" -- and the checksum of the history, which follows a backup
+local DISK_FULL = { [27] = "EFBIG", [28] = "ENOSPC", [122] = "EDQUOT" }
 local DRAWN_S, BAR = 0.1, 24
 
 -- 1234567 as "1.2 MB".
@@ -43,6 +45,57 @@ function M.progress(cluster, what, total)
   })
 end
 
+-- The bytes that go between a backup and its history.
+function M.history_head(bytes) return HISTORY_HEAD:pack(HISTORY_MAGIC, archive.checksum(bytes)) end
+
+-- The history that follows the backup of a finished reader; nil if there is none.
+function M.history(reader)
+  local rest = reader:rest()
+  return rest ~= "" and rest:sub(HISTORY_HEAD:packsize() + 1) or nil
+end
+
+-- Checks the whole backup after its last byte. Returns what is in it; or nil, an error code and a text.
+function M.finish(reader)
+  local about, code, text = reader:finish()
+  if not about then return nil, code, text end
+  local rest, offset = reader:rest()
+  if rest == "" or rest:sub(1, HISTORY_HEAD:packsize()) == M.history_head(M.history(reader)) then return about end
+  local is_history = #rest >= HISTORY_HEAD:packsize() and HISTORY_HEAD:unpack(rest) == HISTORY_MAGIC
+  return nil, "corrupt", ("at byte %d: %s"):format(offset, is_history and
+    "its history is damaged or cut short; the bytes before it are a complete backup" or "there are bytes after its end")
+end
+
+-- Opens a backup file for writing; "-" is standard output. The file is called PATH.partial until keep() has made it
+-- durable. It is removed if it is closed before that, or if a signal ends the program.
+function M.create(path)
+  local partial, file = path ~= "-" and path .. ".partial" or nil, io.stdout
+  local function check(name, done, why, number)
+    if done then return done end
+    fail(DISK_FULL[number] and "disk_full" or "io_error", "%s cannot be written: %s%s", name or "stdout", why,
+      DISK_FULL[number] and ": the partial file is removed; free some space, or choose another place" or "")
+  end
+  if partial then file = check(partial, program.open_private(partial, "w")) end
+  program.protect_output(partial)
+  file:setvbuf "no"
+  local function keep()
+    if not partial then return end
+    check(partial, program.sync(file))
+    check(path, os.rename(partial, path))
+    partial = nil
+    program.protect_output(nil)
+    file:close()
+    check(path, program.sync_parent(path))
+  end
+  local function discard()
+    if not partial then return end
+    program.protect_output(nil)
+    file:close()
+    os.remove(partial)
+  end
+  return setmetatable({ keep = keep, write = function(_, bytes) check(partial, file:write(bytes)) end },
+    { __close = discard })
+end
+
 -- The cluster with one fixed node: a node keeps the backup that it makes for one connection.
 function M.one_node(cluster)
   if cluster.address or cluster.target then return cluster end
@@ -61,7 +114,7 @@ function M.fetch(cluster, options)
   while true do
     local bytes = node:call("backup/read", nil, PIECE_S)
     local sound, code, text = reader:feed(bytes)
-    if sound and bytes == "" then sound, code, text = reader:finish() end
+    if sound and bytes == "" then sound, code, text = M.finish(reader) end
     if not sound then fail(code, "what the node sent is damaged: %s", text) end
     if bytes == "" then return reader, sound, done end
     if options.keep then options.keep(bytes) end
@@ -97,7 +150,7 @@ function M.read(cluster, path)
   M.each_piece(cluster, "checking", path, function(bytes)
     if bytes then return reader:feed(bytes) end
     local code, text
-    about, code, text = reader:finish()
+    about, code, text = M.finish(reader)
     return about, code, text
   end)
   return reader, about
@@ -123,7 +176,7 @@ function M.verify(cluster, path)
   for i, member in ipairs(about.members) do
     members[i] = ("%s %s%s"):format(member.id, member.address, member.role == "learner" and " (learner)" or "")
   end
-  local past = reader:history()
+  local past = M.history(reader)
   about.history = past and history.decode(past):range(about.index)
   return about, table.concat({
     path .. ": a complete backup, all checksums and hashes match",

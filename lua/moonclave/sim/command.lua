@@ -116,7 +116,7 @@ local function write_page(options, app, seed, trim)
     workers.wait({ worker }, 1)
     html, ending = html or worker:take(), worker:ended()
   end
-  if not html then return fail(SCRIPT, "--trace: the run was aborted: " .. ending.noise) end
+  if not html then return fail(SCRIPT, "--trace: the run was aborted: " .. ending.output) end
   local file, why = io.open(options.trace, "wb")
   if not file then return fail(74, ("--trace: %s: give another path"):format(why)) end
   file:write(html)

@@ -10,7 +10,7 @@ local M = {}
 
 local function process_ended(ending)
   local how = ending.signal and "by signal " .. ending.signal or "with status " .. ending.status
-  local noise = ending.noise:gsub("%s+$", "")
+  local noise = ending.output:gsub("%s+$", "")
   return {
     invariant = "process_ended", time_us = 0, step = 0,
     detail = ("the process ended %s%s"):format(how, noise ~= "" and ":\n" .. noise or ""),

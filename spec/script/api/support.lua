@@ -1,6 +1,6 @@
 -- The node as the API VM sees it, played by a spec: requests are collected, replies given when the spec says so.
 local base = require "native.base"
-local apivm = require "moonclave.apivm"
+local apivm = require "native.apivm"
 
 local M = {}
 M.__index = M

@@ -1,6 +1,6 @@
 -- Numbers and texts that must not depend on the processor, the C library or Lua's release.
 local fsm = require "native.machine"
-local policyvm = require "moonclave.policyvm"
+local policyvm = require "native.policyvm"
 local shell = require "support.shell"
 local support = require "script.fsm.support"
 

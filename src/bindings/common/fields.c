@@ -3,6 +3,10 @@
  */
 #include "bindings/common/fields.h"
 
+#include "script/values.h"
+
+#include <string.h>
+
 void define_type(lua_State *L, const char *name, const luaL_Reg *methods)
 {
     luaL_newmetatable(L, name);
@@ -12,16 +16,70 @@ void define_type(lua_State *L, const char *name, const luaL_Reg *methods)
     lua_pop(L, 1);
 }
 
-struct slice check_slice(lua_State *L, int argument)
+void *new_object(lua_State *L, const char *type, size_t size, int user_values)
 {
-    size_t size;
-    const char *bytes = luaL_checklstring(L, argument, &size);
-    return slice_of(bytes, size);
+    void *object = memset(lua_newuserdatauv(L, size, user_values), 0, size);
+    luaL_setmetatable(L, type);
+    return object;
 }
 
-void push_slice(lua_State *L, struct slice slice)
+void set_value_constructors(lua_State *L)
 {
-    lua_pushlstring(L, slice.size ? (const char *)slice.data : "", slice.size);
+    value_push_object_function(L);
+    lua_setfield(L, -2, "object");
+    value_push_null(L);
+    lua_setfield(L, -2, "null");
+}
+
+struct slice check_slice(lua_State *L, int argument)
+{
+    luaL_checkstring(L, argument);
+    return value_text(L, argument);
+}
+
+int push_u64(lua_State *L, uint64_t value)
+{
+    lua_pushinteger(L, (lua_Integer)value);
+    return 1;
+}
+
+int push_boolean(lua_State *L, bool value)
+{
+    lua_pushboolean(L, value);
+    return 1;
+}
+
+int push_text(lua_State *L, const char *text)
+{
+    lua_pushstring(L, text);
+    return 1;
+}
+
+int push_slice(lua_State *L, struct slice slice)
+{
+    value_push_text(L, slice);
+    return 1;
+}
+
+int push_hex(lua_State *L, uint64_t value)
+{
+    char text[17];
+    snprintf(text, sizeof text, "%016" PRIx64, value);
+    return push_text(L, text);
+}
+
+int push_data(lua_State *L, struct slice bytes)
+{
+    struct mp_reader reader = mp_reader_of(bytes);
+    return value_push_data(L, &reader) ? 1 : luaL_error(L, "these bytes are not a value");
+}
+
+struct slice push_encoded(lua_State *L, int at)
+{
+    struct buffer bytes = {0};
+    value_encode(L, at, &bytes);
+    push_buffer(L, &bytes);
+    return value_text(L, -1);
 }
 
 int push_buffer(lua_State *L, struct buffer *buffer)
@@ -44,6 +102,20 @@ int push_failure(lua_State *L, const struct error *error)
     lua_pushstring(L, error_name(error->code));
     lua_pushstring(L, error->text);
     return 3;
+}
+
+void raise_if_failed(lua_State *L, const struct error *error)
+{
+    if (error->code == ERROR_OK) return;
+    lua_createtable(L, 0, 2);
+    set_text(L, "code", error_name(error->code));
+    set_text(L, "message", error->text);
+    lua_error(L);
+}
+
+void append_item(lua_State *L)
+{
+    lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
 }
 
 uint64_t field_u64(lua_State *L, int table, const char *name)
@@ -112,9 +184,14 @@ void set_text(lua_State *L, const char *name, const char *value)
 
 void set_hex(lua_State *L, const char *name, uint64_t value)
 {
-    char text[17];
-    snprintf(text, sizeof text, "%016" PRIx64, value);
-    set_text(L, name, text);
+    push_hex(L, value);
+    lua_setfield(L, -2, name);
+}
+
+void set_data(lua_State *L, const char *name, struct slice bytes)
+{
+    push_data(L, bytes);
+    lua_setfield(L, -2, name);
 }
 
 void check_fields(lua_State *L, int table, const struct field *field, void *object)

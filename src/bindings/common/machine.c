@@ -21,7 +21,7 @@ struct machine_entry check_entry(lua_State *L, int at)
     return entry;
 }
 
-struct box *to_box(lua_State *L, int at)
+struct machine_object *check_machine(lua_State *L, int at)
 {
     return luaL_checkudata(L, at, MACHINE);
 }
@@ -42,14 +42,6 @@ int push_error(lua_State *L, enum error_code code, const struct error *error)
     lua_pushstring(L, error_name(code));
     lua_pushstring(L, code ? error->text : NULL);
     return 2;
-}
-
-struct slice push_encoded(lua_State *L, int at)
-{
-    struct buffer bytes = {0};
-    value_encode(L, at, &bytes);
-    push_buffer(L, &bytes);
-    return check_slice(L, -1);
 }
 
 int push_reply(lua_State *L, enum error_code code, struct buffer *reply)

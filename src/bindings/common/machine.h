@@ -12,23 +12,21 @@
 
 #define MACHINE "moonclave.fsm.machine"
 
-struct box {
+struct machine_object {
     struct fsm *fsm;
     struct machine machine;
-    struct buffer logged;
+    struct buffer logged; /* lines that `logged` has not returned yet */
 };
 
 extern const struct field machine_entry_fields[];
 
-struct box *to_box(lua_State *L, int at);
+struct machine_object *check_machine(lua_State *L, int at);
 /* Reads an entry from a table. Without a table, the entry has index 1 and term 1. */
 struct machine_entry check_entry(lua_State *L, int at);
 /* Sets the settings of a new cluster, and then those of the table {name = value}, if there is one. */
 void read_settings(lua_State *L, int at, struct settings *settings);
 /* Pushes and returns the body of a request. Its name is at `at`, and its arguments, if any, come next. */
 struct slice check_body(lua_State *L, int at);
-/* Pushes and returns the msgpack bytes of the value at `at`. */
-struct slice push_encoded(lua_State *L, int at);
 
 /* Pushes the name of the code, and the error's text or nil. */
 int push_error(lua_State *L, enum error_code code, const struct error *error);

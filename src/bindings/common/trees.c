@@ -16,14 +16,14 @@ void trees_deinit(struct trees *trees)
     system_deinit(&trees->system);
 }
 
-static enum error_code trees_fail(const struct trees *trees, const struct error *why, struct error *error)
+static enum error_code fail(const struct trees *trees, const struct error *why, struct error *error)
 {
     static const char *const names[] = {"the system's tree", "the sessions", "the app's state", "its end"};
     return error_set(error, why->code, "%s: %.400s", names[trees->stage], why->text);
 }
 
 /* Checks a tree that is complete, and begins the next one. */
-static enum error_code trees_turn(struct trees *trees, struct error *error)
+static enum error_code finish_tree(struct trees *trees, struct error *error)
 {
     struct system *system = &trees->system;
     struct settings settings;
@@ -54,14 +54,14 @@ enum error_code trees_feed(struct trees *trees, struct slice bytes, struct error
         size_t used = 0;
         code = trees->stage == TREES_END ? error_set(&why, ERROR_CORRUPT, "there are more bytes after it")
                                          : state_restore_feed(trees->tree, bytes, &used, &why);
-        if (code == ERROR_OK && state_restore_whole(trees->tree)) code = trees_turn(trees, &why);
+        if (code == ERROR_OK && state_restore_whole(trees->tree)) code = finish_tree(trees, &why);
         bytes = slice_of(bytes.data + used, bytes.size - used);
     }
-    return code == ERROR_OK ? code : trees_fail(trees, &why, error);
+    return code == ERROR_OK ? code : fail(trees, &why, error);
 }
 
 enum error_code trees_finish(const struct trees *trees, struct error *error)
 {
     const struct error why = {ERROR_CORRUPT, "it ends in the middle"};
-    return trees->stage == TREES_END ? ERROR_OK : trees_fail(trees, &why, error);
+    return trees->stage == TREES_END ? ERROR_OK : fail(trees, &why, error);
 }

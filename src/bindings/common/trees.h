@@ -12,10 +12,10 @@
 struct trees {
     const struct raft_snapshot_meta *meta; /* borrowed */
     enum { TREES_SYSTEM, TREES_SESSIONS, TREES_STATE, TREES_END } stage;
-    struct state_restore *tree; /* of the stage */
+    struct state_restore *tree; /* The tree that is being read. */
     struct system system;
     struct system_restored restored;
-    struct state *state; /* empty if the app did not load */
+    struct state *state; /* Stays empty if the app did not load. */
 };
 
 void trees_init(struct trees *trees, const struct raft_snapshot_meta *meta);

@@ -20,11 +20,8 @@ static const char *const moment_formats[MOMENT_KINDS] = {
     [MOMENT_violation] = "nt", [MOMENT_snapshot] = "n#t",  [MOMENT_compacted] = "n#",  [MOMENT_restored] = "n#h",
 };
 
-/* What each type of message says, beside the term. */
-#define ROW(member) \
-    { \
-#member, FIELD_PLAIN(struct raft_message, member) \
-    }
+/* The fields of each type of message, besides the term. */
+#define ROW(member) FIELD_ROW(struct raft_message, member)
 static const struct field moment_messages[][8] = {
     [RAFT_REQUEST_VOTE] = {ROW(request_vote.pre), ROW(request_vote.last_index), ROW(request_vote.last_term)},
     [RAFT_VOTE] = {ROW(vote.pre), ROW(vote.granted)},
@@ -41,10 +38,7 @@ static const struct field moment_messages[][8] = {
 };
 #undef ROW
 
-#define ROW(member) \
-    { \
-#member, FIELD_PLAIN(struct sim_node_state, member) \
-    }
+#define ROW(member) FIELD_ROW(struct sim_node_state, member)
 static const struct field moment_states[] = {
     ROW(up),   ROW(role),    ROW(term),      ROW(vote),      ROW(leader),     ROW(commit), ROW(applied),
     ROW(last), ROW(durable), ROW(disk_term), ROW(disk_last), ROW(disk_queue), {0},
@@ -70,7 +64,7 @@ static void push_half_hash(lua_State *L, uint64_t hash)
     lua_pushstring(L, text);
 }
 
-/* A Raft message's type, term and fields. For any other packet: 0 and the packet's name. */
+/* Pushes a Raft message's type, term and fields. For any other packet, pushes 0 and the packet's name. */
 static void push_message(lua_State *L, const struct sim_moment *moment)
 {
     const struct raft_message *message = moment->message;
@@ -87,7 +81,7 @@ static void push_message(lua_State *L, const struct sim_moment *moment)
     if (message->type == RAFT_APPEND) push_number(L, append->entry_count ? append->entries[0].term : 0);
 }
 
-/* For each field that has changed its place in `moment_states`, and the new value. */
+/* Pushes, for each field that has changed, its index in `moment_states` and its new value. */
 static void push_state_changes(lua_State *L, const struct sim_moment *moment)
 {
     for (const struct field *field = moment_states; field->name; field++) {
@@ -107,13 +101,13 @@ static void push_request(lua_State *L, const struct sim_moment_request *request)
     push_number(L, request->invoked_us);
 }
 
-/* For each node a number: bit k is set if it does not hear node k. */
+/* Pushes a number for each node, in which bit k is set if the node does not receive from node k. */
 static void push_cut(lua_State *L, const struct sim_moment *moment)
 {
     for (unsigned to = 0; to < SIM_NODES_MAX; to++) {
-        uint64_t deaf = 0;
-        for (unsigned from = 0; from < SIM_NODES_MAX; from++) deaf |= (uint64_t)moment->cut[from][to] << from;
-        push_number(L, deaf);
+        uint64_t blocked = 0;
+        for (unsigned from = 0; from < SIM_NODES_MAX; from++) blocked |= (uint64_t)moment->cut[from][to] << from;
+        push_number(L, blocked);
     }
 }
 
@@ -161,7 +155,7 @@ int push_moment_names(lua_State *L)
         lua_rawseti(L, -2, 1);
         lua_pushstring(L, moment_formats[i]);
         lua_rawseti(L, -2, 2);
-        lua_rawseti(L, -2, i + 1);
+        append_item(L);
     }
     lua_newtable(L);
     for (size_t i = 1; i < sizeof types / sizeof *types; i++) {

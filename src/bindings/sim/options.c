@@ -9,24 +9,27 @@
 
 #include <string.h>
 
+static const char *const consistencies[] = {"linearizable", "lease", "stale", NULL};
+
 /* ---- callbacks ---- */
 
-/* Runs `call` with the box's options at index 1 and `arguments` at 2. false: this or an earlier callback failed. */
-static bool box_protected(struct box *box, lua_CFunction call, void *arguments)
+/* Runs `call` with the simulation's options at index 1 and `arguments` at 2. Returns false if this
+ * callback or an earlier one has failed. */
+static bool call_protected(struct simulation *self, lua_CFunction call, void *arguments)
 {
-    lua_State *L = box->L;
-    if (!L || box->failed) return false;
+    lua_State *L = self->L;
+    if (!L || self->failed) return false;
     lua_checkstack(L, 8);
     lua_pushcfunction(L, call);
-    lua_getiuservalue(L, 1, BOX_OPTIONS);
+    lua_getiuservalue(L, 1, USER_OPTIONS);
     lua_pushlightuserdata(L, arguments);
     if (lua_pcall(L, 2, 0, 0) == LUA_OK) return true;
-    lua_setiuservalue(L, 1, BOX_FAILURE);
-    box->failed = true;
+    lua_setiuservalue(L, 1, USER_FAILURE);
+    self->failed = true;
     return false;
 }
 
-struct box_next {
+struct next_call {
     unsigned client;
     uint64_t random;
     struct sim_ask *ask;
@@ -34,18 +37,12 @@ struct box_next {
     bool asks;
 };
 
-static enum consistency box_consistency(lua_State *L, int at)
-{
-    static const char *const names[] = {"linearizable", "lease", "stale", NULL};
-    return (enum consistency)luaL_checkoption(L, at, "linearizable", names);
-}
-
-void box_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask)
+void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask)
 {
     static const char *const kinds[] = {"command", "query", NULL};
     lua_settop(L, at + 4);
     ask->kind = (enum request_kind)luaL_checkoption(L, at, NULL, kinds);
-    ask->consistency = box_consistency(L, at + 3);
+    ask->consistency = (enum consistency)luaL_checkoption(L, at + 3, "linearizable", consistencies);
     lua_Integer timeout = luaL_optinteger(L, at + 4, 0);
     luaL_argcheck(L, timeout >= 0 && timeout <= UINT32_MAX, at + 4, "milliseconds");
     ask->timeout_ms = (uint32_t)timeout;
@@ -59,37 +56,29 @@ void box_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *as
     ask->body = buffer_slice(body);
 }
 
-static int box_call_next(lua_State *L)
+static int call_next(lua_State *L)
 {
-    struct box_next *next = lua_touserdata(L, 2);
+    struct next_call *next = lua_touserdata(L, 2);
     lua_getfield(L, 1, "next");
     lua_pushinteger(L, next->client);
     lua_pushinteger(L, (lua_Integer)next->random);
     lua_call(L, 2, 5);
     if (!lua_toboolean(L, 3)) return 0;
-    box_check_ask(L, 3, next->body, next->ask);
+    simulation_check_ask(L, 3, next->body, next->ask);
     next->asks = true;
     return 0;
 }
 
-static bool box_next(void *context, unsigned client, uint64_t random, struct sim_ask *ask)
+static bool on_next(void *context, unsigned client, uint64_t random, struct sim_ask *ask)
 {
-    struct box *box = context;
-    struct box_next next = {.client = client, .random = random, .ask = ask, .body = &box->ask};
-    return box_protected(box, box_call_next, &next) && next.asks;
+    struct simulation *self = context;
+    struct next_call next = {.client = client, .random = random, .ask = ask, .body = &self->ask};
+    return call_protected(self, call_next, &next) && next.asks;
 }
 
-void set_value(lua_State *L, const char *name, struct slice bytes)
-{
-    struct mp_reader reader = mp_reader_of(bytes);
-    if (!value_push_data(L, &reader)) luaL_error(L, "%s is not a value", name);
-    lua_setfield(L, -2, name);
-}
-
-static void box_push_operation(lua_State *L, const struct sim_operation *operation)
+static void push_operation(lua_State *L, const struct sim_operation *operation)
 {
     static const char *const outcomes[] = {"unknown", "ok", "failed", "unknown"}; /* by enum sim_outcome */
-    static const char *const consistencies[] = {"linearizable", "lease", "stale"};
     lua_createtable(L, 0, 14);
     set_u64(L, "number", operation->number);
     set_u64(L, "client", operation->client + 1u);
@@ -102,10 +91,10 @@ static void box_push_operation(lua_State *L, const struct sim_operation *operati
     struct slice name, arguments;
     if (mp_read_array(&reader, &two) && mp_read_string(&reader, &name) && mp_skip(&reader, &arguments)) {
         set_slice(L, "name", name);
-        set_value(L, "arguments", arguments);
+        set_data(L, "arguments", arguments);
     }
     set_text(L, "outcome", outcomes[operation->outcome]);
-    if (operation->reply.size > 0) set_value(L, operation->code == ERROR_OK ? "result" : "error", operation->reply);
+    if (operation->reply.size > 0) set_data(L, operation->code == ERROR_OK ? "result" : "error", operation->reply);
     set_u64(L, "invoked_us", operation->invoked_us);
     set_u64(L, "returned_us", operation->returned_us);
     if (query && operation->outcome == OUTCOME_ANSWERED) set_u64(L, "time", operation->time_ms);
@@ -113,51 +102,51 @@ static void box_push_operation(lua_State *L, const struct sim_operation *operati
         set_u64(L, "index", operation->index);
 }
 
-static int box_call_ended(lua_State *L)
+static int call_ended(lua_State *L)
 {
     lua_getfield(L, 1, "ended");
     if (lua_isnil(L, -1)) return 0;
-    box_push_operation(L, lua_touserdata(L, 2));
+    push_operation(L, lua_touserdata(L, 2));
     lua_call(L, 1, 0);
     return 0;
 }
 
-static void box_ended(void *context, const struct sim_operation *operation)
+static void on_ended(void *context, const struct sim_operation *operation)
 {
-    box_protected(context, box_call_ended, (void *)(uintptr_t)operation);
+    call_protected(context, call_ended, (void *)(uintptr_t)operation);
 }
 
 /* A call of a function of the options that returns nothing: its name and its arguments. */
-struct box_news {
+struct notification {
     const char *name;
     size_t count;
-    struct box_word {
+    struct argument {
         const char *text; /* null: the number */
         uint64_t number;
-    } words[4];
+    } arguments[4];
 };
 
-static int box_call_news(lua_State *L)
+static int call_notification(lua_State *L)
 {
-    const struct box_news *news = lua_touserdata(L, 2);
-    lua_getfield(L, 1, news->name);
-    for (size_t i = 0; i < news->count; i++) {
-        if (news->words[i].text)
-            lua_pushstring(L, news->words[i].text);
+    const struct notification *notification = lua_touserdata(L, 2);
+    lua_getfield(L, 1, notification->name);
+    for (size_t i = 0; i < notification->count; i++) {
+        if (notification->arguments[i].text)
+            lua_pushstring(L, notification->arguments[i].text);
         else
-            lua_pushinteger(L, (lua_Integer)news->words[i].number);
+            lua_pushinteger(L, (lua_Integer)notification->arguments[i].number);
     }
-    lua_call(L, (int)news->count, 0);
+    lua_call(L, (int)notification->count, 0);
     return 0;
 }
 
-static void box_applied(void *context, uint64_t number, uint64_t index, uint64_t time_ms)
+static void on_applied(void *context, uint64_t number, uint64_t index, uint64_t time_ms)
 {
-    struct box_news news = {"applied", 3, {{NULL, number}, {NULL, index}, {NULL, time_ms}}};
-    box_protected(context, box_call_news, &news);
+    struct notification notification = {"applied", 3, {{NULL, number}, {NULL, index}, {NULL, time_ms}}};
+    call_protected(context, call_notification, &notification);
 }
 
-struct box_state {
+struct state_call {
     uint64_t index;
     struct slice state;
     char *why;
@@ -166,38 +155,37 @@ struct box_state {
 };
 
 /* state(index, state) -> true, or false and why */
-static int box_call_state(lua_State *L)
+static int call_state(lua_State *L)
 {
-    struct box_state *call = lua_touserdata(L, 2);
-    struct mp_reader reader = mp_reader_of(call->state);
+    struct state_call *call = lua_touserdata(L, 2);
     lua_getfield(L, 1, "state");
     lua_pushinteger(L, (lua_Integer)call->index);
-    if (!value_push_data(L, &reader)) return luaL_error(L, "the state is not a value");
+    push_data(L, call->state);
     lua_call(L, 2, 2);
     call->holds = lua_toboolean(L, -2);
     if (!call->holds) snprintf(call->why, call->why_size, "%s", luaL_tolstring(L, -1, NULL));
     return 0;
 }
 
-static bool box_state(void *context, uint64_t index, struct slice state, char *why, size_t why_size)
+static bool on_state(void *context, uint64_t index, struct slice state, char *why, size_t why_size)
 {
-    struct box_state call = {.index = index, .state = state, .why = why, .why_size = why_size, .holds = true};
-    return !box_protected(context, box_call_state, &call) || call.holds;
+    struct state_call call = {.index = index, .state = state, .why = why, .why_size = why_size, .holds = true};
+    return !call_protected(context, call_state, &call) || call.holds;
 }
 
-static void box_struck(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what)
+static void on_struck(void *context, uint64_t number, const char *kind, uint64_t at_us, const char *what)
 {
-    struct box_news news = {"struck", 4, {{NULL, number}, {kind, 0}, {NULL, at_us}, {what, 0}}};
-    box_protected(context, box_call_news, &news);
+    struct notification notification = {"struck", 4, {{NULL, number}, {kind, 0}, {NULL, at_us}, {what, 0}}};
+    call_protected(context, call_notification, &notification);
 }
 
-static void box_deployed(void *context, uint64_t at_us, uint64_t index)
+static void on_deployed(void *context, uint64_t at_us, uint64_t index)
 {
-    struct box_news news = {"deployed", 2, {{NULL, at_us}, {NULL, index}}};
-    box_protected(context, box_call_news, &news);
+    struct notification notification = {"deployed", 2, {{NULL, at_us}, {NULL, index}}};
+    call_protected(context, call_notification, &notification);
 }
 
-static int box_call_moment(lua_State *L)
+static int call_moment(lua_State *L)
 {
     lua_getfield(L, 1, "moment");
     push_moment(L, lua_touserdata(L, 2));
@@ -205,27 +193,27 @@ static int box_call_moment(lua_State *L)
     return 0;
 }
 
-static void box_moment(void *context, const struct sim_moment *moment)
+static void on_moment(void *context, const struct sim_moment *moment)
 {
-    box_protected(context, box_call_moment, (void *)(uintptr_t)moment);
+    call_protected(context, call_moment, (void *)(uintptr_t)moment);
 }
 
-static void box_trace(void *context, const char *line)
+static void on_trace(void *context, const char *line)
 {
-    struct box *box = context;
-    if (box->file) {
-        fprintf(box->file, "%s\n", line);
-        fflush(box->file);
+    struct simulation *self = context;
+    if (self->file) {
+        fprintf(self->file, "%s\n", line);
+        fflush(self->file);
         return;
     }
-    buffer_append_text(&box->lines, line);
-    buffer_append_byte(&box->lines, '\n');
+    buffer_append_text(&self->lines, line);
+    buffer_append_byte(&self->lines, '\n');
 }
 
 /* ---- options ---- */
 
-/* A list of numbers from the options; owned by the caller. */
-static uint32_t *box_numbers(lua_State *L, int table, const char *name, size_t *count)
+/* Copies a list of numbers from the options. The caller owns the copy. */
+static uint32_t *copy_numbers(lua_State *L, int table, const char *name, size_t *count)
 {
     uint32_t *numbers = NULL;
     *count = 0;
@@ -242,68 +230,65 @@ static uint32_t *box_numbers(lua_State *L, int table, const char *name, size_t *
     return numbers;
 }
 
-static bool box_has(lua_State *L, int table, const char *name)
+static bool has_field(lua_State *L, int table, const char *name)
 {
     bool has = lua_getfield(L, table, name) != LUA_TNIL;
     lua_pop(L, 1);
     return has;
 }
 
-static void box_read_workload(lua_State *L, struct box *box)
+static void read_workload(lua_State *L, struct simulation *self)
 {
-    bool manual = box->options.manual;
-    if (!box_has(L, 2, "next") && !manual) return;
-    box->workload = (struct sim_workload){
-        .context = box,
-        .next = box_next,
-        .ended = box_ended,
-        .applied = box_has(L, 2, "applied") ? box_applied : NULL,
-        .state = box_has(L, 2, "state") ? box_state : NULL,
+    bool manual = self->options.manual;
+    if (!has_field(L, 2, "next") && !manual) return;
+    self->workload = (struct sim_workload){
+        .context = self,
+        .next = on_next,
+        .ended = on_ended,
+        .applied = has_field(L, 2, "applied") ? on_applied : NULL,
+        .state = has_field(L, 2, "state") ? on_state : NULL,
         .state_every = field_u64(L, 2, "state_every"),
     };
-    box->options.workload = &box->workload;
+    self->options.workload = &self->workload;
 }
 
-static void box_read_numbers(lua_State *L, struct sim_options *options)
+static void read_numbers(lua_State *L, struct sim_options *options)
 {
-#define ROW(name, member) \
-    { \
-        name, FIELD_PLAIN(struct sim_options, member) \
-    }
+#define AT(member) FIELD_PLAIN(struct sim_options, member)
     static const struct field fields[] = {
-        ROW("seed", seed),
-        ROW("nodes", nodes),
-        ROW("clients", clients),
-        ROW("duration_us", safety_us),
-        ROW("state_bytes_max", state_bytes_max),
-        ROW("steps", steps_max),
-        ROW("outcome_only", outcome_only),
-        ROW("poison", poison),
-        ROW("copies", copies),
-        ROW("late", late),
-        ROW("divergence", divergence),
-        ROW("manual", manual),
-        ROW("restores", restores),
-        ROW("kinds", trim.kinds),
-        ROW("calm", trim.calm),
-        ROW("only_faults", trim.only_faults),
-        ROW("only_asks", trim.only_asks),
-        ROW("next_bundle", next),
+        {"seed", AT(seed)},
+        {"nodes", AT(nodes)},
+        {"clients", AT(clients)},
+        {"duration_us", AT(safety_us)},
+        {"state_bytes_max", AT(state_bytes_max)},
+        {"steps", AT(steps_max)},
+        {"outcome_only", AT(outcome_only)},
+        {"poison", AT(poison)},
+        {"copies", AT(copies)},
+        {"late", AT(late)},
+        {"divergence", AT(divergence)},
+        {"manual", AT(manual)},
+        {"restores", AT(restores)},
+        {"kinds", AT(trim.kinds)},
+        {"calm", AT(trim.calm)},
+        {"only_faults", AT(trim.only_faults)},
+        {"only_asks", AT(trim.only_asks)},
+        {"next_bundle", AT(next)},
         {0},
     };
-#undef ROW
+#undef AT
     check_fields(L, 2, fields, options);
     if (options->nodes > SIM_NODES_MAX) luaL_error(L, "nodes: 1 to %d, or nil to draw", SIM_NODES_MAX);
     if (options->clients > SIM_CLIENTS_MAX) luaL_error(L, "clients: 1 to %d, or nil to draw", SIM_CLIENTS_MAX);
-    if (box_has(L, 2, "deploys"))
+    if (has_field(L, 2, "deploys"))
         options->deploys = field_boolean(L, 2, "deploys") ? SIM_DEPLOYS_ALWAYS : SIM_DEPLOYS_NONE;
     options->disk = strcmp(field_text(L, 2, "disk"), "sqlite") == 0 ? SIM_DISK_SQLITE : SIM_DISK_MODEL;
     static const char *const policies[] = {"", "none", "script", "dice"};
     while (options->policy < 3 && strcmp(field_text(L, 2, "policy"), policies[options->policy]) != 0) options->policy++;
 }
 
-/* The app's bundle: given as bytes, or read from a path. */
-static void box_read_app(lua_State *L, struct box *box)
+/* Reads the app's bundle, which is given as bytes or as a path. */
+static void read_app(lua_State *L, struct simulation *self)
 {
     struct slice bundle = field_slice(L, 2, "bundle");
     const char *app = field_text(L, 2, "app");
@@ -320,36 +305,36 @@ static void box_read_app(lua_State *L, struct box *box)
     } else {
         return;
     }
-    box->options.bundle = check_slice(L, -1);
-    lua_setiuservalue(L, 1, BOX_BUNDLE);
+    self->options.bundle = check_slice(L, -1);
+    lua_setiuservalue(L, 1, USER_BUNDLE);
 }
 
-static void box_read_trace(lua_State *L, struct box *box)
+static void read_trace(lua_State *L, struct simulation *self)
 {
     lua_getfield(L, 2, "trace");
     if (lua_toboolean(L, -1)) {
         const char *path = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : NULL;
-        if (path && !(box->file = fopen(path, "w"))) luaL_error(L, "cannot write the trace to %s", path);
-        box->options.trace = box_trace;
+        if (path && !(self->file = fopen(path, "w"))) luaL_error(L, "cannot write the trace to %s", path);
+        self->options.trace = on_trace;
     }
     lua_pop(L, 1);
 }
 
-void box_read_options(lua_State *L, struct box *box)
+void simulation_read_options(lua_State *L, struct simulation *self)
 {
-    struct sim_options *options = &box->options;
-    box_read_numbers(L, options);
-    box_read_app(L, box);
-    options->context = box;
-    if (box_has(L, 2, "deployed")) options->deployed = box_deployed;
-    box->faults = box_numbers(L, 2, "faults", &options->trim.fault_count);
-    box->asks = box_numbers(L, 2, "asks", &options->trim.ask_count);
-    options->trim.faults = box->faults;
-    options->trim.asks = box->asks;
-    box_read_workload(L, box);
+    struct sim_options *options = &self->options;
+    read_numbers(L, options);
+    read_app(L, self);
+    options->context = self;
+    if (has_field(L, 2, "deployed")) options->deployed = on_deployed;
+    self->faults = copy_numbers(L, 2, "faults", &options->trim.fault_count);
+    self->asks = copy_numbers(L, 2, "asks", &options->trim.ask_count);
+    options->trim.faults = self->faults;
+    options->trim.asks = self->asks;
+    read_workload(L, self);
     if (options->divergence && !sim_extension) luaL_error(L, "divergence is only for Moonclave's own specs");
     if (!options->workload && !sim_extension) luaL_error(L, "an app is missing: app = \"examples/kv\"");
-    if (box_has(L, 2, "struck")) options->struck = box_struck;
-    if (box_has(L, 2, "moment")) options->moment = box_moment;
-    box_read_trace(L, box);
+    if (has_field(L, 2, "struck")) options->struck = on_struck;
+    if (has_field(L, 2, "moment")) options->moment = on_moment;
+    read_trace(L, self);
 }

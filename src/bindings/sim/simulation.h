@@ -1,9 +1,9 @@
 /*
- * A part of simcore.c: a box is a simulated cluster as a Lua object. The object's user values hold the options table,
- * whose functions the simulator calls, and the app's bundle, so that an unused box is collected even if its functions
- * refer to it.
+ * A simulated cluster as a Lua object, shared by simcore.c and the files of this folder. The object's user values hold
+ * the options table, whose functions the simulator calls, and the app's bundle. So an unused simulation is collected
+ * even if its functions refer to it.
  *
- * Callbacks run inside calls of the box's methods, which keep the box at stack index 1. An error in a callback must not
+ * Callbacks run inside the object's methods, which keep the object at stack index 1. An error in a callback must not
  * jump through the simulator. It is caught, the simulation goes on without further callbacks, and the method raises the
  * error at its end.
  */
@@ -13,14 +13,14 @@
 #include "bindings/common/fields.h"
 #include "sim/sim.h"
 
-#define SIM_BOX "moonclave.sim.box"
+#define SIMULATION "moonclave.simcore.simulation"
 
-enum { BOX_OPTIONS = 1, BOX_BUNDLE, BOX_FAILURE, BOX_VALUES = BOX_FAILURE };
+enum { USER_OPTIONS = 1, USER_BUNDLE, USER_FAILURE, USER_VALUES = USER_FAILURE };
 
-struct box {
+struct simulation {
     struct sim *sim; /* null: finished */
     lua_State *L;    /* of the running method; null: no callbacks */
-    bool failed;     /* a callback has raised an error: BOX_FAILURE */
+    bool failed;     /* a callback has raised an error: USER_FAILURE */
     struct sim_options options;
     struct sim_workload workload;
     uint32_t *faults, *asks; /* owned */
@@ -31,11 +31,9 @@ struct box {
 
 /* ---- options.c ---- */
 /* Reads the options at stack index 2 into the simulation at index 1, and installs the callbacks. */
-void box_read_options(lua_State *L, struct box *box);
+void simulation_read_options(lua_State *L, struct simulation *self);
 /* Reads kind, name, arguments [, consistency [, timeout_ms]] from index `at` on. The request's body is in `body`. */
-void box_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask);
-/* Sets a field of the table on top to the msgpack value in `bytes`. */
-void set_value(lua_State *L, const char *name, struct slice bytes);
+void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_ask *ask);
 
 /* ---- moments.c ---- */
 /* Pushes the moment's time, step and kind, and then the values of its format. */

@@ -24,7 +24,8 @@ struct api_ports {
     void (*submit)(void *context, uint64_t request_id, const struct request *request);
     /* The one answer to an exchange that api_serve began; borrowed for the call. */
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
-    void (*tell)(void *context, const char *what, struct buffer *out); /* "status", "members", "config": a value */
+    void (*get_report)(void *context, const char *what,
+                       struct buffer *out); /* "status", "members", "config": a value */
     /* From JSON text to one msgpack value. BAD_REQUEST with the position. */
     enum error_code (*json_decode)(struct slice json, struct buffer *out, struct error *error);
     void (*log)(void *context, enum log_level level, const char *text);

@@ -296,7 +296,7 @@ static int tell(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     buffer_clear(&api->scratch);
-    api->ports.tell(api->ports.context, lua_tostring(L, lua_upvalueindex(1)), &api->scratch);
+    api->ports.get_report(api->ports.context, lua_tostring(L, lua_upvalueindex(1)), &api->scratch);
     struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
     if (!value_push(L, &reader)) return luaL_error(L, "the node gave no answer");
     return 1;

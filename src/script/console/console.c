@@ -70,7 +70,7 @@ static int tell(lua_State *L)
 {
     struct console *console = console_of(L);
     struct buffer bytes = {0};
-    console->ports.tell(console->ports.context, lua_tostring(L, lua_upvalueindex(1)), &bytes);
+    console->ports.get_report(console->ports.context, lua_tostring(L, lua_upvalueindex(1)), &bytes);
     struct mp_reader reader = mp_reader_of(buffer_slice(&bytes));
     bool limited = console->heap.limited;
     console->heap.limited = false; /* an error would leak the bytes */

@@ -25,8 +25,8 @@ struct state;
 
 struct console_ports {
     void *context;
-    const struct state *(*state)(void *context);                       /* null: there is no state yet */
-    void (*tell)(void *context, const char *what, struct buffer *out); /* "status", "members": a value */
+    const struct state *(*state)(void *context);                             /* null: there is no state yet */
+    void (*get_report)(void *context, const char *what, struct buffer *out); /* "status", "members": a value */
 };
 
 struct console *console_new(const struct console_ports *ports); /* copies */

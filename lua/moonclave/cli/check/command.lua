@@ -73,7 +73,7 @@ local function check_loading(bundle, files, findings)
   elseif not kept_outside(text, findings) then
     findings[#findings + 1] = finding_of("fsm.lua", "loading", (text:gsub("^fsm%.lua: ", "")))
   end
-  local function log(_, line)
+  local function log(line)
     if line:find "^api%.lua: nothing reads" then findings[#findings + 1] = finding_of("api.lua", "unread", line) end
   end
   source.load_scripts(bundle, EMPTY_MAP, code == "ok" and machine:names() or nil, { log = log }, function(file, why)

@@ -1,10 +1,9 @@
 -- Checks an app's source: compiles each file and applies the rules; and loads api.lua and policy.lua. For `moonclave
 -- check` and `moonclave deploy`.
 local channel = require "moonclave.channel"
-local apivm = require "moonclave.apivm"
 local fsm = require "moonclave.fsm"
 local names = require "moonclave.sim.names"
-local policyvm = require "moonclave.policyvm"
+local scripts = require "moonclave.scripts"
 local rules = require "moonclave.cli.check.rules"
 
 local M = {}
@@ -93,20 +92,17 @@ function M.lines(files)
   return lines
 end
 
-local nothing = function() end
-
 ---Loads api.lua, with its start(config), and policy.lua, each in the VM that runs it on a node.
 ---@param bundle string
 ---@param config string      msgpack
 ---@param served? table     the names of the app's commands and queries, from machine:names(); nil: not known
----@param ports table        functions for api.lua meanwhile (log and others), as moonclave.apivm takes them
+---@param ports table        log(text), and optionally status(), members() and config(), which return msgpack
 ---@param problem fun(file: string, why: string)  called for a file that does not load
 function M.load_scripts(bundle, config, served, ports, problem)
-  local host = apivm.new(setmetatable(ports, { __index = function() return nothing end }))
-  local fine, _, why = host:load(bundle, config, served and channel.pack(served))
-  host:close()
+  local function node(what, text) return ports[what] and ports[what](text) end
+  local fine, _, why = scripts.check_api(bundle, config, served and channel.pack(served) or "", node)
   if not fine then problem("api.lua", why) end
-  fine, _, why = policyvm.check(bundle)
+  fine, _, why = scripts.check_policy(bundle)
   if not fine then problem("policy.lua", why) end
 end
 

@@ -1,12 +1,9 @@
-local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local flags = require "moonclave.cli.shell.flags"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
-
-local function check_written(done, code, text) return done or terminal.fail(code, "%s", text) end
 
 return {
   summary = "write the cluster's state to a file",
@@ -43,18 +40,18 @@ Exit code 70: the file is damaged.
   end,
   run = function(options, cluster)
     local path = options[1]
-    local file <close> = check_written(archive.write(path))
+    local file <close> = backups.create(path)
     local node, past = backups.one_node(cluster), nil
     local _ <close>, about, size = backups.fetch(node, { what = "backup", consistency = options.consistency,
-      timeout = options.timeout, keep = function(bytes) check_written(file:write(bytes)) end })
+      timeout = options.timeout, keep = function(bytes) file:write(bytes) end })
     if options.history then
       past = history.fetch(node)
-      local head = archive.history_head(past.bytes)
-      check_written(file:write(head))
-      check_written(file:write(past.bytes))
+      local head = backups.history_head(past.bytes)
+      file:write(head)
+      file:write(past.bytes)
       about.history, size = past:range(about.index), size + #head + #past.bytes
     end
-    check_written(file:keep())
+    file:keep()
     local text = ("%s: index %d, %s, %s"):format(path == "-" and "backup" or path, about.index, backups.items(about),
       backups.bytes(size)) .. (past and "; history: " .. about.history or "")
     if path ~= "-" then return about, text end

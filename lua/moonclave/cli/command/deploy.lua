@@ -45,7 +45,7 @@ end
 -- Adds to `list` why api.lua and policy.lua do not load. `names`: of the new version's commands and queries.
 local function look_at_scripts(found, cluster, config, names, list)
   local function packed(method) return function() return channel.pack(cluster:call(method)) end end
-  local function log(_, line)
+  local function log(line)
     if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
   end
   local ports = { status = packed "status", members = packed "members", config = packed "config", log = log }

@@ -90,7 +90,7 @@ commands, queries, timers, handlers and tasks. If the new version does not load,
     local show = shows.new(options[1], io.stdout)
     local self = setmetatable({ options = options, show = show, reload = reloads.new(options[1], show) }, dev)
     while not (self.reload:is_saved() and self:loads()) do
-      if workers.asked() or show.closed then return end
+      if workers.take_signal() or show.closed then return end
       cluster.sleep(0.05)
     end
     self.ports, self.http_ports = setup.choose_ports(options)

@@ -17,7 +17,8 @@ local TYPES = {
 local function fail(text, ...) error({ code = "io_error", message = text:format(...) }, 0) end
 
 local function make_folder(path)
-  local made, why, exists = program.make_folder(path)
+  local made, why, number = program.make_folder(path)
+  local exists = number == program.EEXIST
   if exists then flags.usage("%s exists already: choose another name, or remove it", path) end
   if not made then fail("%s cannot be created: %s", path, why) end
 end

@@ -21,7 +21,7 @@ local PASSES = { timeout = true, commit_unknown = true, unavailable = false, shu
 -- attempts, so an answer that has arrived counts.
 local function ask(job, ...)
   while true do
-    if workers.asked() then
+    if workers.take_signal() then
       return nil, { code = "unavailable", message = "interrupted: the cluster is as it was" }
     end
     local left = job.heard + job.timeout - channel.clock()

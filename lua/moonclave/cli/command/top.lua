@@ -42,7 +42,7 @@ end
 -- Ctrl-C ends the waiting.
 local function order(top, doing, id, give)
   tell(top, ("%s %s ..."):format(doing, id))
-  local done, err = tty.guard(give)
+  local done, err = tty.interruptible(give)
   if err == tty.interrupted then err = "stopped waiting; it may still be done" end
   tell(top, ("%s %s: %s"):format(doing, id, done and "done" or type(err) == "table" and err.message or err))
 end

@@ -103,7 +103,7 @@ function reload:listen()
   if not ending then return end
   if self.deploying or ending.status ~= 0 then
     self:hear(self.deploying and "refused" or "finding", ("the app ended the process that tried it (%s) %s"):format(
-      ending.signal and "signal " .. ending.signal or "exit code " .. ending.status, ending.noise))
+      ending.signal and "signal " .. ending.signal or "exit code " .. ending.status, ending.output))
   end
   self.child = nil
 end

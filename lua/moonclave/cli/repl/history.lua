@@ -35,7 +35,8 @@ end
 
 -- false: the file cannot be written.
 function M.append(path, text)
-  return path ~= nil and program.append(path, escape(text) .. "\n")
+  local file <close> = path and program.open_private(path, "a")
+  return file and file:write(escape(text) .. "\n") and file:flush() and true or false
 end
 
 return M

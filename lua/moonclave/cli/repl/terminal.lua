@@ -91,14 +91,14 @@ local function run_lua(console, text)
   local session = console.session
   if session.client.closed then console.reconnect() end -- the last attempt to replace the client failed
   local began = channel.clock()
-  local whole, ok, results = tty.guard(session.evaluate, session, text)
+  local whole, ok, results = tty.interruptible(session.evaluate, session, text)
   local seconds = channel.clock() - began
   if not whole then
     if ok == tty.interrupted then return cancelled(console) end
     return complain(console, { err = ok })
   end
   if ok then
-    local shown, problem = tty.guard(show, console, results, seconds)
+    local shown, problem = tty.interruptible(show, console, results, seconds)
     if not shown and problem ~= tty.interrupted then complain(console, { err = problem }) end
   elseif results.err == tty.interrupted then
     cancelled(console)
@@ -110,7 +110,7 @@ end
 local function run(console, text)
   local name, rest = reader.command(text)
   if name then
-    local ok, err = tty.guard(commands.run, console, name, rest)
+    local ok, err = tty.interruptible(commands.run, console, name, rest)
     if not ok and err == tty.interrupted then return cancelled(console) end
     if not ok then complain(console, { err = err }) end
     return

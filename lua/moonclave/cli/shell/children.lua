@@ -126,7 +126,7 @@ end
 -- ---- the loop ----
 
 function children:turn()
-  local asked, all = workers.asked(), { self.repl }
+  local asked, all = workers.take_signal(), { self.repl }
   self.asked = asked or self.asked
   if asked and self.kill_at then
     self:each "kill" -- asked twice
@@ -164,7 +164,7 @@ function M.run(plan)
   local self = setmetatable(plan, children)
   local no_colour = os.getenv "NO_COLOR" or ""
   self.colour, self.status, self.running = tty.isatty(1) and no_colour == "", 0, #self.nodes
-  self.asked = workers.asked()
+  self.asked = workers.take_signal()
   if self.asked then return 0 end
   for _, node in ipairs(self.nodes) do node.worker = workers.run(program.path(), node.words) end
   while self.running > 0 or self.repl do self:turn() end

@@ -1,7 +1,7 @@
 -- A copy of a replica's state (moonclave.replica), for `replay`: it holds the values that an entry has replaced.
 -- An update reads only the keys that were written. A change is { keys, before, after }; nil means no value.
 local null = require "moonclave.channel".null
-local place = require "moonclave.replica".place
+local path_hash = require "moonclave.replica".path_hash
 local printer = require "moonclave.cli.printer"
 
 local M = {}
@@ -49,18 +49,18 @@ function M.within(change, wanted)
   if before ~= nil or after ~= nil then return { keys = keys, before = before, after = after } end
 end
 
--- Notes the keys that lead to each table in a value, by the table's place. Without `keys` it forgets them.
+-- Notes the keys that lead to each table in a value, by the hash of the table's path. Without `keys` it forgets them.
 local function note(paths, at, value, keys)
   if not is_table(value) then return end
   paths[at] = keys
   for key, inner in pairs(value) do
-    if is_table(inner) then note(paths, place(at, key), inner, keys and below(keys, key)) end
+    if is_table(inner) then note(paths, path_hash(at, key), inner, keys and below(keys, key)) end
   end
 end
 
 function M.new(replica)
   local self = setmetatable({ replica = replica, root = replica:get {}, paths = {} }, M)
-  note(self.paths, place(), self.root, {})
+  note(self.paths, path_hash(), self.root, {})
   return self
 end
 
@@ -73,10 +73,10 @@ end
 -- Follows the replica, and returns the changes. `written`: from replica:apply; nil: anything may have changed.
 function M:update(written)
   local writes, changes = {}, {}
-  for i, write in ipairs(written or { { place() } }) do
+  for i, write in ipairs(written or { { path_hash() } }) do
     local at, key = write[1], write[2]
     if self.paths[at] then -- else the table is new, and a write further out has brought it
-      writes[#writes + 1] = { order = i, at = key and place(at, key) or at, keys = below(self.paths[at], key) }
+      writes[#writes + 1] = { order = i, at = key and path_hash(at, key) or at, keys = below(self.paths[at], key) }
     end
   end
   table.sort(writes, function(a, b) return #a.keys < #b.keys or #a.keys == #b.keys and a.order < b.order end)

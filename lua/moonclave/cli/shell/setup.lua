@@ -33,10 +33,12 @@ function M.choose_ports(options)
     wanted[#wanted + 1] = { flag = "port", port = (options.port or 5001) + i - 1, given = options.port }
     wanted[#wanted + 1] = { flag = "http-port", port = (options.http_port or 9091) + i - 1, given = options.http_port }
   end
-  for i, one in ipairs(wanted) do chosen[i] = one.port end
-  for i, found in ipairs(program.ports(chosen)) do
-    local one, node = wanted[i], (i + 1) // 2
-    local port, why = table.unpack(found)
+  local held = {} -- until the last port is chosen, so that none is chosen twice
+  for i, one in ipairs(wanted) do
+    local node, socket, port = (i + 1) // 2, program.listen(one.port)
+    local why = not socket and port
+    if why then socket, port = assert(program.listen(0)) end
+    held[i] = socket
     if why and (one.given or options.data) then
       fail("unavailable", "n%d cannot listen on 127.0.0.1:%d: %s: give another --%s", node, one.port, why, one.flag)
     elseif why then
@@ -44,6 +46,7 @@ function M.choose_ports(options)
     end
     chosen[i] = port
   end
+  for _, socket in ipairs(held) do socket:close() end
   local ports, http_ports = {}, {}
   for i = 1, options.nodes do ports[i], http_ports[i] = chosen[2 * i - 1], chosen[2 * i] end
   return ports, http_ports
@@ -64,14 +67,18 @@ temporary.__index = temporary
 -- The data folder, for a variable with <close>: a temporary folder is then deleted.
 function M.make_folder(path)
   if path then
-    local made, why, is_there = program.make_folder(path)
+    local made, why, number = program.make_folder(path)
+    local is_there = number == program.EEXIST
     if not made and not (is_there and program.folder(path)) then
       fail("io_error", "%s: the folder cannot be created: %s", path, is_there and "Not a directory" or why)
     end
     return setmetatable({ path = path }, { __close = function() end })
   end
-  local made, why = program.temporary_folder "cluster"
-  if not made then fail("io_error", "%s: set TMPDIR, or give --data", why) end
+  local parent = (os.getenv "TMPDIR" or ""):match ".+" or "/tmp"
+  local made, why = program.temporary_folder(parent .. "/moonclave-cluster-XXXXXX")
+  if not made then
+    fail("io_error", "%s: no folder can be created there: %s: set TMPDIR, or give --data", parent, why)
+  end
   return setmetatable({ path = made }, temporary)
 end
 

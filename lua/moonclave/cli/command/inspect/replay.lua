@@ -69,7 +69,7 @@ end
 local function open_backup(path, options)
   if options.backup then fail("usage", "--backup needs a data folder, and %s is a backup", path) end
   local reader <close>, about = backups.read({ wait_text = function() end }, path)
-  local past = history.decode(reader:history() or
+  local past = history.decode(backups.history(reader) or
     fail("usage", "%s holds a state and no entries: make a backup with `%s backup FILE --history`", path, arg[0]))
   local index, meta, pieces = past:snapshot()
   return past, { last_entry = about.index, committed = about.index, snapshot = about },

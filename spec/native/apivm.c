@@ -1,5 +1,5 @@
 /*
- * moonclave.apivm: the API VM for `moonclave check` and specs. The caller acts as the node: it provides the ports
+ * native.apivm: the API VM for specs. The caller acts as the node: it provides the ports
  * as functions, and the replies. Values are msgpack bytes. An error in a port is raised once the API VM has
  * returned.
  */
@@ -7,9 +7,8 @@
 
 #include "protocol/http/json.h"
 #include "bindings/common/fields.h"
-#include "bindings/modules.h"
 
-#define FIXTURE "moonclave.apivm"
+#define FIXTURE "native.apivm"
 
 struct fixture {
     struct api *api;
@@ -96,13 +95,13 @@ static void respond(void *context, uint64_t exchange, const struct http_response
         lua_newtable(L);
         set_slice(L, "name", response->headers[i].name);
         set_slice(L, "value", response->headers[i].value);
-        lua_rawseti(L, -2, (lua_Integer)i + 1);
+        append_item(L);
     }
     lua_setfield(L, -2, "headers");
     call_port(fixture, 2, 0);
 }
 
-static void tell(void *context, const char *what, struct buffer *out)
+static void get_report(void *context, const char *what, struct buffer *out)
 {
     struct fixture *fixture = context;
     push_port(fixture, what);
@@ -134,7 +133,7 @@ static int new_fixture(lua_State *L)
     const struct api_ports ports = {.context = fixture,
                                     .submit = submit,
                                     .respond = respond,
-                                    .tell = tell,
+                                    .get_report = get_report,
                                     .json_decode = json_to_data,
                                     .log = write_log,
                                     .budget_ms = 50,
@@ -165,8 +164,7 @@ static int load(lua_State *L)
     enum error_code code = api_load(fixture->api, check_slice(L, 2), config, names, &error);
     if (fixture->failure != LUA_NOREF) return leave(L, fixture, 0);
     if (code) return push_failure(L, &error);
-    lua_pushboolean(L, true);
-    return 1;
+    return push_boolean(L, true);
 }
 
 #define SPEC_HEADERS_MAX 16
@@ -219,7 +217,9 @@ static int cancel(lua_State *L)
     return leave(L, fixture, 0);
 }
 
-int luaopen_moonclave_apivm(lua_State *L)
+__attribute__((visibility("default"))) int luaopen_native_apivm(lua_State *L);
+
+int luaopen_native_apivm(lua_State *L)
 {
     static const luaL_Reg methods[] = {
         {"load", load},           {"serve", serve},        {"reply", reply}, {"cancel", cancel},
