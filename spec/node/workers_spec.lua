@@ -191,7 +191,7 @@ describe("a worker", function()
     local c <close> = node {}
     c:start()
     for _, bytes in ipairs { ("\xff"):rep(32), message(kinds.RESPOND, ("\xff"):rep(99)), message(kinds.LOG, "x", 9),
-      message(kinds.SUBMIT, ("\0"):rep(200)), message(kinds.TELL, "backup/open"), message(kinds.LOADED, "\x80\xc2") } do
+      message(kinds.SUBMIT, ("\0"):rep(200)), message(kinds.GET, "backup/open"), message(kinds.LOADED, "\x80\xc2") } do
       local answer = run(c, ("uv.fs_write(3, %q) return 200"):format(bytes))
       await_log(c, assert(answer.body:match '"id":"(%x+)"') .. ": a worker sent a message that is not valid")
     end

@@ -1,5 +1,5 @@
--- Clients of examples/redis that wait in blocking commands, on three real nodes. scripts/verify/redis-diff compares the replies
--- with those of Redis, and spec/examples/redis_spec.lua has the details of giving items back.
+-- Clients of examples/redis that wait in blocking commands, on three real nodes. scripts/verify/redis-diff compares the
+-- replies with those of Redis, and spec/examples/redis_spec.lua has the details of giving items back.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local resp = require "support.resp"

@@ -134,14 +134,6 @@ bool connection_is_backlogged(struct connection *connection)
     return true;
 }
 
-void connection_fail(struct connection *connection, uint64_t id, enum error_code code, const char *message)
-{
-    struct buffer body = {0};
-    reply_write_error(&body, code, message);
-    connection->type->reply(connection, id, &(struct reply){code, buffer_slice(&body)});
-    buffer_deinit(&body);
-}
-
 /* ---- access control ---- */
 
 static void audit(const struct connection *connection, enum event_type type, const char *name, struct slice asked)

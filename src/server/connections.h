@@ -4,6 +4,7 @@
 
 #include "server/internal.h"
 
+struct live_options;
 struct operation;
 
 /* What differs between the protocols. Each function gets the connection. */
@@ -42,8 +43,6 @@ void connection_wake(void *connection);
 void connection_broken(void *connection, const char *why); /* for net_stream_events.closed */
 /* Returns true if the client has too many unread answers. The stream's `drained` event then follows. */
 bool connection_is_backlogged(struct connection *connection);
-/* Answers the message `id` with an error. */
-void connection_fail(struct connection *connection, uint64_t id, enum error_code code, const char *message);
 /* Records a DENIED event for a client that has no identity. `asked` names its request. */
 void connection_deny(const struct connection *connection, struct slice asked);
 
@@ -66,5 +65,32 @@ static inline bool connection_is_anonymous(const struct connection *connection)
 {
     return connection->principal.access.role <= ROLE_ANYBODY;
 }
+
+/* ---- rpc.c ---- */
+
+/* Takes the stream, with its first bytes still unread. `local` means that it came from the unix socket. */
+void rpc_accept(struct server *server, struct net_stream *stream, bool local);
+/* Resumes the clients whose next request has waited for the roles of api.lua. */
+void rpc_resume_all(struct server *server);
+
+/* ---- live.c ---- */
+
+/* Copies `query`, an ordinary query that the client may call, and answers the message `id` when its result differs from
+ * the one that the client has. With how->streams, the connection must be an HTTP connection. */
+void live_begin(struct connection *connection, uint64_t id, const struct request *query,
+                const struct live_options *how);
+bool live_is_stream(const struct http_request *http); /* does it ask for a live query as a stream? */
+
+/* ---- subscribers.c ---- */
+
+void subscribers_open(struct server *server);
+/* Begins a long poll, which answers the message `id` in a later call. The params are [] or
+ * [{"after", "boot_id", "types", "wait_ms", "max"}]. BAD_REQUEST; OVERLOADED: there are too many subscribers. */
+enum error_code subscribers_poll(struct connection *connection, uint64_t id, struct slice params, struct error *error);
+/* Ends the waits of the connection's polls, because its client sends no more. */
+void subscribers_end_waits(const struct connection *connection);
+/* Answers with server-sent events for as long as the connection lasts. The errors are those of subscribers_poll. */
+enum error_code subscribers_stream(struct web_connection *connection, const struct http_request *http,
+                                   struct error *error);
 
 #endif

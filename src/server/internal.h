@@ -82,6 +82,8 @@ struct server {
     uv_timer_t auth_timer;  /* checks the secret file and the certificate for changes */
     uv_timer_t sweep_timer; /* closes idle HTTP connections */
     struct log_gate bad_client;
+    struct reply error; /* these two are for server_error */
+    struct buffer error_body;
     struct buffer scratch; /* for use within one call */
 };
 

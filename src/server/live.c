@@ -1,5 +1,7 @@
 /*
- * See live.h. The host does the waiting (host/requests/live.c). This file checks the client's rights before every
+ * Live queries of clients: one answer over HTTP or msgpack-RPC, or a stream of server-sent events.
+ *
+ * The host does the waiting (host/requests/live.c). This file checks the client's rights before every
  * result.
  *
  * A stream asks for the next result only when the last one has been sent. So a client that does not read holds one
@@ -8,13 +10,12 @@
  * EventSource reconnects when a stream ends, but gives up for good at any status other than 200. So a transient problem
  * is reported in a comment.
  */
-#include "server/live.h"
-
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/http/json.h"
 #include "server/http/connection.h"
 #include "server/operations.h"
+#include "server/options.h"
 
 #define COMMENT_MS   50000 /* many proxies close a stream that is quiet for a minute */
 #define WITHHELD_MS  50
@@ -24,7 +25,7 @@ struct live_query {
     struct connection *connection;
     uint64_t id;          /* of the RPC message */
     struct request query; /* its body is after the struct */
-    struct call_live how;
+    struct live_options how;
     struct deferred deferred;
     uint64_t asked_ms, request_id; /* request_id 0: no request is pending */
     unsigned failures;
@@ -147,12 +148,12 @@ static void stream_failure(struct live_query *live, const struct reply *reply)
 
 bool live_is_stream(const struct http_request *http)
 {
-    struct call_live how = {0};
+    struct live_options how = {0};
     struct buffer arguments = {0};
     const struct operation *operation = operation_of_path(http->path, &(struct slice){0});
     if (operation != NULL && operation->kind == REQUEST_QUERY &&
-        call_read_query(http->query, &(struct request){0}, &arguments, NULL) == ERROR_OK)
-        (void)call_take_live(http, &arguments, &how, NULL);
+        options_read_query(http->query, &(struct request){0}, &arguments, NULL) == ERROR_OK)
+        (void)options_take_live(http, &arguments, &how, NULL);
     buffer_deinit(&arguments);
     return how.streams;
 }
@@ -160,21 +161,18 @@ bool live_is_stream(const struct http_request *http)
 void web_refuse(struct web_connection *connection, const struct http_request *http, enum error_code code,
                 const char *message)
 {
-    struct buffer body = {0};
     if (!is_transient(code) || !live_is_stream(http)) {
         web_fail(connection, code, message);
         return;
     }
-    reply_write_error(&body, code, message);
     web_begin_events(connection);
-    send_json(connection, ": ", buffer_slice(&body));
+    send_json(connection, ": ", server_error(connection->base.server, code, message)->body);
     connection_finish(&connection->base);
-    buffer_deinit(&body);
 }
 
-/* ---- either kind ---- */
+/* ---- streams and long polls ---- */
 
-void live_begin(struct connection *connection, uint64_t id, const struct request *query, const struct call_live *how)
+void live_begin(struct connection *connection, uint64_t id, const struct request *query, const struct live_options *how)
 {
     struct live_query *live = memory_alloc(sizeof *live + query->body.size);
     *live = (struct live_query){connection, id, *query, *how, .deferred = {.run = ask, .context = live}};
@@ -223,12 +221,5 @@ static void answered(const struct pending *pending, const struct reply *reply)
     enum error_code code = auth_still_valid(live->connection->server, &live->connection->principal.access, &error);
     if (code == ERROR_OK) code = connection_may_call(live->connection, &live->query, &error);
     if (reply->code == ERROR_OK && withhold(live, reply->body, code == ERROR_UNAVAILABLE)) return;
-    if (code == ERROR_OK) {
-        pass_on(live, reply);
-        return;
-    }
-    struct buffer body = {0};
-    reply_write_error(&body, error.code, error.text);
-    pass_on(live, &(struct reply){error.code, buffer_slice(&body)});
-    buffer_deinit(&body);
+    pass_on(live, code == ERROR_OK ? reply : server_error(live->connection->server, code, error.text));
 }

@@ -1,4 +1,4 @@
-/* See call.h. */
+/* See options.h. */
 #include "server/options.h"
 
 #include "base/msgpack/mp.h"
@@ -12,15 +12,19 @@
 #define WAIT_S      30.0 /* of a live query over msgpack-RPC, by default */
 #define EMPTY_ARRAY 0x90
 
-bool call_number(struct slice digits, uint64_t *number)
+bool options_number(struct slice digits, uint64_t *number)
 {
-    *number = 0;
-    if (digits.size == 0 || digits.size > 19) return false;
-    for (size_t i = 0; i < digits.size; i++) {
-        if (digits.data[i] < '0' || digits.data[i] > '9') return false;
-        *number = *number * 10 + (uint64_t)(digits.data[i] - '0');
+    return slice_integer(digits, (int64_t *)number) && *number <= INT64_MAX;
+}
+
+bool options_find_unknown(struct slice map, const char *known, struct slice *name)
+{
+    struct mp_reader reader = mp_reader_of(map);
+    if (!mp_read_map(&reader, &(uint32_t){0})) return false;
+    while (mp_read_string(&reader, name) && mp_skip(&reader, NULL)) {
+        if (!slice_is_listed(*name, known)) return true;
     }
-    return *number <= INT64_MAX;
+    return false;
 }
 
 /* ---- in either protocol ---- */
@@ -48,7 +52,7 @@ static enum error_code set_timeout(struct request *request, double seconds, stru
     return ERROR_OK;
 }
 
-/* Session and sequence are set, or 0 if not given. */
+/* Checks the options for exactly-once execution. The request's session and sequence are set, or 0 if not given. */
 static enum error_code set_once(struct request *request, bool keyed, struct slice key, struct error *error)
 {
     if ((request->session != 0) != (request->sequence != 0))
@@ -68,34 +72,45 @@ static double seconds_of(struct slice value)
     return *text == 0 || *end != 0 ? -1 : seconds;
 }
 
-enum error_code call_read_query(struct slice query, struct request *request, struct buffer *arguments,
-                                struct error *error)
+/* Removes the listed keys from a map. If none is left, the buffer becomes empty. */
+static void remove_arguments(struct buffer *arguments, const char *names)
 {
-    struct buffer all = {0};
+    struct buffer all = *arguments;
+    struct mp_reader reader = mp_reader_of(buffer_slice(&all));
     struct mp_map kept = {0};
     struct slice key, value;
-    uint32_t count = 0;
-    enum error_code code = uri_query_to_value(query, &all);
-    if (code != ERROR_OK) error_set(error, code, "%s", URI_QUERY_MALFORMED);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&all));
-    if (code == ERROR_OK) (void)mp_read_map(&reader, &count);
-    for (; code == ERROR_OK && count > 0 && mp_read_string(&reader, &key) && mp_read_string(&reader, &value); count--) {
-        if (slice_equal(key, slice_text("consistency"))) {
-            code = set_consistency(request, value, error);
-        } else if (slice_equal(key, slice_text("timeout"))) {
-            code = set_timeout(request, seconds_of(value), error);
-        } else if (arguments != NULL) {
-            if (kept.count == 0) kept = mp_map_begin(arguments);
-            mp_write_string(mp_put_pair(&kept), key);
-            mp_write_string(arguments, value);
-        } else {
-            struct slice shown = utf8_for_message(key, 64);
-            code = error_set(error, ERROR_BAD_REQUEST,
-                             "there is no parameter \"%.*s\" here: there are consistency and timeout", (int)shown.size,
-                             (const char *)shown.data);
-        }
+    *arguments = (struct buffer){0};
+    (void)mp_read_map(&reader, &(uint32_t){0});
+    while (mp_read_string(&reader, &key) && mp_skip(&reader, &value)) {
+        if (slice_is_listed(key, names)) continue;
+        if (kept.count == 0) kept = mp_map_begin(arguments);
+        mp_write_string(mp_put_pair(&kept), key);
+        mp_write_raw(arguments, value);
     }
     buffer_deinit(&all);
+}
+
+enum error_code options_read_query(struct slice query, struct request *request, struct buffer *arguments,
+                                   struct error *error)
+{
+    struct buffer own = {0}, *all = arguments != NULL ? arguments : &own;
+    struct slice value;
+    if (query.size == 0) return ERROR_OK;
+    enum error_code code = uri_query_to_value(query, all);
+    if (code != ERROR_OK) error_set(error, code, "%s", URI_QUERY_MALFORMED);
+    if (request == NULL) return code;
+    if (code == ERROR_OK && mp_get_string(buffer_slice(all), "consistency", &value))
+        code = set_consistency(request, value, error);
+    if (code == ERROR_OK && mp_get_string(buffer_slice(all), "timeout", &value))
+        code = set_timeout(request, seconds_of(value), error);
+    if (code == ERROR_OK && options_find_unknown(buffer_slice(&own), "consistency, timeout", &value)) {
+        struct slice shown = utf8_for_message(value, 64);
+        code = error_set(error, ERROR_BAD_REQUEST,
+                         "there is no parameter \"%.*s\" here: there are consistency and timeout", (int)shown.size,
+                         (const char *)shown.data);
+    }
+    if (code == ERROR_OK) remove_arguments(all, "consistency, timeout");
+    buffer_deinit(&own);
     return code;
 }
 
@@ -105,11 +120,11 @@ static enum error_code read_header(const struct http_request *http, const char *
     struct slice value;
     enum error_code code = http_single_header(http, name, &value, error);
     *number = 0;
-    if (code != ERROR_OK || value.size == 0 || (call_number(value, number) && *number > 0)) return code;
+    if (code != ERROR_OK || value.size == 0 || (options_number(value, number) && *number > 0)) return code;
     return error_set(error, ERROR_BAD_REQUEST, "%s is a whole number from 1 to 2^63 - 1", name);
 }
 
-enum error_code call_read_headers(const struct http_request *http, struct request *request, struct error *error)
+enum error_code options_read_headers(const struct http_request *http, struct request *request, struct error *error)
 {
     struct slice key = {0};
     enum error_code code = read_header(http, "moonclave-session", &request->session, error);
@@ -120,23 +135,7 @@ enum error_code call_read_headers(const struct http_request *http, struct reques
 
 /* ---- msgpack-RPC ---- */
 
-static enum error_code check_options(struct slice options, bool live, struct error *error)
-{
-    const char *known = live ? "consistency, timeout, after, wait" : "consistency, timeout, session, sequence, key";
-    struct mp_reader reader = mp_reader_of(options);
-    struct slice name, value;
-    uint32_t count;
-    if (!mp_read_map(&reader, &count)) return error_set(error, ERROR_BAD_REQUEST, "options are a map");
-    for (; count > 0 && mp_read_string(&reader, &name) && mp_skip(&reader, &value); count--) {
-        if (slice_is_listed(name, known)) continue;
-        struct slice shown = utf8_for_message(name, 64);
-        return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s", (int)shown.size,
-                         (const char *)shown.data, known);
-    }
-    return ERROR_OK;
-}
-
-/* False: the option is given, but is not such a number. */
+/* Returns false if the option is given, but is not a number from 1 to INT64_MAX. */
 static bool read_number(struct slice options, const char *name, uint64_t *number)
 {
     struct slice value;
@@ -165,9 +164,18 @@ static double number_of(struct slice value) /* -1: it is not a number */
 static enum error_code read_options(struct slice options, struct request *request, struct error *error)
 {
     struct slice value, name = {0};
-    if (options.data[0] == EMPTY_ARRAY || options.data[0] == 0xc0) return ERROR_OK; /* none, in any form */
-    enum error_code code = check_options(options, request->kind == REQUEST_LIVE, error);
-    if (code == ERROR_OK && mp_map_get(options, "consistency", &value)) {
+    if (options.data[0] == EMPTY_ARRAY || options.data[0] == 0xc0) return ERROR_OK; /* [] or nil: no options */
+    const char *known = request->kind == REQUEST_LIVE ? "consistency, timeout, after, wait"
+                                                      : "consistency, timeout, session, sequence, key";
+    struct mp_reader reader = mp_reader_of(options);
+    if (!mp_read_map(&reader, &(uint32_t){0})) return error_set(error, ERROR_BAD_REQUEST, "options are a map");
+    if (options_find_unknown(options, known, &value)) {
+        struct slice shown = utf8_for_message(value, 64);
+        return error_set(error, ERROR_BAD_REQUEST, "there is no option \"%.*s\": there are %s", (int)shown.size,
+                         (const char *)shown.data, known);
+    }
+    enum error_code code = ERROR_OK;
+    if (mp_map_get(options, "consistency", &value)) {
         (void)mp_get_string(options, "consistency", &name);
         code = set_consistency(request, name, error);
     }
@@ -176,8 +184,8 @@ static enum error_code read_options(struct slice options, struct request *reques
     return code == ERROR_OK && request->kind == REQUEST_COMMAND ? read_once(options, request, error) : code;
 }
 
-enum error_code call_read_params(struct slice params, struct slice *arguments, struct request *request,
-                                 struct error *error)
+enum error_code options_read_params(struct slice params, struct slice *arguments, struct request *request,
+                                    struct error *error)
 {
     static const uint8_t empty_array = EMPTY_ARRAY;
     struct mp_reader reader = mp_reader_of(params);
@@ -192,7 +200,7 @@ enum error_code call_read_params(struct slice params, struct slice *arguments, s
 
 /* ---- live queries ---- */
 
-static enum error_code set_live(struct call_live *live, struct slice after, double seconds, struct error *error)
+static enum error_code set_live(struct live_options *live, struct slice after, double seconds, struct error *error)
 {
     const char *wrong = live_tag_read(after, &(struct live_tag){0});
     if (!(seconds >= 0 && seconds * 1000 <= LIVE_WAIT_MS_MAX))
@@ -213,25 +221,8 @@ static double duration_of(struct slice text) /* in seconds; negative: not a numb
     return seconds_of(slice_of(text.data, size)) * (unit.size == 2 ? 0.001 : unit.data[0] == 'm' ? 60 : 1);
 }
 
-static void remove_arguments(struct buffer *arguments, const char *names)
-{
-    struct buffer all = *arguments;
-    struct mp_reader reader = mp_reader_of(buffer_slice(&all));
-    struct mp_map kept = {0};
-    struct slice key, value;
-    *arguments = (struct buffer){0};
-    (void)mp_read_map(&reader, &(uint32_t){0});
-    while (mp_read_string(&reader, &key) && mp_skip(&reader, &value)) {
-        if (slice_is_listed(key, names)) continue;
-        if (kept.count == 0) kept = mp_map_begin(arguments);
-        mp_write_string(mp_put_pair(&kept), key);
-        mp_write_raw(arguments, value);
-    }
-    buffer_deinit(&all);
-}
-
-enum error_code call_take_live(const struct http_request *http, struct buffer *arguments, struct call_live *live,
-                               struct error *error)
+enum error_code options_take_live(const struct http_request *http, struct buffer *arguments, struct live_options *live,
+                                  struct error *error)
 {
     struct slice all = buffer_slice(arguments), value, after = {0};
     enum error_code code = ERROR_OK;
@@ -251,7 +242,7 @@ enum error_code call_take_live(const struct http_request *http, struct buffer *a
     return code;
 }
 
-enum error_code call_read_live(struct slice params, struct call_live *live, struct error *error)
+enum error_code options_read_live(struct slice params, struct live_options *live, struct error *error)
 {
     struct mp_reader reader = mp_reader_of(params);
     struct slice options, value, after = {0};

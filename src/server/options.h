@@ -1,37 +1,40 @@
-/* What clients say about a request besides its arguments, over HTTP and msgpack-RPC. All return BAD_REQUEST with a
- * text. */
+/* The options of a request, which clients give besides its arguments. The only error is BAD_REQUEST, with a text. */
 #ifndef MOONCLAVE_SERVER_OPTIONS_H
 #define MOONCLAVE_SERVER_OPTIONS_H
 
 #include "base/error.h"
 #include "base/types/request.h"
 
-bool call_number(struct slice digits, uint64_t *number); /* 0 to INT64_MAX */
+bool options_number(struct slice digits, uint64_t *number); /* false: it is not a number from 0 to INT64_MAX */
+/* Returns true, with the key in *name, if the map has a key that is not in a list like "after, wait". */
+bool options_find_unknown(struct slice map, const char *known, struct slice *name);
 
-/* Reads `consistency` and `timeout` from a query string. Other parameters are appended to `arguments` as one map, or
- * refused if that is null. */
-enum error_code call_read_query(struct slice query, struct request *request, struct buffer *arguments,
-                                struct error *error);
-/* Exactly-once execution, from the headers Moonclave-Session and Moonclave-Sequence, or Idempotency-Key: sets kind,
- * session and sequence. */
-enum error_code call_read_headers(const struct http_request *http, struct request *request, struct error *error);
+/* Reads `consistency` and `timeout` from a query string, unless `request` is null. The other parameters go to the empty
+ * buffer `arguments` as one map, which stays empty without any. If `arguments` is null, they are refused. */
+enum error_code options_read_query(struct slice query, struct request *request, struct buffer *arguments,
+                                   struct error *error);
+/* Reads the headers for exactly-once execution: Moonclave-Session and Moonclave-Sequence, or Idempotency-Key. Sets the
+ * request's kind, session and sequence. */
+enum error_code options_read_headers(const struct http_request *http, struct request *request, struct error *error);
 
-/* The params of msgpack-RPC: [], [arguments] or [arguments, {"consistency": ..., "timeout": seconds}]; for a command
- * also "session" and "sequence", or "key". `request->kind` is set. *arguments: one value, [] where there is none. */
-enum error_code call_read_params(struct slice params, struct slice *arguments, struct request *request,
-                                 struct error *error);
+/* Reads the params of msgpack-RPC: [], [arguments] or [arguments, {"consistency": ..., "timeout": seconds}]. A command
+ * may also have "session" and "sequence", or "key". The caller sets request->kind first. *arguments is one value, and
+ * [] if none is given. */
+enum error_code options_read_params(struct slice params, struct slice *arguments, struct request *request,
+                                    struct error *error);
 
-/* How a query is live; initially zero. */
-struct call_live {
-    bool asked, streams;
+/* The options of a live query. Initially zero. */
+struct live_options {
+    bool asked;   /* the query is live */
+    bool streams; /* its results are sent as server-sent events */
     uint32_t wait_ms;
-    char after[LIVE_TAG_MAX];
+    char after[LIVE_TAG_MAX]; /* the tag of the result that the client has */
 };
-/* Takes `live`, or `wait` and `after`, out of what call_read_query has left. An app may have arguments of these names:
- * `live` with a value, `wait` without a unit and `after` without `wait` stay. */
-enum error_code call_take_live(const struct http_request *http, struct buffer *arguments, struct call_live *live,
-                               struct error *error);
-/* The options "after" and "wait" of params that call_read_params has accepted. */
-enum error_code call_read_live(struct slice params, struct call_live *live, struct error *error);
+/* Takes `live`, or `wait` and `after`, out of what options_read_query has left. An app may have arguments of these
+ * names: `live` with a value, `wait` without a unit and `after` without `wait` stay. */
+enum error_code options_take_live(const struct http_request *http, struct buffer *arguments, struct live_options *live,
+                                  struct error *error);
+/* Reads the options "after" and "wait" of params that options_read_params has accepted. */
+enum error_code options_read_live(struct slice params, struct live_options *live, struct error *error);
 
 #endif

@@ -81,14 +81,6 @@ void pending_reply(struct server *server, uint64_t request_id, const struct repl
     pending.reply(&pending, reply);
 }
 
-void pending_fail(struct server *server, uint64_t request_id, enum error_code code, const char *message)
-{
-    struct buffer body = {0};
-    reply_write_error(&body, code, message);
-    pending_reply(server, request_id, &(struct reply){code, buffer_slice(&body)});
-    buffer_deinit(&body);
-}
-
 void pending_remove(struct server *server, uint64_t request_id)
 {
     if (pending_find(server, request_id) != NULL) release_slot(server, (uint32_t)request_id);
@@ -102,4 +94,12 @@ void pending_cancel_all(struct server *server, struct pending_list *list)
         if (pending.cancel != NULL) pending.cancel(pending.owner);
         host_cancel(server->host, request_id);
     }
+}
+
+const struct reply *server_error(struct server *server, enum error_code code, const char *message)
+{
+    buffer_clear(&server->error_body);
+    reply_write_error(&server->error_body, code, message);
+    server->error = (struct reply){code, buffer_slice(&server->error_body)};
+    return &server->error;
 }

@@ -25,18 +25,19 @@ struct pending_list {
 
 /* Returns the id of the new request, which is never 0. */
 uint64_t pending_add(struct server *server, struct pending_list *list, struct pending pending);
-/* Adds a request and submits it to the host, which may answer within this call. */
+/* Adds a request and submits it to the host, which answers in a later call. */
 void pending_submit(struct server *server, struct pending_list *list, struct pending pending,
                     const struct request *request);
 /* Returns null if the request no longer waits. The pointer is valid until the next request is added. */
 const struct pending *pending_find(const struct server *server, uint64_t request_id);
 /* Removes the request and calls its `reply`. Does nothing if the request no longer waits. */
 void pending_reply(struct server *server, uint64_t request_id, const struct reply *reply);
-/* Does pending_reply with an error. `message` may be null. */
-void pending_fail(struct server *server, uint64_t request_id, enum error_code code, const char *message);
 /* Removes the request without a callback. Does nothing if the request no longer waits. */
 void pending_remove(struct server *server, uint64_t request_id);
 /* Removes all requests of the list, also from the host, and calls their `cancel`. */
 void pending_cancel_all(struct server *server, struct pending_list *list);
+
+/* Returns a reply with this error, which is valid until the next call. `message` may be null. */
+const struct reply *server_error(struct server *server, enum error_code code, const char *message);
 
 #endif

@@ -12,7 +12,7 @@
  *   backup/read      the next bytes of either; the empty string at the end
  *   auth             params [token]: for clients without TLS, where the node has a secret
  *   cluster/expect   params [cluster id]: later requests are refused unless this node belongs to that cluster
- *   console/eval     params [text]: runs Lua on this node, over its unix socket only (repl.h)
+ *   console/eval     params [text]: runs Lua on this node, over its unix socket only (script/console/console.h)
  *   console/cancel   ends that Lua
  *
  * An error is the same map as in every protocol: {"code", "message", ...}. The app's own refusals also have
@@ -21,31 +21,33 @@
  * A client is not read while IN_FLIGHT_MAX of its requests wait, or more than client_queue_bytes_max of answers. Nor
  * is it read while its next request needs the roles of an api.lua that is loading.
  */
-#include "server/rpc.h"
-
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "protocol/wire/rpc.h"
-#include "server/live.h"
+#include "script/console/console.h"
+#include "server/connections.h"
 #include "server/operations.h"
-#include "server/repl.h"
-#include "server/subscribers.h"
+#include "server/options.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
 
 #define IN_FLIGHT_MAX       8192
 #define ANONYMOUS_BYTES_MAX 4096       /* of a message, and of unsent answers, until a client has authenticated */
+#define SLICE_US            250        /* of a client's Lua; a turn has a few slices */
 #define NO_ANSWER           UINT64_MAX /* the id of a notification */
 
 struct rpc_client {
     struct connection base;
     struct rpc_parser parser;
-    struct backup *backup; /* null: none is open */
-    uint64_t backup_id;    /* of the last message about the backup */
-    uint64_t cluster;      /* the id of the cluster that the client expects; 0: any */
-    struct repl *repl;     /* null: the client has run no Lua here */
-    bool paused;           /* the client is not read for now */
+    struct backup *backup;   /* null: none is open */
+    uint64_t backup_id;      /* of the last message about the backup */
+    uint64_t cluster;        /* the id of the cluster that the client expects; 0: any */
+    struct console *console; /* keeps the globals of its Lua; null: the client has run none */
+    struct deferred slice;   /* is listed while its Lua runs */
+    uint64_t eval_id;        /* of the message that waits for that Lua */
+    bool paused;             /* the client is not read for now */
 };
 
 /* ---- answers ---- */
@@ -84,17 +86,14 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
     if (client->paused || client->base.ended) connection_wake(client);
 }
 
+static void send_error(struct rpc_client *client, uint64_t id, enum error_code code, const char *message)
+{
+    send_reply(client, id, server_error(client->base.server, code, message));
+}
+
 static enum error_code send_nil(struct rpc_client *client, uint64_t id)
 {
     send_reply(client, id, &(struct reply){ERROR_OK, slice_text("\xc0")});
-    return ERROR_OK;
-}
-
-/* Sends the value or error in `body`, and frees that. */
-static enum error_code send_body(struct rpc_client *client, uint64_t id, enum error_code code, struct buffer *body)
-{
-    send_reply(client, id, &(struct reply){code, buffer_slice(body)});
-    buffer_deinit(body);
     return ERROR_OK;
 }
 
@@ -142,7 +141,7 @@ static enum error_code submit(struct rpc_client *client, uint64_t id, const stru
     struct buffer *body = &server->scratch;
     struct slice arguments;
     enum error_code code = operation == NULL ? find_function(server, name, &request.kind, error) : ERROR_OK;
-    if (code == ERROR_OK) code = call_read_params(params, &arguments, &request, error);
+    if (code == ERROR_OK) code = options_read_params(params, &arguments, &request, error);
     if (code != ERROR_OK) return code;
     buffer_clear(body);
     if (request.kind != REQUEST_SESSION) {
@@ -158,8 +157,8 @@ static enum error_code submit(struct rpc_client *client, uint64_t id, const stru
     if (live) request.kind = REQUEST_QUERY;
     if (connection_may_call(&client->base, &request, error) != ERROR_OK) return error->code;
     if (live) {
-        struct call_live how = {0};
-        if (call_read_live(params, &how, error) != ERROR_OK) return error->code;
+        struct live_options how = {0};
+        if (options_read_live(params, &how, error) != ERROR_OK) return error->code;
         live_begin(&client->base, id, &request, &how);
     } else {
         const struct pending pending = {answered, client, id, NULL, net_now_us(), metrics_route_of(request.kind)};
@@ -182,7 +181,9 @@ static enum error_code report(struct rpc_client *client, uint64_t id, const stru
 {
     struct buffer out = {0};
     operation_write_report(client->base.server, operation->report, &out);
-    return send_body(client, id, ERROR_OK, &out);
+    send_reply(client, id, &(struct reply){ERROR_OK, buffer_slice(&out)});
+    buffer_deinit(&out);
+    return ERROR_OK;
 }
 
 static void backup_answered(void *context, const struct reply *reply)
@@ -202,7 +203,7 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id, const
         return error_set(error, ERROR_BAD_REQUEST, "a backup is read one request at a time");
     if (!opens && client->backup == NULL)
         return error_set(error, ERROR_BAD_REQUEST, "no backup is open on this connection: call backup/open first");
-    enum error_code code = call_read_params(params, &arguments, &options, error);
+    enum error_code code = options_read_params(params, &arguments, &options, error);
     if (code != ERROR_OK) return code;
     client->backup_id = id;
     if (!opens) {
@@ -214,15 +215,6 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id, const
     return client->backup != NULL ? ERROR_OK : error->code;
 }
 
-static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
-{
-    struct slice text;
-    if (!read_one_string(params, &text))
-        return error_set(error, ERROR_BAD_REQUEST, "params are [text], the Lua to run");
-    if (client->repl == NULL) client->repl = repl_new(&client->base);
-    return repl_eval(client->repl, id, text, error);
-}
-
 static enum error_code authenticate(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
 {
     struct slice token;
@@ -231,6 +223,53 @@ static enum error_code authenticate(struct rpc_client *client, uint64_t id, stru
         return send_nil(client, id);
     connection_deny(&client->base, slice_text("auth"));
     return error->code;
+}
+
+/* ---- Lua that runs on this node, in slices beside the node's other work ---- */
+
+static const struct state *console_state(void *server)
+{
+    return fsm_state(((struct server *)server)->fsm);
+}
+
+static void console_report(void *server, const char *method, struct buffer *out)
+{
+    bool known = operation_write_for_script(server, slice_text(method), out);
+    assert(known);
+}
+
+/* A client that sends no more but still reads gets its answer. */
+static void run_slice(void *context)
+{
+    struct rpc_client *client = context;
+    struct buffer out = {0};
+    struct error error;
+    enum error_code code;
+    if (client->base.ended && net_stream_hung_up(client->base.stream)) console_cancel(client->console);
+    if (console_step(client->console, SLICE_US, &out, &code, &error))
+        net_defer(client->base.server->net, &client->slice);
+    else if (code == ERROR_OK)
+        send_reply(client, client->eval_id, &(struct reply){ERROR_OK, buffer_slice(&out)});
+    else
+        send_error(client, client->eval_id, code, error.text);
+    buffer_deinit(&out);
+}
+
+static enum error_code eval(struct rpc_client *client, uint64_t id, struct slice params, struct error *error)
+{
+    const struct console_ports ports = {client->base.server, console_state, console_report};
+    struct slice text;
+    if (client->slice.listed)
+        return error_set(error, ERROR_OVERLOADED,
+                         "this connection is already running something: console/cancel ends it");
+    if (!read_one_string(params, &text))
+        return error_set(error, ERROR_BAD_REQUEST, "params are [text], the Lua to run");
+    if (client->console == NULL) client->console = console_new(&ports);
+    if (console_begin(client->console, text, error) != ERROR_OK) return error->code;
+    client->eval_id = id;
+    client->slice = (struct deferred){.run = run_slice, .context = client};
+    net_defer(client->base.server->net, &client->slice);
+    return ERROR_OK;
 }
 
 /* ---- the cluster that the client expects ---- */
@@ -270,7 +309,9 @@ static enum error_code refuse_wrong_cluster(struct rpc_client *client, uint64_t 
     mp_put_hex(&map, "cluster", own);
     mp_put_text(&map, "code", error_name(ERROR_ID_MISMATCH));
     mp_put_text(&map, "message", text);
-    return send_body(client, id, ERROR_ID_MISMATCH, &body);
+    send_reply(client, id, &(struct reply){ERROR_ID_MISMATCH, buffer_slice(&body)});
+    buffer_deinit(&body);
+    return ERROR_OK;
 }
 
 /* ---- dispatch ---- */
@@ -295,7 +336,9 @@ static enum error_code serve(struct rpc_client *client, uint64_t id, const struc
     case OPERATION_BACKUP_READ: return call_backup(client, id, operation, params, error);
     case OPERATION_EVENTS: return subscribers_poll(&client->base, id, params, error);
     case OPERATION_EVAL: return eval(client, id, params, error);
-    case OPERATION_CANCEL: repl_cancel(client->repl); return send_nil(client, id);
+    case OPERATION_CANCEL:
+        if (client->slice.listed) console_cancel(client->console);
+        return send_nil(client, id);
     case OPERATION_AUTH: return authenticate(client, id, params, error);
     case OPERATION_EXPECT: return expect_cluster(client, id, params, error);
     default: return submit(client, id, operation, name, params, error);
@@ -313,8 +356,7 @@ static void answer_too_large(struct rpc_client *client, const char *why)
     uint64_t type, id;
     if (mp_read_array(&reader, &count) && mp_read_u64(&reader, &type) && type == RPC_REQUEST &&
         mp_read_u64(&reader, &id) && id <= UINT32_MAX)
-        connection_fail(&client->base, id,
-                        connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : ERROR_TOO_LARGE, why);
+        send_error(client, id, connection_is_anonymous(&client->base) ? ERROR_UNAUTHORIZED : ERROR_TOO_LARGE, why);
 }
 
 static bool waits_for_roles(const struct rpc_client *client, struct slice method)
@@ -352,13 +394,13 @@ static void pump(void *context)
         }
         if (size == 0 || (client->paused = waits_for_roles(client, message.method))) break;
         uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
-        if (serve(client, id, &message, &error) != ERROR_OK) connection_fail(connection, id, error.code, error.text);
+        if (serve(client, id, &message, &error) != ERROR_OK) send_error(client, id, error.code, error.text);
         net_stream_consume(connection->stream, size);
     }
     if (client->paused)
         net_stream_pause(connection->stream);
     else if (connection->ended && connection->pending.count == 0 && !server->ports.backup_is_busy(client->backup) &&
-             !repl_runs(client->repl))
+             !client->slice.listed)
         connection_finish(connection);
     else
         net_stream_resume(connection->stream);
@@ -377,7 +419,7 @@ static void ended(void *context)
 static bool is_busy(const void *context)
 {
     const struct rpc_client *client = context;
-    return client->base.pending.count > 0 || client->backup != NULL || client->repl != NULL;
+    return client->base.pending.count > 0 || client->backup != NULL || client->console != NULL;
 }
 
 static void close_client(void *context)
@@ -385,7 +427,8 @@ static void close_client(void *context)
     struct rpc_client *client = context;
     connection_deinit(&client->base);
     client->base.server->ports.backup_end(client->backup);
-    repl_free(client->repl);
+    net_cancel_deferred(client->base.server->net, &client->slice);
+    console_free(client->console);
     memory_free(client);
 }
 

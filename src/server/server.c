@@ -4,8 +4,6 @@
 #include "base/memory.h"
 #include "server/http/connection.h"
 #include "server/redis/redis.h"
-#include "server/rpc.h"
-#include "server/subscribers.h"
 
 #define SPARE_FILES  128 /* descriptors for the store, the other nodes, operators and the loop */
 #define AUTH_TICK_MS 1000
@@ -76,7 +74,8 @@ void server_close(struct server *server)
     server->stopping = true;
     for (struct connection *at; (at = server->connections.newest) != NULL;) at->type->close(at);
     if (server->redis != NULL) redis_end(server);
-    subscribers_close(server);
+    net_cancel_deferred(server->net, &server->events.deferred);
+    uv_close((uv_handle_t *)&server->events.timer, NULL);
     uv_close((uv_handle_t *)&server->auth_timer, NULL);
     uv_close((uv_handle_t *)&server->sweep_timer, NULL);
     server->closed = true;
@@ -94,6 +93,7 @@ void server_free(struct server *server)
     buffer_deinit(&server->openapi);
     buffer_deinit(&server->live_event.reply);
     buffer_deinit(&server->live_event.text);
+    buffer_deinit(&server->error_body);
     buffer_deinit(&server->scratch);
     memory_free(server->pending.slots);
     memory_free(server);

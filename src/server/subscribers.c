@@ -1,9 +1,15 @@
-/* See subscribers.h. */
-#include "server/subscribers.h"
-
+/*
+ * Subscribers to the node's events: long polls over msgpack-RPC, streams over HTTP, and api.on_event.
+ *
+ * Nothing is queued for a subscriber. It has a position in the ring, reads on from there when it can, and is told how
+ * many events it has missed. So a slow subscriber costs no memory. Each run of the process has a boot id, from which a
+ * subscriber that comes back learns whether the node was restarted.
+ *
+ * A subscriber's role is checked whenever it is served. Below the role operate, it gets no data about the state or
+ * about other clients.
+ */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "base/uri.h"
 #include "protocol/http/json.h"
 #include "server/http/connection.h"
 #include "server/options.h"
@@ -182,7 +188,7 @@ static void serve_all(void *context)
         if (at->request_id != 0 && valid)
             serve_poll(server, at, now_ms);
         else if (at->request_id != 0)
-            pending_fail(server, at->request_id, error.code, error.text);
+            pending_reply(server, at->request_id, server_error(server, error.code, error.text));
         else if (valid)
             serve_stream(server, at, now_ms);
         else
@@ -196,12 +202,6 @@ void subscribers_open(struct server *server)
     server->events.deferred = (struct deferred){.run = serve_all, .context = server};
     uv_timer_init(server->options.loop, &server->events.timer);
     server->events.timer.data = server;
-}
-
-void subscribers_close(struct server *server)
-{
-    net_cancel_deferred(server->net, &server->events.deferred);
-    uv_close((uv_handle_t *)&server->events.timer, NULL);
 }
 
 /* ---- what a client asks for ---- */
@@ -268,26 +268,21 @@ static bool read_last_id(struct slice id, struct cursor *cursor)
 {
     const uint8_t *dot = memchr(id.data, '.', id.size);
     size_t size = dot != NULL ? (size_t)(dot - id.data) : 0;
-    return dot != NULL && call_number(slice_of(id.data, size), &cursor->boot_id) &&
-           call_number(slice_of(dot + 1, id.size - size - 1), &cursor->after);
+    return dot != NULL && options_number(slice_of(id.data, size), &cursor->boot_id) &&
+           options_number(slice_of(dot + 1, id.size - size - 1), &cursor->after);
 }
 
 static enum error_code read_query(struct slice query, struct slice last_id, struct cursor *cursor, struct error *error)
 {
-    struct buffer map = {0};
-    struct slice key, value;
-    uint32_t count = 0;
-    enum error_code code = uri_query_to_value(query, &map);
-    if (code != ERROR_OK) error_set(error, code, "%s", URI_QUERY_MALFORMED);
-    struct mp_reader reader = mp_reader_of(buffer_slice(&map));
-    if (code == ERROR_OK) (void)mp_read_map(&reader, &count);
-    for (; code == ERROR_OK && count > 0 && mp_read_string(&reader, &key) && mp_read_string(&reader, &value); count--) {
-        if (slice_equal(key, slice_text("types")))
-            code = set_types(value, &cursor->types, error);
-        else if (!slice_equal(key, slice_text("after")) || !call_number(value, &cursor->after))
-            code = error_set(error, ERROR_BAD_REQUEST, "an event stream takes ?types=A,B and ?after=NUMBER");
-    }
-    buffer_deinit(&map);
+    struct buffer parameters = {0};
+    struct slice value;
+    enum error_code code = options_read_query(query, NULL, &parameters, error);
+    if (code == ERROR_OK && mp_get_string(buffer_slice(&parameters), "types", &value))
+        code = set_types(value, &cursor->types, error);
+    bool valid = !mp_get_string(buffer_slice(&parameters), "after", &value) || options_number(value, &cursor->after);
+    if (code == ERROR_OK && (!valid || options_find_unknown(buffer_slice(&parameters), "types, after", &value)))
+        code = error_set(error, ERROR_BAD_REQUEST, "an event stream takes ?types=A,B and ?after=NUMBER");
+    buffer_deinit(&parameters);
     if (code != ERROR_OK || last_id.size == 0 || read_last_id(last_id, cursor)) return code;
     return error_set(error, ERROR_BAD_REQUEST, "Last-Event-ID is the id of an event of this stream");
 }

@@ -186,9 +186,10 @@ static void answered(const struct pending *pending, const struct reply *reply)
 }
 
 /* `job` is the one whose handler makes the request, or null. */
-static enum error_code check_request(struct job *job, const struct request *request, struct slice name,
-                                     struct error *error)
+static enum error_code check_request(const struct workers *pool, struct job *job, const struct request *request,
+                                     struct slice name, struct error *error)
 {
+    if (pool->stopped) return error_set(error, ERROR_SHUTTING_DOWN, "the node has stopped");
     if (job == NULL && request->provenance.owner != OWNER_APP)
         return error_set(error, ERROR_FORBIDDEN, "a client's key or session can be used only while it waits");
     if (request->kind != REQUEST_ADMIN) return ERROR_OK;
@@ -214,11 +215,9 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
         return true;
     }
     const struct pending pending = {answered, worker, .id = head->number};
-    if (pool->stopped)
-        pending_fail(pool->server, pending_add(pool->server, &worker->pending, pending), ERROR_SHUTTING_DOWN, NULL);
-    else if (check_request(job, &request, name, &error) != ERROR_OK)
-        pending_fail(pool->server, pending_add(pool->server, &worker->pending, pending), error.code, error.text);
-    else
+    if (check_request(pool, job, &request, name, &error) == ERROR_OK)
         pending_submit(pool->server, &worker->pending, pending, &request);
+    else
+        answered(&pending, server_error(pool->server, error.code, error.text));
     return true;
 }

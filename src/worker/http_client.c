@@ -1,4 +1,4 @@
-/* libcurl's multi interface on libuv: see fetch.h. */
+/* libcurl's multi interface on libuv: see http_client.h. */
 #include "worker/http_client.h"
 
 #include "base/memory.h"
@@ -7,26 +7,16 @@
 
 #ifdef MOONCLAVE_WITHOUT_CURL /* `make static`: see the Makefile */
 
-#include <stdlib.h>
-
-struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, struct error *error)
+enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id, struct slice options,
+                            struct error *error)
 {
-    (void)loop, (void)done, (void)context;
-    error_set(error, ERROR_USAGE, "the static program has no HTTP client: use the dynamically linked program");
-    return NULL;
+    (void)loop, (void)done, (void)request_id, (void)options;
+    return error_set(error, ERROR_USAGE, "the static program has no HTTP client: use the dynamically linked program");
 }
 
-/* These two need a fetcher, so they are never called. */
-enum error_code fetch_start(struct fetcher *fetcher, uint64_t ticket, struct slice options, struct error *error)
+void fetch_cancel(uint64_t request_id)
 {
-    (void)fetcher, (void)ticket, (void)options, (void)error;
-    abort();
-}
-
-void fetch_cancel(struct fetcher *fetcher, uint64_t ticket)
-{
-    (void)fetcher, (void)ticket;
-    abort();
+    (void)request_id;
 }
 
 #else
@@ -44,8 +34,8 @@ struct received {
 };
 
 struct transfer {
-    struct transfer *next, **link;
-    uint64_t ticket;
+    struct transfer *next, **back; /* back: the pointer that leads here */
+    uint64_t request_id;
     CURL *easy;
     struct curl_slist *headers;
     struct buffer sent;
@@ -53,22 +43,22 @@ struct transfer {
     char problem[CURL_ERROR_SIZE];
 };
 
-struct fetcher {
+/* libcurl is started by the first request, and lasts until the process ends. */
+static struct {
     uv_timer_t timer;
     CURLM *multi;
     struct transfer *transfers;
     struct buffer text;
     fetch_done *done;
-    void *context;
-};
+} client;
 
 /* ---- the end of a transfer ---- */
 
-static void transfer_free(struct fetcher *fetcher, struct transfer *transfer)
+static void transfer_free(struct transfer *transfer)
 {
-    *transfer->link = transfer->next;
-    if (transfer->next != NULL) transfer->next->link = transfer->link;
-    curl_multi_remove_handle(fetcher->multi, transfer->easy);
+    *transfer->back = transfer->next;
+    if (transfer->next != NULL) transfer->next->back = transfer->back;
+    curl_multi_remove_handle(client.multi, transfer->easy);
     curl_easy_cleanup(transfer->easy);
     curl_slist_free_all(transfer->headers);
     buffer_deinit(&transfer->sent);
@@ -77,18 +67,18 @@ static void transfer_free(struct fetcher *fetcher, struct transfer *transfer)
     memory_free(transfer);
 }
 
-void fetch_cancel(struct fetcher *fetcher, uint64_t ticket)
+void fetch_cancel(uint64_t request_id)
 {
-    struct transfer *transfer = fetcher->transfers;
-    while (transfer != NULL && transfer->ticket != ticket) transfer = transfer->next;
-    if (transfer != NULL) transfer_free(fetcher, transfer);
+    struct transfer *transfer = client.transfers;
+    while (transfer != NULL && transfer->request_id != request_id) transfer = transfer->next;
+    if (transfer != NULL) transfer_free(transfer);
 }
 
-static void finish(struct fetcher *fetcher, struct transfer *transfer, CURLcode result)
+static void finish(struct transfer *transfer, CURLcode result)
 {
     struct buffer out = {0};
     struct mp_map map = mp_map_begin(&out);
-    uint64_t ticket = transfer->ticket;
+    uint64_t request_id = transfer->request_id;
     if (result == CURLE_OK) {
         long status = 0;
         curl_easy_getinfo(transfer->easy, CURLINFO_RESPONSE_CODE, &status);
@@ -102,22 +92,22 @@ static void finish(struct fetcher *fetcher, struct transfer *transfer, CURLcode 
                                                        : "http_failed");
         mp_put_text(&map, "message", transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
     }
-    transfer_free(fetcher, transfer);
-    fetcher->done(fetcher->context, ticket, &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
+    transfer_free(transfer);
+    client.done(request_id, &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
     buffer_deinit(&out);
 }
 
 /* ---- the loop ---- */
 
-static void act(struct fetcher *fetcher, curl_socket_t fd, int events)
+static void act(curl_socket_t fd, int events)
 {
     int count;
     const CURLMsg *message;
-    curl_multi_socket_action(fetcher->multi, fd, events, &count);
-    while ((message = curl_multi_info_read(fetcher->multi, &count)) != NULL) {
+    curl_multi_socket_action(client.multi, fd, events, &count);
+    while ((message = curl_multi_info_read(client.multi, &count)) != NULL) {
         char *transfer;
         curl_easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, &transfer);
-        finish(fetcher, (void *)transfer, message->data.result);
+        finish((void *)transfer, message->data.result);
     }
 }
 
@@ -127,12 +117,13 @@ static void on_socket(uv_poll_t *poll, int status, int events)
     uv_os_fd_t fd = -1;
     uv_fileno((uv_handle_t *)poll, &fd);
     if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket); /* libuv has stopped it */
-    act(poll->data, fd, (events & UV_READABLE ? CURL_CSELECT_IN : 0) | (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
+    act(fd, (events & UV_READABLE ? CURL_CSELECT_IN : 0) | (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
 }
 
 static void on_timer(uv_timer_t *timer)
 {
-    act(timer->data, CURL_SOCKET_TIMEOUT, 0);
+    (void)timer;
+    act(CURL_SOCKET_TIMEOUT, 0);
 }
 
 static void on_closed(uv_handle_t *poll)
@@ -142,8 +133,7 @@ static void on_closed(uv_handle_t *poll)
 
 static int watch_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)
 {
-    (void)easy;
-    struct fetcher *fetcher = context;
+    (void)easy, (void)context;
     uv_poll_t *poll = assigned;
     if (what == CURL_POLL_REMOVE) {
         if (poll != NULL) uv_close((uv_handle_t *)poll, on_closed);
@@ -151,12 +141,11 @@ static int watch_socket(CURL *easy, curl_socket_t fd, int what, void *context, v
     }
     if (poll == NULL) {
         poll = memory_zero(1, sizeof *poll);
-        if (uv_poll_init_socket(fetcher->timer.loop, poll, fd) != 0) {
+        if (uv_poll_init_socket(client.timer.loop, poll, fd) != 0) {
             memory_free(poll);
             return 0; /* this transfer times out; an error would end all of them */
         }
-        poll->data = fetcher;
-        curl_multi_assign(fetcher->multi, fd, poll);
+        curl_multi_assign(client.multi, fd, poll);
     }
     uv_poll_start(poll, (what & CURL_POLL_IN ? UV_READABLE : 0) | (what & CURL_POLL_OUT ? UV_WRITABLE : 0), on_socket);
     return 0;
@@ -182,16 +171,16 @@ static size_t receive(char *data, size_t one, size_t size, void *context)
     return size;
 }
 
-/* Valid until the next call. */
-static const char *terminated(struct fetcher *fetcher, struct slice text)
+/* Returns the text with a final zero. It is valid until the next call. */
+static const char *terminated(struct slice text)
 {
-    buffer_clear(&fetcher->text);
-    buffer_append_slice(&fetcher->text, text);
-    buffer_append_byte(&fetcher->text, 0);
-    return (const char *)fetcher->text.data;
+    buffer_clear(&client.text);
+    buffer_append_slice(&client.text, text);
+    buffer_append_byte(&client.text, 0);
+    return (const char *)client.text.data;
 }
 
-static void set_request(struct fetcher *fetcher, struct transfer *transfer, struct slice options)
+static void set_request(struct transfer *transfer, struct slice options)
 {
     CURL *easy = transfer->easy;
     struct slice value = {0};
@@ -199,11 +188,11 @@ static void set_request(struct fetcher *fetcher, struct transfer *transfer, stru
     mp_map_get(options, "headers", &value);
     struct mp_reader lines = mp_reader_of(value);
     for (mp_read_array(&lines, &count); count > 0 && mp_read_string(&lines, &value); count--)
-        transfer->headers = curl_slist_append(transfer->headers, terminated(fetcher, value));
+        transfer->headers = curl_slist_append(transfer->headers, terminated(value));
     curl_easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
-    if (mp_get_string(options, "url", &value)) curl_easy_setopt(easy, CURLOPT_URL, terminated(fetcher, value));
+    if (mp_get_string(options, "url", &value)) curl_easy_setopt(easy, CURLOPT_URL, terminated(value));
     if (mp_get_string(options, "ca_file", &value)) {
-        curl_easy_setopt(easy, CURLOPT_CAINFO, terminated(fetcher, value));
+        curl_easy_setopt(easy, CURLOPT_CAINFO, terminated(value));
         curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
     }
     bool has_body = mp_get_string(options, "body", &value);
@@ -213,7 +202,7 @@ static void set_request(struct fetcher *fetcher, struct transfer *transfer, stru
         curl_easy_setopt(easy, CURLOPT_POSTFIELDS, transfer->sent.size > 0 ? (const char *)transfer->sent.data : "");
     }
     mp_get_string(options, "method", &value);
-    curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(fetcher, value));
+    curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(value));
     if (slice_equal(value, slice_text("HEAD"))) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
 }
 
@@ -237,41 +226,36 @@ static void set_response(struct transfer *transfer, struct slice options)
     curl_easy_setopt(easy, CURLOPT_PRIVATE, transfer);
 }
 
-enum error_code fetch_start(struct fetcher *fetcher, uint64_t ticket, struct slice options, struct error *error)
+static bool start_libcurl(uv_loop_t *loop)
 {
-    struct transfer *transfer = memory_alloc(sizeof *transfer);
-    struct slice json;
-    *transfer = (struct transfer){.next = fetcher->transfers, .link = &fetcher->transfers, .ticket = ticket};
-    if (transfer->next != NULL) transfer->next->link = &transfer->next;
-    fetcher->transfers = transfer;
-    transfer->easy = curl_easy_init();
-    if (!mp_map_get(options, "json", &json) || json_from_value(json, &transfer->sent, error) == ERROR_OK) {
-        set_request(fetcher, transfer, options);
-        set_response(transfer, options);
-        if (curl_multi_add_handle(fetcher->multi, transfer->easy) == CURLM_OK) return ERROR_OK;
-        error_set(error, ERROR_OVERLOADED, "libcurl cannot start another request: try again later");
-    }
-    transfer_free(fetcher, transfer);
-    return error->code;
+    if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK || (client.multi = curl_multi_init()) == NULL) return false;
+    uv_timer_init(loop, &client.timer);
+    curl_multi_setopt(client.multi, CURLMOPT_SOCKETFUNCTION, watch_socket);
+    curl_multi_setopt(client.multi, CURLMOPT_TIMERFUNCTION, set_timer);
+    curl_multi_setopt(client.multi, CURLMOPT_TIMERDATA, &client.timer);
+    return true;
 }
 
-/* ---- the fetcher ---- */
-
-struct fetcher *fetcher_new(uv_loop_t *loop, fetch_done *done, void *context, struct error *error)
+enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id, struct slice options,
+                            struct error *error)
 {
-    CURLM *multi = curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK ? curl_multi_init() : NULL;
-    if (multi == NULL) {
-        error_set(error, ERROR_INTERNAL, "libcurl failed to start");
-        return NULL;
+    if (client.multi == NULL && !start_libcurl(loop))
+        return error_set(error, ERROR_INTERNAL, "libcurl failed to start");
+    client.done = done;
+    struct transfer *transfer = memory_alloc(sizeof *transfer);
+    struct slice json;
+    *transfer = (struct transfer){.next = client.transfers, .back = &client.transfers, .request_id = request_id};
+    if (transfer->next != NULL) transfer->next->back = &transfer->next;
+    client.transfers = transfer;
+    transfer->easy = curl_easy_init();
+    if (!mp_map_get(options, "json", &json) || json_from_value(json, &transfer->sent, error) == ERROR_OK) {
+        set_request(transfer, options);
+        set_response(transfer, options);
+        if (curl_multi_add_handle(client.multi, transfer->easy) == CURLM_OK) return ERROR_OK;
+        error_set(error, ERROR_OVERLOADED, "libcurl cannot start another request: try again later");
     }
-    struct fetcher *fetcher = memory_alloc(sizeof *fetcher);
-    *fetcher = (struct fetcher){.timer.data = fetcher, .multi = multi, .done = done, .context = context};
-    uv_timer_init(loop, &fetcher->timer);
-    curl_multi_setopt(multi, CURLMOPT_SOCKETFUNCTION, watch_socket);
-    curl_multi_setopt(multi, CURLMOPT_SOCKETDATA, fetcher);
-    curl_multi_setopt(multi, CURLMOPT_TIMERFUNCTION, set_timer);
-    curl_multi_setopt(multi, CURLMOPT_TIMERDATA, &fetcher->timer);
-    return fetcher;
+    transfer_free(transfer);
+    return error->code;
 }
 
 #endif

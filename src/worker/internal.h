@@ -33,7 +33,7 @@ struct worker {
     struct jobs jobs;
     struct pending_list pending;       /* its requests to the host */
     uint64_t messages_sent, jobs_sent; /* to the worker */
-    uint64_t beat, taken;              /* as the page had them at the last tick */
+    uint64_t heartbeat, taken;         /* as the page had them at the last tick */
     unsigned quiet_ticks;              /* without progress */
     unsigned ending_ticks;             /* since its fault or LINK_STOP */
     char fault[17];                    /* the id of its fault in the log and in answers; empty: it had none */

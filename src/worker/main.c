@@ -1,6 +1,6 @@
 /*
  * `moonclave worker`: the process that runs one version of api.lua. The API VM's ports are messages to the node
- * (link.h), which are sent together at the end of a turn. Writes may block, because the node always reads.
+ * (protocol.h), which are sent together at the end of a turn. Writes may block, because the node always reads.
  *
  * A stall, a crash or a lack of memory ends the worker. Each of them stops a script at an arbitrary point, so the data
  * that its handlers share may be half changed, and no other handler may go on.
@@ -13,7 +13,6 @@
 #include "worker/pool.h"
 #include "script/api/api.h"
 
-#include <dirent.h>
 #include <fcntl.h>
 #include <grp.h>
 #include <stdlib.h>
@@ -22,10 +21,10 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#define READ_BYTES         (256 * 1024)
-#define GATHER_US          1000 /* in a longer turn, the node gets the first messages meanwhile */
-#define BUCKETS            4093 /* of sleepers */
-#define NOTE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
+#define READ_BYTES                (256 * 1024)
+#define GATHER_US                 1000 /* in a longer turn, the node gets the first messages meanwhile */
+#define BUCKETS                   4093 /* of the hash table of sleepers */
+#define SET_ON_PAGE(field, value) atomic_store_explicit(&self.page->field, value, memory_order_relaxed)
 
 void __lsan_do_leak_check(void) __attribute__((weak)); /* null without AddressSanitizer */
 
@@ -36,23 +35,22 @@ static struct {
     uv_prepare_t turn;
     struct link_page *page;
     struct api *api;
-    struct fetcher *fetcher;               /* null until the first HTTP request */
     struct buffer in, batch, out, scratch; /* batch: messages that are being served; `in` may grow meanwhile */
-    struct sleeper *sleepers[BUCKETS];     /* by ticket */
-    uint64_t beats, taken;
+    struct sleeper *sleepers[BUCKETS];     /* by request_id */
+    uint64_t heartbeat, taken;
 } self;
 
-/* Also ends the programs that handlers have started: they are in the worker's process group. */
-static void end(int unused)
+/* Ends the worker, and also the programs that handlers have started, which are in its process group. */
+static void die(int unused)
 {
     (void)unused;
     kill(-getpid(), SIGKILL);
     _exit(EXIT_FAILURE);
 }
 
-static void beat(void)
+static void note_progress(void)
 {
-    NOTE(beat, ++self.beats);
+    SET_ON_PAGE(heartbeat, ++self.heartbeat);
 }
 
 /* ---- the socket ---- */
@@ -61,7 +59,7 @@ static void flush(void)
 {
     for (size_t done = 0; done < self.out.size;) {
         ssize_t size = send(LINK_SOCKET, self.out.data + done, self.out.size - done, MSG_NOSIGNAL);
-        if (size < 0 && errno != EINTR) end(0);
+        if (size < 0 && errno != EINTR) die(0);
         if (size > 0) done += (size_t)size;
     }
     buffer_clear(&self.out);
@@ -71,27 +69,27 @@ static void receive(int flags)
 {
     buffer_reserve(&self.in, READ_BYTES);
     ssize_t size = recv(LINK_SOCKET, self.in.data + self.in.size, READ_BYTES, flags);
-    if (size == 0 || (size < 0 && errno != EINTR && errno != EAGAIN)) end(0);
+    if (size == 0 || (size < 0 && errno != EINTR && errno != EAGAIN)) die(0);
     if (size > 0) self.in.size += (size_t)size;
 }
 
-static void say(enum link_type type, uint64_t number, struct slice first, struct slice second)
+static void send_message(enum link_type type, uint64_t number, struct slice first, struct slice second)
 {
     link_write(&self.out, (struct link_head){type, 0, self.page->running, number}, first, second);
 }
 
 /* ---- the API VM's ports ---- */
 
-static void submit(void *context, uint64_t ticket, const struct request *request)
+static void submit(void *context, uint64_t request_id, const struct request *request)
 {
     (void)context;
-    say(LINK_SUBMIT, ticket, slice_of(request, sizeof *request), request->body);
+    send_message(LINK_SUBMIT, request_id, slice_of(request, sizeof *request), request->body);
 }
 
 static void relay(void *context, const struct request *request)
 {
     (void)context;
-    say(LINK_RELAY, 0, slice_of(request, sizeof *request), request->body);
+    send_message(LINK_RELAY, 0, slice_of(request, sizeof *request), request->body);
 }
 
 static void respond(void *context, uint64_t exchange, const struct http_response *response)
@@ -104,20 +102,20 @@ static void respond(void *context, uint64_t exchange, const struct http_response
 }
 
 /* Blocks, so that cluster.status() also works where a script cannot wait. Other messages keep their order. */
-static void tell(void *context, const char *what, struct buffer *out)
+static void get_report(void *context, const char *what, struct buffer *out)
 {
     (void)context;
     struct link_head head;
     struct slice body;
-    say(LINK_TELL, 0, slice_text(what), NOTHING);
+    send_message(LINK_GET, 0, slice_text(what), NOTHING);
     flush();
     for (;; receive(0)) {
         for (struct slice rest = buffer_slice(&self.in); link_next(&rest, &head, &body);) {
-            if (head.type != LINK_TOLD) continue;
+            if (head.type != LINK_GOT) continue;
             buffer_append_slice(out, body);
             self.in.size -= sizeof head + body.size;
             memmove(self.in.data + self.in.size - rest.size, rest.data, rest.size);
-            NOTE(taken, ++self.taken);
+            SET_ON_PAGE(taken, ++self.taken);
             return;
         }
     }
@@ -126,21 +124,21 @@ static void tell(void *context, const char *what, struct buffer *out)
 static void log_line(void *context, enum log_level level, const char *text)
 {
     (void)context;
-    say(LINK_LOG, level, slice_of(text, strnlen(text, LOG_TEXT_MAX)), NOTHING);
+    send_message(LINK_LOG, level, slice_of(text, strnlen(text, LOG_TEXT_MAX)), NOTHING);
     flush(); /* the line may be the last before a crash */
 }
 
 struct sleeper {
     uv_timer_t timer;
-    uint64_t ticket;
+    uint64_t request_id;
     struct sleeper *next;
 };
 
-/* false: the ticket is not that of a sleep. */
-static bool end_sleep(uint64_t ticket)
+/* Returns false if the request is not a sleep. */
+static bool end_sleep(uint64_t request_id)
 {
-    for (struct sleeper **at = &self.sleepers[ticket % BUCKETS]; *at != NULL; at = &(*at)->next) {
-        if ((*at)->ticket != ticket) continue;
+    for (struct sleeper **at = &self.sleepers[request_id % BUCKETS]; *at != NULL; at = &(*at)->next) {
+        if ((*at)->request_id != request_id) continue;
         uv_close((uv_handle_t *)&(*at)->timer, net_free_data);
         *at = (*at)->next;
         return true;
@@ -151,55 +149,54 @@ static bool end_sleep(uint64_t ticket)
 static void wake(uv_timer_t *timer)
 {
     const struct sleeper *sleeper = timer->data;
-    beat();
-    api_reply(self.api, sleeper->ticket, &(struct reply){.body = slice_text("\xc0")});
-    end_sleep(sleeper->ticket);
+    note_progress();
+    api_reply(self.api, sleeper->request_id, &(struct reply){.body = slice_text("\xc0")});
+    end_sleep(sleeper->request_id);
 }
 
 /* The loop's clock is rounded down, so a timer could fire up to a millisecond early. */
-static void sleep_for(void *context, uint64_t ticket, uint64_t ms)
+static void sleep_for(void *context, uint64_t request_id, uint64_t ms)
 {
     (void)context;
     struct sleeper *sleeper = memory_alloc(sizeof *sleeper);
     uv_timer_init(&self.loop, &sleeper->timer);
     sleeper->timer.data = sleeper;
-    sleeper->ticket = ticket;
-    sleeper->next = self.sleepers[ticket % BUCKETS];
-    self.sleepers[ticket % BUCKETS] = sleeper;
+    sleeper->request_id = request_id;
+    sleeper->next = self.sleepers[request_id % BUCKETS];
+    self.sleepers[request_id % BUCKETS] = sleeper;
     uint64_t behind_ms = net_now_us() / 1000 - uv_now(&self.loop);
     uv_timer_start(&sleeper->timer, wake, behind_ms + ms + 1, 0);
 }
 
-static void fetched(void *context, uint64_t ticket, const struct reply *reply)
+static void fetched(uint64_t request_id, const struct reply *reply)
 {
-    (void)context;
-    beat();
-    api_reply(self.api, ticket, reply);
+    note_progress();
+    api_reply(self.api, request_id, reply);
 }
 
-static enum error_code fetch(void *context, uint64_t ticket, struct slice options, struct error *error)
-{
-    if (self.fetcher == NULL) self.fetcher = fetcher_new(&self.loop, fetched, context, error);
-    return self.fetcher != NULL ? fetch_start(self.fetcher, ticket, options, error) : error->code;
-}
-
-static void forget(void *context, uint64_t ticket)
+static enum error_code fetch(void *context, uint64_t request_id, struct slice options, struct error *error)
 {
     (void)context;
-    if (!end_sleep(ticket) && self.fetcher != NULL) fetch_cancel(self.fetcher, ticket);
+    return fetch_start(&self.loop, fetched, request_id, options, error);
+}
+
+static void forget(void *context, uint64_t request_id)
+{
+    (void)context;
+    if (!end_sleep(request_id)) fetch_cancel(request_id);
 }
 
 static void report_tasks(void *context, struct slice state)
 {
     (void)context;
-    say(LINK_TASKS, 0, state, NOTHING);
+    send_message(LINK_TASKS, 0, state, NOTHING);
     flush(); /* the task may block */
 }
 
 static void runs(void *context, uint64_t exchange, const char *name)
 {
     (void)context;
-    NOTE(running, exchange);
+    SET_ON_PAGE(running, exchange);
     *stpncpy(self.page->script, name, sizeof self.page->script - 1) = 0;
 }
 
@@ -207,7 +204,7 @@ static void runs(void *context, uint64_t exchange, const char *name)
 static void fault(void *context, const char *text)
 {
     (void)context;
-    say(LINK_FAULT, 0, slice_text(text), NOTHING);
+    send_message(LINK_FAULT, 0, slice_text(text), NOTHING);
     flush();
     for (;;) pause();
 }
@@ -220,35 +217,29 @@ static void interrupted(int number)
 {
     static uint64_t asked, times;
     if (gettid() != getpid()) return;
-    if (self.api == NULL || self.page->beat == 0 || self.page->stalled != self.page->beat) return;
-    times = asked == self.page->beat ? times + 1 : 1;
-    asked = self.page->beat;
-    if (times == 3) end(number);
+    if (self.api == NULL || self.page->heartbeat == 0 || self.page->stalled != self.page->heartbeat) return;
+    times = asked == self.page->heartbeat ? times + 1 : 1;
+    asked = self.page->heartbeat;
+    if (times == 3) die(number);
     api_interrupt(self.api, "stalled");
-}
-
-static void catch_signals(void)
-{
-    sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted}, NULL);
-    signal(SIGHUP, end);
 }
 
 /* ---- the node's messages ---- */
 
-static void lower(int resource, uint64_t most)
+static void lower_limit(int resource, uint64_t max)
 {
     struct rlimit limit;
     if (getrlimit((unsigned)resource, &limit) != 0) return;
-    limit.rlim_cur = limit.rlim_max = most < limit.rlim_max ? most : limit.rlim_max;
+    limit.rlim_cur = limit.rlim_max = max < limit.rlim_max ? max : limit.rlim_max;
     setrlimit((unsigned)resource, &limit);
 }
 
 static enum error_code confine(const struct link_setup *setup, struct error *error)
 {
-    int score = open("/proc/self/oom_score_adj", O_WRONLY); /* without memory, the kernel spares the node */
+    int score = open("/proc/self/oom_score_adj", O_WRONLY); /* so that the OOM killer spares the node */
     if (score >= 0) dprintf(score, "1000"), close(score);
-    if (__lsan_do_leak_check == NULL) lower(RLIMIT_DATA, setup->memory_max); /* the sanitizer maps terabytes */
-    lower(RLIMIT_NOFILE, setup->files_max);
+    if (__lsan_do_leak_check == NULL) lower_limit(RLIMIT_DATA, setup->memory_max); /* the sanitizer maps terabytes */
+    lower_limit(RLIMIT_NOFILE, setup->files_max);
     if (setup->user != 0 && (setgroups(0, NULL) || setgid((gid_t)setup->group) || setuid((uid_t)setup->user)))
         return error_set(error, ERROR_USAGE, "a worker cannot run as --api-user (%s)", strerror(errno));
     prctl(PR_SET_PDEATHSIG, SIGHUP); /* after setuid, which clears it */
@@ -265,7 +256,7 @@ static void load(struct slice body)
         .submit = submit,
         .relay = relay,
         .respond = respond,
-        .get_report = tell,
+        .get_report = get_report,
         .sleep = sleep_for,
         .fetch = fetch,
         .forget = forget,
@@ -283,7 +274,7 @@ static void load(struct slice body)
     enum error_code code = confine(&setup, &error);
     if (code == ERROR_OK) code = api_load(self.api, bundle, config, names, &error);
     if (code == ERROR_OK) api_outline(self.api, &self.scratch);
-    say(LINK_LOADED, code, code == ERROR_OK ? buffer_slice(&self.scratch) : slice_text(error.text), NOTHING);
+    send_message(LINK_LOADED, code, code == ERROR_OK ? buffer_slice(&self.scratch) : slice_text(error.text), NOTHING);
 }
 
 static void serve(const struct link_head *head, struct slice body)
@@ -303,10 +294,10 @@ static void stop(void)
     self.api = NULL;
     api_free(api);
     fflush(NULL);
-    end(0);
+    die(0);
 }
 
-static void obey(const struct link_head *head, struct slice body)
+static void handle(const struct link_head *head, struct slice body)
 {
     struct reply reply;
     switch (head->type) {
@@ -317,7 +308,7 @@ static void obey(const struct link_head *head, struct slice body)
     case LINK_STOP: stop(); break;
     case LINK_LEAD:
         api_lead(self.api, head->number);
-        if (head->number == 0) say(LINK_LEAD, 0, NOTHING, NOTHING);
+        if (head->number == 0) send_message(LINK_LEAD, 0, NOTHING, NOTHING);
         break;
     case LINK_REPLY:
         link_take(&body, &reply, sizeof reply);
@@ -327,8 +318,8 @@ static void obey(const struct link_head *head, struct slice body)
     }
 }
 
-/* false: no whole message has come. */
-static bool obey_all(void)
+/* Handles the messages that have come. Returns false if there was no whole one. */
+static bool handle_all(void)
 {
     struct link_head head;
     struct slice rest = buffer_slice(&self.in), body;
@@ -341,9 +332,9 @@ static bool obey_all(void)
     buffer_append_slice(&self.in, rest);
     uint64_t flushed_us = net_now_us();
     for (rest = buffer_slice(&batch); link_next(&rest, &head, &body);) {
-        beat();
-        NOTE(taken, ++self.taken);
-        obey(&head, body);
+        note_progress();
+        SET_ON_PAGE(taken, ++self.taken);
+        handle(&head, body);
         if (net_now_us() - flushed_us < GATHER_US) continue;
         flush();
         flushed_us = net_now_us();
@@ -359,7 +350,7 @@ static void readable(uv_poll_t *poll, int status, int events)
     if (poll == &self.socket) receive(MSG_DONTWAIT);
 }
 
-static void ring(uv_timer_t *timer)
+static void alarm_fired(uv_timer_t *timer)
 {
     (void)timer;
 }
@@ -370,28 +361,16 @@ static void turn(uv_prepare_t *prepare)
     (void)prepare;
     int wait_ms = -1, descriptor = -1;
     do {
-        beat();
+        note_progress();
         if (self.api != NULL) wait_ms = api_turn(self.api, &descriptor);
-    } while (obey_all());
+    } while (handle_all());
     if (descriptor >= 0 && self.luv.loop == NULL) uv_poll_init(&self.loop, &self.luv, descriptor);
     if (self.luv.loop != NULL && (descriptor >= 0) != uv_is_active((uv_handle_t *)&self.luv))
         uv_poll_start(&self.luv, descriptor >= 0 ? UV_READABLE : 0, readable);
     flush();
-    if (wait_ms >= 0) uv_timer_start(&self.alarm, ring, (uint64_t)wait_ms, 0);
+    if (wait_ms >= 0) uv_timer_start(&self.alarm, alarm_fired, (uint64_t)wait_ms, 0);
     uv_update_time(&self.loop);
-    NOTE(beat, 0);
-}
-
-/* Those that the node has inherited, or that a library has opened without O_CLOEXEC. */
-static void close_other_files(void)
-{
-    DIR *folder = opendir("/proc/self/fd");
-    if (folder == NULL) end(0);
-    for (const struct dirent *entry; (entry = readdir(folder)) != NULL;) {
-        int descriptor = atoi(entry->d_name);
-        if (descriptor > LINK_SOCKET && descriptor != dirfd(folder)) close(descriptor);
-    }
-    closedir(folder);
+    SET_ON_PAGE(heartbeat, 0);
 }
 
 void worker_run(void)
@@ -402,9 +381,10 @@ void worker_run(void)
         return;
     }
     prctl(PR_SET_NAME, "moonclave-api");
-    close_other_files();
-    catch_signals();
-    if (uv_loop_init(&self.loop) != 0 || uv_poll_init(&self.loop, &self.socket, LINK_SOCKET) != 0) end(0);
+    closefrom(LINK_SOCKET + 1); /* the node may have inherited files, or a library opened some without O_CLOEXEC */
+    sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted}, NULL);
+    signal(SIGHUP, die);
+    if (uv_loop_init(&self.loop) != 0 || uv_poll_init(&self.loop, &self.socket, LINK_SOCKET) != 0) die(0);
     fcntl(LINK_SOCKET, F_SETFL, 0); /* libuv has made it non-blocking */
     uv_poll_start(&self.socket, UV_READABLE, readable);
     uv_timer_init(&self.loop, &self.alarm);

@@ -24,6 +24,7 @@
 #define TICKS_STALLED   18 /* so that the client has its answer within api_stall_ms */
 #define PAUSE_MS        50 /* after the second fault in a row */
 #define PAUSE_DOUBLINGS 6
+#define FAULT_TEXT_MAX  100
 #define FINISH_MS       1000 /* for handlers that still wait when the node has stopped */
 
 static struct worker *oldest(const struct workers *pool, enum worker_state state)
@@ -39,6 +40,17 @@ static void maintain_later(struct workers *pool)
 }
 
 /* ---- a worker's end ---- */
+
+/* Writes `what` and the script that the page names, in printable ASCII: "stalled in GET /kv/:key". Returns `text`. */
+static const char *describe_fault(const struct link_page *page, struct slice what, char text[FAULT_TEXT_MAX])
+{
+    char script[sizeof page->script + 1] = "";
+    memcpy(script, page->script, sizeof page->script);
+    snprintf(text, FAULT_TEXT_MAX, "%.*s%s%s", what.size < FAULT_TEXT_MAX ? (int)what.size : FAULT_TEXT_MAX,
+             (const char *)what.data, script[0] != 0 ? " in " : "", script);
+    for (char *at = text; *at != 0; at++) *at = *at >= ' ' && *at <= '~' ? *at : '?';
+    return text;
+}
 
 static void retire(struct worker *worker)
 {
@@ -111,9 +123,9 @@ static void closed(void *context, const char *why)
 {
     (void)why;
     struct worker *worker = context;
-    char what[LINK_FAULT_MAX];
+    char what[FAULT_TEXT_MAX];
     if (worker->state != WORKER_STOPPING)
-        fail_worker(worker, link_describe_fault(worker->page, slice_text("crashed"), what), 0);
+        fail_worker(worker, describe_fault(worker->page, slice_text("crashed"), what), 0);
     terminate(worker);
 }
 
@@ -165,11 +177,11 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
     return true;
 }
 
-static bool receive_tell(struct worker *worker, struct slice method)
+static bool receive_get(struct worker *worker, struct slice method)
 {
     struct buffer value = {0};
     if (!operation_write_for_script(worker->pool->server, method, &value)) return false;
-    worker_send(worker, (struct link_head){.type = LINK_TOLD}, buffer_slice(&value), NOTHING);
+    worker_send(worker, (struct link_head){.type = LINK_GOT}, buffer_slice(&value), NOTHING);
     buffer_deinit(&value);
     return true;
 }
@@ -177,10 +189,10 @@ static bool receive_tell(struct worker *worker, struct slice method)
 /* The text is like "stalled | stack traceback: ...". Only the log gets the traceback. */
 static bool receive_fault(struct worker *worker, struct slice text)
 {
-    char what[LINK_FAULT_MAX];
+    char what[FAULT_TEXT_MAX];
     const uint8_t *end = memmem(text.data, text.size, " | ", 3);
     if (end == NULL) return false;
-    fail_worker(worker, link_describe_fault(worker->page, slice_of(text.data, (size_t)(end - text.data)), what), 0);
+    fail_worker(worker, describe_fault(worker->page, slice_of(text.data, (size_t)(end - text.data)), what), 0);
     log_write(LOG_LEVEL_ERROR, "app", "id %s: %.*s", worker->fault, shown(text), text.data);
     terminate(worker);
     return true;
@@ -193,7 +205,7 @@ static bool receive(struct worker *worker, const struct link_head *head, struct 
     case LINK_RESPOND: return dispatch_response(worker, head->exchange, body);
     case LINK_SUBMIT:
     case LINK_RELAY: return dispatch_request(worker, head, body);
-    case LINK_TELL: return receive_tell(worker, body);
+    case LINK_GET: return receive_get(worker, body);
     case LINK_FAULT: return receive_fault(worker, body);
     case LINK_LEAD: return tasks_ended(worker);
     case LINK_TASKS: return tasks_set_state(worker, body);
@@ -256,16 +268,17 @@ static struct worker *start(struct workers *pool, const struct buffer *load)
 
 static void check_progress(struct worker *worker)
 {
-    uint64_t beat = worker->page->beat, taken = worker->page->taken;
-    bool progresses = beat != worker->beat || (beat == 0 && (taken != worker->taken || taken == worker->messages_sent));
-    worker->beat = beat;
+    uint64_t heartbeat = worker->page->heartbeat, taken = worker->page->taken;
+    bool progresses = heartbeat != worker->heartbeat ||
+                      (heartbeat == 0 && (taken != worker->taken || taken == worker->messages_sent));
+    worker->heartbeat = heartbeat;
     worker->taken = taken;
     worker->quiet_ticks = progresses ? 0 : worker->quiet_ticks + 1;
     if (worker->quiet_ticks >= TICKS_STALLED) {
-        char what[LINK_FAULT_MAX];
-        fail_worker(worker, link_describe_fault(worker->page, slice_text("stalled for api_stall_ms"), what),
+        char what[FAULT_TEXT_MAX];
+        fail_worker(worker, describe_fault(worker->page, slice_text("stalled for api_stall_ms"), what),
                     worker->page->running);
-        worker->page->stalled = beat;
+        worker->page->stalled = heartbeat;
         kill(worker->pid, LINK_INTERRUPT);
     }
     const struct settings *settings = worker->pool->settings;

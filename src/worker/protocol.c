@@ -1,20 +1,9 @@
-/* See link.h. */
+/* See protocol.h. */
 #include "worker/protocol.h"
 
 #include "base/msgpack/mp.h"
 
 #include <assert.h>
-#include <stdio.h>
-
-const char *link_describe_fault(const struct link_page *page, struct slice what, char text[LINK_FAULT_MAX])
-{
-    char script[sizeof page->script + 1] = "";
-    memcpy(script, page->script, sizeof page->script);
-    snprintf(text, LINK_FAULT_MAX, "%.*s%s%s", what.size < LINK_FAULT_MAX ? (int)what.size : LINK_FAULT_MAX,
-             (const char *)what.data, script[0] != 0 ? " in " : "", script);
-    for (char *at = text; *at != 0; at++) *at = *at >= ' ' && *at <= '~' ? *at : '?';
-    return text;
-}
 
 void link_write(struct buffer *out, struct link_head head, struct slice first, struct slice second)
 {

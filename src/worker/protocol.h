@@ -1,5 +1,5 @@
 /*
- * What a node (workers.c) and its worker (worker.c) share: messages over a socket pair, and one page of memory. Both
+ * The link between a node (pool.c) and its worker (main.c): messages over a socket pair, and one page of memory. Both
  * are the same program, so structs travel as their bytes: a new number in struct request or struct reply needs no
  * change here. The node trusts neither the messages nor the page.
  */
@@ -12,7 +12,7 @@
 #include <stdatomic.h>
 
 enum { LINK_SOCKET = 3, LINK_PAGE, LINK_PROGRAM }; /* the descriptors that a worker starts with */
-#define LINK_INTERRUPT   SIGUSR2                   /* to a stalled worker */
+#define LINK_INTERRUPT   SIGUSR2                   /* the signal for a stalled worker */
 #define LINK_HEADERS_MAX 100                       /* as in protocol/http/parser.c */
 
 enum link_type {
@@ -20,17 +20,17 @@ enum link_type {
     LINK_LOAD,  /*              struct link_setup, the bundle, its fsm_names, the config */
     LINK_SERVE, /* literals     an HTTP request */
     LINK_CANCEL,
-    LINK_REPLY, /* ticket       struct reply, its body */
+    LINK_REPLY, /* request id   struct reply, its body */
     LINK_EVENT, /*              one value */
-    LINK_TOLD,  /*              one value: the answer to TELL */
+    LINK_GOT,   /*              one value: the answer to LINK_GET */
     LINK_LEAD,  /* term         none. Starts the tasks; term 0 cancels them, and is sent back when that is done */
     LINK_STOP,
     /* to the node */
     LINK_LOADED,  /* error code   the outline of the api, or the error's text */
     LINK_RESPOND, /*              an HTTP response */
-    LINK_SUBMIT,  /* ticket       struct request, its body */
-    LINK_RELAY,   /*              the same: the reply is the response */
-    LINK_TELL,    /*              "status", "members" or "config" */
+    LINK_SUBMIT,  /* request id   struct request, its body */
+    LINK_RELAY,   /*              as for LINK_SUBMIT, but the reply is the HTTP response */
+    LINK_GET,     /*              "status", "members" or "config" */
     LINK_LOG,     /* level        text */
     LINK_TASKS,   /*              one value: `tasks` of the status */
     LINK_FAULT,   /*              what has happened, with a traceback. The node then kills the worker */
@@ -50,26 +50,23 @@ struct link_setup {
 /* The node can read the page when the worker has stalled or died, and the worker writes it without a system call. */
 #define LINK_CLOSED (UINT64_C(1) << 63)
 struct link_page {
-    _Atomic uint64_t begun;   /* SERVE messages. Either side may add LINK_CLOSED: then no other handler begins */
-    _Atomic uint64_t taken;   /* messages of all types */
-    _Atomic uint64_t beat;    /* changes whenever the worker begins some work; 0: it is idle */
-    _Atomic uint64_t running; /* the exchange whose handler runs; 0: none */
-    _Atomic uint64_t stalled; /* from the node: the beat that LINK_INTERRUPT is meant for */
-    char script[64];          /* the route or task that runs, such as "GET /kv/:key"; empty: none */
+    _Atomic uint64_t begun;     /* counts jobs. After the node has added LINK_CLOSED, no other one begins */
+    _Atomic uint64_t taken;     /* counts the messages that the worker has read */
+    _Atomic uint64_t heartbeat; /* changes whenever the worker begins some work; 0: it is idle */
+    _Atomic uint64_t running;   /* the exchange whose handler runs; 0: none */
+    _Atomic uint64_t stalled;   /* from the node: the heartbeat that LINK_INTERRUPT is meant for */
+    char script[64];            /* the route or task that runs, such as "GET /kv/:key"; empty: none */
 };
-
-#define LINK_FAULT_MAX 100
-/* Writes `what` and the script that the page names, in printable ASCII: "stalled in GET /kv/:key". Returns `text`. */
-const char *link_describe_fault(const struct link_page *page, struct slice what, char text[LINK_FAULT_MAX]);
 
 #define NOTHING ((struct slice){0})
 /* Appends a message whose body is `first` and `second`. */
 void link_write(struct buffer *out, struct link_head head, struct slice first, struct slice second);
-/* These take from the front of the bytes. false: there are too few. *head is zero until a whole head has come. */
+/* These two take from the front of the bytes, and return false if there are too few. *head is zero until a whole head
+ * has come. */
 bool link_next(struct slice *bytes, struct link_head *head, struct slice *body);
 bool link_take(struct slice *bytes, void *to, size_t size);
 /* Reads the body of SUBMIT or RELAY. The request borrows from it; *name is that of its command, query or action.
- * false: it is not valid. */
+ * Returns false if the body is not valid. */
 bool link_read_submit(struct slice body, struct request *request, struct slice *name);
 
 struct link_request {
@@ -81,7 +78,7 @@ struct link_response {
     struct http_response http;
     struct http_header headers[LINK_HEADERS_MAX];
 };
-/* Bodies of messages, up to the HTTP body, which follows them. What is read borrows from the bytes. */
+/* These write and read the body of a message. The caller appends the HTTP body. What is read borrows from the bytes. */
 void link_write_request(struct buffer *out, const struct http_request *http);
 void link_read_request(struct slice bytes, struct link_request *request);
 void link_write_response(struct buffer *out, const struct http_response *http);

@@ -45,7 +45,7 @@ static bool read_option(struct mp_reader *reader, struct page *page)
     return true;
 }
 
-/* Returns the bytes of work. */
+/* Writes one key and its value. Returns the work that this took, in bytes. */
 static size_t write_item(struct state_key key, struct state_value value, struct buffer *out)
 {
     size_t work = 0, before = out->size;
@@ -68,9 +68,9 @@ static size_t write_item(struct state_key key, struct state_value value, struct 
     return work + out->size - before;
 }
 
-static void write_page(const struct page *page, raft_index index, struct buffer *out)
+static void send_page(struct web_connection *connection, const struct page *page, raft_index index)
 {
-    struct buffer items = {0};
+    struct buffer items = {0}, out = {0};
     struct state_cursor cursor;
     struct state_key key;
     struct state_value value;
@@ -83,17 +83,20 @@ static void write_page(const struct page *page, raft_index index, struct buffer 
         work += write_item(key, value, &items);
         count++;
     }
-    struct mp_map map = mp_map_begin(out);
+    struct mp_map map = mp_map_begin(&out);
     mp_put_u64(&map, "count", state_count(page->table));
     mp_put_u64(&map, "index", index);
     mp_write_array(mp_put(&map, "items"), count);
-    if (count > 0) buffer_append(out, items.data, items.size);
+    buffer_append_slice(&out, buffer_slice(&items));
     mp_put_boolean(&map, "more", more);
+    web_reply(connection, &(struct reply){ERROR_OK, buffer_slice(&out)});
     buffer_deinit(&items);
+    buffer_deinit(&out);
 }
 
-enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out, struct error *error)
+enum error_code browse_state(struct web_connection *connection, struct slice asked, struct error *error)
 {
+    struct server *server = connection->base.server;
     const struct state *state = fsm_state(server->fsm);
     if (!server->app.loaded || state_is_open(state) || host_load(server->host).restoring ||
         host_divergence(server->host)->consistency != HOST_CONSISTENT)
@@ -103,7 +106,7 @@ enum error_code browse_state(struct server *server, struct slice asked, struct b
     uint32_t count = 0;
     bool valid = asked.size == 0 || mp_read_map(&reader, &count);
     for (; valid && count > 0; count--) valid = read_option(&reader, &page);
-    if (valid && page.table != NULL) write_page(&page, host_applied(server->host).index, out);
+    if (valid && page.table != NULL) send_page(connection, &page, host_applied(server->host).index);
     state_pack((struct state *)state, 0); /* reading has unpacked records; the content stays as it is */
     if (!valid)
         return error_set(error, ERROR_BAD_REQUEST,

@@ -1,8 +1,8 @@
 /*
  * HTTP connections: one request at a time each, so that pipelined answers stay in order.
  *
- * What bounds a client: the next request is read only when at most ANSWERS_AHEAD bytes of answers wait, and
- * reading stops while more than INPUT_AHEAD bytes of requests wait. A connection that completes no request, or
+ * A client is bounded in three ways. Its next request is read only when at most ANSWERS_AHEAD bytes of answers wait.
+ * Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection that completes no request, or
  * takes no answer, for http_idle_ms is closed by a sweep over all connections.
  */
 #include "server/http/connection.h"
@@ -17,7 +17,7 @@
 
 #define INPUT_AHEAD   (64 * 1024)
 #define ANSWERS_AHEAD (64 * 1024)
-#define BODY_AHEAD    (256 * 1024) /* written ahead of the client to an endless body */
+#define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
 #define RESERVED_MS   1000         /* a connection beyond clients_max that sends nothing for this long is closed */
 #define SWEEP_MS_MIN  20
 #define SWEEP_MS_MAX  1000
@@ -321,10 +321,7 @@ void web_fail(struct web_connection *connection, enum error_code code, const cha
 void web_fail_with(struct web_connection *connection, int status, const char *allowed, enum error_code code,
                    const char *message)
 {
-    struct buffer error = {0};
-    reply_write_error(&error, code, message);
-    send_error(connection, status, allowed, buffer_slice(&error));
-    buffer_deinit(&error);
+    send_error(connection, status, allowed, server_error(connection->base.server, code, message)->body);
 }
 
 uint64_t web_hold(struct web_connection *connection, struct pending pending)

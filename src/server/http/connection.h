@@ -63,7 +63,8 @@ enum error_code download_begin(struct web_connection *connection, const struct r
 
 /* ---- browse.c ---- */
 
-/* Writes one page of a table of the state. `asked` is a msgpack map, or empty. BAD_REQUEST, NOT_FOUND, UNAVAILABLE. */
-enum error_code browse_state(struct server *server, struct slice asked, struct buffer *out, struct error *error);
+/* Answers with one page of a table of the state. `asked` is a msgpack map, or empty.
+ * BAD_REQUEST, NOT_FOUND, UNAVAILABLE. */
+enum error_code browse_state(struct web_connection *connection, struct slice asked, struct error *error);
 
 #endif

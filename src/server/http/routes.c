@@ -5,9 +5,8 @@
 #include "protocol/http/json.h"
 #include "script/openapi.h"
 #include "server/http/connection.h"
-#include "server/live.h"
 #include "server/operations.h"
-#include "server/subscribers.h"
+#include "server/options.h"
 
 struct call {
     struct server *server;
@@ -75,7 +74,7 @@ static enum error_code write_session(const struct call *call, struct request *re
     struct slice json = call->http->body;
     struct buffer value = {0};
     uint64_t acknowledged = 0;
-    if (action != SESSION_OPEN && (!call_number(call->rest, &request->session) || request->session == 0))
+    if (action != SESSION_OPEN && (!options_number(call->rest, &request->session) || request->session == 0))
         return error_set(error, ERROR_BAD_REQUEST, "a session is named by its number");
     bool valid = action != SESSION_RENEW || json.size == 0 ||
                  (json_to_value(json, &value, NULL) == ERROR_OK &&
@@ -88,7 +87,7 @@ static enum error_code write_session(const struct call *call, struct request *re
                      "all before it, the client has}, or empty");
 }
 
-/* A `wait` that call_take_live has left is a mistake, unless the query declares it. `body` is from write_call. */
+/* A `wait` that options_take_live has left is a mistake, unless the query declares it. `body` is from write_call. */
 static enum error_code check_wait(const struct fsm *fsm, struct slice arguments, struct slice body, struct error *error)
 {
     struct mp_reader reader = mp_reader_of(body);
@@ -109,11 +108,11 @@ static enum error_code submit(const struct call *call, struct error *error)
     const struct http_request *http = call->http;
     struct request request = {.kind = call->operation->kind, .provenance.owner = access_owner(http->access)};
     struct buffer arguments = {0}, body = {0};
-    struct call_live live = {0};
+    struct live_options live = {0};
     bool is_query = request.kind == REQUEST_QUERY, is_session = request.kind == REQUEST_SESSION;
-    enum error_code code = call_read_query(http->query, &request, is_query ? &arguments : NULL, error);
-    if (code == ERROR_OK && arguments.size > 0) code = call_take_live(http, &arguments, &live, error);
-    if (code == ERROR_OK && request.kind == REQUEST_COMMAND) code = call_read_headers(http, &request, error);
+    enum error_code code = options_read_query(http->query, &request, is_query ? &arguments : NULL, error);
+    if (code == ERROR_OK && arguments.size > 0) code = options_take_live(http, &arguments, &live, error);
+    if (code == ERROR_OK && request.kind == REQUEST_COMMAND) code = options_read_headers(http, &request, error);
     if (code == ERROR_OK)
         code = is_session ? write_session(call, &request, &body, error)
                           : write_call(call, buffer_slice(&arguments), &body, error);
@@ -133,23 +132,17 @@ static enum error_code submit(const struct call *call, struct error *error)
 
 /* ---- requests for this node ---- */
 
-/* Probes and metrics (no RPC method) accept any query string. */
-static enum error_code report(const struct call *call, struct error *error)
+static void report(const struct call *call)
 {
     static const char format[] = "text/plain; version=0.0.4; charset=utf-8";
     const struct http_header type = {slice_text("content-type"), slice_text(format)};
     bool is_text = call->operation->report == REPORT_METRICS;
-    struct request unused = {0};
     struct buffer out = {0};
-    enum error_code code = ERROR_OK;
-    if (call->operation->method != NULL) code = call_read_query(call->http->query, &unused, NULL, error);
-    if (code != ERROR_OK) return code;
     int status = operation_write_report(call->server, call->operation->report, &out) ? 200 : 503;
     const struct http_response response = {
         status, &type, is_text, is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE, buffer_slice(&out), NULL};
     web_send(call->connection, &response);
     buffer_deinit(&out);
-    return ERROR_OK;
 }
 
 static enum error_code describe_app(const struct call *call, struct error *error)
@@ -169,44 +162,33 @@ static enum error_code describe_app(const struct call *call, struct error *error
     return code;
 }
 
-static enum error_code begin_backup(const struct call *call, struct error *error)
-{
-    struct request options = {0};
-    enum error_code code = call_read_query(call->http->query, &options, NULL, error);
-    return code == ERROR_OK ? download_begin(call->connection, &options, error) : code;
-}
-
-static enum error_code begin_overview(const struct call *call, struct error *error)
-{
-    enum error_code code = call_read_query(call->http->query, &(struct request){0}, NULL, error);
-    if (code == ERROR_OK) call->server->ports.overview(call->server->ports.context, call->connection);
-    return code;
-}
-
 static enum error_code browse(const struct call *call, struct error *error)
 {
-    struct buffer asked = {0}, out = {0};
+    struct buffer asked = {0};
     if (call->http->query.size > 0)
         return error_set(error, ERROR_BAD_REQUEST, "this path has no parameters: send the options as a JSON body");
     enum error_code code = call->http->body.size > 0 ? read_json(call->http, false, &asked, error) : ERROR_OK;
-    if (code == ERROR_OK) code = browse_state(call->server, buffer_slice(&asked), &out, error);
-    if (code == ERROR_OK) web_reply(call->connection, &(struct reply){ERROR_OK, buffer_slice(&out)});
+    if (code == ERROR_OK) code = browse_state(call->connection, buffer_slice(&asked), error);
     buffer_deinit(&asked);
-    buffer_deinit(&out);
     return code;
 }
 
 static enum error_code serve(const struct call *call, struct error *error)
 {
-    switch (call->operation->does) {
-    case OPERATION_SUBMIT: return submit(call, error);
-    case OPERATION_OVERVIEW: return begin_overview(call, error);
-    case OPERATION_STATE: return browse(call, error);
-    case OPERATION_OPENAPI: return describe_app(call, error);
-    case OPERATION_BACKUP: return begin_backup(call, error);
-    case OPERATION_EVENTS: return subscribers_stream(call->connection, call->http, error);
-    default: return report(call, error);
-    }
+    enum operation_does does = call->operation->does;
+    struct request options = {0};
+    if (does == OPERATION_SUBMIT) return submit(call, error);
+    if (does == OPERATION_STATE) return browse(call, error);
+    if (does == OPERATION_OPENAPI) return describe_app(call, error);
+    if (does == OPERATION_EVENTS) return subscribers_stream(call->connection, call->http, error);
+    bool is_probe = does == OPERATION_REPORT && call->operation->method == NULL; /* accepts any query string */
+    if (!is_probe && options_read_query(call->http->query, &options, NULL, error) != ERROR_OK) return error->code;
+    if (does == OPERATION_BACKUP) return download_begin(call->connection, &options, error);
+    if (does == OPERATION_OVERVIEW)
+        call->server->ports.overview(call->server->ports.context, call->connection);
+    else
+        report(call);
+    return ERROR_OK;
 }
 
 /* ---- dispatch ---- */

@@ -12,16 +12,16 @@
 #include "base/msgpack/mp.h"
 
 #define CALLS_MAX          4096   /* of a batch */
-#define BATCH_BYTES        262144 /* no further call is added */
+#define BATCH_BYTES        262144 /* with so many bytes, no further call is added */
 #define IN_FLIGHT_MAX      4      /* batches of a lane */
 #define UNACKNOWLEDGED_MAX 262144 /* bytes of replies that the session keeps, also after this node has died */
-#define SESSION_SHARES     16     /* ... and at most one of so many parts of session_bytes_max */
+#define SESSION_SHARES     16     /* those replies also take at most session_bytes_max divided by this */
 
 struct queue {
     struct redis_client *first, *last;
 };
 
-/* A request of the door. One without clients opens or renews the session. */
+/* A request to the host. One without clients opens or renews the session. */
 struct batch {
     struct redis *redis;
     struct batch *next; /* the next newer one */
@@ -32,7 +32,7 @@ struct batch {
 
 struct redis_batches {
     struct queue lanes[LANES];
-    struct batch *flying;
+    struct batch *in_flight;
     struct pending_list pending;
     struct deferred deferred;
     struct buffer calls, body;
@@ -60,7 +60,7 @@ static void answered(const struct pending *pending, const struct reply *reply);
 
 static struct batch *batch_new(struct redis *redis, enum redis_lane lane)
 {
-    struct batch **end = &redis->batches->flying, *batch = memory_zero(1, sizeof *batch);
+    struct batch **end = &redis->batches->in_flight, *batch = memory_zero(1, sizeof *batch);
     while (*end != NULL) end = &(*end)->next;
     *batch = (struct batch){.redis = redis, .lane = lane};
     buffer_clear(&redis->batches->body);
@@ -86,17 +86,17 @@ static void send_batch(struct redis *redis, enum redis_lane lane)
 {
     struct redis_batches *batches = redis->batches;
     struct batch *batch = batch_new(redis, lane);
-    size_t most = redis->server->settings->entry_bytes_max / 2;
+    size_t max = redis->server->settings->entry_bytes_max / 2;
     uint32_t count = 0;
     bool full = false;
-    if (most > BATCH_BYTES) most = BATCH_BYTES;
+    if (max > BATCH_BYTES) max = BATCH_BYTES;
     buffer_clear(&batches->calls);
     for (struct redis_client *client; !full && (client = take_first(&batches->lanes[lane])) != NULL;) {
         struct slice call;
         client->taken = 0;
         bool wanted = client->base.stream != NULL || client->detached;
         for (size_t at = client->steps_done; wanted && redis_next_call(client, &at, &call);) {
-            full = count == CALLS_MAX || (count > 0 && batches->calls.size + call.size > most);
+            full = count == CALLS_MAX || (count > 0 && batches->calls.size + call.size > max);
             if (full) break;
             buffer_append_slice(&batches->calls, call);
             client->taken++;
@@ -116,23 +116,24 @@ static void send_batch(struct redis *redis, enum redis_lane lane)
                                    .sequence = batch->sequence});
 }
 
-/* The sequence up to which all batches are answered. */
+/* Returns the sequence up to which all batches are answered. */
 static uint64_t answered_up_to(const struct redis_batches *batches)
 {
-    const struct batch *oldest = batches->flying;
+    const struct batch *oldest = batches->in_flight;
     while (oldest != NULL && (oldest->sequence == 0 || oldest->session != batches->session)) oldest = oldest->next;
     return oldest != NULL ? oldest->sequence - 1 : batches->sequence;
 }
 
-/* While a lane waits, its next batch grows. */
+/* Limits the batches in flight. While a lane waits, its next batch grows. */
 static bool may_send(const struct redis *redis, enum redis_lane lane)
 {
     const struct redis_batches *batches = redis->batches;
-    unsigned flying = 0;
-    for (const struct batch *batch = batches->flying; batch != NULL; batch = batch->next) flying += batch->lane == lane;
-    if (lane != LANE_WRITE) return flying < IN_FLIGHT_MAX;
-    if (batches->session == 0) return flying == 0;
-    return flying < IN_FLIGHT_MAX &&
+    unsigned in_flight = 0;
+    for (const struct batch *batch = batches->in_flight; batch != NULL; batch = batch->next)
+        in_flight += batch->lane == lane;
+    if (lane != LANE_WRITE) return in_flight < IN_FLIGHT_MAX;
+    if (batches->session == 0) return in_flight == 0;
+    return in_flight < IN_FLIGHT_MAX &&
            batches->sequence - answered_up_to(batches) < host_settings(redis->server->host)->session_window;
 }
 
@@ -150,7 +151,7 @@ static void send_lanes(void *context)
 {
     struct redis *redis = context;
     struct redis_batches *batches = redis->batches;
-    acknowledge(redis); /* first, because it makes room for the batches */
+    acknowledge(redis); /* first, because it frees space in the session for the batches */
     for (enum redis_lane lane = 0; lane < LANES; lane++) {
         while (batches->lanes[lane].first != NULL && may_send(redis, lane)) {
             if (lane == LANE_WRITE && batches->session == 0)
@@ -171,8 +172,9 @@ void batches_add(struct redis_client *client)
 
 /* ---- answers ---- */
 
-/* A client that has made the batch end early goes on last, so that it cannot hold up the others again. */
-static void share_out(struct queue *clients, struct slice result)
+/* Gives each client its replies. A client that has made the batch end early goes on last, so that it cannot hold up the
+ * others again. */
+static void distribute(struct queue *clients, struct slice result)
 {
     struct mp_reader replies = batch_replies(result);
     struct queue served = {0};
@@ -185,7 +187,7 @@ static void share_out(struct queue *clients, struct slice result)
     for (struct redis_client *client; (client = take_first(&served)) != NULL;) redis_resume(client);
 }
 
-/* `all`: also the calls that were not sent. */
+/* Answers the calls that were sent with this error. With `all`, also answers those that were not sent. */
 static void fail(struct queue *clients, const struct reply *reply, bool all)
 {
     for (struct redis_client *client; (client = take_first(clients)) != NULL; redis_resume(client)) {
@@ -212,16 +214,16 @@ static void answered(const struct pending *pending, const struct reply *reply)
 {
     struct batch *batch = pending->owner;
     struct redis_batches *batches = batch->redis->batches;
-    struct batch **at = &batches->flying;
+    struct batch **at = &batches->in_flight;
     while (*at != batch) at = &(*at)->next;
     *at = batch->next;
     if (batch->lane == LANE_WRITE && batch->sequence == 0) {
         opened(batches, reply);
     } else if (session_is_lost(reply->code)) { /* not done: the calls go into the next session */
         if (batch->session == batches->session) batches->session = batches->sequence = 0;
-        share_out(&batch->clients, (struct slice){0});
+        distribute(&batch->clients, (struct slice){0});
     } else if (reply->code == ERROR_OK) {
-        share_out(&batch->clients, reply->body);
+        distribute(&batch->clients, reply->body);
     } else {
         fail(&batch->clients, reply, false);
     }
@@ -230,7 +232,7 @@ static void answered(const struct pending *pending, const struct reply *reply)
     memory_free(batch);
 }
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 void batches_open(struct redis *redis)
 {
@@ -239,17 +241,16 @@ void batches_open(struct redis *redis)
     redis->batches->seed = net_now_us();
 }
 
-/* All connections are closed. */
 void batches_close(struct redis *redis)
 {
     struct redis_batches *batches = redis->batches;
     pending_cancel_all(redis->server, &batches->pending);
     net_cancel_deferred(redis->server->net, &batches->deferred);
-    for (struct batch *batch; (batch = batches->flying) != NULL; memory_free(batch)) {
-        batches->flying = batch->next;
-        share_out(&batch->clients, (struct slice){0});
+    for (struct batch *batch; (batch = batches->in_flight) != NULL; memory_free(batch)) {
+        batches->in_flight = batch->next;
+        distribute(&batch->clients, (struct slice){0});
     }
-    for (enum redis_lane lane = 0; lane < LANES; lane++) share_out(&batches->lanes[lane], (struct slice){0});
+    for (enum redis_lane lane = 0; lane < LANES; lane++) distribute(&batches->lanes[lane], (struct slice){0});
     buffer_deinit(&batches->calls);
     buffer_deinit(&batches->body);
     memory_free(batches);

@@ -1,6 +1,6 @@
 /*
- * What becomes of a Redis command: the door answers it, queues it in a transaction, or calls the app. The door's own
- * commands are about the connection and the server. Texts of errors are those of Redis 7.0, because clients match them.
+ * Serves a Redis command: the node answers it, queues it in a transaction, or calls the app. The node's own commands
+ * are about the connection and the server. Texts of errors are those of Redis 7.0, because clients match them.
  */
 #include "server/redis/redis.h"
 
@@ -9,45 +9,10 @@
 #include "base/msgpack/mp.h"
 
 #include <assert.h>
-#include <ctype.h>
-#include <stdlib.h>
-#include <strings.h>
-
-#define SHOWN_MAX   128
-#define SHOWN(word) (int)((word).size < SHOWN_MAX ? (word).size : SHOWN_MAX), (const char *)(word).data
-
-bool redis_is(struct slice word, const char *name)
-{
-    return word.size == strlen(name) && strncasecmp((const char *)word.data, name, word.size) == 0;
-}
 
 static void ok(struct redis_call *call)
 {
     resp_status(&call->out, "OK");
-}
-
-const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX])
-{
-    memset(name, 0, FSM_REDIS_NAME_MAX);
-    for (size_t i = 0; word.size < FSM_REDIS_NAME_MAX && i < word.size; i++) {
-        uint8_t byte = word.data[i] != 0 ? word.data[i] : ' ';
-        name[i] = (char)(upper ? toupper(byte) : tolower(byte));
-    }
-    return name;
-}
-
-/* Both kinds of rows begin with such a name. Most differ within eight bytes. */
-static inline int compare_names(const void *a, const void *b)
-{
-    uint64_t first = __builtin_bswap64(get_u64(a)), second = __builtin_bswap64(get_u64(b));
-    return first != second ? (first < second ? -1 : 1) : memcmp(a, b, FSM_REDIS_NAME_MAX);
-}
-
-const struct fsm_redis *redis_app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX])
-{
-    size_t count;
-    const struct fsm_redis *rows = fsm_redis_rows(call->client->redis->server->fsm, &count);
-    return count > 0 ? bsearch(name, rows, count, sizeof *rows, compare_names) : NULL;
 }
 
 /* ---- errors ---- */
@@ -58,11 +23,11 @@ static void wrong_arity(struct redis_call *call)
     resp_error(&call->out, "ERR wrong number of arguments for '%s' command", redis_name(call->words[0], false, name));
 }
 
-static bool fits(struct redis_call *call, int64_t arity)
+static bool check_arity(struct redis_call *call, int64_t arity)
 {
-    bool right = arity > 0 ? call->count == (uint64_t)arity : call->count >= -(uint64_t)arity;
-    if (!right) wrong_arity(call);
-    return right;
+    bool valid = arity > 0 ? call->count == (uint64_t)arity : call->count >= -(uint64_t)arity;
+    if (!valid) wrong_arity(call);
+    return valid;
 }
 
 static void unknown(struct redis_call *call)
@@ -70,28 +35,14 @@ static void unknown(struct redis_call *call)
     char shown[2 * SHOWN_MAX] = "";
     int size = 0;
     for (size_t i = 1; i < call->count && size < SHOWN_MAX; i++) {
-        int most = call->words[i].size < (size_t)(SHOWN_MAX - size) ? (int)call->words[i].size : SHOWN_MAX - size;
-        size += snprintf(shown + size, sizeof shown - (size_t)size, "'%.*s' ", most, (const char *)call->words[i].data);
+        int max = call->words[i].size < (size_t)(SHOWN_MAX - size) ? (int)call->words[i].size : SHOWN_MAX - size;
+        size += snprintf(shown + size, sizeof shown - (size_t)size, "'%.*s' ", max, (const char *)call->words[i].data);
     }
     resp_error(&call->out, "ERR unknown command '%.*s', with args beginning with: %s", SHOWN(call->words[0]), shown);
 }
 
-void redis_other_subcommand(struct redis_call *call, const char *command, const char *known)
-{
-    if (redis_is(call->words[1], "HELP"))
-        resp_status(&call->out, known);
-    else
-        resp_error(&call->out, "ERR unknown subcommand '%.*s'. Try %s HELP.", SHOWN(call->words[1]), command);
-}
-
-bool redis_integer(struct redis_call *call, size_t at, int64_t *value)
-{
-    bool read = slice_integer(call->words[at], value);
-    if (!read) resp_error(&call->out, "ERR value is not an integer or out of range");
-    return read;
-}
-
-/* May the client use the app, and this command or query of it if `name` is not empty? */
+/* May the client use the app, and this command or query of it if `name` is not empty? If not, it has got an error, or
+ * the command is served again later. */
 static bool admits(struct redis_call *call, enum role needed, struct slice name)
 {
     struct redis_client *client = call->client;
@@ -127,14 +78,14 @@ static void call_listed(struct redis_call *call, const struct fsm_redis *row, en
     redis_end_step(call, begun, kind, row->query);
 }
 
-/* false: the transaction is full, and the client has got an error. */
+/* Returns false, after an error reply, if the transaction is full. */
 static bool may_queue(struct redis_call *call)
 {
     const struct redis_queue *queued = &call->client->queued;
-    size_t most = redis_bytes_max(call->client);
-    bool room = queued->requests.bytes.size + queued->own.bytes.size <= most;
-    if (!room) resp_error(&call->out, "ERR the transaction has more than %zu bytes (entry_bytes_max)", most);
-    return room;
+    size_t max = redis_bytes_max(call->client);
+    bool has_space = queued->requests.bytes.size + queued->own.bytes.size <= max;
+    if (!has_space) resp_error(&call->out, "ERR the transaction has more than %zu bytes (entry_bytes_max)", max);
+    return has_space;
 }
 
 static void enqueue(struct redis_call *call, struct redis_list *list, const char *name)
@@ -155,7 +106,8 @@ static void queue(struct redis_call *call, const struct fsm_redis *row)
     enqueue(call, &queued->requests, row->name);
 }
 
-/* In an app without fsm.redis, the words are names and values. false: the app has no such command or query. */
+/* Calls a command or query of an app without fsm.redis: the words are names and values. Returns false if the app has
+ * nothing of this name. */
 static bool call_named(struct redis_call *call, struct slice name)
 {
     const struct fsm *fsm = call->client->redis->server->fsm;
@@ -180,7 +132,7 @@ static void call_unlisted(struct redis_call *call)
     const struct slice lower = slice_text(redis_name(call->words[0], false, name));
     size_t listed;
     fsm_redis_rows(server->fsm, &listed);
-    if (!admits(call, ROLE_READ, (struct slice){0})) return; /* a stranger must not learn which names exist */
+    if (!admits(call, ROLE_READ, (struct slice){0})) return; /* an anonymous client must not learn which names exist */
     if (!server->caught_up)                                  /* the app may be an older version, or missing */
         redis_await(call);
     else if (listed > 0 || call->client->multi || !(call_named(call, call->words[0]) || call_named(call, lower)))
@@ -192,7 +144,7 @@ static void call_app(struct redis_call *call, const char *name)
     const struct fsm_redis *row = redis_app_row(call, name);
     if (row == NULL) {
         call_unlisted(call);
-    } else if (admits(call, row->query ? ROLE_READ : ROLE_WRITE, slice_text(name)) && fits(call, row->arity)) {
+    } else if (admits(call, row->query ? ROLE_READ : ROLE_WRITE, slice_text(name)) && check_arity(call, row->arity)) {
         if (call->client->multi)
             queue(call, row);
         else
@@ -204,29 +156,29 @@ static void call_app(struct redis_call *call, const char *name)
 
 static const char EXEC[FSM_REDIS_NAME_MAX] = "EXEC", WATCH[FSM_REDIS_NAME_MAX] = "WATCH";
 
-static void empty(struct redis_list *list)
+static void clear_list(struct redis_list *list)
 {
     buffer_deinit(&list->bytes);
     list->count = 0;
 }
 
-static void empty_queue(struct redis_queue *queue)
+static void clear_queue(struct redis_queue *queue)
 {
-    empty(&queue->requests);
-    empty(&queue->databases);
-    empty(&queue->own);
+    clear_list(&queue->requests);
+    clear_list(&queue->databases);
+    clear_list(&queue->own);
 }
 
 static void end_transaction(struct redis_client *client)
 {
     client->multi = client->aborted = false;
     client->unwatched = 0;
-    empty_queue(&client->queued);
-    empty(&client->watched);
+    clear_queue(&client->queued);
+    clear_list(&client->watched);
 }
 
-/* The row of the app, if the client may call it. */
-static const struct fsm_redis *needs(struct redis_call *call, const char *name)
+/* Returns the app's row of this name, or null if there is none or the client may not call it. */
+static const struct fsm_redis *admitted_row(struct redis_call *call, const char *name)
 {
     const struct fsm_redis *row = redis_app_row(call, name);
     if (row == NULL) call_unlisted(call);
@@ -269,7 +221,7 @@ static void exec(struct redis_call *call)
         resp_error(&call->out, "EXECABORT Transaction discarded because of previous errors.");
     } else if (client->unwatched) {
         resp_error(&call->out, "EXECABORT Transaction discarded because its WATCH has failed.");
-    } else if (needs(call, EXEC) != NULL) {
+    } else if (admitted_row(call, EXEC) != NULL) {
         size_t begun = redis_begin_step(client, slice_text(EXEC), false);
         struct mp_map map = mp_map_begin(&client->steps);
         write_list(mp_put(&map, "databases"), &client->queued.databases);
@@ -299,13 +251,6 @@ static void queue_own(struct redis_call *call, const struct redis_command *own)
     enqueue(call, &queued->own, own->name);
 }
 
-static const struct redis_command *own_row(const char name[FSM_REDIS_NAME_MAX])
-{
-    size_t count;
-    const struct redis_command *rows = redis_own_rows(&count);
-    return bsearch(name, rows, count, sizeof *rows, compare_names);
-}
-
 /* Runs the command that queue_own has written at the reader's position. */
 static void run_queued(struct redis_client *client, struct mp_reader *reader)
 {
@@ -316,7 +261,7 @@ static void run_queued(struct redis_client *client, struct mp_reader *reader)
     struct slice *words = memory_zero(count, sizeof *words);
     for (uint32_t i = 0; i < count; i++) mp_read_string(reader, &words[i]);
     struct redis_call call = {client, words, count, .out = redis_writer(client)};
-    own_row(redis_name(words[0], true, name))->run(&call);
+    redis_own_row(client->redis, redis_name(words[0], true, name))->run(&call);
     if (call.again) resp_error(&call.out, "TRYAGAIN this node is not ready for %s: send it again", name);
     memory_free(words);
 }
@@ -338,7 +283,7 @@ void redis_executed(struct redis_client *client, const struct reply *reply)
         }
         while (mp_skip(&replies, &one)) resp_reply(&out, ERROR_OK, one);
     }
-    empty_queue(&client->executing);
+    clear_queue(&client->executing);
 }
 
 static void discard(struct redis_call *call)
@@ -362,7 +307,7 @@ static void watch(struct redis_call *call)
     }
     if (client->watched.bytes.size > redis_bytes_max(client))
         resp_error(&call->out, "ERR this connection watches too many keys: send UNWATCH");
-    else if ((row = needs(call, WATCH)) != NULL)
+    else if ((row = admitted_row(call, WATCH)) != NULL)
         call_listed(call, row, STEP_WATCH);
     if (!call->again) client->unwatched++;
 }
@@ -388,13 +333,13 @@ static void unwatch(struct redis_call *call)
 void redis_forget(struct redis_client *client)
 {
     end_transaction(client);
-    empty_queue(&client->executing);
-    channels_leave(client);
+    clear_queue(&client->executing);
+    if (client->subscriptions > 0) pubsub_forget(client->redis, client, 0);
     memory_free(client->name);
     client->name = NULL;
 }
 
-/* The password is a token; the name of the user does not count. */
+/* The password is a token, and the name of the user is ignored. */
 static bool authenticate(struct redis_call *call, struct slice token)
 {
     struct redis_client *client = call->client;
@@ -418,18 +363,6 @@ static void auth(struct redis_call *call)
         ok(call);
 }
 
-bool redis_set_name(struct redis_call *call, struct slice name)
-{
-    for (size_t i = 0; i < name.size; i++) {
-        if (isgraph(name.data[i]) && i < NAME_MAX_BYTES) continue;
-        resp_error(&call->out, "ERR Client names cannot contain spaces, newlines or special characters.");
-        return false;
-    }
-    memory_free(call->client->name);
-    call->client->name = name.size > 0 ? memcpy(memory_zero(1, name.size + 1), name.data, name.size) : NULL;
-    return true;
-}
-
 static bool hello_options(struct redis_call *call)
 {
     for (size_t i = 2; i < call->count; i += 2) {
@@ -450,13 +383,13 @@ static void hello(struct redis_call *call)
     static const char *const texts[] = {"server", "redis", "version",    REDIS_VERSION, "proto",  NULL,     "id",
                                         NULL,     "mode",  "standalone", "role",        "master", "modules"};
     struct redis_client *client = call->client;
-    int64_t version = client->three ? 3 : 2;
+    int64_t version = client->resp3 ? 3 : 2;
     if (call->count > 1 && !slice_integer(call->words[1], &version)) {
         resp_error(&call->out, "ERR Protocol version is not an integer or out of range");
     } else if (version != 2 && version != 3) {
         resp_error(&call->out, "NOPROTO unsupported protocol version");
     } else if (hello_options(call) && admits(call, ROLE_READ, (struct slice){0})) {
-        call->out.three = client->three = version == 3;
+        call->out.three = client->resp3 = version == 3;
         resp_head(&call->out, RESP_MAP, 7);
         for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
             if (texts[i] != NULL)
@@ -477,7 +410,7 @@ static void ping(struct redis_call *call)
 {
     if (call->count > 2) {
         wrong_arity(call);
-    } else if (call->client->subscriptions > 0 && !call->client->three) {
+    } else if (call->client->subscriptions > 0 && !call->client->resp3) {
         resp_head(&call->out, RESP_ARRAY, 2);
         resp_text(&call->out, "pong");
         resp_string(&call->out, call->count == 2 ? call->words[1] : slice_text(""));
@@ -504,7 +437,7 @@ static void reset(struct redis_call *call)
 {
     struct redis_client *client = call->client;
     redis_forget(client);
-    client->three = client->stale = false;
+    client->resp3 = client->stale = false;
     client->database = 0;
     client->base.principal.credential = (struct credential){0};
     auth_identify_stream(client->redis->server, &client->base.principal, client->base.stream);
@@ -525,55 +458,55 @@ static void select_database(struct redis_call *call)
     }
 }
 
-/* ---- which one ---- */
+/* ---- dispatch ---- */
 
 #define ALWAYS     (REDIS_ANYBODY | REDIS_IN_MULTI | REDIS_SUBSCRIBED)
 #define SUBSCRIBES (REDIS_ALONE | REDIS_SUBSCRIBED | REDIS_NO_MULTI)
 
-const struct redis_command *redis_own_rows(size_t *count)
+void redis_set_commands(struct redis *redis)
 {
     static const struct redis_command rows[] = {
-        /* by name */
+        /* sorted by name */
         {"AUTH", -2, REDIS_ANYBODY, auth},
-        {"CLIENT", -2, 0, server_client},
-        {"COMMAND", -1, REDIS_ALONE, server_command},
-        {"CONFIG", -2, 0, server_config},
+        {"CLIENT", -2, 0, info_client},
+        {"COMMAND", -1, REDIS_ALONE, info_command},
+        {"CONFIG", -2, 0, info_config},
         {"DISCARD", 1, REDIS_ANYBODY | REDIS_IN_MULTI, discard},
         {"ECHO", 2, 0, echo},
         {"EXEC", -1, REDIS_ANYBODY | REDIS_IN_MULTI, exec},
         {"HELLO", -1, REDIS_ANYBODY | REDIS_ALONE, hello},
-        {"INFO", -1, 0, server_info},
+        {"INFO", -1, 0, info_server},
         {"MULTI", 1, REDIS_RELIED_ON | REDIS_IN_MULTI, multi},
         {"PING", -1, REDIS_SUBSCRIBED, ping},
-        {"PSUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, channels_subscribe},
-        {"PUBSUB", -2, REDIS_CHANNELS | REDIS_ALONE, channels_describe},
-        {"PUNSUBSCRIBE", -1, SUBSCRIBES, channels_unsubscribe},
+        {"PSUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, pubsub_subscribe},
+        {"PUBSUB", -2, REDIS_CHANNELS | REDIS_ALONE, pubsub_describe},
+        {"PUNSUBSCRIBE", -1, SUBSCRIBES, pubsub_unsubscribe},
         {"QUIT", -1, ALWAYS, quit},
         {"READONLY", 1, REDIS_ALONE, readonly},
         {"READWRITE", 1, REDIS_RELIED_ON | REDIS_ALONE, readonly},
         {"RESET", 1, ALWAYS | REDIS_ALONE, reset},
         {"SELECT", 2, REDIS_RELIED_ON, select_database},
-        {"SUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, channels_subscribe},
-        {"UNSUBSCRIBE", -1, SUBSCRIBES, channels_unsubscribe},
+        {"SUBSCRIBE", -2, REDIS_CHANNELS | SUBSCRIBES, pubsub_subscribe},
+        {"UNSUBSCRIBE", -1, SUBSCRIBES, pubsub_unsubscribe},
         {"UNWATCH", 1, 0, unwatch},
-        {"WAIT", 3, 0, server_wait},
+        {"WAIT", 3, 0, info_wait},
         {"WATCH", -2, REDIS_RELIED_ON | REDIS_IN_MULTI, watch},
     };
-    *count = sizeof rows / sizeof *rows;
-    return rows;
+    redis->commands = rows;
+    redis->command_count = sizeof rows / sizeof *rows;
 }
 
 void redis_serve(struct redis_call *call)
 {
     struct redis_client *client = call->client;
     char name[FSM_REDIS_NAME_MAX];
-    const struct redis_command *own = own_row(redis_name(call->words[0], true, name));
+    const struct redis_command *own = redis_own_row(client->redis, redis_name(call->words[0], true, name));
     unsigned flags = own != NULL ? own->flags : 0;
     const struct slice protected = slice_text(flags & REDIS_CHANNELS ? REDIS_CHANNELS_NAME : "");
     bool queues = client->multi && !(flags & REDIS_IN_MULTI), checked = true;
     bool admitted =
         (flags & REDIS_ANYBODY) || ((flags & REDIS_RELIED_ON) && client->base.principal.access.role >= ROLE_READ);
-    if (client->subscriptions > 0 && !client->three && !(flags & REDIS_SUBSCRIBED)) {
+    if (client->subscriptions > 0 && !client->resp3 && !(flags & REDIS_SUBSCRIBED)) {
         resp_error(&call->out,
                    "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET "
                    "are allowed in this context",
@@ -584,7 +517,7 @@ void redis_serve(struct redis_call *call)
         resp_error(&call->out, "ERR Command not allowed inside a transaction");
     } else if (!queues && (flags & REDIS_ALONE) && client->steps.size > 0) {
         call->again = true;
-    } else if ((admitted || admits(call, ROLE_READ, protected)) && fits(call, own->arity)) {
+    } else if ((admitted || admits(call, ROLE_READ, protected)) && check_arity(call, own->arity)) {
         checked = queues;
         if (queues)
             queue_own(call, own);

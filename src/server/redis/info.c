@@ -16,7 +16,7 @@ static void describe_client(const struct redis_client *client, struct buffer *ou
         client->id, net_stream_name(client->base.stream), client->name ? client->name : "",
         (now_ms - client->began_ms) / 1000, (now_ms - net_stream_active_ms(client->base.stream)) / 1000,
         client->database, client->subscriptions,
-        client->base.principal.access.name[0] ? client->base.principal.access.name : "default", client->three ? 3 : 2);
+        client->base.principal.access.name[0] ? client->base.principal.access.name : "default", client->resp3 ? 3 : 2);
 }
 
 /* Below the role operate, a client sees only the connections that have a token of its own name. */
@@ -26,7 +26,7 @@ static bool may_see(const struct redis_client *client, const struct connection *
     return access->role >= ROLE_OPERATE || strcmp(access->name, other->principal.access.name) == 0;
 }
 
-void server_client(struct redis_call *call)
+void info_client(struct redis_call *call)
 {
     const struct redis_client *client = call->client;
     struct slice what = call->words[1];
@@ -63,19 +63,19 @@ static void describe_command(const struct resp_writer *out, const char *name, in
     resp_integer(out, arity);
     resp_head(out, RESP_SET, 1);
     resp_status(out, flag);
-    for (int i = 0; i < 3; i++) resp_integer(out, 0); /* which words are keys: only clusters of Redis need that */
+    for (int i = 0; i < 3; i++) resp_integer(out, 0); /* the positions of keys, which only Redis Cluster needs */
     for (int i = 0; i < 4; i++) resp_head(out, RESP_SET, 0);
 }
 
 /* After the error for COMMAND DOCS, redis-cli uses the help that it has itself. */
-void server_command(struct redis_call *call)
+void info_command(struct redis_call *call)
 {
     struct buffer described = {0};
     const struct resp_writer out = {.out = &described, .three = call->out.three};
-    size_t owns, apps, count = 0;
-    const struct redis_command *own = redis_own_rows(&owns);
+    size_t apps, count = 0;
+    const struct redis_command *own = call->client->redis->commands;
     const struct fsm_redis *app = fsm_redis_rows(call->client->redis->server->fsm, &apps);
-    for (size_t i = 0; i < owns; i++) {
+    for (size_t i = 0; i < call->client->redis->command_count; i++) {
         if (redis_app_row(call, own[i].name) != NULL) continue;
         describe_command(&out, own[i].name, own[i].arity, "fast");
         count++;
@@ -93,7 +93,7 @@ void server_command(struct redis_call *call)
     buffer_deinit(&described);
 }
 
-void server_config(struct redis_call *call)
+void info_config(struct redis_call *call)
 {
     static const char *const rows[][2] = {
         {"appendfsync", "always"},      {"appendonly", "yes"}, {"databases", "16"}, {"maxmemory-policy", "noeviction"},
@@ -108,7 +108,7 @@ void server_config(struct redis_call *call)
     }
     for (size_t i = 0; i < count; found += asked[i++]) {
         for (size_t word = 2; word < call->count; word++)
-            asked[i] = asked[i] || channels_match(call->words[word], slice_text(rows[i][0]));
+            asked[i] = asked[i] || pubsub_match(call->words[word], slice_text(rows[i][0]));
     }
     resp_head(&call->out, RESP_MAP, found);
     for (size_t i = 0; i < 2 * count; i++) {
@@ -134,7 +134,7 @@ __attribute__((format(printf, 4, 5))) static void info_section(const struct redi
 }
 
 /* Every node takes writes, so each says that it is a master. */
-void server_info(struct redis_call *call)
+void info_server(struct redis_call *call)
 {
     const struct redis *redis = call->client->redis;
     const struct server *server = redis->server;
@@ -158,8 +158,8 @@ void server_info(struct redis_call *call)
     buffer_deinit(&text);
 }
 
-/* Each write that was answered is on the disks of a majority: on one node, and on so many others. */
-void server_wait(struct redis_call *call)
+/* WAIT reports the other nodes of a majority, because each write that was answered is on the disks of a majority. */
+void info_wait(struct redis_call *call)
 {
     struct server *server = call->client->redis->server;
     struct slice member, role;

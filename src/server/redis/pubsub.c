@@ -3,18 +3,18 @@
  * subscribers. So a subscriber gets each message once and in order, also through elections. One that would miss a
  * message is disconnected.
  *
- * The list also has the subscriptions of the other nodes (redis_remote.c), which PUBSUB and PUBLISH only count.
+ * The list also has the subscriptions of the other nodes (pubsub_remote.c), which PUBSUB and PUBLISH only count.
  */
 #include "server/redis/redis.h"
 
 #include "base/memory.h"
 
 #define NAME_BYTES_MAX     1024 /* of a pattern, and of a channel that it can match */
-#define SUBSCRIPTION_BYTES 64   /* counted besides its name */
+#define SUBSCRIPTION_BYTES 64   /* what a subscription is charged besides its name */
 
 struct subscription {
     bool pattern;
-    struct slice name;           /* after the struct */
+    struct slice name;           /* its bytes follow the struct */
     struct redis_client *client; /* null: it belongs to another node */
     uint64_t peer;               /* the number of that node; 0: this one */
 };
@@ -42,7 +42,7 @@ static bool part_matches(const uint8_t **at, const uint8_t *end, uint8_t byte)
 }
 
 /* Redis' patterns differ from those of fnmatch: in [!a], [c-a] and [^], and they match zero bytes. */
-bool channels_match(struct slice pattern, struct slice text)
+bool pubsub_match(struct slice pattern, struct slice text)
 {
     if (pattern.size > NAME_BYTES_MAX || text.size > NAME_BYTES_MAX) return false;
     if (pattern.size == 0 || text.size == 0) return pattern.size == text.size;
@@ -64,7 +64,7 @@ bool channels_match(struct slice pattern, struct slice text)
     return at == end;
 }
 
-/* ---- the list: channels, then patterns; by name; by node; by client ---- */
+/* ---- the list, which is sorted by kind (channels first), name, node and client ---- */
 
 static int compare_names(const struct subscription *a, const struct subscription *b)
 {
@@ -80,8 +80,9 @@ static int compare(const struct subscription *a, const struct subscription *b)
     return (first > second) - (first < second);
 }
 
-/* Where it is, or belongs. Without a client and a peer: the first of that name. */
-static size_t place_of(const struct redis *redis, const struct subscription *wanted)
+/* Returns the index at which the subscription is, or belongs. Without a client and a peer, that is the first one of its
+ * name. */
+static size_t position_of(const struct redis *redis, const struct subscription *wanted)
 {
     size_t low = 0, high = redis->subscription_count;
     while (low < high) {
@@ -106,7 +107,7 @@ static bool is_name_at(const struct redis *redis, size_t at, const struct subscr
 
 static size_t first_pattern(const struct redis *redis)
 {
-    return place_of(redis, &(struct subscription){.pattern = true});
+    return position_of(redis, &(struct subscription){.pattern = true});
 }
 
 static void add(struct redis *redis, size_t at, struct subscription wanted)
@@ -143,41 +144,6 @@ static void remove_at(struct redis *redis, size_t at)
             (--redis->subscription_count - at) * sizeof(struct subscription *));
 }
 
-/* ---- other nodes ---- */
-
-void channels_announce_all(struct redis *redis)
-{
-    for (size_t i = 0; i < redis->subscription_count; i++) {
-        const struct subscription *one = redis->subscriptions[i];
-        if (one->client != NULL) remote_announce(redis, true, one->pattern, one->name);
-    }
-}
-
-void channels_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name)
-{
-    const struct subscription wanted = {pattern, name, .peer = peer};
-    size_t at = place_of(redis, &wanted);
-    if (added)
-        add(redis, at, wanted);
-    else if (is_at(redis, at, &wanted))
-        remove_at(redis, at);
-}
-
-void channels_forget_remote(struct redis *redis, uint64_t peer)
-{
-    size_t kept = 0;
-    for (size_t i = 0; i < redis->subscription_count; i++) {
-        struct subscription *one = redis->subscriptions[i];
-        if (one->peer == peer)
-            release(one);
-        else
-            redis->subscriptions[kept++] = one;
-    }
-    redis->subscription_count = kept;
-}
-
-/* ---- commands ---- */
-
 static void confirm(struct redis_call *call, const char *what, const struct slice *name, size_t count)
 {
     resp_head(&call->out, RESP_PUSH, 3);
@@ -189,8 +155,52 @@ static void confirm(struct redis_call *call, const char *what, const struct slic
     resp_integer(&call->out, (int64_t)count);
 }
 
+/* Removes the subscriptions of the client or peer that `owner` names. With a call, removes only channels or only
+ * patterns, as in `owner`, and confirms each with `what`. */
+static void remove_all(struct redis *redis, struct subscription owner, struct redis_call *call, const char *what)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < redis->subscription_count; i++) {
+        struct subscription *one = redis->subscriptions[i];
+        if (one->client != owner.client || one->peer != owner.peer || (call != NULL && one->pattern != owner.pattern)) {
+            redis->subscriptions[kept++] = one;
+            continue;
+        }
+        if (call != NULL) confirm(call, what, &one->name, owner.client->subscriptions - 1);
+        release(one);
+    }
+    redis->subscription_count = kept;
+}
+
+void pubsub_forget(struct redis *redis, struct redis_client *client, uint64_t peer)
+{
+    remove_all(redis, (struct subscription){.client = client, .peer = peer}, NULL, NULL);
+}
+
+/* ---- other nodes ---- */
+
+void pubsub_announce_all(struct redis *redis)
+{
+    for (size_t i = 0; i < redis->subscription_count; i++) {
+        const struct subscription *one = redis->subscriptions[i];
+        if (one->client != NULL) remote_announce(redis, true, one->pattern, one->name);
+    }
+}
+
+void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name)
+{
+    const struct subscription wanted = {pattern, name, .peer = peer};
+    size_t at = position_of(redis, &wanted);
+    if (added)
+        add(redis, at, wanted);
+    else if (is_at(redis, at, &wanted))
+        remove_at(redis, at);
+}
+
+/* ---- commands ---- */
+
 /* This node first applies what is committed, so that older messages do not arrive. */
-void channels_subscribe(struct redis_call *call)
+void pubsub_subscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
     struct subscription wanted = {.pattern = redis_is(call->words[0], "PSUBSCRIBE"), .client = client};
@@ -200,7 +210,7 @@ void channels_subscribe(struct redis_call *call)
     }
     for (size_t i = 1; i < call->count; i++) {
         wanted.name = call->words[i];
-        size_t at = place_of(client->redis, &wanted);
+        size_t at = position_of(client->redis, &wanted);
         if (client->subscribed_bytes > redis_bytes_max(client)) {
             resp_error(&call->out, "ERR this connection has too many subscriptions: open another");
         } else if (wanted.pattern && wanted.name.size > NAME_BYTES_MAX) {
@@ -212,45 +222,24 @@ void channels_subscribe(struct redis_call *call)
     }
 }
 
-/* With a call: those of one kind, and confirms each. */
-static void leave(struct redis_client *client, struct redis_call *call, bool pattern, const char *what)
-{
-    struct redis *redis = client->redis;
-    size_t kept = 0;
-    for (size_t i = 0; i < redis->subscription_count; i++) {
-        struct subscription *one = redis->subscriptions[i];
-        if (one->client != client || (call != NULL && one->pattern != pattern)) {
-            redis->subscriptions[kept++] = one;
-            continue;
-        }
-        if (call != NULL) confirm(call, what, &one->name, client->subscriptions - 1);
-        release(one);
-    }
-    redis->subscription_count = kept;
-}
-
-void channels_leave(struct redis_client *client)
-{
-    if (client->subscriptions > 0) leave(client, NULL, false, NULL);
-}
-
-void channels_unsubscribe(struct redis_call *call)
+void pubsub_unsubscribe(struct redis_call *call)
 {
     struct redis_client *client = call->client;
     struct redis *redis = client->redis;
     struct subscription wanted = {.pattern = redis_is(call->words[0], "PUNSUBSCRIBE"), .client = client};
     const char *what = wanted.pattern ? "punsubscribe" : "unsubscribe";
-    if (call->count == 1) leave(client, call, wanted.pattern, what);
+    if (call->count == 1) remove_all(redis, wanted, call, what);
     if (call->count == 1 && call->out.out->size == 0) confirm(call, what, NULL, client->subscriptions);
     for (size_t i = 1; i < call->count; i++) {
         wanted.name = call->words[i];
-        size_t at = place_of(redis, &wanted);
+        size_t at = position_of(redis, &wanted);
         if (is_at(redis, at, &wanted)) remove_at(redis, at);
         confirm(call, what, &wanted.name, client->subscriptions);
     }
 }
 
-/* The different names from `at` to `end` that match the pattern, if there is one. Writes them if `out` is given. */
+/* Counts the different names from `at` to `end` that match the pattern, if there is one. Writes them if `out` is
+ * given. */
 static size_t list_names(const struct redis *redis, size_t at, size_t end, const struct slice *pattern,
                          const struct resp_writer *out)
 {
@@ -258,14 +247,14 @@ static size_t list_names(const struct redis *redis, size_t at, size_t end, const
     for (; at < end; at++) {
         const struct subscription *one = redis->subscriptions[at];
         if (at > 0 && compare_names(redis->subscriptions[at - 1], one) == 0) continue;
-        if (pattern != NULL && !channels_match(*pattern, one->name)) continue;
+        if (pattern != NULL && !pubsub_match(*pattern, one->name)) continue;
         if (out != NULL) resp_string(out, one->name);
         count++;
     }
     return count;
 }
 
-void channels_describe(struct redis_call *call)
+void pubsub_describe(struct redis_call *call)
 {
     const struct redis *redis = call->client->redis;
     size_t patterns = first_pattern(redis);
@@ -281,7 +270,7 @@ void channels_describe(struct redis_call *call)
         resp_head(&call->out, RESP_ARRAY, 2 * (call->count - 2));
         for (size_t i = 2; i < call->count; i++) {
             const struct subscription wanted = {.name = call->words[i]};
-            size_t first = place_of(redis, &wanted), at = first;
+            size_t first = position_of(redis, &wanted), at = first;
             while (is_name_at(redis, at, &wanted)) at++;
             resp_string(&call->out, wanted.name);
             resp_integer(&call->out, (int64_t)(at - first));
@@ -293,7 +282,7 @@ void channels_describe(struct redis_call *call)
 
 /* ---- messages; these run within the host ---- */
 
-static void drop(struct redis_client *client, const char *why)
+static void disconnect(struct redis_client *client, const char *why)
 {
     struct server *server = client->redis->server;
     if (!client->dropped && net_may_log(server->net, &server->bad_client, NULL))
@@ -316,10 +305,11 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
 {
     struct redis_client *client = to->client;
     if (client == NULL) return;
-    if (!may_listen(client)) drop(client, "its token is no longer valid, or lacks the role that the app asks for");
+    if (!may_listen(client))
+        disconnect(client, "its token is no longer valid, or lacks the role that the app asks for");
     size_t unread = net_stream_queued(client->base.stream) + client->held.size;
     if (unread > client->redis->server->settings->client_queue_bytes_max)
-        drop(client, "it does not read its messages (client_queue_bytes_max)");
+        disconnect(client, "it does not read its messages (client_queue_bytes_max)");
     if (client->dropped) return;
     const struct resp_writer out = redis_writer(client);
     resp_head(&out, RESP_PUSH, to->pattern ? 4 : 3);
@@ -330,30 +320,30 @@ static void deliver(const struct subscription *to, struct slice channel, struct 
 }
 
 /* Delivers the message to this node's subscribers. Without a message it counts those of all nodes. */
-static uint64_t reach(const struct redis *redis, struct slice channel, const struct slice *message)
+static uint64_t visit_receivers(const struct redis *redis, struct slice channel, const struct slice *message)
 {
     const struct subscription wanted = {.name = channel};
     uint64_t count = 0;
-    for (size_t at = place_of(redis, &wanted); is_name_at(redis, at, &wanted); at++, count++) {
+    for (size_t at = position_of(redis, &wanted); is_name_at(redis, at, &wanted); at++, count++) {
         if (message != NULL) deliver(redis->subscriptions[at], channel, *message);
     }
     for (size_t at = first_pattern(redis); at < redis->subscription_count; at++) {
         if (message != NULL && redis->subscriptions[at]->client == NULL) continue;
-        if (!channels_match(redis->subscriptions[at]->name, channel)) continue;
+        if (!pubsub_match(redis->subscriptions[at]->name, channel)) continue;
         if (message != NULL) deliver(redis->subscriptions[at], channel, *message);
         count++;
     }
     return count;
 }
 
-uint64_t channels_receivers(void *redis, struct slice channel)
+uint64_t pubsub_receivers(void *redis, struct slice channel)
 {
-    return reach(redis, channel, NULL);
+    return visit_receivers(redis, channel, NULL);
 }
 
 static void published(void *redis, struct slice channel, struct slice message)
 {
-    reach(redis, channel, &message);
+    visit_receivers(redis, channel, &message);
 }
 
 static void skipped(void *context)
@@ -361,11 +351,11 @@ static void skipped(void *context)
     const struct redis *redis = context;
     for (size_t i = 0; i < redis->subscription_count; i++) {
         struct redis_client *client = redis->subscriptions[i]->client;
-        if (client != NULL) drop(client, "this node has restored a snapshot, which holds no messages");
+        if (client != NULL) disconnect(client, "this node has restored a snapshot, which holds no messages");
     }
 }
 
-void channels_open(struct redis *redis)
+void pubsub_open(struct redis *redis)
 {
     redis->subscriber = (struct fsm_subscriber){redis, published, skipped};
     fsm_subscribe(redis->server->fsm, &redis->subscriber);

@@ -28,7 +28,7 @@
 struct peer {
     struct peer *next;
     struct raft_id id;
-    uint64_t number;             /* in the list of subscriptions */
+    uint64_t number;             /* stands for the peer in the list of subscriptions */
     uint64_t sent, acknowledged; /* sequences of this node; sent 0: the next frame begins the list again */
     unsigned unanswered_ticks;
     uint64_t received; /* the peer's last sequence; 0: this node does not have its list */
@@ -65,7 +65,7 @@ static bool is_connected(const struct redis_remote *remote, const struct peer *p
 
 /* ---- clients that wait for acknowledgements ---- */
 
-/* The sequence up to which all peers that answer have acknowledged. */
+/* Returns the sequence up to which all peers that answer have acknowledged. */
 static uint64_t acknowledged_up_to(const struct redis_remote *remote)
 {
     uint64_t sequence = remote->sequence;
@@ -130,7 +130,7 @@ static void send_list(struct redis_remote *remote, struct peer *peer)
     if (remote->changes.size > 0) send_changes(remote);
     remote->only = peer;
     peer->sent = 0;
-    channels_announce_all(remote->redis);
+    pubsub_announce_all(remote->redis);
     send_changes(remote);
     remote->only = NULL;
 }
@@ -148,13 +148,13 @@ static void end_turn(void *context)
     release_clients(remote);
 }
 
-/* A name is shorter than entry_bytes_max, and a frame has room for that. */
+/* A name is shorter than entry_bytes_max, and a frame can hold that much. */
 uint64_t remote_announce(struct redis *redis, bool added, bool pattern, struct slice name)
 {
     struct redis_remote *remote = redis->remote;
     if (remote->peers == NULL) return 0;
-    size_t most = redis->server->settings->entry_bytes_max / 2;
-    if (remote->changes.size > 0 && remote->changes.size + name.size > most) send_changes(remote);
+    size_t max = redis->server->settings->entry_bytes_max / 2;
+    if (remote->changes.size > 0 && remote->changes.size + name.size > max) send_changes(remote);
     mp_write_boolean(&remote->changes, added);
     mp_write_boolean(&remote->changes, pattern);
     mp_write_string(&remote->changes, name);
@@ -175,7 +175,7 @@ void server_peer_connected(struct server *server, const struct raft_id *id)
 
 static void forget_list(struct redis_remote *remote, struct peer *peer)
 {
-    if (peer->received != 0) channels_forget_remote(remote->redis, peer->number);
+    if (peer->received != 0) pubsub_forget(remote->redis, NULL, peer->number);
     peer->received = 0;
 }
 
@@ -190,7 +190,7 @@ static void take_changes(struct redis_remote *remote, struct peer *peer, const s
         return;
     }
     while (mp_read_boolean(&reader, &added) && mp_read_boolean(&reader, &pattern) && mp_read_string(&reader, &name))
-        channels_change_remote(remote->redis, peer->number, added, pattern, name);
+        pubsub_change_remote(remote->redis, peer->number, added, pattern, name);
     peer->received = frame->sequence;
     send_ack(remote->redis->server, &peer->id, peer->received);
 }

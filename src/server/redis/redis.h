@@ -1,12 +1,6 @@
 /*
- * The Redis door (--redis-port): stock Redis clients call the app's commands and queries. guide/redis.md is its manual.
- *
- *   redis.c           a connection: its commands in, their replies out, in order; commands that block
- *   redis_batch.c     the calls of all connections as few requests (base/types/batch.h), in the node's session
- *   redis_commands.c  the commands that the door answers itself, and transactions
- *   redis_server.c    of those, the ones about the server: CLIENT, COMMAND, CONFIG, INFO, WAIT
- *   redis_channels.c  subscriptions
- *   redis_remote.c    how the nodes tell each other about their subscriptions
+ * The Redis port (--redis-port): stock Redis clients call the app's commands and queries. guide/redis.md is its manual,
+ * and README.md in this folder lists the files.
  *
  * A connection reads the commands that have arrived into `steps`, and reads no more until all are answered. It has
  * calls in at most one batch at a time, because batches that are sent again may overtake each other.
@@ -18,9 +12,13 @@
 #include "server/connections.h"
 
 #define REDIS_DATABASES 16
-#define REDIS_VERSION   "7.0.15" /* whose replies these are: clients choose their commands by it */
+#define REDIS_VERSION   "7.0.15" /* the Redis whose replies are imitated: clients choose their commands by it */
 
-#define REDIS_CHANNELS_NAME "SUBSCRIBE" /* in api.access: stands for all commands that show messages or channels */
+#define REDIS_ANONYMOUS_BYTES_MAX 16384 /* of a command, of input and of unsent replies, until a client has a token */
+#define REDIS_CHANNELS_NAME       "SUBSCRIBE" /* in api.access: stands for all commands that show messages or channels */
+
+#define SHOWN_MAX   128 /* bytes of a word in an error; SHOWN gives the arguments for "%.*s" */
+#define SHOWN(word) (int)((word).size < SHOWN_MAX ? (word).size : SHOWN_MAX), (const char *)(word).data
 
 /* A step is this head, then `size` bytes: a call of a batch, or a reply that waits for the steps before it. */
 struct step {
@@ -36,10 +34,20 @@ struct step {
 };
 
 enum redis_stage {
-    REDIS_READS,   /* has no steps */
-    REDIS_QUEUED,  /* in a lane, or in a batch */
-    REDIS_WAITS,   /* for a live query */
-    REDIS_RESUMES, /* its `later` goes on with the steps */
+    REDIS_READS,   /* the client has no steps */
+    REDIS_QUEUED,  /* it is in a lane, or in a batch */
+    REDIS_WAITS,   /* it waits for a live query */
+    REDIS_RESUMES, /* it goes on with its steps at the end of the turn */
+};
+
+/* A wait for a live query on this node: either that of a command that blocks, or that of redis_await. */
+struct redis_wait {
+    struct buffer block; /* the result with which the command has blocked (guide/redis.md); empty for redis_await */
+    bool answered;       /* the app has answered another attempt, so this one is not to be abandoned */
+    bool tried_last;     /* the time is over, and the attempt with the arguments `expired` has been made */
+    uint64_t until_ms;   /* UINT64_MAX: for ever */
+    uint64_t asked_ms;
+    char tag[LIVE_TAG_MAX];
 };
 
 /* Values that a transaction collects, as msgpack. */
@@ -61,20 +69,20 @@ struct redis_client {
     struct resp_parser parser;
     enum redis_stage stage;
     struct buffer steps;
-    size_t steps_done;                                                   /* bytes */
+    size_t steps_done;                                                   /* bytes of the steps that are answered */
     bool writes;                                                         /* one of the steps is a command */
     bool sealed;                                                         /* no step may follow the last one */
     struct redis_client *next;                                           /* in its lane or batch */
     uint32_t taken;                                                      /* calls in that batch */
     struct redis_wait *wait;                                             /* null: it does not wait for a live query */
-    enum { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED, AWAIT_NO_APP } awaited; /* by the next command: redis_await */
+    enum { AWAIT_NONE, AWAIT_DONE, AWAIT_FAILED, AWAIT_NO_APP } awaited; /* the outcome of redis_await */
     bool quits;                                                          /* the connection ends after the last step */
     bool detached; /* it never had a connection, and only sends the call for an abandoned wait */
-    bool dropped;  /* it has missed a message: its `later` closes it */
+    bool dropped;  /* it has missed a message: it is closed at the end of the turn */
 
     uint64_t id, began_ms;
     char *name;        /* null: it has none */
-    bool three, stale; /* HELLO 3, READONLY */
+    bool resp3, stale; /* set by HELLO 3 and by READONLY */
     unsigned database;
     bool multi, aborted;
     unsigned unwatched;                   /* WATCH commands that have given no tokens */
@@ -90,8 +98,11 @@ enum redis_lane { LANE_WRITE, LANE_READ, LANE_STALE, LANES };
 
 struct redis {
     struct server *server;
-    struct resp_command command;        /* being served */
-    struct buffer reply;                /* ... and what the door itself answers */
+    const struct redis_command *commands; /* that the node answers itself, sorted by name */
+    size_t command_count;
+    struct resp_command command;        /* that is being served */
+    struct buffer reply;                /* the node's own reply to that command */
+    struct resp_writer writer;          /* writes to `reply` */
     uint64_t last_id, clients, blocked; /* blocked: clients whose command waits */
     struct redis_batches *batches;
     struct redis_remote *remote;
@@ -100,7 +111,7 @@ struct redis {
     struct fsm_subscriber subscriber;
 };
 
-/* A command that is being served. `out` takes a reply of the door itself. */
+/* A command that is being served. `out` takes a reply that the node gives itself. */
 struct redis_call {
     struct redis_client *client;
     const struct slice *words;
@@ -117,81 +128,89 @@ struct redis_command {
         REDIS_ALONE = 2,      /* waits until the connection has no steps */
         REDIS_IN_MULTI = 4,   /* is not queued */
         REDIS_SUBSCRIBED = 8, /* is allowed while a RESP2 connection has subscriptions */
-        REDIS_RELIED_ON = 16, /* by the next commands of a pipeline: so it is not refused for a reason that passes */
+        REDIS_RELIED_ON = 16, /* later commands of a pipeline rely on it, so no transient problem refuses it */
         REDIS_CHANNELS = 32,  /* needs the role for REDIS_CHANNELS_NAME */
         REDIS_NO_MULTI = 64,  /* is refused in a transaction */
     } flags;
     void (*run)(struct redis_call *call);
 };
 
-/* ---- redis.c ---- */
-void redis_open(struct server *server);
-void redis_end(struct server *server);                               /* call it after all connections are closed */
-void redis_accept(struct server *server, struct net_stream *stream); /* takes the stream */
-struct resp_writer redis_writer(struct redis_client *client);        /* to the connection, past the steps */
-void redis_close(void *client);
-void redis_free(struct redis_client *client);
-size_t redis_bytes_max(const struct redis_client *client); /* of one call */
-/* Serves the command again when this node has applied all that is committed; or answers with an error. */
-void redis_await(struct redis_call *call);
-/* Begins a step that calls the app. The caller writes the arguments to client->steps, and ends it. */
-size_t redis_begin_step(struct redis_client *client, struct slice name, bool query);
-/* After the arguments of a row with `dispatches`: adds the names that the client may not call, if there are any. */
-void redis_add_denied(struct redis_client *client, size_t begun);
-void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, bool query);
-/* Moves *at to the next call, and past it. false: there is none. */
-bool redis_next_call(const struct redis_client *client, size_t *at, struct slice *call);
-void redis_answer(struct redis_client *client, const struct reply *reply); /* of its first call */
-void redis_resume(struct redis_client *client);                            /* after its batch */
-
-/* ---- redis_batch.c ---- */
-void batches_open(struct redis *redis);
-void batches_close(struct redis *redis);
-void batches_add(struct redis_client *client); /* it has steps */
-
-/* ---- redis_commands.c ---- */
-void redis_serve(struct redis_call *call);
-bool redis_is(struct slice word, const char *name); /* in upper or lower case */
-/* Returns `name`: the word in one case, filled with zeros. Empty if the word is too long. */
+/* ---- call.c ---- */
+struct resp_writer redis_writer(struct redis_client *client); /* writes to the connection, ahead of the steps */
+size_t redis_bytes_max(const struct redis_client *client);    /* of one call */
+bool redis_is(struct slice word, const char *name);           /* compares without regard to case */
+/* Returns `name`, which is the word in one case, filled up with zeros. It is empty if the word is too long. */
 const char *redis_name(struct slice word, bool upper, char name[FSM_REDIS_NAME_MAX]);
-const struct redis_command *redis_own_rows(size_t *count);
+/* These two look up a name from redis_name, in upper case. They return null if there is no such command. */
 const struct fsm_redis *redis_app_row(const struct redis_call *call, const char name[FSM_REDIS_NAME_MAX]);
-/* false: these two have replied with an error. */
+const struct redis_command *redis_own_row(const struct redis *redis, const char name[FSM_REDIS_NAME_MAX]);
+/* These two return false after they have replied with an error. */
 bool redis_integer(struct redis_call *call, size_t at, int64_t *value);
 bool redis_set_name(struct redis_call *call, struct slice name);
-void redis_other_subcommand(struct redis_call *call, const char *command, const char *known); /* HELP, or an error */
-void redis_watch(struct redis_client *client, struct slice tokens);
+/* Replies to the subcommand HELP with `known`, and to any other one with an error. */
+void redis_other_subcommand(struct redis_call *call, const char *command, const char *known);
+/* Writes a call of a batch, up to its arguments. */
+void redis_write_call(const struct redis_client *client, struct slice name, bool query, struct buffer *out);
+/* Begins a step that calls the app, and returns its offset. The caller writes the arguments to client->steps. */
+size_t redis_begin_step(struct redis_client *client, struct slice name, bool query);
+/* Adds the names that the client may not call, if there are any, after the arguments of a row with `dispatches`. */
+void redis_add_denied(struct redis_client *client, size_t begun);
+/* Ends the step. If it is too large, removes it and replies with an error. */
+void redis_end_step(struct redis_call *call, size_t begun, enum step_kind kind, bool query);
+struct step redis_step_at(const struct redis_client *client, size_t at, struct slice *bytes);
+/* Finds the next call from the offset *at on, and moves *at past it. Returns false if there is none. */
+bool redis_next_call(const struct redis_client *client, size_t *at, struct slice *call);
+void redis_begin_wait(struct redis_client *client, uint64_t until_ms);
+/* Serves the command again when this node has applied all that is committed, or else replies with an error. */
+void redis_await(struct redis_call *call);
+
+/* ---- connection.c ---- */
+void redis_open(struct server *server);
+void redis_end(struct server *server);                                     /* all connections must be closed */
+void redis_accept(struct server *server, struct net_stream *stream);       /* takes the stream */
+void redis_answer(struct redis_client *client, const struct reply *reply); /* takes the reply to its first call */
+void redis_resume(struct redis_client *client); /* its batch has ended; frees a client that is closed */
+
+/* ---- batch.c ---- */
+void batches_open(struct redis *redis);
+void batches_close(struct redis *redis);
+void batches_add(struct redis_client *client); /* puts a client that has steps into its lane */
+
+/* ---- commands.c ---- */
+void redis_set_commands(struct redis *redis);
+void redis_serve(struct redis_call *call);
+void redis_watch(struct redis_client *client, struct slice tokens); /* takes the reply of a STEP_WATCH */
 /* Writes the reply of a STEP_EXEC. If the transaction was done, runs the node's commands that it has queued. */
 void redis_executed(struct redis_client *client, const struct reply *reply);
-void redis_forget(struct redis_client *client); /* its name, transaction and subscriptions */
+void redis_forget(struct redis_client *client); /* drops its name, transaction and subscriptions */
 
-/* ---- redis_server.c ---- */
-void server_client(struct redis_call *call);
-void server_command(struct redis_call *call);
-void server_config(struct redis_call *call);
-void server_info(struct redis_call *call);
-void server_wait(struct redis_call *call);
+/* ---- info.c: the commands CLIENT, COMMAND, CONFIG, INFO and WAIT ---- */
+void info_client(struct redis_call *call);
+void info_command(struct redis_call *call);
+void info_config(struct redis_call *call);
+void info_server(struct redis_call *call);
+void info_wait(struct redis_call *call);
 
-/* ---- redis_channels.c ---- */
-void channels_open(struct redis *redis);
-void channels_subscribe(struct redis_call *call);
-void channels_unsubscribe(struct redis_call *call);
-void channels_describe(struct redis_call *call);
-void channels_leave(struct redis_client *client);
-uint64_t channels_receivers(void *redis, struct slice channel);
-bool channels_match(struct slice pattern, struct slice text);
+/* ---- pubsub.c ---- */
+void pubsub_open(struct redis *redis);
+void pubsub_subscribe(struct redis_call *call);
+void pubsub_unsubscribe(struct redis_call *call);
+void pubsub_describe(struct redis_call *call);                /* the command PUBSUB */
+uint64_t pubsub_receivers(void *redis, struct slice channel); /* counts the subscribers on all nodes */
+bool pubsub_match(struct slice pattern, struct slice text);
+/* Removes all subscriptions of a client, with `peer` 0, or those of another node, with `client` null. */
+void pubsub_forget(struct redis *redis, struct redis_client *client, uint64_t peer);
 /* Calls remote_announce for each subscription of this node's clients. */
-void channels_announce_all(struct redis *redis);
+void pubsub_announce_all(struct redis *redis);
 /* A client of another node has subscribed or unsubscribed. `peer` is a number for that node, from 1. */
-void channels_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name);
-void channels_forget_remote(struct redis *redis, uint64_t peer);
+void pubsub_change_remote(struct redis *redis, uint64_t peer, bool added, bool pattern, struct slice name);
 
-/* ---- redis_remote.c ---- */
+/* ---- pubsub_remote.c ---- */
 void remote_open(struct redis *redis);
 void remote_close(struct redis *redis);
 /* Tells the other nodes about a change of a subscription. Returns the number for client->announced. */
 uint64_t remote_announce(struct redis *redis, bool added, bool pattern, struct slice name);
-/* Lets the client wait until the other nodes have client->announced; then sends client->held, and runs its `later`. */
+/* Lets the client wait until the other nodes have client->announced; then sends client->held, and wakes it. */
 void remote_hold(struct redis_client *client);
 void remote_forget(struct redis_client *client); /* it is being closed */
 

@@ -1,4 +1,4 @@
--- The app behind the door in door_spec.lua.
+-- The app that protocol_spec.lua runs.
 local fsm = { commands = {}, queries = {} }
 local commands, queries = fsm.commands, fsm.queries
 function fsm.init() return { keys = {}, jobs = {} } end

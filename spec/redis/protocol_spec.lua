@@ -1,11 +1,11 @@
--- The Redis door with real nodes and a small app of its own: the protocol, bad input, and what happens in elections.
+-- The Redis port with real nodes and a small app of its own: the protocol, bad input, and what happens in elections.
 local cluster = require "support.cluster"
 local resp = require "support.resp"
 local uv = require "luv"
 
 local OK, QUEUED = { ok = "OK" }, { ok = "QUEUED" }
 
-local APP = cluster.read_file "spec/redis/door_app.lua"
+local APP = cluster.read_file "spec/redis/protocol_app.lua"
 
 local function new(nodes, flags)
   local c = cluster.new { nodes = nodes, redis = true, flags = flags }
@@ -34,7 +34,7 @@ local function refused(pattern, reply) assert.matches(pattern, reply.err) end
 
 local function resident_bytes(c) return tonumber(c:status "n1":match '"resident_bytes":(%d+)') end
 
-describe("the Redis door of one node", function()
+describe("the Redis port of one node", function()
   local c
   setup(function()
     cluster.run(function() c = start(1, { "--command-steps-max=1000000", "--client-queue-bytes-max=1MiB" }) end)
@@ -259,7 +259,7 @@ describe("the Redis door of one node", function()
   end)
 end)
 
-describe("the Redis door", function()
+describe("the Redis port", function()
   cluster.it("keeps connections, blocked commands and subscriptions through elections, and does each write once",
     function()
       local c <close> = start(3, { "--request-timeout-ms=60s", "--session-window=1" })
