@@ -1,6 +1,5 @@
--- Snapshots of the state tree: lua5.4 scripts/bench/state.lua [ITEMS]
--- (after `make natives`, with LUA_CPATH="build/spec/?.so;build/lua/?.so;;"). Measures how fast a tree of kv's items
--- is written and restored, the longest step, and the cost of a write meanwhile. Then rank, at and count in a query.
+-- `make bench WHAT=state ARGS=[ITEMS]`: measures how fast a snapshot of kv's items is written and restored, the longest
+-- step, and the cost of a write meanwhile. Then it measures rank, at and count in a query.
 local state = require "native.state"
 
 local items = tonumber(arg[1] or "1000000")

@@ -1,6 +1,5 @@
--- Measures the store's commits per second on a real disk: lua5.4 scripts/bench/store.lua [FOLDER [SECONDS]] (after
--- `make natives`, with LUA_CPATH="build/spec/?.so;;"). Entries have 256 bytes. Also measures how long it takes to open
--- the store afterwards.
+-- `make bench WHAT=store ARGS="[FOLDER [SECONDS]]"`: measures the store's commits per second on a real disk, with
+-- entries of 256 bytes. Then it measures how long it takes to open the store.
 local store = require "native.store"
 local formats = require "native.formats"
 

@@ -11,6 +11,13 @@ local function run(script, folder, more)
 end
 
 describe("the benchmarks #extra", function()
+  it("compare two builds", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("builds", folder, "--only=secret,handler,script --against=" .. cluster.program))
+      assert.equal(3, select(2, text:gsub(" clients? +| [%d,.]+ +| [%d,.]+ +| [%d.]+ ", "")), text)
+    end)
+  end)
+
   it("compare every section with its target, draw the plot, and leave no data", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("targets", folder, ("--kills=1 --without=etcd,redis --plot=%s"):format(
