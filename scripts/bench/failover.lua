@@ -2,7 +2,7 @@
 -- and after it is killed. There are three local nodes, and clients that write all the time through the other nodes.
 --   make bench WHAT=failover ARGS="[TRIALS] [FLAGS]"
 -- Each write has an idempotency key, so that a node can send it again to the next leader. Without a key it would have
--- to wait until its timeout. Prints the longest gap between two acknowledged writes: the least, median and most of all
+-- to wait until its timeout. Prints the longest gap between two acknowledged writes: the min, median and max of all
 -- trials. The default is 30 trials of each kind with default settings. FLAGS are passed to every node, as in
 -- --election-timeout-ms=300.
 local cluster = require "support.cluster"
@@ -87,7 +87,7 @@ cluster.run(function()
     local gaps = {}
     for i = 1, trials do gaps[i] = trial(c, event[2], event[3]) end
     table.sort(gaps)
-    print(("%-24s %d trials: %6.1f ms least, %6.1f median, %6.1f most"):format(event[1], trials, gaps[1],
+    print(("%-24s %d trials: %6.1f ms min, %6.1f median, %6.1f max"):format(event[1], trials, gaps[1],
       gaps[(trials + 1) // 2], gaps[trials]))
   end
 end)

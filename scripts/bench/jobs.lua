@@ -30,8 +30,8 @@ local function judge(records)
     counts[kind] = counts[kind] + 1
   end
   for _, job in pairs(jobs) do
-    local verdict = job.run == 0 and "lost" or job.run > job.unlocked + 1 and "unexplained" or job.run > 1 and "twice"
-    if verdict then figures[verdict] = figures[verdict] + 1 end
+    local outcome = job.run == 0 and "lost" or job.run > job.unlocked + 1 and "unexplained" or job.run > 1 and "twice"
+    if outcome then figures[outcome] = figures[outcome] + 1 end
   end
   return figures
 end

@@ -97,12 +97,12 @@ M.processor_seconds = processor_seconds
 
 -- Resident bytes of the largest node.
 function M.resident(c)
-  local most = 0
+  local max = 0
   for _, name in ipairs(c.names) do
     local status = cluster.read_file(("/proc/%d/status"):format(c.nodes[name].process.pid))
-    most = math.max(most, status:match "VmRSS:%s*(%d+)" * 1024)
+    max = math.max(max, status:match "VmRSS:%s*(%d+)" * 1024)
   end
-  return most
+  return max
 end
 
 -- Waits until background work, such as a snapshot, cannot disturb the next measurement.
@@ -224,7 +224,7 @@ function M.alternate(subjects, body)
   return results
 end
 
--- The median, least and most of a field. With `others`: of its ratio to theirs in the same round.
+-- The median, min and max of a field. With `others`: of its ratio to theirs in the same round.
 function M.median(results, field, others)
   local list = {}
   for i, result in ipairs(results) do list[i] = result[field] / (others and others[i][field] or 1) end

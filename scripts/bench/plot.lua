@@ -12,14 +12,14 @@ end
 
 -- curves: { { title = text, { rate, ms, label }, ... }, ... }, at most four. Returns the SVG.
 return function(curves, title, footer)
-  local most, low, high = 0, math.huge, 0
+  local max, low, high = 0, math.huge, 0
   for _, curve in ipairs(curves) do
     for _, point in ipairs(curve) do
-      most, low, high = math.max(most, point.rate * 1.03), math.min(low, point.ms), math.max(high, point.ms)
+      max, low, high = math.max(max, point.rate * 1.03), math.min(low, point.ms), math.max(high, point.ms)
     end
   end
   low, high = low / 1.3, high * 1.3
-  local function x(rate) return LEFT + (RIGHT - LEFT) * rate / most end
+  local function x(rate) return LEFT + (RIGHT - LEFT) * rate / max end
   local function y(ms) return BOTTOM - (BOTTOM - TOP) * math.log(ms / low, high / low) end
 
   local lines = {}
@@ -36,7 +36,7 @@ return function(curves, title, footer)
   text(RIGHT, HEIGHT - 8, footer, 'text-anchor="end" font-size="11"')
   text((LEFT + RIGHT) / 2, BOTTOM + 38, "thousand puts per second", 'text-anchor="middle"')
   text(-(TOP + BOTTOM) / 2, 18, "median latency, ms", 'text-anchor="middle" transform="rotate(-90)"')
-  for rate = 0, most, round_up(most / 9) do
+  for rate = 0, max, round_up(max / 9) do
     grid("M%.0f %dV%d", x(rate), TOP, BOTTOM)
     text(x(rate), BOTTOM + 18, ("%g"):format(rate / 1000), 'text-anchor="middle"')
   end

@@ -5,7 +5,7 @@ local systems = require "scripts.bench.systems"
 
 local options = kit.options { { "rounds", 3, "how often each figure is measured" } }
 local KEYS, SIZE, CLIENTS, JOBS = kit.shrunk(10000), 256, 256, kit.shrunk(math.ceil(3000 * options.seconds))
-local targets = { { "", "Redis per second", "3 nodes", "least to most", "target", "reached", "at the leader",
+local targets = { { "", "Redis per second", "3 nodes", "min to max", "target", "reached", "at the leader",
   "1 node" } }
 local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
 
@@ -18,9 +18,9 @@ local function report(title, target, subjects, results)
     details[#details + 1] = cells
   end
   local function ratio(name) return kit.number(kit.median(results[name], "rate", results.redis)) .. "x" end
-  local median, least, most = kit.median(results.spread, "rate", results.redis)
+  local median, min, max = kit.median(results.spread, "rate", results.redis)
   targets[#targets + 1] = { title, kit.median(results.redis, "rate"), ratio "spread",
-    kit.number(least) .. " to " .. kit.number(most), ("≥ %gx"):format(target), median >= target and "yes" or "no",
+    kit.number(min) .. " to " .. kit.number(max), ("≥ %gx"):format(target), median >= target and "yes" or "no",
     ratio "leader", ratio "single" }
 end
 

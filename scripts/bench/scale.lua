@@ -1,4 +1,4 @@
--- `make bench WHAT=scale`: the cost of a put and a get, and a node's memory, as one dimension grows at a time (README.md).
+-- `make bench WHAT=scale`: the cost of requests, and a node's memory, as one dimension grows at a time (README.md).
 local kit = require "scripts.bench.kit"
 local systems = require "scripts.bench.systems"
 

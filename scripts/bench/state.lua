@@ -70,14 +70,14 @@ end
 
 print(("a write without a snapshot: %.0f ns"):format(writes(200000, 0)))
 local encoded, hash = write_all()
-local spent, count, most, grown = 0, 0, 0, 0
+local spent, count, max, grown = 0, 0, 0, 0
 print "the same with 100 writes between two steps:"
 write_all(function(snapshot)
   spent, count = spent + writes(100, count), count + 100
-  most = math.max(most, snapshot:saved())
-  if most == snapshot:saved() then grown = resident_kib() end
+  max = math.max(max, snapshot:saved())
+  if max == snapshot:saved() then grown = resident_kib() end
 end)
-print(("a write beside it: %.0f ns; at most %d keys saved, %.1f MiB more in use"):format(spent / (count / 100), most,
+print(("a write beside it: %.0f ns; at most %d keys saved, %.1f MiB more in use"):format(spent / (count / 100), max,
   (grown - built) / 1024))
 
 for round = 1, 3 do

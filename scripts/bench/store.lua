@@ -84,7 +84,7 @@ local function trim(rows)
     end
     table.sort(writes)
     table.sort(waits)
-    local form = "%-28s %5d writes: p50 %5d us, p99 %6d us, most %6d us; maintain p50 %5d us, p99 %6d us, most %6d us"
+    local form = "%-28s %5d writes: p50 %5d us, p99 %6d us, max %6d us; maintain p50 %5d us, p99 %6d us, max %6d us"
     print(string.format(form, what, count, writes[count // 2], writes[count * 99 // 100], writes[count],
       waits[count // 2], waits[count * 99 // 100], waits[count]))
   end

@@ -65,16 +65,16 @@ end
 
 -- ---- the tables ----
 
-local targets = { { "", "measured", "least to most", "target", "reached" } }
+local targets = { { "", "measured", "min to max", "target", "reached" } }
 local details = { { "", "system", "per second", "p50 ms", "p99 ms", "servers' µs each", "clients' µs each" } }
 
--- Adds a row for this build. goal: { least = n } or { most = n }.
-local function row(title, unit, goal, median, least, most)
+-- Adds a row for this build. goal: { min = n } or { max = n }.
+local function row(title, unit, goal, median, min, max)
   local function show(n) return kit.number(n) .. unit end
-  local reached = goal and median >= (goal.least or median) and median <= (goal.most or median)
+  local reached = goal and median >= (goal.min or median) and median <= (goal.max or median)
   targets[#targets + 1] = {
-    title, show(median), least < most and kit.number(least) .. " to " .. kit.number(most) or "",
-    goal and (goal.least and "≥ " or "≤ ") .. show(goal.least or goal.most) or "",
+    title, show(median), min < max and kit.number(min) .. " to " .. kit.number(max) or "",
+    goal and (goal.min and "≥ " or "≤ ") .. show(goal.min or goal.max) or "",
     goal and (reached and "yes" or "no") or "",
   }
 end
@@ -131,9 +131,9 @@ local function puts()
   for _, goal in ipairs { { clients = 64, etcd = 9, redis = 0.9 }, { clients = 256, etcd = 10, redis = 1.2 } } do
     local results, title = measure_puts(group, goal.clients)
     puts_by_clients[goal.clients] = results
-    ratio_row(title .. ", against etcd", { least = goal.etcd }, results, "rate", "etcd")
-    ratio_row(title .. ", against one Redis", { least = goal.redis }, results, "rate", "redis")
-    ratio_row(title .. ", comparing states against not", { least = 0.98 }, results, "rate", "blind")
+    ratio_row(title .. ", against etcd", { min = goal.etcd }, results, "rate", "etcd")
+    ratio_row(title .. ", against one Redis", { min = goal.redis }, results, "rate", "redis")
+    ratio_row(title .. ", comparing states against not", { min = 0.98 }, results, "rate", "blind")
     if results.secret then
       row(title .. ", with a secret against without", "x", nil, kit.median(results.secret, "rate", results.now))
     end
@@ -165,7 +165,7 @@ local function gets()
   for _, clients in ipairs { 64, 256 } do
     local title = ("linearizable gets, %d clients"):format(clients)
     local results = compare(title, group, { clients = clients, size = SIZE, gets = true })
-    ratio_row(title .. ", against etcd", { least = 15 }, results, "rate", "etcd")
+    ratio_row(title .. ", against etcd", { min = 15 }, results, "rate", "etcd")
     ratio_row(title .. ", against one Redis", nil, results, "rate", "redis")
   end
 end
@@ -180,7 +180,7 @@ local function keys()
   for _, c in ipairs(all) do c.title = ("%s, %s keys"):format(c.title, kit.number(c.keys)) end
   local results = compare("puts, 64 clients, 16 deep, 32 bytes", all, { clients = 64, pipeline = 16, size = 32 })
   row(("pipelined puts at %s keys against %s"):format(kit.number(many[1].keys), kit.number(few[1].keys)), "x",
-    { least = 0.9 }, kit.median(results.now, "rate", results["few now"]))
+    { min = 0.9 }, kit.median(results.now, "rate", results["few now"]))
 end
 
 local function queue()
@@ -193,7 +193,7 @@ local function queue()
     local title = ("jobs, %d clients"):format(clients)
     local results = compare(title, group, { clients = clients, size = SIZE })
     for _, c in ipairs(group) do c:verify() end
-    ratio_row(title .. ", against one Redis with the same work", { least = 0.8 }, results, "rate", "redis")
+    ratio_row(title .. ", against one Redis with the same work", { min = 0.8 }, results, "rate", "redis")
     ratio_row("… with one node", nil, { now = results.single, redis = results.redis }, "rate", "redis")
     ratio_row(title .. ", against bare LPUSH, LMOVE and LREM", nil, results, "rate", "lists")
     ratio_row("… with one node", nil, { now = results.single, lists = results.lists }, "rate", "lists")
@@ -240,7 +240,7 @@ local function bad_handlers()
     assert(term == c:status(leader):match '"term":%d+', "there was an election")
     local title, results = "a handler's fault, " .. fault.name, { now = { { gap = gap * 1000, took = took } } }
     plain_row(title .. ": longest gap between commits", " ms", nil, results, "gap")
-    if fault.code then plain_row(title .. ": until its answer", " s", { most = 5 }, results, "took") end
+    if fault.code then plain_row(title .. ": until its answer", " s", { max = 5 }, results, "took") end
   end
 end
 
@@ -256,7 +256,7 @@ local function memory()
     kit.fill(c, items, 16)
     results[c.name] = { { bytes = (kit.resident(c) - before) / items - #kit.KEY - 16 } }
   end
-  plain_row("memory per item beyond its 28 bytes", " B", { most = 96 }, results, "bytes")
+  plain_row("memory per item beyond its 28 bytes", " B", { max = 96 }, results, "bytes")
 end
 
 -- ---- restarts ----
@@ -280,7 +280,7 @@ local function restart(c)
   return result
 end
 
--- Returns the seconds until a blank node is ready and has the state. Then removes that node.
+-- Returns the seconds until a new node is ready and has the state. Then removes that node.
 local function join(c)
   local function applied(name) return tonumber((c:status(name) or ""):match '"applied":(%d+)' or 0) end
   c.joined = (c.joined or 3) + 1
@@ -316,7 +316,7 @@ end
 local function small()
   local group <close> = start "now"
   fill(group, 100, 16)
-  plain_row("100 items: start until three nodes are ready", " s", { most = 0.3 }, kit.alternate(group, restart),
+  plain_row("100 items: start until three nodes are ready", " s", { max = 0.3 }, kit.alternate(group, restart),
     "start")
 end
 
@@ -352,13 +352,13 @@ local function failover()
       if c.name == "now" or options.slow or kill <= options.rounds then results[c.name][kill] = kill_leader(c) end
     end
   end
-  plain_row("kill -9 of the leader until a write is acknowledged", " s", { most = 0.1 }, results, "seconds")
+  plain_row("kill -9 of the leader until a write is acknowledged", " s", { max = 0.1 }, results, "seconds")
 end
 
 kit.main({
   { "puts", puts }, { "plot", curves }, { "gets", gets }, { "keys", keys }, { "memory", memory }, { "small", small },
-  { "restart", function() restarts(900000, { start = { most = 1 } }) end },
-  { "large", function() restarts(5000000, { start = { most = 4 }, join = { most = 8 }, stop = { most = 1 } }) end },
+  { "restart", function() restarts(900000, { start = { max = 1 } }) end },
+  { "large", function() restarts(5000000, { start = { max = 4 }, join = { max = 8 }, stop = { max = 1 } }) end },
   { "failover", failover }, { "handlers", handlers }, { "faults", bad_handlers }, { "queue", queue },
 }, function()
   print(("%s. Medians of %d rounds of %g s. Clients are %s.\n"):format(kit.machine(), options.rounds, options.seconds,

@@ -53,7 +53,7 @@ local function example(disk)
   pipe:close()
   local seeds, violations, hours = text:match "sim: (%d+) seeds?, (%d+) violations?, ([%d.]+) simulated hours"
   local steps = text:match "(%d+) raft steps"
-  if not seeds then error("moonclave sim said:\n" .. text) end
+  if not seeds then error("moonclave sim printed:\n" .. text) end
   if violations ~= "0" then io.write(text) end
   add("examples/kv, " .. disk, tonumber(seeds), tonumber(steps or 0), tonumber(hours), tonumber(violations))
 end

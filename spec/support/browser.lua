@@ -86,7 +86,7 @@ function M:eval(expression)
   return text and (text:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
 end
 
--- Waits until the visible text of the element matches the pattern. Each run of white space is one blank.
+-- Waits until the visible text of the element matches the pattern. Each run of white space is one space.
 function M:sees(selector, pattern)
   cluster.eventually(("%s shows %s"):format(selector, pattern), function()
     local text = self:eval(("(e => e.checkVisibility() ? e.innerText : '')(document.querySelector(%s))")

@@ -156,7 +156,7 @@ local function accept(self)
   self.server:accept(connection)
   self.connections[connection] = true
   if self.deaf then return end
-  local function look()
+  local function poll()
     parts = { take(self, connection, table.concat(parts)) }
     size = #parts[1]
   end
@@ -165,12 +165,12 @@ local function accept(self)
     timer = nil
     if problem or not chunk then return drop(self, connection) end
     parts[#parts + 1], size = chunk, size + #chunk
-    if size < LARGE then return look() end
+    if size < LARGE then return poll() end
     timer = uv.new_timer()
     timer:start(QUIET_MS, 0, function()
       timer:close()
       timer = nil
-      look()
+      poll()
     end)
   end)
 end

@@ -72,8 +72,8 @@ function Load:finish()
   self.over = true
   cluster.eventually("clients have ended", function() return self.running == 0 end)
   if self.problem then error(self.problem, 0) end
-  local verdict, explanation = linearizable.check(self.history)
-  if not verdict then error(tostring(explanation), 0) end
+  local passed, explanation = linearizable.check(self.history)
+  if not passed then error(tostring(explanation), 0) end
   -- In the end all nodes have the same state.
   for _, key in ipairs(KEYS) do
     local first

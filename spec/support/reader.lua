@@ -44,8 +44,8 @@ function reader:start(app, redis)
   self.nodes = cluster.process(cluster.program, { "cluster", app, "--port=" .. self.port,
     "--http-port=" .. self.port + 3, redis and "--redis-port=" .. self.real["6380"] or nil }, { cwd = self.folder })
   cluster.eventually("the cluster is ready", function()
-    local said = cluster.read_file(self.nodes.log)
-    return said:find "The cluster is ready", said
+    local output = cluster.read_file(self.nodes.log)
+    return output:find "The cluster is ready", output
   end)
 end
 
@@ -94,13 +94,13 @@ end
 -- Raises unless `text` contains the block that has `part`.
 function reader.quotes(topic, part, text) contains(text, block_with(topic, part)) end
 
--- Runs the command that begins with `start`, and returns its exit code and output. `place` adapts the line to the spec.
+-- Runs the command that begins with `start`, and returns its exit code and output. `adapt` adapts the line to the spec.
 -- If it ends with `code` (default 0), it must have printed what is shown.
-function reader.command(topic, start, place, code)
+function reader.command(topic, start, adapt, code)
   local line, shown = block_with(topic, "\n$ " .. start):gsub("\n%$ ", "\0")
     :match("\0(" .. pattern_of(start) .. "[^\n\0]*)([^\0]*)")
   local ended, text = cluster.execute("sh", { "-c", ("moonclave() { '%s' \"$@\"; }; "):format(cluster.program)
-    .. place(line) }, { limit_ms = 120000 })
+    .. adapt(line) }, { limit_ms = 120000 })
   if ended == (code or 0) then contains(text, shown) end
   return ended, text
 end

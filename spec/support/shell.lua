@@ -63,7 +63,7 @@ function M.write(path, text)
   file:close()
 end
 
--- A new folder with a blank in its name, without links in its path; removed at the end of a block it is `<close>` in.
+-- A new folder with a space in its name, without links in its path; removed at the end of a block it is `<close>` in.
 function M.folder()
   local path = M.must "cd \"${TMPDIR:-/tmp}\" && mktemp -d \"$(pwd -P)/moonclave spec XXXXXX\"":sub(1, -2)
   local function remove() M.run("rm -rf '%s'", path) end

@@ -25,8 +25,8 @@ function M.library()
   local path = cluster.folder() .. "/shim.so"
   local command = ("cc -shared -fPIC -O1 -o '%s' spec/support/shim.c -ldl 2>&1"):format(path)
   local pipe = assert(io.popen(command))
-  local said = pipe:read "a"
-  if not pipe:close() then return nil, said end
+  local output = pipe:read "a"
+  if not pipe:close() then return nil, output end
   library = path
   return path
 end
@@ -50,7 +50,7 @@ end
 
 -- Makes a process compute differently from others, which the sandbox lets no app do by itself. Compiles `path`.so, a
 -- library that gives `x % 12345.0` the value of the C `expression`, in which `calls` counts these operations from 1.
--- Returns the list of assignments for `env` that load it. LD_PRELOAD allows no blank in the path.
+-- Returns the list of assignments for `env` that load it. LD_PRELOAD allows no space in the path.
 function M.wrong_modulo(path, expression)
   cluster.write_file(path .. ".c", ([[
     #include <dlfcn.h>

@@ -1,17 +1,17 @@
 -- Parses as much C as mutants need: tokens, statements and their conditions. Returns the file with switches for every
--- guard, and the list of mutants.
+-- condition, and the list of mutants.
 --
 --   local text, mutants = c.mutate(source, "raft/election.c", first_number)
 --   mutants: array of { number =, file =, line =, func =, kind =, text =, change = }
 --
--- Guards are the conditions of if, while, for and ?:, and every comparison, && and || whose value is returned, stored
+-- It mutates the conditions of if, while, for and ?:, and every comparison, && and || whose value is returned, stored
 -- or passed on. The changes are:
 --   negate   the whole condition is negated
---   never    an if or a loop is never entered: the guard is gone
+--   never    an if or a loop is never entered: its body is never run
 --   remove   an operand of && or || is ignored
 --   invert   an operand of && or || is negated
 --   bound    < becomes <=, <= becomes <, > becomes >=, >= becomes >
--- Not guards: assertions, conditions within log messages, and bounds whose form shows that they cannot matter (the
+-- Left out are assertions, conditions within log messages, and bounds whose form shows that they cannot matter (the
 -- larger of two).
 local M = {}
 
@@ -205,12 +205,12 @@ end
 local WHOLE = { ["if"] = "mutant_if", loop = "mutant_loop", choice = "mutant_negate", value = "mutant_negate" }
 
 -- A whole condition.
-function Reader:condition(first, last, place)
+function Reader:condition(first, last, context)
   local number
-  if place ~= "loop" then number = self:add("negate", first, last, "!(...)") end
-  if place == "if" or place == "loop" then number = number or self.number end
-  if place == "if" or place == "loop" then self:add("never", first, last, "false") end
-  return (" %s(%d, %s)"):format(WHOLE[place], number, self:operand(first, last))
+  if context ~= "loop" then number = self:add("negate", first, last, "!(...)") end
+  if context == "if" or context == "loop" then number = number or self.number end
+  if context == "if" or context == "loop" then self:add("never", first, last, "false") end
+  return (" %s(%d, %s)"):format(WHOLE[context], number, self:operand(first, last))
 end
 
 function Reader:operand(first, last)

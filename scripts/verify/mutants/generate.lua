@@ -1,4 +1,4 @@
--- Makes a copy of src in which guards can be switched off at run time, with MOONCLAVE_MUTANT.
+-- Makes a copy of src in which conditions can be switched off at run time, with MOONCLAVE_MUTANT.
 --   lua5.4 scripts/verify/mutants/generate.lua OUT           every condition of raft and host (see OUT/mutants.lua)
 --   lua5.4 scripts/verify/mutants/generate.lua --named OUT   the mutants of named.lua, by name
 -- The Makefile builds OUT/src in place of src if its SOURCE is set to that folder.

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* The environment is looked at once for each place. */
+/* Each use reads the environment once. */
 #define MUTANT(name) \
     __extension__({ \
         static int on = -1; \

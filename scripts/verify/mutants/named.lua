@@ -1,5 +1,5 @@
--- The named mutants: bugs that are known to do harm. Each has its name, what it does (after raft.md's number, if it has
--- one), and edits: a text that src has exactly once, and what the patched copy has in its place. A blank in the text
+-- The named mutants: bugs that are known to do harm. Each has its name, what it does (after its number, if it has
+-- one), and edits: a text that src has exactly once, and what the patched copy has in its place. A space in the text
 -- stands for any white space. Where only a part of the text is to be replaced, that part is `in backquotes`; the rest
 -- says where. In what takes its place, ON asks whether this mutant is switched on, and ... is what was there.
 return {

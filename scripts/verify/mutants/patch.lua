@@ -12,7 +12,7 @@ local function longest_word(text)
 end
 
 -- Where the text occurs: array of { path, first, last }.
-local function places(texts, text)
+local function occurrences(texts, text)
   local list, pattern, word = {}, pattern_of(text), longest_word(text)
   for path, source in pairs(texts) do
     local at = source:find(word, 1, true) and 1
@@ -30,7 +30,7 @@ return function(texts, mutants)
   for _, mutant in ipairs(mutants) do
     local name = mutant[1]
     for i = 3, #mutant, 2 do
-      local found = places(texts, mutant[i])
+      local found = occurrences(texts, mutant[i])
       if #found == 1 then
         local path, first, last = table.unpack(found[1])
         local source = texts[path]

@@ -9,15 +9,15 @@
 #include <stdlib.h>
 
 unsigned mutant_point;
-uint64_t mutant_ticks, mutant_ticks_most = UINT64_MAX;
+uint64_t mutant_ticks, mutant_ticks_max = UINT64_MAX;
 unsigned mutant_met[MUTANT_POINTS];
 
 __attribute__((constructor)) static void begin(void)
 {
     const char *number = getenv("MOONCLAVE_MUTANT");
-    const char *most = getenv("MOONCLAVE_MUTANTS_TICKS");
+    const char *max = getenv("MOONCLAVE_MUTANTS_TICKS");
     if (number != NULL) mutant_point = (unsigned)strtoul(number, NULL, 10);
-    if (most != NULL) mutant_ticks_most = strtoull(most, NULL, 10);
+    if (max != NULL) mutant_ticks_max = strtoull(max, NULL, 10);
 }
 
 void mutant_ends(void)

@@ -9,21 +9,21 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-extern unsigned mutant_point;                    /* the mutant that is on; 0: none. From MOONCLAVE_MUTANT */
-extern unsigned mutant_met[];                    /* by number: how often it would have answered something else */
-extern uint64_t mutant_ticks, mutant_ticks_most; /* conditions met, and to be met at most */
-void mutant_ends(void);                          /* too many: it goes round in circles */
+extern unsigned mutant_point;                   /* the mutant that is on; 0: none. From MOONCLAVE_MUTANT */
+extern unsigned mutant_met[];                   /* by number: how often it would have answered something else */
+extern uint64_t mutant_ticks, mutant_ticks_max; /* conditions met, and to be met at most */
+void mutant_ends(void);                         /* too many: it goes round in circles */
 
 static inline bool mutant_negate(unsigned number, bool value)
 {
-    if (++mutant_ticks > mutant_ticks_most) mutant_ends();
+    if (++mutant_ticks > mutant_ticks_max) mutant_ends();
     mutant_met[number]++;
     return mutant_point == number ? !value : value;
 }
 
 static inline bool mutant_loop(unsigned number, bool value)
 {
-    if (++mutant_ticks > mutant_ticks_most) mutant_ends();
+    if (++mutant_ticks > mutant_ticks_max) mutant_ends();
     if (value) mutant_met[number]++;
     return mutant_point == number ? false : value;
 }

@@ -222,11 +222,11 @@ end
 -- Cheapest seeds first, and only those in which the mutant differs from the original at least once. In all
 -- other seeds the run is the same.
 local function portions(seeds)
-  local list, most = {}, { CHEAP_S, SOME_S, options.deep and math.huge or DEAR_S }
+  local list, max = {}, { CHEAP_S, SOME_S, options.deep and math.huge or DEAR_S }
   for i = 1, 3 do list[i] = { ticks = 0, cost = 0 } end
   local at = 1
   for _, seed in ipairs(seeds or {}) do
-    while at <= 3 and list[at].cost >= most[at] do at = at + 1 end
+    while at <= 3 and list[at].cost >= max[at] do at = at + 1 end
     local portion = list[at]
     if not portion then break end
     portion[#portion + 1] = seed.seed

@@ -64,11 +64,11 @@ end
 local function may_block(request) return request[1]:find "^B[LRZ]" or has(request, "BLOCK") end
 
 local function spoil(request, round)
-  local how, place = random(5), random(2, math.max(#request, 2))
+  local how, position = random(5), random(2, math.max(#request, 2))
   if how == 1 and #request > 1 then request[#request] = nil end
   if how == 2 then request[#request + 1] = word_from("junk", round) end
-  if how == 3 or how == 4 then request[place] = word_from("junk", round) end
-  if how == 5 and (request[place] or ""):find "^%u%u+$" then request[place] = request[place]:lower() end
+  if how == 3 or how == 4 then request[position] = word_from("junk", round) end
+  if how == 5 and (request[position] or ""):find "^%u%u+$" then request[position] = request[position]:lower() end
 end
 
 local function set_of(names)

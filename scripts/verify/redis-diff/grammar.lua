@@ -7,7 +7,7 @@ local RANGE_OPTIONS = " [WITHSCORES] [LIMIT index index]"
 local COMBINE = "(1 zset|2 zset (zset|set)|3 zset zset (zset|set)|index zset zset)"
 local WEIGH = " [WEIGHTS score score|WEIGHTS {score}] [AGGREGATE (SUM|MIN|MAX)]"
 local CONDITION = " [NX|XX|GT|LT] [[NX|XX|GT|LT]]"
-local FIELD = "(GET width place|SET width place integer|INCRBY width place integer|OVERFLOW (WRAP|SAT))"
+local FIELD = "(GET width position|SET width position integer|INCRBY width position integer|OVERFLOW (WRAP|SAT))"
 local TRIM = "(MAXLEN [=|~] index|MINID [=|~] id) [[LIMIT index]]"
 local LEX = "ZADD LEX {0 member}; "
 local MIXED = "[DEL MIXED;] ZADD MIXED {digit member digit member}; " -- few enough for Redis to walk them in order
@@ -38,7 +38,7 @@ return {
   bits = {
     "BITCOUNT string [index index [BYTE|BIT]]", "BITFIELD string {" .. FIELD .. "}",
     "APPEND $string value; BITFIELD $string OVERFLOW FAIL {" .. FIELD .. "}",
-    "BITFIELD_RO string {GET width place} [[" .. FIELD .. "]]", "BITOP (AND|OR|XOR|NOT) string {string}",
+    "BITFIELD_RO string {GET width position} [[" .. FIELD .. "]]", "BITOP (AND|OR|XOR|NOT) string {string}",
     "BITPOS string bit [index [index [BYTE|BIT]]]", "GETBIT string offset", "SETBIT string offset bit",
     fill = "SET string value",
   },

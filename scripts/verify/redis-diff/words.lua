@@ -47,9 +47,9 @@ local function recent_id(round)
   return random(4) == 1 and ms or ms .. "-" .. random(0, 1)
 end
 
-local function digits(most)
+local function digits(max)
   local text = ""
-  for _ = 1, random(most) do text = text .. random(0, 9) end
+  for _ = 1, random(max) do text = text .. random(0, 9) end
   return text
 end
 
@@ -92,7 +92,7 @@ local words = {
 
   bit = mostly({ 0, 1 }, { 2, -1, "x" }),
   offset = mostly(function() return random(0, 100) end, { -1, 1 << 32, "#1", MAX }),
-  place = mostly(function() return pick { random(0, 100), "#" .. random(0, 3) } end, { -1, 1 << 32, "#", "#-1" }),
+  position = mostly(function() return pick { random(0, 100), "#" .. random(0, 3) } end, { -1, 1 << 32, "#", "#-1" }),
   width = mostly(split "i1 u1 i5 u5 i8 u8 i16 u32 i63 u63 i64", split "u64 i65 i0 I8 8 i08"),
 
   weight = function() return "W" .. random(0, 5) end,
