@@ -193,7 +193,7 @@ describe("memory", function()
     assert.equal("ok", (machine:apply({ index = 1 }, "run", { depth = 0, strings = 160 })))
   end)
 
-  it("counts neither spare blocks nor the collector's ballast", function()
+  it("counts neither freed blocks nor the loaded app", function()
     local machine = support.machine(support.app [[
       local held = { command.bytes }
       for i = 1, command.tables do held[i] = {} end

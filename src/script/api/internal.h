@@ -26,7 +26,6 @@
 #define API_LOAD_BUDGET_MS 2000 /* for loading an app with its start(), and for its stop() */
 #define API_HEADERS_MAX    64   /* in a response */
 #define IDLE_THREADS_MAX   64
-#define SPARE_SIZES        32 /* of blocks that are kept for reuse: 8, 24, 40 ... bytes, as malloc rounds */
 #define EXCHANGE_BUCKETS   1024
 #define PARKED             "moonclave.parked" /* in the registry: thread -> exchange, of handlers that ever were */
 #define RESULT_METATABLE   "result of cluster.relay" /* a userdata: one msgpack value */
@@ -78,8 +77,6 @@ struct vm {
     bool retired; /* a newer app is loaded: to be freed after the last handler */
     struct thread idle[IDLE_THREADS_MAX];
     size_t idle_count;
-    void *spare[SPARE_SIZES]; /* lists of free blocks */
-    size_t spare_bytes;
 
     /* the budget of the running script */
     bool exhausted;             /* its time is up */

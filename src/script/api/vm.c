@@ -29,28 +29,6 @@ static const char wait_mark; /* its address is what vm_wait yields */
 
 /* ---- budgets ---- */
 
-/* The collector frees thousands of small blocks at once, which overflows malloc's own cache. So they are kept here. */
-static void *allocate(void *context, void *block, size_t old_size, size_t size)
-{
-    struct vm *vm = context;
-    size_t from = (old_size + 7) / 16, to = (size + 7) / 16;
-    if (block == NULL && size == 0) return NULL;
-    if (block == NULL && to < SPARE_SIZES && (block = vm->spare[to]) != NULL) {
-        vm->spare[to] = *(void **)block;
-        vm->spare_bytes -= to * 16 + 8;
-        vm->heap.used += to * 16 + 8;
-        return block;
-    }
-    if (size == 0 && from < SPARE_SIZES && vm->spare_bytes < vm->heap.max / 64) {
-        *(void **)block = vm->spare[from];
-        vm->spare[from] = block;
-        vm->spare_bytes += from * 16 + 8;
-        vm->heap.used -= from * 16 + 8;
-        return NULL;
-    }
-    return heap_allocate(&vm->heap, block, from * 16 + 8, size > 0 ? to * 16 + 8 : 0);
-}
-
 void vm_enter(struct vm *vm, unsigned budget_ms)
 {
     vm->heap.limited = true;
@@ -289,7 +267,7 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     vm->api = api;
     vm->heap.max = api->ports.memory_max;
     buffer_append_slice(&vm->bundle, bundle);
-    vm->L = lua_newstate(allocate, vm);
+    vm->L = lua_newstate(heap_allocate, &vm->heap);
     *(struct vm **)lua_getextraspace(vm->L) = vm;
     open_libraries(vm->L);
     lua_sethook(vm->L, look_at_clock, LUA_MASKCOUNT, HOOK_STEPS);
@@ -352,9 +330,6 @@ void vm_event(struct vm *vm, struct slice event)
 void vm_free(struct vm *vm)
 {
     lua_close(vm->L);
-    for (size_t i = 0; i < SPARE_SIZES; i++) {
-        for (void **block; (block = vm->spare[i]) != NULL; memory_free(block)) vm->spare[i] = *block;
-    }
     routes_deinit(&vm->routes);
     routes_deinit(&vm->tasks);
     buffer_deinit(&vm->bundle);

@@ -23,8 +23,6 @@
 #include <locale.h>
 #include <string.h>
 
-#define BALLAST_BYTES 98304
-
 /* ---- ctx: one object for all commands, which reads the entry being applied ---- */
 
 static int context_index(lua_State *L)
@@ -72,15 +70,6 @@ void fsm_push_context(lua_State *L)
 
 /* ---- life ---- */
 
-/* Lua collects whenever its memory has grown by a tenth, which in a small VM is every few commands. A block that is
- * never touched makes that rarer. The budget does not count it. */
-static void add_ballast(struct fsm *fsm)
-{
-    lua_newuserdatauv(fsm->L, BALLAST_BYTES, 0);
-    luaL_ref(fsm->L, LUA_REGISTRYINDEX);
-    fsm->budget.memory_used -= BALLAST_BYTES;
-}
-
 static int open_vm(lua_State *L)
 {
     static const luaL_Reg events[] = {{"__index", context_index}, {"__newindex", context_newindex}, {NULL, NULL}};
@@ -94,7 +83,6 @@ static int open_vm(lua_State *L)
     sandbox_seal(L);
     lua_setmetatable(L, -2);
     fsm->context = luaL_ref(L, LUA_REGISTRYINDEX);
-    add_ballast(fsm);
     return 0;
 }
 
@@ -138,7 +126,6 @@ static void close_fsm(struct fsm *fsm)
     fsm_restore_abandon(fsm);
     if (fsm->snapshot) state_snapshot_end(fsm->snapshot);
     fsm->snapshot = NULL;
-    fsm->budget.memory_used += BALLAST_BYTES;
     lua_close(fsm->L);
     state_free(fsm->state);
 }

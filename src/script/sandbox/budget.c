@@ -24,16 +24,6 @@
 #define SHORT_STRING_BYTES \
     96 /* the block of a string that Lua may share: whether it is allocated depends on the past */
 
-/* AddressSanitizer must see every block with its own size, and every free. */
-#if defined(__has_feature)
-#define SANITIZED __has_feature(address_sanitizer)
-#elif defined(__SANITIZE_ADDRESS__)
-#define SANITIZED 1
-#else
-#define SANITIZED 0
-#endif
-#define SPARE_BYTES_MAX 4194304 /* a collection frees about as much as the loaded app takes */
-
 _Static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
 
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
@@ -55,14 +45,6 @@ uint64_t budget_cpu_ns(void)
     struct timespec now;
     clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
     return (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
-}
-
-/* false: the system has no memory, or a test says so. */
-static bool has_memory(struct budget *budget, size_t before, size_t size)
-{
-    if (size <= before) return true;
-    if (budget->fail_in > 0 && --budget->fail_in == 0) budget->exhausted = true;
-    return !budget->exhausted;
 }
 
 /* Returns the bytes that it has freed. Leaves the generational mode until the next command. */
@@ -190,88 +172,33 @@ static void spend(struct budget *budget, uint64_t steps)
     if ((was_little && budget->charged >= CHARGED_MAX) || budget->steps_left < 0) budget_interrupt(budget);
 }
 
-/* ---- blocks: a command needs about the same ones as the command before it ---- */
+/* ---- the allocator ---- */
 
-static size_t list_of(size_t size)
+void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
 {
-    return SANITIZED ? SPARE_LISTS : (size + 7) / 16;
-}
-
-/* These are the sizes that glibc's malloc rounds up to. */
-static size_t room_of(size_t list)
-{
-    return list * 16 + 8;
-}
-
-static void *take_spare(struct budget *budget, size_t list)
-{
-    void **block = budget->spare[list];
-    budget->spare[list] = *block;
-    budget->spare_bytes -= room_of(list);
-    return block;
-}
-
-/* Frees all spare blocks, too, when they reach their limit (they may have sizes that no command needs any more), and
- * with the last block of the VM. */
-__attribute__((noinline)) static void *free_block(struct budget *budget, void *block)
-{
-    memory_free(block);
-    if (budget->memory_used > 0 && budget->spare_bytes < SPARE_BYTES_MAX) return NULL;
-    for (size_t list = 0; list < SPARE_LISTS; list++) {
-        while (budget->spare[list]) memory_free(take_spare(budget, list));
-    }
-    return NULL;
-}
-
-static void *release(struct budget *budget, void **block, size_t size)
-{
-    size_t list = list_of(size);
-    budget->memory_used -= size;
-    if (list >= SPARE_LISTS || budget->spare_bytes >= SPARE_BYTES_MAX || budget->memory_used == 0)
-        return free_block(budget, block);
-    *block = budget->spare[list];
-    budget->spare[list] = block;
-    budget->spare_bytes += room_of(list);
-    return NULL;
-}
-
-static void *resize(struct budget *budget, void *block, size_t size)
-{
-    size_t list = list_of(size);
-    if (list >= SPARE_LISTS) return memory_try_resize(block, size);
-    return !block && budget->spare[list] ? take_spare(budget, list) : memory_try_resize(block, room_of(list));
-}
-
-__attribute__((noinline)) static void *allocate(struct budget *budget, void *block, size_t old_size, size_t size)
-{
-    size_t before = block ? old_size : 0;
+    struct budget *budget = context;
+    size_t before = block ? old_size : 0; /* Without a block, old_size is the type of the new value. */
     bool is_string = !block && old_size == LUA_TSTRING;
+    if (size == 0) {
+        memory_free(block);
+        budget->memory_used -= before;
+        return NULL;
+    }
     if (is_string && size > budget->block_max) {
         budget->block_refused = true;
         return NULL;
     }
-    void *grown = has_memory(budget, before, size) ? resize(budget, block, size) : NULL;
-    if (!grown) {
+    if (size > before && budget->fail_in > 0 && --budget->fail_in == 0) budget->exhausted = true;
+    void *resized = size > before && budget->exhausted ? NULL : memory_try_resize(block, size);
+    if (!resized) {
         budget->exhausted = true;
         if (size > before) return NULL;
-        grown = block; /* Lua relies on shrinking to succeed */
+        resized = block; /* Lua relies on shrinking to succeed. */
     }
     budget->memory_used = budget->memory_used - before + size;
     if (!is_string && size >= LARGE_BYTES) budget->had_large_block = true;
     if (is_string && size > SHORT_STRING_BYTES && budget->L && !budget->compiling) spend(budget, size / BYTES_PER_STEP);
-    return grown;
-}
-
-/* Most blocks are new, and too small to be charged. They need no further call. */
-void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
-{
-    struct budget *budget = context;
-    if (size == 0) return block ? release(budget, block, old_size) : NULL;
-    size_t list = list_of(size);
-    bool spare = !block && size <= SHORT_STRING_BYTES && list < SPARE_LISTS && budget->spare[list];
-    if (!spare || budget->fail_in > 0 || budget->exhausted) return allocate(budget, block, old_size, size);
-    budget->memory_used += size;
-    return take_spare(budget, list);
+    return resized;
 }
 
 /* ---- a command ---- */

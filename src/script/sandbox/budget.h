@@ -28,7 +28,6 @@
 #define STEPS_PER_TICK 1000
 #define BYTES_PER_STEP 8
 #define RESULTS_MAX    100000 /* values that a C function may return */
-#define SPARE_LISTS    64     /* for blocks of up to about 1 KiB, in steps of 16 bytes */
 
 /* STATE: the command adds more to the state than fits (fsm_failure.c) */
 enum budget_stop {
@@ -55,18 +54,16 @@ struct budget {
     uint64_t unjudged;  /* steps since memory was judged */
     int64_t slice_left; /* steps until a sliced coroutine yields */
     bool sliced;
-    bool in_script;           /* budget_begin_script */
-    bool ticked_in_script;    /* the last tick fell in Lua 5.1 code, not in a function of the app */
-    bool compiling;           /* strings are not charged (bytecode.c) */
-    uint64_t memory_used;     /* by all blocks of the VM; it differs between nodes */
-    bool had_large_block;     /* since the last cleanup: Lua's stack may be large */
-    uint64_t tidy_from;       /* of memory_used: the next command begins with a full collection */
-    enum budget_stop stop;    /* why the command was ended */
-    bool block_refused;       /* a string was above block_max */
-    bool exhausted;           /* the system had no memory; stays true */
-    uint64_t fail_in;         /* for tests: the system refuses this allocation, counted from now; 0: none */
-    void *spare[SPARE_LISTS]; /* freed blocks by size, kept for the next commands; each begins with the next one */
-    size_t spare_bytes;
+    bool in_script;        /* budget_begin_script */
+    bool ticked_in_script; /* the last tick fell in Lua 5.1 code, not in a function of the app */
+    bool compiling;        /* strings are not charged (bytecode.c) */
+    uint64_t memory_used;  /* by all blocks of the VM; it differs between nodes */
+    bool had_large_block;  /* since the last cleanup: Lua's stack may be large */
+    uint64_t tidy_from;    /* of memory_used: the next command begins with a full collection */
+    enum budget_stop stop; /* why the command was ended */
+    bool block_refused;    /* a string was above block_max */
+    bool exhausted;        /* the system had no memory; stays true */
+    uint64_t fail_in;      /* for tests: the system refuses this allocation, counted from now; 0: none */
 };
 
 /* The VM's extra space has a pointer to its owner, whose first field is the budget. */
