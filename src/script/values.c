@@ -12,7 +12,6 @@
 #include <string.h>
 
 #define FEW_KEYS       16
-#define RECORD_FIELDS  8
 #define TABLE_HINT_MAX 4096 /* the most room that is reserved for a count before its elements are read */
 
 /* The place in a value, for error texts: a list on the C stack, from the innermost step outwards. */
@@ -461,49 +460,18 @@ static void encode_map(struct encoder *encoder, int index, size_t count, int dep
     lua_settop(L, top);
 }
 
-/* Most tables are records: a few names. One walk sorts the names and leaves the values on the stack. false: the
- * table is not a record, and nothing was written. */
-static bool encode_record(struct encoder *encoder, int index, int depth, const struct step *where)
-{
-    lua_State *L = encoder->L;
-    struct {
-        struct state_key key;
-        int value;
-    } fields[RECORD_FIELDS];
-    int top = lua_gettop(L), count = 0;
-    for (lua_pushnil(L); lua_next(L, index); lua_pushvalue(L, -2)) {
-        struct slice name = lua_type(L, -2) == LUA_TSTRING ? value_text(L, -2) : (struct slice){0};
-        if (name.data == NULL || count == RECORD_FIELDS) {
-            count = 0;
-            break;
-        }
-        int at = count++;
-        for (; at > 0 && slice_compare(fields[at - 1].key.string, name) > 0; at--) fields[at] = fields[at - 1];
-        fields[at].key = state_key_string(name);
-        fields[at].value = top + 2 * count;
-    }
-    if (count > 0) mp_write_map(encoder->out, (uint32_t)count);
-    for (int i = 0; i < count; i++) {
-        mp_write_string(encoder->out, fields[i].key.string);
-        encode(encoder, fields[i].value, depth + 1, &(struct step){.up = where, .key = &fields[i].key});
-    }
-    lua_settop(L, top);
-    return count > 0;
-}
-
 /* One walk counts the keys and finds the largest: they are 1..n if both are equal and all are positive integers. */
 static void encode_table(struct encoder *encoder, int index, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
     if (depth >= VALUE_DEPTH_MAX) refuse(encoder, where, "nested too deep, or within itself", NULL);
-    luaL_checkstack(L, 2 * RECORD_FIELDS + 8, "in a nested value");
+    luaL_checkstack(L, 8, "in a nested value");
     const struct value_rules *rules = encoder->rules;
     if (rules->accepts && !rules->accepts(L, index)) {
         if (rules->foreign && rules->foreign(L, index, encoder->out, depth)) return;
         refuse(encoder, where, "%s is not plain data",
                value_tag_of(L, index) == VALUE_METATABLE ? "a metatable" : "a table with a metatable");
     }
-    if (encode_record(encoder, index, depth, where)) return;
     lua_Integer count = 0, last = 0;
     bool array = true;
     lua_pushnil(L);

@@ -91,7 +91,6 @@ static void open_fsm(struct fsm *fsm)
 {
     fsm_clear_names(fsm);
     fsm->state = state_new();
-    fsm->constant.table = NULL;
     fsm->budget = (struct budget){.whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX};
     fsm->L = fsm->budget.L = lua_newstate(budget_allocate, &fsm->budget);
     assert(fsm->L);
@@ -273,23 +272,6 @@ static int refuse(struct fsm_call *call, enum error_code code, const char *messa
     return 0;
 }
 
-/* Many calls return the same small table that the app made while it loaded, such as { ok = "OK" }. */
-static void encode_result(lua_State *L, int at, struct buffer *out)
-{
-    struct fsm_constant *last = &fsm_of(L)->constant;
-    const void *table = lua_istable(L, at) ? lua_topointer(L, at) : NULL;
-    if (table && table == last->table) {
-        buffer_append(out, last->bytes, last->size);
-        budget_charge_bytes(L, last->size);
-        return;
-    }
-    size_t before = out->size;
-    fsm_encode_plain(L, at, out);
-    if (!table || out->size - before > sizeof last->bytes || !frozen_has(L, table)) return;
-    *last = (struct fsm_constant){table, out->size - before, {0}};
-    memcpy(last->bytes, out->data + before, last->size);
-}
-
 static int run_named(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 1);
@@ -319,7 +301,7 @@ static int run_named(lua_State *L)
         encode_refusal(L, lua_gettop(L), call->reply);
     } else {
         fsm_resolve_links(L);
-        encode_result(L, lua_gettop(L) - 1, call->reply);
+        fsm_encode_plain(L, lua_gettop(L) - 1, call->reply);
     }
     return 0;
 }

@@ -52,13 +52,6 @@ struct fsm_handle {
     bool was_measured;          /* The script has asked for its length. */
 };
 
-/* A frozen table, and its msgpack. */
-struct fsm_constant {
-    const void *table; /* null: none yet */
-    size_t size;
-    uint8_t bytes[24];
-};
-
 struct fsm {
     struct budget budget; /* first: budget_of */
     struct settings settings;
@@ -83,8 +76,7 @@ struct fsm {
     struct buffer redis;            /* for fsm_redis_rows */
     struct buffer published;        /* by the command that runs: channels and messages, as msgpack */
     const struct fsm_subscriber *subscriber;
-    struct slice denied;          /* of the call that runs: see struct fsm_call */
-    struct fsm_constant constant; /* that a call has returned last */
+    struct slice denied; /* of the call that runs: see struct fsm_call */
     struct fsm_handle *handles;
     uint32_t handle_count;
     size_t handle_capacity;

@@ -343,6 +343,7 @@ static void make_portable(lua_State *L)
     for (int at = lua_gettop(L); at > 1; at--) make_printable(L, at, 'g');
     luaL_Buffer out;
     luaL_buffinit(L, &out);
+    luaL_addchar(&out, '<');
     for (const char *at = lua_tostring(L, 1); *at; at++) {
         luaL_addchar(&out, *at == '=' ? '<' : *at == 'l' ? 'j' : *at == 'L' || *at == 'T' ? 'J' : *at);
         if ((*at == '!' || *at == 's') && !isdigit((uint8_t)at[1])) luaL_addchar(&out, '8');
@@ -351,25 +352,13 @@ static void make_portable(lua_State *L)
     lua_replace(L, 1);
 }
 
-/* Whether the format names its byte order, and has only integers of a given size. */
-static bool is_portable(lua_State *L)
-{
-    const char *format = lua_tostring(L, 1);
-    return *format == '>' && !format[strspn(format, ">iI12345678")];
-}
-
 /* pack, packsize, unpack: little-endian on every machine, unless the format says otherwise. */
 static int string_packed(lua_State *L)
 {
     check_slice(L, 1);
     numbers_prepare_text(L, 2);
     if (lua_type(L, 2) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 2));
-    if (is_portable(L)) return lua_tocfunction(L, lua_upvalueindex(1))(L);
     make_portable(L);
-    lua_pushliteral(L, "<");
-    lua_pushvalue(L, 1);
-    lua_concat(L, 2);
-    lua_replace(L, 1);
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
