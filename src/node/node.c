@@ -374,7 +374,8 @@ enum exit_status node_run(const struct node_options *options)
     struct buffer bundle = {0};
     struct error error;
     open_log(options);
-    enum error_code code = find_api_user(&node, &error);
+    enum error_code code = write_guards_verify(&error);
+    if (code == ERROR_OK) code = find_api_user(&node, &error);
     if (code == ERROR_OK && options->app != NULL) {
         code = bundle_read(options->app, &bundle, &error);
         if (code == ERROR_OK) {

@@ -6,15 +6,10 @@
 
 #include "base/memory.h"
 #include "script/bundle.h"
-#include "script/sandbox/write_guards/bytecode.h"
-#include "script/fsm/internal.h" /* the language: sandbox_*, budget */
 #include "script/library.h"
 #include "script/sandbox/math.h"
+#include "script/sandbox/sandbox.h"
 #include "script/values.h"
-
-#include <lauxlib.h>
-#include <lualib.h>
-#include <string.h>
 
 #define STEPS_MAX  500000 /* of one view, or of loading: some milliseconds; a policy of nine servers takes 1% */
 #define MEMORY_MAX ((uint64_t)64 << 20)
@@ -72,35 +67,18 @@ static void run_library(lua_State *L, const char *file, int arguments, int resul
     lua_call(L, arguments, results);
 }
 
-/* Removes functions that differ between processes or wait. Functions that work for long are charged, because the hook
- * does not run within C functions and a policy must not hold up the leader. */
+/* A policy has the sandbox's globals, except rawset. It is never frozen. */
 static int open_vm(lua_State *L)
 {
     static const luaL_Reg own[] = {{"log", base_log}, {"require", base_require}, {NULL, NULL}};
     struct policy_vm *vm = policy_vm_of(L);
-    budget_open(L);
-    sandbox_open_length(L);
-    frozen_open(L); /* A policy is never frozen, but the guards also check its metatables. */
-    library_open_pure(L, true);
-    if (luaL_dostring(L, "dofile, loadfile, collectgarbage, print, warn = nil "
-                         "math.random, math.randomseed, string.dump = nil") != LUA_OK)
-        return lua_error(L);
-    lua_pushglobaltable(L);
-    int globals = lua_gettop(L);
-    sandbox_base_functions(L);
-    sandbox_raw_functions(L);
+    sandbox_push_globals(L);
     luaL_setfuncs(L, own, 0);
     lua_pushnil(L);
-    lua_setfield(L, globals, "rawset");
-    lua_getfield(L, globals, LUA_STRLIBNAME);
-    sandbox_string_functions(L);
-    sandbox_charged_functions(L, LUA_STRLIBNAME);
-    lua_getfield(L, globals, LUA_TABLIBNAME);
-    sandbox_table_functions(L);
-    lua_getfield(L, globals, LUA_UTF8LIBNAME);
-    sandbox_charged_functions(L, LUA_UTF8LIBNAME);
-    lua_getfield(L, globals, LUA_MATHLIBNAME);
-    numbers_functions(L);
+    lua_setfield(L, -2, "rawset");
+    lua_pushvalue(L, -1);
+    lua_setfield(L, -2, "_G");
+    lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     lua_pushcfunction(L, place);
     run_library(L, "moonclave/policy/run.lua", 1, 2);
     vm->decide = luaL_ref(L, LUA_REGISTRYINDEX);
@@ -147,7 +125,7 @@ static int decide(lua_State *L)
 static enum error_code run(struct policy_vm *vm, lua_CFunction function, const struct slice *view, struct error *error)
 {
     lua_State *L = vm->L;
-    if (!L || vm->budget.exhausted) return error_set(error, ERROR_SCRIPT, "the system had no memory for the policy");
+    if (vm->budget.exhausted) return error_set(error, ERROR_SCRIPT, "the system had no memory for the policy");
     lua_settop(L, 0);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, (void *)(uintptr_t)view);
@@ -155,10 +133,9 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
     struct budget *outer = numbers_use(&vm->budget);
     int status = lua_pcall(L, 1, 0, 0);
     numbers_use(outer);
-    budget_pause(&vm->budget);
+    budget_finish(&vm->budget, status);
     if (status == LUA_OK) return ERROR_OK;
     enum budget_stop stop = vm->budget.stop;
-    if (status == LUA_ERRMEM && stop == BUDGET_RUNS) stop = BUDGET_MEMORY;
     const char *text = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "it raised an error that is not a string";
     if (stop == BUDGET_STEPS) {
         const char *end = strstr(text, ": more than");
@@ -198,14 +175,8 @@ enum error_code policy_vm_load(struct policy_vm *vm, struct slice bundle, struct
     if (vm->L) lua_close(vm->L);
     buffer_clear(&vm->bundle);
     buffer_append_slice(&vm->bundle, bundle);
-    vm->budget = (struct budget){
-        .whose = "command",
-        .steps_max = STEPS_MAX,
-        .memory_max = SIZE_MAX, /* until scripts of the app run */
-        .block_max = SIZE_MAX,
-    };
-    vm->L = vm->budget.L = lua_newstate(budget_allocate, &vm->budget);
-    if (vm->L) *(struct policy_vm **)lua_getextraspace(vm->L) = vm;
+    vm->L = budget_new_state(&vm->budget);
+    vm->budget.steps_max = STEPS_MAX;
     enum error_code code = run(vm, open_vm, NULL, &vm->problem);
     vm->budget.memory_max = MEMORY_MAX;
     vm->budget.block_max = BLOCK_MAX;

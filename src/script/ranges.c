@@ -6,7 +6,7 @@
 #include "script/ranges.h"
 
 #include "script/sandbox/budget.h"
-#include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/write_guards/write_guards.h"
 #include "script/tree.h"
 #include "state/state.h"
 #include "state/readers.h"

@@ -15,7 +15,6 @@
 #include "base/msgpack/mp.h"
 #include "script/values.h"
 
-#include <lauxlib.h>
 #include <math.h>
 #include <stdlib.h>
 #include <string.h>

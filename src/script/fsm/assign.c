@@ -15,7 +15,6 @@
 #include "script/tree.h"
 #include "script/values.h"
 
-#include <lauxlib.h>
 #include <stdlib.h>
 
 #define STACK_SLOTS 8 /* for each level of tables; fsm_adopt relies on them too */
@@ -102,7 +101,7 @@ static struct state_table *build(struct builder *builder, int at, unsigned room)
 {
     lua_State *L = builder->L;
     if (room == 0 || !lua_checkstack(L, STACK_SLOTS)) return NULL;
-    if (fsm_is_handle(L, at)) return state_build(true);
+    if (sandbox_is_handle(L, at)) return state_build(true);
     if (!lua_istable(L, at) || !value_is_storable(L, at)) return NULL;
     enum value_tag mark = value_tag_of(L, at);
     struct state_table *table = build_record(builder, at, mark);
@@ -194,7 +193,7 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
         return;
     }
     state_prefetch(table, key);
-    struct state_table *there = fsm_is_handle(L, at) ? state_get_table(table, key) : NULL;
+    struct state_table *there = sandbox_is_handle(L, at) ? state_get_table(table, key) : NULL;
     if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
     refuse_twin(L, table, key);
     put(L, table, key, state_of_table(fsm_build(L, at, state_depth(table) + 1)));

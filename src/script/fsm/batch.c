@@ -7,7 +7,6 @@
 #include "script/sandbox/math.h"
 #include "script/values.h"
 
-#include <lauxlib.h>
 #include <stdlib.h>
 
 /* A batch ends after a call that reaches one of these, or BATCH_REPLY_BYTES. All are frozen, as outcomes are. Releases
@@ -173,7 +172,7 @@ int fsm_push_denied(lua_State *L)
     struct mp_reader reader = mp_reader_of(denied);
     if (denied.size == 0) return 0;
     budget_charge(L, denied.size);
-    return value_push(L, &reader) ? 1 : fsm_raise(L, "the denied names of this call are not valid");
+    return value_push(L, &reader) ? 1 : sandbox_raise(L, "the denied names of this call are not valid");
 }
 
 /* ---- ctx.publish ---- */
@@ -185,7 +184,7 @@ int fsm_publish(lua_State *L)
         numbers_prepare_text(L, at);
         luaL_checkstring(L, at);
     }
-    if (fsm->mode != FSM_COMMAND || fsm->budget.sliced) return fsm_raise(L, "only a command can publish");
+    if (fsm->mode != FSM_COMMAND || fsm->budget.sliced) return sandbox_raise(L, "only a command can publish");
     struct slice channel = value_text(L, 1), message = value_text(L, 2);
     budget_charge_bytes(L, channel.size + message.size);
     if (fsm->published.size + channel.size + message.size > fsm->budget.memory_max) budget_end(L, BUDGET_MEMORY);

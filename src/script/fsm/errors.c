@@ -13,31 +13,14 @@
 
 #define TRACE_LEVELS_MAX 20
 
-/* As luaL_error with a constant text, but with the position of the innermost Lua function, which may have called this
- * one through other C functions. */
-int fsm_raise(lua_State *L, const char *text)
-{
-    lua_Debug frame;
-    for (int level = 1; lua_getstack(L, level, &frame); level++) {
-        lua_getinfo(L, "Sl", &frame);
-        if (frame.currentline < 0) continue;
-        lua_pushfstring(L, "%s:%d: %s", frame.short_src, frame.currentline, text);
-        return lua_error(L);
-    }
-    lua_pushfstring(L, "%s", text); /* lua_pushstring has a cache, which would change the steps */
-    return lua_error(L);
-}
-
 /* Writes a frame as luaL_traceback does, but does not search the loaded modules for function names: their order differs
  * between nodes. */
 static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
 {
     lua_getinfo(L, "Snlf", frame);
-    bool is_event = lua_tocfunction(L, -1) == budget_event || lua_tocfunction(L, -1) == sandbox_length_event;
+    bool is_event = write_guards_is_event(lua_tocfunction(L, -1));
     lua_pop(L, 1);
-    bool is_guard = slice_equal(slice_text(frame->namewhat), slice_text("metamethod")) &&
-                    slice_equal(slice_text(frame->name), slice_text("mode")); /* see bytecode.c */
-    if (is_guard || is_event) return;
+    if (is_event) return;
     if (frame->currentline > 0)
         buffer_append_format(out, "\n%s:%d: in ", frame->short_src, frame->currentline);
     else

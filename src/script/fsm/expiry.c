@@ -14,7 +14,6 @@
 #include "state/readers.h"
 
 #include <assert.h>
-#include <lauxlib.h>
 
 #define ASIDE        0xc1 /* the first byte of such a path; msgpack never uses it */
 #define EXPIRY_BYTES 64   /* charged for each expiry that moves, besides its path */
@@ -237,7 +236,7 @@ static struct state_key check_key(lua_State *L)
 int fsm_expire(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    bool is_plain = lua_istable(L, 1) && !fsm_is_handle(L, 1);
+    bool is_plain = lua_istable(L, 1) && !sandbox_is_handle(L, 1);
     luaL_argcheck(L, !is_plain, 1, "store this table, or a copy(t), in the state first");
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_key key = check_key(L);

@@ -10,8 +10,6 @@
 #include "script/values.h"
 #include "state/readers.h"
 
-#include <lauxlib.h>
-
 #define BYTES_MAX ((uint64_t)1 << 40) /* more than any limit; larger sums stay at this */
 #define HEIGHTS   256                 /* more than any height */
 
@@ -88,7 +86,7 @@ static void survey_value(struct survey *survey, int at, int depth)
 {
     lua_State *L = survey->L;
     if (lua_type(L, at) == LUA_TSTRING) survey->steps += lua_rawlen(L, at) / BYTES_PER_STEP;
-    if (depth == VALUE_DEPTH_MAX || !(lua_istable(L, at) || fsm_is_handle(L, at))) return;
+    if (depth == VALUE_DEPTH_MAX || !(lua_istable(L, at) || sandbox_is_handle(L, at))) return;
     survey->path[depth] = lua_topointer(L, at);
     for (int i = 0; i < depth; i++) {
         if (survey->path[i] != survey->path[depth]) continue;
@@ -96,7 +94,7 @@ static void survey_value(struct survey *survey, int at, int depth)
         return;
     }
     luaL_checkstack(L, 8, "in a nested table");
-    (fsm_is_handle(L, at) ? survey_handle : survey_table)(survey, at, depth);
+    (sandbox_is_handle(L, at) ? survey_handle : survey_table)(survey, at, depth);
 }
 
 /* A walk that fails stops at a place that differs between nodes. So the price is that of the whole value, which is a
@@ -179,11 +177,11 @@ static struct extent recall(lua_State *L, int at, int known)
 
 static struct extent measure(lua_State *L, int at, int known, int depth)
 {
-    if (!lua_istable(L, at) && !fsm_is_handle(L, at)) return (struct extent){0};
+    if (!lua_istable(L, at) && !sandbox_is_handle(L, at)) return (struct extent){0};
     luaL_checkstack(L, 8, "in a nested table");
     struct extent extent = depth > 0 ? recall(L, at, known) : (struct extent){0};
     if (extent.height == 0 && depth < VALUE_DEPTH_MAX)
-        extent = (fsm_is_handle(L, at) ? measure_handle : measure_table)(L, at, known, depth);
+        extent = (sandbox_is_handle(L, at) ? measure_handle : measure_table)(L, at, known, depth);
     if (depth == VALUE_DEPTH_MAX || depth + extent.height > VALUE_DEPTH_MAX) {
         lua_settop(L, known); /* a census in the error's handler counts these slots */
         fsm_charge_refused(L, known - 1);

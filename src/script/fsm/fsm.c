@@ -12,14 +12,12 @@
 #include "base/memory.h"
 #include "base/types/request.h"
 #include "script/bundle.h"
-#include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/write_guards/census.h"
 #include "script/sandbox/math.h"
 #include "script/values.h"
 #include "state/readers.h"
 
 #include <assert.h>
-#include <lauxlib.h>
 #include <locale.h>
 #include <string.h>
 
@@ -74,11 +72,11 @@ static int open_vm(lua_State *L)
 {
     static const luaL_Reg events[] = {{"__index", context_index}, {"__newindex", context_newindex}, {NULL, NULL}};
     struct fsm *fsm = fsm_of(L);
-    sandbox_open(fsm);
+    fsm_open_environment(L);
     fsm_handles_open(fsm);
     lua_newtable(L);
     lua_createtable(L, 0, 3);
-    lua_pushcfunction(L, sandbox_random);
+    lua_pushcfunction(L, fsm_random);
     luaL_setfuncs(L, events, 1);
     sandbox_seal(L);
     lua_setmetatable(L, -2);
@@ -91,14 +89,11 @@ static void open_fsm(struct fsm *fsm)
 {
     fsm_clear_names(fsm);
     fsm->state = state_new();
-    fsm->budget = (struct budget){.whose = "command", .memory_max = SIZE_MAX, .block_max = SIZE_MAX};
-    fsm->L = fsm->budget.L = lua_newstate(budget_allocate, &fsm->budget);
-    assert(fsm->L);
-    *(struct fsm **)lua_getextraspace(fsm->L) = fsm;
+    fsm->L = budget_new_state(&fsm->budget);
+    fsm->budget.handles = &fsm_handle_operations;
     lua_pushcfunction(fsm->L, open_vm);
     int status = lua_pcall(fsm->L, 0, 0, 0);
     assert(status == LUA_OK);
-    (void)status;
 }
 
 struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, const char *text), void *log_context)
@@ -228,7 +223,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     struct budget *outer = numbers_use(&fsm->budget);
     int status = lua_pcall(L, 1, 0, 1);
     if (status == LUA_ERRRUN && call->reply && fsm->budget.stop == BUDGET_RUNS &&
-        (lua_istable(L, -1) || fsm_is_handle(L, -1))) {
+        (lua_istable(L, -1) || sandbox_is_handle(L, -1))) {
         lua_pushcfunction(L, refuse_raised);
         lua_insert(L, -2);
         lua_pushlightuserdata(L, call);
@@ -241,11 +236,9 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
 
 enum error_code fsm_run_ended(struct fsm *fsm, int status)
 {
-    if (status == LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS) fsm->budget.stop = budget_memory_stop(&fsm->budget);
-    if (fsm->budget.exhausted) fsm->budget.stop = BUDGET_EXHAUSTED; /* even if the script caught the error */
+    budget_finish(&fsm->budget, status);
     fsm->mode = FSM_IDLE;
     fsm->denied = (struct slice){0};
-    budget_pause(&fsm->budget);
     fsm_end_handles(fsm);
     if (fsm->budget.exhausted) return ERROR_INTERNAL;
     return status != LUA_OK || fsm->budget.stop != BUDGET_RUNS ? ERROR_COMMAND_FAILED : ERROR_OK;
@@ -332,7 +325,8 @@ static enum error_code machine_load(void *context, const struct machine_entry *e
 enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, struct slice bundle,
                          const struct slice *config, struct error *error)
 {
-    enum error_code code = bundle_verify(bundle, error);
+    enum error_code code = write_guards_verify(error);
+    if (code == ERROR_OK) code = bundle_verify(bundle, error);
     if (code) return code;
     begin_entry(fsm, entry);
     fsm->bundle = bundle;

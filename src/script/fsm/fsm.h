@@ -6,6 +6,7 @@
 
 #include "base/types/machine.h"
 #include "base/types/settings.h"
+#include "script/sandbox/write_guards/self_test.h"
 
 struct fsm;
 struct state;

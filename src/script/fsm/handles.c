@@ -12,15 +12,10 @@
 #include "script/fsm/internal.h"
 
 #include "base/memory.h"
-#include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/write_guards/census.h"
 #include "script/tree.h"
 
-#include <lauxlib.h>
-
 #define ANCHORS_KEPT 64 /* A command with more handles leaves no userdata for the next one. */
-
-static const char number_key; /* An adopted table has its number under the address of this variable. */
 
 void fsm_handles_open(struct fsm *fsm)
 {
@@ -44,28 +39,12 @@ void fsm_handles_open(struct fsm *fsm)
 
 /* ---- finding handles ---- */
 
-/* Returns 0 if the value is not a handle. */
-static uint32_t number_at(lua_State *L, int at)
-{
-    int type = lua_type(L, at);
-    if (type == LUA_TUSERDATA) return *(const uint32_t *)lua_touserdata(L, at);
-    if (type != LUA_TTABLE) return 0;
-    lua_Integer number = lua_rawgetp(L, at, &number_key) == LUA_TNIL ? 0 : lua_tointeger(L, -1);
-    lua_pop(L, 1);
-    return (uint32_t)number;
-}
-
-bool fsm_is_handle(lua_State *L, int at)
-{
-    return number_at(L, at) != 0;
-}
-
 struct fsm_handle *fsm_check_handle(lua_State *L, int at)
 {
     const struct fsm *fsm = fsm_of(L);
-    uint32_t number = number_at(L, at);
+    uint32_t number = sandbox_handle_number(L, at);
     if (number == 0) luaL_typeerror(L, at, "a table of the state");
-    if (number > fsm->handle_count) fsm_raise(L, "a table of the state was kept after its command had ended");
+    if (number > fsm->handle_count) sandbox_raise(L, "a table of the state was kept after its command had ended");
     return &fsm->handles[number - 1];
 }
 
@@ -134,7 +113,7 @@ static void adopt_nested(lua_State *L, int at, const struct state_table *copy)
 void fsm_adopt(lua_State *L, int at, struct state_table *copy)
 {
     struct fsm *fsm = fsm_of(L);
-    if (fsm_is_handle(L, at)) {
+    if (sandbox_is_handle(L, at)) {
         fsm_add_link(fsm, copy, fsm_check_handle(L, at)->table);
         return;
     }
@@ -152,7 +131,7 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
         lua_pushnil(L);
     }
     lua_pushinteger(L, number);
-    lua_rawsetp(L, at, &number_key);
+    lua_rawsetp(L, at, &sandbox_handle_key);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handle_metatable);
     lua_setmetatable(L, at);
 }

@@ -1,44 +1,11 @@
-/*
- * Shared by the files of the fsm VM:
- *
- *   fsm.c            the machine: load, apply, query
- *   fsm_load.c       loading an app
- *   fsm_snapshot.c   snapshots of the state, and restoring them
- *   fsm_about.c      what the source says about commands and queries
- *   fsm_arguments.c  the arguments that an app declares; checks the arguments of a call
- *   fsm_batch.c      for the Redis door: many calls in one, fsm.redis, ctx.publish
- *   fsm_upgrade.c    upgrades: another version of the app on the same state
- *   fsm_failure.c    error replies; the limit of the state's size
- *   fsm_handles.c    the Lua values that stand for tables of the state
- *   fsm_state.c      reading, writing and walking those tables
- *   fsm_assign.c     Lua values into the tree
- *   fsm_links.c      one table in several places of the state
- *   fsm_extent.c     the size of a value before it is made in Lua: arguments, and copy(t)
- *   fsm_timers.c     timers, and the queue of what is due
- *   fsm_expiry.c     keys that expire
- *   sandbox.c        the globals and libraries of a state machine; hints for what is missing
- *   sandbox_base.c   pairs, next, type, tostring, pcall, load, require ...
- *   sandbox_table.c  `#` and the table library, over Lua tables and state tables alike
- *   strings.c        the string library; pattern.c its matcher
- *   bytecode.c       repairs and guards in compiled code
- *   frozen.c         no changes to what the app made while it loaded
- *   metatables.c     setmetatable, and later changes to a metatable
- *   budget.c         steps, memory and stack
- *   census.c         what a command holds, counted by its values
- *   lua51*.c         scripts of clients, in Lua 5.1
- *
- * Every userdata that a script can hold is a handle. A Lua table can be a handle too, so a function that reads or
- * writes a script's table without metamethods must ask fsm_is_handle first.
- */
+/* What the files of the state machine share. The README of this folder lists them. */
 #ifndef MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 #define MOONCLAVE_SCRIPT_FSM_INTERNAL_H
 
 #include "base/random.h"
-#include "script/sandbox/budget.h"
 #include "script/fsm/fsm.h"
+#include "script/sandbox/sandbox.h"
 #include "state/state.h"
-
-#include <lua.h>
 
 enum fsm_mode { FSM_IDLE, FSM_LOADING, FSM_COMMAND, FSM_QUERY };
 
@@ -161,8 +128,7 @@ void fsm_take_arguments(lua_State *L, int module); /* `module`: the table that f
 const char *fsm_push_declared_arguments(lua_State *L, int name, struct slice bytes);
 
 /* ---- fsm_failure.c ---- */
-#define FSM_MESSAGE_MAX 4096                   /* bytes of an error's text in a reply */
-int fsm_raise(lua_State *L, const char *text); /* an error at the innermost line of Lua */
+#define FSM_MESSAGE_MAX 4096 /* bytes of an error's text in a reply */
 int fsm_trace(lua_State *L); /* the message handler: writes the traceback, returns the error unchanged */
 /* The text of the error on top of the Lua stack. */
 const char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
@@ -177,7 +143,6 @@ void fsm_check_growth(lua_State *L, uint64_t grown); /* ends the command if it h
 
 /* ---- fsm_handles.c ---- */
 void fsm_handles_open(struct fsm *fsm);
-bool fsm_is_handle(lua_State *L, int at);
 struct fsm_handle *fsm_check_handle(lua_State *L, int at); /* Raises if the value is not a handle. */
 /* Returns null if the table has no handle in this command. */
 struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table);
@@ -199,19 +164,17 @@ void fsm_resolve_links(lua_State *L);
 void fsm_replace_root(lua_State *L, int at);
 
 /* ---- fsm_state.c ---- */
+extern const struct sandbox_handles fsm_handle_operations;
 void fsm_push_value(struct fsm *fsm, struct state_value value);
 struct state_table *fsm_check_table(lua_State *L, int at); /* a handle of this command; raises */
 struct state_table *fsm_table_of(lua_State *L, int at);    /* the same, but the caller notes what a live query reads */
 struct state_table *fsm_check_writable(lua_State *L, int at);                /* the same, for a change; raises */
 bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth); /* a value_foreign */
-void fsm_make_plain(lua_State *L, int at);    /* Replaces a handle by a plain copy, and leaves other values alone. */
-lua_Integer fsm_length(lua_State *L, int at); /* Returns the n of a handle's keys 1..n. */
-int fsm_handle_index(lua_State *L);           /* handle, key -> value */
-int fsm_handle_newindex(lua_State *L);        /* handle, key, value */
-int fsm_handle_length(lua_State *L);          /* handle -> the n of 1..n */
-int fsm_state_pairs(lua_State *L);            /* pairs of a handle at 1 */
-int fsm_state_next(lua_State *L);             /* next of a handle at 1 */
-int fsm_copy(lua_State *L);                   /* copy(value) */
+void fsm_make_plain(lua_State *L, int at); /* Replaces a handle by a plain copy, and leaves other values alone. */
+int fsm_handle_index(lua_State *L);        /* handle, key -> value */
+int fsm_handle_newindex(lua_State *L);     /* handle, key, value */
+int fsm_handle_length(lua_State *L);       /* handle -> the n of 1..n */
+int fsm_copy(lua_State *L);                /* copy(value) */
 
 /* ---- fsm_assign.c ---- */
 /* table[key] = the Lua value at `at`; raises if the value is not plain data. */
@@ -255,44 +218,9 @@ void expiry_copy_to(lua_State *L, const struct state_table *table);
 void expiry_permute(lua_State *L, const struct state_table *table, const uint32_t *from, uint32_t count); /* raises */
 void expiry_fire(struct fsm *fsm, struct slice path); /* removes the key, in a transaction */
 
-/* ---- sandbox*.c ---- */
-void sandbox_open(struct fsm *fsm);   /* sets up the globals and libraries */
-void sandbox_freeze(struct fsm *fsm); /* after load: makes the globals read-only */
-/* Compiles and calls a file; pushes one result, returns 1. Raises. */
-int sandbox_run_file(lua_State *L, const char *path, struct slice source);
-/* require(name) for modules of the bundle. `modules` refers to the table of modules that have run, in the registry.
- * why_not: new modules cannot run now, and why; null: they can. */
-int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *why_not);
-bool sandbox_in_module(lua_State *L); /* is a module of the app being loaded? */
-/* These add functions to the table on top: */
-void sandbox_base_functions(lua_State *L);
-void sandbox_raw_functions(lua_State *L);
-void sandbox_table_functions(lua_State *L);
-void sandbox_string_functions(lua_State *L);
-/* Lua's own functions that work for long, with a charge. */
-void sandbox_charged_functions(lua_State *L, const char *library);
-/* For string.byte(s, i, j) and its like: raises if the bytes from i to j are more than `most`. */
-void sandbox_check_slice(lua_State *L, lua_Integer most);
-/* Lua's own functions of these names. `over`: wraps each, as its upvalue; null: does not. */
-void sandbox_keep(lua_State *L, const char *library, const char *const *names, lua_CFunction over);
-
-/* Marks the metatable on top: its table shows another table, and rawget and rawset go through it too. */
-void sandbox_seal(lua_State *L);
-bool sandbox_sealed(lua_State *L, int at);           /* has the table at `at` such a metatable? */
-lua_Integer sandbox_push_keys(lua_State *L, int at); /* a sorted list, for a Lua table; returns its length */
-/* Returns the length of the Lua table at `at`, an absolute index, without __len: a border that depends only on the
- * table's contents. Charges steps, and so may raise. */
-lua_Integer sandbox_border(lua_State *L, int at);
-/* Pushes an empty table with exactly the capacity for the keys of the Lua table at `at`, an absolute index. */
-void sandbox_push_table_like(lua_State *L, int at);
-void sandbox_compact(lua_State *L); /* Pushes a copy without empty slots of the Lua table on top. */
-/* Call it when nil is assigned into the value at `at`: counts the slot that a Lua table may keep. */
-void sandbox_count_empty_slot(lua_State *L, int at);
-void sandbox_open_length(lua_State *L); /* Makes `#` work in compiled code. Call it after budget_open. */
-int sandbox_length_event(lua_State *L); /* what that code calls (bytecode.c) */
-int sandbox_next(lua_State *L);
-int sandbox_tostring(lua_State *L);
-int sandbox_log_text(lua_State *L); /* tostring, with a charge for the bytes that log(...) joins */
-int sandbox_random(lua_State *L);
+/* ---- environment.c ---- */
+void fsm_open_environment(lua_State *L);   /* Sets up the globals and libraries. */
+void fsm_freeze_environment(lua_State *L); /* Makes the globals read-only, when the app has loaded. */
+int fsm_random(lua_State *L);              /* math.random and ctx.random */
 
 #endif

@@ -13,7 +13,6 @@
 #include "script/values.h"
 
 #include <assert.h>
-#include <lauxlib.h>
 
 static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned depth);
 
@@ -105,7 +104,7 @@ void fsm_resolve_links(lua_State *L)
 void fsm_replace_root(lua_State *L, int at)
 {
     struct fsm *fsm = fsm_of(L);
-    struct state_table *source = fsm_is_handle(L, at) ? fsm_check_handle(L, at)->table : NULL;
+    struct state_table *source = sandbox_is_handle(L, at) ? fsm_check_handle(L, at)->table : NULL;
     if (source == state_root(fsm->state)) return;
     if (source && !resolve_within(L, fsm_handle_of(fsm, source), 1))
         luaL_error(L, "the new state is nested too deep, or within itself");

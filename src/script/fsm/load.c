@@ -8,11 +8,9 @@
 #include "base/suggest.h"
 #include "base/msgpack/mp.h"
 #include "script/bundle.h"
-#include "script/sandbox/write_guards/bytecode.h"
 #include "script/values.h"
 
 #include <assert.h>
-#include <lauxlib.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -146,6 +144,25 @@ static int take_functions(lua_State *L, int module, const char *name)
     return luaL_ref(L, LUA_REGISTRYINDEX);
 }
 
+/* Freezes all that the app can reach. Only commands and queries are certain to run later, so only they are searched
+ * for assignments that would fail then. */
+static void freeze(lua_State *L, int module)
+{
+    const struct fsm *fsm = fsm_of(L);
+    const int roots[] = {fsm->commands, fsm->queries, fsm->migrate, fsm->modules, fsm->context, LUA_RIDX_GLOBALS};
+    fsm_freeze_environment(L);
+    frozen_refuse_writers(L, fsm->commands);
+    frozen_refuse_writers(L, fsm->queries);
+    lua_newtable(L);
+    lua_pushvalue(L, module);
+    lua_rawseti(L, -2, 0);
+    for (size_t i = 0; i < sizeof roots / sizeof *roots; i++) {
+        lua_rawgeti(L, LUA_REGISTRYINDEX, roots[i]);
+        lua_rawseti(L, -2, (lua_Integer)i + 1);
+    }
+    frozen_close(L);
+}
+
 static void make_first_state(lua_State *L, int module, struct slice config)
 {
     struct fsm *fsm = fsm_of(L);
@@ -167,10 +184,6 @@ int fsm_load_app(lua_State *L)
     struct slice source;
     bool found = bundle_file(fsm->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked */
-    (void)found;
-    budget_open(L);
-    sandbox_open_length(L);
-    frozen_open(L);
     sandbox_run_file(L, "fsm.lua", source);
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
@@ -195,8 +208,7 @@ int fsm_load_app(lua_State *L)
     write_names(fsm, fsm->queries);
     fsm_take_arguments(L, module);
     fsm_take_redis(L, module);
-    sandbox_freeze(fsm);
-    frozen_close(L, module);
+    freeze(L, module);
     if (call->config) make_first_state(L, module, *call->config);
     return 0;
 }

@@ -7,8 +7,6 @@
  */
 #include "script/fsm/internal.h"
 
-#include "state/state.h"
-
 #include <assert.h>
 #include <inttypes.h>
 

@@ -5,12 +5,11 @@
  */
 #include "script/fsm/internal.h"
 
+#include "script/lua51/lua51.h"
 #include "script/ranges.h"
 #include "script/tree.h"
 #include "script/values.h"
 #include "state/readers.h"
-
-#include <lauxlib.h>
 
 struct state_table *fsm_table_of(lua_State *L, int at)
 {
@@ -28,7 +27,7 @@ struct state_table *fsm_check_table(lua_State *L, int at)
 struct state_table *fsm_check_writable(lua_State *L, int at)
 {
     struct state_table *table = fsm_table_of(L, at);
-    if (fsm_of(L)->mode == FSM_QUERY) fsm_raise(L, "a query cannot change the state");
+    if (fsm_of(L)->mode == FSM_QUERY) sandbox_raise(L, "a query cannot change the state");
     return table;
 }
 
@@ -77,7 +76,7 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
 
 static void copy_value(lua_State *L, int at, int depth)
 {
-    if (fsm_is_handle(L, at)) {
+    if (sandbox_is_handle(L, at)) {
         copy_out(L, fsm_check_table(L, at), depth);
         return;
     }
@@ -109,7 +108,7 @@ int fsm_copy(lua_State *L)
 
 void fsm_make_plain(lua_State *L, int at)
 {
-    if (!fsm_is_handle(L, at)) return;
+    if (!sandbox_is_handle(L, at)) return;
     at = lua_absindex(L, at);
     fsm_check_copy(L, at);
     copy_out(L, fsm_check_table(L, at), 0);
@@ -118,7 +117,7 @@ void fsm_make_plain(lua_State *L, int at)
 
 bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
 {
-    if (!fsm_is_handle(L, at)) return false;
+    if (!sandbox_is_handle(L, at)) return false;
     const struct fsm *fsm = fsm_of(L);
     struct state_table *table = fsm_check_table(L, at);
     if (fsm_check_handle(L, at)->has_links) {
@@ -160,7 +159,7 @@ int fsm_handle_newindex(lua_State *L)
     return 0;
 }
 
-lua_Integer fsm_length(lua_State *L, int at)
+static lua_Integer handle_length(lua_State *L, int at)
 {
     struct fsm_handle *handle = fsm_check_handle(L, at);
     if (state_reading) state_read_range(handle->table, NULL);
@@ -170,7 +169,7 @@ lua_Integer fsm_length(lua_State *L, int at)
 
 int fsm_handle_length(lua_State *L)
 {
-    lua_pushinteger(L, fsm_length(L, 1));
+    lua_pushinteger(L, handle_length(L, 1));
     return 1;
 }
 
@@ -228,7 +227,7 @@ static struct walk *new_walk(lua_State *L)
     return walk;
 }
 
-int fsm_state_pairs(lua_State *L)
+static int handle_pairs(lua_State *L)
 {
     lua_settop(L, 1);
     lua_pushnil(L);
@@ -238,7 +237,7 @@ int fsm_state_pairs(lua_State *L)
 }
 
 /* next(handle, key or nil) */
-int fsm_state_next(lua_State *L)
+static int handle_next(lua_State *L)
 {
     struct state_table *table = fsm_check_table(L, 1);
     struct state_key last, key;
@@ -265,8 +264,78 @@ static int walk_range(lua_State *L)
 
 static const struct state_table *ranked_table(lua_State *L, int at)
 {
-    return fsm_is_handle(L, at) ? fsm_table_of(L, at) : NULL;
+    return sandbox_is_handle(L, at) ? fsm_table_of(L, at) : NULL;
 }
 
 const struct ranges_host fsm_ranges = {
     .table = ranked_table, .range = walk_range, .make_plain = fsm_make_plain, .charge = budget_charge};
+
+/* ---- the table library on the list at 1. Elements are moved, so nested tables keep their identity. ---- */
+
+/* Moves the element `from` of a list of the state to `to`; both count from 1. */
+static void rotate(lua_State *L, struct state_table *table, lua_Integer from, lua_Integer to)
+{
+    if (from == to) return;
+    uint32_t count = (uint32_t)(from > to ? from : to);
+    budget_charge(L, count);
+    uint32_t *order = lua_newuserdatauv(L, count * sizeof *order, 0);
+    for (uint32_t i = 0; i < count; i++) order[i] = i;
+    if (from > to) {
+        for (uint32_t i = count - 1; i >= (uint32_t)to; i--) order[i] = i - 1;
+    } else {
+        for (uint32_t i = (uint32_t)from - 1; i + 1 < count; i++) order[i] = i + 1;
+    }
+    order[to - 1] = (uint32_t)from - 1;
+    uint64_t before = state_written(fsm_of(L)->state);
+    state_permute(fsm_of(L)->state, table, order, count);
+    budget_charge_bytes(L, state_written(fsm_of(L)->state) - before);
+    expiry_permute(L, table, order, count);
+    lua_pop(L, 1);
+}
+
+/* The new element is on top. For nil, a placeholder moves to the position and is deleted there. */
+static void insert_element(lua_State *L, lua_Integer length, lua_Integer at)
+{
+    struct state_table *table = fsm_check_writable(L, 1);
+    bool hole = lua_isnil(L, -1);
+    if (hole) lua_pushboolean(L, false);
+    fsm_assign(L, table, state_key_integer(length + 1), lua_gettop(L));
+    rotate(L, table, length + 1, at);
+    if (hole) fsm_delete(L, table, state_key_integer(at));
+}
+
+static int remove_element(lua_State *L, lua_Integer length, lua_Integer at)
+{
+    struct state_table *table = fsm_check_writable(L, 1);
+    struct state_value value = state_get(table, state_key_integer(at));
+    fsm_push_value(fsm_of(L), value);
+    if (value.type == STATE_NIL) return 1;
+    if (at <= length) {
+        rotate(L, table, at, length);
+        at = length;
+    }
+    fsm_delete(L, table, state_key_integer(at));
+    return 1;
+}
+
+/* Without an order, this only checks that the list may be changed. */
+static void permute_elements(lua_State *L, const uint32_t *order, uint32_t count)
+{
+    struct state_table *table = fsm_check_writable(L, 1);
+    if (!order) return;
+    if (state_length(table) != count) luaL_error(L, "the list changed while it was sorted");
+    state_permute(fsm_of(L)->state, table, order, count);
+    expiry_permute(L, table, order, count);
+}
+
+const struct sandbox_handles fsm_handle_operations = {
+    .index = fsm_handle_index,
+    .newindex = fsm_handle_newindex,
+    .pairs = handle_pairs,
+    .next = handle_next,
+    .length = handle_length,
+    .insert = insert_element,
+    .remove = remove_element,
+    .permute = permute_elements,
+    .is_lua51_table = lua51_is_table,
+};

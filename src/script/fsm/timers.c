@@ -15,9 +15,7 @@
 #include "base/hash.h"
 #include "base/types/request.h"
 #include "script/values.h"
-#include "state/state.h"
 
-#include <lauxlib.h>
 #include <math.h>
 
 #define TIME_MAX   ((UINT64_C(1) << 53) - 1) /* JSON keeps these numbers exact */
@@ -83,7 +81,7 @@ uint64_t timers_check_ms(lua_State *L, int at)
 
 static struct fsm *check_changing(lua_State *L)
 {
-    if (fsm_of(L)->mode == FSM_QUERY) fsm_raise(L, "a query cannot set or cancel a timer: use a command");
+    if (fsm_of(L)->mode == FSM_QUERY) sandbox_raise(L, "a query cannot set or cancel a timer: use a command");
     return fsm_of(L);
 }
 
@@ -104,7 +102,7 @@ static void encode_arguments(lua_State *L, int at, struct buffer *out)
     budget_rethrow(L, status);
     if (status == LUA_OK) return;
     fsm_charge_refused(L, at);
-    fsm_raise(L, lua_tostring(L, -1));
+    sandbox_raise(L, lua_tostring(L, -1));
 }
 
 /* Stack: 2 the command's name, 3 its argument. A timer that is set by a timer waits for a later millisecond, so that

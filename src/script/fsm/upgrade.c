@@ -18,7 +18,6 @@
 
 #include <assert.h>
 #include <inttypes.h>
-#include <lauxlib.h>
 
 struct fsm_upgrade {
     struct fsm_call call; /* first: functions that run in `next` get a pointer to it */
@@ -35,7 +34,7 @@ struct fsm_upgrade {
 /* migrate returns the state that it was given, or a table that replaces it. */
 static int take_result(lua_State *L)
 {
-    if (!fsm_is_handle(L, 1) && !lua_istable(L, 1)) {
+    if (!sandbox_is_handle(L, 1) && !lua_istable(L, 1)) {
         return luaL_error(L, "it must return the state, or a table to take its place; it returned %s",
                           luaL_typename(L, 1));
     }

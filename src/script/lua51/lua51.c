@@ -381,7 +381,7 @@ void lua51_provide(lua_State *L, const char *name)
     open_metatable(L, SLOT_NUMBERS_APP, SLOT_NUMBERS);
     lua_pushcfunction(L, lua51_event);
     lua_setfield(L, -2, BYTECODE_EVENT_NAME);
-    budget_set_event(L);
+    write_guards_add_charges(L);
     lua_pushliteral(L, "");
     open_metatable(L, SLOT_STRINGS_APP, SLOT_STRINGS);
     lua51_get(L, SLOT_LIBRARIES);

@@ -2,20 +2,30 @@
  * The base functions of a state machine that differ from Lua's own, which would reveal differences between nodes
  * (order, addresses, when memory is collected) or catch a spent budget. See sandbox.c.
  */
-#include "script/fsm/internal.h"
-#include "script/sandbox/math.h"
+#include "script/sandbox/sandbox.h"
 
+#include "script/library.h"
+#include "script/sandbox/math.h"
 #include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/write_guards/census.h"
-#include "script/library.h"
-#include "script/lua51/lua51.h"
-#include "script/sandbox/metatables.h"
 #include "script/values.h"
-#include "state/readers.h"
 
-#include <lauxlib.h>
 #include <stdlib.h>
-#include <string.h>
+
+const char sandbox_handle_key;
+
+int sandbox_raise(lua_State *L, const char *text)
+{
+    lua_Debug frame;
+    for (int level = 1; lua_getstack(L, level, &frame); level++) {
+        lua_getinfo(L, "Sl", &frame);
+        if (frame.currentline < 0) continue;
+        lua_pushfstring(L, "%s:%d: %s", frame.short_src, frame.currentline, text);
+        return lua_error(L);
+    }
+    lua_pushfstring(L, "%s", text); /* lua_pushstring has a cache, which would change the steps */
+    return lua_error(L);
+}
 
 /* ---- order: pairs and next ---- */
 
@@ -152,7 +162,7 @@ static int pairs_step(lua_State *L)
         lua_pushvalue(L, -1);
         if (lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL) break;
         lua_copy(L, -2, -1); /* The loop may have stored the table in the state. */
-        if (fsm_is_handle(L, lua_upvalueindex(1)) && lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) break;
+        if (sandbox_is_handle(L, lua_upvalueindex(1)) && lua_gettable(L, lua_upvalueindex(1)) != LUA_TNIL) break;
         lua_pop(L, 2);
         budget_charge(L, 1);
     }
@@ -163,7 +173,7 @@ static int pairs_step(lua_State *L)
 
 static int base_pairs(lua_State *L)
 {
-    if (fsm_is_handle(L, 1)) return fsm_state_pairs(L);
+    if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->pairs(L);
     if (luaL_getmetafield(L, 1, "__pairs") != LUA_TNIL) {
         lua_pushvalue(L, 1);
         lua_call(L, 1, 3);
@@ -185,7 +195,7 @@ static int base_pairs(lua_State *L)
 int sandbox_next(lua_State *L)
 {
     lua_settop(L, 2);
-    if (fsm_is_handle(L, 1)) return fsm_state_next(L);
+    if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->next(L);
     luaL_checktype(L, 1, LUA_TTABLE);
     struct sort_key least = {.kind = SORT_NUMBER}, key = least, last = least;
     bool has_last = !lua_isnil(L, 2), found = false;
@@ -253,21 +263,13 @@ int sandbox_log_text(lua_State *L)
     return 1;
 }
 
-static int base_log(lua_State *L)
-{
-    const struct fsm *fsm = fsm_of(L);
-    const char *text = value_join(L, sandbox_log_text);
-    if (fsm->log) fsm->log(fsm->log_context, text);
-    return 0;
-}
-
 /* ---- without metamethods ---- */
 
 /* The environment, the libraries and ctx are empty tables that show another table, so raw access to them goes through.
  * What a library lacks is nil to rawget: so modules can test for it. */
 static int base_rawget(lua_State *L)
 {
-    if (fsm_is_handle(L, 1)) return fsm_handle_index(L);
+    if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->index(L);
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_checkany(L, 2);
     lua_settop(L, 2);
@@ -286,13 +288,13 @@ static int base_rawget(lua_State *L)
 
 static int base_rawset(lua_State *L)
 {
-    bool is_handle = fsm_is_handle(L, 1);
+    bool is_handle = sandbox_is_handle(L, 1);
     if (!is_handle) luaL_checktype(L, 1, LUA_TTABLE);
     luaL_checkany(L, 2);
     luaL_checkany(L, 3);
     lua_settop(L, 3);
     if (is_handle) {
-        fsm_handle_newindex(L);
+        budget_of(L)->handles->newindex(L);
     } else if (sandbox_sealed(L, 1)) {
         lua_settable(L, 1);
     } else {
@@ -306,9 +308,14 @@ static int base_rawset(lua_State *L)
 
 static int base_rawlen(lua_State *L)
 {
-    if (fsm_is_handle(L, 1)) return fsm_handle_length(L);
-    luaL_argexpected(L, lua_istable(L, 1) || lua_type(L, 1) == LUA_TSTRING, 1, "table or string");
-    lua_pushinteger(L, lua_istable(L, 1) ? sandbox_border(L, 1) : (lua_Integer)lua_rawlen(L, 1));
+    if (sandbox_is_handle(L, 1))
+        lua_pushinteger(L, budget_of(L)->handles->length(L, 1));
+    else if (lua_istable(L, 1))
+        lua_pushinteger(L, sandbox_border(L, 1));
+    else if (lua_type(L, 1) == LUA_TSTRING)
+        lua_pushinteger(L, (lua_Integer)lua_rawlen(L, 1));
+    else
+        return luaL_typeerror(L, 1, "table or string");
     return 1;
 }
 
@@ -318,7 +325,7 @@ static int base_getmetatable(lua_State *L)
 {
     luaL_checkany(L, 1);
     bool hidden = lua_type(L, 1) == LUA_TNUMBER; /* frozen.c gives numbers a metatable */
-    if (hidden || fsm_is_handle(L, 1) || value_has_own_tag(L, 1) || !lua_getmetatable(L, 1))
+    if (hidden || sandbox_is_handle(L, 1) || value_has_own_tag(L, 1) || !lua_getmetatable(L, 1))
         lua_pushnil(L);
     else
         luaL_getmetafield(L, 1, "__metatable");
@@ -458,43 +465,6 @@ int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *
     return 1;
 }
 
-/* Modules run once, while the app loads: later they would run at different times on different nodes. */
-static int base_require(lua_State *L)
-{
-    static const char libraries[] = "moonclave, string, table, math, utf8, os, io, package, debug, coroutine";
-    const struct fsm *fsm = fsm_of(L);
-    bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
-    struct slice source;
-    numbers_prepare_text(L, 1);
-    const char *name = luaL_checkstring(L, 1);
-    bool named = slice_is_listed(slice_text(name), libraries); /* as in `local string = require "string"` */
-    bool library = named && !library_find(L, fsm->bundle, name, &source);
-    if (library || strcmp(name, "moonclave") == 0) {
-        lua_getglobal(L, name);
-        return 1;
-    }
-    if (loads && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
-    lua_settop(L, 1);
-    return sandbox_require(L, fsm->bundle, fsm->modules,
-                           loads ? NULL : "while a command runs: require modules at the top of the file");
-}
-
-/* Searches the stack: a counter would be wrong after an error in pcall(require, ...). */
-bool sandbox_in_module(lua_State *L)
-{
-    lua_Debug frame;
-    bool found = false;
-    int level = 0;
-    if (fsm_of(L)->mode != FSM_LOADING) return false;
-    for (; !found && lua_getstack(L, level, &frame); level++) {
-        lua_getinfo(L, "f", &frame);
-        found = lua_tocfunction(L, -1) == base_require;
-        lua_pop(L, 1);
-    }
-    budget_charge(L, (uint64_t)level);
-    return found;
-}
-
 /* ---- by their names ---- */
 
 void sandbox_base_functions(lua_State *L)
@@ -507,40 +477,12 @@ void sandbox_base_functions(lua_State *L)
         {"xpcall", base_xpcall},
         {"tostring", sandbox_tostring},
         {"load", base_load},
-        {"log", base_log},
         {"getmetatable", base_getmetatable},
         {"setmetatable", metatables_set},
-        {"require", base_require},
+        {"rawget", base_rawget},
+        {"rawset", base_rawset},
+        {"rawlen", base_rawlen},
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
-}
-
-void sandbox_raw_functions(lua_State *L)
-{
-    static const luaL_Reg functions[] = {
-        {"rawget", base_rawget}, {"rawset", base_rawset}, {"rawlen", base_rawlen}, {NULL, NULL}};
-    luaL_setfuncs(L, functions, 0);
-}
-
-/* ---- chance ---- */
-
-/* math.random and ctx.random: (), (n), (m, n), (0), as in Lua. */
-int sandbox_random(lua_State *L)
-{
-    struct random *random = &fsm_of(L)->random;
-    if (state_reading) state_read_anything(); /* each entry has another seed */
-    int count = lua_gettop(L);
-    if (count == 0) {
-        lua_pushnumber(L, random_unit(random));
-        return 1;
-    }
-    if (count > 2) return luaL_error(L, "wrong number of arguments");
-    lua_Integer low = count == 2 ? luaL_checkinteger(L, 1) : 1, high = luaL_checkinteger(L, count);
-    bool any = count == 1 && high == 0;
-    luaL_argcheck(L, any || low <= high, count, "interval is empty");
-    uint64_t span = (uint64_t)high - (uint64_t)low + 1; /* 0: all integers */
-    uint64_t drawn = span ? random_below(random, span) : random_next(random);
-    lua_pushinteger(L, (lua_Integer)(any ? drawn : (uint64_t)low + drawn));
-    return 1;
 }

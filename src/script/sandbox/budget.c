@@ -2,11 +2,9 @@
 #include "script/sandbox/budget.h"
 
 #include "base/memory.h"
-#include "script/fsm/internal.h"
-#include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/write_guards/census.h"
 
-#include <lauxlib.h>
+#include <assert.h>
 #include <math.h>
 #include <time.h>
 
@@ -16,15 +14,6 @@
 #define CHARGED_MAX   16384  /* so many charged steps bring the next tick forward */
 #define CENSUS_BYTES  64     /* memory is judged every memory_max / CENSUS_BYTES steps ... */
 #define CENSUS_CALLS  64     /* ... but not before depth * depth / CENSUS_CALLS steps */
-#define CALLS_MAX     10000  /* nested; a walk over all of them takes a fraction of a second */
-#define SLOTS_MAX     200000 /* on the stack at a tick; before the next tick it cannot grow to Lua's own limit */
-#define SHALLOW_CALLS 64
-#define SLOTS_SLACK   256 /* more than the slots that Lua keeps for itself, also after an overflow */
-#define LARGE_BYTES   (SLOTS_MAX * sizeof(lua_Number)) /* a stack in a smaller block has fewer than SLOTS_MAX slots */
-#define SHORT_STRING_BYTES \
-    96 /* the block of a string that Lua may share: whether it is allocated depends on the past */
-
-_Static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
 
 void *heap_allocate(void *context, void *block, size_t old_size, size_t size)
 {
@@ -86,30 +75,6 @@ static bool is_census_due(lua_State *L, const struct budget *budget)
     return !lua_getstack(L, (int)fmin(sqrt((double)budget->unjudged * CENSUS_CALLS), CALLS_MAX), &frame);
 }
 
-/* true proves that the stack has fewer than SLOTS_MAX slots. */
-static bool is_shallow(lua_State *L)
-{
-    lua_Debug frame;
-    for (int level = 0; lua_getstack(L, level, &frame); level++) {
-        if (level == SHALLOW_CALLS) return false;
-        if (!lua_getlocal(L, &frame, SLOTS_MAX / SHALLOW_CALLS)) continue;
-        lua_pop(L, 1);
-        return false;
-    }
-    return true;
-}
-
-/* Only the count of slots decides. The room on Lua's stack depends on the past, but by less than SLOTS_SLACK. So it
- * saves the count wherever the answer is clear. */
-static bool is_too_deep(lua_State *L, const struct budget *budget)
-{
-    lua_Debug frame;
-    if (lua_getstack(L, CALLS_MAX, &frame)) return true;
-    if (!budget->had_large_block || is_shallow(L)) return false;
-    if (lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX + SLOTS_SLACK)) return false;
-    return !lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX - SLOTS_SLACK) || census_slots(L) > SLOTS_MAX;
-}
-
 /* Takes the steps of one tick, and returns why the command must end. */
 static enum budget_stop judge(lua_State *L, struct budget *budget)
 {
@@ -119,7 +84,7 @@ static enum budget_stop judge(lua_State *L, struct budget *budget)
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
     budget->ticked_in_script = budget->lua51;
-    if (is_too_deep(L, budget)) return BUDGET_STACK;
+    if (census_is_too_deep(L, budget->had_large_block)) return BUDGET_STACK;
     if (!is_census_due(L, budget)) return BUDGET_RUNS;
     budget->unjudged = 0;
     return holds_too_much(L, budget) ? BUDGET_MEMORY : BUDGET_RUNS;
@@ -201,48 +166,23 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
     return resized;
 }
 
+lua_State *budget_new_state(struct budget *budget)
+{
+    *budget =
+        (struct budget){.whose = "command", .steps_left = INT64_MAX, .memory_max = SIZE_MAX, .block_max = SIZE_MAX};
+    budget->L = lua_newstate(budget_allocate, budget);
+    assert(budget->L);
+    *(struct budget **)lua_getextraspace(budget->L) = budget;
+    return budget->L;
+}
+
 /* ---- a command ---- */
 
-enum budget_stop budget_memory_stop(const struct budget *budget)
+/* Returns why a call has ended with LUA_ERRMEM. */
+static enum budget_stop memory_stop(const struct budget *budget)
 {
     if (budget->exhausted) return BUDGET_EXHAUSTED;
     return budget->block_refused ? BUDGET_BLOCK : BUDGET_MEMORY;
-}
-
-/* Returns between a half and all of the number of the caller's varargs; 0 for fewer than 16. */
-static uint64_t weigh_varargs(lua_State *L)
-{
-    lua_Debug caller;
-    int count = 16;
-    lua_getstack(L, 1, &caller);
-    for (; lua_getlocal(L, &caller, -count); count *= 2) lua_pop(L, 1);
-    return count > 16 ? (uint64_t)count / 2 : 0;
-}
-
-int budget_event(lua_State *L)
-{
-    switch ((enum charge_event)lua_tointeger(L, 1)) {
-    case CHARGE_STEPS: budget_charge(L, (uint64_t)lua_tointeger(L, 2)); break;
-    case CHARGE_VARARGS: budget_charge(L, weigh_varargs(L)); break;
-    case CHARGE_EMPTY_SLOT: sandbox_count_empty_slot(L, 2); break;
-    case CHARGE_COMPACT: sandbox_compact(L); break;
-    }
-    return 1;
-}
-
-void budget_set_event(lua_State *L)
-{
-    lua_pushcfunction(L, budget_event);
-    lua_setfield(L, -2, "__eq");
-}
-
-void budget_open(lua_State *L)
-{
-    lua_pushinteger(L, 0);
-    lua_createtable(L, 0, 2);
-    budget_set_event(L);
-    lua_setmetatable(L, -2);
-    lua_pop(L, 1);
 }
 
 /* Setting the hook also restarts Lua's count, so the ticks do not depend on the command before. */
@@ -278,8 +218,9 @@ void budget_end_script(struct budget *budget, int64_t withheld)
     budget->in_script = false;
 }
 
-void budget_pause(struct budget *budget)
+void budget_finish(struct budget *budget, int status)
 {
+    if (budget->exhausted || (status == LUA_ERRMEM && budget->stop == BUDGET_RUNS)) budget->stop = memory_stop(budget);
     lua_sethook(budget->L, NULL, 0, 0);
 }
 
@@ -329,7 +270,7 @@ void budget_rethrow(lua_State *L, int status)
 {
     struct budget *budget = budget_of(L);
     if (status == LUA_ERRMEM && budget->stop == BUDGET_RUNS) {
-        budget->stop = budget_memory_stop(budget);
+        budget->stop = memory_stop(budget);
         lua_sethook(L, tick, LUA_MASKCOUNT, 1);
     }
     if (budget->stop != BUDGET_RUNS) lua_error(L);

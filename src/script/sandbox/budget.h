@@ -42,8 +42,9 @@ enum budget_stop {
 
 struct budget {
     lua_State *L;
-    bool lua51; /* a script in Lua 5.1 runs (lua51.h) */
-    int frozen; /* the set of frozen.c, in the registry; 0: there is none yet */
+    bool lua51;                            /* a script in Lua 5.1 runs (lua51.h) */
+    int frozen;                            /* the set of frozen.c, in the registry; 0: there is none yet */
+    const struct sandbox_handles *handles; /* null: scripts have no handles */
     uint64_t steps_max, memory_max, block_max;
     const char *whose;      /* the first word of their settings' names: "command" */
     uint64_t retained;      /* bytes that count as the command's memory until it ends */
@@ -82,18 +83,17 @@ void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a
 uint64_t budget_cpu_ns(void);                                               /* processor time of this thread */
 
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
-/* Gives numbers a metatable with the event that compiled code calls (bytecode.c). Call it before code is loaded. */
-void budget_open(lua_State *L);
-int budget_event(lua_State *L);           /* that event: (enum charge_event, a value) */
-void budget_set_event(lua_State *L);      /* puts it into the metatable on top */
-void budget_begin(struct budget *budget); /* a new command, with the full budget */
+/* Initializes the budget without limits, and returns a new Lua state that uses it. The caller closes the state. */
+lua_State *budget_new_state(struct budget *budget);
+void budget_begin(struct budget *budget); /* Begins a command, with the full budget. */
 /* For a coroutine: a tick yields after about `steps`, as soon as Lua can. */
 void budget_slice(struct budget *budget, uint64_t steps);
 /* Any client can send a script that loops, and a whole budget may last longer than an election timeout. So a script
  * gets a fifth. Returns the steps that are withheld until its end. */
 int64_t budget_begin_script(struct budget *budget);
 void budget_end_script(struct budget *budget, int64_t withheld);
-void budget_pause(struct budget *budget);     /* between commands: removes the hook */
+/* Ends a command whose outermost call has returned `status`: completes `stop`, and removes the hook. */
+void budget_finish(struct budget *budget, int status);
 void budget_interrupt(struct budget *budget); /* the next instruction ticks */
 
 /* Takes steps; raises when too few are left. */
@@ -105,8 +105,6 @@ void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
 void budget_retain(lua_State *L, uint64_t bytes);
 /* Takes steps without raising. false: too few are left, and nothing was taken. */
 bool budget_take(struct budget *budget, uint64_t steps);
-/* Why a call ended with LUA_ERRMEM. */
-enum budget_stop budget_memory_stop(const struct budget *budget);
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);
 /* Redis lets a script survive its own stack overflow. Call this before budget_rethrow to allow that. The next

@@ -1,8 +1,14 @@
-/* The metatables of apps and policies. See metatables.h. */
-#include "script/sandbox/metatables.h"
+/*
+ * The metatables of apps and policies. Lua reads two of their fields in ways that no budget can follow. A __mode makes
+ * a table weak, which shows when memory is collected. A __call that is not a function begins a chain, which Lua follows
+ * within one instruction, perhaps forever. So a metatable never has the first, and its __call is always a function.
+ *
+ * setmetatable checks the fields that are there, and remembers the table. Later assignments are checked by the write
+ * guards and by rawset. The table library assigns only to integer keys.
+ */
+#include "script/sandbox/sandbox.h"
 
-#include "script/sandbox/write_guards/bytecode.h"
-#include "script/lua51/lua51.h"
+#include "script/values.h"
 
 #define NO_CALL "a __call must be a function: write `function(...) return other(...) end`"
 
@@ -73,7 +79,9 @@ static int raw_type(lua_State *L, int at, const char *name)
 
 static void admit(lua_State *L, int at)
 {
-    if (lua51_is_table(L, at)) luaL_error(L, "a table of a script in Lua 5.1 cannot be a metatable: use copy(t)");
+    const struct sandbox_handles *handles = budget_of(L)->handles;
+    if (handles && handles->is_lua51_table(L, at))
+        luaL_error(L, "a table of a script in Lua 5.1 cannot be a metatable: use copy(t)");
     if (raw_type(L, at, "__gc") != LUA_TNIL)
         luaL_error(L, "__gc is not available in a state machine: when memory is collected differs between nodes");
     int call = raw_type(L, at, "__call");
@@ -86,8 +94,8 @@ static void admit(lua_State *L, int at)
 
 int metatables_set(lua_State *L)
 {
-    if (fsm_is_handle(L, 1)) return luaL_error(L, "a table of the state has no metatable: give one to copy(t)");
-    if (fsm_is_handle(L, 2)) return luaL_error(L, "a table of the state cannot be a metatable: use copy(t)");
+    if (sandbox_is_handle(L, 1)) return luaL_error(L, "a table of the state has no metatable: give one to copy(t)");
+    if (sandbox_is_handle(L, 2)) return luaL_error(L, "a table of the state cannot be a metatable: use copy(t)");
     luaL_checktype(L, 1, LUA_TTABLE);
     if (!lua_isnil(L, 2)) luaL_checktype(L, 2, LUA_TTABLE);
     if (luaL_getmetafield(L, 1, "__metatable") != LUA_TNIL) return luaL_error(L, "cannot change a protected metatable");
@@ -112,7 +120,7 @@ static bool is_name(lua_State *L, int at, const char *name)
 void metatables_rawset(lua_State *L, int at)
 {
     bool is_bad_call = is_name(L, -2, "__call") && !lua_isnil(L, -1) && !lua_isfunction(L, -1);
-    if (is_bad_call && metatables_has(L, at)) fsm_raise(L, NO_CALL);
+    if (is_bad_call && metatables_has(L, at)) sandbox_raise(L, NO_CALL);
     if (is_name(L, -2, "__mode") && metatables_has(L, at))
         lua_pop(L, 2);
     else
@@ -138,7 +146,7 @@ static int assign(lua_State *L)
             lua_settable(L, 1);
         return 0;
     }
-    return fsm_raise(L, "'__newindex' chain too long; possible loop");
+    return sandbox_raise(L, "'__newindex' chain too long; possible loop");
 }
 
 void metatables_push_checker(lua_State *L, int at)

@@ -5,17 +5,15 @@
  * For a script in Lua 5.1 a search may begin after the end, an empty match may follow another match, and any character
  * may follow a percent sign in a replacement.
  */
-#include "script/fsm/internal.h"
-#include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/pattern.h"
+#include "script/sandbox/sandbox.h"
+
 #include "script/sandbox/math.h"
+#include "script/sandbox/pattern.h"
 
 #include <ctype.h>
-#include <lauxlib.h>
 #include <lualib.h>
 #include <math.h>
 #include <stdlib.h>
-#include <string.h>
 
 static struct slice check_slice(lua_State *L, int at)
 {
@@ -186,7 +184,7 @@ static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_
         return;
     }
     if (!lua_isstring(L, -1))
-        luaL_error(L, "invalid replacement value (a %s)", fsm_is_handle(L, -1) ? "table" : luaL_typename(L, -1));
+        luaL_error(L, "invalid replacement value (a %s)", sandbox_is_handle(L, -1) ? "table" : luaL_typename(L, -1));
     numbers_prepare_text(L, -1);
     budget_charge_text(L, out, lua_rawlen(L, -1));
     luaL_addvalue(out);
@@ -197,7 +195,7 @@ static int string_gsub(lua_State *L)
     struct slice subject = check_slice(L, 1), text = check_slice(L, 2);
     int type = lua_type(L, 3);
     bool expanded = type == LUA_TSTRING || type == LUA_TNUMBER;
-    if (!expanded && type != LUA_TFUNCTION && type != LUA_TTABLE && !fsm_is_handle(L, 3))
+    if (!expanded && type != LUA_TFUNCTION && type != LUA_TTABLE && !sandbox_is_handle(L, 3))
         return luaL_typeerror(L, 3, "string/function/table");
     lua_Integer most = luaL_optinteger(L, 4, LUA_MAXINTEGER), done = 0;
     bool anchored = text.size > 0 && text.data[0] == '^';

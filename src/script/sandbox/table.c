@@ -3,14 +3,10 @@
  * sort, because the pivot of Lua's own quicksort depends on the clock. On tables of the state, insert, remove and sort
  * move the elements (state_permute), so that nested tables stay the same tables.
  */
-#include "script/fsm/internal.h"
+#include "script/sandbox/sandbox.h"
+
 #include "script/sandbox/math.h"
-
-#include "script/sandbox/write_guards/bytecode.h"
 #include "script/sandbox/write_guards/census.h"
-
-#include <lauxlib.h>
-#include <string.h>
 
 #define HOLES_MAX  4  /* in a row, that `#` looks past */
 #define PROBES_MAX 64 /* more than one round of sandbox_border makes */
@@ -46,53 +42,26 @@ lua_Integer sandbox_border(lua_State *L, int at)
     }
 }
 
-static bool has_own_length(lua_State *L, int at)
+bool sandbox_has_own_length(lua_State *L, int at)
 {
     if (luaL_getmetafield(L, at, "__len") == LUA_TNIL) return false;
     lua_pop(L, 1);
     return true;
 }
 
-/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or raise.
- * (EVENT_CONCAT, value): returns the operand to use. */
-int sandbox_length_event(lua_State *L)
-{
-    int type = lua_type(L, 2);
-    if (lua_tointeger(L, 1) == EVENT_CONCAT)
-        numbers_prepare_text(L, 2);
-    else if (type == LUA_TSTRING)
-        lua_pushinteger(L, (lua_Integer)lua_rawlen(L, 2));
-    else if (type == LUA_TUSERDATA)
-        lua_pushinteger(L, fsm_length(L, 2));
-    else if (type == LUA_TTABLE && !has_own_length(L, 2))
-        lua_pushinteger(L, sandbox_border(L, 2));
-    else
-        return 0;
-    return 1;
-}
-
-void sandbox_open_length(lua_State *L)
-{
-    lua_pushinteger(L, 0);
-    lua_getmetatable(L, -1);
-    lua_pushcfunction(L, sandbox_length_event);
-    lua_setfield(L, -2, BYTECODE_EVENT_NAME);
-    lua_pop(L, 2);
-}
-
 /* Returns the length of the table or handle at `at`. Respects metamethods of Lua tables. */
 static lua_Integer check_list(lua_State *L, int at)
 {
-    if (fsm_is_handle(L, at)) return fsm_length(L, at);
+    if (sandbox_is_handle(L, at)) return budget_of(L)->handles->length(L, at);
     luaL_checktype(L, at, LUA_TTABLE);
-    return has_own_length(L, at) ? luaL_len(L, at) : sandbox_border(L, at);
+    return sandbox_has_own_length(L, at) ? luaL_len(L, at) : sandbox_border(L, at);
 }
 
 /* ---- empty slots, which the census cannot see ---- */
 
 void sandbox_count_empty_slot(lua_State *L, int at)
 {
-    if (lua_istable(L, at) && !fsm_is_handle(L, at)) budget_retain(L, CENSUS_EMPTY_SLOT);
+    if (lua_istable(L, at) && !sandbox_is_handle(L, at)) budget_retain(L, CENSUS_EMPTY_SLOT);
 }
 
 void sandbox_push_table_like(lua_State *L, int at)
@@ -124,27 +93,6 @@ static void set(lua_State *L, int list, lua_Integer index)
     lua_seti(L, list, index);
 }
 
-/* Moves the element `from` of a list of the state to `to`; both count from 1. */
-static void rotate(lua_State *L, struct state_table *table, lua_Integer from, lua_Integer to)
-{
-    if (from == to) return;
-    uint32_t count = (uint32_t)(from > to ? from : to);
-    budget_charge(L, count);
-    uint32_t *order = lua_newuserdatauv(L, count * sizeof *order, 0);
-    for (uint32_t i = 0; i < count; i++) order[i] = i;
-    if (from > to) {
-        for (uint32_t i = count - 1; i >= (uint32_t)to; i--) order[i] = i - 1;
-    } else {
-        for (uint32_t i = (uint32_t)from - 1; i + 1 < count; i++) order[i] = i + 1;
-    }
-    order[to - 1] = (uint32_t)from - 1;
-    uint64_t before = state_written(fsm_of(L)->state);
-    state_permute(fsm_of(L)->state, table, order, count);
-    budget_charge_bytes(L, state_written(fsm_of(L)->state) - before);
-    expiry_permute(L, table, order, count);
-    lua_pop(L, 1);
-}
-
 static int table_insert(lua_State *L)
 {
     lua_Integer length = check_list(L, 1), at = length + 1;
@@ -154,13 +102,8 @@ static int table_insert(lua_State *L)
         at = luaL_checkinteger(L, 2);
         luaL_argcheck(L, (lua_Unsigned)at - 1u < (lua_Unsigned)length + 1u, 2, "position out of bounds");
     }
-    if (fsm_is_handle(L, 1)) {
-        struct state_table *table = fsm_check_writable(L, 1);
-        bool hole = lua_isnil(L, arguments); /* A stand-in moves to the position, and is deleted there. */
-        if (hole) lua_pushboolean(L, false);
-        fsm_assign(L, table, state_key_integer(length + 1), lua_gettop(L));
-        rotate(L, table, length + 1, at);
-        if (hole) fsm_delete(L, table, state_key_integer(at));
+    if (sandbox_is_handle(L, 1)) {
+        budget_of(L)->handles->insert(L, length, at);
         return 0;
     }
     budget_charge(L, (uint64_t)(length + 1 - at));
@@ -172,26 +115,12 @@ static int table_insert(lua_State *L)
     return 0;
 }
 
-static int remove_from_state(lua_State *L, lua_Integer length, lua_Integer at)
-{
-    struct state_table *table = fsm_check_writable(L, 1);
-    struct state_value value = state_get(table, state_key_integer(at));
-    fsm_push_value(fsm_of(L), value);
-    if (value.type == STATE_NIL) return 1;
-    if (at <= length) {
-        rotate(L, table, at, length);
-        at = length;
-    }
-    fsm_delete(L, table, state_key_integer(at));
-    return 1;
-}
-
 static int table_remove(lua_State *L)
 {
     lua_Integer length = check_list(L, 1);
     lua_Integer at = luaL_optinteger(L, 2, length);
     luaL_argcheck(L, at == length || (lua_Unsigned)at - 1u <= (lua_Unsigned)length, 2, "position out of bounds");
-    if (fsm_is_handle(L, 1)) return remove_from_state(L, length, at);
+    if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->remove(L, length, at);
     lua_geti(L, 1, at);
     if (at < length) budget_charge(L, (uint64_t)(length - at));
     for (; at < length; at++) {
@@ -324,7 +253,7 @@ static int table_sort(lua_State *L)
     lua_Integer length = check_list(L, 1);
     luaL_argcheck(L, length < INT32_MAX, 1, "array too big");
     if (!lua_isnoneornil(L, 2)) luaL_checktype(L, 2, LUA_TFUNCTION);
-    if (fsm_is_handle(L, 1)) fsm_check_writable(L, 1);
+    if (sandbox_is_handle(L, 1)) budget_of(L)->handles->permute(L, NULL, 0);
     lua_settop(L, 2);
     uint32_t count = (uint32_t)length;
     budget_charge(L, (uint64_t)count * 4);
@@ -336,11 +265,8 @@ static int table_sort(lua_State *L)
     uint32_t *order = lua_newuserdatauv(L, (count + 1u) * 2 * sizeof *order, 0);
     for (uint32_t i = 0; i < count; i++) order[i] = i;
     merge_sort(L, order, count, order + count + 1);
-    if (fsm_is_handle(L, 1)) {
-        struct state_table *table = fsm_check_writable(L, 1);
-        if (state_length(table) != length) return luaL_error(L, "the list changed while it was sorted");
-        state_permute(fsm_of(L)->state, table, order, count);
-        expiry_permute(L, table, order, count);
+    if (sandbox_is_handle(L, 1)) {
+        budget_of(L)->handles->permute(L, order, count);
         return 0;
     }
     for (uint32_t i = 0; i < count; i++) {

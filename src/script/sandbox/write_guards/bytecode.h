@@ -35,16 +35,4 @@ enum charge_event {
 /* Appends the dump of a text from lua51_source.c; false: its syntax error. L needs no budget, and must not fail. */
 bool bytecode_compile_51(lua_State *L, struct slice text, const char *name, struct buffer *out);
 
-void frozen_open(lua_State *L); /* before the app or the policy loads */
-/* Freezes all that the app can reach. `module` is what fsm.lua returned. Raises if a command or query writes to it. */
-void frozen_close(lua_State *L, int module);
-bool frozen_is_closed(lua_State *L);
-bool frozen_has(lua_State *L, const void *address); /* of a table or an upvalue */
-void frozen_check_raw(lua_State *L, int at);        /* raises if the value is a frozen table */
-/* The same for an assignment, which follows __newindex. true: the assignment may change a metatable. */
-bool frozen_check(lua_State *L, int at);
-#define NEWINDEX_CHAIN_MAX 2000 /* Lua follows no more __newindex */
-/* The position of the running iterator, which must be its third upvalue. Raises if the iterator is frozen. */
-lua_Integer frozen_position(lua_State *L);
-
 #endif

@@ -3,11 +3,16 @@
 
 #include "base/hash.h"
 #include "script/sandbox/write_guards/bytecode.h"
+#include "script/sandbox/write_guards/write_guards.h"
 
 #include <string.h>
 
 #define SEEN_AT_FIRST 1024
 #define NEIGHBOURHOOD 1024 /* bytes */
+#define SHALLOW_CALLS 64
+#define SLOTS_SLACK   256 /* This is more than the slots that Lua keeps for itself, also after an overflow. */
+
+_Static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
 
 struct census {
     lua_State *L;
@@ -157,10 +162,36 @@ bool census_exceeds(lua_State *L, uint64_t bytes_max)
     return census.bytes > bytes_max;
 }
 
-uint64_t census_slots(lua_State *L)
+/* ---- the depth of the stack ---- */
+
+static uint64_t count_slots(lua_State *L)
 {
     uint64_t slots = 0;
     lua_Debug frame;
     for (int level = 0; lua_getstack(L, level, &frame); level++) slots += 1 + (uint64_t)slots_of(L, &frame);
     return slots;
+}
+
+/* true proves that the stack has fewer than SLOTS_MAX slots. */
+static bool is_shallow(lua_State *L)
+{
+    lua_Debug frame;
+    for (int level = 0; lua_getstack(L, level, &frame); level++) {
+        if (level == SHALLOW_CALLS) return false;
+        if (!lua_getlocal(L, &frame, SLOTS_MAX / SHALLOW_CALLS)) continue;
+        lua_pop(L, 1);
+        return false;
+    }
+    return true;
+}
+
+/* Only the count of slots decides. The room on Lua's stack depends on the past, but by less than SLOTS_SLACK. So it
+ * saves the count wherever the answer is clear. */
+bool census_is_too_deep(lua_State *L, bool had_large_block)
+{
+    lua_Debug frame;
+    if (lua_getstack(L, CALLS_MAX, &frame)) return true;
+    if (!had_large_block || is_shallow(L)) return false;
+    if (lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX + SLOTS_SLACK)) return false;
+    return !lua_checkstack(L, LUAI_MAXSTACK - SLOTS_MAX - SLOTS_SLACK) || count_slots(L) > SLOTS_MAX;
 }

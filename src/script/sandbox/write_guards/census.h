@@ -32,6 +32,12 @@ enum {
     CENSUS_CODE = 8,        /* each byte of source text that a command loads */
 };
 
+#define CALLS_MAX   10000  /* The most nested calls. A walk over all of them takes a fraction of a second. */
+#define SLOTS_MAX   200000 /* The most stack slots at a tick. Before the next tick they cannot reach Lua's own limit. */
+#define LARGE_BYTES (SLOTS_MAX * sizeof(lua_Number)) /* A stack in a smaller block has fewer than SLOTS_MAX slots. */
+/* Lua interns short strings, so whether one is allocated depends on the VM's history. None has a larger block. */
+#define SHORT_STRING_BYTES 96
+
 /* The most that a census can find in a VM whose blocks have `allocated` bytes. With 32 bits, Lua needs at least half of
  * the weights. */
 static inline uint64_t census_bytes_bound(uint64_t allocated)
@@ -44,6 +50,7 @@ static inline uint64_t census_bytes_bound(uint64_t allocated)
 /* Does the running thread hold more than `bytes_max`? What the app made while it loaded (frozen.c) does not count. Runs
  * no Lua code and makes no string. Raises only if the system has no memory. */
 bool census_exceeds(lua_State *L, uint64_t bytes_max);
-uint64_t census_slots(lua_State *L); /* of the stack that all running functions use */
+/* Is the stack above CALLS_MAX or SLOTS_MAX? `had_large_block`: the VM may have a block of LARGE_BYTES or more. */
+bool census_is_too_deep(lua_State *L, bool had_large_block);
 
 #endif

@@ -3,16 +3,12 @@
  * one set. The guards of bytecode.c and the library's functions refuse to change a member of that set. The tables stay
  * as they are, so reading costs nothing. What a command makes cannot be stored in them, and ends with the command.
  */
-#include "script/fsm/internal.h"
+#include "script/sandbox/write_guards/write_guards.h"
 
+#include "script/sandbox/sandbox.h"
 #include "script/sandbox/write_guards/bytecode.h"
-#include "script/sandbox/metatables.h"
-
-#include <lauxlib.h>
 
 #define POSITION 3
-#define INSTEAD  "a restart would lose the change. Keep the value in `state`, or in a local of the command"
-#define VARIABLE "'%s' is outside the state and cannot be changed after loading: " INSTEAD
 
 /* ---- refusing ---- */
 
@@ -33,8 +29,8 @@ bool frozen_has(lua_State *L, const void *address)
 void frozen_check_raw(lua_State *L, int at)
 {
     if (lua_istable(L, at) && frozen_has(L, lua_topointer(L, at)))
-        fsm_raise(L, "this table is outside the state and cannot be changed after loading: " INSTEAD
-                     ". If it is a template for the state, store copy(t)");
+        sandbox_raise(L, "this table is outside the state and cannot be changed after loading: " FROZEN_ADVICE
+                         ". If it is a template for the state, store copy(t)");
 }
 
 /* An empty table with a __newindex is never changed itself. */
@@ -63,32 +59,8 @@ lua_Integer frozen_position(lua_State *L)
 {
     int usable;
     lua_Integer position = lua_tointegerx(L, lua_upvalueindex(POSITION), &usable);
-    if (!usable) fsm_raise(L, "this iterator keeps its position outside the state: make it within the command");
+    if (!usable) sandbox_raise(L, "this iterator keeps its position outside the state: make it within the command");
     return position;
-}
-
-/* (0, the value that is assigned into): returns the value that gets the assignment.
- * (1, the number of the caller's upvalue) */
-static int guard(lua_State *L)
-{
-    int type = lua_type(L, 2);
-    if (type == LUA_TTABLE && frozen_check(L, 2)) metatables_push_checker(L, 2);
-    if (type != LUA_TNUMBER || lua_tointeger(L, 1) == 0) return 1;
-    lua_Debug caller;
-    int upvalue = (int)lua_tointeger(L, 2);
-    lua_getstack(L, 1, &caller);
-    lua_getinfo(L, "f", &caller);
-    if (!frozen_has(L, lua_upvalueid(L, 3, upvalue))) return 0;
-    return luaL_error(L, VARIABLE, lua_getupvalue(L, 3, upvalue));
-}
-
-void frozen_open(lua_State *L)
-{
-    lua_pushinteger(L, 0);
-    lua_getmetatable(L, -1);
-    lua_pushcfunction(L, guard);
-    lua_setfield(L, -2, "__mode");
-    lua_pop(L, 2);
 }
 
 /* ---- freezing ---- */
@@ -137,42 +109,34 @@ static void freeze_function(lua_State *L, struct walk *walk, int at)
     }
 }
 
-/* Only commands and queries certainly run after loading. Of several errors, raises the same one on every node. */
-static void refuse_writers(lua_State *L, int functions)
+/* Of several errors, this raises the first in sorted order, so that all nodes agree. */
+void frozen_refuse_writers(lua_State *L, int functions)
 {
     lua_pushnil(L);
-    int least = lua_gettop(L), upvalue = 0;
+    int first = lua_gettop(L), upvalue = 0;
     lua_rawgeti(L, LUA_REGISTRYINDEX, functions);
-    for (lua_pushnil(L); lua_next(L, least + 1); lua_settop(L, least + 2)) {
+    for (lua_pushnil(L); lua_next(L, first + 1); lua_settop(L, first + 2)) {
         int line = bytecode_find_write(L, &upvalue);
         if (line == 0) continue;
         lua_Debug where;
         const char *name = lua_getupvalue(L, -1, upvalue);
         lua_pop(L, 1);
         lua_getinfo(L, ">S", &where);
-        lua_pushfstring(L, "%s:%d: " VARIABLE, where.short_src, line, name);
-        if (lua_isnil(L, least) || lua_compare(L, -1, least, LUA_OPLT)) lua_replace(L, least);
+        lua_pushfstring(L, "%s:%d: " FROZEN_VARIABLE, where.short_src, line, name);
+        if (lua_isnil(L, first) || lua_compare(L, -1, first, LUA_OPLT)) lua_replace(L, first);
     }
-    lua_settop(L, least);
-    if (!lua_isnil(L, least)) lua_error(L);
+    lua_settop(L, first);
+    if (!lua_isnil(L, first)) lua_error(L);
     lua_pop(L, 1);
 }
 
-void frozen_close(lua_State *L, int module)
+void frozen_close(lua_State *L)
 {
-    const struct fsm *fsm = fsm_of(L);
-    const int roots[] = {LUA_RIDX_GLOBALS, fsm->context, fsm->commands, fsm->queries, fsm->migrate, fsm->modules};
-    refuse_writers(L, fsm->commands);
-    refuse_writers(L, fsm->queries);
-    struct walk walk = {.set = lua_gettop(L) + 1, .queue = lua_gettop(L) + 2};
+    struct walk walk = {.set = lua_gettop(L), .queue = lua_gettop(L) + 1};
     lua_newtable(L);
     lua_newtable(L);
-    lua_pushvalue(L, module);
+    lua_rotate(L, walk.set, -1);
     reach(L, &walk);
-    for (size_t i = 0; i < sizeof roots / sizeof *roots; i++) {
-        lua_rawgeti(L, LUA_REGISTRYINDEX, roots[i]);
-        reach(L, &walk);
-    }
     for (lua_Integer i = 1; i <= walk.count; i++) {
         (lua_rawgeti(L, walk.queue, i) == LUA_TTABLE ? freeze_table : freeze_function)(L, &walk, walk.queue + 1);
         lua_pop(L, 1);

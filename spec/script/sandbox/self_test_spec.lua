@@ -1,0 +1,44 @@
+-- The write guards test themselves: on a Lua where they catch nothing, no app runs.
+local shell = require "support.shell"
+
+-- Preloaded into the program, this makes Lua ignore rewritten code: it compiles the last source text again instead.
+local UNGUARDED = [[
+#include <dlfcn.h>
+#include <stddef.h>
+typedef int loader(void *L, const char *chunk, size_t size, const char *name, const char *mode);
+int luaL_loadbufferx(void *L, const char *chunk, size_t size, const char *name, const char *mode)
+{
+    static const char *text;
+    static size_t text_size;
+    if (!mode || *mode != 'b') text = chunk, text_size = size;
+    return ((loader *)dlsym(RTLD_NEXT, "luaL_loadbufferx"))(L, text, text_size, name, "t");
+}
+]]
+
+describe("a Lua on which the write guards catch nothing", function()
+  local folder
+
+  lazy_setup(function()
+    folder = shell.folder()
+    shell.write(folder.path .. "/unguarded.c", UNGUARDED)
+    shell.write(folder.path .. "/app.lua", "return { commands = { run = function() end } }")
+    shell.must("cd '%s' && env -u LD_PRELOAD cc -D_GNU_SOURCE -shared -fPIC -o unguarded.so unguarded.c -ldl",
+      folder.path)
+  end)
+
+  lazy_teardown(function() shell.must("rm -rf '%s'", folder.path) end)
+
+  for _, case in ipairs {
+    { "a node with an app", "start app.lua --id n1 --addr 127.0.0.1:1 --peers n1=127.0.0.1:1" },
+    { "a node without one", "start --id n1 --addr 127.0.0.1:1" },
+    { "check", "check app.lua" },
+    { "the simulator", "sim app.lua" },
+  } do
+    it("is refused by " .. case[1], function()
+      local code, text = shell.run("cd '%s' && timeout 60 env ASAN_OPTIONS=verify_asan_link_order=0 " ..
+        "LD_PRELOAD=./unguarded.so '%s' %s", folder.path, shell.program, case[2])
+      assert.matches("the write guards do not work with this Lua 5%.4%.%d+ %(a write outside the state was not", text)
+      assert.not_equal(0, code)
+    end)
+  end
+end)

@@ -1,0 +1,249 @@
+/*
+ * The globals of a state machine: those of the sandbox, and the functions that need the app or its state. Using one of
+ * Lua's functions that the sandbox lacks raises an error that names the alternative.
+ *
+ * The environment is an empty proxy table over the real globals. Reads go through. Writes go through while the app
+ * loads, and raise afterwards. Each library is a proxy too, and its functions cannot be replaced.
+ */
+#include "script/fsm/internal.h"
+
+#include "script/library.h"
+#include "script/lua51/lua51.h"
+#include "script/ranges.h"
+#include "state/readers.h"
+
+#include <string.h>
+
+static const char *const libraries[] = {"moonclave", "string",  "table", "math",      "utf8", "os",
+                                        "io",        "package", "debug", "coroutine", NULL};
+
+struct absent {
+    const char *library; /* null: a global */
+    const char *names;   /* null: every missing function */
+    const char *instead;
+};
+
+/* The first row that matches counts. */
+static const struct absent absent[] = {
+    {"os", "time, clock, date", "use ctx.time"},
+    {"os", "getenv", "pass it in the app's config"},
+    {"os", NULL, "a state machine has no world around it"},
+    {"io", NULL, "a state machine touches no files"},
+    {"package", NULL, "require takes the app's own files"},
+    {"debug", NULL, "its answers are not the same on every node"},
+    {"coroutine", NULL, "a command runs from beginning to end"},
+    {"string", "dump", "code is replicated as text"},
+    {"math", "randomseed", "math.random is seeded for every entry"},
+    {"math", "log10, pow", "use x ^ y or math.log(x, 10)"},
+    {NULL, "print, warn", "use log(...)"},
+    {NULL, "dofile, loadfile", "use require"},
+    {NULL, "loadstring", "use load"},
+    {NULL, "collectgarbage", "memory is the host's business"},
+    {NULL, "unpack", "use table.unpack"},
+};
+
+/* ---- functions ---- */
+
+static int base_log(lua_State *L)
+{
+    const struct fsm *fsm = fsm_of(L);
+    const char *text = value_join(L, sandbox_log_text);
+    if (fsm->log) fsm->log(fsm->log_context, text);
+    return 0;
+}
+
+/* math.random and ctx.random: (), (n), (m, n), (0), as in Lua. */
+int fsm_random(lua_State *L)
+{
+    struct random *random = &fsm_of(L)->random;
+    if (state_reading) state_read_anything(); /* each entry has another seed */
+    int count = lua_gettop(L);
+    if (count == 0) {
+        lua_pushnumber(L, random_unit(random));
+        return 1;
+    }
+    if (count > 2) return luaL_error(L, "wrong number of arguments");
+    lua_Integer low = count == 2 ? luaL_checkinteger(L, 1) : 1, high = luaL_checkinteger(L, count);
+    bool any = count == 1 && high == 0;
+    luaL_argcheck(L, any || low <= high, count, "interval is empty");
+    uint64_t span = (uint64_t)high - (uint64_t)low + 1; /* 0: all integers */
+    uint64_t drawn = span ? random_below(random, span) : random_next(random);
+    lua_pushinteger(L, (lua_Integer)(any ? drawn : (uint64_t)low + drawn));
+    return 1;
+}
+
+/* moonclave.object(t) and moonclave.array(t). */
+static int tag_table(lua_State *L, enum value_tag tag)
+{
+    if (sandbox_is_handle(L, 1))
+        return luaL_error(L, "this table is in the state already: mark a copy(t), and store that");
+    if (value_tag_of(L, 1) != tag) frozen_check_raw(L, 1);
+    return value_tag_argument(L, tag);
+}
+
+static int tag_object(lua_State *L)
+{
+    return tag_table(L, VALUE_OBJECT);
+}
+
+static int tag_array(lua_State *L)
+{
+    return tag_table(L, VALUE_ARRAY);
+}
+
+/* Modules run once, while the app loads: later they would run at different times on different nodes. */
+static int base_require(lua_State *L)
+{
+    const struct fsm *fsm = fsm_of(L);
+    bool loads = fsm->mode == FSM_LOADING && !frozen_is_closed(L);
+    struct slice source;
+    numbers_prepare_text(L, 1);
+    const char *name = luaL_checkstring(L, 1);
+    bool named = false;
+    for (const char *const *one = libraries; *one; one++) named |= strcmp(name, *one) == 0;
+    bool library = named && !library_find(L, fsm->bundle, name, &source);
+    if (library || strcmp(name, "moonclave") == 0) {
+        lua_getglobal(L, name);
+        return 1;
+    }
+    if (loads && strcmp(name, "moonclave.lua51") == 0) lua51_provide(L, name);
+    lua_settop(L, 1);
+    return sandbox_require(L, fsm->bundle, fsm->modules,
+                           loads ? NULL : "while a command runs: require modules at the top of the file");
+}
+
+/* Searches the stack: a counter would be wrong after an error in pcall(require, ...). */
+static bool in_module(lua_State *L)
+{
+    lua_Debug frame;
+    bool found = false;
+    int level = 0;
+    if (fsm_of(L)->mode != FSM_LOADING) return false;
+    for (; !found && lua_getstack(L, level, &frame); level++) {
+        lua_getinfo(L, "f", &frame);
+        found = lua_tocfunction(L, -1) == base_require;
+        lua_pop(L, 1);
+    }
+    budget_charge(L, (uint64_t)level);
+    return found;
+}
+
+/* ---- what is not there ---- */
+
+/* __index of a library (its name is the upvalue; nil: the globals): a missing function raises an error. For modules
+ * that are being loaded it is nil, so that they can test for it: "unpack or table.unpack". */
+static int touch(lua_State *L)
+{
+    if (in_module(L)) return 0;
+    const char *library = lua_tostring(L, lua_upvalueindex(1));
+    if (lua_type(L, 2) != LUA_TSTRING) return 0;
+    const char *name = lua_tostring(L, 2);
+    for (size_t i = 0; i < sizeof absent / sizeof *absent; i++) {
+        const struct absent *row = &absent[i];
+        if ((row->library == NULL) != (library == NULL)) continue;
+        if (library && strcmp(row->library, library) != 0) continue;
+        if (row->names && !slice_is_listed(slice_text(name), row->names)) continue;
+        return luaL_error(L, "%s%s%s is not available in a state machine: %s", library ? library : "",
+                          library ? "." : "", name, row->instead);
+    }
+    return 0;
+}
+
+/* While modules load, they may add what a library (the upvalue) lacks: "if not package.searchpath then ...". */
+static int change_library(lua_State *L)
+{
+    lua_settop(L, 3);
+    lua_pushvalue(L, 2);
+    bool there = lua_rawget(L, lua_upvalueindex(1)) != LUA_TNIL;
+    if (there || !in_module(L)) return luaL_error(L, "the libraries of a state machine cannot be changed");
+    lua_pop(L, 1);
+    lua_rawset(L, lua_upvalueindex(1));
+    return 0;
+}
+
+static int refuse_global(lua_State *L)
+{
+    const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : luaL_typename(L, 2);
+    return luaL_error(L, "the global '%s' cannot be set: a state machine keeps what it knows in its state", name);
+}
+
+/* ---- the environment ---- */
+
+/* Pushes a proxy for the table on top, which is the library of this name, or the globals for null. */
+static void push_proxy(lua_State *L, const char *library)
+{
+    lua_createtable(L, 0, 1);
+    lua_pushstring(L, library);
+    lua_pushcclosure(L, touch, 1);
+    lua_setfield(L, -2, "__index");
+    lua_setmetatable(L, -2);
+
+    lua_newtable(L);
+    lua_createtable(L, 0, 3);
+    lua_pushvalue(L, -3);
+    lua_setfield(L, -2, "__index");
+    lua_pushvalue(L, -3);
+    if (library) lua_pushcclosure(L, change_library, 1);
+    lua_setfield(L, -2, "__newindex");
+    sandbox_seal(L);
+    lua_setmetatable(L, -2);
+}
+
+/* Adds what only a state machine has to the globals on top. */
+static void add_globals(lua_State *L)
+{
+    static const luaL_Reg functions[] = {
+        {"copy", fsm_copy}, {"expire", fsm_expire},    {"expires", fsm_expires},
+        {"log", base_log},  {"require", base_require}, {NULL, NULL},
+    };
+    static const luaL_Reg tags[] = {{"object", tag_object}, {"array", tag_array}, {NULL, NULL}};
+    int globals = lua_gettop(L);
+    luaL_setfuncs(L, functions, 0);
+    ranges_functions(L, &fsm_ranges);
+    value_push_null(L);
+    lua_setfield(L, globals, "null");
+
+    luaL_getsubtable(L, globals, "moonclave");
+    luaL_setfuncs(L, tags, 0);
+    value_push_null(L);
+    lua_setfield(L, -2, "null");
+
+    luaL_getsubtable(L, globals, "math");
+    lua_pushcfunction(L, fsm_random);
+    lua_setfield(L, -2, "random");
+
+    luaL_getsubtable(L, globals, "package");
+    lua_pushliteral(L, "/\n;\n?\n!\n-\n"); /* Libraries read the syntax of paths here. */
+    lua_setfield(L, -2, "config");
+    lua_settop(L, globals);
+}
+
+void fsm_open_environment(lua_State *L)
+{
+    value_name_null(L);
+    value_open_tags(L);
+    sandbox_push_globals(L);
+    add_globals(L);
+    int globals = lua_gettop(L);
+    for (const char *const *name = libraries; *name; name++, lua_settop(L, globals)) {
+        luaL_getsubtable(L, globals, *name);
+        push_proxy(L, *name);
+        lua_setfield(L, globals, *name);
+    }
+    push_proxy(L, NULL);
+    lua_pushvalue(L, -1);
+    lua_setfield(L, globals, "_G");
+    lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
+    lua_newtable(L);
+    fsm_of(L)->modules = luaL_ref(L, LUA_REGISTRYINDEX);
+    lua_pop(L, 1);
+}
+
+void fsm_freeze_environment(lua_State *L)
+{
+    lua_pushglobaltable(L);
+    lua_getmetatable(L, -1);
+    lua_pushcfunction(L, refuse_global);
+    lua_setfield(L, -2, "__newindex");
+    lua_pop(L, 2);
+}

@@ -1,0 +1,86 @@
+/*
+ * The functions that rewritten code calls (bytecode.c). They are three metamethods of numbers, which Lua itself never
+ * calls for a number: __mode for the write guards, __gc for `#` and `..`, and __eq for charges.
+ */
+#include "script/sandbox/write_guards/write_guards.h"
+
+#include "script/sandbox/math.h"
+#include "script/sandbox/sandbox.h"
+#include "script/sandbox/write_guards/bytecode.h"
+
+/* (0, the value that is assigned into): returns the value that must get the assignment.
+ * (1, the number of the caller's upvalue that is assigned to): returns nothing. Both raise if the target is frozen. */
+static int guard_event(lua_State *L)
+{
+    int type = lua_type(L, 2);
+    if (type == LUA_TTABLE && frozen_check(L, 2)) metatables_push_checker(L, 2);
+    if (type != LUA_TNUMBER || lua_tointeger(L, 1) == 0) return 1;
+    lua_Debug caller;
+    int upvalue = (int)lua_tointeger(L, 2);
+    lua_getstack(L, 1, &caller);
+    lua_getinfo(L, "f", &caller);
+    if (!frozen_has(L, lua_upvalueid(L, 3, upvalue))) return 0;
+    return luaL_error(L, FROZEN_VARIABLE, lua_getupvalue(L, 3, upvalue));
+}
+
+/* (EVENT_LENGTH, value): returns the length, or nothing where Lua's own `#` must call __len or raise.
+ * (EVENT_CONCAT, value): returns the operand to use. */
+static int operator_event(lua_State *L)
+{
+    int type = lua_type(L, 2);
+    if (lua_tointeger(L, 1) == EVENT_CONCAT)
+        numbers_prepare_text(L, 2);
+    else if (type == LUA_TSTRING)
+        lua_pushinteger(L, (lua_Integer)lua_rawlen(L, 2));
+    else if (type == LUA_TUSERDATA)
+        lua_pushinteger(L, budget_of(L)->handles->length(L, 2));
+    else if (type == LUA_TTABLE && !sandbox_has_own_length(L, 2))
+        lua_pushinteger(L, sandbox_border(L, 2));
+    else
+        return 0;
+    return 1;
+}
+
+/* Returns between a half and all of the number of the caller's varargs; 0 for fewer than 16. */
+static uint64_t weigh_varargs(lua_State *L)
+{
+    lua_Debug caller;
+    int count = 16;
+    lua_getstack(L, 1, &caller);
+    for (; lua_getlocal(L, &caller, -count); count *= 2) lua_pop(L, 1);
+    return count > 16 ? (uint64_t)count / 2 : 0;
+}
+
+/* (enum charge_event, value) */
+static int charge_event(lua_State *L)
+{
+    switch ((enum charge_event)lua_tointeger(L, 1)) {
+    case CHARGE_STEPS: budget_charge(L, (uint64_t)lua_tointeger(L, 2)); break;
+    case CHARGE_VARARGS: budget_charge(L, weigh_varargs(L)); break;
+    case CHARGE_EMPTY_SLOT: sandbox_count_empty_slot(L, 2); break;
+    case CHARGE_COMPACT: sandbox_compact(L); break;
+    }
+    return 1;
+}
+
+void write_guards_add_charges(lua_State *L)
+{
+    lua_pushcfunction(L, charge_event);
+    lua_setfield(L, -2, "__eq");
+}
+
+void write_guards_open(lua_State *L)
+{
+    static const luaL_Reg events[] = {{"__mode", guard_event}, {BYTECODE_EVENT_NAME, operator_event}, {NULL, NULL}};
+    lua_pushinteger(L, 0);
+    lua_newtable(L);
+    luaL_setfuncs(L, events, 0);
+    write_guards_add_charges(L);
+    lua_setmetatable(L, -2);
+    lua_pop(L, 1);
+}
+
+bool write_guards_is_event(lua_CFunction function)
+{
+    return function == guard_event || function == operator_event || function == charge_event;
+}
