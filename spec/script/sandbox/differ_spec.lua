@@ -1,4 +1,5 @@
 -- The part of scripts/verify/lua-diff that needs no download.
+local shell = require "support.shell"
 local support = require "script.fsm.support"
 
 local function output(command)
@@ -7,10 +8,12 @@ local function output(command)
 end
 
 describe("random programs", function()
-  -- After a change to the grammar: run the same command with build/differ/lua/bin/lua, as scripts/verify/lua-diff/run does.
+  -- After a change to the grammar, take the checksum from Lua 5.4.8, as scripts/verify/lua-diff/run does.
+  -- The preloaded module gives Lua the program's pow: the C library's depends on the processor.
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
-    assert.equal("3828664578 977672\n",
-      output 'LUA_PATH="scripts/verify/?.lua;$LUA_PATH" lua5.4 scripts/verify/lua-diff/side.lua sandbox 5000 | cksum')
+    local preload = ('LD_PRELOAD="$LD_PRELOAD %s/spec/native/machine.so" '):format(shell.build)
+    assert.equal("3828664578 977672\n", output(preload ..
+      'LUA_PATH="scripts/verify/?.lua;$LUA_PATH" lua5.4 scripts/verify/lua-diff/side.lua sandbox 5000 | cksum'))
   end)
 
   -- A script cannot list a library, so it tries every name that the sandbox's source has in quotes.
