@@ -15,7 +15,7 @@ M.connect = client.connect
 ---@return moonclave.client
 function M.luv(connected) return connected:use_luv() end
 
----Marks a table as a map. Without the mark, an empty table is sent as an array.
+---Marks a table as a map. Otherwise an empty table is sent as an array.
 ---@generic T: table
 ---@param table? T
 ---@return T

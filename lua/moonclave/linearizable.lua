@@ -27,8 +27,8 @@ local UNSEEN = expectations.UNSEEN -- stands for every value that no later opera
 ---@field returned? number     when the answer came
 ---@field client? any          for the explanation
 
--- kind -> function(op, value): can the operation come next, and what is the value after it? If the outcome is unknown,
--- only the effect counts: an operation without effect need not have happened.
+-- For each kind of operation, a function(op, value) says whether the operation can come next, and what the value is
+-- after it. If the outcome is unknown, only the effect counts: an operation without effect need not have happened.
 local steps = {}
 
 function steps.write(op) return true, op.value end
@@ -82,7 +82,7 @@ local function explain(key, best)
   return table.concat(lines, "\n")
 end
 
--- true; false, explanation; nil, text: it took too long.
+-- Returns true; or false and an explanation; or nil and a text if the search took too long.
 local function search(key, completed, unknown, initial, steps_max)
   local to_come, seen = expectations.new(completed, unknown), {}
   local rules = { state = to_come.settle(initial), observes = only_observes }
@@ -103,8 +103,8 @@ local function search(key, completed, unknown, initial, steps_max)
   end
 
   function rules.tried(done, value, guessed)
-    local mark = value == nil and "-" or value == UNSEEN and "*" or "=" .. value
-    local text = done .. (guessed and "?" or "|") .. mark
+    local value_text = value == nil and "-" or value == UNSEEN and "*" or "=" .. value
+    local text = done .. (guessed and "?" or "|") .. value_text
     local before = seen[text]
     seen[text] = true
     return before
@@ -123,7 +123,8 @@ local function search(key, completed, unknown, initial, steps_max)
   return found, best and explain(key, best)
 end
 
--- A copy with its outcome; nil if the operation says nothing: certainly not done, or a read without an answer.
+-- Returns a copy with its outcome, or nil if the operation says nothing: it was certainly not done, or is a read
+-- without an answer.
 local function normal(op)
   if not steps[op.kind] then error("no such kind of operation: " .. tostring(op.kind), 0) end
   local outcome = searches.outcome(op)

@@ -21,7 +21,7 @@ local function is_ready(server, view)
   return server.promotable and is_stable(server, view) and server.lag <= view.settings.lag_max
 end
 
--- The servers of a list for which `test` holds.
+-- Returns the servers of a list for which `test` holds.
 local function select_from(list, test, view)
   local chosen = {}
   for _, server in ipairs(list) do
@@ -86,7 +86,8 @@ local function once(view, key, find)
   return view[key]
 end
 
--- The next server to promote: of those that are ready, the one whose zone has the fewest voters, then the first by id.
+-- Returns the next server to promote: of those that are ready, the one whose zone has the fewest voters, then the first
+-- by id.
 local function to_promote(view)
   local voters = select_from(view.voters, is_living, view)
   local ready = select_from(view.learners, is_ready, view)
@@ -99,7 +100,8 @@ local function to_promote(view)
   return best
 end
 
--- A voter to demote, so that the loss of its zone no longer loses the quorum. Only if all other voters are stable.
+-- Returns a voter to demote, so that the loss of its zone no longer loses the quorum. Returns one only if all other
+-- voters are stable.
 local function to_demote(view)
   local voters, last = select_from(view.voters, is_living, view), nil
   if not zone_holds_quorum(voters) then return nil end
@@ -120,7 +122,7 @@ function policy.promote(server, view)
   return is_ready(server, view) and once(view, "to_promote", to_promote) == server
 end
 
--- Conservative: a voter is removed only if a minority is dead and enough of the others are stable.
+-- To be safe, a voter is removed only if a minority is dead and enough of the others are stable.
 function policy.evict(server, view)
   if not is_dead(server, view) then return false end
   if server.role == "learner" then return true end
@@ -131,7 +133,7 @@ end
 
 function policy.demote(server, view) return once(view, "to_demote", to_demote) == server end
 
--- The stable voter with the highest priority, if that is higher than the leader's.
+-- Returns the stable voter with the highest priority, if that is higher than the leader's.
 function policy.prefer_leader(view)
   local best
   for _, server in ipairs(view.voters) do

@@ -87,7 +87,7 @@ describe("a request that never left whole", function()
     with(2, { timeout = 10 }, function(client, nodes)
       client:members { node = "n1" }
       nodes[1].deaf = true
-      client.lines[nodes[1].address]:close "for the spec"
+      client.connections[nodes[1].address]:close "for the spec"
       local big = ("x"):rep(8 * 1024 * 1024)
       cluster.spawn(function()
         cluster.eventually("a deaf connection", function() return next(nodes[1].connections) end)

@@ -13,7 +13,8 @@ local function lines_of(text)
   return split[#text]
 end
 
--- `text`: the file; the function is in the lines `first` to `last`; `parameter`: its name for the arguments, or nil.
+-- `text` is the file, and the function is in its lines `first` to `last`. `parameter` is the function's name for its
+-- arguments, or nil.
 local function read(text, first, last, parameter)
   local lines, comment, fields, seen, size = lines_of(text), {}, {}, {}, 0
   last = math.min(last, #lines) -- the text may be of another version than the function
@@ -31,7 +32,7 @@ local function read(text, first, last, parameter)
   return table.concat(comment, "\n"), fields
 end
 
--- The arguments that the app declares, in order.
+-- Returns the arguments that the app declares, in order.
 local function names_of(declared)
   local names = {}
   for name in pairs(declared) do names[#names + 1] = name end
@@ -39,7 +40,7 @@ local function names_of(declared)
   return names
 end
 
--- names: { commands = { NAME ... }, queries = { NAME ... } }; types: what the app declares, by NAME.
+-- `names` is { commands = { NAME ... }, queries = { NAME ... } }. `types` has what the app declares, by NAME.
 return function(names, types)
   local result = { about = object(), arguments = object(), types = types }
   for kind, list in pairs { command = "commands", query = "queries" } do

@@ -9,7 +9,7 @@ local OPTIONS = { url = "string", method = "string", headers = "table", body = "
   timeout_ms = "number", bytes_max = "number", ca_file = "string" }
 local HAS_BODY = { POST = true, PUT = true, PATCH = true }
 
--- Called by the helpers of M.request: blames the line that has called M.request.
+-- Raises an error at the line that has called M.request. Only the helpers of M.request call this.
 local function misuse(format, ...) error("http.request: " .. format:format(...), 4) end
 
 local function check(options)
@@ -43,7 +43,7 @@ local function header_lines(options)
   return lines
 end
 
--- The headers of the last response: those of a proxy or of a status 1xx may come before them.
+-- Returns the headers of the last response. Those of a proxy or of a status 1xx may come before them.
 local function read_headers(head)
   local headers = {}
   for line in head:gmatch "[^\r\n]+" do

@@ -31,7 +31,7 @@ end
 
 -- ---- routes ----
 
--- What is wrong with a pattern; nil: nothing.
+-- Says what is wrong with a pattern, or returns nil if it is valid.
 local function objection(pattern)
   local path = pattern:match "^[A-Z]+ +(.*)$"
   if not path then return 'it begins with a method in capitals and a space: "GET /path"' end
@@ -81,28 +81,31 @@ local function add_routes(routes)
   if mistakes[1] then fail("api.lua: %s", mistakes[1]) end
 end
 
--- Where each handler is defined, for openapi.lua: file, first and last line, and the name of its parameter.
+-- Returns where each handler is defined, for openapi.lua: the file, the first and last line, and the name of its
+-- parameter.
 local function places_of(routes)
-  local places = {}
+  local definitions = {}
   for pattern, handler in pairs(routes) do
     local at = debug.getinfo(handler, "S")
-    places[pattern] = { at.source:match "^@(.*)" or "", at.linedefined, at.lastlinedefined, debug.getlocal(handler, 1) }
+    definitions[pattern] = { at.source:match "^@(.*)" or "", at.linedefined, at.lastlinedefined,
+      debug.getlocal(handler, 1) }
   end
-  return places
+  return definitions
 end
 
 -- ---- who may do what ----
 
 local ROLES = { read = true, write = true, operate = true, admin = true }
 
--- A name that the app lacks would protect nothing. `names`: { commands, queries }, two lists.
+-- Refuses a name that the app lacks, because a rule for it would protect nothing. `names` has the lists `commands` and
+-- `queries`.
 local function check_name(name, names)
-  local meant, least = nil, 3
+  local meant, distance_min = nil, 3
   for _, list in ipairs { names.commands, names.queries, { "SUBSCRIBE" } } do
     for _, known in ipairs(list) do
       if known == name then return end
       local wrong = distance(name:lower(), known:lower())
-      if wrong < least then meant, least = known, wrong end
+      if wrong < distance_min then meant, distance_min = known, wrong end
     end
   end
   fail("api.lua: api.access names `%s`, but the app has no such command or query: %s", name,
@@ -110,8 +113,8 @@ local function check_name(name, names)
     or name:find "/" and "to protect a route, check request.identity in its handler" or "correct or remove the name")
 end
 
--- The roles that the app asks for besides the node's own, by command or query; [""] is for all of them. `public`: its
--- routes are for everybody, and handlers look at request.identity.
+-- Returns the roles that the app requires besides the node's own, by command or query; [""] is for all of them. With
+-- `public`, the app's routes are for everybody, and its handlers check request.identity.
 local function access_of(api, names)
   local needed, listed = { commands = {}, public = api.public == true }, {}
   for name, role in pairs(api.access or {}) do
@@ -135,8 +138,8 @@ local function check_unchanged(before, after)
   if not same then fail "api.lua: start() changes api.access, api.generic or api.public: set them outside start()" end
 end
 
--- Runs api.lua. `names`: as for check_name; nil: they are not known. Returns the api's functions start, stop and
--- on_event, and who may do what.
+-- Runs api.lua. `names` has the app's commands and queries, or is nil if they are not known. Returns the api's
+-- functions start, stop and on_event, and who may do what.
 return function(chunk, names)
   local search_app = package.searchers[2]
   package.searchers[2] = function(name) return globals.watch(search_app(name)) end

@@ -14,9 +14,9 @@ local SCHEMAS = { any = ANY, string = STRING, boolean = { type = "boolean" }, nu
   integer = { type = "integer", format = "int64" },
   table = { oneOf = { { type = "object", additionalProperties = true }, { type = "array", items = ANY } } } }
 
-local function parameter(place, name, description, schema)
-  return { ["in"] = place, name = name, description = description, schema = schema or STRING,
-    required = place == "path" or nil }
+local function parameter(location, name, description, schema)
+  return { ["in"] = location, name = name, description = description, schema = schema or STRING,
+    required = location == "path" or nil }
 end
 
 local PARAMETERS = {
@@ -86,7 +86,7 @@ local function template_of(path)
   return templates[shape]
 end
 
--- `query`, `request`: the fields that the handler reads of request.query, and of request.
+-- `query` and `request` are the fields that the handler reads of request.query, and of request.
 local function add_route(pattern, comment, query, request)
   local method, path = pattern:match "^(%u+) +(.*)$"
   method, path = method:lower(), template_of(path)

@@ -16,11 +16,11 @@ Session.__index = Session
 Session.__name = "moonclave.session"
 
 local function oldest(self)
-  local least = self.next
+  local oldest_sequence = self.next
   for _, sequence in pairs(self.waiting) do
-    if sequence < least then least = sequence end
+    if sequence < oldest_sequence then oldest_sequence = sequence end
   end
-  return least
+  return oldest_sequence
 end
 
 local function again(self, name, arguments, options)
@@ -54,8 +54,8 @@ function Session:propose(name, arguments, options)
       ("%d commands of this session are pending: session_window allows no more"):format(self.window))
   end
   self.next = sequence + 1
-  local guard <close> = setmetatable({}, { __close = function(guard) self.waiting[guard] = nil end })
-  self.waiting[guard] = sequence
+  local pending <close> = setmetatable({}, { __close = function(pending) self.waiting[pending] = nil end })
+  self.waiting[pending] = sequence
   local result, err = again(self, name, arguments,
     { session = self.id, sequence = sequence, timeout = options and options.timeout })
   return result, err

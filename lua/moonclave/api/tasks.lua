@@ -38,10 +38,10 @@ end
 
 local rows = {} -- in the order of the names
 
-local function supervise(place, name, body, term)
+local function supervise(position, name, body, term)
   local row, pause_ms = { name = name, failures = 0 }, 0
   local function become(state)
-    rows[place], row.state = row, state
+    rows[position], row.state = row, state
     report(rows)
   end
   while true do
@@ -69,7 +69,7 @@ return function(tasks)
     names[#names + 1] = name
   end
   table.sort(names)
-  for place, name in ipairs(names) do
-    add("task " .. name, function(term) return supervise(place, name, tasks[name], term) end)
+  for position, name in ipairs(names) do
+    add("task " .. name, function(term) return supervise(position, name, tasks[name], term) end)
   end
 end

@@ -14,7 +14,7 @@ local HISTORY_HEAD, HISTORY_MAGIC = "<c4i8", "mcH1" -- and the checksum of the h
 local DISK_FULL = { [27] = "EFBIG", [28] = "ENOSPC", [122] = "EDQUOT" }
 local DRAWN_S, BAR = 0.1, 24
 
--- 1234567 as "1.2 MB".
+-- Formats a number of bytes: 1234567 is "1.2 MB".
 function M.bytes(count)
   if count < 1000 then return ("%d bytes"):format(count) end
   local value, units = count / 1000, { "kB", "MB", "GB", "TB" }
@@ -27,7 +27,8 @@ end
 
 function M.items(about) return ("%d item%s"):format(about.items, about.items == 1 and "" or "s") end
 
--- A progress bar: call it with the number of bytes done; closing it clears its line. `cluster`: has wait_text.
+-- Returns a progress bar, which is shown through cluster:wait_text. Call it with the number of bytes that are done.
+-- Closing it clears its line.
 function M.progress(cluster, what, total)
   local began, drawn = channel.clock(), -math.huge
   return setmetatable({}, {
@@ -45,10 +46,10 @@ function M.progress(cluster, what, total)
   })
 end
 
--- The bytes that go between a backup and its history.
+-- Returns the bytes that go between a backup and its history.
 function M.history_head(bytes) return HISTORY_HEAD:pack(HISTORY_MAGIC, archive.checksum(bytes)) end
 
--- The history that follows the backup of a finished reader; nil if there is none.
+-- Returns the history that follows the backup of a finished reader, or nil if there is none.
 function M.history(reader)
   local rest = reader:rest()
   return rest ~= "" and rest:sub(HISTORY_HEAD:packsize() + 1) or nil
@@ -96,15 +97,17 @@ function M.create(path)
     { __close = discard })
 end
 
--- The cluster with one fixed node: a node keeps the backup that it makes for one connection.
+-- Returns the cluster with all calls going to one node, because a node keeps the backup that it makes for one
+-- connection.
 function M.one_node(cluster)
   if cluster.address or cluster.target then return cluster end
   local _, address = cluster.client:leader()
   return setmetatable({ address = address or cluster.addresses[1] }, { __index = cluster })
 end
 
--- Fetches a node's current state. Returns the reader that holds it, what is in it, and the size in bytes. options: what
--- (the progress bar's text), consistency, timeout (until the node begins), keep(bytes) (called for each checked piece).
+-- Fetches a node's current state. Returns the reader that holds it, a description of it, and its size in bytes.
+-- `options` has `what` (the text of the progress bar), `consistency`, `timeout` (seconds until the node begins), and
+-- `keep(bytes)`, which is called for each checked piece.
 function M.fetch(cluster, options)
   local node, timeout = M.one_node(cluster), options.timeout or 60
   local opened = node:call("backup/open", { channel.null,
@@ -113,18 +116,18 @@ function M.fetch(cluster, options)
   local progress <close> = M.progress(cluster, options.what, opened.bytes)
   while true do
     local bytes = node:call("backup/read", nil, PIECE_S)
-    local sound, code, text = reader:feed(bytes)
-    if sound and bytes == "" then sound, code, text = M.finish(reader) end
-    if not sound then fail(code, "what the node sent is damaged: %s", text) end
-    if bytes == "" then return reader, sound, done end
+    local valid, code, text = reader:feed(bytes)
+    if valid and bytes == "" then valid, code, text = M.finish(reader) end
+    if not valid then fail(code, "what the node sent is damaged: %s", text) end
+    if bytes == "" then return reader, valid, done end
     if options.keep then options.keep(bytes) end
     done = done + #bytes
     progress(done)
   end
 end
 
--- Calls take(bytes) for each piece of a file, and take(nil) at the end; "-" is standard input. take returns nil, an
--- error code and a text if a piece is wrong. `what`: the progress bar's text.
+-- Calls take(bytes) for each piece of a file, and take(nil) at the end; "-" is standard input. `take` returns nil, an
+-- error code and a text if a piece is wrong. `what` is the text of the progress bar.
 function M.each_piece(cluster, what, path, take)
   local file, problem, number = io.stdin, nil, nil
   if path ~= "-" then file, problem, number = io.open(path, "rb") end
@@ -134,8 +137,8 @@ function M.each_piece(cluster, what, path, take)
   repeat
     local bytes, why = file:read(PIECE_BYTES)
     if why then fail("io_error", "%s: cannot read: %s", path, why) end
-    local sound, code, text = take(bytes)
-    if not sound then
+    local valid, code, text = take(bytes)
+    if not valid then
       fail(code, "%s: %s%s", path == "-" and "stdin" or path, code == "corrupt" and "damaged: " or "", text)
     end
     done = done + #(bytes or "")
@@ -144,7 +147,7 @@ function M.each_piece(cluster, what, path, take)
   if path ~= "-" then file:close() end
 end
 
--- Reads a backup from a file. Returns the reader that holds it, and what is in it.
+-- Reads a backup from a file. Returns the reader that holds it, and a description of it.
 function M.read(cluster, path)
   local reader, about = archive.reader(), nil
   M.each_piece(cluster, "checking", path, function(bytes)
@@ -158,7 +161,7 @@ end
 
 -- ---- for people ----
 
--- The settings that differ from their defaults.
+-- Lists the settings that differ from their defaults.
 local function changed_settings(settings)
   local list = {}
   for _, row in ipairs(program.settings()) do
@@ -168,7 +171,7 @@ local function changed_settings(settings)
   return list[1] and table.concat(list, ", ") or "the defaults"
 end
 
--- `--verify`: describes a backup file, as a table and as text.
+-- Describes a backup file for `--verify`, as a table and as text.
 function M.verify(cluster, path)
   local reader <close>, about = M.read(cluster, path)
   local app, files, members = reader:system(), 0, {}

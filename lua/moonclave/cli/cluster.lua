@@ -2,25 +2,26 @@
 -- wait for the result. Failures are raised as errors of the client library: tables with code and message.
 --
 -- A cluster has:
---   client            of the client library
---   target, address   the only node to ask, by its id or address; nil: any
---   deadline          for everything, by channel.clock(); nil: each operation may take ORDER_S
---   yes               do not ask for confirmation
+--   client            a client of the client library
+--   target, address   the only node to ask, by its id or address; any node is asked if both are nil
+--   deadline          when to give up, by channel.clock(); without it, each operation may take OPERATION_S
+--   yes               true to go on without asking for confirmation
 --   confirm(what)     raises unless the user agrees, or `yes` is set
---   print(text), wait_text(text)  prints a message; shows what is being waited for, nil: nothing any more
+--   print(text)       prints a message
+--   wait_text(text)   shows what the operation waits for; nil removes the text
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
-local proof = require "moonclave.client.credentials"
+local credentials = require "moonclave.client.credentials"
 local voters = require "moonclave.cli.voters"
 
 local cluster = {}
 cluster.__index = cluster
 
-local ORDER_S = 30.0 -- for an operation: a server may have to catch up, or to take over
-local LEADER_S = 1.0 -- for an answer from the leader, which may be down
-local ANSWER_S = 0.5 -- for a first answer from a server that is being added
-local TURN_S = 0.1   -- between two checks whether a server votes, or has applied an entry
-local APPLY_S = 5.0  -- for all servers to apply a revocation
+local OPERATION_S = 30.0 -- the timeout of an operation, in which a server may have to catch up or take over
+local LEADER_S = 1.0     -- how long to wait for the leader, which may be down
+local ANSWER_S = 0.5     -- how long to wait for a first answer from a server that is being added
+local POLL_S = 0.1       -- the pause between two checks whether a server votes, or has applied an entry
+local APPLY_S = 5.0      -- how long to wait until all servers have applied a revocation
 
 function cluster.fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
 
@@ -28,7 +29,7 @@ local fail = cluster.fail
 
 -- ---- asking ----
 
-function cluster:left() return self.deadline and math.max(self.deadline - channel.clock(), 0.001) or ORDER_S end
+function cluster:left() return self.deadline and math.max(self.deadline - channel.clock(), 0.001) or OPERATION_S end
 
 function cluster:where(seconds) return { node = self.target, address = self.address, timeout = seconds } end
 
@@ -48,8 +49,8 @@ function cluster:call(method, params, seconds)
   return result
 end
 
--- Asks the leader, since only the leader knows everything; if the leader does not answer, any node. `always`: also if
--- the user has named another node.
+-- Asks the leader, since only the leader knows everything. If the leader does not answer, asks any node. With `always`,
+-- the leader is asked even if the user has named another node.
 function cluster:ask_leader(method, always)
   if self.target and not always then return self:call(method) end
   for _ = 1, 2 do
@@ -82,11 +83,11 @@ local function sleep(seconds)
 end
 cluster.sleep = sleep
 
--- Asks for confirmation; returns whether to force. `stuck`: the cluster refuses the change unless it is forced. A user
--- who reads this and agrees forces it; `yes` does not.
-local function agreed(self, options, what, stuck)
+-- Asks for confirmation, and returns whether to force the change. The cluster refuses a change that loses the quorum
+-- unless it is forced. A user who reads that warning and agrees forces the change; `yes` does not.
+local function confirm_change(self, options, what, loses_quorum)
   self:confirm(what)
-  return options and options.force or stuck and not self.yes or false
+  return options and options.force or loses_quorum and not self.yes or false
 end
 
 local function wait_for_vote(self, id)
@@ -98,14 +99,14 @@ local function wait_for_vote(self, id)
         self:wait_text(("%s is a learner, %d entries behind"):format(id, member.lag))
       end
     end
-    sleep(TURN_S)
+    sleep(POLL_S)
   until channel.clock() > deadline
   self:wait_text(nil)
   fail("timeout", "%s has not caught up in time. It will vote once it has: see `moonclave member list`", id)
 end
 
 -- Tells a user who adds a server before it runs how to start it.
-local function say_what_is_awaited(self, server)
+local function explain_how_to_start(self, server)
   if self.client:call("status", nil, { address = server.address, timeout = ANSWER_S }) then return end
   local _, address = self.client:leader()
   self:print(("%s does not answer yet. Waiting for it; start it with\n" ..
@@ -113,9 +114,10 @@ local function say_what_is_awaited(self, server)
     self.program_name, address or self.addresses[1], server.id, server.address))
 end
 
--- server: { id, address, learner, labels, force }. Returns when the server votes; at once if it is to stay a learner.
+-- Adds the server { id, address, learner, labels, force }. Returns when it votes, or at once if it is to stay a
+-- learner.
 function cluster:add(server)
-  say_what_is_awaited(self, server)
+  explain_how_to_start(self, server)
   local result = self:admin("add", server)
   if not server.learner then wait_for_vote(self, server.id) end
   return result
@@ -129,22 +131,22 @@ end
 
 function cluster:remove(id, options)
   return self:admin("remove", { id = id,
-    force = agreed(self, options, voters.consequence("removing", id, self:members())) })
+    force = confirm_change(self, options, voters.consequence("removing", id, self:members())) })
 end
 
 function cluster:demote(id, options)
   return self:admin("demote", { id = id,
-    force = agreed(self, options, voters.consequence("demoting", id, self:members())) })
+    force = confirm_change(self, options, voters.consequence("demoting", id, self:members())) })
 end
 
 -- Makes exactly these servers the voters.
 function cluster:set_voters(ids, options)
   return self:admin("set", { voters = ids,
-    force = agreed(self, options, voters.consequence_of_all(ids, self:members())) })
+    force = confirm_change(self, options, voters.consequence_of_all(ids, self:members())) })
 end
 
--- The members that have not applied the entry at `index`, or do not answer. `own`: the entry revokes this client's
--- token, so a member that refuses the client has applied it.
+-- Returns the members that have not applied the entry at `index`, or do not answer. `own` is true if the entry revokes
+-- this client's token: then a member that refuses the client has applied it.
 local function lagging(self, members, index, own)
   local addresses, rest = {}, {}
   for i, member in ipairs(members) do addresses[i] = member.address end
@@ -160,12 +162,12 @@ end
 function cluster:revoke(name)
   local members = self:members()
   local result = self:admin("revoke", { name = name })
-  local own = (proof.token or ""):match "^mct1%.%a+%.([^.]+)" == name
+  local own = (credentials.token or ""):match "^mct1%.%a+%.([^.]+)" == name
   local deadline = channel.clock() + math.min(self:left(), APPLY_S)
   repeat
     members = lagging(self, members, result.index, own)
     if #members == 0 then return result end
-    sleep(TURN_S)
+    sleep(POLL_S)
   until channel.clock() > deadline
   for i, member in ipairs(members) do members[i] = member.id end
   fail("timeout", "tokens of %s are revoked, but %s did not confirm it. A node accepts them until it has caught up: "

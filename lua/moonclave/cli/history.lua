@@ -14,13 +14,13 @@ local M = {}
 M.__index = M
 
 function M.decode(bytes)
-  local sound, index, last, state_hash, meta, size, at = pcall(string.unpack, HEAD, bytes)
-  if not sound or size < 0 or size > #bytes then fail("corrupt", "the head of the history is damaged") end
+  local valid, index, last, state_hash, meta, size, at = pcall(string.unpack, HEAD, bytes)
+  if not valid or size < 0 or size > #bytes then fail("corrupt", "the head of the history is damaged") end
   return setmetatable({ bytes = bytes, index = index, last = last, state_hash = state_hash, meta = meta, base_at = at,
     log_at = at + size }, M)
 end
 
--- `node`: a cluster with one fixed node.
+-- Fetches a node's history. `node` is a cluster whose calls all go to that node (backups.one_node).
 function M.fetch(node)
   local opened = node:call("backup/history", nil, PIECE_S)
   local pieces = { HEAD:pack(opened.index, opened.last, opened.state_hash, opened.meta, opened.size) }
@@ -42,7 +42,8 @@ function M:each()
   end
 end
 
--- This and the next are like those of a folder (src/bindings/folders.c).
+-- Returns the base's index, meta and pieces. M:snapshot and M:entries work like those of a data folder
+-- (src/bindings/folders.c).
 function M:snapshot()
   if self.index == 0 then return 0 end
   return self.index, self.meta, { self.bytes:sub(self.base_at, self.log_at - 1) }
@@ -54,12 +55,13 @@ function M:entries(first, last, take)
   end
 end
 
--- The entries up to `last`, as text.
+-- Describes the range of entries up to `last`.
 function M:range(last)
   return self.index < last and ("entries %d to %d"):format(self.index + 1, last) or "no entries"
 end
 
--- The state after that entry, as Lua tables. The first call replays all entries, to compare the result with the node's.
+-- Returns the state after the entry `wanted`, as Lua tables. The first call replays all entries, to compare the result
+-- with the node's.
 function M:state(wanted)
   local replica, _, meta, pieces = replicas.new(), self:snapshot()
   if meta then replica:restore(meta, pieces) end

@@ -9,11 +9,11 @@ local M = {}
 
 M.formats = { "table", "lua", "json" }
 
-local DEPTH, ITEMS = 8, 200 -- the most that is shown of a table, unless it is to be whole
+local DEPTH, ITEMS = 8, 200 -- the limits for showing a table, unless it is to be shown whole
 local COLUMNS = 14
 local CELL, LINE_ITEMS = 60, 12
 
--- Keys that come first in a table of records.
+-- These keys come first in a table of records.
 local FIRST = { "id", "key", "name", "index", "address", "role", "state", "value" }
 local RANK = {}
 for rank, name in ipairs(FIRST) do RANK[name] = rank end
@@ -28,7 +28,7 @@ end
 
 local COLOURS = { string = "32", number = "36", boolean = "35", nothing = "35", dim = "2", error = "1;31", head = "1" }
 
--- A function that colours text of a kind ("string", "dim", ...); without colours it returns the text unchanged.
+-- Returns a function that colours text of a kind ("string", "dim", ...). Without colours it returns the text unchanged.
 function M.painter(colours)
   if not colours then return function(text) return text end end
   return function(text, kind) return "\27[" .. COLOURS[kind] .. "m" .. text .. "\27[0m" end
@@ -55,7 +55,8 @@ local ESCAPES = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ['"'] = '\\"',
 
 local function escape_byte(byte) return ESCAPES[byte] or ("\\%d"):format(byte:byte()) end
 
--- A Lua string literal on one line. Control bytes are escaped; if the text is not UTF-8, so are all bytes above 127.
+-- Returns a Lua string literal on one line. Control bytes are escaped; if the text is not UTF-8, so are all bytes above
+-- 127.
 function M.quote(text)
   local escaped = text:gsub('[%c"\\]%d?', function(found)
     local byte, digit = found:sub(1, 1), found:sub(2)
@@ -100,7 +101,7 @@ local function key_text(key)
   return "[" .. M.quote(key) .. "]"
 end
 
--- The path to a value, from its keys, outermost first: items.k1, list[3], items["a b"].
+-- Returns the path to a value, from its keys, outermost first: items.k1, list[3], items["a b"].
 function M.path(keys)
   local path = ""
   for _, key in ipairs(keys) do
@@ -117,7 +118,8 @@ local function shows_itself(value)
   return type(meta) == "table" and meta.__tostring ~= nil
 end
 
--- The parts of a table: { key text or nil, value }; and how many are left out.
+-- Returns up to `items` parts of a table, each as { key text or nil, value }, and the number of parts that are left
+-- out.
 local function parts_of(t, items)
   local parts, length = {}, #t
   for i = 1, math.min(length, items) do parts[#parts + 1] = { nil, t[i] } end
@@ -130,53 +132,53 @@ local function parts_of(t, items)
   return parts, more
 end
 
--- The text and its width; the width is nil if the text has several lines.
-local function pretty(value, look, indent, depth, seen)
+-- Returns the text and its width. The width is nil if the text has several lines.
+local function pretty(value, style, indent, depth, seen)
   if type(value) ~= "table" then
     local text = scalar(value)
-    return look.paint(text, kind_of(value)), utf8.len(text) or #text
+    return style.paint(text, kind_of(value)), utf8.len(text) or #text
   end
   if shows_itself(value) then return tostring(value), #tostring(value) end
   if seen[value] then return "{ a cycle }", 11 end
   if next(value) == nil then return "{}", 2 end
-  if depth > look.depth then return "{ ... }", 7 end
+  if depth > style.depth then return "{ ... }", 7 end
   seen[value] = true
-  local parts, more = parts_of(value, look.items)
+  local parts, more = parts_of(value, style.items)
   local texts, width = {}, 4
   for i, part in ipairs(parts) do
-    local text, size = pretty(part[2], look, indent + 2, depth + 1, seen)
+    local text, size = pretty(part[2], style, indent + 2, depth + 1, seen)
     local key = part[1] and part[1] .. " = " or ""
     texts[i] = key .. text
     width = width and size and width + #key + size + 2
   end
   seen[value] = nil
   if more > 0 then
-    texts[#texts + 1] = look.paint(("-- %d more"):format(more), "dim")
+    texts[#texts + 1] = style.paint(("-- %d more"):format(more), "dim")
     width = nil
   end
-  if width and width - 2 + indent <= look.width then return "{ " .. table.concat(texts, ", ") .. " }", width - 2 end
+  if width and width - 2 + indent <= style.width then return "{ " .. table.concat(texts, ", ") .. " }", width - 2 end
   local margin = (" "):rep(indent)
   for i, text in ipairs(texts) do texts[i] = margin .. "  " .. text .. ((i < #texts or more == 0) and "," or "") end
   return "{\n" .. table.concat(texts, "\n") .. "\n" .. margin .. "}"
 end
 
--- look: { colours, width (100), depth (8), whole: leave nothing out }, all optional.
-function M.lua(value, look)
-  look = look or {}
+-- Returns a value as Lua. `style` may have `colours`, `width` (100), `depth` (8), and `whole` to leave nothing out.
+function M.lua(value, style)
+  style = style or {}
   return (pretty(value, {
-    paint = M.painter(look.colours), width = look.width or 100,
-    depth = look.whole and math.huge or look.depth or DEPTH, items = look.whole and math.huge or ITEMS,
+    paint = M.painter(style.colours), width = style.width or 100,
+    depth = style.whole and math.huge or style.depth or DEPTH, items = style.whole and math.huge or ITEMS,
   }, 0, 1, {}))
 end
 
--- Always \xNN for bytes that are not text: programs read the log too.
+-- Quotes a text for one line. Bytes that are not text always become \xNN, because programs read these lines too.
 local function quote_line(text)
   local function escape(byte) return byte ~= "\27" and ESCAPES[byte] or ("\\x%02x"):format(byte:byte()) end
   local escaped = text:gsub('[%c"\\]', escape)
   return '"' .. (utf8.len(text) and escaped or escaped:gsub("[\128-\255]", escape)) .. '"'
 end
 
--- A value on one line. Long texts and tables are shortened, unless `all` is set.
+-- Returns a value on one line. Long texts and tables are shortened, unless `all` is set.
 function M.line(value, all)
   if type(value) == "string" then
     if all or #value <= CELL then return quote_line(value) end
@@ -201,7 +203,7 @@ local function is_list(t)
   return count == #t
 end
 
--- The columns of a list of records; nil: it is not such a list.
+-- Returns the columns of a list of records, or nil if the value is not such a list.
 local function columns_of(list)
   if type(list) ~= "table" or #list == 0 or not is_list(list) or shows_itself(list) then return nil end
   local known, columns = {}, {}
@@ -255,31 +257,31 @@ local function fit(widths, width)
   end
 end
 
--- A list of records with aligned columns, or nil. look: { colours, width, columns (names, in order) }. Cells are
--- shortened only if there is a width.
-function M.columns(list, look)
-  look = look or {}
-  local columns = look.columns or columns_of(list)
+-- Returns a list of records with aligned columns, or nil for any other value. `style` may have `colours`, `width`, and
+-- `columns` (their names, in order). Cells are shortened only if there is a width.
+function M.columns(list, style)
+  style = style or {}
+  local columns = style.columns or columns_of(list)
   if not columns or type(list) ~= "table" or #list == 0 then return nil end
-  local paint = M.painter(look.colours)
+  local paint = M.painter(style.colours)
   local rows, widths, right = {}, {}, {}
   for c, name in ipairs(columns) do widths[c], right[c] = width_of(name), true end
   for r, record in ipairs(list) do
     rows[r] = {}
     for c, name in ipairs(columns) do
-      local text = cut(cell(record[name], not look.width), look.width and CELL or math.huge)
+      local text = cut(cell(record[name], not style.width), style.width and CELL or math.huge)
       rows[r][c] = text
       widths[c] = math.max(widths[c], width_of(text))
       right[c] = right[c] and (type(record[name]) == "number" or text == "-" or text:find "^%d+ ms$" ~= nil)
     end
   end
-  if look.width then fit(widths, look.width) end
+  if style.width then fit(widths, style.width) end
   local function line(cells, kind)
     local out = {}
     for c, text in ipairs(cells) do
       text = cut(text, widths[c])
-      local blanks = (" "):rep(widths[c] - width_of(text))
-      out[c] = right[c] and blanks .. text or c < #cells and text .. blanks or text
+      local padding = (" "):rep(widths[c] - width_of(text))
+      out[c] = right[c] and padding .. text or c < #cells and text .. padding or text
     end
     local whole = table.concat(out, "  ")
     return kind and paint(whole, kind) or whole
@@ -301,8 +303,8 @@ local function base64(bytes)
   return (bytes:gsub("..?.?", function(group)
     local bits, letters = string.unpack(">I3", group .. "\0\0"), ""
     for i = 0, #group do
-      local place = (bits >> 18 - 6 * i & 63) + 1
-      letters = letters .. BASE64:sub(place, place)
+      local digit_at = (bits >> 18 - 6 * i & 63) + 1
+      letters = letters .. BASE64:sub(digit_at, digit_at)
     end
     return letters .. ("="):rep(3 - #group)
   end))
@@ -322,8 +324,8 @@ local function json_key(key)
   return json_string(utf8.len(key) and key or "$bytes:" .. base64(key))
 end
 
--- Recognizes tables that are marked as maps.
-local function is_marked(t)
+-- Has moonclave.object marked the table as a map?
+local function is_map(t)
   local meta = getmetatable(t)
   return type(meta) == "table" and meta.__jsontype == "object"
 end
@@ -358,21 +360,22 @@ local function json(value, is_object, seen)
   return as_list and "[" .. text .. "]" or "{" .. text .. "}"
 end
 
--- JSON on one line. look: { is_object = says whether a list is really a map }; default: if moonclave.object marked it.
--- Bytes that are not UTF-8 are written as over HTTP. Raises for a value that JSON cannot hold.
-function M.json(value, look) return json(value, look and look.is_object or is_marked, {}) end
+-- Returns JSON on one line. `style.is_object(list)` may say that a list is really a map; by default moonclave.object
+-- decides. Bytes that are not UTF-8 are written as over HTTP. Raises for a value that JSON cannot hold.
+function M.json(value, style) return json(value, style and style.is_object or is_map, {}) end
 
 -- ---- in a format ----
 
--- look: as above, with format = "table" (the default: columns where they fit, else Lua), "lua" or "json".
-function M.show(value, look)
-  look = look or {}
-  if look.format == "json" then return M.json(value, look) end
-  if look.format ~= "lua" then
-    local text = M.columns(value, look)
+-- Returns a value in `style.format`: "table" (the default: columns where they fit, else Lua), "lua" or "json". The
+-- other fields of `style` go to M.columns, M.lua or M.json.
+function M.show(value, style)
+  style = style or {}
+  if style.format == "json" then return M.json(value, style) end
+  if style.format ~= "lua" then
+    local text = M.columns(value, style)
     if text then return text end
   end
-  return M.lua(value, look)
+  return M.lua(value, style)
 end
 
 return M

@@ -8,19 +8,20 @@ local NUMBERS = { [0] = "the cluster will not survive a failure", "the cluster w
 local function fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
 
 local function survives(voters)
-  local most = (voters - 1) // 2
-  return NUMBERS[most] or ("the cluster will survive %d failures"):format(most)
+  local failures = (voters - 1) // 2
+  return NUMBERS[failures] or ("the cluster will survive %d failures"):format(failures)
 end
 
 local function counted(voters) return ("%d voter%s"):format(voters, voters == 1 and "" or "s") end
 
--- The ids in `list` that do not answer the leader; nil if `members` does not come from a leader: only the leader knows.
+-- Returns the ids in `list` that do not answer the leader. Only the leader knows that, so the result is nil if
+-- `members` comes from another node.
 local function silent_among(list, members)
-  local told = false
+  local from_leader = false
   for _, member in ipairs(members) do
-    told = told or (member.state == "leader" and member.match ~= nil)
+    from_leader = from_leader or (member.state == "leader" and member.match ~= nil)
   end
-  if not told then return nil end
+  if not from_leader then return nil end
   local ids = {}
   for _, member in ipairs(list) do
     if member.state ~= "leader" and not member.heard then ids[#ids + 1] = member.id end
@@ -28,8 +29,9 @@ local function silent_among(list, members)
   return ids
 end
 
--- What these voters can survive if those that do not answer now never come back. true: they will have no quorum.
-local function outlook(voters, members)
+-- Says how many failures these voters can survive if the silent ones never come back. The second result is true if they
+-- will have no quorum.
+local function describe_tolerance(voters, members)
   local silent = silent_among(voters, members) or {}
   local answer, needed = #voters - #silent, #voters // 2 + 1
   if #silent == 0 then return survives(#voters), false end
@@ -40,8 +42,8 @@ local function outlook(voters, members)
   return ("%s, so %s"):format(who, survives(2 * (answer - needed) + 1)), false
 end
 
--- "removing n2 leaves 2 voters: the cluster will not survive a failure"; true: there will be no quorum, and the cluster
--- refuses this unless it is forced. `members`: as a node lists them. Raises if there is no such member.
+-- Returns a text like "removing n2 leaves 2 voters: the cluster will not survive a failure", and whether the quorum
+-- will be lost: the cluster refuses that unless it is forced. `members` is a node's list. Raises if it lacks `id`.
 function M.consequence(doing, id, members)
   local remaining, ids, voters, member = {}, {}, 0, nil
   for i, one in ipairs(members) do
@@ -58,19 +60,19 @@ function M.consequence(doing, id, members)
   end
   if voters == 1 then return ("%s %s leaves no voter: the cluster will refuse"):format(doing, id), false end
   local leads = member.state == "leader" and "; " .. id .. " leads, and hands over first" or ""
-  local text, stuck = outlook(remaining, members)
-  return ("%s %s leaves %s: %s%s"):format(doing, id, counted(voters - 1), text, leads), stuck
+  local text, loses_quorum = describe_tolerance(remaining, members)
+  return ("%s %s leaves %s: %s%s"):format(doing, id, counted(voters - 1), text, leads), loses_quorum
 end
 
--- The same for a change to exactly these voters.
+-- Describes a change to exactly these voters. The results are like those of M.consequence.
 function M.consequence_of_all(ids, members)
   local by_id, voters = {}, {}
   for _, member in ipairs(members) do by_id[member.id] = member end
   for i, id in ipairs(ids) do
     voters[i] = by_id[id] or fail("not_found", "there is no server %s among the members", id)
   end
-  local text, stuck = outlook(voters, members)
-  return ("only %s will vote, %s: %s"):format(table.concat(ids, ", "), counted(#ids), text), stuck
+  local text, loses_quorum = describe_tolerance(voters, members)
+  return ("only %s will vote, %s: %s"):format(table.concat(ids, ", "), counted(#ids), text), loses_quorum
 end
 
 return M

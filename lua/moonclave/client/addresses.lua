@@ -2,10 +2,10 @@
 -- which node to ask next.
 local channel = require "moonclave.channel"
 
-local QUIET_S, QUIET_S_MAX = 0.25, 8.0 -- how long a node that failed is asked only after the others
+local BACKOFF_S, BACKOFF_S_MAX = 0.25, 8.0 -- for this long, a node that has failed is asked after all others
 
-local book = {}
-book.__index = book
+local address_book = {}
+address_book.__index = address_book
 
 ---@class moonclave.client.node
 ---@field id? string       nil: an address from the script, not yet known as a member
@@ -15,36 +15,37 @@ book.__index = book
 ---@field seen? number     seconds since it last answered; nil: never
 
 local function add(self, address)
-  local node = { address = address, failures = 0, quiet_until = 0, rank = channel.random() }
+  local node = { address = address, failures = 0, backoff_until = 0, rank = channel.random() }
   self.nodes[#self.nodes + 1] = node
   return node
 end
 
-function book.new(addresses)
-  local self = setmetatable({ nodes = {}, learned_at = nil }, book)
+function address_book.new(addresses)
+  local self = setmetatable({ nodes = {}, learned_at = nil }, address_book)
   for _, address in ipairs(addresses) do
     if not self:at(address) then add(self, address).given = true end
   end
   return self
 end
 
-function book:at(address)
+function address_book:at(address)
   for _, node in ipairs(self.nodes) do
     if node.address == address then return node end
   end
 end
 
-function book:by_id(id)
+function address_book:by_id(id)
   for _, node in ipairs(self.nodes) do
     if node.id == id then return node end
   end
 end
 
--- Takes over the cluster's members, as RPC `members` lists them. Addresses from the script stay: they are the way back
--- when all members have moved. Returns the addresses that no longer belong to members.
-function book:learn(members)
+-- Stores the cluster's members, as the RPC method `members` lists them. Addresses from the script are kept, because
+-- they may be the only ones that work after all members have moved. Returns the addresses that no longer belong to
+-- members.
+function address_book:learn(members)
   self.learned_at = channel.clock()
-  if #members == 0 then return {} end -- a node that does not belong to a cluster yet
+  if #members == 0 then return {} end -- the node does not belong to a cluster yet
   local leader
   for _, node in ipairs(self.nodes) do node.id, node.role = nil, nil end
   for _, member in ipairs(members) do
@@ -63,24 +64,24 @@ function book:learn(members)
   return gone
 end
 
-function book:answered(address)
+function address_book:answered(address)
   local node = self:at(address)
   if not node then return end
-  node.seen_at, node.failures, node.quiet_until = channel.clock(), 0, 0
+  node.seen_at, node.failures, node.backoff_until = channel.clock(), 0, 0
   self.current = node
 end
 
--- The node could not be reached, or did not answer.
-function book:failed(address)
+-- Records that the node could not be reached, or did not answer.
+function address_book:failed(address)
   local node = self:at(address)
   if not node then return end
   node.failures = node.failures + 1
-  node.quiet_until = channel.clock() + math.min(QUIET_S * 2 ^ (node.failures - 1), QUIET_S_MAX)
-  self:doubt(address)
+  node.backoff_until = channel.clock() + math.min(BACKOFF_S * 2 ^ (node.failures - 1), BACKOFF_S_MAX)
+  self:suspect(address)
 end
 
--- This node may not be the leader any more.
-function book:doubt(address)
+-- Records that this node may not be the leader any more.
+function address_book:suspect(address)
   local node = self:at(address)
   if not node then return end
   if node == self.leader then self.leader = nil end
@@ -88,27 +89,28 @@ function book:doubt(address)
   self.learned_at = nil
 end
 
--- Lower is asked sooner: the leader, the node that answered last, members, other addresses; then nodes that failed.
-local function place(self, node, now)
-  if node.quiet_until > now then return 4 + node.failures + node.rank end
+-- Returns a number that is lower for nodes to ask sooner. The order is: the leader, the node that answered last,
+-- members, other addresses, and nodes that have failed.
+local function preference(self, node, now)
+  if node.backoff_until > now then return 4 + node.failures + node.rank end
   if node == self.leader then return 0 end
   if node == self.current then return 1 end
   return (node.id and 2 or 3) + node.rank
 end
 
--- The address to ask next, of those not in the set `tried`; nil: all have been tried.
-function book:choose(tried)
-  local now, best, best_place = channel.clock(), nil, nil
+-- Returns the address to ask next, of those that are not in the set `tried`; or nil if all have been tried.
+function address_book:choose(tried)
+  local now, best, best_preference = channel.clock(), nil, nil
   for _, node in ipairs(self.nodes) do
     if not tried[node.address] then
-      local its = place(self, node, now)
-      if not best or its < best_place then best, best_place = node, its end
+      local own = preference(self, node, now)
+      if not best or own < best_preference then best, best_preference = node, own end
     end
   end
   return best and best.address
 end
 
-function book:list()
+function address_book:list()
   local list, now = {}, channel.clock()
   for i, node in ipairs(self.nodes) do
     list[i] = { id = node.id, address = node.address, role = node.role, leader = node == self.leader,
@@ -122,4 +124,4 @@ function book:list()
   return list
 end
 
-return book
+return address_book

@@ -4,7 +4,7 @@ local channel = require "moonclave.channel"
 
 local M = {}
 
-local LEVEL = 3 -- the check, the client's method, the script
+local LEVEL = 3 -- the stack level of the script, which called the method that called the check
 
 local function seconds(value) return type(value) == "number" and value > 0 and value <= 86400 end
 local SECONDS = { seconds, "a number of seconds, more than 0 and at most a day (86400)" }
@@ -108,7 +108,7 @@ function M.open(client)
   if client.closed then error("the client is closed", LEVEL) end
 end
 
--- The module luv, loaded only when it is asked for.
+-- Returns the module luv, which is loaded only when it is asked for.
 function M.luv(what, level)
   local ok, found = pcall(require, "luv")
   if ok then return found end
@@ -116,7 +116,7 @@ function M.luv(what, level)
     level or LEVEL)
 end
 
--- connect's options, with defaults and luv itself.
+-- Returns the checked options of `connect`, with their defaults and the module luv.
 function M.connect(options)
   if type(options) ~= "table" then
     error('connect takes a table, as in connect { addresses = { "127.0.0.1:5001" } }', LEVEL)

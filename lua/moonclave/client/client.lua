@@ -1,20 +1,21 @@
 -- The client's public functions. They check their arguments (misuse raises at the script's line) and send requests
--- through asking.lua.
-local asking = require "moonclave.client.retry"
-local book = require "moonclave.client.addresses"
+-- through retry.lua.
+local retry = require "moonclave.client.retry"
+local address_book = require "moonclave.client.addresses"
 local channel = require "moonclave.channel"
 local check = require "moonclave.client.arguments"
 local errors = require "moonclave.client.errors"
 local events = require "moonclave.client.events"
-local lines = require "moonclave.client.connection"
+local connections = require "moonclave.client.connection"
 local live = require "moonclave.client.live"
-local proof = require "moonclave.client.credentials"
+local credentials = require "moonclave.client.credentials"
 local sessions = require "moonclave.client.session"
-local waiting = require "moonclave.client.waiters"
+local waiters = require "moonclave.client.waiters"
 
-local REFRESH_S, REFRESH_S_LOST = 5.0, 0.25 -- how often the members are asked for, along with other requests
-local LEADER_S = 1.0                        -- how old leader()'s answer from memory may be
-local CLOSE_S = 0.5                         -- how long close() waits for the session to be closed
+local REFRESH_S = 5.0             -- how often the client asks for the members, along with other requests
+local REFRESH_LEADERLESS_S = 0.25 -- how often it asks while it knows no leader
+local LEADER_S = 1.0              -- how old a cached answer of leader() may be
+local CLOSE_S = 0.5               -- how long close() waits for the session to be closed
 
 ---@class moonclave.client
 ---@field closed boolean
@@ -26,94 +27,100 @@ client.__name = "moonclave.client"
 local NO_ARGUMENTS = channel.pack(nil)
 local NO_PARAMS = "\x90"
 
--- ---- lines ----
+-- ---- connections ----
 
-local function open_line(self, address)
-  local line = self.lines[address]
-  return line and line:alive() and line
+local function open_connection(self, address)
+  local connection = self.connections[address]
+  return connection and connection:alive() and connection
 end
 
--- Has the node refuse all later requests on this line, unless it belongs to the client's cluster. A member's name may
--- lead to another cluster here than on the node that reported it.
-local function expect_cluster(self, line)
-  if self.cluster then line:submit { method = "cluster/expect", params = "\x91" .. channel.pack(self.cluster) } end
+-- Makes the node refuse all later requests on this connection, unless the node belongs to the client's cluster. A
+-- member's name may lead to another cluster here than on the node that reported it.
+local function expect_cluster(self, connection)
+  if not self.cluster then return end
+  connection:submit { method = "cluster/expect", params = "\x91" .. channel.pack(self.cluster) }
 end
 
--- The connection to an address; nil, why.
+-- Returns the connection to an address, which is opened if necessary; or nil and the reason.
 ---@private
-function client:line(address, deadline)
-  local open = open_line(self, address)
+function client:connection(address, deadline)
+  local open = open_connection(self, address)
   if open then return open end
-  local places, unresolved = self.waiting:resolve(address, deadline)
-  if not places then return nil, unresolved end
+  local resolved, unresolved = self.waiter:resolve(address, deadline)
+  if not resolved then return nil, unresolved end
   if self.closed then return nil, "the client was closed" end
-  open = open_line(self, address) -- another coroutine may have opened it in the meantime
+  open = open_connection(self, address) -- another coroutine may have opened it in the meantime
   if open then return open end
-  local token, problem = proof.get(self.proof)
+  local token, problem = credentials.get(self.credentials)
   if problem then return nil, problem end
-  for key, former in pairs(self.lines) do
-    if key == former and former.count == 0 and not former.settling then
-      former:close "its secret has changed"
-      self.lines[key] = nil
+  for key, previous in pairs(self.connections) do
+    if key == previous and previous.count == 0 and not previous.dispatching then
+      previous:close "its secret has changed"
+      self.connections[key] = nil
     end
   end
-  local line, why = lines.new(address, places, self.waiting.set, token)
-  self.lines[address] = line
-  self:keep()
-  if line then expect_cluster(self, line) end
-  return line, why
+  local connection, why = connections.new(address, resolved, self.waiter.set, token)
+  self.connections[address] = connection
+  self:renew_finalizer()
+  if connection then expect_cluster(self, connection) end
+  return connection, why
 end
 
--- After a refusal on this line: if the secret has changed since the line was opened, the next request gets a new line.
--- The old line stays, with itself as its key, for requests that wait for answers on it. false: the secret is the same.
+-- Handles a refusal on this connection. If the secret has changed since the connection was opened, the next request
+-- gets a new connection. The old one stays, with itself as its key, for the requests that still wait for answers on it.
+-- Returns false if the secret has not changed.
 ---@private
-function client:renew(line)
-  if proof.get(self.proof) == line.token then return false end
-  if self.lines[line.address] == line then self.lines[line.address], self.lines[line] = nil, line end
+function client:renew(connection)
+  if credentials.get(self.credentials) == connection.token then return false end
+  if self.connections[connection.address] == connection then
+    self.connections[connection.address], self.connections[connection] = nil, connection
+  end
   return true
 end
 
--- Takes over the list of members; the first list decides the client's cluster. Closes idle connections to nodes that
--- are not members any more.
+-- Stores the list of members; the first list decides the client's cluster. Closes idle connections to nodes that are
+-- not members any more.
 ---@private
 function client:learn(members)
   if type(members) ~= "table" then return end
   local cluster = type(members[1]) == "table" and members[1].cluster
   if cluster and not self.cluster then
     self.cluster = cluster
-    for _, line in pairs(self.lines) do expect_cluster(self, line) end
+    for _, connection in pairs(self.connections) do expect_cluster(self, connection) end
   end
-  if cluster and cluster ~= self.cluster then return end -- it was asked before the client knew its cluster
-  for _, address in ipairs(self.book:learn(members)) do
-    local line = self.lines[address]
-    if line and line.count == 0 and not line.settling then
-      line:close "the node is not a member any more"
-      self.lines[address] = nil
+  if cluster and cluster ~= self.cluster then return end -- the node was asked before the client knew its cluster
+  for _, address in ipairs(self.address_book:learn(members)) do
+    local connection = self.connections[address]
+    if connection and connection.count == 0 and not connection.dispatching then
+      connection:close "the node is not a member any more"
+      self.connections[address] = nil
     end
   end
 end
 
 -- Sends a request that nobody waits for.
-local function aside(line, method, arguments, answered)
+local function send_in_background(connection, method, arguments, answered)
   local request = { method = method, params = arguments and "\x91" .. channel.pack(arguments) or NO_PARAMS }
   request.wake = function() answered(request) end
-  line:submit(request)
+  connection:submit(request)
 end
 
--- Sends two more requests along with the next one, when they are due: for the members, and to renew the session.
+-- Sends up to two more requests along with the next one, when they are due: one asks for the members, the other renews
+-- the session.
 ---@private
-function client:refresh(line)
+function client:refresh(connection)
   local now = channel.clock()
-  local age = now - (self.book.learned_at or -math.huge)
-  if age > (self.book.leader and REFRESH_S or REFRESH_S_LOST) and now - self.refreshed_at > REFRESH_S_LOST then
+  local age = now - (self.address_book.learned_at or -math.huge)
+  local interval = self.address_book.leader and REFRESH_S or REFRESH_LEADERLESS_S
+  if age > interval and now - self.refreshed_at > REFRESH_LEADERLESS_S then
     self.refreshed_at = now
-    aside(line, "members", nil, function(request)
-      if request.became == "answered" then self:learn(request.result) end
+    send_in_background(connection, "members", nil, function(request)
+      if request.outcome == "answered" then self:learn(request.result) end
     end)
   end
   local renewal = self.session:due()
   if renewal then
-    aside(line, "session/renew", renewal, function(request)
+    send_in_background(connection, "session/renew", renewal, function(request)
       if type(request.err) == "table" and request.err.code == "session_expired" then
         self.session:expired(renewal.session)
       end
@@ -123,25 +130,26 @@ end
 
 local function deadline_of(self, options) return channel.clock() + (options.timeout or self.timeout) end
 
--- The address that the options name; nil: any node. nil, err: there is no such node.
+-- Returns the address that the options name, or nil if any node may be asked. Returns nil and an error if there is no
+-- such node.
 local function target_of(self, options)
   if options.address then return options.address end
   if not options.node then return nil end
-  local node = self.book:by_id(options.node)
+  local node = self.address_book:by_id(options.node)
   if node then return node.address end
   self:members { timeout = options.timeout }
-  node = self.book:by_id(options.node)
+  node = self.address_book:by_id(options.node)
   if node then return node.address end
   local ids = {}
-  for _, known in ipairs(self.book:list()) do ids[#ids + 1] = known.id end
+  for _, known in ipairs(self.address_book:list()) do ids[#ids + 1] = known.id end
   return nil, errors.new("not_found", ("there is no node %s: the members are %s"):format(options.node,
     #ids > 0 and table.concat(ids, ", ") or "not known"))
 end
 
 -- ---- commands and queries ----
 
-local function plain(self, name, arguments, deadline, once)
-  return asking.ask(self, { name = name, method = "command/" .. name, arguments = arguments, options = once or {},
+local function send_command(self, name, arguments, deadline, once)
+  return retry.ask(self, { name = name, method = "command/" .. name, arguments = arguments, options = once or {},
     safe = once ~= nil }, deadline)
 end
 
@@ -151,8 +159,8 @@ local function in_session(self, name, arguments, deadline)
   for round = 1, 2 do
     local entry, err = self.session:enter(deadline)
     if not entry then return nil, err end
-    local _ <close> = entry -- gives up its place, also when the caller's coroutine is closed
-    local result, problem = plain(self, name, arguments, deadline, entry)
+    local _ <close> = entry -- frees the sequence number, also when the caller's coroutine is closed
+    local result, problem = send_command(self, name, arguments, deadline, entry)
     if not problem or problem.code ~= "session_expired" or problem.rejected ~= nil then return result, problem end
     self.session:expired(entry.session)
     if round == 2 then return nil, problem end
@@ -172,11 +180,11 @@ function client:propose(name, arguments, options)
   options = check.options("propose", options, check.PROPOSE)
   local packed = check.pack("propose", arguments)
   local deadline = deadline_of(self, options)
-  if options.key then return plain(self, name, packed, deadline, { key = options.key }) end
+  if options.key then return send_command(self, name, packed, deadline, { key = options.key }) end
   local use = options.session
   if use == nil then use = self.use_session end
   if use then return in_session(self, name, packed, deadline) end
-  return plain(self, name, packed, deadline)
+  return send_command(self, name, packed, deadline)
 end
 
 ---Asks a query.
@@ -192,7 +200,7 @@ function client:query(name, arguments, options)
   local packed = check.pack("query", arguments)
   local target, err = target_of(self, options)
   if err then return nil, err end
-  return asking.ask(self, { name = name, method = "query/" .. name, arguments = packed,
+  return retry.ask(self, { name = name, method = "query/" .. name, arguments = packed,
     options = { consistency = options.consistency }, safe = true, effect = false, target = target },
     deadline_of(self, options))
 end
@@ -213,7 +221,7 @@ function client:live(name, arguments, options)
     local target, err = target_of(self, options)
     if err then return nil, err end
     local wait = tag and seconds or 0
-    return asking.ask(self, { name = name, method = "live/" .. name, arguments = packed, safe = true, effect = false,
+    return retry.ask(self, { name = name, method = "live/" .. name, arguments = packed, safe = true, effect = false,
       options = { consistency = options.consistency, after = tag, wait = wait }, target = target, wait = wait },
       channel.clock() + self.timeout)
   end, channel.null, errors.of, options.timeout)
@@ -221,7 +229,7 @@ end
 
 -- ---- everything else ----
 
-local HARMLESS = { status = true, members = true, events = true, ["session/open"] = true, ["session/renew"] = true }
+local READ_ONLY = { status = true, members = true, events = true, ["session/open"] = true, ["session/renew"] = true }
 
 ---Calls an RPC method directly. The call is retried only if it was certainly not done, or has no effect.
 ---@param method string     "status", "admin/transfer", "session/open" ...
@@ -238,19 +246,19 @@ function client:call(method, params, options)
   local is_list = first & 0xf0 == 0x90 or first == 0xdc or first == 0xdd
   local target, err = target_of(self, options)
   if err then return nil, err end
-  local harmless = HARMLESS[method] or method:sub(1, 6) == "query/"
-  return asking.ask(self, { name = method, method = method, params = is_list and packed or "\x91" .. packed,
-    safe = harmless or options.again, effect = not harmless, target = target, patient = method == "events" },
+  local read_only = READ_ONLY[method] or method:sub(1, 6) == "query/"
+  return retry.ask(self, { name = method, method = method, params = is_list and packed or "\x91" .. packed,
+    safe = read_only or options.again, effect = not read_only, target = target, long_poll = method == "events" },
     deadline_of(self, options))
 end
 
----The status of a node: any, or options.node.
+---Returns the status of any node, or of options.node.
 ---@param options? moonclave.client.call_options
 ---@return table? status
 ---@return moonclave.client.error? err
 function client:status(options) return self:call("status", nil, options) end
 
----The members of the cluster as a node sees them.
+---Returns the members of the cluster as a node sees them.
 ---@param options? moonclave.client.call_options
 ---@return table[]? members
 ---@return moonclave.client.error? err
@@ -269,7 +277,7 @@ end
 ---@return { result?: any, err?: moonclave.client.error, seconds?: number }[] answers  in the addresses' order
 function client:ask_each(addresses, method, timeout)
   check.open(self)
-  return asking.ask_each(self, addresses, method, channel.clock() + timeout)
+  return retry.ask_each(self, addresses, method, channel.clock() + timeout)
 end
 
 ---Changes the cluster itself: "add", "remove", "promote", "demote", "transfer", "snapshot" ...
@@ -285,7 +293,7 @@ function client:admin(action, arguments, options)
   local packed = arguments == nil and NO_ARGUMENTS or check.pack("admin", arguments)
   local target, err = target_of(self, options)
   if err then return nil, err end
-  return asking.ask(self, { name = action, method = "admin/" .. action, arguments = packed, options = {},
+  return retry.ask(self, { name = action, method = "admin/" .. action, arguments = packed, options = {},
     safe = options.again, target = target }, deadline_of(self, options))
 end
 
@@ -300,21 +308,21 @@ function client:events(options)
   return function() return stream:next() end
 end
 
----The leader. Asks the cluster only if the last answer is older than a second.
+---Returns the leader. Asks the cluster only if the last answer is older than a second.
 ---@param options? { timeout?: number }
 ---@return string? id
 ---@return string? address
 function client:leader(options)
   check.open(self)
   check.options("leader", options, check.CALL)
-  local known = self.book
+  local known = self.address_book
   if not known.leader or channel.clock() - (known.learned_at or -math.huge) > LEADER_S then self:members(options) end
   if known.leader then return known.leader.id, known.leader.address end
 end
 
----All nodes that the client knows.
+---Returns all nodes that the client knows.
 ---@return moonclave.client.node[]
-function client:nodes() return self.book:list() end
+function client:nodes() return self.address_book:list() end
 
 -- ---- connecting and closing ----
 
@@ -322,26 +330,26 @@ function client:nodes() return self.book:list() end
 ---@return moonclave.client self
 function client:use_luv()
   check.open(self)
-  if self.waiting.uv then return self end
-  self.waiting = waiting.luv(self.lines, check.luv("luv"), self.waiting.set)
+  if self.waiter.uv then return self end
+  self.waiter = waiters.luv(self.connections, check.luv("luv"), self.waiter.set)
   return self
 end
 
----Connects to a cluster. nil, err: no node answers at any of the addresses.
+---Connects to a cluster. Returns nil and an error if no node answers at any of the addresses.
 ---@param options moonclave.client.connect_options
 ---@return moonclave.client? client
 ---@return moonclave.client.error? err
 function client.connect(options)
   options = check.connect(options)
-  local self = setmetatable({ lines = {}, book = book.new(options.addresses), timeout = options.timeout,
-    use_session = options.session, proof = options, refreshed_at = -math.huge, closed = false,
-    cluster = options.cluster }, client)
-  self.waiting = options.uv and waiting.luv(self.lines, options.uv) or waiting.blocking(self.lines)
+  local self = setmetatable({ connections = {}, address_book = address_book.new(options.addresses),
+    timeout = options.timeout, use_session = options.session, credentials = options, refreshed_at = -math.huge,
+    closed = false, cluster = options.cluster }, client)
+  self.waiter = options.uv and waiters.luv(self.connections, options.uv) or waiters.blocking(self.connections)
   self.session = sessions.new(function(method, arguments, deadline)
-    return asking.ask(self, { name = method, method = method, safe = true, effect = false,
+    return retry.ask(self, { name = method, method = method, safe = true, effect = false,
       params = arguments and "\x91" .. channel.pack(arguments) or NO_PARAMS }, deadline)
-  end, function(waiter, deadline) return self.waiting:wait(waiter, deadline) end)
-  local ok, err = self:greet(options.addresses, channel.clock() + options.timeout)
+  end, function(request, deadline) return self.waiter:wait(request, deadline) end)
+  local ok, err = self:contact_any(options.addresses, channel.clock() + options.timeout)
   if ok then return self end
   self:close()
   return nil, err
@@ -349,14 +357,14 @@ end
 
 -- Asks each address once, until one answers.
 ---@private
-function client:greet(addresses, deadline)
+function client:contact_any(addresses, deadline)
   local reasons, denied = {}, nil
   self.refreshed_at = channel.clock() -- this call asks for the members itself
   for i, address in ipairs(addresses) do
     local share = (deadline - channel.clock()) / (#addresses - i + 1)
     local call = { name = "members", method = "members", params = NO_PARAMS, safe = true, effect = false,
       target = address }
-    local members, err = asking.ask(self, call, channel.clock() + math.max(share, 0.01))
+    local members, err = retry.ask(self, call, channel.clock() + math.max(share, 0.01))
     if members then
       self:learn(members)
       return true
@@ -368,25 +376,26 @@ function client:greet(addresses, deadline)
   return nil, errors.new("unavailable", ("no node answers (%s)"):format(table.concat(reasons, "; ")))
 end
 
--- Closes the session, to free its place in the cluster. An answer is not needed.
-local function end_session(self, patience)
+-- Closes the session, so that it no longer counts towards sessions_max. Waits up to `wait_s` seconds for the answer, or
+-- not at all if that is nil.
+local function end_session(self, wait_s)
   local id = self.session.id
   self.session.id = nil
   if not id then return end
-  local address = self.book:choose {}
-  local line = address and self.lines[address]
-  if not line or line.state ~= "open" then return end
+  local address = self.address_book:choose {}
+  local connection = address and self.connections[address]
+  if not connection or connection.state ~= "open" then return end
   local request = { method = "session/close", params = "\x91" .. channel.pack { session = id } }
-  line:submit(request)
-  if patience then self.waiting:wait(request, channel.clock() + patience) end
+  connection:submit(request)
+  if wait_s then self.waiter:wait(request, channel.clock() + wait_s) end
 end
 
-local function close(self, patience)
+local function close(self, wait_s)
   if self.closed then return end
-  end_session(self, patience)
+  end_session(self, wait_s)
   self.closed = true
-  for _, line in pairs(self.lines) do line:close "the client was closed" end
-  self.waiting:close()
+  for _, connection in pairs(self.connections) do connection:close "the client was closed" end
+  self.waiter:close()
 end
 
 ---Closes the session and all connections. Pending calls get an error. Closing again does nothing.
@@ -394,16 +403,17 @@ function client:close() close(self, CLOSE_S) end
 
 client.__close = function(self) close(self, CLOSE_S) end
 
--- Closes a client that the script has not closed, without waiting. Objects collected together are finalized in the
--- reverse order of their creation. The keeper must come before the channels, so each new channel gets a new keeper.
-local keeper = { __gc = function(self)
+-- Closes a client that the script has not closed, without waiting. Objects that are collected together are finalized in
+-- the reverse order of their creation. The finalizer must run before those of the channels, so the client creates a new
+-- finalizer after each new channel.
+local finalizer = { __gc = function(self)
   if self.client then close(self.client, nil) end
 end }
 
 ---@private
-function client:keep()
-  if self.keeper then self.keeper.client = nil end
-  self.keeper = setmetatable({ client = self }, keeper)
+function client:renew_finalizer()
+  if self.finalizer then self.finalizer.client = nil end
+  self.finalizer = setmetatable({ client = self }, finalizer)
 end
 
 return client

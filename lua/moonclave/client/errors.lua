@@ -1,5 +1,5 @@
--- The client's errors: tables with code and message; tostring gives the text for people. And what each code says about
--- the request: is it done, or may it still take effect?
+-- The client's errors are tables with `code` and `message`, and tostring gives a text for people. This file also says
+-- what each code means for the request: whether it was done, or may still take effect.
 local M = {}
 
 ---@class moonclave.client.error : moonclave.error
@@ -14,16 +14,17 @@ M.type = {
   end,
 }
 
--- Refusals by a node or the cluster: certainly not done. Another node, or the same node later, may accept the request.
+-- A node or the cluster has refused the request, so it was certainly not done. Another node, or the same node later,
+-- may accept it.
 local AGAIN = { not_leader = true, unavailable = true, shutting_down = true, overloaded = true, disk_full = true }
 
 -- The request may or may not have been done.
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
--- The state machine's answer to the command itself: every attempt would get the same.
+-- These codes are the state machine's answer to the command itself: every attempt would get the same.
 local OUTCOME = { command_failed = true, no_such_command = true, bad_request = true, idempotency_conflict = true }
 
--- Definite refusals that say nothing about earlier attempts.
+-- These refusals are final, but say nothing about earlier attempts.
 local FINAL = { too_large = true, unauthorized = true, forbidden = true, not_found = true, id_mismatch = true,
   script_error = true, conflict = true, sequence_too_old = true, session_expired = true, state_full = true }
 
@@ -32,7 +33,7 @@ local FINAL = { too_large = true, unauthorized = true, forbidden = true, not_fou
 ---@return moonclave.client.error
 function M.new(code, message) return setmetatable({ code = code, message = message }, M.type) end
 
--- An error as received from a node.
+-- Makes an error of the value that a node has sent.
 function M.of(value)
   if type(value) ~= "table" or type(value.code) ~= "string" then
     value = { code = "internal", message = "the node has sent an error without a code" }
@@ -48,7 +49,7 @@ local function means_retry(err)
   return status == 408 or status == 429 or status > 500
 end
 
--- What an error answer means: "outcome" (the request's final result), "again" (not done: retry elsewhere or later),
+-- Classifies an error answer: "outcome" (the request's final result), "again" (not done: retry elsewhere or later),
 -- "unknown" (may have been done), or "refused" (this attempt was not done, and the client does not retry).
 function M.meaning(err)
   local code = err.code

@@ -1,13 +1,13 @@
--- The cluster's events, as one node reports them, by long polls; when that node fails, from another. Each node numbers
--- its own events and starts again after a restart, so the last number is kept for each node.
-local asking = require "moonclave.client.retry"
+-- Reads the cluster's events from one node by long polls, and from another node when that one fails. Each node numbers
+-- its own events and starts again after a restart, so the stream keeps a cursor for each node.
+local retry = require "moonclave.client.retry"
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
 
 local M = {}
 
-local POLL_S = 5.0                     -- one long poll
-local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- while no node can be asked
+local POLL_S = 5.0                     -- the length of one long poll
+local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- the pause while no node can be asked
 
 ---@class moonclave.client.event
 ---@field id? integer     the event's number since the node started; nil for "lost"
@@ -29,15 +29,15 @@ local PAUSE_S, PAUSE_S_MAX = 0.05, 1.0 -- while no node can be asked
 local stream = {}
 stream.__index = stream
 
--- options: checked; target(options) -> address, or nil for any; nil, err
+-- `options` are checked already. `target(options)` returns the address that they name, or nil and an error.
 function M.new(client, options, target)
-  return setmetatable({ client = client, options = options, target = target, queue = {}, first = 1, places = {},
+  return setmetatable({ client = client, options = options, target = target, queue = {}, first = 1, cursors = {},
     pause = PAUSE_S }, stream)
 end
 
 local function add(self, event) self.queue[#self.queue + 1] = event end
 
--- The address to ask; false: none for now; nil, err: asking again is useless.
+-- Returns the address to ask, or false if there is none for now. Returns nil and an error if asking again is useless.
 local function address_of(self)
   if self.address then return self.address end
   if self.options.node or self.options.address then
@@ -47,7 +47,7 @@ local function address_of(self)
     return address
   end
   self.tried = self.tried or {}
-  local address = self.client.book:choose(self.tried)
+  local address = self.client.address_book:choose(self.tried)
   if not address then
     self.tried = nil
     return false
@@ -57,30 +57,30 @@ local function address_of(self)
 end
 
 local function take(self, address, answer)
-  local place = self.places[address]
+  local cursor = self.cursors[address]
   if answer.restarted or (answer.lost or 0) > 0 then
     add(self, { type = "lost", data = { lost = answer.lost, restarted = answer.restarted or false } })
-  elseif self.told and self.told ~= address then
+  elseif self.last_address and self.last_address ~= address then
     add(self, { type = "lost", data = { moved = address, restarted = false } })
   end
-  self.told = address
+  self.last_address = address
   for _, event in ipairs(answer.events) do
     event.boot_id = answer.boot_id
     add(self, event)
   end
-  place.after, place.boot_id = answer.next, answer.boot_id
+  cursor.after, cursor.boot_id = answer.next, answer.boot_id
 end
 
--- One long poll. true: go on; nil, err: asking again is useless.
+-- Makes one long poll. Returns true to go on, or nil and an error if asking again is useless.
 local function poll(self, address, deadline)
   local client, options = self.client, self.options
   local wait = math.min(POLL_S, deadline - channel.clock())
-  local place = self.places[address] or (self.told and {})
+  local cursor = self.cursors[address] or (self.last_address and {})
     or { after = options.after, boot_id = options.boot_id }
-  self.places[address] = place
-  local ask = { after = place.after, boot_id = place.boot_id, types = options.types,
+  self.cursors[address] = cursor
+  local ask = { after = cursor.after, boot_id = cursor.boot_id, types = options.types,
     wait_ms = math.floor(wait * 1000) }
-  local answer, err = asking.ask(client, { name = "events", method = "events", safe = true, effect = false,
+  local answer, err = retry.ask(client, { name = "events", method = "events", safe = true, effect = false,
     target = address, params = "\x91" .. channel.pack(channel.object(ask)) }, channel.clock() + wait + client.timeout)
   if type(answer) == "table" and type(answer.events) == "table" then
     self.address, self.tried, self.pause = address, nil, PAUSE_S
@@ -93,7 +93,7 @@ local function poll(self, address, deadline)
   return true
 end
 
--- The next event. nil, err: no event in time, the client was closed, or the node refuses.
+-- Returns the next event. Returns nil and an error if none comes in time, the client was closed, or the node refuses.
 function stream:next()
   local deadline = self.options.timeout and channel.clock() + self.options.timeout or math.huge
   while not self.queue[self.first] do
@@ -107,7 +107,7 @@ function stream:next()
       if not ok then return nil, problem end
     end
     if not self.client.closed and (not address or (self.options.node and not self.address)) then
-      self.client.waiting:wait({}, math.min(deadline, channel.clock() + self.pause))
+      self.client.waiter:wait({}, math.min(deadline, channel.clock() + self.pause))
       self.pause = math.min(self.pause * 2, PAUSE_S_MAX)
     end
   end

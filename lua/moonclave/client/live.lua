@@ -1,9 +1,9 @@
 -- The iterator of a live query, for clients, handlers and the test kit.
-local WAIT_S = 5   -- of one request: a node that has become silent is noticed after this time
-local ATTEMPTS = 3 -- in a row without an answer
+local WAIT_S = 5   -- the length of one long poll; a silent node is noticed after this time
+local ATTEMPTS = 3 -- the loop fails after this many polls in a row without an answer
 
--- poll(tag, seconds) sends one request, and returns its answer, or nil and an error. `typed` makes an error value of
--- the query's refusal. The loop ends after `timeout` seconds without a new result; nil: never.
+-- `poll(tag, seconds)` sends one request, and returns its answer, or nil and an error. `typed` makes an error value of
+-- the query's refusal. The loop ends after `timeout` seconds without a new result, or never if that is nil.
 return function(poll, null, typed, timeout)
   local tag
   return function()

@@ -1,5 +1,5 @@
--- A session: within it the cluster does each command once, however often it is sent. It is opened for the first
--- command. Each command takes the next sequence number and keeps it in all attempts.
+-- A client's session. Within it the cluster does each command once, however often the command is sent. The session is
+-- opened for the first command. Each command takes the next sequence number and keeps it in all attempts.
 local channel = require "moonclave.channel"
 local errors = require "moonclave.client.errors"
 
@@ -8,11 +8,12 @@ local RENEW_SHARE = 3 -- a session is renewed when it has not been used for a th
 local session = {}
 session.__index = session
 
--- ask(method, arguments, deadline) -> result | nil, err: sends a request, and retries until the deadline
+-- `ask(method, arguments, deadline)` sends a request with retries, and returns its result, or nil and an error.
+-- `wait(waiter, deadline)` waits until `waiter.done` is set, and returns false after the deadline.
 function session.new(ask, wait)
-  local under_way = setmetatable({}, { __mode = "k" }) -- weak, for a script that forgets a coroutine
-  local self = setmetatable({ ask = ask, wait = wait, under_way = under_way, crowd = {} }, session)
-  self.place = { __close = function(entry) self:leave(entry) end }
+  local in_flight = setmetatable({}, { __mode = "k" }) -- the keys are weak, because a script may drop a coroutine
+  local self = setmetatable({ ask = ask, wait = wait, in_flight = in_flight, blocked = {} }, session)
+  self.entry_metatable = { __close = function(entry) self:leave(entry) end }
   return self
 end
 
@@ -35,37 +36,38 @@ local function open(self, deadline)
   local opened, err = self.ask("session/open", nil, deadline)
   if not opened then return nil, err end
   self.id, self.window, self.timeout_s = opened.session, opened.window, opened.timeout_ms / 1000
-  self.next, self.least, self.used_at = 1, 1, channel.clock()
+  self.next, self.window_start, self.used_at = 1, 1, channel.clock()
   return true
 end
 
--- The oldest sequence that may still be sent again. The cluster must keep its reply and all later ones.
+-- Returns the oldest sequence that may still be sent again. The cluster must keep its reply and all later ones.
 local function oldest(self)
-  local least = self.next
-  for entry in pairs(self.under_way) do
-    if entry.session == self.id and entry.sequence < least then least = entry.sequence end
+  local sequence = self.next
+  for entry in pairs(self.in_flight) do
+    if entry.session == self.id and entry.sequence < sequence then sequence = entry.sequence end
   end
-  return least
+  return sequence
 end
 
--- Is there room for another command? `least` may be older than the oldest sequence: it is updated only when needed.
-local function has_room(self)
-  if self.next - self.least < self.window then return true end
-  self.least = oldest(self)
-  return self.next - self.least < self.window
+-- Does the session's window allow another command? `window_start` is updated only when the window seems full.
+local function window_allows(self)
+  if self.next - self.window_start < self.window then return true end
+  self.window_start = oldest(self)
+  return self.next - self.window_start < self.window
 end
 
--- The command is finished or given up. Wakes the callers that wait for room, in their order.
+-- Ends a command that is finished or given up. Wakes the callers that wait for the window, in their order.
 function session:leave(entry)
-  self.under_way[entry] = nil
-  while self.crowd[1] and self.id and has_room(self) do
-    local waiter = table.remove(self.crowd, 1)
+  self.in_flight[entry] = nil
+  while self.blocked[1] and self.id and window_allows(self) do
+    local waiter = table.remove(self.blocked, 1)
     waiter.done = true
     if waiter.wake then waiter.wake() end
   end
 end
 
--- A place in the session, to be closed by the caller: { session, sequence }. nil, err: none before the deadline.
+-- Takes the next sequence number. Returns { session, sequence }, which the caller must close; or nil and an error if
+-- there is none before the deadline.
 function session:enter(deadline)
   while true do
     local waiter = {}
@@ -75,13 +77,13 @@ function session:enter(deadline)
     elseif not self.id then
       local ok, err = open(self, deadline)
       if not ok then return nil, err end
-    elseif has_room(self) then
-      local entry = setmetatable({ session = self.id, sequence = self.next }, self.place)
+    elseif window_allows(self) then
+      local entry = setmetatable({ session = self.id, sequence = self.next }, self.entry_metatable)
       self.next, self.used_at = self.next + 1, channel.clock()
-      self.under_way[entry] = true
+      self.in_flight[entry] = true
       return entry
     else
-      table.insert(self.crowd, waiter)
+      table.insert(self.blocked, waiter)
       if not self.wait(waiter, deadline) then break end
     end
   end
@@ -90,16 +92,16 @@ function session:enter(deadline)
     "no session could be opened in time")
 end
 
--- The cluster has closed this session. The next command opens another.
+-- Records that the cluster has closed this session. The next command opens another.
 function session:expired(id)
   if self.id ~= id then return end
   self.id = nil
-  local crowd = self.crowd
-  self.crowd = {}
-  wake_all(crowd)
+  local blocked = self.blocked
+  self.blocked = {}
+  wake_all(blocked)
 end
 
--- The arguments of session/renew; nil: the session need not be renewed yet.
+-- Returns the arguments of session/renew, or nil if the session need not be renewed yet.
 function session:due()
   if not self.id or channel.clock() - self.used_at < self.timeout_s / RENEW_SHARE then return nil end
   self.used_at = channel.clock()

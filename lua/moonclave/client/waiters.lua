@@ -1,7 +1,8 @@
 -- Two ways to wait for a request: block until a socket is readable; or, within a coroutine on luv's loop, yield.
 --
--- A waiter has `wait(request, deadline)` -> done in time?, `resolve(address, deadline)` -> list of numeric addresses
--- (or nil, why), `set` for the lines' channels, and `close()`.
+-- A waiter has these members: `wait(request, deadline)` returns whether the request was done in time; `resolve(address,
+-- deadline)` returns a list of numeric addresses, or nil and the reason; `set` holds the channels of the connections;
+-- `close()` ends the waiter.
 local channel = require "moonclave.channel"
 
 local M = {}
@@ -11,9 +12,9 @@ local M = {}
 local blocking = {}
 blocking.__index = blocking
 
--- lines: address -> line
-function M.blocking(lines, set)
-  return setmetatable({ lines = lines, set = set or channel.set(), ready = {} }, blocking)
+-- `connections` is the client's map from addresses to connections.
+function M.blocking(connections, set)
+  return setmetatable({ connections = connections, set = set or channel.set(), ready = {} }, blocking)
 end
 
 function blocking:close() self.set:close() end
@@ -21,18 +22,18 @@ function blocking:close() self.set:close() end
 -- The system's resolver has no deadline.
 function blocking.resolve(_, address) return channel.resolve(address) end
 
--- Waits for the sockets, for at most so many seconds. Callers that get answers may open and close lines meanwhile, so
--- this goes through a copy of the list.
-function blocking:look(seconds)
+-- Waits for the sockets, for at most so many seconds. Callers that get answers may open and close connections
+-- meanwhile, so this goes through a copy of the list.
+function blocking:poll(seconds)
   self.set:wait(seconds)
   local ready, count = self.ready, 0
   self.ready = {}
-  for _, line in pairs(self.lines) do
+  for _, connection in pairs(self.connections) do
     count = count + 1
-    ready[count] = line
+    ready[count] = connection
   end
   for i = 1, count do
-    ready[i]:settle()
+    ready[i]:dispatch()
     ready[i] = nil
   end
   self.ready = ready
@@ -42,7 +43,7 @@ function blocking:wait(request, deadline)
   while not request.done do
     local left = deadline - channel.clock()
     if left <= 0 then return false end
-    self:look(left)
+    self:poll(left)
   end
   return true
 end
@@ -52,10 +53,10 @@ end
 local loop = {}
 loop.__index = loop
 
--- uv: the luv module. Outside a coroutine, calls block as without luv. The poll handle does not keep the loop alive
--- (the timer of a waiting call does), and its callback does not keep the client alive.
-function M.luv(lines, uv, set)
-  local self = setmetatable({ uv = uv, blocking = M.blocking(lines, set), timers = {} }, loop)
+-- `uv` is the luv module. Outside a coroutine, calls block as they do without luv. The poll handle does not keep the
+-- loop alive (the timer of a waiting call does), and its callback does not keep the client alive.
+function M.luv(connections, uv, set)
+  local self = setmetatable({ uv = uv, blocking = M.blocking(connections, set), timers = {} }, loop)
   self.slot = { __close = function(slot) -- the waiting is over
     slot.timer:stop()
     slot.request.wake, slot.request, slot.box.thread = nil, nil, nil
@@ -65,7 +66,7 @@ function M.luv(lines, uv, set)
   self.set = self.blocking.set
   self.handle = assert(uv.new_poll(self.set:fd()))
   self.handle:start("r", function()
-    if weak.blocking then weak.blocking:look(0) end
+    if weak.blocking then weak.blocking:poll(0) end
   end)
   self.handle:unref()
   return self
@@ -82,8 +83,8 @@ local function resume(thread)
   if not ok then error(debug.traceback(thread, problem), 0) end
 end
 
--- An idle timer, or a new one. luv keeps the timer's callback, which refers only to the box, so that an idle timer does
--- not keep a coroutine alive.
+-- Returns an idle timer, or a new one. luv keeps the timer's callback. That refers only to `box`, so that an idle timer
+-- does not keep a coroutine alive.
 local function take_timer(self)
   local idle = self.timers[#self.timers]
   if idle then
@@ -113,17 +114,17 @@ function loop:wait(request, deadline)
 end
 
 local function numbers_of(found, port)
-  local places = {}
+  local resolved = {}
   for i, one in ipairs(found) do
-    places[i] = (one.family == "inet6" and "[%s]:%d" or "%s:%d"):format(one.addr, port)
+    resolved[i] = (one.family == "inet6" and "[%s]:%d" or "%s:%d"):format(one.addr, port)
   end
-  return places
+  return resolved
 end
 
 -- Resolves names on luv's threads.
 function loop:resolve(address, deadline)
-  local places, why, host, port = channel.resolve(address, true)
-  if places or why then return places, why end
+  local resolved, why, host, port = channel.resolve(address, true)
+  if resolved or why then return resolved, why end
   if not coroutine.isyieldable() then return self.blocking:resolve(address) end
   local asked = {}
   local begun, problem = self.uv.getaddrinfo(host, nil, { socktype = "stream" }, function(err, found)

@@ -13,7 +13,7 @@ local function key_of(value) return value == nil and NOTHING or value end
 
 local function add(counts, key, n) counts[key] = (counts[key] or 0) + n end
 
--- What an operation must find, and what it must not find. Both are nil if its outcome is unknown.
+-- Returns what an operation must find, and what it must not find. Both are nil if its outcome is unknown.
 local function expectation(op)
   if op.unknown or op.kind == "write" or op.kind == "append" then return nil, nil end
   if op.kind == "read" then return key_of(op.result) end
@@ -25,14 +25,15 @@ local function expectation(op)
   return nil, NOTHING
 end
 
--- All prefixes of a text, ending with the text itself.
+-- Returns all prefixes of a text, ending with the text itself.
 local function beginnings(text)
   local list = {}
   for length = #text > LONG and #text or 0, #text do list[#list + 1] = text:sub(1, length) end
   return list
 end
 
--- op -> the values that it may leave. For appends, only values that another operation finds or misses are known.
+-- Maps each operation to the values that it may leave. For appends, only values that another operation finds or misses
+-- are known.
 local function makers_of(ops, expected)
   local makes, appends, lengths = {}, {}, {}
   for _, op in ipairs(ops) do
@@ -107,7 +108,7 @@ function M.new(completed, unknown)
     for _, value in ipairs(makes[op]) do add(makers, value, n) end
   end
 
-  ---The value; or UNSEEN if no later operation can tell it from others, not even after appends.
+  ---Returns the value; or UNSEEN if no later operation can tell it from others, not even after appends.
   function self.settle(value)
     if value == nil or value == UNSEEN or has_long then return value end
     return ((wanted[value] or 0) > 0 or guessed_begins[value]) and value or UNSEEN

@@ -41,7 +41,7 @@ local M = {}
 ---@field consistency? string       of a query; "stale" ones need not be linearizable, and are only checked by `index`
 ---@field client? any
 
-local SECOND_LOOK = 200000 -- steps of the search after a wrong order of indexes
+local FALLBACK_STEPS = 200000 -- steps of the search after a wrong order of indexes
 local LISTED = 8          -- operations shown before the one that does not fit
 
 local function describe(model, op)
@@ -53,9 +53,9 @@ local function describe(model, op)
   end
   local answer = op.unknown and "unknown" or op.error ~= nil and "error " .. values.show(op.error, 60)
     or values.show(op.result, 60)
-  local place = op.index and op.index > 0 and (", index %d"):format(op.index) or ""
+  local index_text = op.index and op.index > 0 and (", index %d"):format(op.index) or ""
   return ("%s -> %s  (client %s, %s to %s%s)"):format(text, answer, tostring(op.client or "?"), tostring(op.invoked),
-    op.unknown and "" or tostring(op.returned), place)
+    op.unknown and "" or tostring(op.returned), index_text)
 end
 
 local function first_state(model)
@@ -79,7 +79,8 @@ local function step(model, state, op)
   return outcome_of(model, state, op, pcall(model.step, state, op))
 end
 
--- A copy with its outcome; nil if the operation says nothing: certainly not done, or a query without an answer.
+-- Returns a copy with its outcome, or nil if the operation says nothing: it was certainly not done, or is a query
+-- without an answer.
 local function normal(op)
   local outcome, kind = searches.outcome(op), op.kind or "command"
   if kind ~= "command" and kind ~= "query" then error("an operation is a command or a query: " .. tostring(kind), 0) end
@@ -91,7 +92,8 @@ local function normal(op)
   return copy
 end
 
--- The keys in the order of their first operation, and key -> operations; a single key if the model has no partition.
+-- Returns the keys in the order of their first operation, and the operations of each key. There is a single key if the
+-- model has no partition.
 local function partition(history, model)
   local keys, by_key = {}, {}
   for _, op in ipairs(history) do
@@ -120,7 +122,7 @@ end
 
 -- ---- in the order of the indexes ----
 
--- Commands before the queries that saw their state; queries of one state as they were asked.
+-- Sorts commands before the queries that saw their state, and the queries of one state as they were asked.
 local function by_index(a, b)
   if a.index ~= b.index then return a.index < b.index end
   if a.kind ~= b.kind then return a.kind == "command" end
@@ -129,7 +131,8 @@ local function by_index(a, b)
   return a.order < b.order
 end
 
--- The operations in the order of their indexes; nil if one has none. Unknown ones without an index did not happen.
+-- Returns the operations in the order of their indexes, or nil if one has no index. Unknown ones without an index did
+-- not happen.
 local function named_order(ops)
   local list = {}
   for i, op in ipairs(ops) do
@@ -166,7 +169,8 @@ local function explain_order(model, key, list, at, state)
   return table.concat(lines, "\n")
 end
 
--- true; false, explanation, operation; nil: there is no order of indexes, or it contradicts real time.
+-- Returns true; or false, an explanation and the operation. Returns nil if there is no order of indexes, or if that
+-- order contradicts real time.
 local function in_order(model, key, ops)
   local list = named_order(ops)
   if not list or not keeps_real_time(list) then return nil end
@@ -187,8 +191,8 @@ end
 
 -- ---- in any order ----
 
--- A function that says whether a configuration was tried before, and notes it: by text, or by the model's hash and
--- equal.
+-- Returns a function that says whether a configuration was tried before, and records it: by its text, or by the model's
+-- `hash` and `equal`.
 local function memory(model)
   local seen = {}
   local equal = model.equal or values.equal
@@ -210,7 +214,7 @@ local function memory(model)
   end
 end
 
--- number of an unknown operation -> number of an older equal one, which is tried first.
+-- Maps the number of an unknown operation to the number of an older equal one, which is tried first.
 local function elder_twins(unknown)
   local last, elder = {}, {}
   for i, op in ipairs(unknown) do
@@ -220,7 +224,7 @@ local function elder_twins(unknown)
   return elder
 end
 
--- true; false, explanation; nil, text: it took too long.
+-- Returns true; or false and an explanation; or nil and a text if the search took too long.
 local function search(model, key, completed, unknown, steps_max)
   local equal = model.equal or values.equal
   local found, best = searches.run(completed, unknown, {
@@ -254,7 +258,7 @@ end
 local FIELDS = { init = "function", step = "function", partition = "function", equal = "function", hash = "function",
   describe = "function" }
 
----What is wrong with a model, as text; nil: nothing.
+---Says what is wrong with a model, or returns nil if it is valid.
 ---@param model any
 ---@return string?
 function M.objection(model)
@@ -286,7 +290,7 @@ function M.check(history, model, options)
     local answer, text, misfit = in_order(model, key, by_key[key])
     if not answer then
       -- If the order of the indexes is wrong, another one is unlikely, so the search for it is short.
-      local effort = answer == false and math.min(steps_max, SECOND_LOOK) or steps_max
+      local effort = answer == false and math.min(steps_max, FALLBACK_STEPS) or steps_max
       local found, explanation = search_all(model, key, by_key[key], effort)
       if not found then
         -- The first explanation is better: it follows the order of the indexes.

@@ -62,7 +62,7 @@ function M.run(completed, unknown, rules, steps_max)
     state, at, guess = after, head.next, 0
   end
 
-  -- Takes back choices until there is another one to make. false: there is none.
+  -- Takes back choices until there is another one to make. Returns false if there is none.
   local function back()
     remember()
     while #stack > 0 do
@@ -119,7 +119,7 @@ function M.run(completed, unknown, rules, steps_max)
   return true
 end
 
----The lines that explain why no order was found.
+---Returns the lines that explain why no order was found.
 ---@param heading string  names the key: "key a: "
 ---@param best table      of `run`
 ---@param state string    as in "the value is 1"
@@ -134,7 +134,7 @@ function M.explain(heading, best, state, describe)
   return lines
 end
 
----The outcome of an operation; raises if the operation is not valid.
+---Returns the outcome of an operation. Raises if the operation is not valid.
 ---@param op { invoked: number, returned?: number, outcome?: string }
 ---@return "ok"|"failed"|"unknown"
 function M.outcome(op)

@@ -48,13 +48,13 @@ function M.take(node)
   unlink(node.finish)
 end
 
----Puts them back. Operations must be put back in the reverse order of taking.
+---Puts an operation's beginning and end back into the list. Operations must be put back in the reverse order of taking.
 function M.put_back(node)
   relink(node.finish)
   relink(node)
 end
 
----A set of numbers 1..n that can be written as text. Full words at the beginning are only counted.
+---Returns a set of numbers 1..n that can be written as text. Full words at the beginning are only counted.
 ---@param n integer
 function M.set(n)
   local words, full = {}, (1 << WORD_BITS) - 1

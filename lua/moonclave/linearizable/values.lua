@@ -6,7 +6,7 @@ local KINDS = { ["nil"] = true, boolean = true, number = true, string = true, ta
 -- The only userdata in plain data is null.
 local function kind_of(value) return type(value) == "userdata" and "null" or type(value) end
 
--- Booleans, then numbers, then strings.
+-- Sorts booleans first, then numbers, then strings.
 local function before(a, b)
   local kind, other = type(a), type(b)
   if kind ~= other then return kind < other end
@@ -14,7 +14,7 @@ local function before(a, b)
   return a < b
 end
 
----The table's keys, sorted.
+---Returns the table's keys, sorted.
 ---@param t table
 function M.keys(t)
   local keys = {}
@@ -23,7 +23,7 @@ function M.keys(t)
   return keys
 end
 
----A deep copy.
+---Returns a deep copy.
 function M.copy(value)
   if type(value) ~= "table" then return value end
   local copy = {}
@@ -31,7 +31,7 @@ function M.copy(value)
   return copy
 end
 
----Deeply equal? 1 and 1.0 are, as in Lua.
+---Are two values deeply equal? 1 and 1.0 are, as in Lua.
 function M.equal(a, b)
   if a == b then return true end
   if type(a) ~= "table" or type(b) ~= "table" then return false end
@@ -62,7 +62,7 @@ local function write(value, out, depth)
   out[#out + 1] = "}"
 end
 
----A text that is the same only for equal values. Raises if the value is not plain data.
+---Returns a text that is the same only for equal values. Raises if the value is not plain data.
 function M.text(value)
   if type(value) == "string" then return #value .. ":" .. value end
   local out = {}
@@ -99,7 +99,7 @@ local function show(value, left)
   return "{" .. table.concat(parts, ", ") .. "}"
 end
 
----A value as a Lua literal, shortened to about `length` characters (default 80).
+---Returns a value as a Lua literal, shortened to about `length` characters (default 80).
 ---@param value any
 ---@param length? integer
 function M.show(value, length) return show(value, length or 80) end

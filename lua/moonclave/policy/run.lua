@@ -1,6 +1,6 @@
 -- Runs an app's policy: checks what policy.lua returns, and turns a view into a list of actions. The policy VM
--- (src/script/policy.c) loads this before any file of the app. place(f) says where a function is defined.
-local place = ...
+-- (src/script/policy.c) loads this before any file of the app. defined_at(f) says where a function is defined.
+local defined_at = ...
 local error, ipairs, pairs, tostring, type = error, ipairs, pairs, tostring, type
 local FUNCTIONS = { admit = true, promote = true, demote = true, evict = true, prefer_leader = true }
 local NAMES = "admit, promote, demote, evict and prefer_leader"
@@ -10,7 +10,7 @@ local function fail(format, ...) error(format:format(...), 0) end
 
 -- ---- loading ----
 
--- For a field that is not a function: the first line that has its name.
+-- Returns the first line that has the name, for a field that is not a function.
 local function line_of(source, name)
   local _, lines = source:sub(1, (source:find(name, 1, true) or 1) - 1):gsub("\n", "")
   return "policy.lua:" .. lines + 1
@@ -23,7 +23,7 @@ local function check(own, source)
   end
   for name, value in pairs(own) do
     local is_function = type(value) == "function"
-    local at = is_function and place(value) or line_of(source, tostring(name))
+    local at = is_function and defined_at(value) or line_of(source, tostring(name))
     if not FUNCTIONS[name] then fail("%s: a policy has no `%s`: it has %s", at, tostring(name), NAMES) end
     if not is_function then fail("%s: `%s` must be a function, it is a %s", at, name, type(value)) end
   end
@@ -39,7 +39,7 @@ end
 
 local function add_zone(server) server.zone = server.labels and server.labels.zone end
 
--- view.voters and view.learners: the same servers again, by role.
+-- Adds view.voters and view.learners, which list the servers by role.
 local function open(view)
   if type(view) ~= "table" or type(view.servers) ~= "table" then fail "the view has no servers" end
   view.voters, view.learners = {}, {}
@@ -52,7 +52,7 @@ end
 
 local function refuse(name, expected, got)
   local shown = type(got) == "string" and '"' .. got .. '"' or got == nil and "nil" or "a " .. type(got)
-  fail("%s: %s must return %s; it returned %s", place(policy[name]) or "policy.lua", name, expected, shown)
+  fail("%s: %s must return %s; it returned %s", defined_at(policy[name]) or "policy.lua", name, expected, shown)
 end
 
 local function admit(view)

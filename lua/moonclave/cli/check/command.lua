@@ -22,7 +22,7 @@ end
 
 -- ---- the parts ----
 
--- A state machine that requires the app and lists the fields of the table that fsm.lua returns.
+-- This state machine requires the app and lists the fields of the table that fsm.lua returns.
 local FIELDS = [[
 local app = require "the app"
 return { commands = {}, queries = { fields = function()
@@ -53,7 +53,7 @@ local function check_fields(files, findings)
   end
 end
 
--- Adds the sandbox's refusal of a change outside the state, once for each line. false: the error is another one.
+-- Adds the sandbox's refusal of a change outside the state, once for each line. Returns false for any other error.
 local function kept_outside(text, findings)
   if not text:find " outside the state" then return false end
   local finding = finding_of("fsm.lua", "kept outside", text)
@@ -146,7 +146,7 @@ end
 
 -- ---- the report ----
 
-local function place(path, one)
+local function position(path, one)
   local is_file = path:match "%.lua$" or not one.file:match "%.lua$"
   local file = is_file and one.file == "fsm.lua" and path or path:gsub("/+$", "") .. "/" .. one.file
   if one.file:sub(1, #path) == path then file = one.file end
@@ -165,7 +165,7 @@ local function report(path, options, findings, files, entries)
     print(core.json(core.object { files = count, entries = entries, findings = list }))
   else
     for _, one in ipairs(findings) do
-      print(("%s: %s%s [%s]"):format(place(path, one), one.note and "note: " or "", one.text, one.rule))
+      print(("%s: %s%s [%s]"):format(position(path, one), one.note and "note: " or "", one.text, one.rule))
     end
     local applied = entries > 0 and ("; %d entries applied alike by three machines"):format(entries) or ""
     for _, one in ipairs(findings) do

@@ -14,7 +14,7 @@ local M = {}
 
 local ESCAPED = { n = "\n", t = "\t", r = "\r", a = "\a", b = "\b", f = "\f", v = "\v" }
 
--- The value of a short string. Numeric escapes stay as they are: no rule needs them.
+-- Returns the value of a short string. Numeric escapes stay as they are: no rule needs them.
 local function unescape(text)
   return (text:gsub("\\(.)", function(letter) return ESCAPED[letter] or letter end))
 end
@@ -26,7 +26,7 @@ local function long_bracket(text, at)
   return last or #text, #level + 2
 end
 
--- A list of { type, text, line }; and the comments by line.
+-- Returns the tokens as a list of { type, text, line }, and the comments by line.
 local function tokens_of(text)
   local list, comments, at, line = {}, {}, 1, 1
   local function add(kind, last, value)
@@ -76,7 +76,7 @@ end
 -- ---- the grammar ----
 
 local UNARY = { ["not"] = true, ["#"] = true, ["-"] = true, ["~"] = true }
--- left and right priorities, as in the manual
+-- The left and right priorities of the operators, as in Lua's manual.
 local BINARY = { ["+"] = { 10, 10 }, ["-"] = { 10, 10 }, ["*"] = { 11, 11 }, ["/"] = { 11, 11 }, ["//"] = { 11, 11 },
   ["%"] = { 11, 11 }, ["^"] = { 14, 13 }, [".."] = { 9, 8 }, ["<<"] = { 7, 7 }, [">>"] = { 7, 7 }, ["&"] = { 6, 6 },
   ["~"] = { 5, 5 }, ["|"] = { 4, 4 }, ["=="] = { 3, 3 }, ["~="] = { 3, 3 }, ["<"] = { 3, 3 }, [">"] = { 3, 3 },
@@ -139,7 +139,7 @@ local function name_expression(self, token)
   return node
 end
 
--- A function's parameters and body, after `function` and its name.
+-- Reads a function's parameters and body, after `function` and its name.
 local function body(self, line, name, is_method)
   local scope = { parent = self.scope, line = line, name = name, parameters = {} }
   local node = { kind = "function", line = line, scope = scope }
@@ -163,7 +163,7 @@ local function body(self, line, name, is_method)
   return node
 end
 
--- { ... }: functions in fields are named after their key.
+-- Reads a table constructor. Functions in its fields are named after their key.
 local function constructor(self)
   local node = { kind = "table", line = take(self, "{").line, items = {} }
   while peek(self) ~= "}" do
@@ -271,7 +271,7 @@ function expression(self, limit)
   while BINARY[operator.type] and BINARY[operator.type][1] > limit do
     take(self)
     local right = expression(self, BINARY[operator.type][2])
-    -- `a or {}` may be either
+    -- The value of `a or {}` may be either operand.
     node = { kind = "other", line = token.line, left = node, right = right, operator = operator.type }
     operator = self.tokens[self.at]
   end
@@ -349,7 +349,7 @@ statement["for"] = function(self)
   take(self, "end")
 end
 
--- function a.b:c()
+-- Reads a statement like `function a.b:c()`.
 statement["function"] = function(self)
   local line = take(self).line
   local node = name_expression(self, take(self, "name"))
@@ -414,7 +414,7 @@ statement["::"] = function(self)
   take(self, "::")
 end
 
--- A call, or an assignment. Names on the left are read first: a listener hears them as names, then as assigned.
+-- Reads a call or an assignment. Names on the left are read first, so a listener gets them as names, then as assigned.
 local function expression_statement(self)
   local targets = { suffixed(self) }
   while accept(self, ",") do targets[#targets + 1] = suffixed(self) end
@@ -448,10 +448,10 @@ function M.read(text, listener)
   return comments
 end
 
----The function that is being read now, while the listener is called.
+---Returns the function that is being read now, while the listener is called.
 function M.scope(listener) return listener.reader.scope end
 
----The conditions of `if` whose outcome is known at the place that is being read now.
+---Returns the conditions of `if` whose outcome is known in the code that is being read now.
 ---@return table<table, boolean>
 function M.facts(listener)
   local facts, block = {}, listener.reader.block

@@ -8,11 +8,11 @@ local values = require "moonclave.linearizable.values"
 
 local M = {}
 
-local RESTORE_EVERY, RESTORE_MOST = 3, 20 -- entries between two restores: a random number in this range
+local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20 -- the range of the random number of entries between two restores
 local PAUSE_EVERY, PAUSE_MS = 100, 86400000 -- a day passes now and then, so that distant timers run too
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
--- A machine that has loaded the app and created its first state.
+-- Returns a machine that has loaded the app and created its first state.
 local function loaded(app)
   local machine = fsm.new()
   local code, text = machine:load(app.bundle, {}, INIT)
@@ -20,7 +20,7 @@ local function loaded(app)
   return machine
 end
 
--- A copy of a machine, restored from its snapshot.
+-- Returns a copy of a machine, restored from its snapshot.
 local function restored(app, machine, last)
   local hash, parts, more = machine:snapshot_begin(), {}, true
   while more do parts[#parts + 1], more = machine:snapshot_step(100000) end
@@ -47,7 +47,7 @@ local function outcome(one)
   return ("%s (%s)"):format(one.code, tostring(message))
 end
 
--- How two outcomes of an entry differ; nil: they do not.
+-- Says how two outcomes of an entry differ, or returns nil if they are equal.
 local function difference(a, b)
   if a.code ~= b.code or a.bytes ~= b.bytes then
     return ("it answers %s, but %s"):format(outcome(a), outcome(b))
@@ -89,7 +89,7 @@ function M.run(app, entries, seed, results)
   if #list.command == 0 then return nil, failures, tally end
   local random = randoms.new(seed)
   local plain, asked, moved = loaded(app), loaded(app), loaded(app)
-  local restore_at = RESTORE_EVERY
+  local restore_at = RESTORE_EVERY_MIN
   for index = 2, entries + 1 do
     local chosen = random:weighted(list.command)
     local command = { name = chosen.name, arguments = chosen.draw(random) }
@@ -119,7 +119,7 @@ function M.run(app, entries, seed, results)
     end
     if index >= restore_at then
       moved = restored(app, moved, entry)
-      restore_at = index + random(RESTORE_EVERY, RESTORE_MOST)
+      restore_at = index + random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)
     end
   end
   if plain:encode() ~= asked:encode() or plain:encode() ~= moved:encode() then

@@ -19,7 +19,7 @@ local NOUNS = { at = true, count = true, key = true, range = true, rank = true }
 
 -- ---- expressions ----
 
--- The name at the beginning: `a` of a.b[c].d
+-- Returns the name at the beginning of an expression: `a` of a.b[c].d
 local function root_of(node)
   while node and (node.kind == "index" or (node.kind == "call" and node.method)) do node = node.base or node.target end
   return node and node.kind == "name" and node or nil
@@ -51,7 +51,7 @@ local function is_of_state(variable, depth)
   return is_of_state(root.variable, (depth or 0) + 1)
 end
 
--- The variable that a local's value comes from, by name, field or loop: `cache` of `local item = cache[key]`.
+-- Returns the variable that a local's value comes from, by name, field or loop: `cache` of `local item = cache[key]`.
 local function origin_of(variable)
   for _ = 1, 20 do
     local value = variable.value
@@ -82,7 +82,7 @@ local function is_module_level(self, variable)
 end
 
 function listener.enter(_, scope)
-  -- commands, migrate: function(state, ...)
+  -- The first parameter of commands and of migrate is the state.
   local name = scope.name or ""
   local first = scope.parameters[1]
   if first and (first.name == "state" or name:find "^[%w_.]*commands%." or name:find "^[%w_.]*queries%.") then
@@ -209,7 +209,7 @@ local function check_globals(self, sandbox)
     end
   end
   for _, one in ipairs(self.globals) do
-    -- a library's member, if the library is there at all
+    -- A library's member is checked only if the library exists.
     local name = one.node.name
     local problem = not written[name] and (sandbox(name) or not written[one.path] and sandbox(one.path))
     if problem then find(self, one.node.line, "not there", "%s", problem) end
@@ -267,7 +267,7 @@ function M.check_api(file, text, shared)
   return tidy(self.findings, comments)
 end
 
----The app's files that `require` names in a text.
+---Returns the app's files that `require` names in a text.
 ---@param text string
 ---@return string[]
 function M.requires(text)

@@ -18,7 +18,7 @@ local function ask(_, path)
 end
 return { commands = {}, queries = { ask = ask } }]]
 
--- A function that says what is wrong with a global or its member; nil: it exists.
+-- Returns a function that says what is wrong with a global or its member, or returns nil if that exists.
 local function sandbox()
   local machine = fsm.new()
   local code, text = machine:load(fsm.bundle { ["fsm.lua"] = PROBE }, {}, { index = 1, term = 1 })
@@ -27,9 +27,9 @@ local function sandbox()
   return function(path)
     if answers[path] == nil then
       local _, answer = machine:query("ask", path)
-      local said = answer.problem and tostring(answer.problem):gsub("^.-:%d+: ", "")
-      if not said and not answer.is_there then said = path .. " does not exist in a state machine" end
-      answers[path] = said or false
+      local problem_text = answer.problem and tostring(answer.problem):gsub("^.-:%d+: ", "")
+      if not problem_text and not answer.is_there then problem_text = path .. " does not exist in a state machine" end
+      answers[path] = problem_text or false
     end
     return answers[path] or nil
   end
@@ -37,7 +37,7 @@ end
 
 -- ---- the files ----
 
--- A file and everything that it requires, directly or not.
+-- Collects a file and everything that it requires, directly or not.
 local function reached(files, first)
   local set, rest = {}, { first }
   while #rest > 0 do
@@ -60,7 +60,7 @@ function M.finding_of(file, rule, text)
   return { file = at or file, line = math.tointeger(line) or 0, rule = rule, text = what or tostring(text) }
 end
 
--- files: contents by path. Adds to the findings. false: a file does not compile.
+-- Adds the findings in `files`, which maps paths to contents. Returns false if a file does not compile.
 function M.check(files, findings)
   local ask, of_fsm, of_api, compiles = sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
   local shared = {} -- api.globals, which the other files need first
@@ -79,15 +79,15 @@ function M.check(files, findings)
   return compiles
 end
 
----"fsm.lua:3: what is wrong [rule]" for each finding.
+---Returns a line like "fsm.lua:3: what is wrong [rule]" for each finding.
 ---@param files table<string, string>
 ---@return string[]
 function M.lines(files)
   local findings, lines = {}, {}
   M.check(files, findings)
   for i, one in ipairs(findings) do
-    local place = one.line > 0 and ("%s:%d"):format(one.file, one.line) or one.file
-    lines[i] = ("%s: %s [%s]"):format(place, one.text:gsub("\n", " "), one.rule)
+    local position = one.line > 0 and ("%s:%d"):format(one.file, one.line) or one.file
+    lines[i] = ("%s: %s [%s]"):format(position, one.text:gsub("\n", " "), one.rule)
   end
   return lines
 end

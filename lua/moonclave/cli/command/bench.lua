@@ -3,12 +3,12 @@ local engine = require "moonclave.load"
 local errors = require "moonclave.client.errors"
 local flags = require "moonclave.cli.shell.flags"
 local printer = require "moonclave.cli.printer"
-local proof = require "moonclave.client.credentials"
+local credentials = require "moonclave.client.credentials"
 local tty = require "moonclave.tty"
 
 local CONNECT_S = 5
-local FILL_S = 10  -- without any progress
-local DRAIN_S = 8  -- longer than a node lets a request wait
+local FILL_S = 10  -- writing the keys fails after this long without progress
+local DRAIN_S = 8  -- the wait for the last answers, which is longer than a node lets a request wait
 local SHOW_S, BAR = 0.2, 20
 local PERIOD = 65536 -- the random digits of a value repeat after this many bytes, so that it does not compress well
 
@@ -35,7 +35,7 @@ local function value_of(size)
   return text:rep(size // #text + 1):sub(1, size)
 end
 
--- The put and get requests of examples/kv, as bytes.
+-- Returns the put and get requests of examples/kv, as bytes.
 local function requests(options)
   local key, value = engine.KEY, value_of(options.size)
   if options.http then
@@ -174,11 +174,11 @@ for processor time: --json shows how much it used.
   run = function(options)
     options.addr = options.addr or options.http and "127.0.0.1:9091" or "127.0.0.1:5001"
     options.servers = servers_of(options.addr)
-    local token, why = proof.get()
+    local token, why = credentials.get()
     if why then flags.usage("%s", why) end
-    if options.http and token and not proof.token then -- HTTP is not encrypted: send no more than this run needs
+    if options.http and token and not credentials.token then -- HTTP is not encrypted: send no more than this run needs
       local until_s = os.time() + options.warmup + options.seconds + 600
-      token = require "moonclave.secret".token(proof.secret_file, "write", "bench", until_s)
+      token = require "moonclave.secret".token(credentials.secret_file, "write", "bench", until_s)
     end
     options.token = token
     options.put, options.get = requests(options)

@@ -8,7 +8,7 @@ local SOURCES = {
   cluster = "set when the cluster was created", changed = "changed while running, until it is restarted",
 }
 
--- A setting's value in its largest exact unit; a plain number if this program does not know the setting.
+-- Formats a setting's value in its largest exact unit, or as a plain number if this program does not know the setting.
 local function shown(name, value) return value and (program.format(name, value) or tostring(value)) end
 
 -- ---- the table ----

@@ -17,14 +17,14 @@ local PAUSE_S = 0.2
 
 -- ---- what the cluster runs ----
 
--- An app that did not load can be deployed again.
+-- Is `hash` that of the new version? An app that did not load never counts as the same, so it can be deployed again.
 local function is_same(found, hash)
   found.report.replaces = hash
   found.report.same = hash == found.report.hash and (found.status.app.error or "") == ""
   return found.report.same
 end
 
-local function look(options, cluster)
+local function begin_report(options, cluster)
   local contents, hash = fsm.files(options.bundle)
   local report = { app = options[1], deployed = false, hash = ("%016x"):format(hash), problems = {}, warnings = {} }
   local found = { report = report, bundle = options.bundle, contents = contents, status = cluster:ask_leader "status" }
@@ -36,14 +36,14 @@ end
 
 -- ---- what would change ----
 
-local function look_at_source(found)
+local function check_source(found)
   local fine, lines = pcall(source.lines, found.contents)
   if not fine then lines = { "the source cannot be checked: " .. tostring(lines) } end
   table.move(lines, 1, #lines, #found.report.warnings + 1, found.report.warnings)
 end
 
--- Adds to `list` why api.lua and policy.lua do not load. `names`: of the new version's commands and queries.
-local function look_at_scripts(found, cluster, config, names, list)
+-- Adds to `list` why api.lua and policy.lua do not load. `names` are those of the new version's commands and queries.
+local function check_scripts(found, cluster, config, names, list)
   local function packed(method) return function() return channel.pack(cluster:call(method)) end end
   local function log(line)
     if line:find "^api%.lua: nothing reads" then table.insert(found.report.warnings, line) end
@@ -66,23 +66,23 @@ local function dry_run(options, cluster, found)
   found.trial = trials.run(reader, about, found.bundle, log)
   reports.complete(found)
   if not found.trial.refused then
-    look_at_scripts(found, cluster, found.app.config, found.trial.after, found.report.problems)
+    check_scripts(found, cluster, found.app.config, found.trial.after, found.report.problems)
   end
-  look_at_source(found)
+  check_source(found)
 end
 
--- The check without the state, and so without the cluster's budgets and config: problems are only shown, except that
--- fsm.lua must load.
-local function look_at_files(cluster, found)
+-- Checks the app without the state, and so without the cluster's budgets and config. Problems are only shown, except
+-- that fsm.lua must load.
+local function check_without_state(cluster, found)
   local machine = fsm.new()
   local code, text = machine:restore_begin(found.bundle)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
-  look_at_scripts(found, cluster, {}, machine:names(), found.report.warnings)
-  look_at_source(found)
+  check_scripts(found, cluster, {}, machine:names(), found.report.warnings)
+  check_source(found)
 end
 
 -- Shows what was found; raises if the app must not be sent.
-local function judge(options, found)
+local function review(options, found)
   local report, trial = found.report, found.trial
   local refused, problem = report.refused, not options.force and report.problems[1]
   local broken = not refused and not options.force and trial and trials.broken(trial)
@@ -104,9 +104,9 @@ end
 
 -- ---- to the cluster ----
 
--- Errors after which a retry may succeed; retries are harmless. true: the deploy may have been done.
-local PASSES = { timeout = true, commit_unknown = true, unavailable = false, not_leader = false, shutting_down = false,
-  overloaded = false, disk_full = false }
+-- A retry may succeed after these errors, and is harmless. The value is true if the deploy may have been done.
+local RETRYABLE = { timeout = true, commit_unknown = true, unavailable = false, not_leader = false,
+  shutting_down = false, overloaded = false, disk_full = false }
 
 -- Raises why the app was not deployed, as far as that is known.
 local function explain(found, err, unsure)
@@ -123,7 +123,7 @@ local function explain(found, err, unsure)
 end
 
 -- Sends the app directly to the leader, so that a crash of the leader is noticed at once.
-local function give(options, cluster, found)
+local function send(options, cluster, found)
   local body = { bundle = found.bundle, replaces = found.report.replaces }
   local deadline, unsure = channel.clock() + (options.timeout or 60), false
   while true do
@@ -131,14 +131,14 @@ local function give(options, cluster, found)
     local answer, err = cluster.client:admin("deploy", body,
       { address = address, timeout = math.max(deadline - channel.clock(), 0.1) })
     if answer then return answer end
-    unsure = unsure or PASSES[err.code]
-    if PASSES[err.code] == nil or channel.clock() + PAUSE_S >= deadline then explain(found, err, unsure) end
+    unsure = unsure or RETRYABLE[err.code]
+    if RETRYABLE[err.code] == nil or channel.clock() + PAUSE_S >= deadline then explain(found, err, unsure) end
     cluster.sleep(PAUSE_S)
   end
 end
 
--- answer.from: nil if an earlier attempt had done it.
-local function say(found, answer)
+-- Completes the report after the deploy. `answer.from` is nil if an earlier attempt had done it.
+local function describe_result(found, answer)
   local report = found.report
   report.deployed, report.index = true, answer.index
   if answer.from then report.version = { from = answer.from, to = answer.to } end
@@ -197,16 +197,16 @@ timeout you can safely repeat the command: nothing is done twice.
     if code ~= "ok" then fail(code, "%s", text) end
   end,
   run = function(options, cluster)
-    local found = look(options, cluster)
-    if not found.report.same and options.no_dry_run then look_at_files(cluster, found) end
+    local found = begin_report(options, cluster)
+    if not found.report.same and options.no_dry_run then check_without_state(cluster, found) end
     if not found.report.same and not options.no_dry_run then dry_run(options, cluster, found) end
     if found.report.same then
       local since = "the cluster runs this app already (app %s, since index %d): there is nothing to do"
       return found.report, since:format(found.report.hash, found.status.app.version)
     end
-    judge(options, found)
+    review(options, found)
     if options.dry_run then return found.report, "dry run: nothing was sent" end
     if not options.yes then cluster:confirm "it changes the app of the whole cluster" end
-    return say(found, give(options, cluster, found))
+    return describe_result(found, send(options, cluster, found))
   end,
 }

@@ -36,14 +36,14 @@ function dev:welcome()
   self.opened = true
 end
 
--- Runs a new cluster. Returns the exit code; nil: the user wants a fresh state.
+-- Runs a new cluster. Returns the exit code, or nil if the user wants a fresh state.
 function dev:run_cluster()
   local folder <close> = setup.make_folder()
-  local reload, show, addresses, held, afresh = self.reload, self.show, {}, {}, false
+  local reload, show, addresses, held, restart_wanted = self.reload, self.show, {}, {}, false
   local plan = { nodes = setup.plan_nodes(self.options, folder.path, self.ports, self.http_ports), stop_s = 10 }
   for i, node in ipairs(plan.nodes) do addresses[i] = node.address end
   reload.running, reload.refused = fsm.bundle(self.options[1]), false
-  reload.saved = nil -- so that this version is checked, too
+  reload.saved = nil -- makes the reloader check this version, too
   function plan.ready() self:welcome() end
   function plan.print(_, node, line)
     if reload.deploying then -- it is not yet known which version the line is about
@@ -56,13 +56,13 @@ function dev:run_cluster()
     reload:listen()
     while held[1] and not reload.deploying do plan:print(table.unpack(table.remove(held, 1))) end
     if reload:is_saved() then reload:start(table.concat(addresses, ",")) end
-    afresh = tty.isatty(0) and tty.keys(0, 256) == "r\n" and self:loads()
-    if afresh or show.closed then plan:stop() end
+    restart_wanted = tty.isatty(0) and tty.keys(0, 256) == "r\n" and self:loads()
+    if restart_wanted or show.closed then plan:stop() end
   end
   show:say("starting", ("%s on %d node%s"):format(self.options[1], #addresses, addresses[2] and "s" or ""))
   local status = children.run(plan)
   reload:cancel()
-  if plan.asked or not afresh then return status end
+  if plan.signal or not restart_wanted then return status end
 end
 
 return {
@@ -86,7 +86,7 @@ commands, queries, timers, handlers and tasks. If the new version does not load,
     flags.check_settings(options.settings)
     local bundle, code, problem = fsm.bundle(options[1])
     if not bundle then cluster.fail(code, "%s", problem) end
-    options.log_level = "debug" -- has the failures of commands and queries
+    options.log_level = "debug" -- this level logs the failures of commands and queries
     local show = shows.new(options[1], io.stdout)
     local self = setmetatable({ options = options, show = show, reload = reloads.new(options[1], show) }, dev)
     while not (self.reload:is_saved() and self:loads()) do

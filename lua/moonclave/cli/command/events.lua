@@ -3,9 +3,9 @@ local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 
 local WAIT_S, AGAIN_S = 20, 1
-local PASSES = { unavailable = true, timeout = true, overloaded = true } -- errors after which a retry may succeed
+local RETRYABLE = { unavailable = true, timeout = true, overloaded = true } -- a retry may succeed after these errors
 
--- 2026-11-26T05:20:11.123Z n1 leader leader=n2 role=follower term=4
+-- Formats an event, as in "2026-11-26T05:20:11.123Z n1 leader leader=n2 role=follower term=4".
 local function line(event)
   local ms = event.time_ms or 0
   local parts = { os.date("!%Y-%m-%dT%H:%M:%S", ms // 1000) .. (".%03dZ"):format(ms % 1000), event.node, event.type }
@@ -16,13 +16,13 @@ local function line(event)
   return table.concat(parts, " ")
 end
 
-local function print_answer(place, answer, options)
-  if place.boot_id and answer.boot_id ~= place.boot_id then
+local function print_answer(cursor, answer, options)
+  if cursor.boot_id and answer.boot_id ~= cursor.boot_id then
     io.stderr:write "moonclave: events: the node has restarted: the last events before that may be missing\n"
-  elseif (answer.lost or 0) > 0 and (place.after or 0) > 0 then
+  elseif (answer.lost or 0) > 0 and (cursor.after or 0) > 0 then
     io.stderr:write(("moonclave: events: %d are lost: the node keeps only the newest\n"):format(answer.lost))
   end
-  place.boot_id, place.after = answer.boot_id, answer.next
+  cursor.boot_id, cursor.after = answer.boot_id, answer.next
   for _, event in ipairs(answer.events) do
     io.stdout:write(options.json and printer.json(event) or line(event), "\n")
   end
@@ -59,20 +59,20 @@ divergence, timer_failed, worker_failed, disk_full, disk_recovered, denied, audi
     end
   end,
   run = function(options, cluster)
-    local place, reached, told = { types = options.type, after = not options.new and 0 or nil }, false, false
+    local cursor, reached, warned = { types = options.type, after = not options.new and 0 or nil }, false, false
     while true do
       -- For --new, the first request does not wait: its answer tells the number of the newest event.
-      place.wait_ms = (options.once or not place.after) and 0 or WAIT_S * 1000
-      local answer, err = cluster.client:call("events", { place }, cluster:where(WAIT_S + 5))
+      cursor.wait_ms = (options.once or not cursor.after) and 0 or WAIT_S * 1000
+      local answer, err = cluster.client:call("events", { cursor }, cluster:where(WAIT_S + 5))
       if answer then
-        print_answer(place, answer, options)
+        print_answer(cursor, answer, options)
         if options.once and #answer.events == 0 then return end
-        reached, told = true, false
-      elseif not reached or options.once or not PASSES[err.code] then
+        reached, warned = true, false
+      elseif not reached or options.once or not RETRYABLE[err.code] then
         error(err, 0)
       else
-        if not told then io.stderr:write("moonclave: events: ", err.message, ": retrying\n") end
-        told = true
+        if not warned then io.stderr:write("moonclave: events: ", err.message, ": retrying\n") end
+        warned = true
         cluster.sleep(AGAIN_S)
       end
     end

@@ -7,22 +7,22 @@ local function ask(cluster, address)
   return cluster.client:call("health", nil, { address = address, timeout = ANSWER_S })
 end
 
--- Is this problem listed already? `code` nil: any problem because of which the server does not count.
-local function known(report, code, id)
+-- Is this problem listed already? Without `code`, this looks for any problem that makes the server unusable.
+local function is_listed(report, code, id)
   for _, problem in ipairs(report.problems) do
     if problem.id == id and (problem.code == code or not code and problem.disables) then return true end
   end
 end
 
 local function add(report, problem)
-  if known(report, problem.code, problem.id) then return end
+  if is_listed(report, problem.code, problem.id) then return end
   table.insert(report.problems, problem)
   for _, server in ipairs(report.servers) do
     if server.id == problem.id and problem.disables then server.good = false end
   end
 end
 
-local function silent(report, code, id, disables, text, err)
+local function add_silent(report, code, id, disables, text, err)
   add(report, { code = code, id = id, disables = disables, text = text .. " (" .. err.message:sub(1, 100) .. ")" })
 end
 
@@ -32,7 +32,7 @@ local function ask_leader(cluster, report)
     if report.leads or report.leader_address == "" then break end
     local other, err = ask(cluster, report.leader_address)
     if not other then
-      silent(report, "leader_silent", report.leader, false, "leads, and does not answer here", err)
+      add_silent(report, "leader_silent", report.leader, false, "leads, and does not answer here", err)
       break
     end
     report = other
@@ -54,8 +54,8 @@ local function ask_members(cluster, report)
       for _, problem in ipairs(other.problems) do
         if problem.id == server.id or problem.id == "" then add(report, problem) end
       end
-    elseif not known(report, nil, server.id) then
-      silent(report, "no_answer", server.id, not report.leads, "does not answer here", answer.err)
+    elseif not is_listed(report, nil, server.id) then
+      add_silent(report, "no_answer", server.id, not report.leads, "does not answer here", answer.err)
     end
   end
 end
@@ -73,7 +73,7 @@ wrong or disputed, or no node answers), 2 wrong usage.
   connects = true,
   flags = { { "json", "one JSON object, with every problem" } },
   unreachable = function(err)
-    local text = "unavailable: no node answers: " .. err.places
+    local text = "unavailable: no node answers: " .. err.failures
     return { state = "unavailable", text = text }, text, STATUS.unavailable
   end,
   run = function(_, cluster)

@@ -14,7 +14,7 @@ local function paged(text)
   pipe:write(text, "\n")
 end
 
--- A topic, a section, or what the search finds; nil: nothing.
+-- Returns a topic, a section, or the result of a search; nil if nothing is found.
 local function from_guide(words)
   local guide, text = require "moonclave.cli.docs.guide", require "moonclave.cli.docs.text"
   local width = math.min(tty.isatty(1) and tty.size() or tonumber(os.getenv "COLUMNS" or "") or WIDTH_MAX, WIDTH_MAX)
@@ -25,7 +25,7 @@ local function from_guide(words)
   local found = guide.search(words)
   if not found[1] then return nil end
   local lines = { text.render(found[1].blocks, width, colours), "\nThis section, and others with the same words:" }
-  for i = 1, math.min(#found, FOUND_MAX) do lines[#lines + 1] = ("  %s help %s"):format(arg[0], found[i].place) end
+  for i = 1, math.min(#found, FOUND_MAX) do lines[#lines + 1] = ("  %s help %s"):format(arg[0], found[i].section) end
   return table.concat(lines, "\n")
 end
 

@@ -3,7 +3,7 @@
 local flags = require "moonclave.cli.shell.flags"
 local json = require "moonclave.cli.printer".json
 
--- The cells of each row of the table under a heading.
+-- Returns the cells of each row of the table under a heading.
 local function rows_of(heading)
   local page, rows = require "moonclave.library".read "moonclave/guide/monitoring.md", {}
   for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
@@ -55,7 +55,7 @@ local FIGURES = { -- title, expression, unit, legend
 }
 local OVERVIEW = "`proposals_total` `proposal_duration_seconds` `disk_persist_duration_seconds` " ..
   "`peer_lag_entries{peer}` `http_responses_total{code}` `process_resident_memory_bytes`"
-local UNITS = { -- the first that matches
+local UNITS = { -- the first pattern that matches counts
   { "_bytes_total$", "Bps" }, { "_seconds_total$", "percentunit" }, { "_total$", "cps" }, { "_bytes", "bytes" },
   { "_seconds$", "s" }, { "", "none" },
 }
@@ -128,7 +128,7 @@ of every metric. Both expect one Prometheus job for each cluster. Neither needs 
   moonclave monitor alerts > moonclave.rules.yml
   moonclave monitor board > moonclave.json
 ]],
-  arguments = { "WHAT" },
+  arguments = { "alerts|board" },
   flags = { { "job", "the job_name of the cluster in Prometheus (moonclave)", value = "NAME", default = "moonclave" } },
   run = function(options)
     local make = ({ alerts = alerts, board = board })[options[1]]

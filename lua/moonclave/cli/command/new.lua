@@ -1,14 +1,14 @@
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 
--- Templates in moonclave/new, and their names in the app. The templates have no dot in front, so that they are visible.
+-- The templates in ../new, and their names in the app. The templates have no dot in front, so that they are visible.
 local FILES = {
   { "README.txt", "README.md" }, { "fsm.lua", "fsm.lua" }, { "api.lua", "api.lua" }, { "sim.lua", "sim.lua" },
   { "app_spec.lua", "spec/app_spec.lua" }, { "busted.lua", ".busted" }, { "luacheckrc.txt", ".luacheckrc" },
   { "editorconfig.txt", ".editorconfig" }, { "luarc.txt", ".luarc.json" },
 }
 
--- Modules whose annotations go into .types. The folder is hidden, so it is not a part of the deployed app.
+-- The annotations of these modules go into .types. That folder is hidden, so it is not a part of the deployed app.
 local TYPES = {
   "meta.fsm", "meta.api", "meta.cluster", "meta.http", "meta.policy", "meta.sim",
   "sim", "sim.app", "sim.cluster", "sim.random", "linearizable.model",
@@ -31,7 +31,7 @@ local function make_file(path, text)
   if not written then fail("%s cannot be written: %s", path, why:match "[^:]+$":gsub("^ ", "")) end
 end
 
--- A module without its code: the annotations, and the tables and functions that they describe.
+-- Returns a module without its code: the annotations, and the tables and functions that they describe.
 local function declarations(module, text)
   if text:find "^%-%-%-@meta" then return text end
   local parts = { ("---@meta moonclave.%s\nlocal M = {}"):format(module) }
@@ -83,7 +83,7 @@ and checks Moonclave's functions.
     end
     make_folder(path)
     local done, err = pcall(make_files, path, name)
-    if not done then -- all or nothing: removes an incomplete app, for example after the disk was full
+    if not done then -- an incomplete app is removed, for example after the disk was full
       require "moonclave.cli.shell.setup".remove(path)
       error(err, 0)
     end

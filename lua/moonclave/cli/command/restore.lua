@@ -11,11 +11,11 @@ local terminal = require "moonclave.cli.shell.terminal"
 local workers = require "moonclave.workers"
 
 local ATTEMPT_S, PAUSE_S = 10.0, 0.2
-local PIECE_BYTES, PIECE_LEAST = 131072, 512 -- takes some milliseconds to apply; halved if nodes refuse such entries
+local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
--- Errors after which a retry may succeed. true: the step may have been done.
-local PASSES = { timeout = true, commit_unknown = true, unavailable = false, shutting_down = false, not_leader = false,
-  overloaded = false, disk_full = false }
+-- A retry may succeed after these errors. The value is true if the step may have been done.
+local RETRYABLE = { timeout = true, commit_unknown = true, unavailable = false, shutting_down = false,
+  not_leader = false, overloaded = false, disk_full = false }
 
 -- Sends one step until there is a final answer. Returns the answer; or nil, err. An interrupt is checked only between
 -- attempts, so an answer that has arrived counts.
@@ -24,27 +24,28 @@ local function ask(job, ...)
     if workers.take_signal() then
       return nil, { code = "unavailable", message = "interrupted: the cluster is as it was" }
     end
-    local left = job.heard + job.timeout - channel.clock()
+    local left = job.answered_at + job.timeout - channel.clock()
     local answer, err = job.client:admin("restore", { ... },
       { again = true, timeout = math.max(0.1, math.min(left, ATTEMPT_S)) })
-    if answer then job.heard = channel.clock() end
-    if err and PASSES[err.code] then job.unsure = true end
-    if answer or PASSES[err.code] == nil or channel.clock() > job.heard + job.timeout then return answer, err end
+    if answer then job.answered_at = channel.clock() end
+    if err and RETRYABLE[err.code] then job.unsure = true end
+    local timed_out = channel.clock() > job.answered_at + job.timeout
+    if answer or RETRYABLE[err.code] == nil or timed_out then return answer, err end
     terminal.sleep(PAUSE_S)
   end
 end
 
 local function must(answer, err) return answer or error(err, 0) end
 
--- Sends data in pieces, until less than `least` bytes are left. If a node refuses a piece as too large, all further
+-- Sends data in pieces, until less than `bytes_min` bytes are left. If a node refuses a piece as too large, all further
 -- pieces are smaller. Returns the rest, and its offset.
-local function send(job, data, offset, least)
-  while #data >= least do
+local function send(job, data, offset, bytes_min)
+  while #data >= bytes_min do
     local piece = data:sub(1, job.piece)
     local answer, err = ask(job, "chunk", job.id, offset, piece)
     if answer then
       data, offset = data:sub(#piece + 1), offset + #piece
-    elseif err.code == "too_large" and job.piece > PIECE_LEAST then
+    elseif err.code == "too_large" and job.piece > PIECE_BYTES_MIN then
       job.piece = job.piece // 2
     else
       error(err, 0)
@@ -91,7 +92,7 @@ local function restore(job, cluster, path, reader)
 end
 
 -- Prints what the cluster has now, and what replaces it. A backup is about as large as the last snapshot.
-local function say_what_is_replaced(cluster, status, about)
+local function print_what_is_replaced(cluster, status, about)
   local app, snapshot = (status.app or {}).hash or "", (status.snapshot or {}).size or 0
   cluster:print(("replaces: cluster %s at index %s, app %s%s"):format(status.cluster, status.applied_index,
     app:find "^0*$" and "none" or app, snapshot > 0 and ", last snapshot " .. backups.bytes(snapshot) or ""))
@@ -99,7 +100,7 @@ local function say_what_is_replaced(cluster, status, about)
     about.app, about.app == app and " (the same)" or "", backups.items(about), backups.bytes(about.bytes)))
 end
 
--- Does the backup's value of a setting replace the cluster's? A memory limit that suited the former servers may be too
+-- Does the backup's value of a setting replace the cluster's? A memory limit that suited the old servers may be too
 -- high for these, so state_bytes_max is never raised. Its value 0 means no limit.
 local function is_taken(name, value, present)
   return name ~= "state_bytes_max" or value ~= 0 and (present == 0 or value < present)
@@ -164,18 +165,19 @@ Exit code 70: FILE is damaged.
   end,
   run = function(options, cluster)
     local path, about = options[1], options.about
-    local job = { client = cluster.client, timeout = options.timeout, piece = PIECE_BYTES, heard = channel.clock() }
+    local job = { client = cluster.client, timeout = options.timeout, piece = PIECE_BYTES,
+      answered_at = channel.clock() }
     if options.abort then
       local given_up = must(ask(job, "abort", 0))
       return given_up, ("the restore that began at index %d is cancelled: nothing has changed"):format(given_up.id)
     end
     local status = cluster:call "status"
-    say_what_is_replaced(cluster, status, about)
+    print_what_is_replaced(cluster, status, about)
     local settings = plan_settings(cluster, status, about,
       options.settings or status.cluster == about.cluster and "cluster" or "backup")
     job.settings = next(settings.taken) and settings.taken
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
-    job.heard = channel.clock()
+    job.answered_at = channel.clock()
     local index = restore(job, cluster, path, options.reader).index
     return { from_index = about.index, index = index, items = about.items, settings = settings },
       ("restored at index %d: %s, as of index %d of the backup"):format(index, backups.items(about), about.index)

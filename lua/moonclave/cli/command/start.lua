@@ -9,7 +9,7 @@ local PEERS_MAX = 64
 
 -- ---- the config file ----
 
--- A value of the file as text, as on the command line; nil or false: not a valid value.
+-- Returns a value of the config file as text, as on the command line. Returns nil or false if the value is not valid.
 local function text_of(value)
   if type(value) ~= "table" then
     return (type(value) == "string" or math.type(value) == "integer" or type(value) == "boolean") and tostring(value)
@@ -33,7 +33,7 @@ local function set_from_file(command, options, name, value)
   if name == "app" then options[1] = text else flags.set("start", command, options, name, text) end
 end
 
--- The options in the file.
+-- Returns the options in the config file.
 local function read_file(command, path)
   local options = { settings = {} }
   for name, value in pairs(config.read(path)) do
@@ -46,7 +46,8 @@ local function read_file(command, path)
   return options
 end
 
--- The settings of the file, then those of the command line, which override them: { name, value, on the command line? }.
+-- Lists the settings of the file, then those of the command line, which override them. Each is { name, value, whether
+-- it is from the command line }.
 local function list_settings(file, given)
   local settings, values = {}, {}
   for _, from in ipairs { file, given } do
@@ -69,10 +70,10 @@ end
 -- Splits a list of addresses, separated by commas, each with or without ID= before it.
 local function split_list(flag, text)
   local list = {}
-  for place in (text and text .. "," or ""):gmatch "([^,]*)," do
+  for address in (text and text .. "," or ""):gmatch "([^,]*)," do
     if #list == PEERS_MAX then usage("%s: more than %d", flag, PEERS_MAX) end
-    check_address(flag, place:match "=(.*)" or place)
-    list[#list + 1] = place
+    check_address(flag, address:match "=(.*)" or address)
+    list[#list + 1] = address
   end
   return list
 end
@@ -88,14 +89,14 @@ end
 
 -- Is the address reachable only from this machine? An address that cannot be resolved is reported elsewhere.
 local function is_local(address)
-  for _, place in ipairs(channel.resolve(address) or {}) do
-    if not place:find "^127%." and not place:find "^%[::1%]" then return false end
+  for _, numeric in ipairs(channel.resolve(address) or {}) do
+    if not numeric:find "^127%." and not numeric:find "^%[::1%]" then return false end
   end
   return true
 end
 
 -- A node that other machines can reach requires a secret.
-local function check_reach(options)
+local function check_exposure(options)
   local advertised = options.advertise or options.addr
   if advertised:find "^0%.0%.0%.0:" or advertised:find "^%[::%]:" then
     usage("%s stands for all addresses of this machine, and no other node can connect to it: add --advertise "
@@ -167,7 +168,7 @@ A config file has the same names, with _ for -. `peers` may be a list, `app` nam
     { "config", "a Lua file that returns a table of these flags", value = "FILE" },
     { "secret-file", "the cluster's secret, from `moonclave secret`", value = "FILE" },
     { "tls-cert", "TLS for the HTTP and Redis ports: a certificate, PEM; read again when it changes", value = "FILE" },
-    { "tls-key", "... and its private key, PEM", value = "FILE" },
+    { "tls-key", "the private key of --tls-cert, PEM", value = "FILE" },
     { "http-origins", "allow web pages from these sites, as in https://shop.example", value = "A,B,C" },
     { "api-user", "run api.lua as this user, who cannot read the data or the secret", value = "NAME" },
     { "insecure", "give full control to every client, even from other machines" },
@@ -192,12 +193,12 @@ function start.run(options)
     usage "--peers starts a new cluster, --join joins one: give one of them"
   end
   options.secret_file = options.secret_file or os.getenv "MOONCLAVE_SECRET_FILE"
-  for _, door in ipairs { "http", "redis" } do
-    local port = options[door .. "_port"]
-    options[door] = options[door] or port and options.addr:match "^(.*:)" .. port
+  for _, protocol in ipairs { "http", "redis" } do
+    local port = options[protocol .. "_port"]
+    options[protocol] = options[protocol] or port and options.addr:match "^(.*:)" .. port
   end
   if (options.tls_cert == nil) ~= (options.tls_key == nil) then usage "--tls-cert and --tls-key go together" end
-  check_reach(options)
+  check_exposure(options)
   return nil, nil, 0, { start = {
     id = options.id, address = options.addr, advertise = options.advertise or options.addr, peers = peers, join = join,
     labels = read_labels(options), settings = list_settings(file.settings, given),

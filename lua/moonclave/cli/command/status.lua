@@ -14,7 +14,7 @@ local function add_latency(lines, status, leader)
   if (status.leader or "") ~= "" and latency then lines[#lines + 1] = "commits of the last seconds: " .. latency end
 end
 
--- The snapshot of the node that was asked.
+-- Describes the snapshot of the node that was asked.
 local function add_snapshot(lines, status)
   local snapshot = status.snapshot or {}
   local has_one = (snapshot.index or 0) > 0
@@ -46,14 +46,12 @@ local function add_warnings(lines, status)
   end
   local app, policy = status.app or {}, status.policy or {}
   warn(status.role == "uninitialized",
-    " waits until every node of its --peers has answered, or one of --join lets it in: " ..
-    "start them")
+    " waits until every node of its --peers has answered, or one of --join lets it in: start them")
   warn((app.error or "") ~= "", " cannot run the app: %s", app.error)
   warn((status.consistency or "consistent") ~= "consistent", " does not serve from its state: %s (`%s health`)",
-    status.consistency,
-    arg[0])
-  warn((status.halted_at or 0) > 0, " has stopped applying entries: it crashed twice on entry %d (`%s help skip`)",
-    status.halted_at, arg[0])
+    status.consistency, arg[0])
+  warn((status.halted_at or 0) > 0,
+    " has stopped applying entries: it crashed twice on entry %d (`%s help repair skip`)", status.halted_at, arg[0])
   warn((status.deploying_at or 0) > 0, " is upgrading the app (entry %d): requests wait until it is done",
     status.deploying_at)
   warn((policy.problem or "") ~= "", ": the membership policy fails, and nothing is changed: %s", policy.problem)

@@ -1,5 +1,5 @@
 local flags = require "moonclave.cli.shell.flags"
-local proof = require "moonclave.client.credentials"
+local credentials = require "moonclave.client.credentials"
 
 return {
   summary = "make an access token for a client",
@@ -28,7 +28,7 @@ leadership, snapshots, backups, settings), admin (deploy, restore, skip).
   },
   check = function(options)
     if options.revoke then return nil end
-    local path = proof.secret_file
+    local path = credentials.secret_file
     if not options.name then flags.usage "--name is missing: who uses the token?" end
     if not path then flags.usage "--secret-file is missing: a token is made from the cluster's secret" end
     local token, code, text = require "moonclave.secret".token(path, options.role, options.name,

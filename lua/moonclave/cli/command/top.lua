@@ -6,11 +6,11 @@ local screens = require "moonclave.cli.top.screen"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
-local ANSWER_S = 60 -- for a question's y
+local ANSWER_S = 60 -- how long a question waits for its answer
 
 -- ---- questions, in the last line ----
 
--- Reads a line; nil: cancelled. The cluster is not asked meanwhile.
+-- Reads a line, or returns nil if the user cancels. The cluster is not polled meanwhile.
 local function ask_line(top, question)
   local answer = ""
   while true do
@@ -34,21 +34,21 @@ end
 
 -- ---- operations ----
 
-local function tell(top, text)
+local function show_message(top, text)
   top.message = text
   top.screen:draw(top)
 end
 
--- Ctrl-C ends the waiting.
-local function order(top, doing, id, give)
-  tell(top, ("%s %s ..."):format(doing, id))
-  local done, err = tty.interruptible(give)
+-- Runs an operation and shows its outcome. Ctrl-C ends the waiting.
+local function perform(top, doing, id, operation)
+  show_message(top, ("%s %s ..."):format(doing, id))
+  local done, err = tty.interruptible(operation)
   if err == tty.interrupted then err = "stopped waiting; it may still be done" end
-  tell(top, ("%s %s: %s"):format(doing, id, done and "done" or type(err) == "table" and err.message or err))
+  show_message(top, ("%s %s: %s"):format(doing, id, done and "done" or type(err) == "table" and err.message or err))
 end
 
--- The consequence of losing the selected member's vote; empty if it does not vote.
-local function a_voter_less(top)
+-- Describes the consequence of losing the selected member's vote. The text is empty if the member does not vote.
+local function describe_loss_of_vote(top)
   local stay, answer, chosen = 0, 0, top.nodes[top.selected]
   if chosen.member.role ~= "voter" then return "" end
   for _, node in ipairs(top.nodes) do
@@ -60,31 +60,32 @@ local function a_voter_less(top)
     answer, answer == 1 and "s" or "", stay // 2 + 1)
 end
 
-local ORDERS = {
+local ACTIONS = {
   t = { "hand leadership to", cluster.transfer }, p = { "make a voter of", cluster.promote },
-  d = { "make a learner of", cluster.demote, a_voter_less }, x = { "remove", cluster.remove, a_voter_less },
+  d = { "make a learner of", cluster.demote, describe_loss_of_vote },
+  x = { "remove", cluster.remove, describe_loss_of_vote },
 }
 
-local function order_chosen(top, doing, give, meaning)
+local function act_on_selected(top, doing, operation, meaning)
   local id = top.nodes[top.selected].id
   if not ask_yes(top, ("%s %s? %s[y/N] "):format(doing, id, meaning and meaning(top) or "")) then return end
-  order(top, doing, id, function() give(top.cluster, id) end)
+  perform(top, doing, id, function() operation(top.cluster, id) end)
 end
 
 local function add(top)
   local answer = ask_line(top, "add (ID HOST:PORT of a node started with --join): ")
   if not answer then return end
   local id, address = answer:match "^(%S+) (.+)$"
-  if not id then return tell(top, "not done: type ID HOST:PORT, as in n4 127.0.0.1:5004") end
-  order(top, "add", id, function() top.cluster:add { id = id, address = address } end)
+  if not id then return show_message(top, "not done: type ID HOST:PORT, as in n4 127.0.0.1:5004") end
+  perform(top, "add", id, function() top.cluster:add { id = id, address = address } end)
 end
 
 local STEPS = { k = -1, ["\27[A"] = -1, ["\27OA"] = -1, j = 1, ["\27[B"] = 1, ["\27OB"] = 1 }
 
-local function obey(top, key)
+local function handle_key(top, key)
   top.message = nil
   if STEPS[key] then top.selected = math.max(1, math.min(top.selected + STEPS[key], #top.nodes)) end
-  if ORDERS[key] then order_chosen(top, table.unpack(ORDERS[key])) end
+  if ACTIONS[key] then act_on_selected(top, table.unpack(ACTIONS[key])) end
   if key == "a" then add(top) end
 end
 
@@ -95,7 +96,7 @@ local function watch(top, interval)
     local key, why = top.screen:key(due - channel.clock())
     if key == "q" or why == "ended" then return end
     if key then
-      obey(top, key)
+      handle_key(top, key)
     elseif not why then
       top:ask()
       due = channel.clock() + interval
@@ -126,10 +127,10 @@ output is not a terminal, use `moonclave status`. NO_COLOR is respected.
   },
   run = function(options)
     local connected <close> = terminal.connect { addr = options.addr, timeout = 0, yes = true }
-    connected.deadline = nil -- each operation has its own
+    connected.deadline = nil -- each operation has its own deadline
     local top = nodes.new(connected)
-    function connected.print(_, text) tell(top, text) end
-    function connected.wait_text(_, text) if text then tell(top, text) end end
+    function connected.print(_, text) show_message(top, text) end
+    function connected.wait_text(_, text) if text then show_message(top, text) end end
     top:ask()
     local screen <close> = screens.open()
     if not screen then cluster.fail("usage", "stdout and stdin must be a terminal: use `%s status`", arg[0]) end

@@ -8,7 +8,7 @@ local sorted_keys = require "moonclave.cli.printer".sorted_keys
 
 local M = {}
 
-local DISTANCE_MOST = 4000
+local DISTANCE_MAX = 4000
 
 -- Lines include their newline, so that a missing one at the end is a difference.
 local function lines_of(text)
@@ -17,11 +17,11 @@ local function lines_of(text)
   return list
 end
 
--- The distance between the lines first..last_a of a and first..last_b of b. reach[k]: the furthest line of `a` that can
--- be reached in so many steps on the diagonal k (lines of a minus lines of b).
+-- Returns the distance between the lines first..last_a of `a` and first..last_b of `b`. reach[k] is the furthest line
+-- of `a` that can be reached in so many steps on the diagonal k (lines of `a` minus lines of `b`).
 local function distance(a, b, first, last_a, last_b)
   local count_a, count_b, reach = last_a - first + 1, last_b - first + 1, { [1] = 0 }
-  for steps = 0, math.min(count_a + count_b, DISTANCE_MOST) do
+  for steps = 0, math.min(count_a + count_b, DISTANCE_MAX) do
     for k = -steps, steps, 2 do
       local down = k == -steps or k ~= steps and reach[k - 1] < reach[k + 1]
       local x = down and reach[k + 1] or reach[k - 1] + 1
@@ -33,7 +33,7 @@ local function distance(a, b, first, last_a, last_b)
   return count_a + count_b
 end
 
--- How many lines are added and removed between two texts.
+-- Returns how many lines are added and removed between two texts.
 function M.lines(before, after)
   local a, b, first = lines_of(before), lines_of(after), 1
   local last_a, last_b = #a, #b
@@ -44,7 +44,8 @@ function M.lines(before, after)
   return steps - removed, removed
 end
 
--- before, after: contents by path. { change, path, lines_added, lines_removed } for each file that differs.
+-- Returns { change, path, lines_added, lines_removed } for each file that differs. Both arguments map paths to
+-- contents.
 function M.compare(before, after)
   local all, list = {}, {}
   for _, files in ipairs { before, after } do

@@ -1,7 +1,8 @@
 -- Reports what a deploy would change, or has changed: as a table for --json, and as text.
 --
--- found: { report = the table, bundle, contents = its files; after a trial also app = reader:system() of the backup,
--- about = what the backup contains, trial = the result of trial.lua }
+-- `found` holds what the deploy has found out: `report` (the table), `bundle`, and `contents` (its files). After a
+-- trial it also has `app` (reader:system() of the backup), `about` (the description of the backup) and `trial` (the
+-- result of trial.lua).
 local backups = require "moonclave.cli.backups"
 local files = require "moonclave.cli.deploy.files"
 local fsm = require "moonclave.fsm"
@@ -9,17 +10,17 @@ local printer = require "moonclave.cli.printer"
 
 local M = {}
 
-local SHOWN_MOST = 100
+local SHOWN_MAX = 100
 local LONG_MS = 100 -- from this time on the text says that requests wait
 
 -- ---- the table ----
 
 local function cut(text)
-  if #text <= SHOWN_MOST then return text end
-  return text:sub(1, (utf8.len(text) and utf8.offset(text, 0, SHOWN_MOST + 1) or SHOWN_MOST + 1) - 1) .. " ..."
+  if #text <= SHOWN_MAX then return text end
+  return text:sub(1, (utf8.len(text) and utf8.offset(text, 0, SHOWN_MAX + 1) or SHOWN_MAX + 1) - 1) .. " ..."
 end
 
--- One value of a difference between two states (src/bindings/common/changes.h); nil: there is no such value.
+-- Formats one value of a difference between two states (src/bindings/common/changes.h). Returns nil if it is absent.
 local function shown(one, name)
   local keys = one[name .. "_keys"]
   if keys then return ("{ %d keys }"):format(keys) end
@@ -47,7 +48,7 @@ local function missing(of, without)
   return list
 end
 
--- The commands that fail more often with the new version.
+-- Returns the commands that fail more often with the new version.
 local function failing(trial)
   local list = {}
   for _, one in ipairs(trial.commands) do list[#list + 1] = one.after > one.before and one or nil end
@@ -139,7 +140,8 @@ function M.text(found)
   local report, lines = found.report, {}
   local version = report.version
   add(lines, "app       %s (%s, %s) follows %s", report.hash, report.app, backups.bytes(#found.bundle), report.replaces)
-  if version and not (report.refused and version.to == 0) then -- 0: it may have failed before its version was known
+  -- With 0, it may have failed before its version was known.
+  if version and not (report.refused and version.to == 0) then
     add(lines, "version   %s", version.from == version.to and version.to .. ", as before: migrate is not called" or
       ("%d -> %d"):format(version.from, version.to))
   end

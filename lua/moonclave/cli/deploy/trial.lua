@@ -36,7 +36,7 @@ local function each_piece(machine, take)
   return hash
 end
 
--- A machine with the cluster's app and the state that `each(take)` gives; and the size of the state.
+-- Returns a machine with the cluster's app and the state that `each(take)` gives, and the size of the state.
 local function restored(app, settings, each)
   local machine, size = fsm.new(settings), 0
   check("the cluster's app does not load in this program: ", machine:restore_begin(app.bundle, app.init))
@@ -81,9 +81,10 @@ local function apply_each(machine, log, last, note)
   end
 end
 
--- Tries the log's commands on both machines. log: the answer of the RPC method log/commands. Both states already
+-- Tries the log's commands on both machines. `log` is the answer of the RPC method log/commands. Both states already
 -- include these commands, so a command that both refuse now has not failed. Returns a list of { name, tried, before,
--- after = how many failed, error = the first error }, with the totals in the same fields.
+-- after, error }: `before` and `after` count the failures with each version, and `error` is the first. The list itself
+-- has the totals in the same fields.
 local function try_commands(old, new, log, last)
   local list, refused, deadline = { tried = 0, before = 0, after = 0 }, {}, channel.clock() + TRY_S
   apply_each(new, log, last, function(i, name, code, reply)
@@ -122,9 +123,10 @@ end
 
 -- ---- all of it ----
 
--- reader, about: a backup (see backups.lua); log: see above. Returns { had_app, from, to, took_ms, logged = lines }. If
--- the cluster would refuse the version, also refused and traceback = lines. Otherwise before, after = the names that
--- both versions serve, changes = of the states (src/bindings/common/changes.h), bytes_before, bytes_after, commands.
+-- Tries `bundle` on the backup in `reader` and `about` (../backups.lua), then tries the commands in `log`. Returns {
+-- had_app, from, to, took_ms, logged }. If the cluster would refuse the version, the result also has `refused` and
+-- `traceback`. Otherwise it has `before` and `after` (the names that each version serves), `changes` (between the
+-- states, as in src/bindings/common/changes.h), `bytes_before`, `bytes_after` and `commands`.
 function M.run(reader, about, bundle, log)
   local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
   local old, new = fsm.new(about.settings), fsm.new(about.settings)
@@ -158,8 +160,8 @@ function M.run(reader, about, bundle, log)
   return trial
 end
 
--- A command that worked before and always fails with the new version; nil: none. Commands that the new version does not
--- have were removed on purpose.
+-- Returns a command that worked before and always fails with the new version, or nil. Commands that the new version
+-- does not have were removed on purpose.
 function M.broken(trial)
   local there, worst = {}, nil
   for _, name in ipairs(trial.after.commands) do there[name] = true end

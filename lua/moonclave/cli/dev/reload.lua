@@ -10,9 +10,9 @@ local reload = {}
 reload.__index = reload
 
 local PAUSE_S, SLOW_S = 0.1, 3
-local ENTRIES = 300 -- that a check replays
+local ENTRIES = 300 -- how many entries a check replays
 
--- `bundle` is the app as last saved; nil if it cannot be read. `running` is the cluster's.
+-- In a reloader, `bundle` is the app as last saved (nil if it cannot be read), and `running` is the cluster's app.
 function reload.new(app, show) return setmetatable({ app = app, show = show, read_at = 0 }, reload) end
 
 -- Has the app changed? Two reads in a row must agree, since an editor may be half way through a save.
@@ -50,7 +50,8 @@ end
 function reload:work(addresses, send)
   local options = { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
   local done, result = pcall(deploy, options)
-  if not done and result.code == "conflict" then done, result = pcall(deploy, options) end -- with the save before
+  -- The deploy of the previous save has won.
+  if not done and result.code == "conflict" then done, result = pcall(deploy, options) end
   if not done then
     local why = (result.message or result):gsub("^.-nothing was sent: ", ""):gsub(": nodes that cannot load .*", "")
     return send("refused " .. why:gsub(" %-%-force sends.*", ""):gsub("\nstack traceback:.*", ""))
@@ -58,8 +59,8 @@ function reload:work(addresses, send)
   send(result.same and "same " or "reloaded " .. summary(result))
   local flags = { app = self.app, entries = ENTRIES, seed = 1 }
   for _, one in ipairs((require "moonclave.cli.check.command".find(self.bundle, flags))) do
-    local place = one.line > 0 and one.file .. ":" .. one.line or one.file
-    if not one.note then send(("finding %s: %s [%s]"):format(place, one.text, one.rule)) end
+    local position = one.line > 0 and one.file .. ":" .. one.line or one.file
+    if not one.note then send(("finding %s: %s [%s]"):format(position, one.text, one.rule)) end
   end
 end
 
@@ -76,7 +77,7 @@ function reload:start(addresses)
   self.child = workers.start(function(send) self:work(addresses, send) end)
 end
 
-function reload:hear(kind, text)
+function reload:handle_message(kind, text)
   if kind == "finding" then return self.show:problem("warning", text, self.sent) end
   if kind == "refused" then
     self.show:problem("error", text, self.sent)
@@ -94,7 +95,7 @@ function reload:listen()
   local child = self.child
   if not child then return end
   workers.wait({ child }, 0)
-  for message in child.take, child do self:hear(message:match "^(%l+) (.*)$") end
+  for message in child.take, child do self:handle_message(message:match "^(%l+) (.*)$") end
   if self.deploying and channel.clock() > self.slow_at then
     self.slow_at = math.huge
     self.show:say("waiting", "the new version is still loading: save another one to cancel it")
@@ -102,8 +103,9 @@ function reload:listen()
   local ending = child:ended()
   if not ending then return end
   if self.deploying or ending.status ~= 0 then
-    self:hear(self.deploying and "refused" or "finding", ("the app ended the process that tried it (%s) %s"):format(
-      ending.signal and "signal " .. ending.signal or "exit code " .. ending.status, ending.output))
+    local how = ending.signal and "signal " .. ending.signal or "exit code " .. ending.status
+    self:handle_message(self.deploying and "refused" or "finding",
+      ("the app ended the process that tried it (%s) %s"):format(how, ending.output))
   end
   self.child = nil
 end

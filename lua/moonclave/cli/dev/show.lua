@@ -7,9 +7,9 @@ show.__index = show
 
 local COLOURS = { error = 31, warning = 33, ready = 32, reloaded = 32 }
 local INDENT = "\n" .. (" "):rep(19)
-local PLACES_MAX = 3
+local POSITIONS_MAX = 3
 local REPEAT_S = 2
-local PLACE = "([%w_./\128-\255-]+%.lua):(%d+)"
+local POSITION = "([%w_./\128-\255-]+%.lua):(%d+)"
 
 function show.new(app, out)
   local colour = out == io.stdout and tty.isatty(1) and (os.getenv "NO_COLOR" or "") == ""
@@ -23,7 +23,7 @@ function show:say(label, text)
   self.closed = not self.out:flush()
 end
 
--- The path of an app's file from the current folder, so that a terminal can open it.
+-- Returns the path of an app's file from the current folder, so that a terminal can open it.
 function show:path(file)
   if self.app:find "%.lua$" then return self.app end
   return ((self.app:gsub("/+$", "") .. "/" .. file):gsub("^%./", ""))
@@ -36,21 +36,22 @@ local function line_of(text, number)
   end
 end
 
--- Says the text, then the lines of `bundle` that the text and its traceback name.
+-- Prints the text, then the lines of `bundle` that the text and its traceback name.
 function show:problem(label, text, bundle, traceback)
   local files, seen = bundle and fsm.files(bundle) or {}, {}
-  local lines = { (text:gsub(PLACE .. ": ", function(file, number)
+  local lines = { (text:gsub(POSITION .. ": ", function(file, number)
     return files[file] and line_of(files[file], tonumber(number)) and ""
-  end, PLACES_MAX)) }
-  for file, number in (text .. " " .. (traceback or ""):gsub("%b<>", "")):gmatch(PLACE) do
+  end, POSITIONS_MAX)) }
+  for file, number in (text .. " " .. (traceback or ""):gsub("%b<>", "")):gmatch(POSITION) do
     local source = files[file] and line_of(files[file], tonumber(number))
     local line = source and ("%s:%s: %s"):format(self:path(file), number, source)
-    if line and not seen[line] and #lines <= PLACES_MAX then lines[#lines + 1], seen[line] = line, true end
+    if line and not seen[line] and #lines <= POSITIONS_MAX then lines[#lines + 1], seen[line] = line, true end
   end
   self:say(label, table.concat(lines, "\n"))
 end
 
--- Every node runs each command, and logs the same. A timer or a task may fail many times a second.
+-- Was this text printed a moment ago? Every node runs each command and logs the same lines, and a timer or a task may
+-- fail many times a second.
 function show:is_repeated(node, text, is_problem, now)
   if now > (self.swept or 0) + REPEAT_S then self.older, self.seen, self.swept = self.seen, {}, now end
   local last = self.seen[text] or self.older and self.older[text]
@@ -58,20 +59,21 @@ function show:is_repeated(node, text, is_problem, now)
   self.seen[text] = { node = node, at = now }
 end
 
--- The label for a line of a log; nil: the line is not shown.
-local function label_of(level, room, text)
+-- Returns the label for a line of a log, or nil if the line is not shown.
+local function label_of(level, component, text)
   if text == "the app is loaded" or text:find "^the app in .* is not the cluster's" then return end
   if text:find "^timer .*: command_failed: " then return end -- the command's own line has a traceback
-  if level == "ERROR" or level == "DEBUG" and room == "fsm" then return "error" end
+  if level == "ERROR" or level == "DEBUG" and component == "fsm" then return "error" end
   if level == "WARN" then return "warning" end
-  if room == "fsm" or room == "app" then return "log" end
+  if component == "fsm" or component == "app" then return "log" end
 end
 
--- Takes a line of a node's log. bundle: the app that runs; now: in seconds.
+-- Handles a line of a node's log. `bundle` is the app that runs, and `now` is in seconds.
 function show:log(node, line, bundle, now)
-  local level, room, text = line:match "^%d%S+Z (%u+) +(%S+) +(.*)$"
-  if not level then level, room, text = "INFO", "app", line end -- from print, or a node that cannot start
-  local label = label_of(level, room, text)
+  local level, component, text = line:match "^%d%S+Z (%u+) +(%S+) +(.*)$"
+  -- The line is from print, or a node that cannot start.
+  if not level then level, component, text = "INFO", "app", line end
+  local label = label_of(level, component, text)
   if not label or self:is_repeated(node, text, label ~= "log", now) then return end
   if label == "log" then return self:say(label, text) end
   local message, traceback = text:match "^(.-) | (.*)$"

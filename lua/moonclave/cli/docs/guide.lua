@@ -3,7 +3,7 @@ local markdown = require "moonclave.cli.docs.markdown"
 
 local M = {}
 
--- In the order of reading.
+-- The topics, in the order of reading.
 local NAMES = {
   "tutorial", "install", "apps", "developing", "reference", "http", "clients", "redis", "operating", "page",
   "backup", "monitoring", "security", "design",
@@ -30,16 +30,16 @@ function M.topics()
   return topics
 end
 
--- The heading at `from`, and the blocks up to the next heading of at most `level`.
+-- Returns the heading at `from`, and the blocks up to the next heading of at most `level`.
 local function section(blocks, from, level)
   local to = from
   while blocks[to + 1] and (blocks[to + 1].level or 7) > level do to = to + 1 end
   return table.move(blocks, from, to, 1, {})
 end
 
--- The blocks of "TOPIC", "guide/TOPIC" or "TOPIC/ANCHOR"; nil: there is no such place.
-function M.blocks(place)
-  local name, anchor = place:gsub("^guide/", ""):match "^([^/#]*).?(.*)$"
+-- Returns the blocks of "TOPIC", "guide/TOPIC" or "TOPIC/ANCHOR", or nil if there is no such topic or section.
+function M.blocks(path)
+  local name, anchor = path:gsub("^guide/", ""):match "^([^/#]*).?(.*)$"
   local source = read(name)
   if not source then return nil end
   local blocks = markdown.parse(source)
@@ -49,10 +49,10 @@ function M.blocks(place)
   end
 end
 
--- The common questions: a heading and a list.
+-- Returns the common questions: a heading and a list.
 function M.questions() return M.blocks "README/how-do-i-" end
 
--- The reference's entries for a name, such as "expire", "ctx.after" or just "after"; nil: there is none.
+-- Returns the reference's entries for a name, such as "expire", "ctx.after" or just "after"; or nil if there is none.
 function M.entries(name)
   local blocks, found = M.blocks "reference" or {}, {}
   for i, block in ipairs(blocks) do
@@ -63,8 +63,8 @@ function M.entries(name)
   return found[1] and found
 end
 
--- Where a link leads: "topic" and [TOPIC][#ANCHOR], "web" and an address, or "source" and a
--- path in the source tree.
+-- Says where a link leads: "topic" and [TOPIC][#ANCHOR], "web" and an address, or "source" and a path in the source
+-- tree.
 function M.target(link)
   if link:find "^https?://" then return "web", link end
   if link:find "^#" or link:find "^%l+%.md" then return "topic", (link:gsub("%.md", "")) end
@@ -84,14 +84,14 @@ local function text_of(value)
   return table.concat(parts, " ")
 end
 
--- How often the rarest of the patterns occurs.
+-- Returns how often the rarest of the patterns occurs.
 local function hits(value, patterns)
-  local text, least = text_of(value):lower(), math.huge
-  for _, pattern in ipairs(patterns) do least = math.min(least, select(2, text:gsub(pattern, ""))) end
-  return least
+  local text, fewest = text_of(value):lower(), math.huge
+  for _, pattern in ipairs(patterns) do fewest = math.min(fewest, select(2, text:gsub(pattern, ""))) end
+  return fewest
 end
 
--- "expire" also finds "expiry", and "servers" finds "server".
+-- Makes patterns of the words' stems, so that "expire" also finds "expiry", and "servers" finds "server".
 local function patterns_of(words)
   local patterns = {}
   for word in words:lower():gmatch "%S+" do
@@ -113,8 +113,8 @@ local function narrow(block, patterns)
   if rows[2] then block.rows = rows end
 end
 
--- The sections that have all the words, best first: { place, blocks }. A heading that is the words counts most, then
--- the answer to a common question, then a heading that has the words.
+-- Returns the sections that have all the words, best first, as { section, blocks }. A heading that equals the words
+-- ranks highest, then the answer to a common question, then a heading that contains the words.
 function M.search(words)
   local patterns, found, answers = patterns_of(words), {}, {}
   for question, name, anchor in text_of(M.questions()):gmatch "(%b[])%((%l+)%.md#(.-)%)" do
@@ -125,12 +125,12 @@ function M.search(words)
     for i, heading in ipairs(all) do
       local blocks = heading.level and section(all, i, 6)
       local count = blocks and hits(blocks, patterns) or 0
-      local place = blocks and topic.name .. "/" .. heading.anchor
-      if count > 0 or answers[place] then
+      local path = blocks and topic.name .. "/" .. heading.anchor
+      if count > 0 or answers[path] then
         local titled = hits(heading, patterns) > 0
-        local rank = heading.text:lower() == words:lower() and 3 or answers[place] and 2 or titled and 1 or 0
+        local rank = heading.text:lower() == words:lower() and 3 or answers[path] and 2 or titled and 1 or 0
         for _, block in ipairs(titled and {} or blocks) do narrow(block, patterns) end
-        found[#found + 1] = { place = place, blocks = blocks, score = rank * 1000 + count - #found / 1000 }
+        found[#found + 1] = { section = path, blocks = blocks, score = rank * 1000 + count - #found / 1000 }
       end
     end
   end

@@ -97,15 +97,15 @@ end
 local function contents(topics)
   return tag("h1", "The guide") .. render(guide.questions()) .. each(topics, function(topic)
     local sections = each(guide.blocks(topic.name), function(block)
-      local place = block.level == 2 and topic.name .. "#" .. block.anchor
-      return place and tag("li", anchor(escape(markdown.plain(block.text)), place))
+      local target = block.level == 2 and topic.name .. "#" .. block.anchor
+      return target and tag("li", anchor(escape(markdown.plain(block.text)), target))
     end)
     return tag("h2", anchor(escape(topic.title), topic.name)) .. tag("p", escape(topic.summary))
       .. tag("ul", sections, ' class="sections"')
   end)
 end
 
--- options.topic: a name, or "" for the first page. Returns 0 and the page.
+-- Returns 0 and the page of `options.topic`, which is "" for the first page.
 function M.main(options)
   local name, topics = options.topic, guide.topics()
   local blocks = guide.blocks(name)

@@ -9,7 +9,7 @@ local M = {}
 function M.inline(source, style)
   local parts, at = {}, 1
   local function add(kind, ...) parts[#parts + 1] = (style[kind] or tostring)(...) end
-  -- Marks within code, and escaped ones, do not count.
+  -- Markup characters do not count within code, or when they are escaped.
   local bare = source:gsub("(`+)(.-)%1", function(ticks, code) return ticks .. ("x"):rep(#code) .. ticks end)
     :gsub("\\%p", "\\x")
   local function take(kind, pattern)
@@ -94,8 +94,8 @@ local function blocks_of(lines)
   return blocks
 end
 
--- A list of blocks, by `kind`: heading { level, text, anchor }, paragraph { text }, code { lines }, table { rows },
--- quote { blocks }, list { start, items }. Anchors are the same as on GitHub.
+-- Returns a list of blocks, by `kind`: heading { level, text, anchor }, paragraph { text }, code { lines }, table {
+-- rows }, quote { blocks }, list { start, items }. Anchors are the same as on GitHub.
 function M.parse(source)
   local lines, seen = {}, {}
   for line in source:gmatch "([^\n]*)\n" do lines[#lines + 1] = line end

@@ -23,7 +23,7 @@ local function escape(text)
   return (text:gsub("([^`]*)(`?[^`]*`?)", function(prose, code) return prose:gsub("[*<]", "\\%0") .. code end))
 end
 
--- A type ends at the first blank outside brackets that does not follow a comma or colon.
+-- A type ends at the first space outside brackets that does not follow a comma or colon.
 local function split_type(text)
   local function hide(part) return ("x"):rep(#part) end
   local ends = (text:gsub("%b()", hide):gsub("%b{}", hide):gsub("[,:] ", hide) .. " "):find " "
@@ -47,7 +47,7 @@ local function add_tag(entry, tag, rest)
   if kind then table.insert(entry.parts, { tag = tag, name = name, type = kind, text = rest }) end
 end
 
--- The entries of a file: { name, signature, class, text, parts = { { tag, name, type, text } } }.
+-- Returns the entries of a file: { name, signature, class, text, parts = { { tag, name, type, text } } }.
 function M.entries(source)
   local entries = {}
   for lines in (source:gsub("%-%-%[%[.-%]%]", "") .. "\n"):gmatch "(.-\n)\n" do
@@ -94,7 +94,7 @@ local function add_sim(entries, folder)
   end
 end
 
--- The page. `folder` has the annotations.
+-- Returns the page. `folder` has the annotations.
 function M.page(folder)
   local out = { HEAD }
   for _, name in ipairs(FILES) do

@@ -28,10 +28,10 @@ end
 
 local function hang(head, text) return head .. text:gsub("\n([^\n])", "\n" .. (" "):rep(#head) .. "%1") end
 
--- `text` after `head`, wrapped and indented.
+-- Returns `text` after `head`, wrapped and indented.
 function M.entry(head, text, width) return hang(head, table.concat(wrap(text, width - #head), "\n")) end
 
--- A link, for readers who cannot click.
+-- Formats a link for readers who cannot click.
 function M.link(text, link)
   local kind, target = guide.target(link)
   if kind == "topic" then target = "help " .. (target:find "#" and target:gsub("#", "/") or "guide/" .. target) end
@@ -48,21 +48,21 @@ end
 
 -- ---- tables ----
 
--- Narrows the widest column until the table fits; nil: it does not fit.
+-- Narrows the widest column until the table fits. Returns nil if it cannot fit.
 local function widths_of(rows, width)
-  local widths, least, total = {}, {}, -2
+  local widths, widths_min, total = {}, {}, -2
   for i in ipairs(rows[1]) do
-    widths[i], least[i] = 0, COLUMN_MIN
+    widths[i], widths_min[i] = 0, COLUMN_MIN
     for _, row in ipairs(rows) do
       widths[i] = math.max(widths[i], width_of(row[i]))
-      for word in row[i]:gmatch "%S+" do least[i] = math.max(least[i], width_of(word)) end
+      for word in row[i]:gmatch "%S+" do widths_min[i] = math.max(widths_min[i], width_of(word)) end
     end
     total = total + widths[i] + 2
   end
   for _ = width + 1, total do
     local widest
     for i, its in ipairs(widths) do
-      if its > least[i] and its > (widths[widest] or 0) then widest = i end
+      if its > widths_min[i] and its > (widths[widest] or 0) then widest = i end
     end
     if not widest then return nil end
     widths[widest] = widths[widest] - 1

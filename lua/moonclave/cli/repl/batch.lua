@@ -1,7 +1,7 @@
 -- The REPL without a terminal: runs expressions from the command line or from a pipe. Results go to standard output,
 -- errors to standard error. It stops at the first error.
 local commands = require "moonclave.cli.repl.commands"
-local newcomer = require "moonclave.cli.repl.hints"
+local hints = require "moonclave.cli.repl.hints"
 local reader = require "moonclave.cli.repl.reader"
 
 local M = {}
@@ -9,34 +9,34 @@ local M = {}
 local function write(text) io.stdout:write(text, "\n") end
 
 -- Prints an error to standard error.
-function M.complain(session, problem)
+function M.report_error(session, problem)
   io.stdout:flush()
-  if session.look.format == "json" then
+  if session.style.format == "json" then
     local json = require "moonclave.cli.printer".json
     io.stderr:write(json({ error = session:error_fields(problem) }), "\n")
     return
   end
-  local message, place = session:explain(problem)
+  local message, position = session:explain(problem)
   io.stderr:write("moonclave: repl: ", message, "\n")
-  if place then io.stderr:write(("  %d | %s\n"):format(place.number, place.text)) end
+  if position then io.stderr:write(("  %d | %s\n"):format(position.number, position.text)) end
 end
 
 local function show(session, results)
-  if session.look.format == "json" and results.n > 1 then
+  if session.style.format == "json" and results.n > 1 then
     local list = {}
     for i = 1, results.n do list[i] = session:render(results[i]) end
     return write("[" .. table.concat(list, ",") .. "]")
   end
   for i = 1, results.n do
     local value = results[i]
-    local as_is = type(value) == "string" and session.look.format ~= "json" and session.look.format ~= "lua"
+    local as_is = type(value) == "string" and session.style.format ~= "json" and session.style.format ~= "lua"
     write(as_is and value or session:render(value))
   end
 end
 
 local function new_console(session)
   local console = { session = session, print = write, inputs = {} }
-  function console.aim() end
+  function console.follow() end
   function console.run(text) return M.run(console, text) end
   local function terminal_only(what)
     return function()
@@ -50,7 +50,7 @@ local function new_console(session)
   return console
 end
 
--- Runs one input. false: it failed, and the error was printed.
+-- Runs one input. Returns false if it failed; the error is then printed.
 function M.run(console, text)
   local session = console.session
   if reader.is_empty(text) then return true end
@@ -58,10 +58,10 @@ function M.run(console, text)
   local name, rest = reader.command(text)
   if name then
     local ok, err = pcall(commands.run, console, name, rest)
-    if not ok then M.complain(session, { err = err }) end
+    if not ok then M.report_error(session, { err = err }) end
     return ok and not console.failed
   end
-  if newcomer.ends(session.environment, text) then
+  if hints.ends(session.environment, text) then
     console.over = true
     return true
   end
@@ -70,7 +70,7 @@ function M.run(console, text)
   local problem = results
   if ok then ok, problem = pcall(show, session, results) end
   if ok then return true end
-  M.complain(session, type(problem) == "table" and problem.err ~= nil and problem or { err = problem })
+  M.report_error(session, type(problem) == "table" and problem.err ~= nil and problem or { err = problem })
   console.failed = true
   return false
 end

@@ -37,7 +37,7 @@ local function add_problems(says, health)
   end
 end
 
--- Asks every member. Returns a row for each, and the leader's summary (nil: no leader answers).
+-- Asks every member. Returns a row for each, and the leader's summary if a leader answers.
 function M.health(session, members)
   local rows, says, furthest, addresses, note = {}, {}, 0, {}, nil
   for i, member in ipairs(members) do addresses[i] = member.address end
@@ -84,7 +84,8 @@ local function config_rows(answer)
   return rows
 end
 
--- "trailing_entries becomes 5000 on n1 only, until it restarts". The node itself refuses unknown settings.
+-- Describes a change, as in "trailing_entries becomes 5000 on n1 only, until it restarts". The node itself refuses
+-- unknown settings.
 local function consequence_of_config(changes, answer)
   local lines, names = {}, {}
   for name in pairs(changes) do names[#names + 1] = tostring(name) end
@@ -97,13 +98,13 @@ local function consequence_of_config(changes, answer)
   return table.concat(lines, "\n")
 end
 
--- "05:20:55.717 n2  leader  { term = 3 }"
+-- Formats an event, as in "05:20:55.717 n2  leader  { term = 3 }".
 local function event_line(session, event)
-  if session.look.format == "json" or session.look.format == "lua" then return session:render(event) end
+  if session.style.format == "json" or session.style.format == "lua" then return session:render(event) end
   local ms = event.time_ms
   local time = ms and ("%s.%03d"):format(os.date("%H:%M:%S", ms // 1000), ms % 1000) or "-"
   return ("%s %-4s %-14s %s"):format(time, event.node or "-", event.type, printer.lua(event.data, {
-    colours = session.look.colours, width = math.huge, whole = session.look.whole,
+    colours = session.style.colours, width = math.huge, whole = session.style.whole,
   }))
 end
 
@@ -140,7 +141,7 @@ end
 
 -- ---- the functions ----
 
--- Puts the functions into `env`. session: see session.lua.
+-- Puts the functions into `env`. session.lua describes `session`.
 function M.install(session, env)
   function env.status() return session:ask_leader "status" end
 
@@ -242,7 +243,7 @@ function M.install(session, env)
     if not dry and not session.ask_person then
       session:confirm("all nodes will switch to the app in " .. app)
     end
-    local json = session.look.format == "json" and (dry or session.yes)
+    local json = session.style.format == "json" and (dry or session.yes)
     local answer = run_command(session, "deploy", { app, dry_run = dry, yes = session.yes, json = json })
     if not dry then session:ask_app { timeout = 2.0 } end
     if answer then return answer end
@@ -251,7 +252,7 @@ function M.install(session, env)
   function env.backup(file, options)
     if type(file) ~= "string" then fail("usage", 'backup takes the name of a file, as in backup "kv.backup"') end
     check_options("backup", options, { "history" }, 0)
-    return run_command(session, "backup", { file, json = session.look.format == "json",
+    return run_command(session, "backup", { file, json = session.style.format == "json",
       history = options and options.history })
   end
 
@@ -285,13 +286,13 @@ function M.install(session, env)
 
   env.null = channel.null
 
-  function env.json(value) return printer.json(value, session.look) end
+  function env.json(value) return printer.json(value, session.style) end
 
   function env.show(value) return session:render(value, { colours = false }) end
 
   function env.help(name)
-    if name == nil then return session:print(help.overview(session:app(), session.look.width)) end
-    local text = help.topic(tostring(name), session:app(), session.look.width)
+    if name == nil then return session:print(help.overview(session:app(), session.style.width)) end
+    local text = help.topic(tostring(name), session:app(), session.style.width)
     if not text then fail("not_found", 'there is no help about "%s": help() lists all topics', tostring(name)) end
     session:print(text)
   end
@@ -312,9 +313,9 @@ end
 
 -- Adds a function for each command and query, in the tables `command` and `query`, and as a global if the name is free.
 function M.install_app(session, env, app)
-  local taken = session.taken
+  local reserved = session.reserved
   for name in pairs(session.app_names or {}) do
-    if not taken[name] then env[name] = nil end
+    if not reserved[name] then env[name] = nil end
   end
   env.command, env.query, session.app_names = {}, {}, {}
   for _, name in ipairs(app.queries) do
@@ -332,7 +333,7 @@ function M.install_app(session, env, app)
     session.app_names[name] = true
   end
   for name in pairs(session.app_names) do
-    if not taken[name] then env[name] = env.command[name] or env.query[name] end
+    if not reserved[name] then env[name] = env.command[name] or env.query[name] end
   end
 end
 

@@ -12,8 +12,8 @@ local function usage(text, ...) error(errors.of { code = "usage", message = text
 
 function commands.help(console, rest)
   local app = console.session:app()
-  if rest == "" then return console.print(help.overview(app, console.session.look.width)) end
-  local text = help.topic(rest, app, console.session.look.width)
+  if rest == "" then return console.print(help.overview(app, console.session.style.width)) end
+  local text = help.topic(rest, app, console.session.style.width)
   if not text then usage('there is no help about "%s": \\help lists all topics', rest) end
   console.print(text)
 end
@@ -28,7 +28,7 @@ end
 function commands.format(console, rest)
   for _, name in ipairs(printer.formats) do
     if name == rest then
-      console.session.look.format = name
+      console.session.style.format = name
       return
     end
   end
@@ -48,7 +48,7 @@ function commands.use(console, rest)
   local session = console.session
   if rest == "" then
     session.target, session.every = nil, false
-    console.aim(nil)
+    console.follow(nil)
     return console.print "everything goes to the leader"
   end
   local ids = {}
@@ -56,7 +56,7 @@ function commands.use(console, rest)
     ids[#ids + 1] = member.id
     if member.id == rest then
       session.target, session.every = rest, false
-      console.aim(rest)
+      console.follow(rest)
       return console.print("everything goes to " .. rest)
     end
   end

@@ -3,7 +3,7 @@ local keywords = require "moonclave.cli.printer".keywords
 
 local M = {}
 
--- Functions that take the id of a server.
+-- These functions take the id of a server.
 local TAKES_ID = { remove = true, promote = true, demote = true, transfer = true, on = true, priority = true }
 
 -- ---- where the cursor is ----
@@ -30,12 +30,12 @@ local function scan(text)
       at = stop
     elseif char == '"' or char == "'" then
       local from, stop = at + 1, nil
-      local look = from
-      while look <= size do
-        local c = text:sub(look, look)
-        if c == "\\" then look = look + 1
-        elseif c == char then stop = look break end
-        look = look + 1
+      local next_at = from
+      while next_at <= size do
+        local c = text:sub(next_at, next_at)
+        if c == "\\" then next_at = next_at + 1
+        elseif c == char then stop = next_at break end
+        next_at = next_at + 1
       end
       if not stop then return stack, "string", text:sub(from), name end
       at, name = stop + 1, nil
@@ -64,7 +64,7 @@ local function scan(text)
   return stack
 end
 
--- ---- looking at values without running anything ----
+-- ---- reading values without running anything ----
 
 local function raw(t, key)
   for _ = 1, 8 do
@@ -93,7 +93,7 @@ local function keys_into(found, t, only_functions)
   end
 end
 
--- The value of "a.b.c"; nil if a part does not exist.
+-- Returns the value of "a.b.c", or nil if a part does not exist.
 local function value_of(environment, path)
   local value = environment
   for part in path:gmatch "[^%.:]+" do
@@ -131,7 +131,7 @@ local function common_prefix(list)
   return common
 end
 
--- The text to add after a name if it is the only possible one.
+-- Returns the text to add after a name if it is the only possible one.
 local function ending_of(context, name, value)
   if context.arguments[name] or context.takes_table[name] then return "{" end
   if type(value) == "function" then return "(" end
@@ -139,12 +139,12 @@ local function ending_of(context, name, value)
 end
 
 local function offer_fields(context, word)
-  local path, mark, prefix = word:match "^(.*)([%.:])([%w_]*)$"
+  local path, separator, prefix = word:match "^(.*)([%.:])([%w_]*)$"
   local found = {}
-  if context.keys_of and path:find "^state" and mark == "." then
+  if context.keys_of and path:find "^state" and separator == "." then
     return prefix, matching(context.keys_of(path, prefix), prefix), function() return "" end
   end
-  keys_into(found, value_of(context.environment, path), mark == ":")
+  keys_into(found, value_of(context.environment, path), separator == ":")
   local list = matching(names_in(found), prefix)
   local callable = path == "command" or path == "query"
   return prefix, list, function(name)
@@ -153,10 +153,10 @@ local function offer_fields(context, word)
   end
 end
 
--- Fields after an expression that is not a name. After a colon they can be a string's methods: ("x"):re.
-local function offer_methods(mark, prefix)
+-- Offers fields after an expression that is not a name. After a colon they can be a string's methods: ("x"):re.
+local function offer_methods(separator, prefix)
   local found = {}
-  if mark == ":" then keys_into(found, "", true) end
+  if separator == ":" then keys_into(found, "", true) end
   return prefix, matching(names_in(found), prefix), function() return "(" end
 end
 
@@ -202,8 +202,8 @@ local function offer(context, text)
     return "", {}
   end
   local word = text:match "[%a_][%w_%.:]*$" or ""
-  local mark, field = text:match "[%)%]\"'%}]%s*([%.:])([%w_]*)$"
-  if mark then return offer_methods(mark, field) end
+  local separator, field = text:match "[%)%]\"'%}]%s*([%.:])([%w_]*)$"
+  if separator then return offer_methods(separator, field) end
   if word:find "[%.:]" then return offer_fields(context, word) end
   if inner and inner.open == "{" and inner.field and inner.name and
     context.arguments[inner.name:match "[^%.:]+$"] then
@@ -214,7 +214,7 @@ local function offer(context, text)
   return offer_globals(context, word)
 end
 
--- Names in columns, as wide as the terminal. Every line ends with a newline.
+-- Formats names in columns, as wide as the terminal. Every line ends with a newline.
 function M.list(names, width)
   local widest = 0
   for _, name in ipairs(names) do widest = math.max(widest, #name) end
@@ -232,10 +232,14 @@ function M.list(names, width)
   return table.concat(lines)
 end
 
--- context: { environment, arguments = { NAME = list of names }, takes_table = set of functions that take one table,
--- commands = list, ids = function() -> list, topics = function() -> list, width; keys_of(path, prefix) -> list, for
--- paths that begin with `state`, or nil }. Returns how many bytes before the cursor to delete, the text to insert, and
--- a list of the possible names as text, if there are several.
+-- Completes the text at the cursor. Returns how many bytes before the cursor to delete, the text to insert, and a list
+-- of the possible names as text if there are several. `context` has these fields:
+--   environment, width    the globals, and the width of the terminal
+--   arguments             the names of the arguments of each function that takes a table
+--   takes_table           the set of the other functions that take one table
+--   commands              the list of backslash commands
+--   ids(), topics()       return the ids of the members, and the topics of the help
+--   keys_of(path, prefix) (optional) returns the keys below a path that begins with `state`
 function M.complete(context, text, cursor)
   local before = text:sub(1, cursor)
   local prefix, list, ending = offer(context, before)

@@ -1,5 +1,5 @@
 -- The line editor: an input of one or more lines, with a history, search and completion. Keys are those of emacs, as in
--- other shells. A text is UTF-8; places in it are numbers of bytes before the cursor.
+-- other shells. A text is UTF-8; positions in it are numbers of bytes before the cursor.
 --
 --   editor.new(handlers, history) -> editor    history: a list of texts, the newest last; the caller appends to it
 --   editor:read() -> text                      nil, "end" (Ctrl-D) | "cancelled" (Ctrl-C) | "ended" (by a signal),
@@ -25,14 +25,14 @@ end
 
 -- ---- the screen ----
 
--- How a character without a glyph is shown in this column; nil for other characters.
+-- Returns how a character without a glyph is shown in this column, or nil for any other character.
 local function shown(code, column)
   if code == 9 then return (" "):rep(8 - column % 8) end
   if code < 32 or code == 127 then return "^" .. string.char(code ~ 64) end
 end
 
--- The prompt and the text as rows of the terminal; the row and the column of the cursor. The terminal breaks long lines
--- itself, so that it can join them again when it becomes wider.
+-- Returns the prompt and the text as rows of the terminal, and the row and the column of the cursor. The terminal
+-- breaks long lines itself, so that it can join them again when it becomes wider.
 function editor:layout(columns)
   local rows, column = { self.prompt }, utf8.len((self.prompt:gsub("\27%[[%d;]*m", "")))
   local cursor_row, cursor_column
@@ -68,7 +68,8 @@ end
 
 local function move(count, direction) return count > 0 and ("\27[%d%s"):format(count, direction) or "" end
 
--- If there are more rows than the terminal has, shows those before the cursor. self.row: the cursor's, from the first.
+-- Draws the input. If there are more rows than the terminal has, shows those before the cursor. `self.row` is the
+-- number of visible rows above the cursor.
 function editor:draw()
   local columns, height = tty.size()
   local rows, row, column = self:layout(columns)
@@ -98,8 +99,8 @@ local function is_partial(key)
   return key == "\22" or key:find "^\27O?$" ~= nil or key:find "^\27%[[%d;]*$" ~= nil
 end
 
--- The next key's bytes; nil and why there is none. Keeps the prompt up to date meanwhile. Reads one byte at a time, so
--- that text that is typed ahead stays in the terminal for questions.
+-- Returns the next key's bytes, or nil and the reason. Keeps the prompt up to date meanwhile. Reads one byte at a time,
+-- so that text that is typed ahead stays in the terminal for questions.
 function editor:key()
   local key = ""
   repeat
@@ -124,7 +125,7 @@ end
 
 -- ---- changes ----
 
--- Replaces the text between two places, and puts the cursor after it.
+-- Replaces the text between two positions, and puts the cursor after it.
 function editor:replace(from, to, text)
   if not utf8.len(text) then text = text:gsub("[\128-\255]", "?") end
   self.text = self.text:sub(1, from) .. text .. self.text:sub(to + 1)
@@ -134,31 +135,31 @@ end
 function editor:insert(text) self:replace(self.at, self.at, text) end
 
 -- Shows another text of the history. After the newest comes the text that was being typed.
-function editor:recall(place)
-  if place < 1 or place > #self.history + 1 then return end
-  if self.place > #self.history then self.draft = self.text end
-  self.place = place
-  self:replace(0, #self.text, self.history[place] or self.draft)
+function editor:recall(index)
+  if index < 1 or index > #self.history + 1 then return end
+  if self.recalled > #self.history then self.draft = self.text end
+  self.recalled = index
+  self:replace(0, #self.text, self.history[index] or self.draft)
 end
 
--- ---- places ----
+-- ---- motions: each takes the text and the cursor's position, and returns a new position ----
 
 local WORD, GAP = "[%w_\128-\255]", "[^%w_\128-\255]"
-local places = {}
+local motions = {}
 
-function places.left(text, at) return (utf8.offset(text, -1, at + 1) or 1) - 1 end
-function places.right(text, at) return (utf8.offset(text, 2, at + 1) or #text + 1) - 1 end
-function places.word(text, at) return (text:sub(1, at):match("()" .. WORD .. "+" .. GAP .. "*$") or 1) - 1 end
-function places.word_end(text, at) return (text:match("^" .. GAP .. "*" .. WORD .. "+()", at + 1) or #text + 1) - 1 end
-function places.home(text, at) return at - #text:sub(1, at):match "[^\n]*$" end
-function places.line_end(text, at) return at + #text:match("^[^\n]*", at + 1) end
-function places.start() return 0 end
-function places.finish(text) return #text end
+function motions.left(text, at) return (utf8.offset(text, -1, at + 1) or 1) - 1 end
+function motions.right(text, at) return (utf8.offset(text, 2, at + 1) or #text + 1) - 1 end
+function motions.word(text, at) return (text:sub(1, at):match("()" .. WORD .. "+" .. GAP .. "*$") or 1) - 1 end
+function motions.word_end(text, at) return (text:match("^" .. GAP .. "*" .. WORD .. "+()", at + 1) or #text + 1) - 1 end
+function motions.home(text, at) return at - #text:sub(1, at):match "[^\n]*$" end
+function motions.line_end(text, at) return at + #text:match("^[^\n]*", at + 1) end
+function motions.start() return 0 end
+function motions.finish(text) return #text end
 
--- The place in the same column of the line that begins at `home`.
+-- Returns the position in the same column of the line that begins at `home`.
 local function column_of(text, at, home)
-  local count = utf8.len(text, places.home(text, at) + 1, at)
-  return math.min((utf8.offset(text, count + 1, home + 1) or #text + 1) - 1, places.line_end(text, home))
+  local count = utf8.len(text, motions.home(text, at) + 1, at)
+  return math.min((utf8.offset(text, count + 1, home + 1) or #text + 1) - 1, motions.line_end(text, home))
 end
 
 -- ---- what keys do; a function that returns a text, or false and why, ends the input ----
@@ -169,11 +170,11 @@ local function bind(list, run)
   for _, key in ipairs(list) do keys[key] = run end
 end
 
-local function bind_move(list, place)
-  bind(list, function(self) self.at = place(self.text, self.at) end)
+local function bind_move(list, motion)
+  bind(list, function(self) self.at = motion(self.text, self.at) end)
 end
 
--- `keeps`: Ctrl-Y inserts the text again.
+-- Binds keys that delete the text between two motions. With `keeps`, Ctrl-Y inserts that text again.
 local function bind_delete(list, from, to, keeps)
   bind(list, function(self)
     local first, last = from(self.text, self.at), to(self.text, self.at)
@@ -184,47 +185,47 @@ end
 
 local function here(_, at) return at end
 
-bind_move({ "\2", "\27[D", "\27OD" }, places.left)
-bind_move({ "\6", "\27[C", "\27OC" }, places.right)
-bind_move({ "\27b", "\27[1;5D", "\27[1;3D" }, places.word)
-bind_move({ "\27f", "\27[1;5C", "\27[1;3C" }, places.word_end)
-bind_move({ "\1", "\27[H", "\27[1~", "\27OH" }, places.home)
-bind_move({ "\5", "\27[F", "\27[4~", "\27OF" }, places.line_end)
-bind_delete({ "\8", "\127" }, places.left, here)
-bind_delete({ "\27[3~" }, here, places.right)
-bind_delete({ "\23", "\27\8", "\27\127" }, places.word, here, true)
-bind_delete({ "\27d" }, here, places.word_end, true)
-bind_delete({ "\11" }, here, places.line_end, true)
-bind_delete({ "\21" }, places.start, places.finish, true)
+bind_move({ "\2", "\27[D", "\27OD" }, motions.left)
+bind_move({ "\6", "\27[C", "\27OC" }, motions.right)
+bind_move({ "\27b", "\27[1;5D", "\27[1;3D" }, motions.word)
+bind_move({ "\27f", "\27[1;5C", "\27[1;3C" }, motions.word_end)
+bind_move({ "\1", "\27[H", "\27[1~", "\27OH" }, motions.home)
+bind_move({ "\5", "\27[F", "\27[4~", "\27OF" }, motions.line_end)
+bind_delete({ "\8", "\127" }, motions.left, here)
+bind_delete({ "\27[3~" }, here, motions.right)
+bind_delete({ "\23", "\27\8", "\27\127" }, motions.word, here, true)
+bind_delete({ "\27d" }, here, motions.word_end, true)
+bind_delete({ "\11" }, here, motions.line_end, true)
+bind_delete({ "\21" }, motions.start, motions.finish, true)
 
 -- Within several lines the arrows go from line to line, and beyond them through the history.
 bind({ "\27[A", "\27OA" }, function(self)
-  local home = places.home(self.text, self.at)
-  if home == 0 then return self:recall(self.place - 1) end
-  self.at = column_of(self.text, self.at, places.home(self.text, home - 1))
+  local home = motions.home(self.text, self.at)
+  if home == 0 then return self:recall(self.recalled - 1) end
+  self.at = column_of(self.text, self.at, motions.home(self.text, home - 1))
 end)
 bind({ "\27[B", "\27OB" }, function(self)
-  local last = places.line_end(self.text, self.at)
-  if last == #self.text then return self:recall(self.place + 1) end
+  local last = motions.line_end(self.text, self.at)
+  if last == #self.text then return self:recall(self.recalled + 1) end
   self.at = column_of(self.text, self.at, last + 1)
 end)
-bind({ "\16" }, function(self) self:recall(self.place - 1) end)
-bind({ "\14" }, function(self) self:recall(self.place + 1) end)
+bind({ "\16" }, function(self) self:recall(self.recalled - 1) end)
+bind({ "\14" }, function(self) self:recall(self.recalled + 1) end)
 
 bind({ "\25" }, function(self) self:insert(self.killed) end)
-bind({ "\12" }, function(self) -- the screen is cleared
+bind({ "\12" }, function(self) -- Ctrl-L clears the screen
   io.stdout:write "\27[H"
   self.row = 0
 end)
-bind({ "\20" }, function(self) -- the characters around the cursor change places; at the end, the last two
-  local last = places.right(self.text, self.at)
-  local middle = places.left(self.text, last)
-  local first = places.left(self.text, middle)
+bind({ "\20" }, function(self) -- Ctrl-T swaps the characters around the cursor; at the end, the last two
+  local last = motions.right(self.text, self.at)
+  local middle = motions.left(self.text, last)
+  local first = motions.left(self.text, middle)
   self:replace(first, last, self.text:sub(middle + 1, last) .. self.text:sub(first + 1, middle))
 end)
 for key, change in pairs { u = string.upper, l = string.lower } do
   bind({ "\27" .. key }, function(self)
-    local last = places.word_end(self.text, self.at)
+    local last = motions.word_end(self.text, self.at)
     self:replace(self.at, last, change(self.text:sub(self.at + 1, last)))
   end)
 end
@@ -238,7 +239,7 @@ bind({ "\t" }, function(self)
   self:replace(self.at - gone, self.at, text)
 end)
 
--- Pasted text comes between two marks: its line ends run nothing, its tabs complete nothing.
+-- The terminal puts pasted text between two escape sequences. Its line ends run nothing, and its tabs complete nothing.
 bind({ "\27[200~" }, function(self)
   local bytes = {}
   repeat
@@ -258,7 +259,7 @@ end)
 -- Ctrl-D that was typed before the terminal was raw arrives as a zero.
 bind({ "\4", "\0" }, function(self)
   if self.text == "" then return false, "end" end
-  self:replace(self.at, places.right(self.text, self.at), "")
+  self:replace(self.at, motions.right(self.text, self.at), "")
 end)
 
 local function take_terminal()
@@ -271,17 +272,17 @@ local function return_terminal()
   tty.raw(false)
 end
 
-bind({ "\26" }, function(self) -- the shell has the terminal until `fg`
+bind({ "\26" }, function(self) -- after Ctrl-Z the shell has the terminal until `fg`
   self:leave()
   return_terminal()
   tty.suspend()
   take_terminal()
 end)
 
--- Searches the history while the text to search for is typed. Returns the key that ended the search and is still to be
--- obeyed; nil and why after a signal.
+-- Searches the history while the text to search for is typed. Returns the key that ended the search, which the caller
+-- still has to handle; or nil and the reason after a signal.
 local function search(self, step)
-  local wanted, text, at, place = "", self.text, self.at, self.place
+  local wanted, text, at, recalled = "", self.text, self.at, self.recalled
   local function find(from)
     for i = from, step < 0 and 1 or #self.history, step do
       local found = self.history[i] and self.history[i]:find(wanted, 1, true)
@@ -298,16 +299,16 @@ local function search(self, step)
     local key, why = self:key()
     if key == "\18" or key == "\19" then
       step = key == "\18" and -1 or 1
-      find(self.place + step)
+      find(self.recalled + step)
     elseif key == "\8" or key == "\127" then
-      wanted = wanted:sub(1, places.left(wanted, #wanted))
-      find(place)
+      wanted = wanted:sub(1, motions.left(wanted, #wanted))
+      find(recalled)
     elseif key and key:find "^[^%c]" then
       wanted = wanted .. key
-      find(self.place)
+      find(self.recalled)
     else
       self.below = nil
-      if not key or key == "\7" then self.text, self.at, self.place = text, at, place end
+      if not key or key == "\7" then self.text, self.at, self.recalled = text, at, recalled end
       if key ~= "\7" then return key, why end
       return ""
     end
@@ -323,7 +324,7 @@ function editor:read()
   local _ <close> = restored
   -- Output may have ended within a line. So many spaces end in the next line then, and otherwise in the same one.
   io.stdout:write((" "):rep((tty.size())), "\r")
-  self.text, self.at, self.row, self.place, self.prompt = "", 0, 0, #self.history + 1, nil
+  self.text, self.at, self.row, self.recalled, self.prompt = "", 0, 0, #self.history + 1, nil
   while true do
     local key, why = self:key()
     if key == "\18" or key == "\19" then key, why = search(self, key == "\18" and -1 or 1) end

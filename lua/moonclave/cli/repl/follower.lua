@@ -2,42 +2,42 @@
 -- its own that never blocks, so that the user can go on typing while nodes fail. Follows other nodes' hints to the
 -- leader; if the node does not answer, tries all known nodes in turn.
 local channel = require "moonclave.channel"
-local proof = require "moonclave.client.credentials"
+local credentials = require "moonclave.client.credentials"
 
-local EVERY_S = 0.25      -- between two polls
-local PATIENCE_S = 1.0    -- how long to wait for an answer before asking another node
+local EVERY_S = 0.25      -- the pause between two polls
+local ANSWER_S = 1.0    -- how long to wait for an answer before asking another node
 local GRACE_S = 0.5       -- how much longer the last status is shown if there is no answer
-local AGAIN_S = 0.15      -- between two attempts to connect
-local HINT_AGAIN_S = 1.0  -- before following a hint to the same leader again
+local AGAIN_S = 0.15      -- the pause between two attempts to connect
+local HINT_AGAIN_S = 1.0  -- the pause before following a hint to the same leader again
 local NO_PARAMS = "\x90"
 
 local follower = {}
 follower.__index = follower
 
--- addresses: the first nodes to ask. fixed: the only address to ask (a control socket), or nil. cluster: the id of
--- the cluster to follow; nil: the first that answers.
+-- `addresses` are the first nodes to ask. `fixed` (optional) is the only address to ask, a control socket. `cluster` is
+-- the id of the cluster to follow; without it, the first that answers is followed.
 function follower.new(addresses, fixed, cluster)
-  local self = setmetatable({ addresses = {}, members = {}, next_at = 0, place = 0, hints = {}, fixed = fixed,
-    cluster = cluster, turns = {}, set = channel.set() }, follower)
+  local self = setmetatable({ addresses = {}, members = {}, next_at = 0, next_address = 0, hints = {}, fixed = fixed,
+    cluster = cluster, failures = {}, set = channel.set() }, follower)
   for i, address in ipairs(addresses) do self.addresses[i] = address end
   return self
 end
 
-local function leave(self)
+local function disconnect(self)
   if self.channel then self.channel:close() end
   self.channel, self.asked_at, self.address = nil, nil, nil
 end
 
 function follower:close()
-  leave(self)
+  disconnect(self)
   self.set:close()
 end
 
--- Follows this node from now on; nil: the leader.
-function follower:aim(target)
+-- Follows the node with this id from now on, or the leader if `target` is nil.
+function follower:follow(target)
   if self.target == target then return end
   self.target, self.hint = target, nil
-  leave(self)
+  disconnect(self)
   self.next_at = 0
 end
 
@@ -47,8 +47,8 @@ local function address_of(self, id)
   end
 end
 
--- All addresses to ask: the members', and those that were given.
-local function places(self)
+-- Returns all addresses to ask: those of the members, and those that were given.
+local function known_addresses(self)
   local list, known = {}, {}
   local function add(address)
     if address and address ~= "" and not known[address] then
@@ -67,17 +67,17 @@ local function choose(self)
   local hint = self.hint
   self.hint = nil
   if hint then return hint end
-  local list = places(self)
-  self.place = self.place % #list + 1
-  return list[self.place]
+  local list = known_addresses(self)
+  self.next_address = self.next_address % #list + 1
+  return list[self.next_address]
 end
 
 local function connect(self, now)
   self.next_at = now + AGAIN_S
   local address = choose(self)
   local resolved = address and channel.resolve(address)
-  local turn = self.turns[address] or 0 -- a name may stand for several addresses, the first of them dead
-  local made = resolved and channel.open(resolved[turn % #resolved + 1], proof.get())
+  local failed = self.failures[address] or 0 -- a name may stand for several addresses, the first of them dead
+  local made = resolved and channel.open(resolved[failed % #resolved + 1], credentials.get())
   if not made then return end
   self.set:add(made)
   self.channel, self.address, self.connected_at = made, address, now
@@ -94,13 +94,13 @@ local function ask(self, now)
 end
 
 -- Goes to the leader that a follower names, unless that was tried a moment ago.
-local function follow(self, status, now)
+local function follow_hint(self, status, now)
   local leader = status.leader_address
   if self.target or self.fixed or status.role == "leader" then return end
   if not leader or leader == "" or leader == self.address then return end
   if now - (self.hints[leader] or -math.huge) < HINT_AGAIN_S then return end
   self.hints[leader] = now
-  leave(self)
+  disconnect(self)
   self.hint, self.next_at = leader, now
 end
 
@@ -118,12 +118,12 @@ local function take(self, now)
       if type(result) == "table" and #result > 0 then self.members = result end
     elseif not err and type(result) == "table" and is_foreign(self, result) then
       self.next_at, self.members_at = now + AGAIN_S, nil
-      return leave(self) -- before its list of members is read
+      return disconnect(self) -- the list of members from that node must not be read
     elseif not err and type(result) == "table" then
       self.status, self.seen_at, self.asked_at, self.next_at = result, now, nil, now + EVERY_S
       if result.role == "leader" then self.led = { status = result, at = now } end
       self.answers = (self.answers or 0) + 1
-      follow(self, result, now)
+      follow_hint(self, result, now)
       if not self.channel then return end
     else
       self.asked_at, self.next_at = nil, now + EVERY_S
@@ -144,10 +144,10 @@ function follower:tick()
   take(self, now)
   if not self.channel then return 0 end
   local state = self.channel:state()
-  local late = now - (self.asked_at or self.connected_at) > PATIENCE_S and (self.asked_at or state ~= "open")
+  local late = now - (self.asked_at or self.connected_at) > ANSWER_S and (self.asked_at or state ~= "open")
   if state == "closed" or late then
-    self.turns[self.address] = (self.turns[self.address] or 0) + 1
-    leave(self)
+    self.failures[self.address] = (self.failures[self.address] or 0) + 1
+    disconnect(self)
     self.next_at = now + (self.target and AGAIN_S or 0.02)
     return self.next_at - now
   end
@@ -155,14 +155,14 @@ function follower:tick()
     ask(self, now)
     self.channel:flush()
   end
-  if self.asked_at or state ~= "open" then return PATIENCE_S / 4 end
+  if self.asked_at or state ~= "open" then return ANSWER_S / 4 end
   return math.max(self.next_at - now, 0)
 end
 
--- The descriptor that becomes readable when there is something to do.
+-- Returns the descriptor that becomes readable when there is something to do.
 function follower:descriptor() return self.set:fd() end
 
--- Waits for a new status, at most so long: after a command, so that the prompt shows its effect.
+-- Waits up to `seconds` for a new status. It is called after a command, so that the prompt shows the command's effect.
 function follower:refresh(seconds)
   local deadline, answers = channel.clock() + seconds, self.answers or 0
   self.members_at = nil -- the members may have changed too
@@ -179,10 +179,10 @@ function follower:refresh(seconds)
   return false
 end
 
--- For the prompt: the node's id, its role, term and applied index; nil: no node answers.
+-- Returns what the prompt shows: the node's id, role, term and applied index. Returns nil if no node answers.
 function follower:view()
   local now, status = channel.clock(), self.status
-  if not status or now - self.seen_at > PATIENCE_S + GRACE_S then return nil end
+  if not status or now - self.seen_at > ANSWER_S + GRACE_S then return nil end
   if not self.target and not self.fixed and status.role ~= "leader" then
     local led = self.led
     if led and now - led.at < GRACE_S then

@@ -2,7 +2,7 @@
 -- the node.
 local M = {}
 
--- { name, how to call it, one line, details (or nil), examples (or nil) }
+-- Each row has the name, how to call it, a summary, and optionally details and examples.
 M.functions = {
   { "status", "status()", "show the status of the leader, or of the node chosen with `\\use`",
     "Role, term, indexes, snapshot, sessions, app: see `moonclave help status`.",
@@ -26,7 +26,7 @@ M.functions = {
   { "voters", 'voters{ "n1", "n4", "n5" }', "make exactly these servers the voters, in one step; asks first",
     "The step is a joint configuration: until it is done, decisions need the old majority and the new one.",
     { 'voters{ "n1", "n4", "n5" }' } },
-  { "transfer", 'transfer "n2"', "hand leadership over", "Without a name: to the server that is most up to date.",
+  { "transfer", 'transfer "n2"', "transfer leadership", "Without a name: to the server that is most up to date.",
     { 'transfer "n2"', "transfer()" } },
   { "choose", 'choose "n2"', "pick the right state when nodes disagree",
     "Only when no majority agrees. Every node with another state takes that server's.", { 'choose "n2"' } },
@@ -63,7 +63,8 @@ M.functions = {
     { "all(status)", "all 'status().applied_index'" } },
   { "command", "command.NAME{ ... }", "call a command of the app whose name has another meaning here", nil,
     { 'command.put{ key = "a", value = "1" }' } },
-  { "query", "query.NAME{ ... }", "the same for a query of the app", nil, { 'query.get{ key = "a" }' } },
+  { "query", "query.NAME{ ... }", "call a query of the app whose name has another meaning here", nil,
+    { 'query.get{ key = "a" }' } },
   { "call", 'call("METHOD", params)', "call any RPC method", nil, { 'call("status")' } },
   { "admin", 'admin("ACTION", { ... })', "call any admin action",
     'help "http/actions" lists the actions.', { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' } },
@@ -122,7 +123,7 @@ end
 
 local wrap = M.wrap
 
--- "  call   text", with the text in its own column.
+-- Formats "  call   text", with the text in its own column.
 local function entry(call, text, width, column)
   local head, margin = "  " .. call, (" "):rep(column)
   local gap = #head < column and margin:sub(#head + 1) or "\n" .. margin
@@ -133,7 +134,7 @@ local function list(lines, rows, width)
   for _, row in ipairs(rows) do lines[#lines + 1] = entry(row[2], row[3], width, CALLS + 3) end
 end
 
--- The list of all topics. app: the answer of RPC `app`, or nil. width: the screen's.
+-- Returns the list of all topics. `app` is the answer of the RPC method `app`, or nil. `width` is that of the screen.
 function M.overview(app, width)
   width = width or 100
   local lines = {
@@ -156,13 +157,13 @@ function M.overview(app, width)
   return table.concat(lines, "\n")
 end
 
--- The fields that a command or query of the app takes, as far as its source tells.
+-- Returns the fields that a command or query of the app takes, as far as its source shows them.
 function M.fields(app, kind, name)
   return app.arguments and app.arguments[kind] and app.arguments[kind][name] or {}
 end
 
--- How to call the app's command or query `name`, with the types that fsm.arguments declares, and its kind, "command" or
--- "query"; nil: there is none. `value`: to show as the value, if there is only one field.
+-- Returns how to call the app's command or query `name`, with the types that fsm.arguments declares, and its kind:
+-- "command" or "query". Returns nil if the app has neither. If there is only one field, `value` is shown as its value.
 function M.call(app, name, value)
   for _, kind in ipairs { "command", "query" } do
     for _, one in ipairs(app and (kind == "command" and app.commands or app.queries) or {}) do
@@ -188,14 +189,14 @@ local function app_topic(app, name)
   return table.concat(lines, "\n")
 end
 
--- What a script may call, or a topic of the guide.
+-- Returns the reference's entry for something that a script may call, or a topic of the guide.
 local function from_guide(name, width)
   local guide = require "moonclave.cli.docs.guide"
   local blocks = guide.blocks(name) or guide.entries(name)
   return blocks and require "moonclave.cli.docs.text".render(blocks, width or 100)
 end
 
--- The help for one topic; nil: there is none. The backslash of a command may be left out.
+-- Returns the help for one topic, or nil if there is none. The backslash of a command may be left out.
 function M.topic(name, app, width)
   local row = name:sub(1, 1) ~= "\\" and M.row(M.functions, name)
   local own = not row and app and app_topic(app, name)

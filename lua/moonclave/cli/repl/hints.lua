@@ -14,12 +14,11 @@ function M.ends(environment, text)
   return word ~= nil and ENDS[word] and (call == "" or call == "()") and (before ~= "" or environment[word] == nil)
 end
 
-local function say(text, ...) error(errors.of { code = "usage", message = text:format(...) }, 0) end
+local function usage(text, ...) error(errors.of { code = "usage", message = text:format(...) }, 0) end
 
 local function needs_nothing(row) return row[2] == row[1] .. "()" or row[1] == "help" end
 
-
--- The text to run. Raises an error that says how to write it, if that cannot be guessed.
+-- Returns the Lua text to run. If that cannot be guessed, raises an error that says how to write it.
 function M.meant(session, text)
   local environment, asked = session.environment, text:match "^%s*%?%s*(.-)%s*$"
   if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
@@ -38,9 +37,9 @@ function M.meant(session, text)
   end
   if name == "help" then return ("help(%q)"):format(rest) end
   local command = help.row(help.commands, name)
-  if command and not known then say("%s is a command that begins with a backslash: %s", name, command[2]) end
+  if command and not known then usage("%s is a command that begins with a backslash: %s", name, command[2]) end
   if known and (row or session.app_names[name]) then
-    say("write %s", row and row[2] or help.call(session:app(), name) or name .. "{ ... }")
+    usage("write %s", row and row[2] or help.call(session:app(), name) or name .. "{ ... }")
   end
   return text
 end

@@ -16,7 +16,7 @@ end
 local function escape(text) return (text:gsub("\\", "\\\\"):gsub("\n", "\\n")) end
 local function unescape(line) return (line:gsub("\\(.)", function(c) return c == "n" and "\n" or c end)) end
 
--- The newest inputs, oldest first.
+-- Returns the newest inputs, oldest first.
 function M.load(path)
   local list = {}
   local file = path and io.open(path, "r")
@@ -33,7 +33,7 @@ function M.load(path)
   return newest
 end
 
--- false: the file cannot be written.
+-- Appends an input. Returns false if the file cannot be written.
 function M.append(path, text)
   local file <close> = path and program.open_private(path, "a")
   return file and file:write(escape(text) .. "\n") and file:flush() and true or false

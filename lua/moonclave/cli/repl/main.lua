@@ -10,8 +10,9 @@ local M = {}
 local TIMEOUT_S = 5.0
 local SOCKET = "control.sock"
 
--- The addresses to connect to; and the control socket, if `where` is a path (a node's data folder, or the socket).
-local function places(where)
+-- Returns the addresses to connect to. If `where` is a path (a node's data folder, or the socket), the second result is
+-- the control socket.
+local function parse_target(where)
   if not where:find "/" and where:find ":%d+$" then
     local list = {}
     for address in where:gmatch "[^,%s]+" do list[#list + 1] = address end
@@ -28,7 +29,7 @@ local function open_client(addresses, cluster)
 end
 
 local function connect(where)
-  local addresses, socket = places(where)
+  local addresses, socket = parse_target(where)
   local client, err = open_client(addresses)
   if not client then
     if socket then
@@ -40,7 +41,7 @@ local function connect(where)
     follower = follower.new(addresses, socket, client.cluster) }
 end
 
--- Lets the terminal connect again, or to another place.
+-- Lets the terminal connect again, or connect to another cluster.
 local function connection_of(session, made)
   local connection = { session = session, follower = made.follower, connect = connect }
   function connection.adopt(other)
@@ -65,7 +66,7 @@ local function connection_of(session, made)
   return connection
 end
 
-local function say(err, json)
+local function report(err, json)
   local printer = require "moonclave.cli.printer"
   if json then
     io.stderr:write(printer.json { error = { code = err.code, message = err.message } }, "\n")
@@ -74,20 +75,20 @@ local function say(err, json)
   end
 end
 
--- options: { address, expressions = list, json, yes }, all optional. Returns the exit code.
+-- Runs the REPL, and returns the exit code. `options` may have `address`, `expressions` (a list), `json` and `yes`.
 function M.main(options)
   local interactive = not options.expressions and not options.json and tty.isatty(0) and tty.isatty(1)
   local no_colour = os.getenv "NO_COLOR"
   local colours = interactive and not (no_colour and no_colour ~= "") and os.getenv "TERM" ~= "dumb"
   local made, err = connect(options.address or "127.0.0.1:5001")
   if not made then
-    say(err, options.json)
+    report(err, options.json)
     return 1
   end
   local session = sessions.new {
     client = made.client, addresses = made.addresses, yes = options.yes, program = arg and arg[0],
     print = function(text) io.stdout:write(text, "\n") end,
-    look = { format = options.json and "json" or "table", colours = colours, whole = not interactive },
+    style = { format = options.json and "json" or "table", colours = colours, whole = not interactive },
   }
   session.socket, session.is_inside = made.socket, made.socket ~= nil
   local status
@@ -105,7 +106,5 @@ function M.main(options)
   pcall(session.client.close, session.client)
   return status
 end
-
-M.places = places -- for the spec
 
 return M

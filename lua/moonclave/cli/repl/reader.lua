@@ -1,7 +1,7 @@
 -- Reads inputs: says whether one is complete, and compiles it. An expression needs no `return`.
 local M = {}
 
--- The name and the rest of a command line (`\watch 1 members()`); nil: the line is Lua.
+-- Returns the name and the rest of a backslash command (`\watch 1 members()`), or nil if the line is Lua.
 function M.command(text)
   local name, rest = text:match "^%s*\\(%a*)%s*(.-)%s*$"
   return name, rest
@@ -21,7 +21,7 @@ function M.finished(text, from_file)
   return as_statement ~= nil or not (is_cut_off(expression_problem) or is_cut_off(problem))
 end
 
--- Compiles an input to a function; or nil, why not. `number`: the input's number, for error messages.
+-- Compiles an input to a function, or returns nil and the reason. `number` is the input's number, for error messages.
 function M.compile(text, environment, number)
   local name = "=input " .. (number or 0)
   local chunk, as_expression = load("return " .. text, name, "t", environment)
@@ -34,7 +34,7 @@ function M.compile(text, environment, number)
   return nil, problem
 end
 
--- Is there nothing to run, only comments and blanks?
+-- Is there nothing to run, only comments and white space?
 function M.is_empty(text)
   local chunk = load(text, "=input", "t")
   return chunk ~= nil and text:gsub("%-%-%[(=*)%[.-%]%1%]", ""):gsub("%-%-[^\n]*", ""):find "^%s*$" ~= nil
@@ -49,7 +49,7 @@ function M.line(text, number)
 end
 
 -- Splits an error "input 3:2: text" into the text, the input's number and the line.
-function M.place(message)
+function M.split_position(message)
   local input, line, rest = message:match "^input (%d+):(%d+): (.*)$"
   if not input then return message end
   return rest, math.tointeger(tonumber(input)), math.tointeger(tonumber(line))

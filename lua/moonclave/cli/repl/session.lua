@@ -1,9 +1,9 @@
 -- A session of the REPL: a cluster (../cluster.lua) with the environment for the user's inputs, and their results. It
 -- works without a terminal: the functions that ask and print are given to it.
 --
---   session.new { client, addresses, look, print, ask, yes } -> session
+--   session.new { client, addresses, style, print, ask, yes } -> session
 --   session:evaluate(text) -> true, results (packed) | false, problem { err, line }
---   session:render(value, look) -> text
+--   session:render(value, style) -> text
 --
 -- Inputs run in this process, and reach the cluster through functions (cluster.lua). If session.is_inside is set, they
 -- run on the node whose control socket is attached (session.socket).
@@ -13,7 +13,7 @@ local errors = require "moonclave.client.errors"
 local functions = require "moonclave.cli.repl.cluster"
 local help = require "moonclave.cli.repl.help"
 local names = require "moonclave.sim.names"
-local newcomer = require "moonclave.cli.repl.hints"
+local hints = require "moonclave.cli.repl.hints"
 local printer = require "moonclave.cli.printer"
 local program = require "moonclave.program"
 local reader = require "moonclave.cli.repl.reader"
@@ -39,17 +39,19 @@ local function new_environment()
     env[name] = _G[name]
   end
   env._G = env
-  return setmetatable(env, { __index = require("moonclave.fsm").ranges }) -- an app's `rank` or `count` comes first
+  -- An app's own `rank` or `count` replaces these.
+  return setmetatable(env, { __index = require("moonclave.fsm").ranges })
 end
 
--- options: client; addresses; program: the program's name for messages that show a shell command; print(text);
--- ask(question) -> boolean, or nil if there is no terminal; yes: do not ask; look: as for printer.show.
+-- `options` has `client`, `addresses`, `program` (the program's name, for messages that show a shell command),
+-- `print(text)`, `ask(question)` (returns a boolean, or nil if there is no terminal), `yes` (do not ask), and `style`
+-- (as for printer.show).
 function session.new(options)
   local self = setmetatable({
-    client = options.client, addresses = options.addresses, look = options.look or {}, print_line = options.print,
+    client = options.client, addresses = options.addresses, style = options.style or {}, print_line = options.print,
     ask_person = options.ask, yes = options.yes, program_name = options.program or "moonclave",
     count = 0, inputs = 0, sources = {}, app_names = {},
-    hints = setmetatable({}, { __mode = "k" }),
+    table_styles = setmetatable({}, { __mode = "k" }),
   }, session)
   self.tag = ("repl-%08x%08x-"):format(math.floor(channel.random() * 2 ^ 32), math.floor(channel.random() * 2 ^ 32))
   self.commands_sent = 0
@@ -61,17 +63,17 @@ function session.new(options)
     self:print(table.concat(parts, "\t"))
   end
   functions.install(self, env)
-  self.taken = {}
-  for name in pairs(env) do self.taken[name] = true end
+  self.reserved = {}
+  for name in pairs(env) do self.reserved[name] = true end
   for _, name in ipairs { "command", "query" } do
-    env[name], self.taken[name] = {}, true
+    env[name], self.reserved[name] = {}, true
   end
   return self
 end
 
 function session:print(text) self.print_line(text) end
 function session.wait_text() end
-function session:hint(value, hint) self.hints[value] = hint end
+function session:hint(value, hint) self.table_styles[value] = hint end
 
 -- ---- the cluster ----
 
@@ -106,7 +108,7 @@ function session:query(name, arguments, options)
   return result
 end
 
--- The app's commands and queries, from a node; nil: not known. Installs functions for them.
+-- Returns the app's commands and queries, or nil if they are not known. A node is asked at most every APP_AGAIN_S.
 function session:app()
   local now = channel.clock()
   if self.app_known and (now - self.app_at < APP_AGAIN_S or self.is_inside) then return self.app_known end
@@ -114,7 +116,7 @@ function session:app()
   return self:ask_app { timeout = 2.0, again = true }
 end
 
--- The same, but always asks a node: for a new app. options: the call's.
+-- Asks a node for the app's commands and queries now, and installs functions for them. `options` are those of the call.
 function session:ask_app(options)
   self.app_at = channel.clock()
   local app = self.client:call("app", nil, options)
@@ -130,7 +132,7 @@ function session:on(id, what)
   local f = what
   if type(what) == "string" then
     local problem
-    f, problem = reader.compile(newcomer.meant(self, what), self.environment)
+    f, problem = reader.compile(hints.meant(self, what), self.environment)
     if not f then raise { code = "usage", message = problem } end
   elseif type(what) ~= "function" then
     raise { code = "usage", message = "on takes a function or a text, as in on(\"n2\", status)" }
@@ -143,7 +145,7 @@ function session:on(id, what)
   return table.unpack(results, 2, results.n)
 end
 
--- Like pcall, but passes on Ctrl-C.
+-- Calls `f` as pcall does, but lets Ctrl-C pass.
 function session:try(f)
   local ok, result = pcall(f)
   if not ok and self.is_interrupt and self.is_interrupt(result) then error(result, 0) end
@@ -171,13 +173,13 @@ function session:inside(text)
       message = "no control socket is attached: \\attach DATA_FOLDER, on the node's own machine" }
   end
   local result, err = self.client:call("console/eval", { text }, { address = self.socket, timeout = INSIDE_S })
-  if err and err.code == "script_error" and err.rejected == nil then -- raised as if it had happened here
+  if err and err.code == "script_error" and err.rejected == nil then -- the error is raised as if it had happened here
     local message = tostring(err.message)
     error(self.is_inside and message:gsub("^input:", ("input %d:"):format(self.inputs)) or message, 0)
   end
   if err then raise(err) end
   if result.output and result.output ~= "" then self:print((result.output:gsub("\n$", ""))) end
-  local must_be_whole = self.look.whole or self.look.format == "json"
+  local must_be_whole = self.style.whole or self.style.format == "json"
   if result.cut and must_be_whole then raise { code = "too_large", message = CUT } end
   if result.cut then self.was_cut = true end
   return table.unpack(result.values, 1, result.count)
@@ -205,16 +207,16 @@ local function handler(err)
   return { err = err }
 end
 
--- Runs an input. Returns true and the results, packed; or false and { err, input, line } (the place, if it is known).
+-- Runs an input. Returns true and the packed results, or false and { err, input, line }; the last two may be nil.
 function session:evaluate(text)
   self.was_cut = false
   self.inputs = self.inputs + 1
   local number = self.inputs
   self.sources[number], self.sources[number - SOURCES_KEPT] = text, nil
-  local f, inside = self.inside, self.is_inside and not text:find "^%s*at%s*%(%s*%d" -- a node replays nothing
+  local f, inside = self.inside, self.is_inside and not text:find "^%s*at%s*%(%s*%d" -- at(INDEX) always runs here
   if not inside then
     self:app()
-    local whole, problem = pcall(newcomer.meant, self, text)
+    local whole, problem = pcall(hints.meant, self, text)
     if not whole then return false, { err = problem } end
     f, problem = reader.compile(problem, self.environment, number)
     if not f then return false, { err = problem } end
@@ -227,7 +229,7 @@ end
 
 -- ---- texts ----
 
--- A table with its note above and its remarks below.
+-- Returns the text of a table with its note above and its remarks below.
 local function framed(text, hint, width)
   local lines = { text }
   if hint.note then table.insert(lines, 1, help.wrap(hint.note, width)) end
@@ -235,10 +237,10 @@ local function framed(text, hint, width)
   return table.concat(lines, "\n")
 end
 
-function session:render(value, look)
-  local used = setmetatable(look or {}, { __index = self.look })
+function session:render(value, style)
+  local used = setmetatable(style or {}, { __index = self.style })
   if used.format ~= "json" and used.format ~= "lua" and type(value) == "table" then
-    local hint = self.hints[value]
+    local hint = self.table_styles[value]
     if hint then
       local text = printer.columns(hint.rows and hint.rows(value) or value,
         { columns = hint.columns, colours = used.colours, width = used.width })
@@ -248,12 +250,11 @@ function session:render(value, look)
   return printer.show(value, used)
 end
 
-
--- The text of a problem, and its place: the input and the line.
-local function place_of(problem)
+-- Returns the text of a problem, and the input and the line in which it happened.
+local function locate(problem)
   local err = problem.err
   if type(err) ~= "table" then
-    local message, input, line = reader.place(tostring(err))
+    local message, input, line = reader.split_position(tostring(err))
     if input then return message, input, line end
     return message, problem.input, problem.line
   end
@@ -264,9 +265,9 @@ local function place_of(problem)
   return message, problem.input, problem.line
 end
 
--- Describes a problem: the text for people, and the line of the input (or of an earlier one) in which it happened.
+-- Returns a problem's text for people, and the line of this input or an earlier one in which it happened.
 function session:explain(problem)
-  local message, input, number = place_of(problem)
+  local message, input, number = locate(problem)
   local name = message:match "attempt to call a nil value %(global '([%w_]+)'%)"
   local meant = name and program.nearest(name, names.of(self.environment))
   if meant then message = message .. ": did you mean " .. meant .. "?" end
@@ -286,8 +287,8 @@ function session:error_fields(problem)
   else
     fields.code, fields.message = "lua_error", (self:explain(problem))
   end
-  local _, place = self:explain(problem)
-  fields.line = place and place.number or nil
+  local _, position = self:explain(problem)
+  fields.line = position and position.number or nil
   return fields
 end
 

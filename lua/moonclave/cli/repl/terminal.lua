@@ -6,7 +6,7 @@ local editors = require "moonclave.cli.repl.editor"
 local errors = require "moonclave.client.errors"
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.repl.history"
-local newcomer = require "moonclave.cli.repl.hints"
+local hints = require "moonclave.cli.repl.hints"
 local printer = require "moonclave.cli.printer"
 local reader = require "moonclave.cli.repl.reader"
 local tty = require "moonclave.tty"
@@ -15,7 +15,7 @@ local M = {}
 
 local FIRST_S, AFTER_S = 1.5, 0.3 -- how long a prompt waits for the cluster's status: the first one, and later ones
 local IDS_S = 0.5                 -- how long Tab waits for the list of members; then it offers the last known ones
-local TIME_COLUMN = 66            -- where the time stands after a result of one line
+local TIME_COLUMN = 66            -- the column of the time after a result of one line
 
 local function write(text) io.stdout:write(text, "\n") end
 
@@ -60,30 +60,30 @@ local function show(console, results, seconds)
     return
   end
   local plain = text:gsub("\27%[[%d;]*m", "")
-  local room = math.min(session.look.width - 14, TIME_COLUMN) - (utf8.len(plain) or #plain)
-  if results.n == 1 and not text:find "\n" and room >= 2 then
-    write(text .. (" "):rep(room) .. timing(console, seconds))
+  local padding = math.min(session.style.width - 14, TIME_COLUMN) - (utf8.len(plain) or #plain)
+  if results.n == 1 and not text:find "\n" and padding >= 2 then
+    write(text .. (" "):rep(padding) .. timing(console, seconds))
   else
     if results.n > 0 then write(text) end
     if results.n > 0 or seconds > 0.1 or session.was_cut then write(timing(console, seconds)) end
   end
 end
 
-local function complain(console, problem)
+local function report_error(console, problem)
   local paint = printer.painter(console.colours)
   if type(problem.err) == "table" and problem.err.code == "unconfirmed" then return write "not done" end
-  local message, place = console.session:explain(problem)
+  local message, position = console.session:explain(problem)
   write(paint("error: ", "error") .. message)
-  if not place or #place.text > 200 then return end
-  local where = place.current and "" or "an earlier input, line "
-  write(paint(("  %s%d | "):format(where, place.number), "dim") .. place.text)
+  if not position or #position.text > 200 then return end
+  local where = position.current and "" or "an earlier input, line "
+  write(paint(("  %s%d | "):format(where, position.number), "dim") .. position.text)
 end
 
 -- ---- running ----
 
 -- Replaces the client after a cancelled call, since its state is not known.
 local function cancelled(console)
-  write "\ncancelled" -- on a new line, after the terminal's ^C
+  write "\ncancelled" -- this begins a new line after the terminal's ^C
   console.reconnect()
 end
 
@@ -95,15 +95,15 @@ local function run_lua(console, text)
   local seconds = channel.clock() - began
   if not whole then
     if ok == tty.interrupted then return cancelled(console) end
-    return complain(console, { err = ok })
+    return report_error(console, { err = ok })
   end
   if ok then
     local shown, problem = tty.interruptible(show, console, results, seconds)
-    if not shown and problem ~= tty.interrupted then complain(console, { err = problem }) end
+    if not shown and problem ~= tty.interrupted then report_error(console, { err = problem }) end
   elseif results.err == tty.interrupted then
     cancelled(console)
   else
-    complain(console, results)
+    report_error(console, results)
   end
 end
 
@@ -112,11 +112,11 @@ local function run(console, text)
   if name then
     local ok, err = tty.interruptible(commands.run, console, name, rest)
     if not ok and err == tty.interrupted then return cancelled(console) end
-    if not ok then complain(console, { err = err }) end
+    if not ok then report_error(console, { err = err }) end
     return
   end
   if reader.is_empty(text) then return end
-  if newcomer.ends(console.session.environment, text) then
+  if hints.ends(console.session.environment, text) then
     console.over = true
     return
   end
@@ -130,7 +130,7 @@ local function watch(console, seconds, text)
   if not reader.compile(text, session.environment) then return run_lua(console, text) end
   repeat
     local columns, rows = tty.size()
-    session.look.width = columns
+    session.style.width = columns
     local ok, results = session:evaluate(text)
     local head = ("every %s s (Enter or Ctrl-C ends it): %s"):format(seconds, (text:gsub("%s+", " ")))
     local lines = { head:sub(1, columns), "" }
@@ -164,7 +164,7 @@ end
 
 -- ---- the editor ----
 
--- The globals of Lua on a node (src/script/console/console.h).
+-- These are the globals of Lua on a node (src/script/console/console.h).
 local INSIDE = { "state", "count", "range", "status", "members", "print", "assert", "error", "getmetatable", "ipairs",
   "load", "next", "pairs", "pcall", "rawequal", "rawget", "rawlen", "rawset", "select", "setmetatable", "tonumber",
   "tostring", "type", "xpcall", "string", "table", "math", "utf8", "coroutine", "os", "at", "rank", "key", "unkey" }
@@ -174,7 +174,7 @@ local function inside_context(session)
   for _, name in ipairs(INSIDE) do environment[name] = _G[name] or function() end end
   environment.state, environment.os = {}, { time = os.time, clock = os.clock, date = os.date, difftime = os.difftime }
   return {
-    environment = environment, arguments = {}, takes_table = {}, commands = commands.names, width = session.look.width,
+    environment = environment, arguments = {}, takes_table = {}, commands = commands.names, width = session.style.width,
     ids = function() return {} end, topics = function() return {} end,
     keys_of = function(path, prefix)
       local list = {}
@@ -202,7 +202,7 @@ local function context_of(console)
   arguments.add = arguments.add or { "id", "address", "learner", "labels" }
   return {
     environment = session.environment, arguments = arguments, takes_table = takes_table, commands = commands.names,
-    width = session.look.width, topics = function() return help.topics(app) end,
+    width = session.style.width, topics = function() return help.topics(app) end,
     ids = function()
       local members, ids = session.client:members { timeout = IDS_S } or console.follower.members, {}
       for i, member in ipairs(members) do ids[i] = member.id end
@@ -233,13 +233,14 @@ local function greet(console)
     console.version, #members, #members == 1 and "" or "s", leader))
 end
 
--- connection: from main.lua: { session, follower, connect(where) -> connection | nil, err }. Returns the exit code.
+-- Runs the REPL, and returns the exit code. `connection` is from main.lua: { session, follower, connect, adopt,
+-- reconnect }.
 function M.run(connection, options)
   local console = { session = connection.session, follower = connection.follower, print = write, inputs = {},
     shows_time = true, colours = options.colours, version = options.version }
   local file = history.path()
   function console.run(text) return run_lua(console, text) end
-  function console.aim(id) console.follower:aim(id) end
+  function console.follow(id) console.follower:follow(id) end
   function console.watch(seconds, text) return watch(console, seconds, text) end
   function console.reconnect() connection.reconnect() end
   function console.attach(where)
@@ -261,12 +262,12 @@ function M.run(connection, options)
   console.follower:refresh(FIRST_S)
   greet(console)
   while not console.over do
-    console.session.look.width = tty.size()
+    console.session.style.width = tty.size()
     local text, why, was_empty = editor:read()
     if text then
       if text:find "%S" then
         text = text:gsub("%s+$", "")
-        console.session.look.width = tty.size() -- the window may have been resized meanwhile
+        console.session.style.width = tty.size() -- the window may have been resized meanwhile
         if console.inputs[#console.inputs] ~= text then
           console.inputs[#console.inputs + 1] = text
           history.append(file, text)

@@ -9,21 +9,21 @@ local workers = require "moonclave.workers"
 
 local M = {}
 
-local TURN_S = 0.1       -- between two checks whether the nodes are ready
-local ASK_S = 1.0        -- for a node's answer
+local POLL_S = 0.1       -- the pause between two checks whether the nodes are ready
+local ASK_S = 1.0        -- how long to wait for a node's answer
 local KILL_AFTER_S = 5.0 -- added to the nodes' own stop_timeout_ms
 local SIGINT, SIGTERM = 2, 15
 
 ---@class moonclave.cli.shell.children
----@field nodes { id: string, address: string, words: string[] }[]  words: of `moonclave start`, its name first
+---@field nodes { id: string, address: string, words: string[] }[]  words: the command line of the node
 ---@field stop_s number     how long a node may take to stop
 ---@field ready fun()       called when all nodes are ready
----@field prompt boolean    open a REPL then; when the REPL ends, the nodes stop
+---@field prompt boolean    true to open a REPL once all nodes are ready; when the REPL ends, the nodes stop
 ---@field log string        the file for the nodes' logs while there is a REPL
 ---@field secret_file? string
 ---@field print? fun(self, number: integer, line: string)  takes the lines of the logs, in place of the terminal
----@field tick? fun(self)   called in each turn while the cluster runs
----@field asked? integer    afterwards: the signal that asked this process to end
+---@field tick? fun(self)   called in each step while the cluster runs
+---@field signal? integer   is set to the signal that asked this process to end
 local children = {}
 children.__index = children
 
@@ -48,7 +48,7 @@ function children:stop()
   self:each "terminate"
 end
 
--- The command that starts the node again.
+-- Returns the command that starts the node again.
 local function command_line(node)
   local words = { program.path() }
   for i = 2, #node.words do
@@ -60,7 +60,7 @@ local function command_line(node)
 end
 
 function children:explain(node, ending)
-  if self.kill_at and (ending.status == 0 or ending.signal == SIGTERM) then return end -- it was told to stop
+  if self.kill_at and (ending.status == 0 or ending.signal == SIGTERM) then return end -- the node was asked to stop
   local how = ending.signal and "by signal " .. ending.signal or "with exit code " .. ending.status
   if self.kill_at then
     self.status = complain("%s ended %s", node.id, how)
@@ -125,12 +125,12 @@ end
 
 -- ---- the loop ----
 
-function children:turn()
-  local asked, all = workers.take_signal(), { self.repl }
-  self.asked = asked or self.asked
-  if asked and self.kill_at then
-    self:each "kill" -- asked twice
-  elseif asked and not (self.repl and asked == SIGINT) then -- the REPL handles Ctrl-C itself
+function children:step()
+  local signal, all = workers.take_signal(), { self.repl }
+  self.signal = signal or self.signal
+  if signal and self.kill_at then
+    self:each "kill" -- this is the second signal
+  elseif signal and not (self.repl and signal == SIGINT) then -- the REPL handles Ctrl-C itself
     self:stop()
   end
   for number, node in ipairs(self.nodes) do
@@ -153,7 +153,7 @@ function children:turn()
     self.status, self.kill_at = complain "killing the nodes that did not stop in time", math.huge
     self:each "kill"
   end
-  workers.wait(all, TURN_S)
+  workers.wait(all, POLL_S)
 end
 
 -- Runs the nodes until all have ended. They are stopped by Ctrl-C, SIGTERM or the end of the REPL, or when one ends
@@ -164,10 +164,10 @@ function M.run(plan)
   local self = setmetatable(plan, children)
   local no_colour = os.getenv "NO_COLOR" or ""
   self.colour, self.status, self.running = tty.isatty(1) and no_colour == "", 0, #self.nodes
-  self.asked = workers.take_signal()
-  if self.asked then return 0 end
+  self.signal = workers.take_signal()
+  if self.signal then return 0 end
   for _, node in ipairs(self.nodes) do node.worker = workers.run(program.path(), node.words) end
-  while self.running > 0 or self.repl do self:turn() end
+  while self.running > 0 or self.repl do self:step() end
   return self.status
 end
 

@@ -1,7 +1,7 @@
 -- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs once, with string,
 -- table, math and os.getenv, and its steps are limited.
 local errors = require "moonclave.client.errors"
-local proof = require "moonclave.client.credentials"
+local credentials = require "moonclave.client.credentials"
 
 local M = {}
 
@@ -41,7 +41,8 @@ function M.read(path)
   file:close()
   local done, answer = pcall(run, path)
   debug.sethook()
-  if not done and (proof.holds_secret(text) or proof.redact(text) ~= text) then -- Lua's message may quote any part
+  -- Lua's message may quote any part of the file.
+  if not done and (credentials.holds_secret(text) or credentials.redact(text) ~= text) then
     answer = ("%s holds a secret, a token or a private key, so Lua's message is not shown: a config file returns a "
       .. "table, and names the secret's file in secret_file"):format(path)
   end

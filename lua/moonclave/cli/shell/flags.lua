@@ -1,10 +1,15 @@
 -- Parses a command line by the command's table of flags: --name VALUE or --name=VALUE. Names may have `_` for `-`. `--`
 -- ends the flags. Everything else is an argument.
 --
--- A flag is { "force", "what it does" }, which is true or false; or { "timeout", "how long to wait (60)",
--- value = "SECONDS" }, which takes a text. With `min` and `max` the value is a whole number; with `one_of` it is a
--- word of that list. `default`: the value if the flag is not given. `short = "e"`: -e is the same. `list`: the flag may
--- be repeated, and its value is a list. `missing`: the error if there is no value. `hidden`: not shown in the help.
+-- A flag is { "force", "what it does" }, which is true or false; or { "timeout", "how long to wait (60)", value =
+-- "SECONDS" }, which takes a text. A flag may have these fields, too:
+--   min, max   the value is a whole number within these limits
+--   one_of     the value is a word of this list
+--   default    the value if the flag is not given
+--   short      a letter: with "e", -e is the same flag
+--   list       true if the flag may be repeated; its value is then a list
+--   missing    the error message for a flag without its value
+--   hidden     true if the help does not show the flag
 local errors = require "moonclave.client.errors"
 local program = require "moonclave.program"
 
@@ -12,7 +17,7 @@ local M = {}
 
 local NAME_MAX = 64
 
--- Of every command that talks to nodes (client/proof.lua).
+-- Every command that talks to nodes has these two flags (client/credentials.lua).
 M.SECRET = { "secret-file", "the cluster's secret (MOONCLAVE_SECRET_FILE)", value = "FILE" }
 M.CONFIG = { "config", "a node's config file: use its secret_file and its address", value = "FILE" }
 
@@ -20,19 +25,19 @@ function M.usage(text, ...) error(errors.new("usage", text:format(...)), 0) end
 
 local usage = M.usage
 
-local function plain(name) return (name:gsub("_", "-")) end
+local function dashed(name) return (name:gsub("_", "-")) end
 
--- The flag's row; nil: the command has no such flag.
+-- Returns the flag's row, or nil if the command has no such flag.
 local function find(command, name)
   for _, row in ipairs(command.flags or {}) do
-    if plain(row[1]) == plain(name) then return row end
+    if dashed(row[1]) == dashed(name) then return row end
   end
 end
 
 local function is_setting(command, name)
   if not command.settings then return false end
   for _, row in ipairs(program.settings()) do
-    if plain(row.name) == plain(name) then return true end
+    if dashed(row.name) == dashed(name) then return true end
   end
 end
 
@@ -43,7 +48,7 @@ local function unknown(name, command, flag)
   local bare = flag:gsub("^%-+", "")
   local meant = program.nearest(bare:match "^[^=]*", names)
   if bare == flag then flag = "--" .. flag end
-  if meant then usage("there is no flag %s: did you mean --%s?", flag:sub(1, NAME_MAX + 2), plain(meant)) end
+  if meant then usage("there is no flag %s: did you mean --%s?", flag:sub(1, NAME_MAX + 2), dashed(meant)) end
   usage("there is no flag %s: see `%s help %s`", flag:sub(1, NAME_MAX + 2), arg[0], name)
 end
 
@@ -66,7 +71,7 @@ local function value_of(row, text)
   return number
 end
 
--- Sets one flag in the options; text: its value, nil if none was given. Settings go into options.settings.
+-- Sets one flag in the options. `text` is its value, or nil if none was given. Settings go into options.settings.
 function M.set(name, command, options, flag, text)
   local row, setting = find(command, flag), nil
   if not row then setting = is_setting(command, flag) end
@@ -92,8 +97,8 @@ end
 
 -- Raises if settings (name -> value) that are valid alone do not fit together.
 function M.check_settings(values)
-  local sound, problem = program.check(values)
-  if not sound then error(errors.new("usage", problem), 0) end
+  local valid, problem = program.check(values)
+  if not valid then error(errors.new("usage", problem), 0) end
 end
 
 local function short(command, letter)
@@ -106,25 +111,26 @@ end
 local function read_config(options)
   local file = {}
   for name, value in pairs(require "moonclave.cli.shell.config".read(options.config)) do
-    file[plain(tostring(name))] = tostring(value)
+    file[dashed(tostring(name))] = tostring(value)
   end
   local address = file.advertise or file.addr
-  if options.http then -- of bench
+  if options.http then -- `bench --http` needs the node's HTTP address
     address = file.http or address and file["http-port"] and address:gsub("%d+$", "") .. file["http-port"]
   end
   options.addr, options.secret_file = options.addr or address, options.secret_file or file["secret-file"]
 end
 
--- words: everything after the command's name. Returns the options: flags by name, with `_`, and arguments by number.
+-- Parses `words`, which is everything after the command's name. Returns the options: flags by name, with `_` for `-`,
+-- and arguments by number.
 function M.parse(name, command, words)
-  local options, over = command.settings and { settings = {} } or {}, false
+  local options, flags_ended = command.settings and { settings = {} } or {}, false
   local at, count, arguments = 1, 0, command.arguments or {}
   local count_max = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge or #arguments
   while at <= #words do
     local word = words[at]
-    if not over and word == "--" then
-      over = true
-    elseif not over and word:find "^%-." then
+    if not flags_ended and word == "--" then
+      flags_ended = true
+    elseif not flags_ended and word:find "^%-." then
       local flag, value = word:match "^%-%-([^=]+)=?(.*)$"
       local row = word:find "^%-%a$" and short(command, word:sub(2)) or nil
       if row then flag = row[1] elseif not flag or #flag > NAME_MAX then unknown(name, command, word) end

@@ -1,10 +1,11 @@
--- Describes the data folder of a stopped node, for doctor and recover. `about`: from moonclave.folders.
+-- Describes the data folder of a stopped node, for `repair doctor` and `repair recover`. `about` is the folder's
+-- description from moonclave.folders.
 local M = {}
 
-M.BLANK = ("0"):rep(16) -- the cluster of a node that was never a member
-M.TOLERATED = { watermark = true, dropped = true } -- the parts of findings with which a node still starts
+M.NO_CLUSTER = ("0"):rep(16) -- the cluster id of a node that was never a member
+M.TOLERATED = { watermark = true, dropped = true } -- a node still starts with findings in these parts
 
--- The folder's node among the members; nil: it is not a member, or its identity cannot be read.
+-- Returns the folder's node among the members, or nil if it is not a member or its identity cannot be read.
 function M.own(about)
   for _, server in ipairs(about.servers) do
     if server.id == about.id and server.incarnation == about.incarnation then return server end
@@ -19,11 +20,11 @@ end
 
 local function owner(about)
   if not about.id then return "a node whose identity cannot be read" end
-  if about.cluster == M.BLANK then return ("node %s, which was never a member"):format(about.id) end
+  if about.cluster == M.NO_CLUSTER then return ("node %s, which was never a member"):format(about.id) end
   return ("node %s, cluster %s"):format(about.id, about.cluster)
 end
 
--- Node, term, log, snapshot and members, as far as they are known.
+-- Describes the node, its term, log, snapshot and members, as far as they are known.
 function M.describe(about)
   local lines = { ("%s: %s"):format(about.folder, owner(about)) }
   local function add(text, ...) lines[#lines + 1] = "  " .. text:format(...) end
@@ -45,8 +46,8 @@ end
 
 -- Was the node's state found wrong, and not repaired before the node stopped?
 function M.diverged(about)
-  local mark <close> = io.open(about.folder .. "/diverged")
-  return mark ~= nil
+  local file <close> = io.open(about.folder .. "/diverged")
+  return file ~= nil
 end
 
 return M

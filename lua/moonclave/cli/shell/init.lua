@@ -4,7 +4,7 @@ local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.shell.commands"
 local flags = require "moonclave.cli.shell.flags"
 local help = require "moonclave.cli.shell.help"
-local proof = require "moonclave.client.credentials"
+local credentials = require "moonclave.client.credentials"
 
 local M = {}
 
@@ -35,7 +35,8 @@ end
 local function report(err, name)
   if type(err) ~= "table" or not err.code then error(err, 0) end
   io.stdout:flush()
-  io.stderr:write("moonclave: ", name and name .. ": " or "", proof.redact(tostring(err.message or err.code)), "\n")
+  local message = credentials.redact(tostring(err.message or err.code))
+  io.stderr:write("moonclave: ", name and name .. ": " or "", message, "\n")
   return EXIT_CODES[err.code] or 1
 end
 
@@ -66,13 +67,13 @@ end
 
 local function run(name, command, words)
   for _, word in ipairs(words) do
-    if proof.holds_secret(word) then
+    if credentials.holds_secret(word) then
       flags.usage("the command line holds a secret or a private key, where other users of this machine can see it: "
         .. "give the name of its file instead")
     end
   end
   local options = flags.parse(name, command, words)
-  if options.secret_file then proof.use(options.secret_file) end
+  if options.secret_file then credentials.use(options.secret_file) end
   local answer, text, status, next = answer_of(command, options)
   if options.json and answer ~= nil then
     write(require "moonclave.cli.printer".json(answer))

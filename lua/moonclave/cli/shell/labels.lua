@@ -6,7 +6,7 @@ local M = {}
 
 local LABELS_MAX = 16
 
--- The value "zone=a,rack=7" of a flag as a map; an empty map for nil.
+-- Returns the value "zone=a,rack=7" of a flag as a map, and an empty map for nil.
 function M.read(flag, text)
   local labels, count = moonclave.object {}, 0
   for pair in (text or ""):gmatch "[^,]+" do
@@ -20,7 +20,7 @@ function M.read(flag, text)
   return labels
 end
 
--- A list of NAME=TEXT as a map; NAME= gives null, which removes the label.
+-- Returns a list of NAME=TEXT as a map. NAME= gives null, which removes the label.
 function M.change(pairs_given)
   local labels = {}
   for _, pair in ipairs(pairs_given) do

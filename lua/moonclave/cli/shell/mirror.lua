@@ -1,5 +1,5 @@
--- A copy of a replica's state (moonclave.replica), for `replay`: it holds the values that an entry has replaced.
--- An update reads only the keys that were written. A change is { keys, before, after }; nil means no value.
+-- A copy of a replica's state (moonclave.replica), for `inspect replay`: it holds the values that an entry has
+-- replaced. An update reads only the keys that were written. A change is { keys, before, after }; nil means no value.
 local null = require "moonclave.channel".null
 local path_hash = require "moonclave.replica".path_hash
 local printer = require "moonclave.cli.printer"
@@ -15,7 +15,7 @@ local function below(keys, key)
   return longer
 end
 
--- As in the state: 1 and 1.0 differ, so do 0.0 and -0.0, and there is one NaN.
+-- Compares two values as the state does: 1 and 1.0 differ, so do 0.0 and -0.0, and there is one NaN.
 local function same(a, b)
   if type(a) ~= "number" or type(b) ~= "number" then return a == b end
   return math.type(a) == math.type(b) and (a == b and 1 / a == 1 / b or a ~= a and b ~= b)
@@ -36,7 +36,8 @@ end
 
 local function child(value, key) if is_table(value) then return value[key] end end
 
--- The part of a change that is at or below `wanted`, a list of texts; nil: none. "7" also means the integer 7.
+-- Returns the part of a change that is at or below the path `wanted`, or nil. `wanted` is a list of texts, in which "7"
+-- also means the integer 7.
 function M.within(change, wanted)
   local keys, before, after = change.keys, change.before, change.after
   for i, key in ipairs(wanted) do
@@ -49,18 +50,18 @@ function M.within(change, wanted)
   if before ~= nil or after ~= nil then return { keys = keys, before = before, after = after } end
 end
 
--- Notes the keys that lead to each table in a value, by the hash of the table's path. Without `keys` it forgets them.
-local function note(paths, at, value, keys)
+-- Records the keys that lead to each table in a value, by the hash of the table's path. Without `keys` it forgets them.
+local function record_paths(paths, at, value, keys)
   if not is_table(value) then return end
   paths[at] = keys
   for key, inner in pairs(value) do
-    if is_table(inner) then note(paths, path_hash(at, key), inner, keys and below(keys, key)) end
+    if is_table(inner) then record_paths(paths, path_hash(at, key), inner, keys and below(keys, key)) end
   end
 end
 
 function M.new(replica)
   local self = setmetatable({ replica = replica, root = replica:get {}, paths = {} }, M)
-  note(self.paths, path_hash(), self.root, {})
+  record_paths(self.paths, path_hash(), self.root, {})
   return self
 end
 
@@ -70,12 +71,12 @@ function M:get(keys, count)
   return value
 end
 
--- Follows the replica, and returns the changes. `written`: from replica:apply; nil: anything may have changed.
+-- Updates the copy, and returns the changes. `written` is from replica:apply; if it is nil, anything may have changed.
 function M:update(written)
   local writes, changes = {}, {}
   for i, write in ipairs(written or { { path_hash() } }) do
     local at, key = write[1], write[2]
-    if self.paths[at] then -- else the table is new, and a write further out has brought it
+    if self.paths[at] then -- otherwise the table is new, and the write of a parent has copied it
       writes[#writes + 1] = { order = i, at = key and path_hash(at, key) or at, keys = below(self.paths[at], key) }
     end
   end
@@ -84,8 +85,8 @@ function M:update(written)
     local keys, count = write.keys, #changes
     local before, after = self:get(keys), self.replica:get(keys)
     if #M.compare(keys, before, after, changes) > count then
-      note(self.paths, write.at, before)
-      note(self.paths, write.at, after, keys)
+      record_paths(self.paths, write.at, before)
+      record_paths(self.paths, write.at, after, keys)
       if keys[1] then self:get(keys, #keys - 1)[keys[#keys]] = after else self.root = after end
     end
   end

@@ -64,7 +64,7 @@ end
 local temporary = { is_temporary = true, __close = function(folder) M.remove(folder.path) end }
 temporary.__index = temporary
 
--- The data folder, for a variable with <close>: a temporary folder is then deleted.
+-- Creates the data folder, or a temporary one without `path`. Closing the result deletes a temporary folder.
 function M.make_folder(path)
   if path then
     local made, why, number = program.make_folder(path)

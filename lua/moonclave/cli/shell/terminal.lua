@@ -1,5 +1,5 @@
--- The cluster of a command in a shell: connects to one of the addresses in --addr, and asks the user for confirmation
--- if there is a terminal.
+-- The cluster (../cluster.lua) of a command in a shell. It connects to one of the addresses in --addr, and asks the
+-- user for confirmation if there is a terminal.
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local errors = require "moonclave.client.errors"
@@ -9,7 +9,7 @@ local tty = require "moonclave.tty"
 local terminal = setmetatable({}, { __index = cluster })
 terminal.__index = terminal
 
-local CONNECT_S, CONNECT_S_ALONE = 2.0, 5.0 -- for an answer; longer if there is only one address
+local CONNECT_S, CONNECT_S_ALONE = 2.0, 5.0 -- how long to wait for a node; longer if it is the only one
 
 local fail = cluster.fail
 
@@ -35,7 +35,7 @@ end
 
 terminal.__close = function(self) self.client:close() end
 
--- Connects to one node. nil, why: it does not answer.
+-- Connects to one node. Returns nil and the reason if the node does not answer.
 local function open(address, seconds)
   if not address:find "^.+:%d+$" then
     fail("usage", "%s: an address is HOST:PORT, as in 127.0.0.1:5001", address)
@@ -51,28 +51,28 @@ end
 
 -- Connects to the first node that answers. A node that has not joined a cluster is used only if no other answers.
 local function open_any(addresses)
-  local spare, place
-  local places = {}
+  local fallback, fallback_address
+  local failures = {}
   for i, address in ipairs(addresses) do
     local client, why = open(address, addresses[2] and CONNECT_S or CONNECT_S_ALONE)
     if client and (#addresses == 1 or client:leader()) then return client, address end
-    if client and spare then client:close() end
-    if client and not spare then spare, place = client, address end
-    places[i] = ("%s (%s)"):format(address, why)
+    if client and fallback then client:close() end
+    if client and not fallback then fallback, fallback_address = client, address end
+    failures[i] = ("%s (%s)"):format(address, why)
   end
-  if spare then return spare, place end
-  local all = table.concat(places, ", ")
-  local nobody = places[2] and ("none of %d addresses answers: %s"):format(#places, all) or
+  if fallback then return fallback, fallback_address end
+  local all = table.concat(failures, ", ")
+  local nobody = failures[2] and ("none of %d addresses answers: %s"):format(#failures, all) or
     all:gsub(" %(", ": no node answers (", 1)
   local err = errors.new("unavailable", nobody .. ": is a node running there? --addr HOST:PORT names another")
-  err.places = all
+  err.failures = all
   error(err, 0)
 end
 
--- For the parts of a command that need no cluster.
+-- Returns a terminal without a connection, for the parts of a command that need no cluster.
 function terminal.alone(options) return setmetatable({ json = options.json }, terminal) end
 
--- options: the command's, with addr, json, timeout and, if it has the flag, yes.
+-- Connects to the cluster. `options` are the command's: addr, json, timeout and, if it has that flag, yes.
 function terminal.connect(options)
   local addresses = {}
   for address in options.addr:gmatch "[^,%s]+" do addresses[#addresses + 1] = address end

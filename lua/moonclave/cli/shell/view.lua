@@ -14,7 +14,7 @@ local function labels_of(member)
   return labels[1] and table.concat(labels, ",")
 end
 
--- The rows and columns of the table. There is a column for labels only if a member has labels.
+-- Returns the rows and columns of the table of members. There is a column for labels only if a member has labels.
 function M.member_rows(members)
   local rows, columns = {}, { table.unpack(M.MEMBER_COLUMNS) }
   for i, member in ipairs(members) do
@@ -38,7 +38,8 @@ local function milliseconds(us)
   return ("%.1f s"):format(us / 1e6)
 end
 
--- "p50 1.2 ms, p99 4.1 ms", from a leader's status: how long commits took in the last seconds; nil: no commits.
+-- Says how long commits took in the last seconds, as in "p50 1.2 ms, p99 4.1 ms". `status` is the leader's. Returns nil
+-- if there were no commits.
 function M.latency(status)
   local latency = status.commit_latency
   return latency and ("p50 %s, p99 %s"):format(milliseconds(latency.p50_us), milliseconds(latency.p99_us))

@@ -5,11 +5,11 @@ local M = {}
 M.__index = M
 
 local ANSWER_S = 0.7
-local PATIENCE, SELDOM = 3, 5 -- after 3 timeouts a node is asked only every 5th time, since each costs ANSWER_S
+local TIMEOUTS_MAX, RETRY_EVERY = 3, 5 -- after 3 timeouts a node is asked only every 5th time: each costs ANSWER_S
 local EVENTS = 16
 
--- { nodes, selected, leader, term, elections, events, message }. A node has id, member (its row in the leader's list)
--- and, if it answers, status and seconds (its response time).
+-- Returns { nodes, selected, leader, term, elections, events, message }. A node has `id`, `member` (its row in the
+-- leader's list) and, if it answers, `status` and `seconds` (its response time).
 function M.new(cluster)
   return setmetatable({ cluster = cluster, nodes = {}, selected = 1, elections = 0, events = {} }, M)
 end
@@ -58,7 +58,7 @@ end
 local function ask_nodes(self)
   local nodes, addresses = {}, {}
   for _, node in ipairs(self.nodes) do
-    if node.silent < PATIENCE or node.silent % SELDOM == 0 then
+    if node.silent < TIMEOUTS_MAX or node.silent % RETRY_EVERY == 0 then
       nodes[#nodes + 1], addresses[#addresses + 1] = node, node.member.address
     else
       node.silent = node.silent + 1
@@ -69,7 +69,7 @@ local function ask_nodes(self)
   end
 end
 
--- Notices elections. Returns the highest term; nil: no node answers.
+-- Notices elections. Returns the highest term, or nil if no node answers.
 local function notice_leader(self)
   local leader, term
   for _, node in ipairs(self.nodes) do

@@ -4,14 +4,14 @@ local view = require "moonclave.cli.shell.view"
 
 local KEYS = " arrows choose   t transfer   p promote   d demote   a add   x remove   q quit"
 local KEYS_SHORT = " q quit  t transfer  p promote  d demote  a add  x remove"
-local BAR_LEAST, BAR_MOST = 8, 127
-local ENTRIES_LEAST = 100 -- the least number of entries that a whole bar stands for
+local BAR_MIN, BAR_MAX = 8, 127
+local ENTRIES_MIN = 100 -- a whole bar stands for at least this many entries
 local ESCAPE_S = 0.03     -- how long to wait for the rest of a key that sends several bytes
 
 local screen = {}
 screen.__index = screen
 
--- nil: standard input and output are not a terminal.
+-- Switches the terminal to a full screen. Returns nil if standard input and output are not a terminal.
 function screen.open()
   if not tty.raw(true) then return nil end
   io.stdout:write "\27[?1049h\27[?25l"
@@ -23,7 +23,7 @@ screen.__close = function()
   tty.raw(false)
 end
 
--- The bytes of the next key; nil, why ("resized", "ended"); or nil: no key in so many seconds.
+-- Returns the bytes of the next key. Returns nil if no key is pressed in time, or nil and "resized" or "ended".
 function screen:key(seconds)
   if self.typed == "" then
     local typed, why = tty.keys(seconds)
@@ -59,8 +59,8 @@ end
 
 -- ---- the picture ----
 
--- Adds a row, cut at the edge of the screen. `style`: SGR parameters. Everything but printable ASCII is shown as `?`,
--- so that each byte takes one column.
+-- Adds a row, cut at the edge of the screen. `style` holds SGR parameters. Everything but printable ASCII is shown as
+-- `?`, so that each byte takes one column.
 local function line(self, style, text, ...)
   if #self.lines >= self.limit then return end
   text = text:format(...):sub(1, self.columns):gsub("[^ -~]", "?")
@@ -83,7 +83,7 @@ local function draw_head(self, top)
   line(self, "0", "")
 end
 
--- A node's log as a bar: # committed, + not yet committed, . missing. The bar ends where the longest log ends.
+-- Draws a node's log as a bar: # committed, + not yet committed, . missing. The bar ends where the longest log ends.
 local function bar(status, width, last, window)
   local cells = {}
   for i = 1, width do -- a cell stands for the last of its entries
@@ -94,13 +94,13 @@ local function bar(status, width, last, window)
 end
 
 local function draw_node(self, top, node, chosen, width, last, window)
-  local status, member, mark = node.status, node.member, chosen and ">" or " "
+  local status, member, pointer = node.status, node.member, chosen and ">" or " "
   if not status then
-    return line(self, chosen and "7" or "31", "%s %-10.10s %-8.8s does not answer   %s", mark, node.id, member.role,
+    return line(self, chosen and "7" or "31", "%s %-10.10s %-8.8s does not answer   %s", pointer, node.id, member.role,
       member.address)
   end
   line(self, chosen and "7" or node.id == top.leader and "32" or "0", "%s %-10.10s %-16s %5d %8d %s %5s %7s %5.1f ms",
-    mark, node.id, ("%.8s %.8s"):format(member.role, status.role), status.term, status.last_index,
+    pointer, node.id, ("%.8s %.8s"):format(member.role, status.role), status.term, status.last_index,
     bar(status, width, last, window), member.lag and amount(member.lag) or "-", bytes(node.disk), node.seconds * 1e3)
 end
 
@@ -110,12 +110,12 @@ local function draw_nodes(self, top)
     local status = node.status
     if status then last, lowest = math.max(last, status.last_index), math.min(lowest, status.commit_index) end
   end
-  local window = math.max((last - lowest) * 5 // 4, ENTRIES_LEAST)
-  local room = math.max(self.columns - 68, BAR_LEAST)
-  line(self, "4", "  %-10s %-16s %5s %8s %s %5s %7s %8s", "id", "role", "term", "log", (" "):rep(room), "lag", "disk/s",
-    "answer")
+  local window = math.max((last - lowest) * 5 // 4, ENTRIES_MIN)
+  local space = math.max(self.columns - 68, BAR_MIN)
+  line(self, "4", "  %-10s %-16s %5s %8s %s %5s %7s %8s", "id", "role", "term", "log", (" "):rep(space), "lag",
+    "disk/s", "answer")
   for i, node in ipairs(top.nodes) do
-    draw_node(self, top, node, i == top.selected, math.min(room, BAR_MOST), last, window)
+    draw_node(self, top, node, i == top.selected, math.min(space, BAR_MAX), last, window)
   end
 end
 
@@ -140,14 +140,14 @@ end
 local function draw_events(self, top)
   local message = {}
   for text in (top.message or ""):gmatch "[^\n]+" do message[#message + 1] = text end
-  local room = math.max(self.rows - #self.lines - 4 - #message, 0)
+  local space = math.max(self.rows - #self.lines - 4 - #message, 0)
   line(self, "0", "")
-  if room > 0 and top.events[1] then line(self, "4", "what happened") end
-  for i = math.max(#top.events - room, 0) + 1, #top.events do line(self, "0", "%s", top.events[i]) end
+  if space > 0 and top.events[1] then line(self, "4", "what happened") end
+  for i = math.max(#top.events - space, 0) + 1, #top.events do line(self, "0", "%s", top.events[i]) end
   for _, text in ipairs(message) do line(self, "33", "%s", text) end
 end
 
--- `question`: shown in the last line, with the user's input; nil: the line shows the keys.
+-- Draws everything. The last line shows `question` with the user's input, or else the keys.
 function screen:draw(top, question)
   self.columns, self.rows = tty.size()
   self.lines, self.limit = {}, self.rows - 1

@@ -9,7 +9,7 @@ local TYPES = "noop, configuration, init, deploy, command, session, settings, sk
 
 local function time_of(ms) return os.date("!%Y-%m-%d %H:%M:%S", ms // 1000) .. (".%03d"):format(ms % 1000) end
 
--- The files of the app in a payload; nil: the payload has no app.
+-- Returns the hash and the files of the app in a payload, or nil if the payload has no app.
 local function open_app(payload)
   local bytes = type(payload) == "table" and payload.bundle
   if type(bytes) ~= "string" or fsm.verify(bytes) ~= "ok" then return nil end
@@ -61,7 +61,7 @@ local function text_of_payload(entry, all)
   return table.concat(parts, ", ")
 end
 
--- What an entry is about, without index, term, time and type.
+-- Describes the content of an entry, without its index, term, time and type.
 local function text_of(entry, all)
   local text = text_of_payload(entry, all)
   if entry.key then return ("%s  (key %s)"):format(text, entry.key) end
@@ -114,7 +114,7 @@ gone. The folder of one node does not tell whether its newest entries are commit
     { "all", "print long values in full at a terminal, too" },
     { "json", "one JSON object a line" },
   },
-  line_of = line_of, -- for replay
+  line_of = line_of, -- replay.lua uses it, too
   run = function(options)
     if options.last and options.first < math.maxinteger then
       fail("usage", "--first and --last cannot be combined: --from and --to give a range")

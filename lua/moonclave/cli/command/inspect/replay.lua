@@ -10,9 +10,9 @@ local printer = require "moonclave.cli.printer"
 local replicas = require "moonclave.replica"
 local tty = require "moonclave.tty"
 
-local SHOWN = 20 -- changes of one entry, without --all
+local SHOWN = 20 -- how many changes of one entry are shown without --all
 
--- prices.7, list[3] or items["a.b"] as a list of texts.
+-- Splits a path like prices.7, list[3] or items["a.b"] into a list of texts.
 local function parse_key(path)
   local keys, rest = {}, path:find "^%[" and path or "." .. path
   while rest ~= "" do
@@ -65,7 +65,7 @@ local function find_base(folder, about, options)
   return { name = "the snapshot", index = index, meta = meta, pieces = pieces, more = more }
 end
 
--- The history in a backup, what a folder would tell about it, and its base.
+-- Returns the history in a backup, a description like that of a data folder, and the state to start from.
 local function open_backup(path, options)
   if options.backup then fail("usage", "--backup needs a data folder, and %s is a backup", path) end
   local reader <close>, about = backups.read({ wait_text = function() end }, path)
@@ -76,7 +76,7 @@ local function open_backup(path, options)
     { name = meta and "the snapshot" or "the start", index = index, meta = meta, pieces = pieces }
 end
 
--- The first and the last entry to show, and which ones could be shown, as text.
+-- Returns the first and the last entry to show, and a text that says which entries could be shown.
 local function find_range(base, last, options)
   local from, to = options.from or base.index + 1, math.min(options.to or last, last)
   local text = base.index >= last and ("no entry follows %s at index %d"):format(base.name, base.index) or
@@ -105,7 +105,7 @@ local function unpack_batch(entry, outcome)
   if entry.payload.command == fsm.BATCH then outcome.answer = fsm.batch_replies(outcome.bytes) end
 end
 
--- The changes that --key selects, each one once.
+-- Returns the changes that --key selects, each one once.
 function Run:select(changes)
   local list, seen = {}, {}
   for _, whole in ipairs(changes) do
@@ -123,7 +123,8 @@ function Run:print_changes(changes, between)
   end
 end
 
--- `other`: the outcome with the next app; `changes` are then the differences between the two.
+-- Prints an entry. With --app, `other` is the outcome with the next app, and `changes` are the differences between the
+-- two apps.
 function Run:print(entry, outcome, changes, other)
   local command, committed = entry.type == "command", entry.index <= self.committed
   self.shown = self.shown + 1

@@ -9,7 +9,7 @@ local view = require "moonclave.cli.shell.folder"
 
 local CONNECT_S, ANSWER_S = 1.5, 3.0
 
--- What is lost with each part.
+-- What the node loses if a part is damaged.
 local MEANINGS = {
   { "wal", "this folder has lost the newest votes and entries that the node acknowledged" },
   { "database", "rows of the database may be lost, votes and entries among them" },
@@ -25,15 +25,16 @@ local MEANINGS = {
   { "dropped", "the node starts without that batch: a power loss has torn it, or it was acknowledged and is damaged" },
 }
 
--- ---- looking ----
+-- ---- the examination ----
 
 local function progress(done, total)
   local percent = total > 0 and done * 100 // total or 100
   io.stderr:write(("\rchecking [%-25s] %d%%\27[K"):format(("#"):rep(percent // 4), percent))
 end
 
--- A case: about, findings, peers; damaged: no node starts on this folder; newer: a later release may have written a
--- part; stray: a WAL file that must be moved away, if nothing else is wrong; unsure: the end of the log may be lost.
+-- Checks the folder. The result has `about`, `findings` and `peers`, and may have these fields: `damaged` if no node
+-- starts on this folder; `newer` if a later release may have written a part; `unsure` if the end of the log may be
+-- lost; and `stray`, a WAL file that must be moved away, if nothing else is wrong.
 local function examine(folder, quiet)
   local shown = not quiet and tty.isatty(2)
   local case = { about = folder:about(), findings = folder:check(shown and progress or nil), peers = {} }
@@ -46,7 +47,7 @@ local function examine(folder, quiet)
     if finding.part == "stray_wal" then case.stray = finding.file elseif not tolerated then others = true end
   end
   if others then case.stray = nil end
-  case.about = folder:about() -- complete only after the check
+  case.about = folder:about() -- the description is complete only after the check
   case.id = case.about.id or "ID"
   return case
 end
@@ -85,8 +86,9 @@ local function ask_all(case, list)
   end
 end
 
--- The first index whose entry is committed here but missing at the leader; nil: the leader has all. Two logs with the
--- same entry at an index are the same up to that index (§5.3), and `status` tells where the newest terms begin.
+-- Returns the first index whose entry is committed here but missing at the leader, or nil if the leader has all. Two
+-- logs with the same entry at an index are the same up to that index (§5.3), and `status` says where the newest terms
+-- begin.
 local function lost_from(folder, case)
   local committed, leader, from = case.about.committed, case.leader, nil
   if case.damaged or committed == 0 or not leader or not leader.leads then return nil end
@@ -107,7 +109,7 @@ end
 
 -- ---- what it means ----
 
--- What the damage means for the cluster. A leader that was elected without this node has all committed entries.
+-- Says what the damage means for the cluster. A leader that was elected without this node has all committed entries.
 local function meaning_for_cluster(case)
   if case.leader then
     return "the others have a leader: it has everything that was acknowledged to clients, so none of that is lost"
@@ -123,31 +125,31 @@ end
 
 local function explain(case)
   local lines, found = {}, {}
-  local function say(text, ...) lines[#lines + 1] = text:format(...) end
+  local function add_line(text, ...) lines[#lines + 1] = text:format(...) end
   for _, finding in ipairs(case.findings) do found[finding.part] = found[finding.part] or finding.code ~= "version" end
   for _, row in ipairs(MEANINGS) do
-    if found[row[1]] then say(row[2]) end
+    if found[row[1]] then add_line(row[2]) end
   end
   if case.unsure and not case.damaged then
-    say("until a leader has brought its log up to date, an election may need all voters")
+    add_line("until a leader has brought its log up to date, an election may need all voters")
   end
-  if case.newer then say "part of the data is damaged or from a later release: this program cannot tell which" end
+  if case.newer then add_line "part of the data is damaged or from a later release: this program cannot tell which" end
   if not case.damaged and view.diverged(case.about) then
-    say("the state of %s has diverged: after a start, it does not serve until it has the leader's state", case.id)
+    add_line("the state of %s has diverged: after a start, it does not serve until it has the leader's state", case.id)
   end
   if case.lost_from then
-    say("entries %d to %d are committed here, and %s leads without them: acknowledged data is lost there",
+    add_line("entries %d to %d are committed here, and %s leads without them: acknowledged data is lost there",
       case.lost_from, case.about.committed, case.leader.id)
-    say "the data folders of a majority were probably replaced by older copies"
-    say("%s does not follow %s: it stops each time it is started, and keeps its data", case.id, case.leader.id)
+    add_line "the data folders of a majority were probably replaced by older copies"
+    add_line("%s does not follow %s: it stops each time it is started, and keeps its data", case.id, case.leader.id)
   end
   if not case.damaged or case.stray then return lines end
   if case.about.id then
-    say("%s may not vote any more: it does not start on this folder", case.id)
+    add_line("%s may not vote any more: it does not start on this folder", case.id)
   else
-    say("the folder's node id is unreadable: no node starts on it, and its node may not vote any more")
+    add_line("the folder's node id is unreadable: no node starts on it, and its node may not vote any more")
   end
-  say(meaning_for_cluster(case))
+  add_line(meaning_for_cluster(case))
   return lines
 end
 
@@ -157,7 +159,7 @@ local function advise(case)
   local steps, program, about, id, leader = {}, arg[0], case.about, case.id, case.leader
   local folder = about.folder
   local function step(text, ...) steps[#steps + 1] = text:format(...) end
-  if case.lost_from then -- two histories: people must decide which one to keep
+  if case.lost_from then -- there are two histories, and people must decide which one to keep
     step("%s inspect log %s --from %d   (what the others have lost)", program, folder, case.lost_from)
     step("to bring it back: stop the other nodes, then `%s repair recover %s --id %s`, and follow its steps. " ..
       "What %s has acknowledged since then is lost instead", program, folder, id, leader.id)
@@ -195,11 +197,11 @@ end
 -- ---- the report ----
 
 local function line_of_finding(finding)
-  local place = ""
-  if finding.index > 0 and finding.part == "log" then place = ("entry %d: "):format(finding.index) end
-  if finding.index > 0 and finding.part == "snapshot" then place = ("snapshot at %d: "):format(finding.index) end
-  if finding.offset > 0 or finding.part == "wal" then place = ("%soffset %d: "):format(place, finding.offset) end
-  return ("%s: %s%s"):format(finding.file, place, finding.text)
+  local position = ""
+  if finding.index > 0 and finding.part == "log" then position = ("entry %d: "):format(finding.index) end
+  if finding.index > 0 and finding.part == "snapshot" then position = ("snapshot at %d: "):format(finding.index) end
+  if finding.offset > 0 or finding.part == "wal" then position = ("%soffset %d: "):format(position, finding.offset) end
+  return ("%s: %s%s"):format(finding.file, position, finding.text)
 end
 
 local function line_of_peer(peer)

@@ -4,17 +4,17 @@ local fail = require "moonclave.cli.cluster".fail
 local folders = require "moonclave.folders"
 local view = require "moonclave.cli.shell.folder"
 
--- Raises why the folder cannot be recovered.
+-- Raises an error if the folder cannot be recovered.
 local function check(folder, about, id)
   local path = about.folder
   for _, finding in ipairs(folder:check()) do
     if not view.TOLERATED[finding.part] then
       fail("corrupt", "%s: the data is damaged: see `%s repair doctor %s`. Recover another survivor, or use a backup",
-      path,   arg[0], path)
+      path, arg[0], path)
     end
   end
   if id and id ~= about.id then fail("usage", "%s: this folder belongs to %s, not to %s", path, about.id, id) end
-  if about.cluster == view.BLANK then
+  if about.cluster == view.NO_CLUSTER then
     fail("unavailable", "%s: %s was never a member: there is nothing to recover", path, about.id)
   end
   if view.diverged(about) then
@@ -79,7 +79,7 @@ local function confirm(id)
   if line ~= id then fail("usage", "not done: nothing was changed") end
 end
 
-local function say_what_to_do(about, others, done)
+local function print_next_steps(about, others, done)
   local program, own, number = arg[0], view.own(about), 0
   local function step(text, ...)
     number = number + 1
@@ -132,6 +132,6 @@ came back, would continue without this node.
     end
     explain(about, others, options.compare)
     if not options.yes then confirm(about.id) end
-    say_what_to_do(about, others, folder:recover())
+    print_next_steps(about, others, folder:recover())
   end,
 }
