@@ -253,6 +253,28 @@ describe("moonclave repl", function()
     assert.matches('^{"error":{"code":"unavailable","message":".+"}}\n$', complaint)
   end)
 
+  cluster.it("reaches the app's functions that are named like its own, or says how to", function()
+    cluster.in_folder(function(app)
+      cluster.write_file(app .. "/fsm.lua", [[
+        local function own(_, arguments) return "the app's " .. arguments.id end
+        return { commands = { transfer = own, add = own, snapshot = own, next = own },
+          queries = { status = own, show = own } }]])
+      local c <close> = cluster.started { nodes = 1, app = app }
+      local function eval(text) return run { c:address "n1", "-e", text } end
+      for _, name in ipairs { "transfer", "snapshot", "status", "command.add", "command.next", "query.show" } do
+        assert.equal("the app's x\n", (expect.exit(0, eval(name .. '{ id = "x" }'))))
+      end
+      assert.equal("n1\n", (expect.exit(0, eval "status().id")))
+      for text, form in pairs { ['add{ id = "x" }'] = "command.add{", ['next{ id = "x" }'] = "command.next{",
+        ['show({ id = "x" })'] = "query.show{", ['transfer "n9"'] = "command.transfer{",
+        ["transfer x"] = "command.transfer{ id" } do
+        assert.matches("the app's own is " .. form, select(2, expect.exit(1, eval(text))), 1, true)
+      end
+      assert.matches('^transfer "n2".*\ncommand%.transfer{ id', (expect.exit(0, eval 'help "transfer"')))
+      assert.matches("command%.add{},.*query%.status{}", (expect.exit(0, eval "help()")))
+    end)
+  end)
+
   cluster.it("fails where a node cannot return all of a result, and tells how to get it", function()
     cluster.in_folder(function(app)
       cluster.write_file(app .. "/fsm.lua", [[return { commands = {}, init = function()
@@ -340,8 +362,8 @@ describe("moonclave repl", function()
       -- an input, what it prints
       for _, row in ipairs {
         { "members", "id +address +role" }, { "status", "applied_index = " }, { "help", "Lua, with functions" },
-        { "?", "Lua, with functions" }, { "? transfer", "hand leadership over" }, { "help put", "put{ key = " },
-        { "put", "put{ key = ..., value = ... }    a command of the app" }, { "transfer", "hand leadership over" },
+        { "?", "Lua, with functions" }, { "? transfer", "transfer leadership" }, { "help put", "put{ key = " },
+        { "put", "put{ key = ..., value = ... }    a command of the app" }, { "transfer", "transfer leadership" },
         { "all 'leader'", "n1 = \"n%d\"" },
       } do
         local code, text, complaint = run { address, "-e", row[1] }

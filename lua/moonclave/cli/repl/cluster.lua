@@ -169,9 +169,8 @@ function M.install(session, env)
   end
 
   function env.add(server)
-    if type(server) ~= "table" or type(server.id) ~= "string" then
-      fail("usage", 'add takes a server, as in add{ id = "n4", address = "127.0.0.1:5004" }%s', env.command.add and
-        "; the app's own is command.add{ ... }" or env.query.add and "; the app's own is query.add{ ... }" or "")
+    if type(server) ~= "table" or type(server.id) ~= "string" or type(server.address) ~= "string" then
+      fail("usage", 'add takes a server, as in add{ id = "n4", address = "127.0.0.1:5004" }')
     end
     return session:add(server)
   end
@@ -291,7 +290,7 @@ function M.install(session, env)
   function env.show(value) return session:render(value, { colours = false }) end
 
   function env.help(name)
-    if name == nil then return session:print(help.overview(session:app(), session.style.width)) end
+    if name == nil then return session:print(help.overview(session:app(), session.style.width, session.shadowed)) end
     local text = help.topic(tostring(name), session:app(), session.style.width)
     if not text then fail("not_found", 'there is no help about "%s": help() lists all topics', tostring(name)) end
     session:print(text)
@@ -311,13 +310,30 @@ local function check_call(app, kind, name, ...)
   fail("usage", "%s takes one table: %s", name, help.call(app, name, value))
 end
 
+-- These functions of the prompt take a table first, as all functions of an app do.
+local TAKES_TABLE = { add = true, voters = true, config = true, at = true, json = true, show = true }
+
+-- Returns the function for a name that both the prompt and the app have. A call with a table goes to the app, unless
+-- the prompt's function takes one, too. If the prompt's function fails, its error says how to call the app's.
+local function shared(env, name, kind, builtin)
+  return function(...)
+    if type((...)) == "table" and not TAKES_TABLE[name] then return env[kind][name](...) end
+    local results = table.pack(pcall(builtin, ...))
+    if results[1] then return table.unpack(results, 2, results.n) end
+    local err = results[2]
+    if type(err) == "table" and err.message then
+      err.message = ("%s; the app's own is %s.%s{ ... }"):format(err.message, kind, name)
+    end
+    error(err, 0)
+  end
+end
+
 -- Adds a function for each command and query, in the tables `command` and `query`, and as a global if the name is free.
+-- Fills session.shadowed, which has the kind, "command" or "query", of each name that is not free.
 function M.install_app(session, env, app)
   local reserved = session.reserved
-  for name in pairs(session.app_names or {}) do
-    if not reserved[name] then env[name] = nil end
-  end
-  env.command, env.query, session.app_names = {}, {}, {}
+  for name in pairs(session.app_names) do env[name] = reserved[name] end
+  env.command, env.query, session.app_names, session.shadowed = {}, {}, {}, {}
   for _, name in ipairs(app.queries) do
     env.query[name] = function(...)
       check_call(app, "query", name, ...)
@@ -333,7 +349,15 @@ function M.install_app(session, env, app)
     session.app_names[name] = true
   end
   for name in pairs(session.app_names) do
-    if not reserved[name] then env[name] = env.command[name] or env.query[name] end
+    local kind = env.command[name] and "command" or "query"
+    if not reserved[name] then
+      env[name] = env[kind][name]
+    else
+      session.shadowed[name] = kind
+      if help.row(help.functions, name) and type(reserved[name]) == "function" then
+        env[name] = shared(env, name, kind, reserved[name])
+      end
+    end
   end
 end
 

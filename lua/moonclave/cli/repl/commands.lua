@@ -12,8 +12,9 @@ local function usage(text, ...) error(errors.of { code = "usage", message = text
 
 function commands.help(console, rest)
   local app = console.session:app()
-  if rest == "" then return console.print(help.overview(app, console.session.style.width)) end
-  local text = help.topic(rest, app, console.session.style.width)
+  local width = console.session.style.width
+  if rest == "" then return console.print(help.overview(app, width, console.session.shadowed)) end
+  local text = help.topic(rest, app, width)
   if not text then usage('there is no help about "%s": \\help lists all topics', rest) end
   console.print(text)
 end

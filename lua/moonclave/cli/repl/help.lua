@@ -134,8 +134,19 @@ local function list(lines, rows, width)
   for _, row in ipairs(rows) do lines[#lines + 1] = entry(row[2], row[3], width, CALLS + 3) end
 end
 
+-- Says how to call those of the app's functions whose names have another meaning at the prompt. `shadowed` maps these
+-- names to "command" or "query". Returns nil if there are none.
+function M.shadowed_note(shadowed, width)
+  local calls = {}
+  for name, kind in pairs(shadowed or {}) do calls[#calls + 1] = ("%s.%s{}"):format(kind, name) end
+  table.sort(calls)
+  return calls[1] and wrap("The prompt has names that the app has, too. The app's own: " .. table.concat(calls, ", "),
+    width)
+end
+
 -- Returns the list of all topics. `app` is the answer of the RPC method `app`, or nil. `width` is that of the screen.
-function M.overview(app, width)
+-- `shadowed` is as for M.shadowed_note.
+function M.overview(app, width, shadowed)
   width = width or 100
   local lines = {
     wrap("Lua, with functions for the cluster. An expression needs no `return`. _ is the last result; _1, _2 ... " ..
@@ -148,6 +159,7 @@ function M.overview(app, width)
     for _, kind in ipairs { "commands", "queries" } do
       if #app[kind] > 0 then lines[#lines + 1] = entry(kind .. ":", table.concat(app[kind], ", "), width, 12) end
     end
+    lines[#lines + 1] = M.shadowed_note(shadowed, width)
   end
   lines[#lines + 1] = ""
   list(lines, M.commands, width)
@@ -180,9 +192,10 @@ function M.call(app, name, value)
   end
 end
 
-local function app_topic(app, name)
+local function app_topic(app, name, is_shadowed)
   local call, kind = M.call(app, name)
   if not call then return nil end
+  if is_shadowed then call = kind .. "." .. call end
   local lines = { ("%s    a %s of the app"):format(call, kind) }
   local about = app.about and app.about[kind] and app.about[kind][name]
   if about and about ~= "" then lines[#lines + 1] = about end
@@ -199,13 +212,14 @@ end
 -- Returns the help for one topic, or nil if there is none. The backslash of a command may be left out.
 function M.topic(name, app, width)
   local row = name:sub(1, 1) ~= "\\" and M.row(M.functions, name)
-  local own = not row and app and app_topic(app, name)
-  if own then return own end
+  local own = app_topic(app, name, row or _G[name])
+  if own and not row then return own end
   row = row or M.row(M.commands, (name:gsub("^\\", "")))
   if not row then return from_guide(name, width) end
   local lines = { row[2] .. "    " .. row[3] }
   if row[4] then lines[#lines + 1] = wrap(row[4], width or 100) end
   for i, example in ipairs(row[5] or {}) do lines[#lines + 1] = (i == 1 and "\n" or "") .. "  " .. example end
+  if own then lines[#lines + 1] = "\n" .. own end
   return table.concat(lines, "\n")
 end
 

@@ -8,6 +8,10 @@ local M = {}
 
 local ENDS = { exit = true, quit = true, q = true }
 
+-- These functions of the prompt accept any table, as Lua's `next` or `type` do. If the app has a function of the same
+-- name, a call that is meant for the app would succeed without reaching it.
+local TAKES_ANY_VALUE = { json = true, show = true }
+
 -- Does this input end the session? Not if the name is a variable or a command of the app.
 function M.ends(environment, text)
   local before, word, call = text:match "^%s*([.:]?)(%a+)%s*([()]*)%s*;?%s*$"
@@ -25,6 +29,10 @@ function M.meant(session, text)
   local name, rest = text:match "^%s*([%a_][%w_]*)%s*(.-)%s*$"
   if not name or session.is_inside then return text end
   local row, known = help.row(help.functions, name), type(environment[name]) == "function"
+  local shadowed = session.shadowed[name]
+  if shadowed and (not row or TAKES_ANY_VALUE[name]) and rest:find "^%(?%s*{" then
+    usage("%s has another meaning here; the app's own is %s.%s{ ... }", name, shadowed, name)
+  end
   if rest == "" and known and (row or session.app_names[name]) then
     if row and needs_nothing(row) then return name .. "()" end
     return ("help(%q)"):format(name)
@@ -39,7 +47,9 @@ function M.meant(session, text)
   local command = help.row(help.commands, name)
   if command and not known then usage("%s is a command that begins with a backslash: %s", name, command[2]) end
   if known and (row or session.app_names[name]) then
-    usage("write %s", row and row[2] or help.call(session:app(), name) or name .. "{ ... }")
+    local own = help.call(session:app(), name) or name .. "{ ... }"
+    if shadowed then own = shadowed .. "." .. own end
+    usage("write %s%s", row and row[2] or own, row and shadowed and "; the app's own is " .. own or "")
   end
   return text
 end

@@ -50,7 +50,7 @@ function session.new(options)
   local self = setmetatable({
     client = options.client, addresses = options.addresses, style = options.style or {}, print_line = options.print,
     ask_person = options.ask, yes = options.yes, program_name = options.program or "moonclave",
-    count = 0, inputs = 0, sources = {}, app_names = {},
+    count = 0, inputs = 0, sources = {}, app_names = {}, shadowed = {},
     table_styles = setmetatable({}, { __mode = "k" }),
   }, session)
   self.tag = ("repl-%08x%08x-"):format(math.floor(channel.random() * 2 ^ 32), math.floor(channel.random() * 2 ^ 32))
@@ -63,11 +63,9 @@ function session.new(options)
     self:print(table.concat(parts, "\t"))
   end
   functions.install(self, env)
-  self.reserved = {}
-  for name in pairs(env) do self.reserved[name] = true end
-  for _, name in ipairs { "command", "query" } do
-    env[name], self.reserved[name] = {}, true
-  end
+  env.command, env.query = {}, {}
+  self.reserved = {} -- the globals of Lua and of the prompt, which the app's names do not replace
+  for name, value in pairs(env) do self.reserved[name] = value end
   return self
 end
 

@@ -231,6 +231,9 @@ local function greet(console)
   end
   write(("moonclave %s: %d member%s, %s leads. help() explains more, Ctrl-D ends it."):format(
     console.version, #members, #members == 1 and "" or "s", leader))
+  session:app()
+  local note = help.shadowed_note(session.shadowed, (tty.size()))
+  if note then write(note) end
 end
 
 -- Runs the REPL, and returns the exit code. `connection` is from main.lua: { session, follower, connect, adopt,
