@@ -177,7 +177,7 @@ end
 
 -- Answers `events`. A node keeps its newest four events. Waits as long as the request says, within a coroutine.
 function node:events(ask)
-  local restarted = ask.life ~= nil and ask.life ~= self.life
+  local restarted = ask.boot_id ~= nil and ask.boot_id ~= self.boot_id
   local after = restarted and 0 or ask.after or self.happened
   local lost = math.max(0, self.happened - 4 - after)
   local until_ms = uv.now() + ask.wait_ms
@@ -186,7 +186,7 @@ function node:events(ask)
   for number = after + lost + 1, self.happened do
     list[#list + 1] = { id = number, node = self.id, type = "role", time_ms = number, data = { term = number } }
   end
-  return { events = list, life = self.life, lost = lost, next = self.happened, restarted = restarted }
+  return { events = list, boot_id = self.boot_id, lost = lost, next = self.happened, restarted = restarted }
 end
 
 -- On a port; or at the path of a unix socket.
@@ -216,7 +216,7 @@ function M.nodes(count, counter)
   end })
   for i = 1, count do
     nodes[i] = setmetatable({ id = "n" .. i, leads = i == 1, nodes = nodes, machine = nodes.machine, connections = {},
-      seen = {}, life = i, happened = 0 }, node)
+      seen = {}, boot_id = i, happened = 0 }, node)
     nodes[i]:listen()
   end
   function nodes.addresses()
