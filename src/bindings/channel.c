@@ -12,12 +12,15 @@
  *   clock() -> seconds                 Reads the monotonic clock.
  *   random() -> number                 Returns a number from 0 up to, but not including, 1.
  *
- *   channel:send(method, params) -> id, offset    Queues a request with packed params. It ends at `offset` in the
- * stream. channel:written() -> offset        Returns how many bytes were written. Requests that end later are not sent
- * yet. channel:work()                     Connects, reads and writes as far as possible without waiting.
+ *   channel:send(method, params) -> id, offset
+ *                                      Queues a request with packed params. It ends at `offset` in the stream.
+ *   channel:written() -> offset        Returns how many bytes were written. Requests that end later are not sent yet.
+ *   channel:work()                     Connects, reads and writes as far as possible without waiting.
  *   channel:flush()                    Only writes.
  *   channel:next() -> id, error, result    Returns the next answer, or nothing.
- *   channel:state() -> state, reason   The state is "connecting", "open" or "closed".
+ *   channel:state() -> state, reason, unauthorized
+ *                                      The state is "connecting", "open" or "closed". `unauthorized` is true if the
+ *                                      node has refused the token.
  *   channel:close()
  *
  *   set:add(channel)                   Adds a channel until that is closed.
@@ -76,6 +79,7 @@ struct channel {
     size_t output_written, input_taken; /* The buffers begin with so many bytes that are done. */
     uint64_t queued, written;           /* bytes since the channel was opened */
     char why[ERROR_TEXT_MAX];
+    bool unauthorized; /* the TLS handshake failed because the node does not accept the token */
 };
 
 /* ---- closing ---- */
@@ -265,7 +269,9 @@ static void write_output(struct channel *channel)
 static void decrypt(struct channel *channel)
 {
     struct error error;
-    if (tls_decrypt(channel->tls, buffer_slice(&channel->sealed), &channel->input, &error) != ERROR_OK)
+    enum error_code code = tls_decrypt(channel->tls, buffer_slice(&channel->sealed), &channel->input, &error);
+    channel->unauthorized = code == ERROR_UNAUTHORIZED;
+    if (code != ERROR_OK)
         disconnect(channel, error.text);
     else if (tls_ready(channel->tls))
         channel->state = OPEN;
@@ -472,7 +478,8 @@ static int state(lua_State *L)
     const struct channel *channel = to_channel(L, 1);
     lua_pushstring(L, names[channel->state]);
     lua_pushstring(L, channel->state == CLOSED ? channel->why : NULL);
-    return 2;
+    lua_pushboolean(L, channel->unauthorized);
+    return 3;
 }
 
 static int written(lua_State *L)

@@ -43,6 +43,13 @@ function cluster.explain_call(err, method)
   error(errors.of(err), 0)
 end
 
+-- Returns the error `unauthorized` of a connection to `address`, with advice if the command has no credentials at all.
+function cluster.explain_refusal(err, address)
+  if credentials.given() then return err end
+  return errors.new(err.code,
+    address .. " asks for the cluster's secret: add --secret-file FILE, or set MOONCLAVE_SECRET_FILE")
+end
+
 function cluster:call(method, params, seconds)
   local result, err = self.client:call(method, params, self:where(seconds))
   if err then self.explain_call(err, method) end

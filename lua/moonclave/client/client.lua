@@ -335,7 +335,8 @@ function client:use_luv()
   return self
 end
 
----Connects to a cluster. Returns nil and an error if no node answers at any of the addresses.
+---Connects to a cluster. Returns nil and an error if no node accepts the client: "unauthorized" if the secret or token
+---is missing, unreadable or refused, and "unavailable" if no node answers at any of the addresses.
 ---@param options moonclave.client.connect_options
 ---@return moonclave.client? client
 ---@return moonclave.client.error? err
@@ -359,6 +360,8 @@ end
 ---@private
 function client:contact_any(addresses, deadline)
   local reasons, denied = {}, nil
+  local _, unreadable = credentials.get(self.credentials)
+  if unreadable then return nil, errors.new("unauthorized", unreadable) end
   self.refreshed_at = channel.clock() -- this call asks for the members itself
   for i, address in ipairs(addresses) do
     local share = (deadline - channel.clock()) / (#addresses - i + 1)
@@ -369,8 +372,9 @@ function client:contact_any(addresses, deadline)
       self:learn(members)
       return true
     end
-    if err.code == "unauthorized" then denied = err end
     reasons[i] = address .. ": " .. (call.reasons[address] or tostring(err))
+    if err.code == "unauthorized" then denied = err end
+    if (self.connections[address] or {}).unauthorized then denied = errors.new("unauthorized", reasons[i]) end
   end
   if denied then return nil, denied end
   return nil, errors.new("unavailable", ("no node answers (%s)"):format(table.concat(reasons, "; ")))

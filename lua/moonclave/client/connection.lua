@@ -1,5 +1,6 @@
 -- The connection to one address, and the requests that wait for answers on it. A new connection starts to connect at
--- once. Requests that are made before it is open are queued, and can still be cancelled.
+-- once. Requests that are made before it is open are queued, and can still be cancelled. If the node refuses the
+-- client's secret or token, the connection closes with `unauthorized` set.
 --
 -- A request is a table { method, params }. When it is `done`, `outcome` says how it ended:
 --   "answered"   err and result hold the answer
@@ -34,14 +35,14 @@ end
 local function first_open(self)
   local left = {}
   for _, candidate in ipairs(self.candidates) do
-    local state, why = candidate:state()
+    local state, why, unauthorized = candidate:state()
     if state == "open" then
       for _, other in ipairs(self.candidates) do
         if other ~= candidate then other:close() end
       end
       return candidate
     elseif state == "closed" then
-      self.why = why
+      self.why, self.unauthorized = why, self.unauthorized or unauthorized
     else
       left[#left + 1] = candidate
     end

@@ -18,6 +18,9 @@ function M.get(options)
   return token, why
 end
 
+-- Does this process have a token or a secret file?
+function M.given() return (M.token or M.secret_file) ~= nil end
+
 -- Does the text hold the cluster's secret, or a private key for TLS?
 function M.holds_secret(text) return text:find "mcs1%.%x" ~= nil or text:find("PRIVATE KEY-----", 1, true) ~= nil end
 

@@ -305,6 +305,23 @@ describe("somebody without the secret", function()
     assert.are.equal("", cluster.read_file(path "none"))
   end)
 
+  cluster.it("is told that the secret is the problem, and not that no node answers", function()
+    local backup, at = path "told.backup", "--addr=" .. address "n1"
+    assert.are.equal(0, (run("backup", backup, "--secret-file=" .. secrets)))
+    for flag, reason in pairs { ["--secret-file=" .. stranger] = "does not accept this secret",
+      ["--secret-file=" .. path "absent"] = "cannot read the secret file", ["--"] = "asks for the cluster's secret" } do
+      for _, words in ipairs { { "restore", backup, "--yes", at }, { "health", at }, { "top", at },
+        { "status", "--addr=127.0.0.1:1," .. address "n1" }, { "repl", address "n1", "-e", "1" },
+        { "bench", "--seconds=1", "--warmup=0", "--clients=1", at } } do
+        words[#words + 1] = flag
+        local code, text = cluster.execute(cluster.program, words)
+        assert.are_not.equal(0, code, text)
+        assert.matches(reason, text, 1, true)
+        assert.is_nil(text:find "answers", text)
+      end
+    end
+  end)
+
   cluster.it("does not join", function()
     for _, why in ipairs { "the cluster has a secret: start the node with --secret-file",
       "does not accept this secret" } do
@@ -441,7 +458,7 @@ describe("with the secret", function()
       end
     end
     local _, err = moonclave.connect { addresses = { address "n2" }, secret_file = stranger, timeout = 1 }
-    assert.matches("does not accept this secret", err.message)
+    assert.matches("^unauthorized: .*does not accept this secret", tostring(err))
   end)
 
   cluster.it("a request is answered whose last bytes come in a record of their own", function()

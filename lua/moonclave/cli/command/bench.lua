@@ -1,7 +1,8 @@
 local channel = require "moonclave.channel"
+local cluster = require "moonclave.cli.cluster"
 local engine = require "moonclave.load"
-local errors = require "moonclave.client.errors"
 local flags = require "moonclave.cli.shell.flags"
+local moonclave = require "moonclave"
 local printer = require "moonclave.cli.printer"
 local credentials = require "moonclave.client.credentials"
 local tty = require "moonclave.tty"
@@ -12,7 +13,7 @@ local DRAIN_S = 8  -- the wait for the last answers, which is longer than a node
 local SHOW_S, BAR = 0.2, 20
 local PERIOD = 65536 -- the random digits of a value repeat after this many bytes, so that it does not compress well
 
-local function fail(code, text, ...) error(errors.new(code, text:format(...)), 0) end
+local fail = cluster.fail
 
 -- ---- the requests ----
 
@@ -115,6 +116,23 @@ local function measure(options)
   return options.load:close(), seconds
 end
 
+-- Raises why no request has succeeded. To the load generator, a refused secret looks like a lost connection, so this
+-- connects once more with the client library, which knows the difference.
+local function explain_failure(options, state)
+  local address = options.servers[1].address
+  for _, row in ipairs(state.errors) do
+    if row.code == "unauthorized" or row.code == "401 unauthorized" then
+      error(cluster.explain_refusal({ code = "unauthorized", message = address .. " does not accept this secret or "
+        .. "token" }, address), 0)
+    end
+  end
+  if not options.http then
+    local _ <close>, err = moonclave.connect { addresses = { address }, timeout = CONNECT_S, session = false }
+    if err and err.code == "unauthorized" then error(cluster.explain_refusal(err, address), 0) end
+  end
+  fail("failed", "no request succeeded: check the cluster with `%s status`; its app must be examples/kv", arg[0])
+end
+
 -- ---- the report ----
 
 local HEAD = "%-9s %7s %8s %7s %12s %9s %9s %9s %9s %8s\n"
@@ -186,9 +204,7 @@ for processor time: --json shows how much it used.
     options.load = load
     local state, seconds = measure(options)
     print_report(options, state, seconds)
-    if state.put.succeeded + state.get.succeeded == 0 then
-      fail("failed", "no request succeeded: check the cluster with `%s status`; its app must be examples/kv", arg[0])
-    end
+    if state.put.succeeded + state.get.succeeded == 0 then explain_failure(options, state) end
     return nil, nil, #state.errors > 0 and 1 or 0
   end,
 }

@@ -1,5 +1,6 @@
 -- `moonclave repl`: connects, then runs the REPL at a terminal, or the input from the command line or a pipe.
 local batch = require "moonclave.cli.repl.batch"
+local cluster = require "moonclave.cli.cluster"
 local follower = require "moonclave.cli.repl.follower"
 local moonclave = require "moonclave"
 local sessions = require "moonclave.cli.repl.session"
@@ -24,14 +25,15 @@ local function parse_target(where)
   return { socket }, socket
 end
 
-local function open_client(addresses, cluster)
-  return moonclave.connect { addresses = addresses, timeout = TIMEOUT_S, session = false, cluster = cluster }
+local function open_client(addresses, cluster_id)
+  return moonclave.connect { addresses = addresses, timeout = TIMEOUT_S, session = false, cluster = cluster_id }
 end
 
 local function connect(where)
   local addresses, socket = parse_target(where)
   local client, err = open_client(addresses)
   if not client then
+    if err.code == "unauthorized" then return nil, cluster.explain_refusal(err, where) end
     if socket then
       err.message = ("%s: is the node running, and is this its data folder? (%s)"):format(where, err.message)
     end

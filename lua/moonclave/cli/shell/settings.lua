@@ -22,9 +22,9 @@ end
 local is_common = one_of [[election_timeout_ms heartbeat_ms request_timeout_ms leases follower_reads snapshot_log_bytes
   clients_max api_workers command_steps_max command_memory_max state_bytes_max]]
 
-local is_internal = one_of [[append_bytes_max append_window uncommitted_bytes_max log_cache_bytes_max snapshot_idle_entries
-  snapshot_chunk_bytes snapshot_window trailing_entries disk_retry_ms events_max waiting_requests_max frame_bytes_max
-  http_head_bytes_max api_files_max block_bytes_max session_window]]
+local is_internal = one_of [[append_bytes_max append_window uncommitted_bytes_max log_cache_bytes_max
+  snapshot_idle_entries snapshot_chunk_bytes snapshot_window trailing_entries disk_retry_ms events_max
+  waiting_requests_max frame_bytes_max http_head_bytes_max api_files_max block_bytes_max session_window]]
 
 -- Returns the sections in the order of the help. Each has a `heading`, and rows in the form of flags (flags.lua).
 function M.sections()

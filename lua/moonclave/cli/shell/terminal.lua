@@ -35,16 +35,15 @@ end
 
 terminal.__close = function(self) self.client:close() end
 
--- Connects to one node. Returns nil and the reason if the node does not answer.
+-- Connects to one node. Returns nil and the reason if the node does not answer. If the node refuses the credentials,
+-- the third result is an error that says so.
 local function open(address, seconds)
   if not address:find "^.+:%d+$" then
     fail("usage", "%s: an address is HOST:PORT, as in 127.0.0.1:5001", address)
   end
   local client, err = moonclave.connect { addresses = { address }, timeout = seconds, session = false }
   if client then return client end
-  if err.code == "unauthorized" then
-    fail(err.code, "%s asks for the cluster's secret: add --secret-file FILE, or set MOONCLAVE_SECRET_FILE", address)
-  end
+  if err.code == "unauthorized" then return nil, err.message, cluster.explain_refusal(err, address) end
   local why = err.message:match "^no node answers %((.*)%)$" or err.message
   return nil, why:sub(1, #address + 2) == address .. ": " and why:sub(#address + 3) or why
 end
@@ -52,14 +51,17 @@ end
 -- Connects to the first node that answers. A node that has not joined a cluster is used only if no other answers.
 local function open_any(addresses)
   local fallback, fallback_address
-  local failures = {}
+  local failures, refusal = {}, nil
   for i, address in ipairs(addresses) do
-    local client, why = open(address, addresses[2] and CONNECT_S or CONNECT_S_ALONE)
+    local client, why, refused = open(address, addresses[2] and CONNECT_S or CONNECT_S_ALONE)
+    refusal = refusal or refused
     if client and (#addresses == 1 or client:leader()) then return client, address end
     if client and fallback then client:close() end
     if client and not fallback then fallback, fallback_address = client, address end
     failures[i] = ("%s (%s)"):format(address, why)
   end
+  if refusal and fallback then fallback:close() end
+  if refusal then error(refusal, 0) end
   if fallback then return fallback, fallback_address end
   local all = table.concat(failures, ", ")
   local nobody = failures[2] and ("none of %d addresses answers: %s"):format(#failures, all) or

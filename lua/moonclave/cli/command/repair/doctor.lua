@@ -1,6 +1,6 @@
 -- The rule for all advice: a node that has lost some of its votes or acknowledged entries may not vote any more. It is
 -- removed, and joins again with an empty folder; the other nodes send it everything.
-local fail = require "moonclave.cli.cluster".fail
+local cluster = require "moonclave.cli.cluster"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
 local moonclave = require "moonclave"
@@ -57,6 +57,7 @@ local function ask(about, peer)
   local status
   if client then status, err = client:call("status", nil, { address = peer.address, timeout = ANSWER_S }) end
   if not status then
+    peer.refusal = err.code == "unauthorized" and cluster.explain_refusal(err, peer.address).message
     peer.why = err.message:match "^no node answers %(.-: (.*)%)$" or err.message
     return peer
   end
@@ -78,6 +79,7 @@ local function ask_all(case, list)
     end
   end
   for _, peer in ipairs(case.peers) do
+    case.refused = case.refused or peer.refusal
     if peer.status and not peer.foreign then
       case.answered = true
       local led = case.leader and case.leader.leads
@@ -179,6 +181,8 @@ local function advise(case)
     step("%s start --join %s --id %s --addr %s --data %s   (and its other flags, without --peers)", program,
       leader.address, id, own and own.address or "HOST:PORT", folder)
     step("%s member list --addr %s   (until %s is a voter again)", program, leader.address, id)
+  elseif case.refused then
+    step("%s repair doctor %s --secret-file FILE   (with the cluster's secret, to ask the others)", program, folder)
   elseif view.voters(about) == 1 and not case.peers[1] then
     step("mv %s %s.damaged", folder, folder)
     step "start the node as a new cluster, and restore the newest backup"
@@ -206,6 +210,7 @@ end
 
 local function line_of_peer(peer)
   local name, status = (peer.id and peer.id .. " " or "") .. peer.address, peer.status
+  if peer.refusal then return ("%s: cannot be asked: %s"):format(peer.id or peer.address, peer.refusal) end
   if not status then return ("%s: no answer: %s"):format(name, peer.why) end
   if peer.foreign then return name .. ": it belongs to another cluster" end
   return ("%s: runs, %s, term %d, log up to %d, applied %d"):format(name, peer.leads and "leads" or
@@ -273,7 +278,7 @@ Exit codes: 0 sound, 70 damaged, 1 the folder could not be checked, 2 wrong usag
   },
   run = function(options)
     local opened, result = pcall(folders.open, options[1])
-    if not opened then fail("unavailable", "%s", result.message) end
+    if not opened then cluster.fail("unavailable", "%s", result.message) end
     local folder <close> = result
     local case = examine(folder, options.json)
     if not options.alone then ask_all(case, options.peers) end
