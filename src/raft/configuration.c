@@ -22,7 +22,7 @@ void raft_configuration_init(struct raft_configuration *configuration)
     *configuration = (struct raft_configuration){0};
 }
 
-void raft_server_deinit(struct raft_server *server)
+static void server_deinit(struct raft_server *server)
 {
     for (size_t i = 0; i < server->address_count; i++) {
         memory_free(server->addresses[i].kind);
@@ -38,7 +38,7 @@ void raft_server_deinit(struct raft_server *server)
 
 void raft_configuration_deinit(struct raft_configuration *configuration)
 {
-    for (size_t i = 0; i < configuration->server_count; i++) raft_server_deinit(&configuration->servers[i]);
+    for (size_t i = 0; i < configuration->server_count; i++) server_deinit(&configuration->servers[i]);
     memory_free(configuration->servers);
     memory_free(configuration->outgoing);
     raft_configuration_init(configuration);
@@ -233,7 +233,7 @@ static enum error_code parse_address(const char *text, char *host, uint16_t *por
 
 static void drop_server(struct raft_configuration *configuration, size_t position)
 {
-    raft_server_deinit(&configuration->servers[position]);
+    server_deinit(&configuration->servers[position]);
     configuration->server_count--;
     memmove(&configuration->servers[position], &configuration->servers[position + 1],
             (configuration->server_count - position) * sizeof *configuration->servers);
@@ -334,21 +334,16 @@ enum error_code raft_configuration_set_label(struct raft_configuration *configur
     size_t position = 0;
     while (position < server->label_count && strcmp(server->labels[position].name, name) < 0) position++;
     struct raft_label *label = &server->labels[position];
-    bool there = position < server->label_count && strcmp(label->name, name) == 0;
-    if (there) {
-        memory_free(label->value);
-        label->value = value ? memory_copy_text(value) : NULL;
-        if (value) return ERROR_OK;
+    if (position < server->label_count && strcmp(label->name, name) == 0) {
         memory_free(label->name);
-        server->label_count--;
-        memmove(label, label + 1, (server->label_count - position) * sizeof *label);
-    } else if (value) {
-        server->labels = memory_resize(server->labels, server->label_count + 1, sizeof *server->labels);
-        label = &server->labels[position];
-        memmove(label + 1, label, (server->label_count - position) * sizeof *label);
-        *label = (struct raft_label){memory_copy_text(name), memory_copy_text(value)};
-        server->label_count++;
+        memory_free(label->value);
+        memmove(label, label + 1, (--server->label_count - position) * sizeof *label);
     }
+    if (!value) return ERROR_OK;
+    server->labels = memory_resize(server->labels, server->label_count + 1, sizeof *server->labels);
+    label = &server->labels[position];
+    memmove(label + 1, label, (server->label_count++ - position) * sizeof *label);
+    *label = (struct raft_label){memory_copy_text(name), memory_copy_text(value)};
     return ERROR_OK;
 }
 

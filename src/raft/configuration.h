@@ -25,7 +25,6 @@ enum error_code raft_configuration_add(struct raft_configuration *configuration,
 /* A copy of `server` at its sorted place; its id must not be there yet. Valid until the next change. */
 struct raft_server *raft_configuration_insert(struct raft_configuration *configuration,
                                               const struct raft_server *server);
-void raft_server_deinit(struct raft_server *server); /* frees what it owns */
 
 /* Change one server, to build the wanted configuration. NOT_FOUND: no such server; BAD_REQUEST: malformed. */
 enum error_code raft_configuration_remove(struct raft_configuration *configuration, const char *id,

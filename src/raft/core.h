@@ -91,7 +91,7 @@ struct raft_arena {
     struct raft_effect *effects;
     size_t count, capacity;
     struct raft_entry *entries; /* from LOG_READ, on their way into an append; with references */
-    size_t entry_count, entry_capacity;
+    size_t entry_count;
     struct raft_entry chunk; /* a payload that a message or CHUNK_WRITE points to, with a reference */
 };
 

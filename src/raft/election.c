@@ -59,6 +59,7 @@ static void assign_role(struct raft *raft, enum raft_role role)
 /* A new term begins without a vote, or with one's own: both change together, and so are one write. */
 static void enter_term(struct raft *raft, raft_term term, const struct raft_id *vote)
 {
+    assert(term > raft->hard_state.term);
     raft->hard_state.term = term;
     raft->hard_state.vote = vote ? *vote : (struct raft_id){{0}};
 }
@@ -411,9 +412,7 @@ static bool ignores_candidate(const struct raft *raft, const struct raft_message
  * committed entry: a majority has it, and at least one of them voted for this leader. */
 static bool up_to_date(const struct raft *raft, const struct raft_request_vote *request)
 {
-    raft_term last_term = raft_log_last_term(&raft->log);
-    if (request->last_term != last_term) return request->last_term > last_term;
-    return request->last_index >= raft->log.last_index;
+    return raft_position_reaches((struct raft_position){request->last_term, request->last_index}, log_end(raft));
 }
 
 /* One vote per term, which the same candidate may be given again (§5.2). A server that knows the term's leader gives
@@ -444,6 +443,8 @@ static void yield_to_candidate(struct raft *raft)
 static void grant(struct raft *raft, const struct raft_message *message)
 {
     if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, message->term, NULL);
+    assert(message->term == raft->hard_state.term);
+    assert(raft_id_none(&raft->hard_state.vote) || raft_id_equal(&raft->hard_state.vote, &message->from));
     raft->hard_state.vote = message->from;
     raft_restart_election_timeout(raft);
 }

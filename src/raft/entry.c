@@ -69,21 +69,6 @@ static void put_fields(const struct raft_entry *entry, uint8_t *out)
     put_u64(out + AT_SEQUENCE, entry->sequence);
 }
 
-static void get_fields(const uint8_t *at, struct raft_entry *entry)
-{
-    *entry = (struct raft_entry){
-        .type = at[AT_TYPE],
-        .flags = get_u16(at + AT_FLAGS),
-        .term = get_u64(at + AT_TERM),
-        .index = get_u64(at + AT_INDEX),
-        .time_ms = get_u64(at + AT_TIME_MS),
-        .seed = get_u64(at + AT_SEED),
-        .session = get_u64(at + AT_SESSION),
-        .sequence = get_u64(at + AT_SEQUENCE),
-        .chain = get_u64(at + AT_CHAIN),
-    };
-}
-
 static uint64_t chain_of(const struct raft_entry *entry, uint64_t previous, uint64_t digest)
 {
     uint8_t bytes[8 + AT_CHAIN + 8];
@@ -140,9 +125,18 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
         return error_set(error, ERROR_CORRUPT, "entry %llu: cut short: %zu bytes of a payload of %u",
                          (unsigned long long)get_u64(at + AT_INDEX), bytes.size - RAFT_ENTRY_HEADER_SIZE, payload_size);
     }
-    struct raft_entry read;
-    get_fields(at, &read);
-    read.payload.bytes = slice_of(at + RAFT_ENTRY_HEADER_SIZE, payload_size);
+    struct raft_entry read = {
+        .type = at[AT_TYPE],
+        .flags = get_u16(at + AT_FLAGS),
+        .term = get_u64(at + AT_TERM),
+        .index = get_u64(at + AT_INDEX),
+        .time_ms = get_u64(at + AT_TIME_MS),
+        .seed = get_u64(at + AT_SEED),
+        .session = get_u64(at + AT_SESSION),
+        .sequence = get_u64(at + AT_SEQUENCE),
+        .chain = get_u64(at + AT_CHAIN),
+        .payload.bytes = slice_of(at + RAFT_ENTRY_HEADER_SIZE, payload_size),
+    };
     if (read.flags & RAFT_ENTRY_PROVENANCE) {
         if (payload_size < RAFT_ENTRY_PROVENANCE_SIZE)
             return error_set(error, ERROR_CORRUPT, "entry %llu: it is too short for its flags",

@@ -18,6 +18,8 @@
 #include "raft/core.h"
 #include "raft/entry.h"
 
+#include <assert.h>
+
 /* ---- hearing the leader ---- */
 
 /* A term has one leader (Election Safety, Figure 3). Its message makes every other server in that term a follower,
@@ -173,6 +175,8 @@ static enum error_code take_entries(struct raft *raft, const struct raft_append 
     if (code || known == append->entry_count || raft->gate.refused) return code;
     raft_index from = append->entries[known].index;
     if (from <= raft->log.last_index) {
+        assert(raft->role == RAFT_FOLLOWER && !raft_log_frozen(raft));
+        assert(from > raft->commit_index);
         raft_log_truncate(&raft->log, from);
         raft_gate_truncated(&raft->gate, from);
         raft->following.verified = raft_min(raft->following.verified, from - 1);

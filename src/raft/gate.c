@@ -11,21 +11,14 @@
 
 #include <assert.h>
 
-#define ENTRIES_KEPT_MAX 4096 /* a write's memory is kept for the next one up to this many entries */
-
 static bool hard_state_equal(const struct raft_hard_state *a, const struct raft_hard_state *b)
 {
     return a->term == b->term && raft_id_equal(&a->vote, &b->vote) && a->promise_us == b->promise_us;
 }
 
-static struct raft_write *write_at(const struct raft_gate *gate, size_t position)
-{
-    return &gate->writes[(gate->write_first + position) & (gate->write_capacity - 1)];
-}
-
 static struct raft_disk_state *newest_disk_state(struct raft_gate *gate)
 {
-    return gate->write_count > 0 ? &write_at(gate, gate->write_count - 1)->disk : &gate->durable;
+    return gate->write_count > 0 ? &gate->writes[gate->write_count - 1].disk : &gate->durable;
 }
 
 bool raft_gate_hard_state_durable(const struct raft *raft)
@@ -50,40 +43,19 @@ bool raft_gate_idle(const struct raft *raft)
 static void drop_entries(struct raft_write *write)
 {
     for (size_t i = 0; i < write->entry_count; i++) raft_entry_drop(&write->entries[i]);
-    write->entry_count = 0;
-    if (write->entry_capacity <= ENTRIES_KEPT_MAX) return;
     memory_free(write->entries);
-    write->entries = NULL;
-    write->entry_capacity = 0;
 }
 
 static void fill_entries(struct raft_write *write, const struct raft_log *log, raft_index first)
 {
     write->entry_count = (size_t)(log->last_index + 1 - first);
-    if (write->entry_capacity < write->entry_count) {
-        write->entry_capacity = write->entry_count;
-        write->entries = memory_resize(write->entries, write->entry_capacity, sizeof *write->entries);
-    }
+    write->entries = memory_alloc(write->entry_count * sizeof *write->entries);
     for (size_t i = 0; i < write->entry_count; i++) {
         const struct raft_entry *entry = raft_log_entry(log, first + i);
         assert(entry); /* what is not durable is in the tail */
         write->entries[i] = *entry;
         raft_entry_take(entry);
     }
-}
-
-static struct raft_write *push_write(struct raft_gate *gate)
-{
-    if (gate->write_count == gate->write_capacity) {
-        size_t capacity = gate->write_capacity ? 2 * gate->write_capacity : 8;
-        struct raft_write *writes = memory_zero(capacity, sizeof *writes);
-        for (size_t i = 0; i < gate->write_count; i++) writes[i] = *write_at(gate, i);
-        memory_free(gate->writes);
-        gate->writes = writes;
-        gate->write_first = 0;
-        gate->write_capacity = capacity;
-    }
-    return write_at(gate, gate->write_count++);
 }
 
 /* Does the core hold anything that was not given out yet? */
@@ -99,7 +71,8 @@ static void emit_persist(struct raft *raft)
     struct raft_gate *gate = &raft->gate;
     struct raft_disk_state given = *newest_disk_state(gate);
     if (gate->write_count == 0) gate->waiting_us = raft->now_us;
-    struct raft_write *write = push_write(gate);
+    gate->writes = memory_grow(gate->writes, gate->write_count, &gate->write_capacity, sizeof *gate->writes);
+    struct raft_write *write = &gate->writes[gate->write_count++];
     write->sequence = ++gate->sequence;
     write->disk = (struct raft_disk_state){raft->hard_state, raft->log.last_index, raft->log.last_index};
     fill_entries(write, &raft->log, given.index + 1);
@@ -184,33 +157,31 @@ void raft_gate_flush(struct raft *raft)
 
 bool raft_gate_persisted(struct raft_gate *gate, uint64_t sequence, uint64_t now_us)
 {
-    bool changed = false;
-    uint64_t took_us = now_us - gate->waiting_us;
-    while (gate->write_count > 0 && write_at(gate, 0)->sequence <= sequence) {
-        struct raft_write *write = write_at(gate, 0);
+    size_t done = 0;
+    for (; done < gate->write_count && gate->writes[done].sequence <= sequence; done++) {
+        struct raft_write *write = &gate->writes[done];
+        assert(write->sequence > gate->persisted);
         assert(write->disk.index >= gate->durable.index);
+        assert(write->disk.hard_state.term >= gate->durable.hard_state.term);
         gate->durable = write->disk;
         gate->persisted = write->sequence;
         drop_entries(write);
-        gate->write_first = (gate->write_first + 1) & (gate->write_capacity - 1);
-        gate->write_count--;
-        gate->waiting_us = now_us;
-        gate->took_us = took_us;
-        changed = true;
     }
+    if (done == 0) return false;
+    gate->write_count -= done;
+    memmove(gate->writes, gate->writes + done, gate->write_count * sizeof *gate->writes);
+    gate->took_us = now_us - gate->waiting_us;
+    gate->waiting_us = now_us;
     if (gate->retrying && gate->write_count == 0) gate->refused = gate->retrying = false;
-    return changed;
+    return true;
 }
 
 bool raft_gate_refused(struct raft_gate *gate, uint64_t sequence, uint64_t retry_us)
 {
-    bool changed = false;
-    while (gate->write_count > 0 && write_at(gate, gate->write_count - 1)->sequence >= sequence) {
-        drop_entries(write_at(gate, gate->write_count - 1));
-        gate->write_count--;
-        changed = true;
-    }
-    if (!changed) return false;
+    size_t before = gate->write_count;
+    while (gate->write_count > 0 && gate->writes[gate->write_count - 1].sequence >= sequence)
+        drop_entries(&gate->writes[--gate->write_count]);
+    if (gate->write_count == before) return false;
     gate->refused = true;
     gate->retrying = false;
     gate->retry_us = retry_us;
@@ -221,7 +192,7 @@ void raft_gate_truncated(struct raft_gate *gate, raft_index from)
 {
     if (gate->durable.index >= from) gate->durable.index = from - 1;
     for (size_t i = 0; i < gate->write_count; i++) {
-        struct raft_disk_state *disk = &write_at(gate, i)->disk;
+        struct raft_disk_state *disk = &gate->writes[i].disk;
         if (disk->index >= from) disk->index = from - 1;
     }
 }
@@ -231,7 +202,7 @@ void raft_gate_installed(struct raft_gate *gate, raft_index index)
 {
     gate->durable.index = gate->durable.last = index;
     for (size_t i = 0; i < gate->write_count; i++) {
-        struct raft_write *write = write_at(gate, i);
+        struct raft_write *write = &gate->writes[i];
         assert(write->entry_count == 0);
         write->disk.index = write->disk.last = index;
     }
@@ -239,8 +210,7 @@ void raft_gate_installed(struct raft_gate *gate, raft_index index)
 
 void raft_gate_deinit(struct raft_gate *gate)
 {
-    for (size_t i = 0; i < gate->write_count; i++) drop_entries(write_at(gate, i));
-    for (size_t i = 0; i < gate->write_capacity; i++) memory_free(gate->writes[i].entries);
+    for (size_t i = 0; i < gate->write_count; i++) drop_entries(&gate->writes[i]);
     memory_free(gate->writes);
     memory_free(gate->held);
 }

@@ -28,7 +28,7 @@ struct raft_write {
     uint64_t sequence;
     struct raft_disk_state disk;
     struct raft_entry *entries;
-    size_t entry_count, entry_capacity;
+    size_t entry_count;
 };
 
 struct raft_held {
@@ -40,8 +40,8 @@ struct raft_held {
 
 struct raft_gate {
     struct raft_disk_state durable;
-    struct raft_write *writes; /* a ring: outstanding ones, oldest at write_first */
-    size_t write_first, write_count, write_capacity;
+    struct raft_write *writes; /* the outstanding writes, oldest first */
+    size_t write_count, write_capacity;
     uint64_t waiting_us;          /* while writes are outstanding: the time of the last report */
     uint64_t took_us;             /* how long the last report took */
     uint64_t stalled_us;          /* when the last stall of the disk ended; 0: never */

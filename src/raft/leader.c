@@ -54,34 +54,24 @@ void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft
     peer->progress = progress;
     peer->next = next;
     peer->paused = false;
-    peer->flight_first = peer->flight_count = 0;
+    peer->flight_count = 0;
     peer->flight_bytes = 0;
 }
 
 static void flight_push(struct raft_peer *peer, struct raft_flight flight)
 {
-    if (peer->flight_count == peer->flight_capacity) {
-        size_t capacity = peer->flight_capacity ? 2 * peer->flight_capacity : 8;
-        struct raft_flight *flights = memory_alloc(capacity * sizeof *flights);
-        for (size_t i = 0; i < peer->flight_count; i++)
-            flights[i] = peer->flights[(peer->flight_first + i) & (peer->flight_capacity - 1)];
-        memory_free(peer->flights);
-        peer->flights = flights;
-        peer->flight_first = 0;
-        peer->flight_capacity = capacity;
-    }
-    size_t position = (peer->flight_first + peer->flight_count++) & (peer->flight_capacity - 1);
-    peer->flights[position] = flight;
+    peer->flights = memory_room(peer->flights, peer->flight_count, &peer->flight_capacity, sizeof *peer->flights);
+    peer->flights[peer->flight_count++] = flight;
     peer->flight_bytes += flight.bytes;
 }
 
 static void flights_acknowledged(struct raft_peer *peer, raft_index match)
 {
-    while (peer->flight_count > 0 && peer->flights[peer->flight_first].last <= match) {
-        peer->flight_bytes -= peer->flights[peer->flight_first].bytes;
-        peer->flight_first = (peer->flight_first + 1) & (peer->flight_capacity - 1);
-        peer->flight_count--;
-    }
+    size_t done = 0;
+    while (done < peer->flight_count && peer->flights[done].last <= match)
+        peer->flight_bytes -= peer->flights[done++].bytes;
+    peer->flight_count -= done;
+    if (done > 0) memmove(peer->flights, peer->flights + done, peer->flight_count * sizeof *peer->flights);
 }
 
 /* ---- proposals ---- */
@@ -98,7 +88,6 @@ void raft_append_own(struct raft *raft, struct raft_entry *entry)
     raft_entry_link(entry, log->last_chain);
     enum error_code code = raft_log_append(log, entry, NULL);
     assert(code == ERROR_OK);
-    (void)code;
     raft->uncommitted_bytes += raft_entry_size(entry);
 }
 

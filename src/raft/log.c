@@ -19,17 +19,9 @@
 static size_t run_of(const struct raft_log *log, raft_index index)
 {
     assert(log->run_count > 0 && log->runs[0].first <= index);
-    size_t low = 0, high = log->run_count - 1;
-    if (log->runs[high].first <= index) return high;
-    while (low < high) {
-        size_t middle = low + (high - low + 1) / 2;
-        if (log->runs[middle].first <= index) {
-            low = middle;
-        } else {
-            high = middle - 1;
-        }
-    }
-    return low;
+    size_t run = log->run_count - 1;
+    while (log->runs[run].first > index) run--;
+    return run;
 }
 
 raft_term raft_log_term_at(const struct raft_log *log, raft_index index)
@@ -276,8 +268,7 @@ void raft_log_compact(struct raft_log *log, raft_index index)
 void raft_log_install(struct raft_log *log, const struct raft_snapshot_meta *meta)
 {
     struct raft_configuration configuration = {0};
-    struct error error;
-    enum error_code code = raft_configuration_decode(meta->configuration, &configuration, &error);
+    enum error_code code = raft_configuration_decode(meta->configuration, &configuration, NULL);
     assert(code == ERROR_OK); /* it was decoded when the snapshot was offered (install.c) */
     raft_log_trim(log, log->last_index, 0);
     log->base = (struct raft_log_base){meta->index, meta->term, meta->chain};
@@ -371,8 +362,7 @@ enum error_code raft_log_load(struct raft_log *log, const struct raft_durable *d
 void raft_log_deinit(struct raft_log *log)
 {
     raft_log_trim(log, log->last_index, 0);
-    for (size_t i = 0; i < log->configuration_count; i++)
-        raft_configuration_deinit(&log->configurations[i].configuration);
+    forget_configurations(log, UINT64_MAX);
     raft_configuration_deinit(&log->snapshot_configuration.configuration);
     memory_free(log->configurations);
     memory_free(log->runs);

@@ -67,8 +67,8 @@ struct raft_peer {
     uint64_t lease_until_us; /* it helps no other candidate before this; 0: no promise */
     struct raft_catch_up catch_up;
 
-    struct raft_flight *flights; /* a ring, oldest at flight_first; capacity a power of two */
-    size_t flight_first, flight_count, flight_capacity;
+    struct raft_flight *flights; /* oldest first */
+    size_t flight_count, flight_capacity;
     size_t flight_bytes;
     struct raft_sending sending;
     bool returning; /* a snapshot has arrived, and it needs the log after it: do not compact that */

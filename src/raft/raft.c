@@ -280,6 +280,8 @@ static void check(const struct raft *raft)
     assert(raft->commit_index >= raft->log.base.index);
     assert(raft->commit_index <= raft->log.last_index);
     assert(raft->gate.durable.index <= raft->log.last_index);
+    assert(raft_log_tail_first(&raft->log) <= raft->gate.durable.index + 1); /* what is not durable is in memory */
+    assert(raft_log_last_term(&raft->log) <= raft->hard_state.term);
     assert(raft->emitted.applied <= raft->commit_index);
     assert(raft->emitted.applied <= raft->gate.durable.index);
     assert(raft->applied_index <= raft->emitted.applied);
@@ -360,10 +362,7 @@ struct raft_message raft_message_to(const struct raft *raft, enum raft_message_t
 const struct raft_entry *raft_arena_entries(struct raft_arena *arena, const struct raft_entry *entries, size_t count)
 {
     assert(arena->entry_count == 0); /* growing would move what a message already points to */
-    if (arena->entry_capacity < count) {
-        arena->entry_capacity = count;
-        arena->entries = memory_resize(arena->entries, count, sizeof *arena->entries);
-    }
+    arena->entries = memory_resize(arena->entries, count, sizeof *arena->entries);
     for (size_t i = 0; i < count; i++) {
         arena->entries[i] = entries[i];
         raft_log_keep_payload(&arena->entries[i]);

@@ -9,22 +9,6 @@
 
 enum { AT_FORMAT = 0, AT_FIELDS = 8, AT_CONFIGURATION_SIZE = 64, AT_CHECKSUM = 72 };
 
-/* In the order of the bytes, from AT_FIELDS on. */
-#define META_FIELD(member) \
-    { \
-        .name = #member, FIELD_PLAIN(struct raft_snapshot_meta, member) \
-    }
-static const struct field fields[] = {
-    META_FIELD(index),
-    META_FIELD(term),
-    META_FIELD(chain),
-    META_FIELD(system_hash),
-    META_FIELD(state_hash),
-    META_FIELD(size),
-    META_FIELD(configuration_index),
-    {.name = NULL},
-};
-
 static uint64_t checksum_of(const uint8_t *header, struct slice configuration)
 {
     return hash_header(header, AT_CHECKSUM, hash_bytes(configuration.data, configuration.size));
@@ -35,12 +19,14 @@ void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buf
     assert(meta->configuration.size <= UINT32_MAX);
     uint8_t header[RAFT_SNAPSHOT_META_HEADER_SIZE] = {0};
     header[AT_FORMAT] = FORMAT_LEVEL;
-    uint8_t *at = header + AT_FIELDS;
-    for (const struct field *field = fields; field->name; field++) {
-        uint64_t value = field_get(field, meta);
-        for (size_t i = 0; i < field->size; i++) at[i] = (uint8_t)(value >> 8 * i);
-        at += field->size;
-    }
+    const uint64_t fields[] = {meta->index,
+                               meta->term,
+                               meta->chain,
+                               meta->system_hash,
+                               meta->state_hash,
+                               meta->size,
+                               meta->configuration_index};
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) put_u64(header + AT_FIELDS + 8 * i, fields[i]);
     put_u32(header + AT_CONFIGURATION_SIZE, (uint32_t)meta->configuration.size);
     put_u64(header + AT_CHECKSUM, checksum_of(header, meta->configuration));
     buffer_append(out, header, sizeof header);
@@ -59,13 +45,14 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
     struct slice configuration = {at + RAFT_SNAPSHOT_META_HEADER_SIZE, bytes.size - RAFT_SNAPSHOT_META_HEADER_SIZE};
     if (get_u64(at + AT_CHECKSUM) != checksum_of(at, configuration))
         return error_set(error, ERROR_CORRUPT, "snapshot meta: its checksum does not match");
-    at += AT_FIELDS;
-    for (const struct field *field = fields; field->name; field++) {
-        uint64_t value = 0;
-        for (size_t i = field->size; i > 0; i--) value = value << 8 | at[i - 1];
-        field_set(field, meta, value);
-        at += field->size;
-    }
+    uint64_t *const fields[] = {&meta->index,
+                                &meta->term,
+                                &meta->chain,
+                                &meta->system_hash,
+                                &meta->state_hash,
+                                &meta->size,
+                                &meta->configuration_index};
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) *fields[i] = get_u64(at + AT_FIELDS + 8 * i);
     meta->configuration = configuration;
     return ERROR_OK;
 }

@@ -59,19 +59,14 @@ static const struct raft_peer *best_of(const struct raft *raft, raft_index match
 /* `wanted` may be "": the best one. */
 static enum error_code choose(const struct raft *raft, const struct raft_id *wanted, struct raft_id *target)
 {
-    const struct raft_peer *peer;
-    if (raft_id_none(wanted)) {
-        peer = best_of(raft, 0);
-        if (!peer) return error_set(raft->error, ERROR_UNAVAILABLE, "no other voter is there to take over");
-    } else {
-        peer = raft_peers_find(&raft->peers, wanted);
-        if (!peer || !raft_configuration_stays_voter(raft_effective(raft), wanted))
-            return error_set(raft->error, ERROR_NOT_FOUND, "%s is not another voter", wanted->text);
-        if (peer->forgot) {
-            return error_set(raft->error, ERROR_UNAVAILABLE, "%s has lost entries that it acknowledged: remove it",
-                             wanted->text);
-        }
-    }
+    bool any = raft_id_none(wanted);
+    const struct raft_peer *peer = any ? best_of(raft, 0) : raft_peers_find(&raft->peers, wanted);
+    if (!peer && any) return error_set(raft->error, ERROR_UNAVAILABLE, "no other voter is there to take over");
+    if (!peer || !raft_configuration_stays_voter(raft_effective(raft), &peer->id))
+        return error_set(raft->error, ERROR_NOT_FOUND, "%s is not another voter", wanted->text);
+    if (peer->forgot)
+        return error_set(raft->error, ERROR_UNAVAILABLE, "%s has lost entries that it acknowledged: remove it",
+                         wanted->text);
     *target = peer->id;
     return ERROR_OK;
 }
