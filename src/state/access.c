@@ -126,14 +126,9 @@ void state_prefetch(const struct state_table *table, struct state_key key)
 
 /* ---- building ---- */
 
-struct state_table *state_build(bool object)
-{
-    return table_new(object);
-}
-
 struct state_table *state_build_undecided(void)
 {
-    struct state_table *table = table_new(true);
+    struct state_table *table = state_build(true);
     table->undecided = true;
     return table;
 }
@@ -169,7 +164,7 @@ struct state_table *state_copy(const struct state_table *table)
         view_expand(record); /* The pointer to a view would be invalid after state_put. */
         return record;
     }
-    struct state_table *copy = table_new(state_is_object(table));
+    struct state_table *copy = state_build(state_is_object(table));
     copy->undecided = table->undecided;
     table_each(table, visit_copy, copy);
     return copy;

@@ -73,12 +73,7 @@ static struct slice key_bytes(struct state_key key, uint8_t integer[8])
 
 static uint64_t word_at(const uint8_t *bytes)
 {
-    uint64_t word;
-    memcpy(&word, bytes, sizeof word);
-#if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
-    word = __builtin_bswap64(word);
-#endif
-    return word;
+    return __builtin_bswap64(get_u64(bytes));
 }
 
 /* Highest byte first, so that heads compare like the bytes; a short key is padded with zeros. */

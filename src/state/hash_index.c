@@ -230,7 +230,6 @@ void hash_index_remove(struct hash_index *index, const struct state_item *item)
     uint64_t hash = hash_of(index, key);
     bool found = take(&index->current, hash, key) || take(&index->previous, hash, key);
     assert(found);
-    (void)found;
     index->count--;
     continue_growing(index);
 }

@@ -277,7 +277,6 @@ static inline enum table_kind table_kind(const struct state_table *table)
     return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
 }
 
-struct state_table *table_new(bool object);
 /* With all its content. A referenced table's struct stays. */
 void table_free(struct state_table *table);
 uint64_t table_bytes(const struct state_table *table); /* what state_written counts for it */

@@ -86,7 +86,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
     if (restore->depth == VALUE_DEPTH_MAX) return fail(restore, "tables within tables too deep");
     struct state_table *table;
     if (restore->depth == 0 && restore->has_root) {
-        table = restore->state->system_root = table_new(item->type == MP_MAP);
+        table = restore->state->system_root = state_build(item->type == MP_MAP);
         table->status = TABLE_ATTACHED;
         table->notes = restore->state->notes;
         table->path = SYSTEM_ROOT_PATH;
@@ -98,7 +98,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
     } else {
         struct reading *outer = &restore->stack[restore->depth - 1];
         struct state_key key = key_of(outer);
-        table = table_new(item->type == MP_MAP);
+        table = state_build(item->type == MP_MAP);
         table->status = TABLE_ATTACHED;
         table->notes = outer->table->notes;
         table->path = path_of(outer->table, key);

@@ -19,8 +19,10 @@
 
 #define UNDO_RECORDS_KEPT 1024 /* records; a larger journal is freed when its transaction ends */
 
+enum record_kind { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_DECIDE, RECORD_ROOT, RECORD_SYSTEM_ROOT };
+
 struct undo_record {
-    enum { RECORD_PUT, RECORD_REMOVE, RECORD_PERMUTE, RECORD_DECIDE, RECORD_ROOT, RECORD_SYSTEM_ROOT } kind;
+    enum record_kind kind;
     bool given;                /* the table in `old` is back in the tree, or owned by another record */
     bool returned;             /* PUT: of a table that an earlier record owned */
     bool unfit;                /* PUT: the key's item does not fit the new value */
@@ -36,7 +38,7 @@ struct state *state_new(void)
     struct state *state = memory_zero(1, sizeof *state);
     state->notes = memory_zero(1, sizeof *state->notes);
     state->notes->state = state;
-    state->root = table_new(true);
+    state->root = state_build(true);
     subtree_attach(state, state->root, ROOT_PATH, 1);
     return state;
 }
@@ -145,11 +147,11 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
     return item;
 }
 
-static struct undo_record *add_record(struct state *state)
+static struct undo_record *add_record(struct state *state, enum record_kind kind, struct state_table *table)
 {
     state->undo_log = memory_grow(state->undo_log, state->undo_count, &state->undo_capacity, sizeof *state->undo_log);
     struct undo_record *record = &state->undo_log[state->undo_count++];
-    memset(record, 0, sizeof *record);
+    *record = (struct undo_record){.kind = kind, .table = table};
     return record;
 }
 
@@ -196,7 +198,7 @@ static void decide(struct state *state, struct state_table *table, bool object)
     table->undecided = false;
     table->object = object;
     rehash_kind(state, table, KIND_UNDECIDED);
-    *add_record(state) = (struct undo_record){.kind = RECORD_DECIDE, .table = table};
+    add_record(state, RECORD_DECIDE, table);
 }
 
 static void change(struct state *state, struct state_table *table, struct state_key key, struct state_value value)
@@ -211,20 +213,20 @@ static void change(struct state *state, struct state_table *table, struct state_
     if (value.type == STATE_NIL) {
         if (table_find(table, key, &item).type == STATE_NIL) return;
         item = remove_attached(state, table, key, &old);
-        struct undo_record *record = add_record(state);
-        *record = (struct undo_record){.kind = RECORD_REMOVE, .table = table, .key = key, .old = old, .item = item};
-        if (item) record->key = item_key(item);
+        struct undo_record *record = add_record(state, RECORD_REMOVE, table);
+        record->key = item ? item_key(item) : key;
+        record->old = old;
+        record->item = item;
         own(state, &old);
         return;
     }
     struct state_slot slot = slot_of(value);
     state->written += ITEM_BYTES + (key.is_string ? key.string.size : 0) + slot_bytes(&slot);
     put_attached(state, table, key, slot, &old, &item);
+    assert(owner <= state->undo_count);
     if (owner) state->undo_log[owner - 1].given = true;
-    struct undo_record *record = add_record(state);
-    record->kind = RECORD_PUT;
+    struct undo_record *record = add_record(state, RECORD_PUT, table);
     record->returned = owner > 0;
-    record->table = table;
     record->key = item ? item_key(item) : key;
     record->old = old;
     record->unfit = item && !item_fits(item);
@@ -257,7 +259,7 @@ struct state_table *state_make_table(struct state *state, struct state_table *ta
 {
     struct state_table *there = state_get_table(table, key);
     if (there) return there;
-    struct state_table *built = table_new(true);
+    struct state_table *built = state_build(true);
     if (state_put(state, table, key, state_of_table(built))) return built;
     state_discard(built);
     return NULL;
@@ -269,6 +271,16 @@ void state_make_array(struct state *state, struct state_table *table)
     decide(state, table, false);
 }
 
+/* Makes `table` (null: none) the root or the system root, as the record says. The record gets the previous one. */
+static void exchange_root(struct state *state, struct undo_record *record, struct state_table *table)
+{
+    struct state_table **root = record->kind == RECORD_ROOT ? &state->root : &state->system_root;
+    if (*root) subtree_detach(state, *root, TABLE_DELETED);
+    if (table) subtree_attach(state, table, record->kind == RECORD_ROOT ? ROOT_PATH : SYSTEM_ROOT_PATH, 1);
+    record->table = *root;
+    *root = table;
+}
+
 bool state_put_root(struct state *state, struct state_table *built)
 {
     assert(state->open && built->status == TABLE_LOOSE);
@@ -276,32 +288,16 @@ bool state_put_root(struct state *state, struct state_table *built)
     if (built->is_view) view_expand(built);
     fix_kind(built);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
-    struct undo_record *record = add_record(state);
-    record->kind = RECORD_ROOT;
-    record->table = state->root;
-    subtree_detach(state, state->root, TABLE_DELETED);
-    state->root = built;
-    subtree_attach(state, built, ROOT_PATH, 1);
+    exchange_root(state, add_record(state, RECORD_ROOT, NULL), built);
     state->written += table_bytes(built);
     return true;
 }
 
-static struct state_table *exchange_system_root(struct state *state, struct state_table *system_root)
-{
-    struct state_table *before = state->system_root;
-    if (before) subtree_detach(state, before, TABLE_DELETED);
-    if (system_root) subtree_attach(state, system_root, SYSTEM_ROOT_PATH, 1);
-    state->system_root = system_root;
-    return before;
-}
-
 void state_put_system_root(struct state *state, struct state_table *built)
 {
-    assert(state->open);
+    assert(state->open && built->status == TABLE_LOOSE);
     if (state->snapshot) snapshot_joins(state->snapshot, built);
-    struct undo_record *record = add_record(state);
-    record->kind = RECORD_SYSTEM_ROOT;
-    record->table = exchange_system_root(state, built);
+    exchange_root(state, add_record(state, RECORD_SYSTEM_ROOT, NULL), built);
 }
 
 static void permute_attached(struct state *state, struct state_table *table, const uint32_t *from, uint32_t count)
@@ -330,9 +326,7 @@ void state_permute(struct state *state, struct state_table *table, const uint32_
         if (from[i] == i) continue;
         snapshot_before(state->snapshot, table, state_key_integer((int64_t)i + 1));
     }
-    struct undo_record *record = add_record(state);
-    record->kind = RECORD_PERMUTE;
-    record->table = table;
+    struct undo_record *record = add_record(state, RECORD_PERMUTE, table);
     record->count = count;
     record->from = memory_alloc(count * sizeof *record->from);
     for (uint32_t i = 0; i < count; i++) record->from[from[i]] = i;
@@ -357,15 +351,13 @@ static void undo_put(struct state *state, const struct undo_record *record)
 {
     struct state_slot put;
     struct state_item *item;
-    struct state_table *table = record->table;
-    if (record->old.type != STATE_NIL) {
-        put_attached(state, table, record->key, record->old, &put, &item);
-        if (!record->returned) slot_deinit(&put); /* otherwise an earlier record owns it again */
-        return;
-    }
-    item = remove_attached(state, table, record->key, &put);
-    if (!record->returned) slot_deinit(&put);
-    item_free(item);
+    bool added = record->old.type == STATE_NIL;
+    if (added)
+        item = remove_attached(state, record->table, record->key, &put);
+    else
+        put_attached(state, record->table, record->key, record->old, &put, &item);
+    if (!record->returned) slot_deinit(&put); /* otherwise an earlier record owns the value again */
+    if (added) item_free(item);
 }
 
 static void undo_remove(struct state *state, const struct undo_record *record)
@@ -386,7 +378,7 @@ static void undo_remove(struct state *state, const struct undo_record *record)
     value_in(state, table, record->key, &slot);
 }
 
-static void undo(struct state *state, const struct undo_record *record)
+static void undo(struct state *state, struct undo_record *record)
 {
     switch (record->kind) {
     case RECORD_PUT: undo_put(state, record); break;
@@ -401,16 +393,10 @@ static void undo(struct state *state, const struct undo_record *record)
         rehash_kind(state, record->table, kind);
         break;
     }
-    case RECORD_SYSTEM_ROOT: {
-        struct state_table *put = exchange_system_root(state, record->table);
-        if (put) table_free(put);
-        break;
-    }
     case RECORD_ROOT:
-        subtree_detach(state, state->root, TABLE_DELETED);
-        table_free(state->root);
-        state->root = record->table;
-        subtree_attach(state, state->root, ROOT_PATH, 1);
+    case RECORD_SYSTEM_ROOT:
+        exchange_root(state, record, record->table);
+        if (record->table) table_free(record->table);
         break;
     }
 }

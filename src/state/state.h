@@ -151,7 +151,7 @@ void state_prefetch_arguments(const struct state *state, struct slice arguments)
 void state_prefetch(const struct state_table *table, struct state_key key);
 
 /* ---- writing: in a transaction, or to a table that is being built ---- */
-/* NIL deletes. A table must come from state_build, state_copy or state_decode, and then belongs to the tree; or, if
+/* NIL deletes. A table must come from state_build or state_copy, and then belongs to the tree; or, if
  * `table` is in the tree, be one for which state_table_may_return is true. false: it would be nested deeper than
  * VALUE_DEPTH_MAX; nothing was changed, and the caller still owns the table. */
 bool state_put(struct state *state, struct state_table *table, struct state_key key, struct state_value value);
@@ -277,8 +277,5 @@ void state_encode(const struct state_table *table, struct buffer *out);
 void state_encode_value(struct state_value value, struct buffer *out);
 /* Stops when `out` has more than bytes_max in total: then false, and the bytes in `out` are useless. */
 bool state_encode_within(const struct state_table *table, struct buffer *out, size_t bytes_max);
-/* Decodes one msgpack array or map into a new table. BAD_REQUEST: not an array or a map, or a key or value that is not
- * plain data; TOO_LARGE: deeper than VALUE_DEPTH_MAX. */
-enum error_code state_decode(struct slice bytes, struct state_table **built, struct error *error);
 
 #endif

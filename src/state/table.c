@@ -12,7 +12,6 @@
 #define ARRAY_FIRST 4
 
 static const struct state_slot nothing = {.type = STATE_NIL};
-static const struct state_table empty_table = {.status = TABLE_LOOSE};
 
 /* ---- weights ---- */
 
@@ -142,11 +141,10 @@ static void cut_run(struct state_table *table, uint32_t length, uint64_t *moved)
 
 /* ---- keys ---- */
 
-struct state_table *table_new(bool object)
+struct state_table *state_build(bool object)
 {
     struct state_table *table = pool_alloc(sizeof *table);
-    *table = empty_table;
-    table->object = object;
+    *table = (struct state_table){.status = TABLE_LOOSE, .object = object};
     return table;
 }
 
@@ -235,6 +233,7 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
                                 uint64_t *moved)
 {
     struct state_item *item = NULL;
+    assert(table->count > 0);
     table->count--;
     table->revision++;
     if (in_run(table, key)) {

@@ -68,7 +68,7 @@ void note_remove(struct state_table *table)
 struct state_table *view_new(struct packed *packed)
 {
     struct packed_reader reader = packed_read(packed);
-    struct state_table *view = table_new(reader.object);
+    struct state_table *view = state_build(reader.object);
     view->packed = packed;
     view->is_view = true;
     view->count = reader.count;
