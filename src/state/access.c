@@ -101,29 +101,6 @@ uint64_t state_weight_deep(const struct state_table *table)
     return weight;
 }
 
-/* ---- hints ---- */
-
-#define PREFETCH_FIELDS    4   /* of the arguments */
-#define PREFETCH_BYTES_MAX 100 /* a longer string is seldom a key */
-
-void state_prefetch_arguments(const struct state *state, struct slice arguments)
-{
-    const struct state_table *table = state->notes->large;
-    if (!table || table->string_keys < LARGE_TABLE) return;
-    struct packed_reader reader = {.bytes = mp_reader_of(arguments)};
-    struct state_field field;
-    if (!mp_try_container(&reader.bytes, &reader.object, &reader.count)) return;
-    while (reader.done < PREFETCH_FIELDS && packed_next(&reader, &field)) {
-        if (field.value.type != STATE_STRING || field.value.string.size > PREFETCH_BYTES_MAX) continue;
-        hash_index_prefetch(table->index, field.value.string);
-    }
-}
-
-void state_prefetch(const struct state_table *table, struct state_key key)
-{
-    if (table->string_keys >= LARGE_TABLE && key.is_string) hash_index_prefetch_item(table->index, key.string);
-}
-
 /* ---- building ---- */
 
 struct state_table *state_build_undecided(void)

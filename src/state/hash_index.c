@@ -207,16 +207,6 @@ void hash_index_prefetch(const struct hash_index *index, struct slice key)
     __builtin_prefetch(home(&index->current, hash_of(index, key)));
 }
 
-void hash_index_prefetch_item(const struct hash_index *index, struct slice key)
-{
-    uint64_t hash = hash_of(index, key);
-    const struct bucket *bucket = home(&index->current, hash);
-    uint64_t slots = slots_with(bucket, tag_of(hash));
-    const char *next = slots ? (const char *)bucket->items[first_of(slots)] : (const char *)bucket;
-    __builtin_prefetch(next);
-    __builtin_prefetch(next + 64); /* the rest of the item, or the next bucket */
-}
-
 void hash_index_insert(struct hash_index *index, struct state_item *item, uint32_t announced)
 {
     if (++index->count > index->current.count * 11 / 2 && !index->next.at) grow(index, announced);

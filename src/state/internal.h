@@ -224,12 +224,10 @@ struct hash_index *hash_index_new(const struct state_node *root); /* with all it
 void hash_index_free(struct hash_index *index);                   /* null is allowed; does not free the items */
 struct state_item **hash_index_find(const struct hash_index *index, struct slice key); /* null: not found */
 void hash_index_prefetch(const struct hash_index *index, struct slice key);            /* prefetches the key's bucket */
-void hash_index_prefetch_item(const struct hash_index *index, struct slice key); /* reads that, prefetches the item */
 void hash_index_insert(struct hash_index *index, struct state_item *item, uint32_t announced); /* as table_append */
 void hash_index_remove(struct hash_index *index, const struct state_item *item);
 
 /* ---- tables (table.c) ---- */
-#define LARGE_TABLE 8192 /* string keys; fewer stay in the processor's cache */
 
 enum table_status {
     TABLE_LOOSE,    /* being built, in no other table */
@@ -311,7 +309,6 @@ struct notes {
     struct state *state;
     struct note *fresh, *waiting; /* waiting: for the end of a snapshot */
     size_t fresh_count;
-    const struct state_table *large; /* the large table that was searched last; null: none */
 };
 
 struct state_table *view_new(struct packed *packed); /* takes it */

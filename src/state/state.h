@@ -145,11 +145,6 @@ bool state_value_equal(struct state_value one, struct state_value other);
 /* Is there another key with the same text in JSON: 1 and "1"? O(1), and free while all keys are of one type. */
 bool state_has_json_duplicate(const struct state_table *table, struct state_key key);
 
-/* Hints that let a large table's cache misses overlap with other work. Before a command or query: a string in its
- * arguments (msgpack) is probably a key of the large table that was used last. Later: this key will soon be needed. */
-void state_prefetch_arguments(const struct state *state, struct slice arguments);
-void state_prefetch(const struct state_table *table, struct state_key key);
-
 /* ---- writing: in a transaction, or to a table that is being built ---- */
 /* NIL deletes. A table must come from state_build or state_copy, and then belongs to the tree; or, if
  * `table` is in the tree, be one for which state_table_may_return is true. false: it would be nested deeper than

@@ -152,7 +152,6 @@ struct state_table *state_build(bool object)
 void table_free(struct state_table *table)
 {
     note_remove(table);
-    if (table->notes && table->notes->large == table) table->notes->large = NULL;
     packed_free(table->packed);
     for (uint32_t i = 0; table->array && i < table->length; i++) slot_deinit(&table->array[i]);
     memory_free(table->array);
@@ -174,7 +173,6 @@ struct state_slot table_find(const struct state_table *table, struct state_key k
     if (table->index && key.is_string) {
         struct state_item **found = hash_index_find(table->index, key.string);
         if (found) *item = *found;
-        if (table->string_keys >= LARGE_TABLE && table->notes) table->notes->large = table;
     } else {
         *item = btree_find(key.is_string ? table->strings : table->integers, key);
     }

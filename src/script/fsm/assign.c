@@ -192,7 +192,6 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
         put(L, table, key, value);
         return;
     }
-    state_prefetch(table, key);
     struct state_table *there = sandbox_is_handle(L, at) ? state_get_table(table, key) : NULL;
     if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
     refuse_twin(L, table, key);

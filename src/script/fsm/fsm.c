@@ -378,7 +378,6 @@ static enum error_code answer(struct fsm_call *call, enum fsm_mode mode)
 {
     struct fsm *fsm = call->fsm;
     size_t before = call->reply->size;
-    state_prefetch_arguments(fsm->state, call->arguments);
     enum error_code code = fsm_run(fsm, run_named, call, mode);
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
         call->reply->size = before;
