@@ -7,10 +7,7 @@
  */
 #include "store/internal.h"
 
-#include "base/memory.h"
-
 #include <assert.h>
-#include <stdio.h>
 
 void store_keep_snapshot(struct store *store, const struct raft_snapshot_meta *meta)
 {
@@ -67,36 +64,19 @@ enum error_code store_install(struct store *store, const struct raft_snapshot_me
     return ERROR_OK;
 }
 
-static enum error_code base_at(struct store *store, raft_index index, struct raft_log_base *base, struct error *error)
-{
-    const struct raft_snapshot_meta *snapshot = &store->durable.snapshot;
-    *base = (struct raft_log_base){snapshot->index, snapshot->term, snapshot->chain};
-    if (index == snapshot->index) return ERROR_OK;
-    struct store_entries found;
-    enum error_code code = store_read(store, index, index, 0, &found, error);
-    if (code) return code;
-    assert(found.count == 1); /* the log has no gap up to its snapshot */
-    *base = (struct raft_log_base){index, found.entries[0].term, found.entries[0].chain};
-    store_entries_free(&found);
-    return ERROR_OK;
-}
-
 enum error_code store_compact(struct store *store, raft_index index, struct error *error)
 {
-    struct raft_log_base base;
+    const struct raft_snapshot_meta *snapshot = &store->durable.snapshot;
+    struct raft_log_base base = {snapshot->index, snapshot->term, snapshot->chain};
     enum error_code code = store_check(store, error);
     if (code || index <= store->durable.base.index) return code;
-    assert(index <= store->durable.snapshot.index);
+    assert(index <= snapshot->index);
     raft_index first = store->durable.base.index + 1;
-    if ((code = base_at(store, index, &base, error))) return code;
+    if (index < snapshot->index && (code = store_read_base(store, index, &base, error))) return code;
+    assert(base.index == index); /* the log has no gap up to its snapshot */
     if ((code = switch_to(store, NULL, &base, false, error))) return code;
     if (store->garbage == 0) store->garbage = first;
     return ERROR_OK;
-}
-
-bool store_is_maintained(const struct store *store)
-{
-    return store->garbage == 0 && journal_is_maintained(&store->journal);
 }
 
 /* ---- rows before the base ---- */

@@ -239,30 +239,24 @@ enum error_code store_file_lock(struct store_file *file, const char *folder, str
 /* NOMEM and all codes not listed are unexpected. ERROR means that the schema differs from the one created. */
 enum error_code store_error_of(int result)
 {
-    static const struct {
-        int result;
-        enum error_code code;
-    } rows[] = {
-        {SQLITE_OK, ERROR_OK},
-        {SQLITE_ROW, ERROR_OK},
-        {SQLITE_DONE, ERROR_OK},
-        {SQLITE_FULL, ERROR_DISK_FULL},
-        {SQLITE_IOERR, ERROR_IO},
-        {SQLITE_CANTOPEN, ERROR_IO},
-        {SQLITE_READONLY, ERROR_IO},
-        {SQLITE_PERM, ERROR_IO},
-        {SQLITE_AUTH, ERROR_IO},
-        {SQLITE_CORRUPT, ERROR_CORRUPT},
-        {SQLITE_NOTADB, ERROR_CORRUPT},
-        {SQLITE_ERROR, ERROR_CORRUPT},
-        {SQLITE_SCHEMA, ERROR_CORRUPT},
-        {SQLITE_CONSTRAINT, ERROR_CORRUPT},
-        {SQLITE_MISMATCH, ERROR_CORRUPT},
-        {SQLITE_BUSY, ERROR_UNAVAILABLE},
-        {SQLITE_LOCKED, ERROR_UNAVAILABLE},
-    };
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
-        if (rows[i].result == (result & 0xff)) return rows[i].code;
+    switch (result & 0xff) {
+    case SQLITE_OK:
+    case SQLITE_ROW:
+    case SQLITE_DONE: return ERROR_OK;
+    case SQLITE_FULL: return ERROR_DISK_FULL;
+    case SQLITE_IOERR:
+    case SQLITE_CANTOPEN:
+    case SQLITE_READONLY:
+    case SQLITE_PERM:
+    case SQLITE_AUTH: return ERROR_IO;
+    case SQLITE_CORRUPT:
+    case SQLITE_NOTADB:
+    case SQLITE_ERROR:
+    case SQLITE_SCHEMA:
+    case SQLITE_CONSTRAINT:
+    case SQLITE_MISMATCH: return ERROR_CORRUPT;
+    case SQLITE_BUSY:
+    case SQLITE_LOCKED: return ERROR_UNAVAILABLE;
+    default: return ERROR_INTERNAL;
     }
-    return ERROR_INTERNAL;
 }

@@ -23,6 +23,8 @@
 #include "store/snapshot/snapshot.h"
 #include "store/store.h"
 
+#include <inttypes.h>
+
 #define STORE_APPLICATION_ID   0x4d434c56 /* "MCLV" */
 #define STORE_PAGE_SIZE        4096
 #define STORE_CHECKPOINT_PAGES 1000
@@ -30,6 +32,7 @@
 #define STORE_CHECKPOINT_FORCE_FACTOR 4
 /* For an undamaged database that does not match the mark. */
 #define STORE_OLDER     "the file is older than what this node has acknowledged"
+#define STORE_GAP       "missing: the next is %" PRIu64
 #define STORE_OTHER_END "the log does not end where the journal does"
 /* Rows that one call of store_maintain removes from the log. */
 #define STORE_TRIM_ROWS 500
@@ -41,6 +44,7 @@ enum store_statement {
     STORE_APPEND,
     STORE_TRUNCATE,
     STORE_READ,
+    STORE_READ_BACKWARD,
     STORE_SET_META,
     STORE_TRIM,
     STORE_STATEMENTS,
@@ -105,6 +109,7 @@ enum error_code store_take_lock(struct store *store, struct error *error);
 
 /* Opens the database, applies its settings, initialises a blank one, and prepares the statements. */
 enum error_code store_schema_open(struct store *store, const struct store_options *options, struct error *error);
+void store_schema_close(struct store *store); /* also drops the rows of `meta` that were read */
 /* Reads and verifies every row; FOREIGN when they are another node's. */
 enum error_code store_load(struct store *store, const struct store_options *options, struct error *error);
 
@@ -112,7 +117,10 @@ enum error_code store_load(struct store *store, const struct store_options *opti
 int store_set_meta(struct store *store, unsigned keys, const struct store_meta *meta);
 int store_set_row(struct store *store, int key); /* one row, to store->scratch */
 #define STORE_ROW(key) (1u << STORE_META_##key)
-/* Reads one. Its configuration points into store->rows. The text of an error names the row, not the file. */
+/* Reads the bytes of one row into a new blob, which the caller owns. The text of an error begins with `name`. */
+enum error_code store_read_row(struct store *store, int key, const char *name, struct blob **row, struct error *error);
+/* Reads and decodes one row. Its configuration points into store->rows. The text of an error names the row, not the
+ * file. */
 enum error_code store_read_meta(struct store *store, enum store_meta_key key, struct store_meta *meta,
                                 struct error *error);
 /* After the commit: the node now starts from this snapshot. Copies its configuration. */
@@ -123,9 +131,12 @@ struct slice store_column(sqlite3_stmt *row, int column); /* its bytes, valid un
 enum error_code store_query_number(struct store *store, const char *sql, int64_t *number, struct error *error);
 
 void store_entries_keep(struct store_entries *entries, const struct raft_entry *entry); /* appends a copy */
-/* One row of STORE_READ, checked; the payload points into SQLite's row. */
-enum error_code store_row_decode(sqlite3_stmt *row, raft_index expected, struct raft_entry *entry, size_t *size,
-                                 struct error *error);
+/* Visits the rows from `first` to `last` with STORE_READ or STORE_READ_BACKWARD, as store_inspect_rows does. The
+ * visitor must notice gaps. Returns SQLite's result: DONE after the last row, ROW if the visitor stopped the walk. */
+int store_walk_rows(struct store *store, enum store_statement statement, raft_index first, raft_index last,
+                    store_inspect_row *visit, void *context);
+/* Reads the index, term and chain of one entry. Leaves *base unchanged if the log does not hold that entry. */
+enum error_code store_read_base(struct store *store, raft_index index, struct raft_log_base *base, struct error *error);
 
 /* Why the entry cannot follow `before` (null: unknown), or does not match the snapshot's end. Null: no objection. */
 const char *store_entry_problem(const struct raft_entry *entry, const struct raft_log_base *before,

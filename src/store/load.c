@@ -8,7 +8,6 @@
 
 #include "base/memory.h"
 #include "raft/entry.h"
-#include "store/meta.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -51,6 +50,11 @@ static bool load_entry(void *context, raft_index index, const struct raft_entry 
     struct loading *loading = context;
     struct store *store = loading->store;
     struct raft_durable *durable = &store->durable;
+    if (index != store->tail.index + 1) {
+        struct error gap;
+        error_set(&gap, ERROR_CORRUPT, STORE_GAP, index);
+        return refuse_entry(loading, store->tail.index + 1, gap.code, gap.text);
+    }
     if (!entry) return refuse_entry(loading, index, damage->code, damage->text);
     raft_term before = durable->run_count ? store->runs[durable->run_count - 1].term : durable->base.term;
     const struct raft_log_base last = {store->tail.index, before, store->tail.chain};
@@ -67,20 +71,10 @@ static bool load_entry(void *context, raft_index index, const struct raft_entry 
 static void load_rows(struct loading *loading, raft_index last)
 {
     struct store *store = loading->store;
-    sqlite3_stmt *row = store->statements[STORE_READ];
-    sqlite3_bind_int64(row, 1, (sqlite3_int64)store->tail.index + 1);
-    sqlite3_bind_int64(row, 2, (sqlite3_int64)last);
-    struct raft_entry entry;
-    struct error damage;
-    size_t size;
-    int result = SQLITE_DONE;
-    while (!loading->code && (result = sqlite3_step(row)) == SQLITE_ROW) {
-        raft_index index = store->tail.index + 1;
-        load_entry(loading, index, store_row_decode(row, index, &entry, &size, &damage) ? NULL : &entry, &damage);
-    }
+    if (loading->code) return;
+    int result = store_walk_rows(store, STORE_READ, store->tail.index + 1, last, load_entry, loading);
     if (!loading->code && result != SQLITE_DONE)
         loading->code = store_fail_sql(store, "cannot be read", result, loading->error);
-    sqlite3_reset(row);
 }
 
 static enum error_code load_entries(struct store *store, struct error *error)
@@ -113,14 +107,11 @@ static enum error_code load_journal(struct store *store, struct error *error)
 static enum error_code skip_history(struct store *store, const struct store_options *options, struct error *error)
 {
     raft_index snapshot = store->durable.snapshot.index, index = snapshot - options->trailing_entries;
-    struct store_entries found;
     if (!options->history || snapshot <= store->durable.base.index + options->trailing_entries) return ERROR_OK;
-    enum error_code code = store_read(store, index, index, 0, &found, error);
-    if (found.count == 0) return code; /* loading all entries tells what is missing */
-    store->loaded.base = (struct raft_log_base){index, found.entries[0].term, found.entries[0].chain};
-    store->tail = (struct store_tail){index, found.entries[0].chain};
-    store_entries_free(&found);
-    return ERROR_OK;
+    enum error_code code = store_read_base(store, index, &store->loaded.base, error);
+    /* If that entry is missing, all entries are loaded, which reports the gap. */
+    if (store->loaded.base.index > 0) store->tail = (struct store_tail){index, store->loaded.base.chain};
+    return code;
 }
 
 static enum error_code load_log(struct store *store, const struct store_options *options, struct error *error)
@@ -155,26 +146,32 @@ const char *store_entry_problem(const struct raft_entry *entry, const struct raf
 
 /* ---- meta ---- */
 
+enum error_code store_read_row(struct store *store, int key, const char *name, struct blob **row, struct error *error)
+{
+    sqlite3_stmt *statement = NULL;
+    enum error_code code = ERROR_OK;
+    int result = sqlite3_prepare_v2(store->db, "SELECT bytes FROM meta WHERE key = ?1", -1, &statement, NULL);
+    if (result == SQLITE_OK) result = sqlite3_bind_int64(statement, 1, key);
+    if (result == SQLITE_OK) result = sqlite3_step(statement);
+    if (result == SQLITE_ROW) {
+        struct slice bytes = store_column(statement, 0);
+        *row = blob_new(bytes.data, bytes.size);
+    } else if (result == SQLITE_DONE) {
+        code = error_set(error, ERROR_CORRUPT, "%s: its row is missing", name);
+    } else {
+        code =
+            error_set(error, store_error_of(result), "%s: its row cannot be read: %s", name, sqlite3_errmsg(store->db));
+    }
+    sqlite3_finalize(statement);
+    return code;
+}
+
 enum error_code store_read_meta(struct store *store, enum store_meta_key key, struct store_meta *meta,
                                 struct error *error)
 {
-    sqlite3_stmt *row = NULL;
-    enum error_code code;
-    int result = sqlite3_prepare_v2(store->db, "SELECT bytes FROM meta WHERE key = ?1", -1, &row, NULL);
-    if (result == SQLITE_OK) result = sqlite3_bind_int64(row, 1, key);
-    if (result == SQLITE_OK) result = sqlite3_step(row);
-    if (result == SQLITE_ROW) {
-        struct slice bytes = store_column(row, 0);
-        struct blob *kept = store->rows[key] = blob_new(bytes.data, bytes.size);
-        code = store_meta_decode(slice_of(kept->data, kept->size), key, meta, error);
-    } else if (result == SQLITE_DONE) {
-        code = error_set(error, ERROR_CORRUPT, "%s: its row is missing", store_meta_name(key));
-    } else {
-        code = error_set(error, store_error_of(result), "%s: its row cannot be read: %s", store_meta_name(key),
-                         sqlite3_errmsg(store->db));
-    }
-    sqlite3_finalize(row);
-    return code;
+    struct blob **row = &store->rows[key];
+    enum error_code code = store_read_row(store, (int)key, store_meta_name(key), row, error);
+    return code ? code : store_meta_decode(slice_of((*row)->data, (*row)->size), key, meta, error);
 }
 
 static enum error_code load_meta(struct store *store, struct error *error)

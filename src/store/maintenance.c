@@ -11,6 +11,25 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+/* SQLite's automatic checkpoints hide failures, and run before the commit is reported. So the store checkpoints itself:
+ * after the report, where the caller wishes. */
+enum error_code store_maintain(struct store *store, struct error *error)
+{
+    enum error_code code = store_check(store, error);
+    if (!code) code = journal_maintain(store, error);
+    if (!code) code = store_trim(store, error);
+    if (code || store->frames < store->checkpoint_pages) return code;
+    store_checkpoint(store);
+    return store_check(store, error);
+}
+
+bool store_is_maintained(const struct store *store)
+{
+    return store->garbage == 0 && journal_is_maintained(&store->journal);
+}
+
+/* ---- checking the files ---- */
+
 static const char *name_of(const struct store *store, size_t i)
 {
     const char *const names[STORE_CHECKED_FILES] = {store->names.database, store->names.wal, store->names.lock,

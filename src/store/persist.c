@@ -9,7 +9,6 @@
 
 #include "base/hash.h"
 #include "raft/entry.h"
-#include "store/meta.h"
 #include "store/walscan.h"
 
 #include <assert.h>
@@ -30,7 +29,6 @@ static void count(struct store *store, const struct raft_persist *const *writes,
 static int truncate_from(struct store *store, raft_index from, struct store_tail *tail, struct error *error)
 {
     const struct raft_snapshot_meta *snapshot = &store->durable.snapshot;
-    const struct raft_log_base *base = &store->durable.base;
     raft_index kept = snapshot->index;
     if (store->watermark.committed > kept) kept = store->watermark.committed;
     if (from <= kept) {
@@ -38,18 +36,13 @@ static int truncate_from(struct store *store, raft_index from, struct store_tail
                   (unsigned long long)from, (unsigned long long)kept);
         return SQLITE_OK;
     }
-    struct store_tail left = {from - 1, base->chain};
-    if (left.index > base->index) {
-        struct store_entries found;
-        if (store_read(store, left.index, left.index, 0, &found, error)) return SQLITE_OK;
-        if (found.count != 1) return SQLITE_CORRUPT;
-        left.chain = found.entries[0].chain;
-        store_entries_free(&found);
-    }
+    struct raft_log_base left = store->durable.base;
+    if (from - 1 > left.index && store_read_base(store, from - 1, &left, error)) return SQLITE_OK;
+    if (left.index != from - 1) return SQLITE_CORRUPT;
     journal_end_at(&store->journal, left.index);
     sqlite3_bind_int64(store->statements[STORE_TRUNCATE], 1, (sqlite3_int64)from);
     int result = store_run(store, STORE_TRUNCATE);
-    if (result == SQLITE_OK) *tail = left;
+    if (result == SQLITE_OK) *tail = (struct store_tail){left.index, left.chain};
     return result;
 }
 
@@ -118,28 +111,37 @@ int store_set_row(struct store *store, int key)
 
 /* ---- transactions ---- */
 
-enum error_code store_persist(struct store *store, const struct raft_persist *const *writes, size_t write_count,
-                              struct error *error)
+/* Carries out the writes in the open transaction, commits it and acknowledges it. `result` is SQLite's so far. */
+static enum error_code commit_writes(struct store *store, int result, const struct raft_persist *const *writes,
+                                     size_t write_count, struct error *error)
 {
-    enum error_code code = store_check(store, error);
-    if (code || write_count == 0) return code;
-    bool done;
-    if ((code = journal_persist(store, writes, write_count, &done, error)) || done) return code;
     struct store_tail tail = store->tail;
     struct error broken = {0};
-    int result = store_begin(store);
     for (size_t i = 0; i < write_count && result == SQLITE_OK && !broken.code; i++)
         result = carry_out(store, writes[i], &tail, &broken);
     if (broken.code) return store_fail(store, &broken, error);
-    if ((code = store_commit(store, result, error))) return code;
+    enum error_code code = store_commit(store, result, error);
+    if (code) return code;
     store->tail = tail;
     for (size_t i = 0; i < write_count; i++) {
         if (writes[i]->has_hard_state) store->hard_state = writes[i]->hard_state;
         if (writes[i]->committed > store->watermark.committed) store->watermark.committed = writes[i]->committed;
     }
-    if ((code = store_acknowledge(store, error))) return code;
+    return store_acknowledge(store, error);
+}
+
+enum error_code store_persist(struct store *store, const struct raft_persist *const *writes, size_t write_count,
+                              struct error *error)
+{
+    enum error_code code = store_check(store, error);
+    if (code || write_count == 0) return code;
+    bool journaled;
+    code = journal_persist(store, writes, write_count, &journaled, error);
+    if (!code && !journaled) code = commit_writes(store, store_begin(store), writes, write_count, error);
+    if (code) return code;
     count(store, writes, write_count);
-    if (store->frames >= (uint64_t)store->checkpoint_pages * STORE_CHECKPOINT_FORCE_FACTOR) store_checkpoint(store);
+    if (!journaled && store->frames >= (uint64_t)store->checkpoint_pages * STORE_CHECKPOINT_FORCE_FACTOR)
+        store_checkpoint(store);
     return ERROR_OK;
 }
 
@@ -166,21 +168,16 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
     enum error_code code = store_check(store, error);
     if (code) return code;
     assert(store->identity.cluster != 0 && recovery->entry->index == store->tail.index + 1);
-    struct store_tail tail = store->tail;
-    struct error broken = {0};
-    struct raft_persist write = {
-        .has_hard_state = true, .hard_state = recovery->hard_state, .entries = recovery->entry, .entry_count = 1};
+    const struct raft_persist write = {.has_hard_state = true,
+                                       .hard_state = recovery->hard_state,
+                                       .entries = recovery->entry,
+                                       .entry_count = 1,
+                                       .committed = recovery->entry->index}; /* by the operator's decision */
     store->identity.cluster = recovery->cluster;
     int result = store_begin(store);
     const struct store_meta rows = {.identity = store->identity, .first = recovery->first_configuration};
     if (result == SQLITE_OK) result = store_set_meta(store, STORE_ROW(IDENTITY) | STORE_ROW(FIRST), &rows);
-    if (result == SQLITE_OK) result = carry_out(store, &write, &tail, &broken);
-    if (broken.code) return store_fail(store, &broken, error);
-    if ((code = store_commit(store, result, error))) return code;
-    store->tail = tail;
-    store->hard_state = recovery->hard_state;
-    store->watermark.committed = tail.index; /* the operator's decision */
-    return store_acknowledge(store, error);
+    return commit_writes(store, result, &(const struct raft_persist *){&write}, 1, error);
 }
 
 int store_begin(struct store *store)
@@ -192,7 +189,8 @@ int store_begin(struct store *store)
 enum error_code store_commit(struct store *store, int result, struct error *error)
 {
     const char *doing = "cannot be written";
-    if (result == SQLITE_OK) result = journal_save_map(store);
+    bool has_map = store->journal.before.count > 0 || store->journal.map.count > 0;
+    if (result == SQLITE_OK && has_map) result = journal_write_map(store);
     if (result == SQLITE_OK) {
         doing = "cannot be committed";
         result = store_run(store, STORE_COMMIT);
@@ -214,18 +212,6 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
 }
 
 /* ---- checkpoints ---- */
-
-/* SQLite's automatic checkpoints hide failures, and run before the commit is reported. So the store checkpoints itself:
- * after the report, where the caller wishes. */
-enum error_code store_maintain(struct store *store, struct error *error)
-{
-    enum error_code code = store_check(store, error);
-    if (!code) code = journal_maintain(store, error);
-    if (!code) code = store_trim(store, error);
-    if (code || store->frames < store->checkpoint_pages) return code;
-    store_checkpoint(store);
-    return store_check(store, error);
-}
 
 /* After "disk full" the WAL is still complete and the store usable: the next call tries again. Any other failure is
  * final, above all a failed sync: the commits are in the WAL and remain valid, but this process must stop. */

@@ -18,56 +18,73 @@ void store_entries_keep(struct store_entries *entries, const struct raft_entry *
     kept->payload = (struct raft_payload){blob, slice_of(blob->data, blob->size)};
 }
 
+int store_walk_rows(struct store *store, enum store_statement statement, raft_index first, raft_index last,
+                    store_inspect_row *visit, void *context)
+{
+    sqlite3_stmt *row = store->statements[statement];
+    sqlite3_bind_int64(row, 1, (sqlite3_int64)first);
+    sqlite3_bind_int64(row, 2, (sqlite3_int64)last);
+    int result;
+    while ((result = sqlite3_step(row)) == SQLITE_ROW) {
+        struct raft_entry entry;
+        struct error damage;
+        size_t size;
+        struct slice bytes = store_column(row, 1);
+        raft_index index = (raft_index)sqlite3_column_int64(row, 0);
+        enum error_code code = raft_entry_decode(bytes, &entry, &size, &damage);
+        if (!code && (size != bytes.size || entry.index != index))
+            code = error_set(&damage, ERROR_CORRUPT, "its row holds something else");
+        if (!visit(context, index, code ? NULL : &entry, &damage)) break;
+    }
+    sqlite3_reset(row);
+    return result;
+}
+
 struct reading {
     struct store *store;
     struct store_entries *entries;
+    raft_index next;
     size_t bytes, max_bytes;
 };
 
 static bool take(void *context, raft_index index, const struct raft_entry *entry, const struct error *damage)
 {
     struct reading *reading = context;
-    if (!entry) {
-        store_fail_entry(reading->store, index, damage, NULL);
+    struct error gap;
+    if (index != reading->next) {
+        if (reading->entries->count == 0) return false; /* the log begins later */
+        error_set(&gap, ERROR_CORRUPT, STORE_GAP, index);
+    }
+    if (index != reading->next || !entry) {
+        store_fail_entry(reading->store, reading->next, index != reading->next ? &gap : damage, NULL);
         return false;
     }
+    reading->next++;
     reading->bytes += raft_entry_size(entry);
     if (reading->entries->count > 0 && reading->bytes > reading->max_bytes) return false;
     store_entries_keep(reading->entries, entry);
     return reading->bytes < reading->max_bytes;
 }
 
-/* true: all of them were there, and more are wanted. */
-static bool read_rows(struct reading *reading, raft_index index, raft_index last)
+/* Returns true if all rows up to `last` were there, and more entries are wanted. */
+static bool read_rows(struct reading *reading, raft_index last)
 {
-    sqlite3_stmt *row = reading->store->statements[STORE_READ];
-    sqlite3_bind_int64(row, 1, (sqlite3_int64)index);
-    sqlite3_bind_int64(row, 2, (sqlite3_int64)last);
-    struct raft_entry entry;
-    struct error damage;
-    size_t size;
-    int result;
-    for (; (result = sqlite3_step(row)) == SQLITE_ROW; index++) {
-        bool begins_later = reading->entries->count == 0 && sqlite3_column_int64(row, 0) != (sqlite3_int64)index;
-        if (begins_later) break;
-        if (!take(reading, index, store_row_decode(row, index, &entry, &size, &damage) ? NULL : &entry, &damage)) break;
-    }
+    int result = store_walk_rows(reading->store, STORE_READ, reading->next, last, take, reading);
     if (result != SQLITE_ROW && result != SQLITE_DONE) store_fail_sql(reading->store, "cannot be read", result, NULL);
-    sqlite3_reset(row);
-    return result == SQLITE_DONE && index > last;
+    return result == SQLITE_DONE && reading->next > last;
 }
 
 enum error_code store_read(struct store *store, raft_index first, raft_index last, size_t max_bytes,
                            struct store_entries *entries, struct error *error)
 {
     *entries = (struct store_entries){0};
-    struct reading reading = {store, entries, 0, max_bytes};
+    struct reading reading = {store, entries, first, 0, max_bytes};
     bool more = !store->failure.code && first > store->durable.base.index; /* or else deleted, or waiting for that */
     while (more && first <= last && first <= INT64_MAX) {
         struct journal_span span = journal_span(store, first);
         if (span.last > last) span.last = last;
         more = span.segment ? journal_walk(store, span.segment, first, span.last, take, &reading)
-                            : read_rows(&reading, first, span.last);
+                            : read_rows(&reading, span.last);
         first = span.last + 1;
     }
     if (store->failure.code) store_entries_free(entries);
@@ -81,15 +98,11 @@ void store_entries_free(struct store_entries *entries)
     *entries = (struct store_entries){0};
 }
 
-enum error_code store_row_decode(sqlite3_stmt *row, raft_index expected, struct raft_entry *entry, size_t *size,
-                                 struct error *error)
+enum error_code store_read_base(struct store *store, raft_index index, struct raft_log_base *base, struct error *error)
 {
-    struct slice bytes = store_column(row, 1);
-    raft_index index = (raft_index)sqlite3_column_int64(row, 0);
-    if (index != expected)
-        return error_set(error, ERROR_CORRUPT, "missing: the next is %llu", (unsigned long long)index);
-    enum error_code code = raft_entry_decode(bytes, entry, size, error);
-    if (code) return code;
-    if (*size == bytes.size && entry->index == index) return ERROR_OK;
-    return error_set(error, ERROR_CORRUPT, "its row holds something else");
+    struct store_entries found;
+    enum error_code code = store_read(store, index, index, 0, &found, error);
+    if (found.count > 0) *base = (struct raft_log_base){index, found.entries[0].term, found.entries[0].chain};
+    store_entries_free(&found);
+    return code;
 }

@@ -6,9 +6,6 @@
  */
 #include "store/internal.h"
 
-#include "store/meta.h"
-
-#include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -26,6 +23,7 @@ static const char *const statement_texts[STORE_STATEMENTS] = {
     [STORE_APPEND] = "INSERT OR REPLACE INTO log(idx, bytes) VALUES(?1, ?2)",
     [STORE_TRUNCATE] = "DELETE FROM log WHERE idx >= ?1",
     [STORE_READ] = "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx",
+    [STORE_READ_BACKWARD] = "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx DESC",
     [STORE_TRIM] = "DELETE FROM log WHERE idx < ?1",
     [STORE_SET_META] = "UPDATE meta SET bytes = ?2 WHERE key = ?1",
 };
@@ -186,6 +184,16 @@ enum error_code store_schema_open(struct store *store, const struct store_option
     if (!code) code = check_schema(store, error);
     if (!code) code = enter_wal_mode(store, options, error);
     return code ? code : prepare_all(store, error);
+}
+
+void store_schema_close(struct store *store)
+{
+    for (int i = 0; i < STORE_STATEMENTS; i++) sqlite3_finalize(store->statements[i]);
+    memset(store->statements, 0, sizeof store->statements);
+    sqlite3_close(store->db);
+    store->db = NULL;
+    for (int key = 0; key < STORE_META_ROWS; key++) blob_drop(store->rows[key]);
+    memset(store->rows, 0, sizeof store->rows);
 }
 
 int store_run(struct store *store, enum store_statement statement)

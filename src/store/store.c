@@ -192,8 +192,7 @@ void store_close(struct store *store)
 {
     if (!store) return;
     if (store->db && store->failure.code == ERROR_OK) close_cleanly(store);
-    for (int i = 0; i < STORE_STATEMENTS; i++) sqlite3_finalize(store->statements[i]);
-    sqlite3_close(store->db);
+    store_schema_close(store);
     journal_deinit(&store->journal);
     store_file_close(&store->watermark_file);
     store_file_close(&store->lock_file);
@@ -201,7 +200,6 @@ void store_close(struct store *store)
     store_entries_free(&store->configurations);
     store_entries_free(&store->skips);
     memory_free(store->runs);
-    for (int key = 0; key < STORE_META_ROWS; key++) blob_unref(store->rows[key]);
     store_names_deinit(&store->names);
     buffer_deinit(&store->scratch);
     memory_free(store);

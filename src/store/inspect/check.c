@@ -8,7 +8,6 @@
 #include "raft/entry.h"
 #include "store/snapshot/file.h"
 
-#include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -77,7 +76,7 @@ static bool check_row(void *context, raft_index index, const struct raft_entry *
     const struct raft_snapshot_meta *snapshot = &check->inspection->overview.meta.snapshot;
     if (check->expected && index != check->expected) {
         char text[96];
-        snprintf(text, sizeof text, "missing: the next is %" PRIu64, index);
+        snprintf(text, sizeof text, STORE_GAP, index);
         find_row(check, ERROR_CORRUPT, check->expected, text);
         check->chained = false;
     }
@@ -207,14 +206,6 @@ static void check_snapshot(struct check *check)
 
 /* ---- all of it ---- */
 
-static void check_watermark(struct check *check)
-{
-    const struct store *store = check->inspection->store;
-    if (store->watermark.lost)
-        find(check, STORE_PART_WATERMARK, ERROR_CORRUPT, store->names.watermark, 0, 0,
-             "the file is missing or damaged");
-}
-
 /* A batch that the next start will drop, or that an earlier start has dropped and no leader has replaced yet. */
 static void check_dropped(struct check *check)
 {
@@ -235,14 +226,6 @@ static void check_dropped(struct check *check)
     else
         find(check, STORE_PART_DROPPED, ERROR_CORRUPT, store->names.watermark, dropped.index, 0,
              "an earlier start dropped a torn or damaged batch that ended with entry %" PRIu64, dropped.index);
-}
-
-static void check_wal(struct check *check)
-{
-    const struct store_inspection *inspection = check->inspection;
-    if (inspection->wal.code)
-        find(check, inspection->wal_stray ? STORE_PART_STRAY_WAL : STORE_PART_WAL, inspection->wal.code,
-             inspection->store->names.wal, 0, inspection->wal_damaged_at, "%s", inspection->wal.text);
 }
 
 static void check_meta(struct check *check)
@@ -272,8 +255,13 @@ static void check_meta(struct check *check)
 size_t store_inspect_check(struct store_inspection *inspection, const struct store_inspector *inspector)
 {
     struct check check = {.inspection = inspection, .inspector = inspector};
-    check_watermark(&check);
-    check_wal(&check);
+    const struct store *store = inspection->store;
+    if (store->watermark.lost)
+        find(&check, STORE_PART_WATERMARK, ERROR_CORRUPT, store->names.watermark, 0, 0,
+             "the file is missing or damaged");
+    if (inspection->wal.code)
+        find(&check, inspection->wal_stray ? STORE_PART_STRAY_WAL : STORE_PART_WAL, inspection->wal.code,
+             store->names.wal, 0, inspection->wal_damaged_at, "%s", inspection->wal.text);
     if (inspection->readable) {
         check_meta(&check);
         check_log(&check);

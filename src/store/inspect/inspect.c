@@ -37,22 +37,6 @@ static void scan_wal(struct store_inspection *inspection)
     store_file_close(&wal);
 }
 
-static void open_database(struct store_inspection *inspection, bool hide_wal)
-{
-    struct store *store = inspection->store;
-    const struct store_options options = {.folder = store->names.folder};
-    if (!inspection->has_database) {
-        error_set(&inspection->database, ERROR_CORRUPT, "the database is missing or empty");
-        return;
-    }
-    struct error error = {0};
-    store_overlay_hide_wal(hide_wal);
-    enum error_code code = store_schema_open(store, &options, &error);
-    store->failure.code = ERROR_OK;
-    inspection->readable = code == ERROR_OK;
-    if (code) error_set(&inspection->database, code, "%s", store_text_without(error.text, store->names.database));
-}
-
 static void read_meta(struct store_inspection *inspection)
 {
     struct store *store = inspection->store;
@@ -66,6 +50,23 @@ static void read_meta(struct store_inspection *inspection)
     overview->bytes += overview->meta.snapshot.size;
 }
 
+static void open_database(struct store_inspection *inspection, bool hide_wal)
+{
+    struct store *store = inspection->store;
+    const struct store_options options = {.folder = store->names.folder};
+    if (!inspection->has_database) {
+        error_set(&inspection->database, ERROR_CORRUPT, "the database is missing or empty");
+        return;
+    }
+    struct error error = {0};
+    store_overlay_hide_wal(hide_wal);
+    enum error_code code = store_schema_open(store, &options, &error);
+    store->failure.code = ERROR_OK;
+    inspection->readable = code == ERROR_OK;
+    if (inspection->readable) read_meta(inspection);
+    if (code) error_set(&inspection->database, code, "%s", store_text_without(error.text, store->names.database));
+}
+
 static bool meta_is_sound(const struct store_inspection *inspection)
 {
     for (int key = STORE_META_IDENTITY; key < STORE_META_ROWS; key++) {
@@ -76,18 +77,8 @@ static bool meta_is_sound(const struct store_inspection *inspection)
 
 static void close_database(struct store_inspection *inspection)
 {
-    struct store *store = inspection->store;
     struct store_overview *overview = &inspection->overview;
-    for (int i = 0; i < STORE_STATEMENTS; i++) {
-        sqlite3_finalize(store->statements[i]);
-        store->statements[i] = NULL;
-    }
-    sqlite3_close(store->db);
-    store->db = NULL;
-    for (int key = 0; key < STORE_META_ROWS; key++) {
-        blob_unref(store->rows[key]);
-        store->rows[key] = NULL;
-    }
+    store_schema_close(inspection->store);
     if (overview->has[STORE_META_SNAPSHOT]) overview->bytes -= overview->meta.snapshot.size;
     *overview = (struct store_overview){.folder = overview->folder, .bytes = overview->bytes};
     memset(inspection->meta, 0, sizeof inspection->meta);
@@ -102,12 +93,10 @@ static void open_best(struct store_inspection *inspection)
     const struct store_watermark *watermark = &inspection->store->watermark;
     bool damaged = inspection->wal.code != ERROR_OK, stopped = watermark->stopped || watermark->frames == 0;
     open_database(inspection, damaged && stopped);
-    if (inspection->readable) read_meta(inspection);
     bool good = inspection->readable && meta_is_sound(inspection) && inspection->overview.meta.identity.cluster != 0;
     if (good || !damaged || stopped) return;
     close_database(inspection);
     open_database(inspection, true);
-    if (inspection->readable) read_meta(inspection);
 }
 
 static void read_journal(struct store_inspection *inspection)
@@ -216,7 +205,7 @@ enum error_code store_inspect_open(const char *folder, struct store_inspection *
 void store_inspect_close(struct store_inspection *inspection)
 {
     if (!inspection) return;
-    error_set(&inspection->store->failure, ERROR_UNAVAILABLE, "only looked at");
+    error_set(&inspection->store->failure, ERROR_UNAVAILABLE, "the store was only inspected");
     store_close(inspection->store);
     store_overlay_hide_wal(false);
     memory_free(inspection);
@@ -228,39 +217,6 @@ const struct store_overview *store_inspect_overview(const struct store_inspectio
 }
 
 /* ---- what it holds ---- */
-
-struct visit {
-    store_inspect_row *row;
-    void *context;
-    bool descending, more;
-};
-
-static enum error_code visit_rows(struct store *store, raft_index first, raft_index last, struct visit *visit,
-                                  struct error *error)
-{
-    const char *sql = visit->descending ? "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx DESC"
-                                        : "SELECT idx, bytes FROM log WHERE idx >= ?1 AND idx <= ?2 ORDER BY idx";
-    sqlite3_stmt *rows = NULL;
-    int result = sqlite3_prepare_v2(store->db, sql, -1, &rows, NULL);
-    if (result == SQLITE_OK) result = sqlite3_bind_int64(rows, 1, (int64_t)first);
-    if (result == SQLITE_OK) result = sqlite3_bind_int64(rows, 2, (int64_t)last);
-    visit->more = result == SQLITE_OK;
-    while (visit->more && (result = sqlite3_step(rows)) == SQLITE_ROW) {
-        struct raft_entry entry;
-        struct error damage = {0};
-        size_t size;
-        raft_index index = (raft_index)sqlite3_column_int64(rows, 0);
-        enum error_code code = store_row_decode(rows, index, &entry, &size, &damage);
-        visit->more = visit->row(visit->context, index, code ? NULL : &entry, &damage);
-    }
-    enum error_code code = ERROR_OK;
-    if (result != SQLITE_DONE && result != SQLITE_ROW && result != SQLITE_OK) {
-        code = error_set(error, store_error_of(result), "%s: its log cannot be read: %s (SQLite's code %d)",
-                         store->names.database, sqlite3_errmsg(store->db), sqlite3_extended_errcode(store->db));
-    }
-    sqlite3_finalize(rows);
-    return code;
-}
 
 struct gathered {
     struct store_entries entries; /* a damaged one has index 0 */
@@ -276,16 +232,18 @@ static bool gather(void *context, raft_index index, const struct raft_entry *ent
     return true;
 }
 
-/* A segment can only be read forwards. */
-static void visit_backwards(struct store *store, const struct journal_span *span, struct visit *visit)
+/* A segment can only be read forwards, so its entries are gathered first. Returns false if `row` did. */
+static bool visit_backwards(struct store *store, const struct journal_span *span, store_inspect_row *row, void *context)
 {
     struct gathered gathered = {0};
+    bool more = true;
     journal_walk(store, span->segment, span->first, span->last, gather, &gathered);
-    for (size_t i = gathered.entries.count; i-- > 0 && visit->more;) {
+    for (size_t i = gathered.entries.count; i-- > 0 && more;) {
         const struct raft_entry *entry = &gathered.entries.entries[i];
-        visit->more = visit->row(visit->context, span->first + i, entry->index ? entry : NULL, &gathered.damage);
+        more = row(context, span->first + i, entry->index ? entry : NULL, &gathered.damage);
     }
     store_entries_free(&gathered.entries);
+    return more;
 }
 
 enum error_code store_inspect_rows(struct store_inspection *inspection, raft_index first, raft_index last,
@@ -296,25 +254,29 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
         return error_set(error, inspection->database.code, "%s: %.400s", store->names.database,
                          inspection->database.text);
     }
-    struct visit visit = {row, context, descending, true};
-    enum error_code code = ERROR_OK;
     if (last > INT64_MAX) last = INT64_MAX;
-    while (!code && visit.more && first <= last) {
+    for (bool more = true; more && first <= last;) {
         struct journal_span span = journal_span(store, descending ? last : first);
         if (span.first < first) span.first = first;
         if (span.last > last) span.last = last;
-        if (!span.segment)
-            code = visit_rows(store, span.first, span.last, &visit, error);
-        else if (descending)
-            visit_backwards(store, &span, &visit);
-        else
-            visit.more = journal_walk(store, span.segment, span.first, span.last, row, context);
+        if (!span.segment) {
+            enum store_statement statement = descending ? STORE_READ_BACKWARD : STORE_READ;
+            int result = store_walk_rows(store, statement, span.first, span.last, row, context);
+            if (result != SQLITE_DONE && result != SQLITE_ROW)
+                return error_set(error, store_error_of(result), "%s: its log cannot be read: %s (SQLite's code %d)",
+                                 store->names.database, sqlite3_errmsg(store->db), sqlite3_extended_errcode(store->db));
+            more = result == SQLITE_DONE;
+        } else if (descending) {
+            more = visit_backwards(store, &span, row, context);
+        } else {
+            more = journal_walk(store, span.segment, span.first, span.last, row, context);
+        }
         if (span.first == first)
             first = span.last + 1;
         else
             last = span.first - 1;
     }
-    return code;
+    return ERROR_OK;
 }
 
 struct snapshot_slot *inspect_snapshot_slot(struct store_inspection *inspection, struct error *error)

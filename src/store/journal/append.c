@@ -3,6 +3,8 @@
 
 #include "raft/entry.h"
 
+#include <assert.h>
+
 /* The bytes of the entries; 0: these writes are not a plain append. A configuration is not one: a node that has dropped
  * its last batch must still know who the voters are. */
 static uint64_t plain_bytes(const struct raft_persist *const *writes, size_t count)
@@ -62,10 +64,12 @@ static bool encode(struct store *store, const struct raft_persist *const *writes
 }
 
 /* The batch is durable: its entries now belong to the log. */
-static void extend_log(struct store *store, const struct encoded *encoded, size_t write_count)
+static void extend_log(struct store *store, const struct encoded *encoded)
 {
     const struct journal_batch *batch = &encoded->batch;
     struct journal_segment *segment = journal_open_segment(&store->journal);
+    assert(batch->offset == segment->end && batch->offset % JOURNAL_SECTOR == 0);
+    assert(batch->first == store->tail.index + 1);
     journal_add_seek_point(segment, journal_slot(store, segment->slot)->seek_points, batch);
     segment->end += batch->size;
     segment->last += batch->entries;
@@ -75,9 +79,6 @@ static void extend_log(struct store *store, const struct encoded *encoded, size_
     store->journal.writer.committed = batch->committed;
     if (batch->committed > store->watermark.committed) store->watermark.committed = batch->committed;
     store->counters.commits++;
-    store->counters.writes += write_count;
-    store->counters.entries += batch->entries;
-    store->counters.bytes += batch->bytes;
 }
 
 /* A file system that copies on write may have no room even here. Then a transaction closes the segment before the
@@ -107,7 +108,7 @@ enum error_code journal_persist(struct store *store, const struct raft_persist *
     int reason = journal_file_write(store, &journal->writer.file, encoded.batch.offset, encoded.bytes);
     if (reason != 0) return give_up_segment(store, &encoded.batch, reason, error);
     *done = true;
-    extend_log(store, &encoded, count);
+    extend_log(store, &encoded);
     journal_seal(store);
     /* The mark covers a segment's first batch at once, so a segment that has lost everything never passes as new. */
     return encoded.batch.offset == 0 ? store_acknowledge(store, error) : ERROR_OK;

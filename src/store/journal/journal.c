@@ -6,7 +6,7 @@
 
 #include "raft/entry.h"
 
-#include <stdio.h>
+#include <assert.h>
 #include <sys/statvfs.h>
 
 #define SMALLEST_PART    64  /* 256 KiB: the first segment */
@@ -63,12 +63,6 @@ uint64_t journal_begin_at(struct journal *journal, raft_index first)
     }
     drop_empty(&journal->map);
     return dropped;
-}
-
-int journal_save_map(struct store *store)
-{
-    bool stays_empty = store->journal.before.count == 0 && store->journal.map.count == 0;
-    return stays_empty ? SQLITE_OK : journal_write_map(store);
 }
 
 int journal_write_map(struct store *store)
@@ -140,6 +134,7 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     sqlite3_randomness(sizeof segment.salt, &segment.salt);
     int result = store_begin(store);
     journal_end_at(journal, store->tail.index);
+    assert(journal->map.count < JOURNAL_SLOTS);
     journal->map.segments[journal->map.count++] = segment;
     journal->map.open = true;
     if ((code = store_commit(store, result, error))) return code;

@@ -167,8 +167,7 @@ struct journal_segment *journal_open_segment(struct journal *journal); /* null: 
 /* These three within a transaction. */
 void journal_end_at(struct journal *journal, raft_index last);        /* closes the open segment */
 uint64_t journal_begin_at(struct journal *journal, raft_index first); /* returns how many entries it has dropped */
-/* Both write the map's row, and return SQLite's result. The first does nothing while the map stays empty. */
-int journal_save_map(struct store *store);
+/* Writes the map's row, and returns SQLite's result. */
 int journal_write_map(struct store *store);
 /* Opens the next segment for a batch of this size, if a file is ready for it. */
 enum error_code journal_advance(struct store *store, uint64_t size, struct error *error);

@@ -172,18 +172,11 @@ bool journal_has_failed_batch(struct store *store, const struct journal_batch *b
 enum error_code journal_load_map(struct store *store, struct error *error)
 {
     struct journal *journal = &store->journal;
-    sqlite3_stmt *row = NULL;
-    int result = sqlite3_prepare_v2(store->db, "SELECT bytes FROM meta WHERE key = ?1", -1, &row, NULL);
-    if (result == SQLITE_OK) result = sqlite3_bind_int64(row, 1, JOURNAL_MAP_KEY);
-    if (result == SQLITE_OK) result = sqlite3_step(row);
-    enum error_code code = store_error_of(result);
-    if (code)
-        error_set(error, code, "the journal's map: its row cannot be read: %s", sqlite3_errmsg(store->db));
-    else if (result == SQLITE_ROW && !journal_map_decode(store_column(row, 0), &journal->map))
+    struct blob *row = NULL;
+    enum error_code code = store_read_row(store, JOURNAL_MAP_KEY, "the journal's map", &row, error);
+    if (!code && !journal_map_decode(slice_of(row->data, row->size), &journal->map))
         code = error_set(error, ERROR_CORRUPT, "the journal's map: its checksum does not match");
-    else if (result != SQLITE_ROW)
-        code = error_set(error, ERROR_CORRUPT, "the journal's map: its row is missing");
-    sqlite3_finalize(row);
+    blob_drop(row);
     for (size_t i = 0; i < journal->map.count; i++)
         journal_slot(store, journal->map.segments[i].slot)->size = journal->map.segments[i].size;
     return code;
