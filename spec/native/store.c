@@ -442,12 +442,6 @@ static int incoming_finish(lua_State *L)
     return done(L, store_incoming_finish(check_snapshots(L), &error), &error);
 }
 
-static int incoming_abort(lua_State *L)
-{
-    store_incoming_abort(check_snapshots(L));
-    return 0;
-}
-
 /* store:snapshot_read(index, offset, max_bytes) -> bytes */
 static int snapshot_read(lua_State *L)
 {
@@ -532,7 +526,6 @@ static const luaL_Reg store_methods[] = {
     {"snapshot_read", snapshot_read},
     {"incoming_begin", incoming_begin},
     {"incoming_write", incoming_write},
-    {"incoming_abort", incoming_abort},
     {"incoming_finish", incoming_finish},
     {"snapshots_forget", snapshots_forget},
     {"snapshot_discard", snapshot_discard},

@@ -516,8 +516,6 @@ describe("a snapshot that comes in", function()
       assert.equal(0, s:incoming_begin(other), name)
     end
     assert.equal(1, snapshot_files(disk))
-    s:incoming_abort()
-    assert.equal(0, snapshot_files(disk))
     s:close()
   end)
 

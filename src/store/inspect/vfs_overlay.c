@@ -1,16 +1,21 @@
 /* The overlay: vfs_overlay.h. Methods of version 1 have no shared memory: a WAL then needs an exclusive lock. */
 #include "store/inspect/vfs_overlay.h"
 
+#include "base/buffer.h"
 #include "base/memory.h"
 
 #include <assert.h>
-#include <stdbool.h>
-#include <stdint.h>
 #include <string.h>
 #include <sys/stat.h>
 
-#define PAGE      4096u
+#define SECTOR    4096
 #define LOCK_NAME "/lock"
+
+/* Bytes that were written to a file. An inspection writes only a few times, if at all. */
+struct patch {
+    uint64_t at;
+    struct blob *bytes;
+};
 
 /* An open file. The underlying file follows the struct, in the memory that szOsFile asks for. */
 struct layer {
@@ -18,50 +23,19 @@ struct layer {
     sqlite3_file *below; /* null: no such file; the content is only in memory */
     bool locks;          /* the folder's lock, which is really taken */
     uint64_t size;
-    uint8_t **pages; /* written pages; null: unchanged */
-    size_t page_count;
+    struct patch *patches; /* oldest first */
+    size_t patch_count, patch_capacity;
 };
 
 static bool hides_wal;
-
-/* ---- pages ---- */
-
-static int read_below(struct layer *layer, uint8_t *out, size_t size, uint64_t at)
-{
-    if (!layer->below) {
-        memset(out, 0, size);
-        return SQLITE_OK;
-    }
-    int result = layer->below->pMethods->xRead(layer->below, out, (int)size, (sqlite3_int64)at);
-    return result == SQLITE_IOERR_SHORT_READ ? SQLITE_OK : result; /* past the end it reads as zeros */
-}
-
-static int page_for_writing(struct layer *layer, size_t number, uint8_t **page)
-{
-    if (number >= layer->page_count) {
-        size_t count = number + 1 > 2 * layer->page_count ? number + 1 : 2 * layer->page_count;
-        layer->pages = memory_resize(layer->pages, count, sizeof *layer->pages);
-        memset(layer->pages + layer->page_count, 0, (count - layer->page_count) * sizeof *layer->pages);
-        layer->page_count = count;
-    }
-    *page = layer->pages[number];
-    if (*page) return SQLITE_OK;
-    *page = memory_alloc(PAGE);
-    int result = read_below(layer, *page, PAGE, (uint64_t)number * PAGE);
-    if (result == SQLITE_OK)
-        layer->pages[number] = *page;
-    else
-        memory_free(*page);
-    return result;
-}
 
 /* ---- a file's calls ---- */
 
 static int layer_close(sqlite3_file *base)
 {
     struct layer *layer = (struct layer *)base;
-    for (size_t i = 0; i < layer->page_count; i++) memory_free(layer->pages[i]);
-    memory_free(layer->pages);
+    for (size_t i = 0; i < layer->patch_count; i++) blob_drop(layer->patches[i].bytes);
+    memory_free(layer->patches);
     int result = layer->below ? layer->below->pMethods->xClose(layer->below) : SQLITE_OK;
     *layer = (struct layer){0};
     return result;
@@ -70,22 +44,17 @@ static int layer_close(sqlite3_file *base)
 static int layer_read(sqlite3_file *base, void *out, int size, sqlite3_int64 at)
 {
     struct layer *layer = (struct layer *)base;
-    uint8_t *to = out;
-    uint64_t from = (uint64_t)at, end = from + (uint64_t)size;
-    if (end > layer->size) memset(out, 0, (size_t)size);
-    uint64_t stop = end < layer->size ? end : layer->size;
-    while (from < stop) {
-        uint64_t next = (from / PAGE + 1) * PAGE;
-        size_t number = (size_t)(from / PAGE), part = (size_t)((next < stop ? next : stop) - from);
-        const uint8_t *page = number < layer->page_count ? layer->pages[number] : NULL;
-        int result = SQLITE_OK;
-        if (page)
-            memcpy(to, page + from % PAGE, part);
-        else
-            result = read_below(layer, to, part, from);
-        if (result != SQLITE_OK) return result;
-        to += part;
-        from += part;
+    uint64_t from = (uint64_t)at, end = from + (uint64_t)size, stop = end < layer->size ? end : layer->size;
+    memset(out, 0, (size_t)size);
+    if (layer->below && from < stop) {
+        int result = layer->below->pMethods->xRead(layer->below, out, (int)(stop - from), at);
+        if (result != SQLITE_OK && result != SQLITE_IOERR_SHORT_READ) return result;
+    }
+    for (size_t i = 0; i < layer->patch_count; i++) {
+        const struct patch *patch = &layer->patches[i];
+        uint64_t patch_end = patch->at + patch->bytes->size;
+        uint64_t low = patch->at > from ? patch->at : from, high = patch_end < stop ? patch_end : stop;
+        if (low < high) memcpy((uint8_t *)out + (low - from), patch->bytes->data + (low - patch->at), high - low);
     }
     return end > layer->size ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
 }
@@ -93,18 +62,9 @@ static int layer_read(sqlite3_file *base, void *out, int size, sqlite3_int64 at)
 static int layer_write(sqlite3_file *base, const void *bytes, int size, sqlite3_int64 at)
 {
     struct layer *layer = (struct layer *)base;
-    const uint8_t *from = bytes;
-    uint64_t to = (uint64_t)at, end = to + (uint64_t)size;
-    while (to < end) {
-        uint64_t next = (to / PAGE + 1) * PAGE;
-        size_t part = (size_t)((next < end ? next : end) - to);
-        uint8_t *page;
-        int result = page_for_writing(layer, (size_t)(to / PAGE), &page);
-        if (result != SQLITE_OK) return result;
-        memcpy(page + to % PAGE, from, part);
-        from += part;
-        to += part;
-    }
+    uint64_t end = (uint64_t)at + (uint64_t)size;
+    layer->patches = memory_room(layer->patches, layer->patch_count, &layer->patch_capacity, sizeof *layer->patches);
+    layer->patches[layer->patch_count++] = (struct patch){(uint64_t)at, blob_new(bytes, (size_t)size)};
     if (end > layer->size) layer->size = end;
     return SQLITE_OK;
 }
@@ -158,7 +118,7 @@ static int layer_control(sqlite3_file *base, int operation, void *argument)
 static int layer_sector_size(sqlite3_file *base)
 {
     struct layer *layer = (struct layer *)base;
-    return layer->below ? layer->below->pMethods->xSectorSize(layer->below) : (int)PAGE;
+    return layer->below ? layer->below->pMethods->xSectorSize(layer->below) : SECTOR;
 }
 
 static int layer_characteristics(sqlite3_file *base)
@@ -264,6 +224,5 @@ sqlite3_vfs *store_overlay(void)
     vfs.xAccess = overlay_access;
     int result = sqlite3_vfs_register(&vfs, 0);
     assert(result == SQLITE_OK);
-    (void)result;
     return &vfs;
 }

@@ -45,28 +45,8 @@ struct snapshot_slot {
     uint64_t unsynced;
 };
 
-struct store_snapshots {
-    sqlite3_vfs *vfs;
-    uint32_t block; /* of new ones */
-    struct snapshot_slot slots[STORE_SNAPSHOT_SLOTS];
-    struct buffer scratch;
-    struct error failure; /* code OK: none */
-};
-
-/* ---- snapshot.c ---- */
-/* IO and CORRUPT break the handle. Returns the code, with the text in *error. */
-enum error_code snapshots_fail(struct store_snapshots *snapshots, const struct error *failure, struct error *error);
-enum error_code snapshots_check(const struct store_snapshots *snapshots, struct error *error);
-struct snapshot_slot *snapshots_slot(struct store_snapshots *snapshots, enum snapshot_use use);
 struct snapshot_slot *snapshots_from(struct store_snapshots *snapshots, raft_index index); /* store_snapshot_from */
-/* Creates the file of a free slot, with its head in memory. UNAVAILABLE: no slot is free. */
-enum error_code snapshots_take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
-                                    const struct raft_snapshot_meta *meta, struct snapshot_slot **slot,
-                                    struct error *error);
-enum error_code snapshots_free_slot(struct store_snapshots *snapshots, struct snapshot_slot *slot,
-                                    struct error *error); /* deletes the file */
-void snapshot_encode_head(struct snapshot_slot *slot, const struct raft_snapshot_meta *meta, enum snapshot_kind kind);
-uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number); /* in the file */
+uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number);             /* in the file */
 /* Replaces the content of `out` by one verified block. The caller may continue after CORRUPT only. */
 enum error_code snapshot_read_block(struct snapshot_slot *slot, uint64_t number, struct buffer *out,
                                     struct error *error);

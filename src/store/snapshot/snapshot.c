@@ -7,20 +7,80 @@
 #include "store/internal.h"
 
 #include <assert.h>
-#include <inttypes.h>
 
 enum { AT_MAGIC = 0, AT_FORMAT = 4, AT_KIND = 5, AT_BLOCK = 8, AT_META_SIZE = 12, AT_CHECKSUM = 16 };
 
 #define META_SIZE_MAX (16u << 20) /* the most that a damaged head can make us read */
+
+struct store_snapshots {
+    sqlite3_vfs *vfs;
+    uint32_t block; /* of new ones */
+    struct snapshot_slot slots[STORE_SNAPSHOT_SLOTS];
+    struct buffer scratch;
+    struct error failure; /* code OK: none */
+};
 
 struct store_snapshots *store_snapshots(struct store *store)
 {
     return store->snapshots;
 }
 
+/* ---- failing ---- */
+
+/* IO and CORRUPT break the handle. Returns the code, with the text in *error. */
+static enum error_code fail(struct store_snapshots *snapshots, const struct error *failure, struct error *error)
+{
+    bool final = failure->code != ERROR_DISK_FULL && failure->code != ERROR_UNAVAILABLE;
+    if (final && snapshots->failure.code == ERROR_OK) snapshots->failure = *failure;
+    return error_set(error, failure->code, "%s", failure->text);
+}
+
+static enum error_code check_handle(const struct store_snapshots *snapshots, struct error *error)
+{
+    if (snapshots->failure.code == ERROR_OK) return ERROR_OK;
+    return error_set(error, snapshots->failure.code, "%s", snapshots->failure.text);
+}
+
+/* ---- heads and offsets ---- */
+
+static uint64_t head_checksum(const uint8_t *head, struct slice meta)
+{
+    return hash_seeded(meta.data, meta.size, hash_bytes(head, AT_CHECKSUM));
+}
+
+static void encode_head(struct snapshot_slot *slot, const struct raft_snapshot_meta *meta, enum snapshot_kind kind)
+{
+    struct buffer head = {0};
+    uint8_t fixed[STORE_SNAPSHOT_HEAD] = {0};
+    buffer_append(&head, fixed, sizeof fixed);
+    raft_snapshot_meta_encode(meta, &head);
+    struct slice bytes = slice_of(head.data + sizeof fixed, head.size - sizeof fixed);
+    put_u32(head.data + AT_MAGIC, STORE_SNAPSHOT_MAGIC);
+    head.data[AT_FORMAT] = FORMAT_LEVEL;
+    head.data[AT_KIND] = (uint8_t)kind;
+    put_u32(head.data + AT_BLOCK, slot->block);
+    put_u32(head.data + AT_META_SIZE, (uint32_t)bytes.size);
+    put_u64(head.data + AT_CHECKSUM, head_checksum(head.data, bytes));
+    buffer_deinit(&slot->head);
+    slot->head = head;
+    enum error_code code = raft_snapshot_meta_decode(bytes, &slot->meta, NULL);
+    assert(code == ERROR_OK);
+}
+
+uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number)
+{
+    return slot->head.size + number * (slot->block + 8u);
+}
+
+static uint64_t file_size_of(const struct snapshot_slot *slot)
+{
+    uint64_t blocks = slot->meta.size / slot->block + (slot->meta.size % slot->block > 0);
+    return slot->head.size + slot->meta.size + 8 * blocks;
+}
+
 /* ---- slots ---- */
 
-struct snapshot_slot *snapshots_slot(struct store_snapshots *snapshots, enum snapshot_use use)
+static struct snapshot_slot *find_slot(struct store_snapshots *snapshots, enum snapshot_use use)
 {
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
         if (snapshots->slots[i].use == use) return &snapshots->slots[i];
@@ -45,11 +105,11 @@ const struct raft_snapshot_meta *store_snapshot_from(struct store_snapshots *sna
     return slot ? &slot->meta : NULL;
 }
 
-enum error_code snapshots_take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
-                                    const struct raft_snapshot_meta *meta, struct snapshot_slot **out,
-                                    struct error *error)
+/* Creates the file of a free slot, with its head in memory. UNAVAILABLE: no slot is free. */
+static enum error_code take_slot(struct store_snapshots *snapshots, enum snapshot_use use,
+                                 const struct raft_snapshot_meta *meta, struct snapshot_slot **out, struct error *error)
 {
-    struct snapshot_slot *slot = snapshots_slot(snapshots, SLOT_FREE);
+    struct snapshot_slot *slot = find_slot(snapshots, SLOT_FREE);
     if (!slot) {
         return error_set(error, ERROR_UNAVAILABLE, "%d snapshots are kept for others: no room for one more",
                          STORE_SNAPSHOT_SLOTS);
@@ -57,12 +117,12 @@ enum error_code snapshots_take_slot(struct store_snapshots *snapshots, enum snap
     struct error failure;
     enum error_code code =
         store_file_open(&slot->file, snapshots->vfs, slot->name, STORE_CREATE | STORE_PLAIN_FILE, &failure);
-    if (code) return snapshots_fail(snapshots, &failure, error);
+    if (code) return fail(snapshots, &failure, error);
     slot->use = use;
     slot->block = snapshots->block;
     slot->size = slot->unsynced = 0;
     slot->verified = true;
-    snapshot_encode_head(slot, meta, use == SLOT_TAKING ? SNAPSHOT_TAKEN : SNAPSHOT_RECEIVED);
+    encode_head(slot, meta, use == SLOT_TAKING ? SNAPSHOT_TAKEN : SNAPSHOT_RECEIVED);
     *out = slot;
     return ERROR_OK;
 }
@@ -75,50 +135,12 @@ static void close_slot(struct snapshot_slot *slot)
     *slot = (struct snapshot_slot){.name = slot->name};
 }
 
-enum error_code snapshots_free_slot(struct store_snapshots *snapshots, struct snapshot_slot *slot, struct error *error)
+static enum error_code free_slot(struct store_snapshots *snapshots, struct snapshot_slot *slot, struct error *error)
 {
     close_slot(slot);
     struct error failure;
     enum error_code code = store_file_delete(snapshots->vfs, slot->name, &failure);
-    return code ? snapshots_fail(snapshots, &failure, error) : ERROR_OK;
-}
-
-/* ---- heads and places ---- */
-
-static uint64_t head_checksum(const uint8_t *head, struct slice meta)
-{
-    return hash_seeded(meta.data, meta.size, hash_bytes(head, AT_CHECKSUM));
-}
-
-void snapshot_encode_head(struct snapshot_slot *slot, const struct raft_snapshot_meta *meta, enum snapshot_kind kind)
-{
-    struct buffer head = {0};
-    uint8_t fixed[STORE_SNAPSHOT_HEAD] = {0};
-    buffer_append(&head, fixed, sizeof fixed);
-    raft_snapshot_meta_encode(meta, &head);
-    struct slice bytes = slice_of(head.data + sizeof fixed, head.size - sizeof fixed);
-    put_u32(head.data + AT_MAGIC, STORE_SNAPSHOT_MAGIC);
-    head.data[AT_FORMAT] = FORMAT_LEVEL;
-    head.data[AT_KIND] = (uint8_t)kind;
-    put_u32(head.data + AT_BLOCK, slot->block);
-    put_u32(head.data + AT_META_SIZE, (uint32_t)bytes.size);
-    put_u64(head.data + AT_CHECKSUM, head_checksum(head.data, bytes));
-    buffer_deinit(&slot->head);
-    slot->head = head;
-    enum error_code code = raft_snapshot_meta_decode(bytes, &slot->meta, NULL);
-    assert(code == ERROR_OK);
-    (void)code;
-}
-
-uint64_t snapshot_block_at(const struct snapshot_slot *slot, uint64_t number)
-{
-    return slot->head.size + number * (slot->block + 8u);
-}
-
-static uint64_t file_size_of(const struct snapshot_slot *slot)
-{
-    uint64_t blocks = slot->meta.size / slot->block + (slot->meta.size % slot->block > 0);
-    return slot->head.size + slot->meta.size + 8 * blocks;
+    return code ? fail(snapshots, &failure, error) : ERROR_OK;
 }
 
 /* ---- at open ---- */
@@ -188,7 +210,7 @@ static enum error_code scan_slot(struct store *store, struct snapshot_slot *slot
     if (whole && (code = adopt_found(store, slot, found, error))) return code;
     bool newer = whole && slot->use == SLOT_TAKING && kind == SNAPSHOT_RECEIVED &&
                  slot->meta.index > store->durable.snapshot.index;
-    if (newer && !snapshots_slot(snapshots, SLOT_INCOMING)) slot->use = SLOT_INCOMING;
+    if (newer && !find_slot(snapshots, SLOT_INCOMING)) slot->use = SLOT_INCOMING;
     return ERROR_OK;
 }
 
@@ -197,8 +219,7 @@ static enum error_code delete_orphans(struct store_snapshots *snapshots, struct 
 {
     struct snapshot_slot *orphan;
     enum error_code code = ERROR_OK;
-    while (!code && (orphan = snapshots_slot(snapshots, SLOT_TAKING)))
-        code = snapshots_free_slot(snapshots, orphan, error);
+    while (!code && (orphan = find_slot(snapshots, SLOT_TAKING))) code = free_slot(snapshots, orphan, error);
     return code;
 }
 
@@ -235,7 +256,7 @@ void store_snapshots_close(struct store_snapshots *snapshots)
 enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_index index, uint64_t offset,
                                     size_t max_bytes, struct buffer *out, struct error *error)
 {
-    enum error_code code = snapshots_check(snapshots, error);
+    enum error_code code = check_handle(snapshots, error);
     if (code) return code;
     struct snapshot_slot *slot = snapshots_from(snapshots, index);
     if (!slot || slot->meta.index != index)
@@ -244,7 +265,7 @@ enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_inde
         struct buffer *block = &snapshots->scratch;
         struct error failure;
         code = snapshot_read_block(slot, offset / slot->block, block, &failure);
-        if (code) return snapshots_fail(snapshots, &failure, error);
+        if (code) return fail(snapshots, &failure, error);
         size_t skip = (size_t)(offset % slot->block);
         size_t taken = block->size - skip < max_bytes ? block->size - skip : max_bytes;
         buffer_append(out, block->data + skip, taken);
@@ -273,12 +294,12 @@ enum error_code snapshot_read_block(struct snapshot_slot *slot, uint64_t number,
 static enum error_code delete_complete(struct store_snapshots *snapshots, raft_index from, raft_index to,
                                        const raft_index *kept, size_t count, struct error *error)
 {
-    enum error_code code = snapshots_check(snapshots, error);
+    enum error_code code = check_handle(snapshots, error);
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS && !code; i++) {
         struct snapshot_slot *slot = &snapshots->slots[i];
         bool meant = slot->use == SLOT_COMPLETE && slot->meta.index >= from && slot->meta.index < to;
         for (size_t k = 0; k < count; k++) meant = meant && slot->meta.index != kept[k];
-        if (meant) code = snapshots_free_slot(snapshots, slot, error);
+        if (meant) code = free_slot(snapshots, slot, error);
     }
     return code;
 }
@@ -294,17 +315,213 @@ enum error_code store_snapshots_forget(struct store_snapshots *snapshots, raft_i
     return delete_complete(snapshots, 0, from, kept, count, error);
 }
 
-/* ---- failing ---- */
+/* ---- writing blocks ---- */
 
-enum error_code snapshots_fail(struct store_snapshots *snapshots, const struct error *failure, struct error *error)
+/* Snapshots that are taken here and received ones both gather blocks, and write each block once, with its checksum. */
+static enum error_code write_block(struct snapshot_slot *slot, uint64_t number, struct slice data,
+                                   struct error *failure)
 {
-    bool final = failure->code != ERROR_DISK_FULL && failure->code != ERROR_UNAVAILABLE;
-    if (final && snapshots->failure.code == ERROR_OK) snapshots->failure = *failure;
-    return error_set(error, failure->code, "%s", failure->text);
+    uint8_t checksum[8];
+    uint64_t at = snapshot_block_at(slot, number);
+    put_u64(checksum, raft_chunk_checksum(number * slot->block, data));
+    slot->unsynced += data.size;
+    enum error_code code = store_file_write(&slot->file, at, checksum, sizeof checksum, failure);
+    if (code) return code;
+    return store_file_write(&slot->file, at + sizeof checksum, data.data, data.size, failure);
 }
 
-enum error_code snapshots_check(const struct store_snapshots *snapshots, struct error *error)
+static enum error_code sync_if_due(struct snapshot_slot *slot, struct error *failure)
 {
-    if (snapshots->failure.code == ERROR_OK) return ERROR_OK;
-    return error_set(error, snapshots->failure.code, "%s", snapshots->failure.text);
+    if (slot->unsynced < STORE_SNAPSHOT_SYNC_BYTES) return ERROR_OK;
+    slot->unsynced = 0;
+    return store_file_sync(&slot->file, failure);
+}
+
+static enum error_code gather(struct snapshot_slot *slot, struct slice bytes, struct error *failure)
+{
+    while (bytes.size > 0) {
+        size_t size = slot->block - slot->rest.size;
+        size_t taken = bytes.size < size ? bytes.size : size;
+        uint64_t number = slot->size / slot->block;
+        buffer_append(&slot->rest, bytes.data, taken);
+        if (slot->rest.size == slot->block) {
+            enum error_code code = write_block(slot, number, buffer_slice(&slot->rest), failure);
+            buffer_clear(&slot->rest);
+            if (code) return code;
+        }
+        slot->size += taken;
+        bytes = slice_of(bytes.data + taken, bytes.size - taken);
+    }
+    return sync_if_due(slot, failure);
+}
+
+static enum error_code finish(struct snapshot_slot *slot, struct error *failure)
+{
+    enum error_code code = ERROR_OK;
+    if (slot->rest.size > 0) {
+        uint64_t number = slot->size / slot->block;
+        code = write_block(slot, number, buffer_slice(&slot->rest), failure);
+    }
+    if (!code) code = store_file_sync(&slot->file, failure);
+    if (code) return code;
+    buffer_deinit(&slot->rest);
+    slot->use = SLOT_COMPLETE;
+    return ERROR_OK;
+}
+
+/* Finds the valid blocks that an earlier process has received, and rewrites each of them. If that process died of a
+ * failed sync, the page cache may consider the blocks clean, and the final sync would not cover them. */
+static enum error_code verify_partial(struct store_snapshots *snapshots, struct snapshot_slot *slot,
+                                      struct error *failure)
+{
+    enum error_code code = store_file_write(&slot->file, 0, slot->head.data, slot->head.size, failure);
+    struct buffer *block = &snapshots->scratch;
+    slot->size = 0;
+    while (!code && slot->size < slot->meta.size) {
+        uint64_t number = slot->size / slot->block;
+        code = snapshot_read_block(slot, number, block, failure);
+        if (code == ERROR_CORRUPT) { /* the valid part ends here */
+            code = ERROR_OK;
+            break;
+        }
+        if (!code) code = write_block(slot, number, buffer_slice(block), failure);
+        if (!code) code = sync_if_due(slot, failure);
+        slot->size += block->size;
+    }
+    slot->verified = code == ERROR_OK;
+    return code;
+}
+
+static enum error_code give_up_taking(struct store_snapshots *snapshots, const struct error *failure,
+                                      struct error *error)
+{
+    if (failure->code == ERROR_DISK_FULL) store_snapshot_abort(snapshots);
+    return fail(snapshots, failure, error);
+}
+
+/* The next store_incoming_begin finds the valid part of the file. */
+static enum error_code forget_progress(struct store_snapshots *snapshots, struct snapshot_slot *slot,
+                                       const struct error *failure, struct error *error)
+{
+    slot->verified = false;
+    slot->size = 0;
+    buffer_clear(&slot->rest);
+    return fail(snapshots, failure, error);
+}
+
+/* ---- taken here ---- */
+
+enum error_code store_snapshot_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
+                                     struct error *error)
+{
+    enum error_code code = check_handle(snapshots, error);
+    if (code) return code;
+    assert(!find_slot(snapshots, SLOT_TAKING));
+    struct snapshot_slot *slot;
+    return take_slot(snapshots, SLOT_TAKING, meta, &slot, error);
+}
+
+enum error_code store_snapshot_write(struct store_snapshots *snapshots, struct slice bytes, struct error *error)
+{
+    enum error_code code = check_handle(snapshots, error);
+    if (code) return code;
+    struct snapshot_slot *slot = find_slot(snapshots, SLOT_TAKING);
+    assert(slot);
+    struct error failure;
+    code = gather(slot, bytes, &failure);
+    return code ? give_up_taking(snapshots, &failure, error) : ERROR_OK;
+}
+
+/* The head is written last, because it contains the size. */
+enum error_code store_snapshot_finish(struct store_snapshots *snapshots, struct raft_snapshot_meta *meta,
+                                      struct error *error)
+{
+    enum error_code code = check_handle(snapshots, error);
+    if (code) return code;
+    struct snapshot_slot *slot = find_slot(snapshots, SLOT_TAKING);
+    assert(slot);
+    struct error failure;
+    meta->size = slot->size;
+    size_t head_size = slot->head.size;
+    encode_head(slot, meta, SNAPSHOT_TAKEN);
+    assert(slot->head.size == head_size);
+    code = store_file_write(&slot->file, 0, slot->head.data, slot->head.size, &failure);
+    if (!code) code = finish(slot, &failure);
+    return code ? give_up_taking(snapshots, &failure, error) : ERROR_OK;
+}
+
+void store_snapshot_abort(struct store_snapshots *snapshots)
+{
+    struct snapshot_slot *slot = find_slot(snapshots, SLOT_TAKING);
+    if (slot) free_slot(snapshots, slot, NULL);
+}
+
+/* ---- received ---- */
+
+/* A snapshot that was received completely, but not installed: continues from there. */
+static struct snapshot_slot *complete_of(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta)
+{
+    for (int i = 0; i < STORE_SNAPSHOT_SLOTS; i++) {
+        struct snapshot_slot *slot = &snapshots->slots[i];
+        if (slot->use != SLOT_COMPLETE || !raft_snapshot_meta_equal(&slot->meta, meta)) continue;
+        slot->use = SLOT_INCOMING;
+        return slot;
+    }
+    return NULL;
+}
+
+enum error_code store_incoming_begin(struct store_snapshots *snapshots, const struct raft_snapshot_meta *meta,
+                                     uint64_t *have, struct error *error)
+{
+    *have = 0;
+    enum error_code code = check_handle(snapshots, error);
+    if (code) return code;
+    struct error failure;
+    struct snapshot_slot *slot = find_slot(snapshots, SLOT_INCOMING);
+    if (slot && !raft_snapshot_meta_equal(&slot->meta, meta)) {
+        if ((code = free_slot(snapshots, slot, error))) return code;
+        slot = NULL;
+    }
+    if (!slot) slot = complete_of(snapshots, meta);
+    if (!slot) {
+        code = take_slot(snapshots, SLOT_INCOMING, meta, &slot, error);
+        if (code) return code;
+        code = store_file_write(&slot->file, 0, slot->head.data, slot->head.size, &failure);
+    } else if (!slot->verified) {
+        code = verify_partial(snapshots, slot, &failure);
+    }
+    if (code) return forget_progress(snapshots, slot, &failure, error);
+    *have = slot->size;
+    return ERROR_OK;
+}
+
+enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t offset, struct slice bytes,
+                                     uint64_t *have, struct error *error)
+{
+    *have = 0;
+    enum error_code code = check_handle(snapshots, error);
+    if (code) return code;
+    struct snapshot_slot *slot = find_slot(snapshots, SLOT_INCOMING);
+    if (!slot || !slot->verified) return ERROR_OK; /* no begin before */
+    *have = slot->size;
+    if (offset != slot->size || bytes.size > slot->meta.size - slot->size) return ERROR_OK;
+    struct error failure;
+    code = gather(slot, bytes, &failure);
+    if (code) {
+        *have = 0;
+        return forget_progress(snapshots, slot, &failure, error);
+    }
+    *have = slot->size;
+    return ERROR_OK;
+}
+
+enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct error *error)
+{
+    enum error_code code = check_handle(snapshots, error);
+    if (code) return code;
+    struct snapshot_slot *slot = find_slot(snapshots, SLOT_INCOMING);
+    assert(slot && slot->verified && slot->size == slot->meta.size);
+    struct error failure;
+    code = finish(slot, &failure);
+    return code ? forget_progress(snapshots, slot, &failure, error) : ERROR_OK;
 }

@@ -48,7 +48,6 @@ enum error_code store_incoming_write(struct store_snapshots *snapshots, uint64_t
                                      uint64_t *have, struct error *error);
 /* After the last byte. Complete and synced when it returns OK. */
 enum error_code store_incoming_finish(struct store_snapshots *snapshots, struct error *error);
-void store_incoming_abort(struct store_snapshots *snapshots); /* deletes what is there */
 
 /* ---- reading ---- */
 
