@@ -60,7 +60,7 @@ void raft_peer_restart(struct raft_peer *peer, enum raft_progress progress, raft
 
 static void flight_push(struct raft_peer *peer, struct raft_flight flight)
 {
-    peer->flights = memory_room(peer->flights, peer->flight_count, &peer->flight_capacity, sizeof *peer->flights);
+    peer->flights = memory_grow(peer->flights, peer->flight_count, &peer->flight_capacity, sizeof *peer->flights);
     peer->flights[peer->flight_count++] = flight;
     peer->flight_bytes += flight.bytes;
 }

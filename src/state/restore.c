@@ -39,15 +39,6 @@ static enum error_code fail(struct state_restore *restore, const char *what)
     return error_set(&restore->failure, ERROR_CORRUPT, "the state's bytes: %s", what);
 }
 
-/* Copies a key that points into the current piece. */
-static void keep_key(struct reading *reading)
-{
-    if (!reading->key.is_string || reading->key.string.data == reading->key_bytes.data) return;
-    buffer_clear(&reading->key_bytes);
-    buffer_append_slice(&reading->key_bytes, reading->key.string);
-    reading->key.string = buffer_slice(&reading->key_bytes);
-}
-
 static enum error_code take_key(struct state_restore *restore, struct reading *reading, const struct mp_item *item)
 {
     struct state_key key;
@@ -55,8 +46,12 @@ static enum error_code take_key(struct state_restore *restore, struct reading *r
     if (wrong) return fail(restore, wrong);
     if (reading->begun && state_key_compare(key, reading->key) <= 0) return fail(restore, "its keys are out of order");
     if (key.is_string && reading->table->index) hash_index_prefetch(reading->table->index, key.string);
+    if (key.is_string) { /* the key must outlive the current piece */
+        buffer_clear(&reading->key_bytes);
+        buffer_append_slice(&reading->key_bytes, key.string);
+        key.string = buffer_slice(&reading->key_bytes);
+    }
     reading->key = key;
-    keep_key(reading);
     reading->begun = reading->has_key = true;
     return ERROR_OK;
 }
@@ -128,11 +123,13 @@ static enum error_code take_scalar(struct state_restore *restore, struct state_v
     return ERROR_OK;
 }
 
-/* Reads a record as the key's value. false, and nothing is read: not a record, incomplete in this piece, or wrong.
- * The record is encoded anew, because its packed form must be canonical whatever these bytes are. */
-static bool take_record(struct state_restore *restore, struct reading *outer, const struct state_key *key,
-                        struct mp_reader *bytes)
+/* Reads the open table's next value if it is a record. Returns false, and reads nothing, if it is not a record, is
+ * incomplete in this piece, or is malformed. The record is encoded anew, because its packed form must be canonical. */
+static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
 {
+    if (restore->depth == 0 || restore->depth == VALUE_DEPTH_MAX) return false;
+    struct reading *outer = &restore->stack[restore->depth - 1];
+    if (outer->map && !outer->has_key) return false;
     struct packed_reader reader = {.bytes = *bytes};
     if (!mp_try_container(&reader.bytes, &reader.object, &reader.count) || reader.count > STATE_FIELDS_MAX)
         return false;
@@ -144,30 +141,10 @@ static bool take_record(struct state_restore *restore, struct reading *outer, co
     struct packed *packed = packed_new(fields, reader.count, reader.object);
     if (!packed) return false;
     *bytes = reader.bytes;
-    restore->state->hash += record_hash(path_of(outer->table, *key), fields, reader.count, reader.object);
+    struct state_key key = key_of(outer);
+    restore->state->hash += record_hash(path_of(outer->table, key), fields, reader.count, reader.object);
     restore->state->bytes += packed->weight;
-    table_append(outer->table, *key, (struct state_slot){.type = SLOT_PACKED, .packed = packed}, outer->count);
-    outer->has_key = false;
-    outer->left--;
-    return true;
-}
-
-/* Reads the open table's next values while they are records, and the short string keys between them. This is the bulk
- * of a large state. Everything else, and every mistake, is left to take. false: nothing was read. */
-static bool take_records(struct state_restore *restore, struct mp_reader *bytes)
-{
-    if (restore->depth == 0 || restore->depth == VALUE_DEPTH_MAX) return false;
-    struct reading *outer = &restore->stack[restore->depth - 1];
-    if (!outer->map) outer->key = state_key_integer((int64_t)outer->table->length + 1);
-    if ((outer->map && !outer->has_key) || !take_record(restore, outer, &outer->key, bytes)) return false;
-    struct state_key key = {.is_string = true};
-    for (struct mp_reader ahead = *bytes; outer->key.is_string && outer->left > 0; *bytes = ahead) {
-        if (!mp_try_string(&ahead, &key.string) || slice_compare(key.string, outer->key.string) <= 0) break;
-        if (outer->table->index) hash_index_prefetch(outer->table->index, key.string);
-        if (!take_record(restore, outer, &key, &ahead)) break;
-        outer->key.string = key.string;
-    }
-    keep_key(outer);
+    table_append(outer->table, key, (struct state_slot){.type = SLOT_PACKED, .packed = packed}, outer->count);
     close_tables(restore);
     return true;
 }
@@ -234,7 +211,7 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     bool malformed = false;
     enum error_code code = restore->failure.code;
     while (!code && !restore->whole) {
-        if (take_records(restore, &reader)) continue;
+        if (take_record(restore, &reader)) continue;
         const uint8_t *start = reader.at;
         if (!mp_read(&reader, &item) && !mp_read_some(&reader, &item, &malformed)) break; /* the second says why */
         code = take(restore, &item, slice_of(start, (size_t)(reader.at - start)));

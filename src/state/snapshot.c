@@ -241,40 +241,11 @@ static void write_value(struct state_snapshot *snapshot, uint64_t path, struct s
     }
 }
 
-/* A shortcut for the bulk of a large state: writes the records that follow the cursor's string key, up to the first
- * saved key. Returns the work done; 0: the next key is not such a record. */
-static size_t write_records(struct open_table *open, uint64_t *sum, size_t work_max, struct buffer *out)
-{
-    struct state_cursor *cursor = &open->cursor;
-    if (!cursor->leaf || !cursor->last.is_string || cursor->revision != open->table->revision) return 0;
-    const struct state_item *saved = open->table->overlay ? first_saved(open->table->overlay) : NULL, *last = NULL;
-    size_t work = 0;
-    while (work < work_max) {
-        struct btree_position next = btree_step((struct btree_position){cursor->leaf, cursor->at}, false);
-        const struct state_item *item = btree_item(next);
-        if (!item || item->type != ITEM_PACKED) break;
-        if (saved && slice_compare(item_bytes(saved), item_bytes(item)) <= 0) break;
-        const struct packed *packed = item_slot(item).packed;
-        *sum += packed_hash(path_below(open->path, item_key(item)), packed);
-        mp_write_string(out, item_bytes(item));
-        buffer_append(out, packed->bytes, packed->size);
-        work += (size_t)item->size + packed->size + ITEM_WORK;
-        assert(open->left > 0);
-        open->left--;
-        cursor->leaf = next.leaf;
-        cursor->at = next.at;
-        last = item;
-    }
-    if (last) open->last = cursor->last = item_key(last);
-    return work;
-}
-
-/* Writes some records or one other key, or ends a table. Returns the work done. */
-static size_t write_next(struct state_snapshot *snapshot, size_t work_max, struct buffer *out)
+/* Writes one key and its value, or ends a table. Returns the work done. */
+static size_t write_next(struct state_snapshot *snapshot, struct buffer *out)
 {
     struct open_table *open = &snapshot->stack[snapshot->depth - 1];
-    size_t before = out->size, work = write_records(open, &snapshot->sum, work_max, out);
-    if (work > 0) return work;
+    size_t before = out->size;
     struct state_key key;
     struct state_slot slot;
     struct state_item *item = NULL;
@@ -363,7 +334,7 @@ bool state_snapshot_step(struct state_snapshot *snapshot, size_t work_max, struc
         open_table(snapshot, snapshot->stack[0].table, ROOT_PATH, out);
     }
     for (size_t work = 0; work < work_max && snapshot->depth > 0;)
-        work += snapshot->string.text ? write_string(snapshot, out) : write_next(snapshot, work_max - work, out);
+        work += snapshot->string.text ? write_string(snapshot, out) : write_next(snapshot, out);
     if (snapshot->depth == 0) {
         snapshot->stack[0].table = NULL;
     } else {

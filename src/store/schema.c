@@ -192,7 +192,7 @@ void store_schema_close(struct store *store)
     memset(store->statements, 0, sizeof store->statements);
     sqlite3_close(store->db);
     store->db = NULL;
-    for (int key = 0; key < STORE_META_ROWS; key++) blob_drop(store->rows[key]);
+    for (int key = 0; key < STORE_META_ROWS; key++) blob_unref(store->rows[key]);
     memset(store->rows, 0, sizeof store->rows);
 }
 

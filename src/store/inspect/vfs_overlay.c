@@ -34,7 +34,7 @@ static bool hides_wal;
 static int layer_close(sqlite3_file *base)
 {
     struct layer *layer = (struct layer *)base;
-    for (size_t i = 0; i < layer->patch_count; i++) blob_drop(layer->patches[i].bytes);
+    for (size_t i = 0; i < layer->patch_count; i++) blob_unref(layer->patches[i].bytes);
     memory_free(layer->patches);
     int result = layer->below ? layer->below->pMethods->xClose(layer->below) : SQLITE_OK;
     *layer = (struct layer){0};
@@ -63,7 +63,7 @@ static int layer_write(sqlite3_file *base, const void *bytes, int size, sqlite3_
 {
     struct layer *layer = (struct layer *)base;
     uint64_t end = (uint64_t)at + (uint64_t)size;
-    layer->patches = memory_room(layer->patches, layer->patch_count, &layer->patch_capacity, sizeof *layer->patches);
+    layer->patches = memory_grow(layer->patches, layer->patch_count, &layer->patch_capacity, sizeof *layer->patches);
     layer->patches[layer->patch_count++] = (struct patch){(uint64_t)at, blob_new(bytes, (size_t)size)};
     if (end > layer->size) layer->size = end;
     return SQLITE_OK;

@@ -176,7 +176,7 @@ enum error_code journal_load_map(struct store *store, struct error *error)
     enum error_code code = store_read_row(store, JOURNAL_MAP_KEY, "the journal's map", &row, error);
     if (!code && !journal_map_decode(slice_of(row->data, row->size), &journal->map))
         code = error_set(error, ERROR_CORRUPT, "the journal's map: its checksum does not match");
-    blob_drop(row);
+    blob_unref(row);
     for (size_t i = 0; i < journal->map.count; i++)
         journal_slot(store, journal->map.segments[i].slot)->size = journal->map.segments[i].size;
     return code;
